@@ -41,7 +41,9 @@ const LINKS_EVERYTHING: &[&str] = &["hostbox", "xtask"];
 
 /// Crates that take time, disk and network as arguments, and what that forbids them.
 const PURE: &[&str] = &[
+    "engine-core",
     "engine-options",
+    "engine-types",
     "fleet-core",
     "fleet-unit",
     "hostos-api",

@@ -2,8 +2,8 @@
 //!
 //! Unknown fields survive only in the stored bytes; these types are for reading and for making new images.
 
-use std::collections::BTreeMap;
-
+use engine_types::run_config::null_default;
+pub use engine_types::run_config::{Empty, Healthcheck, RunConfig};
 use serde::{Deserialize, Serialize};
 
 use crate::digest::DiffId;
@@ -50,7 +50,7 @@ pub struct History {
     pub created_by: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub comment: String,
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub empty_layer: bool,
 }
 
@@ -69,80 +69,6 @@ impl Default for RootFs {
     }
 }
 
-/// How to run a container of an image: the API's `Config`, in its field order.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename(deserialize = "container.CreateRequest"), rename_all = "PascalCase", default)]
-pub struct RunConfig {
-    #[serde(deserialize_with = "null_default")]
-    pub hostname: String,
-    #[serde(deserialize_with = "null_default")]
-    pub domainname: String,
-    #[serde(deserialize_with = "null_default")]
-    pub user: String,
-    #[serde(deserialize_with = "null_default")]
-    pub attach_stdin: bool,
-    #[serde(deserialize_with = "null_default")]
-    pub attach_stdout: bool,
-    #[serde(deserialize_with = "null_default")]
-    pub attach_stderr: bool,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "null_default")]
-    pub exposed_ports: BTreeMap<String, Empty>,
-    #[serde(deserialize_with = "null_default")]
-    pub tty: bool,
-    #[serde(deserialize_with = "null_default")]
-    pub open_stdin: bool,
-    #[serde(deserialize_with = "null_default")]
-    pub stdin_once: bool,
-    pub env: Option<Vec<String>>,
-    #[serde(deserialize_with = "string_or_list")]
-    pub cmd: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub healthcheck: Option<Healthcheck>,
-    #[serde(skip_serializing_if = "is_false", deserialize_with = "null_default")]
-    pub args_escaped: bool,
-    #[serde(deserialize_with = "null_default")]
-    pub image: String,
-    pub volumes: Option<BTreeMap<String, Empty>>,
-    #[serde(deserialize_with = "null_default")]
-    pub working_dir: String,
-    #[serde(deserialize_with = "string_or_list")]
-    pub entrypoint: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "is_false", deserialize_with = "null_default")]
-    pub network_disabled: bool,
-    #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "null_default")]
-    pub mac_address: String,
-    pub on_build: Option<Vec<String>>,
-    pub labels: Option<BTreeMap<String, String>>,
-    #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "null_default")]
-    pub stop_signal: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub stop_timeout: Option<i64>,
-    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "string_or_list")]
-    pub shell: Option<Vec<String>>,
-}
-
-/// `{}`, the value of Docker's sets.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Empty {}
-
-/// A health check; durations in nanoseconds, absent = inherit.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename(deserialize = "v1.HealthcheckConfig"), rename_all = "PascalCase", default)]
-pub struct Healthcheck {
-    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_default")]
-    pub test: Vec<String>,
-    #[serde(skip_serializing_if = "is_zero", deserialize_with = "null_default")]
-    pub interval: i64,
-    #[serde(skip_serializing_if = "is_zero", deserialize_with = "null_default")]
-    pub timeout: i64,
-    #[serde(skip_serializing_if = "is_zero", deserialize_with = "null_default")]
-    pub start_period: i64,
-    #[serde(skip_serializing_if = "is_zero", deserialize_with = "null_default")]
-    pub start_interval: i64,
-    #[serde(skip_serializing_if = "is_zero", deserialize_with = "null_default")]
-    pub retries: i64,
-}
-
 /// Now, in the form Docker stores: RFC 3339, nanoseconds, UTC.
 pub fn now_rfc3339() -> String {
     time::OffsetDateTime::now_utc()
@@ -158,58 +84,6 @@ pub fn unix_seconds(text: &str) -> i64 {
 
 pub(crate) fn zero_time() -> String {
     "0001-01-01T00:00:00Z".to_owned()
-}
-
-fn is_false(value: &bool) -> bool {
-    !*value
-}
-
-fn is_zero(value: &i64) -> bool {
-    *value == 0
-}
-
-/// JSON null reads as the default, as Go's decoder has it.
-fn null_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
-where
-    D: serde::Deserializer<'de>,
-    T: Default + Deserialize<'de>,
-{
-    Ok(Option::<T>::deserialize(deserializer)?.unwrap_or_default())
-}
-
-/// A command given as one string or as a list.
-fn string_or_list<'de, D: serde::Deserializer<'de>>(
-    deserializer: D,
-) -> Result<Option<Vec<String>>, D::Error> {
-    deserializer.deserialize_any(StringOrList)
-}
-
-struct StringOrList;
-
-impl<'de> serde::de::Visitor<'de> for StringOrList {
-    type Value = Option<Vec<String>>;
-
-    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("string")
-    }
-
-    fn visit_unit<E: serde::de::Error>(self) -> Result<Self::Value, E> {
-        Ok(None)
-    }
-
-    fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<Self::Value, E> {
-        Ok(Some(vec![text.to_owned()]))
-    }
-
-    fn visit_seq<A: serde::de::SeqAccess<'de>>(self, mut items: A) -> Result<Self::Value, A::Error> {
-        let mut list = Vec::new();
-        // What is no list of strings is no string either: so Docker has it.
-        let wrong = |_| serde::de::Error::invalid_type(serde::de::Unexpected::Seq, &StringOrList);
-        while let Some(item) = items.next_element().map_err(wrong)? {
-            list.push(item);
-        }
-        Ok(Some(list))
-    }
 }
 
 #[cfg(test)]

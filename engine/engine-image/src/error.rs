@@ -64,14 +64,7 @@ impl ImageError {
 
     /// The message with its causes, one line.
     pub fn report(&self) -> String {
-        let mut text = self.to_string();
-        let mut cause = std::error::Error::source(self);
-        while let Some(error) = cause {
-            text.push_str(": ");
-            text.push_str(&error.to_string());
-            cause = error.source();
-        }
-        text
+        engine_types::error::chain(self)
     }
 
     pub(crate) fn file(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
@@ -86,3 +79,9 @@ impl ImageError {
 }
 
 pub type Result<T, E = ImageError> = std::result::Result<T, E>;
+
+impl From<ImageError> for engine_types::Error {
+    fn from(error: ImageError) -> Self {
+        Self::with_code(error.status(), error.report())
+    }
+}

@@ -50,3 +50,16 @@ pub enum NetError {
     #[error("all ports are allocated")]
     NoFreePort,
 }
+
+impl From<NetError> for engine_types::Error {
+    fn from(error: NetError) -> Self {
+        let text = engine_types::error::chain(&error);
+        match error {
+            NetError::PoolOverlaps | NetError::AddressTaken(_) | NetError::NoFreePool { .. } => {
+                Self::forbidden(text)
+            }
+            NetError::AddressOutside { .. } => Self::bad(text),
+            _ => Self::internal(text),
+        }
+    }
+}

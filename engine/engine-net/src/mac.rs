@@ -2,17 +2,9 @@
 
 use std::net::IpAddr;
 
-use crate::Subnet;
+pub use engine_types::network::mac_of;
 
-/// Docker's: `02:42` and the four bytes of the address, for IPv6 its last four.
-#[must_use]
-pub fn mac_of(address: impl Into<IpAddr>) -> String {
-    let [a, b, c, d] = match address.into() {
-        IpAddr::V4(v4) => v4.octets(),
-        IpAddr::V6(v6) => (u128::from(v6) as u32).to_be_bytes(),
-    };
-    format!("02:42:{a:02x}:{b:02x}:{c:02x}:{d:02x}")
-}
+use crate::Subnet;
 
 /// The IPv6 address that Docker gives a container of the default bridge: that with its MAC address at the
 /// end, if the subnet leaves room for it.

@@ -1,9 +1,10 @@
 //! Networks, endpoints and ports as values; `engined` keeps them as JSON.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
+pub use engine_types::network::{DefaultRoutes, Endpoint, Link, Protocol, PublishedPort};
 use serde::{Deserialize, Serialize};
 
 use crate::subnet::Subnet;
@@ -73,90 +74,5 @@ impl Pool {
     pub fn router(&self) -> Option<IpAddr> {
         let name = if self.subnet.is_ipv6() { "DefaultGatewayIPv6" } else { "DefaultGatewayIPv4" };
         self.auxiliary.get(name).copied().or(self.gateway)
-    }
-}
-
-/// A container's place in a network.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Endpoint {
-    pub id: String,
-    pub network: String,
-    pub container: String,
-    pub address: Option<Ipv4Addr>,
-    pub prefix: u8,
-    pub gateway: Option<Ipv4Addr>,
-    pub address6: Option<Ipv6Addr>,
-    pub prefix6: u8,
-    pub gateway6: Option<Ipv6Addr>,
-    /// Further addresses that the user chose, for neighbours only: 169.254.0.0/16 and fe80::/64.
-    pub link_local: Vec<IpAddr>,
-    /// `02:42:ac:11:00:02`
-    pub mac: String,
-    /// The interface on the host, `veth` and 7 digits.
-    pub host_interface: String,
-    /// The interface in the container, `eth0`.
-    pub interface: String,
-    /// Kernel settings of the interface below /proc/sys, with `IFNAME` for its name.
-    pub sysctls: Vec<(String, String)>,
-}
-
-impl Endpoint {
-    /// Its addresses with their prefix lengths, that of IPv4 first.
-    pub fn addresses(&self) -> impl Iterator<Item = (IpAddr, u8)> + use<> {
-        let v4 = self.address.map(|address| (IpAddr::V4(address), self.prefix));
-        let v6 = self.address6.map(|address| (IpAddr::V6(address), self.prefix6));
-        v4.into_iter().chain(v6)
-    }
-
-    #[must_use]
-    pub fn has(&self, address: IpAddr) -> bool {
-        self.addresses().any(|(own, _)| own == address)
-    }
-}
-
-/// Which default routes lead by an endpoint.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct DefaultRoutes {
-    pub ipv4: bool,
-    pub ipv6: bool,
-}
-
-/// A port reachable from outside.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct PublishedPort {
-    pub protocol: Protocol,
-    pub host_ip: IpAddr,
-    pub host_port: u16,
-    /// Of the other family than `host_ip` where a relay carries the connections.
-    pub container_ip: IpAddr,
-    pub container_port: u16,
-    /// The bridge behind which the container sits.
-    pub bridge: String,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Protocol {
-    Tcp,
-    Udp,
-}
-
-/// `--link`: with icc off, lets one container reach another's exposed ports.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Link {
-    pub bridge: String,
-    pub from: Ipv4Addr,
-    pub to: Ipv4Addr,
-    pub protocol: Protocol,
-    pub port: u16,
-}
-
-impl std::fmt::Display for Protocol {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Self::Tcp => "tcp",
-            Self::Udp => "udp",
-        })
     }
 }

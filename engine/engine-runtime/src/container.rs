@@ -14,8 +14,8 @@ use tokio::sync::{Mutex, watch};
 use crate::cgroup::CgroupSet;
 use crate::channel::{Channel, PATIENCE};
 use crate::error::{At, RuntimeError};
-use crate::limits::{Resources, Stats};
 use crate::stream::{SessionStream, Streams};
+use engine_types::limits::{Resources, Stats};
 
 /// A prepared or running container. Cheap to clone; all clones are the same.
 #[derive(Clone)]

@@ -55,3 +55,9 @@ impl<T> At<T> for io::Result<T> {
         self.map_err(|source| RuntimeError::File { action, path: path.into(), source })
     }
 }
+
+impl From<RuntimeError> for engine_types::Error {
+    fn from(error: RuntimeError) -> Self {
+        Self::from_error(&error)
+    }
+}

@@ -14,8 +14,8 @@ use crate::cgroup::{CgroupSet, Cgroups};
 use crate::channel::Channel;
 use crate::container::{Container, checked, lost, read_exit, unexpected, watch_end};
 use crate::error::{At, RuntimeError};
-use crate::limits::Resources;
 use crate::program::{SealedProgram, ShimProgram};
+use engine_types::limits::Resources;
 
 /// How long a new shim may take to listen, once it was spawned.
 const SHIM_SETUP: Duration = Duration::from_millis(1500);

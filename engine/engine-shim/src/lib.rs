@@ -9,7 +9,6 @@
 //! The engine runs it from a sealed memory file, so that a container that gets
 //! hold of `/proc/PID/exe` has nothing to write to.
 
-pub mod caps;
 mod child;
 mod connection;
 mod devices;
@@ -24,12 +23,13 @@ mod rootfs;
 pub mod rootpath;
 mod server;
 mod session;
-pub mod spec;
 pub mod status;
 pub mod sys;
 pub mod timestamp;
 pub mod user;
 pub mod wire;
+
+pub use engine_types::{caps, spec};
 
 use std::ffi::OsString;
 use std::os::fd::OwnedFd;

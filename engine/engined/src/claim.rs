@@ -14,10 +14,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use engine_options::Config;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
-
-use crate::options::Config;
 
 /// How long an engine that was killed a moment ago may take to be gone.
 const DYING: Duration = Duration::from_secs(1);

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::clock;
+use engine_core::timestamp;
 
 /// The version clients see. They gate features on it, so it names the Docker release whose API is served; monitoring
 /// programs read it too, and know no more than one word after the plus.
@@ -23,7 +23,7 @@ pub(crate) fn build_time() -> String {
     let named = option_env!("RMACHINE_COMMIT_TIME").and_then(|seconds| seconds.parse().ok());
     let since = named.map(Duration::from_secs).or_else(|| file_time()?.duration_since(UNIX_EPOCH).ok());
     let nanos = since.and_then(|time| i64::try_from(time.as_nanos()).ok()).unwrap_or_default();
-    if nanos == 0 { String::new() } else { clock::rfc3339_padded(nanos).replace('Z', "+00:00") }
+    if nanos == 0 { String::new() } else { timestamp::rfc3339_padded(nanos).replace('Z', "+00:00") }
 }
 
 fn file_time() -> Option<SystemTime> {

@@ -17,7 +17,8 @@ use std::net::SocketAddr;
 use std::sync::Mutex;
 
 use crate::error::NetError;
-use crate::model::{Link, Network, PublishedPort};
+use crate::model::{Link, Network};
+pub use engine_types::network::Openings;
 
 pub use monitor::Monitor;
 use published::Published;
@@ -33,19 +34,6 @@ pub(crate) fn bridged_packets_are_filtered(ipv6: bool) -> bool {
     let tables = if ipv6 { "ip6tables" } else { "iptables" };
     std::fs::read_to_string(format!("/proc/sys/net/bridge/bridge-nf-call-{tables}"))
         .is_ok_and(|text| text.trim() == "1")
-}
-
-/// What a container opens.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub struct Openings {
-    pub ports: Vec<PublishedPort>,
-    pub links: Vec<Link>,
-}
-
-impl Openings {
-    fn is_empty(&self) -> bool {
-        self.ports.is_empty() && self.links.is_empty()
-    }
 }
 
 /// Keeps the kernel's tables as the engine wants them.

@@ -152,15 +152,6 @@ fn padded(port: u16) -> [u8; 4] {
     [high, low, 0, 0]
 }
 
-impl Protocol {
-    pub(crate) fn number(self) -> u8 {
-        match self {
-            Self::Tcp => 6,
-            Self::Udp => 17,
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,7 +8,7 @@ use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::path::Path;
 
-use crate::limits::DeviceRule;
+use engine_types::limits::DeviceRule;
 
 #[repr(C)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

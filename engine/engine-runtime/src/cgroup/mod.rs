@@ -18,7 +18,7 @@ use std::time::Duration;
 use engine_shim::spec::Cgroup;
 
 use crate::error::{At, RuntimeError};
-use crate::limits::{Resources, Stats};
+use engine_types::limits::{Resources, Stats};
 
 pub(crate) use layout::Layout;
 

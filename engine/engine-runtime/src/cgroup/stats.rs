@@ -6,7 +6,7 @@ use engine_shim::spec::Cgroup;
 
 use super::is_in;
 use crate::error::RuntimeError;
-use crate::limits::Stats;
+use engine_types::limits::Stats;
 
 pub(super) fn read_v1(spec: &Cgroup) -> Result<Stats, RuntimeError> {
     let dir =

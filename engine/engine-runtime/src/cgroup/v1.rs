@@ -7,7 +7,7 @@ use engine_shim::spec::Cgroup;
 use super::layout::Layout;
 use super::{is_in, write_control};
 use crate::error::{At, RuntimeError};
-use crate::limits::{BlkioDevice, DeviceRule, Resources};
+use engine_types::limits::{BlkioDevice, DeviceRule, Resources};
 
 /// Allowed in every container: the nodes of its `/dev`, terminals, and making
 /// nodes of any kind (not using them).

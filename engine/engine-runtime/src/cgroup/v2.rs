@@ -7,7 +7,7 @@ use engine_shim::spec::Cgroup;
 use super::layout::Layout;
 use super::{bpf, write_control};
 use crate::error::{At, RuntimeError};
-use crate::limits::Resources;
+use engine_types::limits::Resources;
 
 const CONTROLLERS: [&str; 5] = ["memory", "pids", "cpu", "cpuset", "io"];
 

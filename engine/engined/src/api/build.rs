@@ -4,19 +4,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use engine_build::BuildOptions;
+use engine_core::Error;
 use engine_image::RunConfig;
 use http::StatusCode;
 use serde::de::IgnoredAny;
+use serde_json::json;
 
-use super::call::{Call, Done, Fail, Query};
+use super::call::{ApiError, ApiResult, Call, Query};
 use super::{golang, progress};
 use crate::daemon::Daemon;
 use crate::daemon::build::BuildHost;
-use crate::daemon::error::Refusal;
 
 /// Applies `CMD …`, `ENV …` and so on.
-pub(super) fn apply_changes(mut config: RunConfig, changes: &[String]) -> Result<RunConfig, Fail> {
-    engine_build::apply_changes(&mut config, changes).map_err(|e| Fail::bad(e.to_string()))?;
+pub(super) fn apply_changes(mut config: RunConfig, changes: &[String]) -> Result<RunConfig, ApiError> {
+    engine_build::apply_changes(&mut config, changes).map_err(|e| ApiError::bad(e.to_string()))?;
     Ok(config)
 }
 
@@ -28,23 +29,24 @@ const JSON: [(&str, &str); 4] = [
     ("cachefrom", ""),
 ];
 
-fn check_json(query: &Query) -> Result<(), Fail> {
+fn check_json(query: &Query) -> Result<(), ApiError> {
     for (name, before) in JSON {
         let text = query.text(name);
         if let Err(error) = serde_json::from_str::<IgnoredAny>(text)
             && !text.is_empty()
         {
-            return Err(Fail::bad(format!("{before}{}", golang::problem(text.as_bytes(), &error))));
+            return Err(ApiError::bad(format!("{before}{}", golang::problem(text.as_bytes(), &error))));
         }
     }
     Ok(())
 }
 
-pub(super) async fn build(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
+pub(super) async fn build(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     check_json(&call.query)?;
-    let mut options = BuildOptions::from_query(call.query.pairs()).map_err(|e| Fail::bad(e.to_string()))?;
+    let mut options =
+        BuildOptions::from_query(call.query.pairs()).map_err(|e| ApiError::bad(e.to_string()))?;
     if options.squash && !d.config.experimental {
-        return Err(Fail::bad("squash is only supported with experimental mode"));
+        return Err(ApiError::bad("squash is only supported with experimental mode"));
     }
     let auths = call.ex.head.header("x-registry-config").unwrap_or_default().to_owned();
     let context = match options.remote.starts_with("http://") || options.remote.starts_with("https://") {
@@ -62,12 +64,24 @@ pub(super) async fn build(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
         }
         match built {
             Ok(_) => Ok(()),
-            Err(error) => Err(Refusal {
-                status: StatusCode::from_u16(error.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
-                message: error.to_string(),
-                event: Some(error.event()),
+            Err(error) => Err(progress::StreamError {
+                event: error.event(),
+                error: Error::with_code(error.status(), error.to_string()),
             }),
         }
     })
     .await
+}
+
+/// The classic builder has no cache but its images.
+pub(super) async fn prune(_: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
+    call.ok_json(&json!({ "CachesDeleted": null, "SpaceReclaimed": 0 })).await
+}
+
+/// Only BuildKit's builds have ids; ours end with their client's connection.
+pub(super) async fn cancel(_: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
+    match call.query.text("id") {
+        "" => Err(ApiError::bad("build ID not provided")),
+        _ => call.empty(StatusCode::OK).await,
+    }
 }

@@ -2,7 +2,9 @@
 
 use engine_api::ApiVersion;
 use engine_api::lenient::{self, Unreadable, WrongType};
+use engine_core::Error;
 use engine_http::Exchange;
+use engine_image::registry::Auth;
 use http::StatusCode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -14,47 +16,47 @@ const JSON_LIMIT: usize = 8 << 20;
 
 /// Why a call failed.
 #[derive(Debug)]
-pub(crate) enum Fail {
+pub(crate) enum ApiError {
     /// Told to the client as `{"message": …}`.
-    Refused(StatusCode, String),
+    Status(StatusCode, String),
     /// The connection broke; nobody is left to tell.
-    Gone(std::io::Error),
+    Disconnected(std::io::Error),
 }
 
-pub(crate) type Done = Result<(), Fail>;
+pub(crate) type ApiResult = Result<(), ApiError>;
 
-impl Fail {
-    pub(crate) fn bad(message: impl Into<String>) -> Fail {
-        Fail::Refused(StatusCode::BAD_REQUEST, message.into())
+impl ApiError {
+    pub(crate) fn bad(message: impl Into<String>) -> ApiError {
+        ApiError::Status(StatusCode::BAD_REQUEST, message.into())
     }
 
-    pub(crate) fn missing(message: impl Into<String>) -> Fail {
-        Fail::Refused(StatusCode::NOT_FOUND, message.into())
+    pub(crate) fn missing(message: impl Into<String>) -> ApiError {
+        ApiError::Status(StatusCode::NOT_FOUND, message.into())
     }
 
-    pub(crate) fn conflict(message: impl Into<String>) -> Fail {
-        Fail::Refused(StatusCode::CONFLICT, message.into())
+    pub(crate) fn conflict(message: impl Into<String>) -> ApiError {
+        ApiError::Status(StatusCode::CONFLICT, message.into())
     }
 
-    pub(crate) fn internal(message: impl Into<String>) -> Fail {
-        Fail::Refused(StatusCode::INTERNAL_SERVER_ERROR, message.into())
+    pub(crate) fn internal(message: impl Into<String>) -> ApiError {
+        ApiError::Status(StatusCode::INTERNAL_SERVER_ERROR, message.into())
     }
 }
 
 /// What Go says of a text that should be a number, or a time.
-pub(super) fn no_number(text: &str) -> Fail {
-    Fail::bad(format!("strconv.ParseInt: parsing {text:?}: invalid syntax"))
+pub(super) fn invalid_number(text: &str) -> ApiError {
+    ApiError::bad(format!("strconv.ParseInt: parsing {text:?}: invalid syntax"))
 }
 
-impl From<WrongType> for Fail {
-    fn from(error: WrongType) -> Fail {
-        Fail::bad(format!("invalid JSON: {error}"))
+impl From<WrongType> for ApiError {
+    fn from(error: WrongType) -> ApiError {
+        ApiError::bad(format!("invalid JSON: {error}"))
     }
 }
 
-impl From<std::io::Error> for Fail {
-    fn from(error: std::io::Error) -> Fail {
-        Fail::Gone(error)
+impl From<std::io::Error> for ApiError {
+    fn from(error: std::io::Error) -> ApiError {
+        ApiError::Disconnected(error)
     }
 }
 
@@ -100,13 +102,13 @@ impl Query {
         if self.get(key).is_none() { default } else { self.flag(key) }
     }
 
-    pub(crate) fn number(&self, key: &str) -> Result<Option<i64>, Fail> {
+    pub(crate) fn number(&self, key: &str) -> Result<Option<i64>, ApiError> {
         match self.text(key) {
             "" => Ok(None),
             text => text
                 .parse()
                 .map(Some)
-                .map_err(|_| Fail::bad(format!("strconv.Atoi: parsing {text:?}: invalid syntax"))),
+                .map_err(|_| ApiError::bad(format!("strconv.Atoi: parsing {text:?}: invalid syntax"))),
         }
     }
 }
@@ -149,6 +151,8 @@ pub(crate) fn encode_path(path: &str) -> String {
 /// A call with its parameters.
 pub(crate) struct Call<'a> {
     pub(crate) ex: &'a mut Exchange,
+    /// Decoded, without the version.
+    pub(crate) path: &'a str,
     pub(crate) query: Query,
     pub(crate) version: ApiVersion,
 }
@@ -158,61 +162,98 @@ impl Call<'_> {
         self.version >= ApiVersion::v1(minor)
     }
 
+    /// The credentials that the client sends for a registry.
+    pub(crate) fn registry_auth(&self) -> Auth {
+        Auth::from_header(self.ex.head.header("x-registry-auth").unwrap_or_default())
+    }
+
     /// The body as JSON. An absent one reads as `null`, which is all defaults.
-    pub(crate) async fn json<T: DeserializeOwned>(&mut self) -> Result<T, Fail> {
+    pub(crate) async fn json<T: DeserializeOwned>(&mut self) -> Result<T, ApiError> {
         let bytes = self.json_bytes().await?;
         parse_json(if bytes.is_empty() { b"null" } else { &bytes })
     }
 
     /// The body, which must say that it is JSON if there is one.
-    pub(crate) async fn json_bytes(&mut self) -> Result<Vec<u8>, Fail> {
+    pub(crate) async fn json_bytes(&mut self) -> Result<Vec<u8>, ApiError> {
         let content_type = self.ex.head.header("content-type").unwrap_or_default().to_owned();
         let bytes = self.ex.body(JSON_LIMIT).await.map_err(too_large)?;
         let essence = content_type.split(';').next().unwrap_or_default().trim();
         if essence.is_empty() && !bytes.is_empty() {
-            return Err(Fail::bad("malformed Content-Type header (): mime: no media type"));
+            return Err(ApiError::bad("malformed Content-Type header (): mime: no media type"));
         }
         if !essence.is_empty() && !essence.eq_ignore_ascii_case("application/json") {
-            return Err(Fail::bad(format!(
+            return Err(ApiError::bad(format!(
                 "unsupported Content-Type header ({content_type}): must be 'application/json'"
             )));
         }
         Ok(bytes)
     }
 
-    pub(crate) async fn reply_json<T: Serialize + ?Sized>(&mut self, status: StatusCode, value: &T) -> Done {
-        let mut bytes = serde_json::to_vec(value).map_err(|e| Fail::internal(e.to_string()))?;
+    pub(crate) async fn reply_json<T: Serialize + ?Sized>(
+        &mut self,
+        status: StatusCode,
+        value: &T,
+    ) -> ApiResult {
+        let mut bytes = serde_json::to_vec(value).map_err(|e| ApiError::internal(e.to_string()))?;
         bytes.push(b'\n');
         Ok(self.ex.reply(status, "application/json", &bytes).await?)
     }
 
-    pub(crate) async fn ok_json<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
+    pub(crate) async fn ok_json<T: Serialize + ?Sized>(&mut self, value: &T) -> ApiResult {
         self.reply_json(StatusCode::OK, value).await
     }
 
-    pub(crate) async fn empty(&mut self, status: StatusCode) -> Done {
+    pub(crate) async fn empty(&mut self, status: StatusCode) -> ApiResult {
         Ok(self.ex.reply(status, "", b"").await?)
     }
 }
 
-pub(super) fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Fail> {
+pub(super) fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ApiError> {
     lenient::from_slice(bytes).map_err(|error| match error {
         Unreadable::Syntax(error) if golang::is_trailing(&error) => {
-            Fail::bad("unexpected content after JSON")
+            ApiError::bad("unexpected content after JSON")
         }
-        Unreadable::Syntax(error) => Fail::bad(format!("invalid JSON: {}", golang::problem(bytes, &error))),
+        Unreadable::Syntax(error) => {
+            ApiError::bad(format!("invalid JSON: {}", golang::problem(bytes, &error)))
+        }
         Unreadable::Type(error) => error.into(),
     })
 }
 
-fn too_large(error: std::io::Error) -> Fail {
+fn too_large(error: std::io::Error) -> ApiError {
     match error.kind() {
         std::io::ErrorKind::FileTooLarge => {
-            Fail::Refused(StatusCode::PAYLOAD_TOO_LARGE, "http: request body too large".into())
+            ApiError::Status(StatusCode::PAYLOAD_TOO_LARGE, "http: request body too large".into())
         }
-        std::io::ErrorKind::InvalidData => Fail::bad(error.to_string()),
-        _ => Fail::Gone(error),
+        std::io::ErrorKind::InvalidData => ApiError::bad(error.to_string()),
+        _ => ApiError::Disconnected(error),
     }
+}
+
+impl From<Error> for ApiError {
+    fn from(error: Error) -> ApiError {
+        ApiError::Status(error.status, error.message)
+    }
+}
+
+impl From<engine_image::ImageError> for ApiError {
+    fn from(error: engine_image::ImageError) -> ApiError {
+        Error::from(error).into()
+    }
+}
+
+impl From<engine_net::NetError> for ApiError {
+    fn from(error: engine_net::NetError) -> ApiError {
+        Error::from(error).into()
+    }
+}
+
+/// Runs file work on a thread that may block.
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, ApiError> {
+    let done = tokio::task::spawn_blocking(work).await;
+    Ok(done.map_err(|e| ApiError::internal(format!("the work failed: {e}")))??)
 }
 
 #[cfg(test)]

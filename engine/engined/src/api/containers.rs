@@ -5,25 +5,21 @@ use std::sync::Arc;
 use engine_api::container::NetworkingConfig;
 use engine_api::host_config::HostConfig;
 use engine_api::lenient;
+use engine_core::filters::Filters;
+use engine_core::signal;
 use engine_image::{Platform, RunConfig};
 use http::StatusCode;
 use serde_json::{Value, json};
 
-use super::call::{Call, Done, Fail, parse_json};
+use super::call::{ApiError, ApiResult, Call, blocking, parse_json};
+use crate::clock;
 use crate::daemon::Daemon;
 use crate::daemon::create::CreateRequest;
-use crate::daemon::error::Refusal;
-use crate::daemon::filters::Filters;
-use crate::daemon::kill::parse_signal;
+use crate::daemon::events::attributes;
 use crate::daemon::list::ListOptions;
+use crate::daemon::update::Update;
 
-impl From<Refusal> for Fail {
-    fn from(refusal: Refusal) -> Fail {
-        Fail::Refused(refusal.status, refusal.message)
-    }
-}
-
-pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
+pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let bytes = call.json_bytes().await?;
     let body: Value = parse_json(&bytes)?;
     let name = call.query.text("name").to_owned();
@@ -41,7 +37,7 @@ pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
     call.reply_json(StatusCode::CREATED, &json!({ "Id": created.container.id, "Warnings": warnings })).await
 }
 
-fn read_create(name: String, body: &Value, platform: Option<Platform>) -> Result<CreateRequest, Fail> {
+fn read_create(name: String, body: &Value, platform: Option<Platform>) -> Result<CreateRequest, ApiError> {
     const OWNER: &str = "container.CreateRequest";
     let config: RunConfig = lenient::from_value(body)?;
     let mut host = read_host(body, OWNER)?;
@@ -49,10 +45,10 @@ fn read_create(name: String, body: &Value, platform: Option<Platform>) -> Result
     let is_part =
         |key: &str| key.eq_ignore_ascii_case("HostConfig") || key.eq_ignore_ascii_case("NetworkingConfig");
     if body.as_object().is_none_or(|o| o.keys().all(|key| is_part(key))) {
-        return Err(Fail::bad("config cannot be empty in order to create a container"));
+        return Err(ApiError::bad("config cannot be empty in order to create a container"));
     }
     if let Some(name) = unsaid_endpoint(body) {
-        return Err(Fail::bad(format!("no EndpointSettings for {name}")));
+        return Err(ApiError::bad(format!("no EndpointSettings for {name}")));
     }
     if host.memory_swappiness == Some(-1) {
         host.memory_swappiness = None;
@@ -61,7 +57,7 @@ fn read_create(name: String, body: &Value, platform: Option<Platform>) -> Result
 }
 
 /// Before there was a `HostConfig`, its settings stood in the request itself, and there they still count.
-fn read_host(body: &Value, owner: &str) -> Result<HostConfig, Fail> {
+fn read_host(body: &Value, owner: &str) -> Result<HostConfig, ApiError> {
     let outer: HostConfig = lenient::from_value(body)?;
     let is_there = |o: &serde_json::Map<String, Value>| {
         o.iter().any(|(key, value)| key.eq_ignore_ascii_case("HostConfig") && !value.is_null())
@@ -95,7 +91,7 @@ fn unsaid_endpoint(body: &Value) -> Option<&str> {
     endpoints.iter().find(|(_, settings)| settings.is_null()).map(|(name, _)| name.as_str())
 }
 
-pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
+pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let limit = call.query.number("limit")?;
     let options = ListOptions {
         all: call.query.flag("all"),
@@ -108,7 +104,7 @@ pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
     call.ok_json(&lines).await
 }
 
-pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Done {
+pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let container = d.find_linked(id)?;
     let body = d.inspect(&container, call.query.flag("size"), call.version)?;
     call.ok_json(&body).await
@@ -117,9 +113,9 @@ pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> D
 /// The least that a JSON object with something in it takes.
 const LEAST_JSON: u64 = 7;
 
-pub(super) async fn start(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Done {
+pub(super) async fn start(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     if call.ex.body_length().is_none_or(|length| length > LEAST_JSON) {
-        return Err(Fail::bad(
+        return Err(ApiError::bad(
             "starting container with non-empty request body was deprecated since API v1.22 and removed in v1.24",
         ));
     }
@@ -128,7 +124,7 @@ pub(super) async fn start(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Don
     call.empty(if started { StatusCode::NO_CONTENT } else { StatusCode::NOT_MODIFIED }).await
 }
 
-pub(super) async fn stop(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Done {
+pub(super) async fn stop(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let timeout = call.query.number("t")?;
     let container = d.containers.find(id)?;
     let signal = if call.at_least(42) { call.query.text("signal").to_owned() } else { String::new() };
@@ -136,7 +132,7 @@ pub(super) async fn stop(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Done
     call.empty(if stopped { StatusCode::NO_CONTENT } else { StatusCode::NOT_MODIFIED }).await
 }
 
-pub(super) async fn restart(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Done {
+pub(super) async fn restart(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let timeout = call.query.number("t")?;
     let container = d.containers.find(id)?;
     let signal = if call.at_least(42) { call.query.text("signal").to_owned() } else { String::new() };
@@ -144,19 +140,19 @@ pub(super) async fn restart(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> D
     call.empty(StatusCode::NO_CONTENT).await
 }
 
-pub(super) async fn kill(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Done {
+pub(super) async fn kill(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let signal = call.query.text("signal").to_owned();
     // Every number but zero may be one, until there is a container to send it to.
     let number = signal.parse::<i32>().ok().filter(|number| *number != 0);
     if !signal.is_empty() && number.is_none() {
-        parse_signal(&signal)?;
+        signal::parse(&signal)?;
     }
     let found = d.containers.find(id);
     let container = found.map_err(|missing| {
-        Fail::Refused(missing.status, format!("Cannot kill container: {id}: {missing}"))
+        ApiError::Status(missing.status, format!("Cannot kill container: {id}: {missing}"))
     })?;
-    if let Some(number) = number.filter(|_| parse_signal(&signal).is_err()) {
-        return Err(Fail::bad(format!(
+    if let Some(number) = number.filter(|_| signal::parse(&signal).is_err()) {
+        return Err(ApiError::bad(format!(
             "Cannot kill container: {id}: The linux daemon does not support signal {number}"
         )));
     }
@@ -164,27 +160,27 @@ pub(super) async fn kill(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Done
     call.empty(StatusCode::NO_CONTENT).await
 }
 
-pub(super) async fn pause(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Done {
+pub(super) async fn pause(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     d.pause(&*d.containers.find(id)?).await?;
     call.empty(StatusCode::NO_CONTENT).await
 }
 
-pub(super) async fn unpause(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Done {
+pub(super) async fn unpause(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     d.unpause(&*d.containers.find(id)?).await?;
     call.empty(StatusCode::NO_CONTENT).await
 }
 
-pub(super) async fn rename(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Done {
+pub(super) async fn rename(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let name = call.query.text("name").to_owned();
     if name.is_empty() {
-        return Err(Fail::bad("Neither old nor new names may be empty"));
+        return Err(ApiError::bad("Neither old nor new names may be empty"));
     }
     let container = d.containers.find(id)?;
     d.rename(&container, &name).await?;
     call.empty(StatusCode::NO_CONTENT).await
 }
 
-pub(super) async fn remove(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Done {
+pub(super) async fn remove(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     if call.query.flag("link") {
         d.remove_link(id)?;
         return call.empty(StatusCode::NO_CONTENT).await;
@@ -196,10 +192,10 @@ pub(super) async fn remove(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Do
 }
 
 /// The condition holds from when the headers are out, so a client that has them may start the container.
-pub(super) async fn wait(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Done {
+pub(super) async fn wait(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let condition = call.query.text("condition").to_owned();
     if !matches!(condition.as_str(), "" | "not-running" | "next-exit" | "removed") {
-        return Err(Fail::bad(format!("invalid condition: {condition:?}")));
+        return Err(ApiError::bad(format!("invalid condition: {condition:?}")));
     }
     let container = d.containers.find(id)?;
     let mut phase = container.phase.subscribe();
@@ -220,4 +216,40 @@ pub(super) async fn wait(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Done
     let body = json!({ "Error": error, "StatusCode": ended.exit_code });
     reply.send(format!("{body}\n").as_bytes()).await?;
     Ok(reply.end().await?)
+}
+
+pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
+    let filters = Filters::parse(call.query.text("filters"))?;
+    filters.check(&["label", "label!", "until"])?;
+    let until = filters.until(clock::now())?;
+    let (mut gone, mut freed) = (Vec::new(), 0);
+    for container in d.containers.all() {
+        let record = container.record().clone();
+        let labels = record.config.labels.clone().unwrap_or_default();
+        let wanted = !record.state.running
+            && until.is_none_or(|u| record.created < u)
+            && filters.labels("label", &labels)
+            && filters.not_labels("label!", &labels);
+        if !wanted {
+            continue;
+        }
+        let (sizing, sized) = (d.clone(), record.clone());
+        let size = blocking(move || sizing.sizes(&sized)).await.map_or(0, |s| s.0);
+        if d.remove(&container, false, false).await.is_ok() {
+            freed += size;
+            gone.push(record.id);
+        }
+    }
+    d.events.emit("container", "prune", "", attributes([("reclaimed", &freed.to_string())]));
+    let deleted = if gone.is_empty() { Value::Null } else { json!(gone) };
+    call.ok_json(&json!({ "ContainersDeleted": deleted, "SpaceReclaimed": freed })).await
+}
+
+pub(super) async fn update(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
+    let update: Update = call.json().await?;
+    let update = if call.at_least(40) { update } else { update.without_pids_limit() };
+    let container = d.containers.find(id)?;
+    let warnings = d.update(&container, update).await?;
+    let shown = if warnings.is_empty() { Value::Null } else { json!(warnings) };
+    call.ok_json(&json!({ "Warnings": shown })).await
 }

@@ -3,26 +3,27 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine_core::filters::Filters;
+use engine_core::timestamp::{self, Nanos};
 use http::StatusCode;
 use tokio::sync::broadcast::error::RecvError;
 
-use super::call::{Call, Done, Fail};
-use crate::clock::{self, Nanos};
+use super::call::{ApiError, ApiResult, Call};
+use crate::clock;
 use crate::daemon::Daemon;
 use crate::daemon::events::Event;
-use crate::daemon::filters::Filters;
 
-pub(super) async fn events(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
+pub(super) async fn events(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let time = |key: &str| match call.query.text(key) {
         "" => Ok(None),
-        text => clock::parse_unix(text).map(Some).ok_or_else(|| super::call::no_number(text)),
+        text => timestamp::parse_unix(text).map(Some).ok_or_else(|| super::call::invalid_number(text)),
     };
     let (since, until) = (time("since")?, time("until")?);
     if let (Some(since), Some(until)) = (since, until)
         && since > until
     {
         let (since, until) = (call.query.text("since"), call.query.text("until"));
-        return Err(Fail::bad(format!("`since` time ({since}) cannot be after `until` time ({until})")));
+        return Err(ApiError::bad(format!("`since` time ({since}) cannot be after `until` time ({until})")));
     }
     let filters = Filters::parse(call.query.text("filters"))?;
     // With only an end, what is kept counts from the beginning.

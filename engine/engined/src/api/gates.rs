@@ -4,12 +4,15 @@
 use engine_api::ApiVersion;
 use engine_api::host_config::{HostConfig, Mount};
 
-use super::call::Fail;
+use super::call::ApiError;
 use crate::daemon::create::CreateRequest;
 use crate::daemon::host::is_pure_cgroup2;
 
 /// Makes a request what a client of `version` means by it. What comes back is a warning for the client.
-pub(super) fn adapt_create(request: &mut CreateRequest, version: ApiVersion) -> Result<Option<String>, Fail> {
+pub(super) fn adapt_create(
+    request: &mut CreateRequest,
+    version: ApiVersion,
+) -> Result<Option<String>, ApiError> {
     let before = |minor| version < ApiVersion::v1(minor);
     let CreateRequest { config, host, networking, flat_readonly, .. } = request;
     if before(25) {
@@ -37,7 +40,7 @@ pub(super) fn adapt_create(request: &mut CreateRequest, version: ApiVersion) -> 
         let endpoints = &networking.endpoints_config;
         if endpoints.len() > 1 {
             let names: Vec<&str> = endpoints.keys().map(String::as_str).collect();
-            return Err(Fail::bad(format!(
+            return Err(ApiError::bad(format!(
                 "Container cannot be created with multiple network endpoints: {}",
                 names.join(", ")
             )));
@@ -52,14 +55,14 @@ pub(super) fn adapt_create(request: &mut CreateRequest, version: ApiVersion) -> 
         if !request.config.mac_address.is_empty()
             && (matches!(mode, "host" | "none") || mode.starts_with("container:"))
         {
-            return Err(Fail::bad("conflicting options: mac-address and the network mode"));
+            return Err(ApiError::bad("conflicting options: mac-address and the network mode"));
         }
         return Ok(None);
     }
     adapt_address(request)
 }
 
-fn adapt_mounts(host: &mut HostConfig, version: ApiVersion) -> Result<(), Fail> {
+fn adapt_mounts(host: &mut HostConfig, version: ApiVersion) -> Result<(), ApiError> {
     let before = |minor| version < ApiVersion::v1(minor);
     for mount in host.mounts.iter_mut().flatten() {
         if !before(42) {
@@ -69,34 +72,37 @@ fn adapt_mounts(host: &mut HostConfig, version: ApiVersion) -> Result<(), Fail> 
             options.non_recursive &= !before(40);
             options.create_mountpoint &= !before(42);
             if options.read_only_force_recursive && before(44) {
-                return Err(Fail::bad("BindOptions.ReadOnlyForceRecursive needs API v1.44 or newer"));
+                return Err(ApiError::bad("BindOptions.ReadOnlyForceRecursive needs API v1.44 or newer"));
             }
         }
         if let Some(options) = mount.tmpfs_options.as_mut().filter(|_| before(46)) {
             options.options = None;
         }
         if before(45) && mount.volume_options.as_ref().is_some_and(|o| !o.subpath.is_empty()) {
-            return Err(Fail::bad("VolumeOptions.Subpath needs API v1.45 or newer"));
+            return Err(ApiError::bad("VolumeOptions.Subpath needs API v1.45 or newer"));
         }
     }
     Ok(())
 }
 
-fn check_options(mount: &Mount) -> Result<(), Fail> {
+fn check_options(mount: &Mount) -> Result<(), ApiError> {
     for (there, kind, field) in [
         (mount.volume_options.is_some(), "volume", "VolumeOptions"),
         (mount.bind_options.is_some(), "bind", "BindOptions"),
         (mount.tmpfs_options.is_some(), "tmpfs", "TmpfsOptions"),
     ] {
         if there && mount.kind != kind {
-            return Err(Fail::bad(format!("{field} must not be specified on mount type {:?}", mount.kind)));
+            return Err(ApiError::bad(format!(
+                "{field} must not be specified on mount type {:?}",
+                mount.kind
+            )));
         }
     }
     Ok(())
 }
 
 /// The container's own MAC address has become its main network's.
-fn adapt_address(request: &mut CreateRequest) -> Result<Option<String>, Fail> {
+fn adapt_address(request: &mut CreateRequest) -> Result<Option<String>, ApiError> {
     if request.config.mac_address.is_empty() {
         return Ok(None);
     }
@@ -107,7 +113,7 @@ fn adapt_address(request: &mut CreateRequest) -> Result<Option<String>, Fail> {
         // The default network goes by two names.
         let key = if mode == "bridge" && endpoints.contains_key("default") { "default".into() } else { mode };
         if !endpoints.is_empty() && !endpoints.contains_key(&key) {
-            return Err(Fail::bad(
+            return Err(ApiError::bad(
                 "if a container-wide MAC address is supplied, HostConfig.NetworkMode must match the identity of a network in NetworkSettings.Networks",
             ));
         }
@@ -115,7 +121,7 @@ fn adapt_address(request: &mut CreateRequest) -> Result<Option<String>, Fail> {
         if own.mac_address.is_empty() {
             own.mac_address = address;
         } else if own.mac_address != address {
-            return Err(Fail::bad(
+            return Err(ApiError::bad(
                 "the container-wide MAC address must match the endpoint-specific MAC address for the main network, or be left empty",
             ));
         }
@@ -144,7 +150,7 @@ mod tests {
 
     fn refused(host: HostConfig, minor: u32) -> String {
         match adapt_create(&mut request(host), ApiVersion::v1(minor)) {
-            Err(Fail::Refused(_, message)) => message,
+            Err(ApiError::Status(_, message)) => message,
             other => format!("{other:?}"),
         }
     }

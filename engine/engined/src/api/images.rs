@@ -3,42 +3,28 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use engine_core::filters::Filters;
+use engine_core::timestamp::{self, Nanos};
 use engine_image::{Image, ImageId, Removed, Usage};
 use http::StatusCode;
 use serde_json::{Value, json};
 
-use super::call::{Call, Done, Fail};
-use crate::clock::{self, Nanos};
+use super::call::{ApiError, ApiResult, Call, blocking};
+use crate::clock;
 use crate::daemon::Daemon;
-use crate::daemon::error::Refusal;
 use crate::daemon::events::attributes;
-use crate::daemon::filters::Filters;
 
-impl From<engine_image::ImageError> for Fail {
-    fn from(error: engine_image::ImageError) -> Fail {
-        Refusal::from(error).into()
-    }
-}
-
-/// Runs file work on a thread that may block.
-pub(super) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Refusal> + Send + 'static,
-) -> Result<T, Fail> {
-    let done = tokio::task::spawn_blocking(work).await;
-    Ok(done.map_err(|e| Fail::internal(format!("the work failed: {e}")))??)
-}
-
-pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
+pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let filters = Filters::parse(call.query.text("filters"))?;
     filters.check(&["before", "dangling", "label", "reference", "since", "until"])?;
     let all = call.query.flag("all");
     let dangling = filters.flag("dangling")?;
-    let bound = |key: &str| -> Result<Option<i64>, Fail> {
+    let bound = |key: &str| -> Result<Option<i64>, ApiError> {
         let Some(name) = filters.values(key).next() else { return Ok(None) };
         Ok(Some(moment(&*d.store.lookup(name)?)))
     };
     let (since, before) = (bound("since")?, bound("before")?);
-    let until = super::prune::until(&filters)?;
+    let until = filters.until(clock::now())?;
     let legacy = !call.at_least(43);
     let mut images = d.store.images();
     images.sort_by_key(|i| std::cmp::Reverse(moment(i)));
@@ -115,7 +101,7 @@ fn created(image: &Image) -> i64 {
 
 /// When it was made, to the nanosecond: a script makes several images in one second.
 fn moment(image: &Image) -> Nanos {
-    clock::parse(&image.config.created).unwrap_or(Nanos::MIN)
+    timestamp::parse(&image.config.created).unwrap_or(Nanos::MIN)
 }
 
 /// `busy*`, `*/x:1*`: the whole familiar name, or the name without the tag.
@@ -142,7 +128,7 @@ fn glob(pattern: &str, text: &str) -> bool {
     regex::Regex::new(&regex).is_ok_and(|r| r.is_match(text))
 }
 
-pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> Done {
+pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
     let image = d.store.lookup(name)?;
     let config = &image.config;
     let empty = engine_image::RunConfig::default();
@@ -191,7 +177,7 @@ fn graph_driver(d: &Daemon, image: &Image) -> Value {
     json!({ "Data": data, "Name": "overlay2" })
 }
 
-pub(super) async fn history(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> Done {
+pub(super) async fn history(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
     let image = d.store.lookup(name)?;
     let lines: Vec<Value> = d
         .store
@@ -211,20 +197,20 @@ pub(super) async fn history(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) ->
     call.ok_json(&lines).await
 }
 
-pub(super) async fn tag(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> Done {
+pub(super) async fn tag(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
     let reference =
         engine_image::reference::with_optional_tag(call.query.text("repo"), call.query.text("tag"))
             .map_err(engine_image::ImageError::from)?;
     if reference.digest().is_some() {
-        return Err(Fail::bad("refusing to create a tag with a digest reference"));
+        return Err(ApiError::bad("refusing to create a tag with a digest reference"));
     }
     if reference.familiar_name() == "sha256" {
-        return Err(Fail::bad("refusing to create an ambiguous tag using digest algorithm as name"));
+        return Err(ApiError::bad("refusing to create an ambiguous tag using digest algorithm as name"));
     }
     let image = d.store.lookup(name)?;
     let (daemon, id, target) = (d.clone(), image.id, reference.clone());
     blocking(move || Ok(daemon.store.tag(&id, &target)?)).await?;
-    d.tell_image("tag", &image.id, &reference.to_string());
+    d.emit_image("tag", &image.id, &reference.to_string());
     call.empty(StatusCode::CREATED).await
 }
 
@@ -245,15 +231,15 @@ pub(super) fn removed_json(removed: &[Removed]) -> Vec<Value> {
         .collect()
 }
 
-pub(super) fn tell_removed(d: &Daemon, image: Option<&ImageId>, removed: &[Removed]) {
+pub(super) fn emit_removed(d: &Daemon, image: Option<&ImageId>, removed: &[Removed]) {
     for one in removed {
         match (one, image) {
-            (Removed::Untagged(_), Some(id)) => d.tell_image("untag", id, &id.to_string()),
+            (Removed::Untagged(_), Some(id)) => d.emit_image("untag", id, &id.to_string()),
             (Removed::Deleted(id), _) => {
                 let text = id.to_string();
                 // Layers are told with images; only images have been known by an id.
                 if image.is_none_or(|i| i.to_string() == text) {
-                    d.events.tell("image", "delete", &text, attributes([("name", &text)]));
+                    d.events.emit("image", "delete", &text, attributes([("name", &text)]));
                 }
             }
             _ => {}
@@ -261,10 +247,10 @@ pub(super) fn tell_removed(d: &Daemon, image: Option<&ImageId>, removed: &[Remov
     }
 }
 
-pub(super) async fn remove(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> Done {
+pub(super) async fn remove(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
     let (force, prune) = (call.query.flag("force"), !call.query.flag("noprune"));
     if name.trim().is_empty() {
-        return Err(Fail::bad("image name cannot be blank"));
+        return Err(ApiError::bad("image name cannot be blank"));
     }
     let id = d.store.lookup(name)?.id;
     d.finish_removals(|record| record.image_id == id.to_string()).await;
@@ -274,15 +260,15 @@ pub(super) async fn remove(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> 
         Ok(daemon.store.remove(&name, force, prune, &used)?)
     })
     .await?;
-    tell_removed(d, Some(&id), &removed);
+    emit_removed(d, Some(&id), &removed);
     call.ok_json(&removed_json(&removed)).await
 }
 
-pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
+pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let filters = Filters::parse(call.query.text("filters"))?;
     filters.check(&["dangling", "label", "label!", "until"])?;
     let all = filters.flag("dangling")? == Some(false);
-    let until = super::prune::until(&filters)?;
+    let until = filters.until(clock::now())?;
     let daemon = d.clone();
     let (removed, freed) = blocking(move || {
         let used = |id: &ImageId| users(&daemon, id);
@@ -295,8 +281,8 @@ pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
         Ok(daemon.store.prune(all, &wanted, &used))
     })
     .await?;
-    tell_removed(d, None, &removed);
-    d.events.tell("image", "prune", "", attributes([("reclaimed", &freed.to_string())]));
+    emit_removed(d, None, &removed);
+    d.events.emit("image", "prune", "", attributes([("reclaimed", &freed.to_string())]));
     let shown = removed_json(&removed);
     let deleted = if shown.is_empty() { Value::Null } else { json!(shown) };
     call.ok_json(&json!({ "ImagesDeleted": deleted, "SpaceReclaimed": freed })).await

@@ -4,12 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine_core::timestamp::{self, Nanos};
 use engine_runtime::Streams;
 use http::StatusCode;
 use tokio::sync::mpsc;
 
-use super::call::{Call, Done, Fail};
-use crate::clock::{self, Nanos};
+use super::call::{ApiError, ApiResult, Call};
 use crate::daemon::Daemon;
 use crate::daemon::container::Container;
 use crate::daemon::logfile::{Entry, Follower, files, find_tail, parse_line};
@@ -32,15 +32,15 @@ struct Wanted {
     tail: Option<usize>,
 }
 
-pub(super) async fn logs(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Done {
+pub(super) async fn logs(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let query = &call.query;
     if !query.flag("stdout") && !query.flag("stderr") {
-        return Err(Fail::bad("Bad parameters: you must choose at least one stream"));
+        return Err(ApiError::bad("Bad parameters: you must choose at least one stream"));
     }
     let container = d.containers.find(id)?;
     let time = |key: &str| match query.text(key) {
         "" | "0" => Ok(None),
-        text => clock::parse_unix(text).map(Some).ok_or_else(|| super::call::no_number(text)),
+        text => timestamp::parse_unix(text).map(Some).ok_or_else(|| super::call::invalid_number(text)),
     };
     let (tty, driver) = {
         let record = container.record();
@@ -57,7 +57,7 @@ pub(super) async fn logs(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Done
         tail: query.text("tail").parse().ok(),
     };
     if driver == "none" {
-        return Err(Fail::Refused(
+        return Err(ApiError::Status(
             StatusCode::NOT_IMPLEMENTED,
             "configured logging driver does not support reading".into(),
         ));
@@ -203,7 +203,8 @@ impl Sink<'_> {
             prefix = format!("{} ", entry.details);
         }
         if wanted.timestamps {
-            let time = clock::parse(&entry.time).map_or_else(|| entry.time.clone(), clock::rfc3339_padded);
+            let time =
+                timestamp::parse(&entry.time).map_or_else(|| entry.time.clone(), timestamp::rfc3339_padded);
             prefix = format!("{time} {prefix}");
         }
         if !wanted.tty {

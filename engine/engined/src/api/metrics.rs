@@ -5,12 +5,12 @@ use std::sync::Arc;
 use engine_http::{Exchange, Handler};
 use http::{Method, StatusCode};
 
-use super::call::{Call, Done};
+use super::call::{ApiResult, Call};
 use crate::daemon::Daemon;
 
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-pub(super) async fn metrics(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
+pub(super) async fn metrics(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     Ok(call.ex.reply(StatusCode::OK, TEXT, d.metrics().as_bytes()).await?)
 }
 

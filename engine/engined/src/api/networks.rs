@@ -4,16 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use engine_api::network::{NetworkConnect, NetworkCreate, NetworkDisconnect};
+use engine_core::filters::Filters;
+use engine_core::{Error, timestamp};
 use http::StatusCode;
 use serde_json::{Value, json};
 
-use super::call::{Call, Done, Fail};
-use super::images::blocking;
+use super::call::{ApiError, ApiResult, Call, blocking};
 use crate::clock;
 use crate::daemon::Daemon;
-use crate::daemon::error::Refusal;
 use crate::daemon::events::attributes;
-use crate::daemon::filters::Filters;
 use crate::daemon::networks::NetRecord;
 
 fn shown(d: &Daemon, network: &NetRecord, members: bool, call: &Call<'_>) -> Value {
@@ -37,7 +36,7 @@ fn shown(d: &Daemon, network: &NetRecord, members: bool, call: &Call<'_>) -> Val
     let mut shown = json!({
         "Name": network.name,
         "Id": network.id,
-        "Created": clock::rfc3339(network.created),
+        "Created": timestamp::rfc3339(network.created),
         "Scope": "local",
         "Driver": network.driver,
         "EnableIPv6": network.net.pool6.is_some(),
@@ -57,14 +56,16 @@ fn shown(d: &Daemon, network: &NetRecord, members: bool, call: &Call<'_>) -> Val
     shown
 }
 
-pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
+pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let filters = Filters::parse(call.query.text("filters"))?;
     filters.check(&["dangling", "driver", "id", "label", "name", "scope", "type"])?;
     if let Some(bad) = filters.values("type").find(|t| !matches!(*t, "custom" | "builtin")) {
-        return Err(Fail::bad(format!("invalid filter: 'type'='{bad}'")));
+        return Err(ApiError::bad(format!("invalid filter: 'type'='{bad}'")));
     }
     let dangling = filters.flag("dangling").map_err(|_| {
-        Fail::bad("invalid value for filter 'dangling', must be \"true\" (or \"1\"), or \"false\" (or \"0\")")
+        ApiError::bad(
+            "invalid value for filter 'dangling', must be \"true\" (or \"1\"), or \"false\" (or \"0\")",
+        )
     })?;
     let all: Vec<NetRecord> = d.networks.all().values().cloned().collect();
     let chosen: Vec<Value> = all
@@ -84,22 +85,22 @@ pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
     call.ok_json(&chosen).await
 }
 
-pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> Done {
+pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
     let verbose = call.query.text("verbose");
     if !matches!(verbose, "" | "0" | "1" | "t" | "f" | "T" | "F" | "true" | "false" | "True" | "False") {
-        return Err(Fail::bad(format!(
+        return Err(ApiError::bad(format!(
             "invalid value for verbose: {verbose}: strconv.ParseBool: parsing {verbose:?}: invalid syntax"
         )));
     }
     let scope = call.query.text("scope");
     if !matches!(scope, "" | "local") {
-        return Err(Fail::missing(format!("network {name} not found")));
+        return Err(ApiError::missing(format!("network {name} not found")));
     }
     let network = d.networks.find(name)?;
     call.ok_json(&shown(d, &network, true, call)).await
 }
 
-pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
+pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let asked: NetworkCreate = call.json().await?;
     d.networks.are_up().await;
     let daemon = d.clone();
@@ -109,25 +110,25 @@ pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
         Ok(made)
     })
     .await?;
-    d.tell_network(&made, "create", "");
+    d.emit_network(&made, "create", "");
     call.reply_json(StatusCode::CREATED, &json!({ "Id": made.id, "Warning": "" })).await
 }
 
-pub(super) async fn remove(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> Done {
+pub(super) async fn remove(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
     remove_one(d, name).await?;
     call.empty(StatusCode::NO_CONTENT).await
 }
 
-async fn remove_one(d: &Arc<Daemon>, name: &str) -> Result<(), Fail> {
+async fn remove_one(d: &Arc<Daemon>, name: &str) -> Result<(), ApiError> {
     let network = d.networks.find(name)?;
     if network.is_predefined() {
-        return Err(Fail::Refused(
+        return Err(ApiError::Status(
             StatusCode::FORBIDDEN,
             format!("{} is a pre-defined network and cannot be removed", network.name),
         ));
     }
     if !d.members(&network.id).is_empty() {
-        return Err(Fail::Refused(
+        return Err(ApiError::Status(
             StatusCode::FORBIDDEN,
             format!(
                 "error while removing network: network {} id {} has active endpoints",
@@ -142,11 +143,11 @@ async fn remove_one(d: &Arc<Daemon>, name: &str) -> Result<(), Fail> {
         daemon.apply_firewall()
     })
     .await?;
-    d.tell_network(&network, "destroy", "");
+    d.emit_network(&network, "destroy", "");
     Ok(())
 }
 
-pub(super) async fn connect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> Done {
+pub(super) async fn connect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
     let asked: NetworkConnect = call.json().await?;
     // The container first, as Docker looks.
     let container = d.containers.find(&asked.container)?;
@@ -154,13 +155,13 @@ pub(super) async fn connect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) ->
     call.empty(StatusCode::OK).await
 }
 
-pub(super) async fn disconnect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> Done {
+pub(super) async fn disconnect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
     let asked: NetworkDisconnect = call.json().await?;
     let container = match d.containers.find(&asked.container) {
         // By force, what is left of a container that is gone would go too; nothing ever is.
         Err(_) if asked.force && !asked.container.is_empty() => {
             d.networks.find(name)?;
-            return Err(Refusal::missing(format!("endpoint {} not found", asked.container)).into());
+            return Err(Error::missing(format!("endpoint {} not found", asked.container)).into());
         }
         found => found?,
     };
@@ -168,10 +169,10 @@ pub(super) async fn disconnect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str)
     call.empty(StatusCode::OK).await
 }
 
-pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
+pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let filters = Filters::parse(call.query.text("filters"))?;
     filters.check(&["label", "label!", "until"])?;
-    let until = super::prune::until(&filters)?;
+    let until = filters.until(clock::now())?;
     let all: Vec<NetRecord> = d.networks.all().values().cloned().collect();
     let mut gone = Vec::new();
     for network in all {
@@ -185,13 +186,7 @@ pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
             gone.push(network.name);
         }
     }
-    d.events.tell("network", "prune", "", attributes([("reclaimed", "0")]));
+    d.events.emit("network", "prune", "", attributes([("reclaimed", "0")]));
     let deleted = if gone.is_empty() { Value::Null } else { json!(gone) };
     call.ok_json(&json!({ "NetworksDeleted": deleted })).await
-}
-
-impl From<engine_net::NetError> for Fail {
-    fn from(error: engine_net::NetError) -> Fail {
-        Refusal::from(error).into()
-    }
 }

@@ -4,15 +4,28 @@
 
 use std::sync::Arc;
 
+use engine_core::Error;
 use engine_image::{Event, Sink};
 use http::StatusCode;
 use tokio::sync::mpsc;
 
-use super::call::{Call, Done};
-use crate::daemon::error::Refusal;
+use super::call::{ApiResult, Call};
 
 /// Events on their way to the client.
 const QUEUE: usize = 256;
+
+/// A failure in both its forms: as a status before the stream has begun, as its last object afterwards.
+pub(super) struct StreamError {
+    pub(super) error: Error,
+    pub(super) event: Event,
+}
+
+impl<E: Into<Error>> From<E> for StreamError {
+    fn from(error: E) -> StreamError {
+        let error: Error = error.into();
+        StreamError { event: Event::Error { message: error.message.clone(), code: None }, error }
+    }
+}
 
 /// Collects events for the client. Cheap to clone.
 #[derive(Clone)]
@@ -41,9 +54,9 @@ pub(super) async fn stream<F>(
     call: &mut Call<'_>,
     cancel: bool,
     work: impl FnOnce(Arc<Reporter>) -> F,
-) -> Done
+) -> ApiResult
 where
-    F: Future<Output = Result<(), Refusal>> + Send + 'static,
+    F: Future<Output = Result<(), StreamError>> + Send + 'static,
 {
     let (sender, mut events) = mpsc::channel(QUEUE);
     let mut task = tokio::spawn(work(Arc::new(Reporter(sender))));
@@ -55,7 +68,7 @@ where
         }
     };
     let Some(first) = first else {
-        finish(&mut task).await?;
+        finish(&mut task).await.map_err(|failed| failed.error)?;
         return Ok(call.ex.reply(StatusCode::OK, "application/json", b"").await?);
     };
     let mut reply = call.ex.stream(StatusCode::OK, "application/json").await?;
@@ -77,17 +90,16 @@ where
             }
         };
     }
-    if let Err(refusal) = finish(&mut task).await {
-        let event = refusal.event.clone().unwrap_or(Event::Error { message: refusal.message, code: None });
+    if let Err(StreamError { event, .. }) = finish(&mut task).await {
         reply.send(&line(&event)).await?;
     }
     Ok(reply.end().await?)
 }
 
-async fn finish(task: &mut tokio::task::JoinHandle<Result<(), Refusal>>) -> Result<(), Refusal> {
+async fn finish(task: &mut tokio::task::JoinHandle<Result<(), StreamError>>) -> Result<(), StreamError> {
     match task.await {
         Ok(done) => done,
-        Err(error) => Err(Refusal::internal(format!("the work failed: {error}"))),
+        Err(error) => Err(Error::internal(format!("the work failed: {error}")).into()),
     }
 }
 

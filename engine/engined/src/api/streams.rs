@@ -12,7 +12,7 @@ use http::StatusCode;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::call::{Call, Done, Fail, Query};
+use super::call::{ApiError, ApiResult, Call, Query};
 use super::detach::DetachKeys;
 use crate::daemon::Daemon;
 use crate::daemon::attach::Attached;
@@ -51,10 +51,10 @@ enum End {
     Left,
 }
 
-pub(super) async fn attach(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Done {
+pub(super) async fn attach(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     match attach_plain(d, call, id).await {
         // Docker has its connection in hand by then, and says what is wrong as text.
-        Err(Fail::Refused(status, message)) if !call.ex.answered() => {
+        Err(ApiError::Status(status, message)) if !call.ex.answered() => {
             // Docker's client shows the text only of a connection that ends.
             call.ex.last = true;
             Ok(call.ex.reply(status, RAW, format!("{message}\r\n").as_bytes()).await?)
@@ -63,7 +63,7 @@ pub(super) async fn attach(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Do
     }
 }
 
-async fn attach_plain(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Done {
+async fn attach_plain(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     // What belongs to the request is not input of the program.
     call.ex.body(1 << 20).await?;
     let query = &call.query;
@@ -91,20 +91,20 @@ impl Attaching {
         query: &Query,
         id: &str,
         asked: Streams,
-    ) -> Result<Attaching, Fail> {
-        let keys = DetachKeys::parse(query.text("detachKeys")).map_err(Fail::bad)?;
+    ) -> Result<Attaching, ApiError> {
+        let keys = DetachKeys::parse(query.text("detachKeys")).map_err(ApiError::bad)?;
         let container = d.containers.find(id)?;
         let (tty, paused, restarting, open_stdin) = {
             let record = container.record();
             (record.config.tty, record.state.paused, record.state.restarting, record.config.open_stdin)
         };
         if paused {
-            return Err(Fail::conflict(format!(
+            return Err(ApiError::conflict(format!(
                 "container {id} is paused, unpause the container before attach"
             )));
         }
         if restarting {
-            return Err(Fail::conflict(format!(
+            return Err(ApiError::conflict(format!(
                 "container {id} is restarting, wait until the container is running"
             )));
         }
@@ -116,7 +116,7 @@ impl Attaching {
     }
 
     /// Joins the connection and the program until one of them ends.
-    pub(super) async fn carry(self, d: &Arc<Daemon>, mut raw: Raw) -> Done {
+    pub(super) async fn carry(self, d: &Arc<Daemon>, mut raw: Raw) -> ApiResult {
         let Attaching { container, streams, joint, live, logs, attached } = self;
         if logs {
             raw.head.wait().await;
@@ -125,7 +125,7 @@ impl Attaching {
             }
             super::logs::replay(&container, &mut raw.writer, streams, joint.tty).await?;
         }
-        d.tell_container(&container, "attach");
+        d.emit_container(&container, "attach");
         let Some(attached) = attached else { return Ok(raw.writer.shutdown().await?) };
         let session = match attached {
             Attached::Now(session) => session,
@@ -166,12 +166,12 @@ async fn pump_with(
     raw: Raw,
     joint: Joint,
     early: Vec<u8>,
-) -> Done {
+) -> ApiResult {
     if !early.is_empty() && joint.stdin {
         session.input.write(&early).await?;
     }
     if let End::Detached = pump(session, raw, joint).await {
-        d.tell_container(container, "detach");
+        d.emit_container(container, "detach");
     }
     Ok(())
 }
@@ -256,21 +256,21 @@ pub(super) async fn send(
     writer.flush().await
 }
 
-pub(super) async fn exec_create(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Done {
+pub(super) async fn exec_create(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let config: ExecConfig = call.json().await?;
     if config.cmd.is_empty() {
-        return Err(Fail::bad("No exec command specified"));
+        return Err(ApiError::bad("No exec command specified"));
     }
     let container = d.containers.find(id)?;
     let session = d.create_exec(&container, id, config)?;
     call.reply_json(StatusCode::CREATED, &json!({ "Id": session.id })).await
 }
 
-pub(super) async fn exec_start(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Done {
+pub(super) async fn exec_start(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let start: ExecStart = call.json().await?;
     let console_size = start.console_size.filter(|_| call.at_least(42));
     if console_size.is_some() && !start.tty {
-        return Err(Fail::bad("console size is only supported when TTY is enabled"));
+        return Err(ApiError::bad("console size is only supported when TTY is enabled"));
     }
     let session = d.find_exec(id)?;
     let container = d.check_exec_start(&session)?;
@@ -290,16 +290,16 @@ pub(super) async fn exec_start(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -
     // The end comes by the streams as well, so some are always read.
     let silent = !streams.stdout && !streams.stderr;
     let wanted = if silent { Streams { stdin: streams.stdin, ..Streams::OUTPUT } } else { streams };
-    let keys = DetachKeys::parse(&config.detach_keys).map_err(Fail::bad)?;
+    let keys = DetachKeys::parse(&config.detach_keys).map_err(ApiError::bad)?;
     // Frames are as the start says, which need not be what the session is; Docker's Python SDK counts on it.
     let joint = Joint { tty: start.tty, stdin: streams.stdin, silent, keys: config.tty.then_some(keys) };
     let upgraded = if !start.tty && call.at_least(42) { MULTIPLEXED } else { RAW };
     let mut raw = hijack(call, upgraded).await?;
     let stream = match d.start_exec(&container, &session, wanted).await {
         Ok(stream) => stream,
-        Err(refusal) => {
+        Err(error) => {
             // Docker says it in the stream, as the program's output.
-            let text = format!("{}\r\n", refusal.message);
+            let text = format!("{}\r\n", error.message);
             raw.head.wait().await;
             send(&mut raw.writer, 1, text.as_bytes(), start.tty).await?;
             return Ok(raw.writer.shutdown().await?);
@@ -315,7 +315,7 @@ async fn run_exec(
     stream: SessionStream,
     raw: Raw,
     joint: Joint,
-) -> Done {
+) -> ApiResult {
     // The exit code must be known when the client sees the end of the stream: it is noted first.
     let noting = Noting { d: d.clone(), container: container.clone(), session: session.clone() };
     if !matches!(pump_noting(stream, raw, joint, &noting).await, End::Exited(_)) {
@@ -374,12 +374,12 @@ async fn pump_noting(session: SessionStream, raw: Raw, joint: Joint, noting: &No
     end
 }
 
-pub(super) async fn exec_inspect(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Done {
+pub(super) async fn exec_inspect(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let session = d.find_exec(id)?;
     call.ok_json(&session.json()).await
 }
 
-fn size(call: &Call<'_>) -> Result<(u16, u16), Fail> {
+fn size(call: &Call<'_>) -> Result<(u16, u16), ApiError> {
     let read = |side: &str, key: &str| {
         let text = call.query.text(key);
         let digits = text.strip_prefix('-').unwrap_or(text);
@@ -388,30 +388,30 @@ fn size(call: &Call<'_>) -> Result<(u16, u16), Fail> {
             Err(_) if digits.is_empty() || !digits.bytes().all(|b| b.is_ascii_digit()) => "invalid syntax",
             Err(_) => "value out of range",
         };
-        Err(Fail::bad(format!("invalid resize {side} {text:?}: {problem}")))
+        Err(ApiError::bad(format!("invalid resize {side} {text:?}: {problem}")))
     };
     Ok((read("height", "h")?, read("width", "w")?))
 }
 
-pub(super) async fn resize(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Done {
+pub(super) async fn resize(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let (rows, columns) = size(call)?;
     let container = d.containers.find(id)?;
     let program = container
         .program()
-        .ok_or_else(|| Fail::conflict(format!("Container {} is not running", container.id)))?;
-    program.resize(None, rows, columns).await.map_err(|e| Fail::internal(e.to_string()))?;
+        .ok_or_else(|| ApiError::conflict(format!("Container {} is not running", container.id)))?;
+    program.resize(None, rows, columns).await.map_err(|e| ApiError::internal(e.to_string()))?;
     let (h, w) = (rows.to_string(), columns.to_string());
-    d.tell_container_with(&container, "resize", &[("height", &h), ("width", &w)]);
+    d.emit_container_with(&container, "resize", &[("height", &h), ("width", &w)]);
     call.empty(StatusCode::OK).await
 }
 
-pub(super) async fn exec_resize(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Done {
+pub(super) async fn exec_resize(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let (rows, columns) = size(call)?;
     let session = d.find_exec(id)?;
     let container = d.containers.find(&session.container)?;
     let program = container
         .program()
-        .ok_or_else(|| Fail::conflict(format!("Container {} is not running", container.id)))?;
-    program.resize(Some(id), rows, columns).await.map_err(|e| Fail::internal(e.to_string()))?;
+        .ok_or_else(|| ApiError::conflict(format!("Container {} is not running", container.id)))?;
+    program.resize(Some(id), rows, columns).await.map_err(|e| ApiError::internal(e.to_string()))?;
     call.empty(StatusCode::OK).await
 }

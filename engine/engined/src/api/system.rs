@@ -1,14 +1,14 @@
-//! What the engine says about itself: ping, version, info; and that there is no swarm.
+//! What the engine says about itself: ping, version, info, plugins.
 
 use engine_api::{API_VERSION, MIN_API_VERSION};
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
-use super::call::{Call, Done, Fail};
+use super::call::{ApiError, ApiResult, Call};
 use crate::daemon::Daemon;
 use crate::version;
 
-pub(super) async fn ping(call: &mut Call<'_>) -> Done {
+pub(super) async fn ping(_: &Daemon, call: &mut Call<'_>) -> ApiResult {
     call.ex.set_header("builder-version", "1");
     call.ex.set_header("swarm", "inactive");
     call.ex.set_header("cache-control", "no-cache, no-store, must-revalidate");
@@ -17,7 +17,7 @@ pub(super) async fn ping(call: &mut Call<'_>) -> Done {
     Ok(call.ex.reply(StatusCode::OK, "text/plain; charset=utf-8", body).await?)
 }
 
-pub(super) async fn version(daemon: &Daemon, call: &mut Call<'_>) -> Done {
+pub(super) async fn version(daemon: &Daemon, call: &mut Call<'_>) -> ApiResult {
     let built = version::build_time();
     let kernel = crate::daemon::host::kernel_version();
     let mut body = json!({
@@ -53,7 +53,7 @@ pub(super) async fn version(daemon: &Daemon, call: &mut Call<'_>) -> Done {
     call.ok_json(&body).await
 }
 
-pub(super) async fn info(daemon: &Daemon, call: &mut Call<'_>) -> Done {
+pub(super) async fn info(daemon: &Daemon, call: &mut Call<'_>) -> ApiResult {
     let mut body = daemon.info(call.version);
     if !call.at_least(42) {
         // Clients of those days read them.
@@ -69,21 +69,16 @@ fn extend(body: &mut Value, more: Value) {
     }
 }
 
-/// The parts of the API that need a swarm.
-pub(super) fn is_swarm(area: &str) -> bool {
-    matches!(area, "swarm" | "nodes" | "services" | "tasks" | "secrets" | "configs")
+/// A CORS preflight, whose headers every reply has.
+pub(super) async fn options(_: &Daemon, call: &mut Call<'_>) -> ApiResult {
+    call.empty(StatusCode::OK).await
 }
 
-/// Docker's words on an engine that is in no swarm. Making or joining one is not served.
-pub(super) fn swarm(area: &str, method: &Method, parts: &[&str]) -> Fail {
-    let text = match (area, method.as_str(), parts.get(1).copied()) {
-        ("swarm", "POST", Some("leave")) => "This node is not part of a swarm",
-        ("swarm", "POST", Some("init" | "join")) => {
-            "This engine does not serve swarm mode. Use fleet units to run containers across machines."
-        }
-        _ => {
-            "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect this node to swarm and try again."
-        }
-    };
-    Fail::Refused(StatusCode::SERVICE_UNAVAILABLE, text.into())
+pub(super) async fn plugins(_: &Daemon, call: &mut Call<'_>) -> ApiResult {
+    call.ok_json(&[(); 0]).await
+}
+
+pub(super) async fn plugin(_: &Daemon, _: &mut Call<'_>, path: &str) -> ApiResult {
+    let name = path.split('/').next().unwrap_or(path);
+    Err(ApiError::missing(format!("plugin \"{name}\" not found")))
 }

@@ -3,24 +3,25 @@
 use std::io::Write;
 use std::sync::Arc;
 
+use engine_core::Error;
 use engine_image::pipe::{pipe, pipe_out};
-use engine_image::registry::Auth;
 use engine_image::{Event, ImageError, ImportOptions, Platform, Sink};
 use http::StatusCode;
 use tokio::io::AsyncReadExt;
 
-use super::call::{Call, Done, Fail};
+use super::call::{ApiError, ApiResult, Call};
 use super::progress;
 use crate::daemon::Daemon;
-use crate::daemon::error::Refusal;
 
 /// Bodies are handed on in pieces of this size.
 const PIECE: usize = 256 * 1024;
 
 /// The request's body for code that blocks. Ends broken if the client goes away in the middle.
-pub(super) async fn body_pipe(call: &mut Call<'_>) -> Result<engine_image::pipe::PipeReader, Fail> {
+pub(super) async fn body_pipe(call: &mut Call<'_>) -> Result<engine_image::pipe::PipeReader, ApiError> {
     let (sender, reader) = pipe();
-    let Some(mut body) = call.ex.take_body().await? else { return Err(Fail::bad("the request has no body")) };
+    let Some(mut body) = call.ex.take_body().await? else {
+        return Err(ApiError::bad("the request has no body"));
+    };
     // Ends with the body, or when the reader is dropped.
     tokio::spawn(async move {
         let mut buffer = vec![0; PIECE];
@@ -42,7 +43,7 @@ pub(super) async fn body_pipe(call: &mut Call<'_>) -> Result<engine_image::pipe:
 }
 
 /// A file from the net for code that blocks. Ends broken if it does not come whole.
-pub(super) async fn url_pipe(d: &Daemon, url: &str) -> Result<engine_image::pipe::PipeReader, Fail> {
+pub(super) async fn url_pipe(d: &Daemon, url: &str) -> Result<engine_image::pipe::PipeReader, ApiError> {
     let mut download = d.registry().download(url).await?;
     let (sender, reader) = pipe();
     let url = url.to_owned();
@@ -63,25 +64,34 @@ pub(super) async fn url_pipe(d: &Daemon, url: &str) -> Result<engine_image::pipe
     Ok(reader)
 }
 
-pub(super) async fn load(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
+pub(super) async fn load(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let quiet = call.query.flag_or("quiet", true);
     let archive = body_pipe(call).await?;
     let d = d.clone();
     progress::stream(call, false, |sink| async move {
         let loading = d.clone();
         let reporter = sink.clone();
-        let work = move || loading.store.load(archive, quiet, &*sink).map_err(Refusal::from);
-        match tokio::task::spawn_blocking(work).await.map_err(|e| Refusal::internal(e.to_string()))? {
-            Ok(ids) => ids.into_iter().for_each(|id| d.tell_image("load", &id, &id.to_string())),
+        let work = move || loading.store.load(archive, quiet, &*sink).map_err(Error::from);
+        match tokio::task::spawn_blocking(work).await.map_err(|e| Error::internal(e.to_string()))? {
+            Ok(ids) => ids.into_iter().for_each(|id| d.emit_image("load", &id, &id.to_string())),
             // Part of the stream even when nothing came before it, where clients look for it.
-            Err(refusal) => reporter.event(Event::Error { message: refusal.message, code: None }),
+            Err(error) => reporter.event(Event::Error { message: error.message, code: None }),
         }
         Ok(())
     })
     .await
 }
 
-pub(super) async fn save(d: &Arc<Daemon>, call: &mut Call<'_>, names: Vec<String>) -> Done {
+pub(super) async fn save_one(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
+    save(d, call, vec![name.to_owned()]).await
+}
+
+pub(super) async fn save_many(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
+    let names = call.query.all("names").map(str::to_owned).collect();
+    save(d, call, names).await
+}
+
+async fn save(d: &Arc<Daemon>, call: &mut Call<'_>, names: Vec<String>) -> ApiResult {
     let items = d.store.plan_save(&names)?;
     let (mut out, mut pieces) = pipe_out();
     let store = d.store.clone();
@@ -93,7 +103,7 @@ pub(super) async fn save(d: &Arc<Daemon>, call: &mut Call<'_>, names: Vec<String
         Err(error) => out.fail(std::io::Error::other(error.report())),
     });
     for id in ids {
-        d.tell_image("save", &id, &id.to_string());
+        d.emit_image("save", &id, &id.to_string());
     }
     let mut reply = call.ex.stream(StatusCode::OK, "application/x-tar").await?;
     while let Some(piece) = pieces.recv().await {
@@ -103,12 +113,12 @@ pub(super) async fn save(d: &Arc<Daemon>, call: &mut Call<'_>, names: Vec<String
     Ok(reply.end().await?)
 }
 
-pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
+pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     if !call.query.text("fromImage").is_empty() {
         return pull(d, call).await;
     }
     match call.query.text("fromSrc") {
-        "" => Err(Fail::bad("name or fromSrc must be given")),
+        "" => Err(ApiError::bad("name or fromSrc must be given")),
         "-" => import(d, call, "-").await,
         source => {
             // A bare name is meant as http, as Docker has it.
@@ -118,7 +128,7 @@ pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
     }
 }
 
-async fn import(d: &Arc<Daemon>, call: &mut Call<'_>, source: &str) -> Done {
+async fn import(d: &Arc<Daemon>, call: &mut Call<'_>, source: &str) -> ApiResult {
     let (repo, tag) = (call.query.text("repo").to_owned(), call.query.text("tag").to_owned());
     let reference = match repo.as_str() {
         "" => None,
@@ -132,25 +142,25 @@ async fn import(d: &Arc<Daemon>, call: &mut Call<'_>, source: &str) -> Done {
         text => Some(Platform::parse(text)?),
     };
     if platform.as_ref().is_some_and(|platform| platform.os != "linux") {
-        return Err(Fail::bad("operating system is not supported"));
+        return Err(ApiError::bad("operating system is not supported"));
     }
     let options = ImportOptions { reference: reference.clone(), comment: message, config, platform };
     let tree = if source == "-" { body_pipe(call).await? } else { url_pipe(d, source).await? };
     let d = d.clone();
     progress::stream(call, false, |sink| async move {
         let importing = d.clone();
-        let work = move || importing.store.import(tree, &options, &*sink as &dyn Sink).map_err(Refusal::from);
-        let id = tokio::task::spawn_blocking(work).await.map_err(|e| Refusal::internal(e.to_string()))??;
+        let work = move || importing.store.import(tree, &options, &*sink as &dyn Sink).map_err(Error::from);
+        let id = tokio::task::spawn_blocking(work).await.map_err(|e| Error::internal(e.to_string()))??;
         if let Some(reference) = reference {
-            d.tell_image("tag", &id, &reference.familiar_name());
+            d.emit_image("tag", &id, &reference.familiar_name());
         }
-        d.tell_image("import", &id, &id.to_string());
+        d.emit_image("import", &id, &id.to_string());
         Ok(())
     })
     .await
 }
 
-async fn pull(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
+async fn pull(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let (name, tag) = (call.query.text("fromImage"), call.query.text("tag"));
     let reference = engine_image::reference::with_tag_or_digest(name, tag).map_err(ImageError::from)?;
     // A bare name means all its tags.
@@ -160,9 +170,9 @@ async fn pull(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
         text => Some(Platform::parse(text)?),
     };
     if reference.domain() == "docker.io" && reference.path() == "library/scratch" {
-        return Err(Fail::bad("'scratch' is a reserved name"));
+        return Err(ApiError::bad("'scratch' is a reserved name"));
     }
-    let auth = auth_of(call);
+    let auth = call.registry_auth();
     let d = d.clone();
     progress::stream(call, true, |sink| async move {
         let sink: Arc<dyn Sink> = sink;
@@ -175,25 +185,20 @@ async fn pull(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
             }
         };
         for (reference, id) in pulled {
-            d.tell_image("pull", &id, &reference.to_string());
+            d.emit_image("pull", &id, &reference.to_string());
         }
         Ok(())
     })
     .await
 }
 
-/// The credentials a client sends along.
-fn auth_of(call: &Call<'_>) -> Auth {
-    Auth::from_header(call.ex.head.header("x-registry-auth").unwrap_or_default())
-}
-
-pub(super) async fn push(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> Done {
+pub(super) async fn push(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
     let reference = match call.query.text("tag") {
         "" => engine_image::Reference::parse(name),
         tag => engine_image::reference::with_optional_tag(name, tag),
     };
     let reference = reference.map_err(ImageError::from)?;
-    let auth = auth_of(call);
+    let auth = call.registry_auth();
     let d = d.clone();
     progress::stream(call, true, |sink| async move {
         let sink: Arc<dyn Sink> = sink;
@@ -204,46 +209,11 @@ pub(super) async fn push(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> Do
             let push = registry.push(&pushing.store, &target, &auth, &sink);
             tokio::runtime::Handle::current().block_on(push)
         };
-        tokio::task::spawn_blocking(work).await.map_err(|e| Refusal::internal(e.to_string()))??;
+        tokio::task::spawn_blocking(work).await.map_err(|e| Error::internal(e.to_string()))??;
         if let Some(id) = d.store.resolve(&reference) {
-            d.tell_image("push", &id, &reference.to_string());
+            d.emit_image("push", &id, &reference.to_string());
         }
         Ok(())
     })
     .await
-}
-
-/// `GET /distribution/NAME/json`
-pub(super) async fn distribution(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> Done {
-    let reference = engine_image::Reference::parse(name).map_err(ImageError::from)?;
-    let auth = auth_of(call);
-    let found = d.registry().resolve(&reference, &auth).await?;
-    let platforms: Vec<serde_json::Value> = found
-        .platforms
-        .iter()
-        .map(|p| {
-            let mut shown = serde_json::json!({ "architecture": p.architecture, "os": p.os });
-            if !p.variant.is_empty() {
-                shown["variant"] = p.variant.clone().into();
-            }
-            shown
-        })
-        .collect();
-    let body = serde_json::json!({
-        "Descriptor": {
-            "mediaType": found.media_type,
-            "digest": found.digest.to_string(),
-            "size": found.size,
-        },
-        "Platforms": platforms,
-    });
-    call.ok_json(&body).await
-}
-
-pub(super) async fn login(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
-    let body = call.ex.body(1 << 20).await?;
-    let auth = Auth::from_json(&body).map_err(|e| Fail::bad(format!("invalid JSON: {e}")))?;
-    let login = d.registry().login(&auth).await?;
-    let body = serde_json::json!({ "Status": login.status, "IdentityToken": login.identity_token });
-    call.ok_json(&body).await
 }

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use engine_core::Error;
+use engine_core::filters::Filters;
 use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::call::{Call, Done, Fail};
-use crate::daemon::Daemon;
+use super::call::{ApiError, ApiResult, Call};
 use crate::daemon::events::attributes;
-use crate::daemon::filters::Filters;
-use crate::daemon::names;
 use crate::daemon::volumes::Volume;
+use crate::daemon::{Daemon, random};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename(deserialize = "volume.CreateOptions"), rename_all = "PascalCase", default)]
@@ -23,31 +23,31 @@ struct Create {
     labels: Option<BTreeMap<String, String>>,
 }
 
-pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
+pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let body: Create = call.json().await?;
     if !matches!(body.driver.as_str(), "" | "local") {
-        let name = if body.name.is_empty() { names::new_id() } else { body.name };
-        return Err(Fail::missing(format!(
+        let name = if body.name.is_empty() { random::id() } else { body.name };
+        return Err(ApiError::missing(format!(
             "create {name}: error looking up volume plugin {0}: plugin \"{0}\" not found",
             body.driver
         )));
     }
     if body.name.len() == 1 {
-        return Err(Fail::bad(format!(
+        return Err(ApiError::bad(format!(
             "create {}: volume name is too short, names should be at least two alphanumeric characters",
             body.name
         )));
     }
     let wanted =
         Volume { name: body.name, labels: body.labels, options: body.driver_opts, ..Volume::default() };
-    let (volume, new) = d.volumes.create(wanted).map_err(crate::daemon::error::Refusal::from)?;
+    let (volume, new) = d.volumes.create(wanted).map_err(Error::from)?;
     if new {
-        d.events.tell("volume", "create", &volume.name, attributes([("driver", "local")]));
+        d.events.emit("volume", "create", &volume.name, attributes([("driver", "local")]));
     }
     call.reply_json(StatusCode::CREATED, &volume.json(d.volumes.root())).await
 }
 
-pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
+pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let filters = Filters::parse(call.query.text("filters"))?;
     filters.check(&["dangling", "driver", "label", "name"])?;
     let dangling = filters.flag("dangling")?;
@@ -67,27 +67,28 @@ pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
     call.ok_json(&json!({ "Volumes": chosen, "Warnings": null })).await
 }
 
-pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> Done {
-    let volume = d.volumes.get(name).ok_or_else(|| Fail::missing(format!("get {name}: no such volume")))?;
+pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
+    let volume =
+        d.volumes.get(name).ok_or_else(|| ApiError::missing(format!("get {name}: no such volume")))?;
     call.ok_json(&volume.json(d.volumes.root())).await
 }
 
-pub(super) async fn remove(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> Done {
+pub(super) async fn remove(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
     let force = call.query.flag("force");
     d.finish_removals(|record| record.mounts.iter().any(|m| m.kind == "volume" && m.name == name)).await;
     let users = d.users_of_volume(name);
     if !users.is_empty() {
-        return Err(Fail::conflict(format!("remove {name}: volume is in use - [{}]", users.join(", "))));
+        return Err(ApiError::conflict(format!("remove {name}: volume is in use - [{}]", users.join(", "))));
     }
     match d.volumes.remove(name) {
-        Ok(()) => d.tell_volume_destroyed(name),
+        Ok(()) => d.emit_volume_destroyed(name),
         Err(crate::daemon::volumes::VolumeError::Missing(_)) if force => {}
-        Err(error) => return Err(crate::daemon::error::Refusal::from(error).into()),
+        Err(error) => return Err(Error::from(error).into()),
     }
     call.empty(StatusCode::NO_CONTENT).await
 }
 
-pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
+pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let filters = Filters::parse(call.query.text("filters"))?;
     filters.check(&["all", "label", "label!"])?;
     let all = filters.flag("all")?.unwrap_or(false) || !call.at_least(42);
@@ -102,16 +103,16 @@ pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> Done {
             if !wanted || !d.users_of_volume(&volume.name).is_empty() {
                 continue;
             }
-            let size = crate::daemon::usage::folder_size(&d.volumes.data_dir(&volume.name));
+            let size = crate::daemon::volumes::directory_size(&d.volumes.data_dir(&volume.name));
             if d.volumes.remove(&volume.name).is_ok() {
-                d.tell_volume_destroyed(&volume.name);
+                d.emit_volume_destroyed(&volume.name);
                 freed += size;
                 gone.push(volume.name);
             }
         }
-        d.events.tell("volume", "prune", "", attributes([("reclaimed", &freed.to_string())]));
+        d.events.emit("volume", "prune", "", attributes([("reclaimed", &freed.to_string())]));
         json!({ "VolumesDeleted": gone, "SpaceReclaimed": freed })
     });
-    let body = pruned.await.map_err(|e| Fail::internal(e.to_string()))?;
+    let body = pruned.await.map_err(|e| ApiError::internal(e.to_string()))?;
     call.reply_json(StatusCode::OK, &body).await
 }

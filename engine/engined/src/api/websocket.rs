@@ -13,7 +13,7 @@ use sha1::{Digest, Sha1};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Mutex;
 
-use super::call::{Call, Done, Fail};
+use super::call::{ApiError, ApiResult, Call};
 use super::streams::{Attaching, Raw};
 use crate::daemon::Daemon;
 
@@ -32,7 +32,7 @@ const PONG: u8 = 10;
 /// What a connection that ends well is closed with: 1000.
 const NORMAL: [u8; 2] = [0x03, 0xe8];
 
-pub(super) async fn attach(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Done {
+pub(super) async fn attach(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let streams = {
         let asked = |name: &str| call.query.flag(name) || !call.at_least(42);
         Streams { stdin: asked("stdin"), stdout: asked("stdout"), stderr: asked("stderr") }
@@ -41,7 +41,7 @@ pub(super) async fn attach(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Do
     let key = call.ex.head.header("sec-websocket-key").unwrap_or_default().trim().to_owned();
     let upgrades = call.ex.head.header("upgrade").is_some_and(|u| u.eq_ignore_ascii_case("websocket"));
     if key.is_empty() || !upgrades {
-        return Err(Fail::bad("this is no WebSocket handshake: Upgrade or Sec-WebSocket-Key is missing"));
+        return Err(ApiError::bad("this is no WebSocket handshake: Upgrade or Sec-WebSocket-Key is missing"));
     }
     attaching.joint.tty = true;
     // Text it was before 1.28, whatever the bytes.

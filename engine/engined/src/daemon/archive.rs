@@ -8,6 +8,7 @@ use std::io::{BufRead, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
+use engine_core::{Error, Result, mounts, timestamp};
 use engine_image::Writable;
 use engine_image::archive::{
     ExtractOptions, NoWatch, PackMode, Reader, Writer, decompress, extract, pack, pack_entry,
@@ -18,10 +19,7 @@ use serde_json::{Value, json};
 
 use super::Daemon;
 use super::container::Container;
-use super::error::{Refusal, Result};
-use super::mounts;
 use super::spec::file_mount;
-use crate::clock;
 
 /// Longest passwd or group file that is read.
 const LONGEST_LIST: u64 = 1 << 20;
@@ -50,7 +48,7 @@ impl PathStat {
             "name": self.name,
             "size": self.size,
             "mode": go_mode(self.mode),
-            "mtime": clock::rfc3339(self.mtime),
+            "mtime": timestamp::rfc3339(self.mtime),
             "linkTarget": self.link_target,
         })
     }
@@ -96,7 +94,7 @@ impl Daemon {
             };
         }
         let writable = self.store.writable(&container.id);
-        let writable = writable.ok_or_else(|| Refusal::internal("the container's file system is gone"))?;
+        let writable = writable.ok_or_else(|| Error::internal("the container's file system is gone"))?;
         Ok(engine_runtime::mount_root(&writable_root(&writable), &self.kept_mounts(container), &place)?)
     }
 
@@ -163,39 +161,39 @@ impl Daemon {
         let folder = match open_dir(&root, Path::new(&absolute)) {
             Ok(folder) => folder,
             Err(e) if e.raw_os_error() == Some(libc::ENOTDIR) => {
-                return Err(Refusal::bad("extraction point is not a directory"));
+                return Err(Error::bad("extraction point is not a directory"));
             }
             Err(e) => return Err(not_found(&e, path, shown)),
         };
         check_writable(&root, folder.as_fd(), container.record().host.readonly_rootfs)?;
-        let (_, plain) = decompress(archive).map_err(|e| Refusal::bad(e.to_string()))?;
+        let (_, plain) = decompress(archive).map_err(|e| Error::bad(e.to_string()))?;
         let user = container.record().config.user.clone();
         // Without a user of the container's, the archive says whose the files are.
         let owner = if as_user && !user.is_empty() { Some(owner_in(&root, &user)?) } else { None };
         let options = ExtractOptions { keep_folders, owner, ..ExtractOptions::default() };
         extract(folder.as_fd(), &mut Reader::new(plain, NoWatch), &options).map_err(|e| {
             // A folder in place of a file, or the reverse, is the client's mistake.
-            if keep_folders { Refusal::bad(e.to_string()) } else { Refusal::internal(e.to_string()) }
+            if keep_folders { Error::bad(e.to_string()) } else { Error::internal(e.to_string()) }
         })?;
-        self.tell_container(container, "extract-to-dir");
+        self.emit_container(container, "extract-to-dir");
         Ok(())
     }
 
     /// The whole file system, without volumes.
     pub(crate) fn export(&self, container: &Container, out: impl Write) -> Result<()> {
         let writable = self.store.writable(&container.id);
-        let writable = writable.ok_or_else(|| Refusal::internal("the container's file system is gone"))?;
+        let writable = writable.ok_or_else(|| Error::internal("the container's file system is gone"))?;
         let tree = self.store.view(&writable)?;
         let mut tar = Writer::new(out);
         pack(tree.as_fd(), PackMode::Tree, &mut tar)?;
         tar.finish()?;
-        self.tell_container(container, "export");
+        self.emit_container(container, "export");
         Ok(())
     }
 
     pub(crate) fn changes(&self, container: &Container) -> Result<Vec<Value>> {
         let writable = self.store.writable(&container.id);
-        let writable = writable.ok_or_else(|| Refusal::internal("the container's file system is gone"))?;
+        let writable = writable.ok_or_else(|| Error::internal("the container's file system is gone"))?;
         let changes = self.store.changes(&writable)?;
         let kind = |k: engine_image::ChangeKind| match k {
             engine_image::ChangeKind::Modified => 0,
@@ -234,13 +232,13 @@ fn check_writable(root: &SafeRoot, folder: BorrowedFd<'_>, readonly_rootfs: bool
         |fd: BorrowedFd<'_>| rustix::fs::fstat(fd).map(|stat| stat.st_dev).map_err(std::io::Error::from);
     if device(folder)? == device(top.as_fd())? {
         return match readonly_rootfs {
-            true => Err(Refusal::forbidden("container rootfs is marked read-only")),
+            true => Err(Error::forbidden("container rootfs is marked read-only")),
             false => Ok(()),
         };
     }
     let mount = rustix::fs::fstatvfs(folder).map_err(std::io::Error::from)?;
     match mount.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY) {
-        true => Err(Refusal::forbidden("mounted volume is marked read-only")),
+        true => Err(Error::forbidden("mounted volume is marked read-only")),
         false => Ok(()),
     }
 }
@@ -255,7 +253,7 @@ fn owner_in(root: &SafeRoot, user: &str) -> Result<(u32, u32)> {
         text
     };
     let found = engine_shim::user::owner(user, &text("/etc/passwd"), &text("/etc/group"));
-    found.map_err(Refusal::internal)
+    found.map_err(Error::internal)
 }
 
 /// A path in a container as a client writes it. A slash or a dot at its end says: what a link leads to.
@@ -281,13 +279,13 @@ impl Asked {
     }
 }
 
-fn not_found(error: &std::io::Error, path: &str, shown: &str) -> Refusal {
+fn not_found(error: &std::io::Error, path: &str, shown: &str) -> Error {
     match error.raw_os_error() {
-        Some(libc::ENOTDIR) => Refusal::internal(format!("lstat {path}: not a directory")),
+        Some(libc::ENOTDIR) => Error::internal(format!("lstat {path}: not a directory")),
         Some(libc::ENOENT | libc::ELOOP) => {
-            Refusal::missing(format!("Could not find the file {path} in container {shown}"))
+            Error::missing(format!("Could not find the file {path} in container {shown}"))
         }
-        _ => Refusal::internal(format!("{path}: {error}")),
+        _ => Error::internal(format!("{path}: {error}")),
     }
 }
 

@@ -2,11 +2,11 @@
 
 use std::sync::Mutex;
 
+use engine_core::Result;
 use engine_runtime::{SessionStream, Streams};
 use tokio::sync::oneshot;
 
 use super::container::Container;
-use super::error::Result;
 
 /// Clients waiting for the program to be there. They are served before it runs its first instruction.
 #[derive(Default)]

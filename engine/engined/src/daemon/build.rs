@@ -4,16 +4,17 @@ use std::sync::{Arc, Mutex};
 
 use engine_api::host_config::{HostConfig, Ulimit};
 use engine_build::{BoxFuture, BuildOptions, Fetched, Host, KeptStep, RunStep, StepOutput, StepStream};
+use engine_core::record::Record;
+use engine_core::{Error, Result, names, settings};
 use engine_image::registry::AuthConfigs;
 use engine_image::{Event, ImageId, Platform, Reference, RunConfig, Sink, Writable};
 use engine_runtime::spec::{Log, Rootfs};
 use engine_runtime::{Chunk, Streams};
 use tokio::io::AsyncWriteExt;
 
-use super::Daemon;
-use super::container::{Container, Record};
-use super::error::{Refusal, Result};
-use super::{host, settings, spec};
+use super::container::Container;
+use super::host::{self, LocalSystem};
+use super::{Daemon, spec};
 
 /// The engine as one build sees it.
 pub(crate) struct BuildHost {
@@ -32,11 +33,11 @@ impl BuildHost {
 impl Host for BuildHost {
     fn run(&self, step: RunStep, output: StepOutput) -> BoxFuture<'_, Result<i64, String>> {
         let daemon = self.daemon.clone();
-        Box::pin(async move { daemon.run_step(step, output).await.map_err(|refusal| refusal.message) })
+        Box::pin(async move { daemon.run_step(step, output).await.map_err(|error| error.message) })
     }
 
     fn keep(&self, step: KeptStep) -> std::result::Result<(), String> {
-        self.daemon.keep_step(step).map_err(|refusal| refusal.message)
+        self.daemon.keep_step(step).map_err(|error| error.message)
     }
 
     fn pull<'a>(
@@ -86,14 +87,14 @@ impl Host for BuildHost {
     }
 
     fn image_event(&self, action: &str, image: &ImageId, name: &str) {
-        self.daemon.tell_image(action, image, name);
+        self.daemon.emit_image(action, image, name);
     }
 
     fn container_event(&self, action: &str, id: &str, config: &RunConfig) {
         let mut attributes = config.labels.clone().unwrap_or_default();
         attributes.insert("image".into(), config.image.clone());
-        attributes.insert("name".into(), super::names::short(id).to_owned());
-        self.daemon.events.tell("container", action, id, attributes);
+        attributes.insert("name".into(), names::short(id).to_owned());
+        self.daemon.events.emit("container", action, id, attributes);
     }
 }
 
@@ -147,7 +148,7 @@ impl Drop for Cleanup {
 impl Daemon {
     async fn run_step(self: &Arc<Self>, step: RunStep, output: StepOutput) -> Result<i64> {
         let mut limits = host_config(&step.limits)?;
-        settings::check_host(&limits, host::cpus()).map_err(Refusal::bad)?;
+        settings::check_host(&limits, &LocalSystem).map_err(Error::bad)?;
         settings::fill_host(&mut limits, &self.config, host::is_pure_cgroup2());
         let container = self.step_container(&step, limits)?;
         let cleanup = Cleanup {
@@ -203,7 +204,8 @@ impl Daemon {
         output: &StepOutput,
     ) -> Result<i64> {
         let container = &cleanup.container;
-        let (net, files) = self.build_sandbox(container).await?;
+        let mut record = container.record().clone();
+        let (net, files) = self.build_sandbox(container, &mut record).await?;
         let limits = container.record().host.clone();
         let parent = spec::cgroup_parent(&limits);
         let cgroup =
@@ -221,7 +223,7 @@ impl Daemon {
         *cleanup.program.lock().expect("no code panics holding it") = Some(program.clone());
         let mut session = program.attach(Streams::OUTPUT).await?;
         program.start().await.map_err(super::start::start_failure)?;
-        self.tell_container(container, "start");
+        self.emit_container(container, "start");
         let code = loop {
             match session.output.next().await {
                 Ok(Chunk::Stdout(bytes)) => output(StepStream::Stdout, &bytes),
@@ -233,20 +235,20 @@ impl Daemon {
                 Err(_) => break program.wait().await.code,
             }
         };
-        self.tell_container_with(container, "die", &[("exitCode", &code.to_string())]);
+        self.emit_container_with(container, "die", &[("exitCode", &code.to_string())]);
         Ok(i64::from(code))
     }
 }
 
 fn step_record(id: &str, mut config: RunConfig) -> Result<Record> {
     if config.hostname.is_empty() {
-        config.hostname = super::names::short(id).to_owned();
+        config.hostname = names::short(id).to_owned();
     }
     let command = config.cmd.clone().unwrap_or_default();
-    let (path, args) = command.split_first().ok_or_else(|| Refusal::bad("No command specified"))?;
+    let (path, args) = command.split_first().ok_or_else(|| Error::bad("No command specified"))?;
     Ok(Record {
         id: id.to_owned(),
-        name: super::names::short(id).to_owned(),
+        name: names::short(id).to_owned(),
         created: crate::clock::now(),
         path: path.clone(),
         args: args.to_vec(),
@@ -260,7 +262,7 @@ fn host_config(options: &BuildOptions) -> Result<HostConfig> {
         None => None,
         Some(value) => Some(
             engine_api::lenient::from_value(value)
-                .map_err(|e| Refusal::bad(format!("error reading ulimit settings: {e}")))?,
+                .map_err(|e| Error::bad(format!("error reading ulimit settings: {e}")))?,
         ),
     };
     Ok(HostConfig {

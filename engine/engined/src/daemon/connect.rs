@@ -1,49 +1,16 @@
 //! Connecting containers to networks and taking them off, also while they run.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
-use engine_api::network::{EndpointIpam, EndpointSettings};
+use engine_api::network::EndpointSettings;
+use engine_core::network::endpoint;
+use engine_core::{Error, Result};
 
 use super::Daemon;
 use super::container::Container;
 use super::durable::Survive;
-use super::error::{Refusal, Result};
-use super::{endpoint, names};
 
 const HOST_NETWORK: &str = "container cannot be disconnected from host network or connected to host network";
-
-/// Addresses that are none are refused before anything is looked up.
-fn check_addresses(ipam: &EndpointIpam) -> Result<()> {
-    let wrong = |what: &str, text: &str| {
-        Refusal::bad(format!("invalid endpoint settings:\ninvalid {what} address: {text}"))
-    };
-    let (v4, v6) = (ipam.ipv4_address.as_str(), ipam.ipv6_address.as_str());
-    if !v4.is_empty() && v4.parse::<Ipv4Addr>().is_err() {
-        return Err(wrong("IPv4", v4));
-    }
-    if !v6.is_empty() && !v6.parse::<Ipv6Addr>().is_ok_and(|address| address.to_ipv4_mapped().is_none()) {
-        return Err(wrong("IPv6", v6));
-    }
-    let is_local = |text: &String| match text.parse() {
-        Ok(IpAddr::V4(address)) => address.is_link_local(),
-        Ok(IpAddr::V6(address)) => address.is_unicast_link_local(),
-        Err(_) => false,
-    };
-    match ipam.link_local_ips.iter().flatten().find(|text| !is_local(text)) {
-        Some(bad) => Err(wrong("link-local IP", bad)),
-        None => Ok(()),
-    }
-}
-
-/// On networks with names every container has its short id for one.
-pub(crate) fn add_own_name(id: &str, settings: &mut EndpointSettings) {
-    let short = names::short(id).to_owned();
-    let aliases = settings.aliases.get_or_insert_default();
-    if !aliases.contains(&short) {
-        aliases.push(short);
-    }
-}
 
 impl Daemon {
     /// The name of a network that may be called by its id.
@@ -54,7 +21,7 @@ impl Daemon {
     /// Checks what a container asks of a network.
     pub(crate) fn check_endpoint(&self, name: &str, settings: &EndpointSettings) -> Result<()> {
         if let Some(ipam) = &settings.ipam_config {
-            check_addresses(ipam)?;
+            endpoint::check_addresses(ipam)?;
         }
         endpoint::check_sysctls(settings)?;
         let network = self.networks.find(name)?;
@@ -64,7 +31,7 @@ impl Daemon {
         let has_subnets = (!wants4 || network.own_subnet) && (!wants6 || network.own_subnet6);
         let has_aliases = settings.aliases.as_ref().is_some_and(|a| !a.is_empty());
         if wants_address && network.net.embedded_dns && !has_subnets {
-            return Err(Refusal::bad(
+            return Err(Error::bad(
                 "user specified IP address is supported only when connecting to networks with user configured subnets",
             ));
         }
@@ -72,10 +39,10 @@ impl Daemon {
             return Ok(());
         }
         if wants_address {
-            return Err(Refusal::bad("user specified IP address is supported on user defined networks only"));
+            return Err(Error::bad("user specified IP address is supported on user defined networks only"));
         }
         if has_aliases {
-            return Err(Refusal::bad(
+            return Err(Error::bad(
                 "network-scoped alias is supported only for containers in user defined networks",
             ));
         }
@@ -100,25 +67,25 @@ impl Daemon {
         };
         self.check_endpoint(&network.name, &settings)?;
         if network.name == "host" && mode != "host" {
-            return Err(Refusal::bad(HOST_NETWORK));
+            return Err(Error::bad(HOST_NETWORK));
         }
         if mode.starts_with("container:") || (mode == "host" && network.name != "host") {
-            return Err(Refusal::bad(
+            return Err(Error::bad(
                 "container sharing network namespace with another container or host cannot be connected to any other network",
             ));
         }
         let others = container.record().networks.keys().any(|other| *other != network.name);
         let has_none = container.record().networks.contains_key("none");
         if !connected && others && (network.name == "none" || has_none) {
-            return Err(Refusal::bad(
+            return Err(Error::bad(
                 "container cannot be connected to multiple networks with one of the networks in private (none) mode",
             ));
         }
         if network.net.embedded_dns {
-            add_own_name(&container.id, &mut settings);
+            endpoint::add_own_name(&container.id, &mut settings);
         }
         if connected && alive {
-            return Err(Refusal::forbidden(format!(
+            return Err(Error::forbidden(format!(
                 "endpoint with name {} already exists in network {}",
                 container.name(),
                 network.name
@@ -129,14 +96,15 @@ impl Daemon {
         if alive {
             let (daemon, own, net) = (self.clone(), container.clone(), network.name.clone());
             let joined = tokio::task::spawn_blocking(move || daemon.join_running(&own, &net)).await;
-            let joined = joined.map_err(|e| Refusal::internal(format!("connecting failed: {e}")))?;
-            if let Err(refusal) = joined {
+            let joined = joined.map_err(|e| Error::internal(format!("connecting failed: {e}")))?;
+            if let Err(error) = joined {
                 container.record().networks.remove(&network.name);
-                return Err(refusal);
+                return Err(error);
             }
-            self.start_dns(container)?;
-            self.write_files(container)?;
-            self.tell_network(&network, "connect", &container.id);
+            let record = container.record().clone();
+            self.start_dns(container, &record)?;
+            self.write_files(container, &record)?;
+            self.emit_network(&network, "connect", &container.id);
         }
         Ok(container.save(Survive::PowerCut)?)
     }
@@ -152,12 +120,12 @@ impl Daemon {
         }
         let network = found?;
         if record.host.network() == "host" && network.name == "host" {
-            return Err(Refusal::bad(HOST_NETWORK));
+            return Err(Error::bad(HOST_NETWORK));
         }
         if !record.networks.contains_key(&network.name) {
             // Two places of Docker's say it, one with an article.
             let the = if record.state.is_alive() { "" } else { "the " };
-            return Err(Refusal::internal(format!(
+            return Err(Error::internal(format!(
                 "container {} is not connected to {the}network {}",
                 container.id, network.name
             )));
@@ -165,12 +133,13 @@ impl Daemon {
         if record.state.is_alive() {
             let (daemon, own, net) = (self.clone(), container.clone(), network.clone());
             let left = tokio::task::spawn_blocking(move || daemon.leave_running(&own, &net)).await;
-            left.map_err(|e| Refusal::internal(format!("disconnecting failed: {e}")))??;
+            left.map_err(|e| Error::internal(format!("disconnecting failed: {e}")))??;
         }
         container.record().networks.remove(&network.name);
         if record.state.is_alive() {
-            self.write_files(container)?;
-            self.tell_network(&network, "disconnect", &container.id);
+            let record = container.record().clone();
+            self.write_files(container, &record)?;
+            self.emit_network(&network, "disconnect", &container.id);
         }
         Ok(container.save(Survive::PowerCut)?)
     }
@@ -179,7 +148,7 @@ impl Daemon {
     pub(crate) fn forget_endpoints(&self, container: &Container) {
         let endpoints = std::mem::take(&mut container.record().endpoints);
         for endpoint in endpoints {
-            self.give_back_addresses(&endpoint);
+            self.release_addresses(&endpoint);
         }
     }
 

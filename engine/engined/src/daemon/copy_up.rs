@@ -4,19 +4,19 @@ use std::io::BufReader;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
+use engine_core::record::Mounted;
+use engine_core::{Error, Result};
 use engine_image::archive::{ExtractOptions, NoWatch, PackMode, Reader, Writer, extract, pack};
 use engine_image::dirfd;
 use rustix::fs::{AtFlags, Mode, OFlags};
 
 use super::Daemon;
-use super::container::Mounted;
-use super::error::{Refusal, Result};
 
 impl Daemon {
     /// Copies into a volume that is empty; anything in it stays as it is. True when something was copied.
     pub(crate) fn copy_up(&self, id: &str, mount: &Mounted) -> Result<bool> {
         let wrong = |error: std::io::Error| {
-            Refusal::internal(format!(
+            Error::internal(format!(
                 "failed to copy the image's {} into volume {}: {error}",
                 mount.target, mount.name
             ))
@@ -32,7 +32,7 @@ impl Daemon {
         let source = match dirfd::open_folder_in(root.as_fd(), inside) {
             Ok(source) => source,
             Err(error) if error.kind() == std::io::ErrorKind::NotADirectory && mount.anonymous => {
-                return Err(Refusal::internal(format!(
+                return Err(Error::internal(format!(
                     "cannot mount volume over existing file, file exists {}",
                     mount.target
                 )));

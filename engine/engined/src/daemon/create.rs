@@ -8,14 +8,17 @@ use std::time::Duration;
 use engine_api::container::NetworkingConfig;
 use engine_api::host_config::HostConfig;
 use engine_api::network::EndpointSettings;
+use engine_core::mounts::{self, Planned};
+use engine_core::record::{Mounted, Record};
+use engine_core::system::System;
+use engine_core::{Error, Result, caps, checks, names, settings, signal};
 use engine_image::{Image, ImageId, Platform, RunConfig};
 
 use super::archive::writable_root;
-use super::container::{Container, Mounted, Record};
-use super::error::{Refusal, Result};
-use super::mounts::{self, Planned};
+use super::container::Container;
+use super::host::{self, LocalSystem};
 use super::volumes::Volume;
-use super::{Daemon, checks, durable, events, host, layout, names, settings};
+use super::{Daemon, durable, events, layout, random};
 use crate::clock;
 
 /// How long a creation waits for what the container needs to reach the disk: an image that was made a moment ago, and
@@ -46,21 +49,21 @@ impl Daemon {
         let daemon = self.clone();
         // On a task of its own: a client that hangs up must not leave half a container.
         let made = tokio::task::spawn_blocking(move || daemon.create_blocking(request)).await;
-        made.map_err(|e| Refusal::internal(format!("creating the container failed: {e}")))?
+        made.map_err(|e| Error::internal(format!("creating the container failed: {e}")))?
     }
 
     fn create_blocking(self: &Arc<Self>, mut request: CreateRequest) -> Result<Created> {
         let CreateRequest { config, host, platform, .. } = &mut request;
-        settings::check_host(host, host::cpus()).map_err(Refusal::bad)?;
-        checks::check(config, host).map_err(Refusal::bad)?;
+        settings::check_host(host, &LocalSystem).map_err(Error::bad)?;
+        checks::check(config, host).map_err(Error::bad)?;
         let image = self.image_for(&config.image, platform.as_ref())?;
         let own = RunConfig::default();
         settings::merge_image(config, image.as_ref().and_then(|i| i.config.config.as_ref()).unwrap_or(&own));
         check_config(config)?;
         config.volumes = config.volumes.take().filter(|v| !v.is_empty());
-        super::caps::check(host)?;
+        caps::check(host)?;
         settings::fill_host(host, &self.config, host::is_pure_cgroup2());
-        let id = names::new_id();
+        let id = random::id();
         let name = self.reserve_name(&request.name, &id)?;
         let made = self.make(&id, &name, request, image.as_deref());
         if made.is_err() {
@@ -84,7 +87,7 @@ impl Daemon {
         };
         if let Some(wanted) = platform.filter(|wanted| !wanted.runs(&own)) {
             // Not found: clients pull the right one then.
-            return Err(Refusal::missing(format!(
+            return Err(Error::missing(format!(
                 "image with reference {name} was found but does not match the specified platform: wanted {wanted}, actual: {own}"
             )));
         }
@@ -96,7 +99,7 @@ impl Daemon {
         let asked = asked.strip_prefix('/').unwrap_or(asked);
         if !shown.is_empty() {
             if !names::is_valid(asked) {
-                return Err(Refusal::bad(format!(
+                return Err(Error::bad(format!(
                     "Invalid container name ({shown}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed"
                 )));
             }
@@ -104,7 +107,7 @@ impl Daemon {
             return Ok(asked.to_owned());
         }
         for attempt in 0..10 {
-            let name = names::random(attempt);
+            let name = random::name(attempt);
             if self.containers.reserve(&name, id).is_ok() {
                 return Ok(name);
             }
@@ -131,7 +134,7 @@ impl Daemon {
         for mode in [&host.pid_mode, &host.ipc_mode] {
             if let Some(other) = mode.strip_prefix("container:") {
                 // Not "not found": for that, clients would pull the image.
-                self.containers.find(other).map_err(|e| Refusal::bad(e.message))?;
+                self.containers.find(other).map_err(|e| Error::bad(e.message))?;
             }
         }
         self.resolve_links(&mut host)?;
@@ -144,8 +147,9 @@ impl Daemon {
         let warnings = warnings(&mut host);
         let inherited = self.inherited_mounts(&host)?;
         let declared = config.volumes.clone().unwrap_or_default();
-        let mut planned = mounts::plan(&host, declared.keys(), inherited).map_err(Refusal::bad)?;
-        mounts::watch_root(&mut planned, &host, &self.config.data_root).map_err(Refusal::bad)?;
+        let mut planned =
+            mounts::plan(&host, declared.keys(), inherited, &LocalSystem).map_err(Error::bad)?;
+        mounts::watch_root(&mut planned, &host, &self.config.data_root).map_err(Error::bad)?;
         if flat_readonly {
             planned.iter_mut().for_each(|p| p.mount.readonly_below = false);
         }
@@ -186,16 +190,16 @@ impl Daemon {
         // The names of both folders must survive as well.
         container.save_new(&self.store.writable_files(id), &self.config.data_root.join("containers"))?;
         self.containers.insert(container.clone());
-        self.tell_container(&container, "create");
+        self.emit_container(&container, "create");
         Ok(Created { container, warnings })
     }
 
     fn inherited_mounts(&self, host: &HostConfig) -> Result<Vec<Mounted>> {
         let mut inherited: Vec<Mounted> = Vec::new();
         for spec in host.volumes_from.iter().flatten() {
-            let (name, rw) = mounts::split_volumes_from(spec).map_err(Refusal::bad)?;
+            let (name, rw) = mounts::split_volumes_from(spec).map_err(Error::bad)?;
             // Not "not found": for that, clients would pull the image.
-            let other = self.containers.find(name).map_err(|e| Refusal::bad(e.message))?;
+            let other = self.containers.find(name).map_err(|e| Error::bad(e.message))?;
             for mount in &other.record().mounts {
                 let mount = Mounted { rw: mount.rw && rw, no_copy: true, ..mount.clone() };
                 inherited.retain(|m| m.target != mount.target);
@@ -237,7 +241,7 @@ impl Daemon {
                 let (volume, new) = self.volumes.create(wanted)?;
                 if new {
                     made.push(volume.name.clone());
-                    self.events.tell(
+                    self.events.emit(
                         "volume",
                         "create",
                         &volume.name,
@@ -297,7 +301,7 @@ impl Daemon {
             asked.into_iter().map(|(name, settings)| (self.network_name(&name), settings)).collect();
         for (name, settings) in &mut planned {
             if *name != mode && matches!(mode.as_str(), "host" | "none") {
-                return Err(Refusal::bad(
+                return Err(Error::bad(
                     "conflicting options: cannot attach both user-defined and non-user-defined network-modes",
                 ));
             }
@@ -313,23 +317,23 @@ impl Daemon {
     }
 
     /// An event about an image, with its labels.
-    pub(crate) fn tell_image(&self, action: &str, id: &ImageId, name: &str) {
+    pub(crate) fn emit_image(&self, action: &str, id: &ImageId, name: &str) {
         let image = self.store.image(id);
         let labels = image.and_then(|image| image.config.config.as_ref()?.labels.clone());
         let mut attributes = events::attributes([("name", name)]);
         attributes.extend(labels.unwrap_or_default());
-        self.events.tell("image", action, id.to_string(), attributes);
+        self.events.emit("image", action, id.to_string(), attributes);
     }
 
-    pub(crate) fn tell_container(&self, container: &Container, action: &str) {
-        self.events.tell("container", action, &container.id, container.event_attributes());
+    pub(crate) fn emit_container(&self, container: &Container, action: &str) {
+        self.events.emit("container", action, &container.id, container.event_attributes());
     }
 
     /// The same, with attributes of its own.
-    pub(crate) fn tell_container_with(&self, container: &Container, action: &str, more: &[(&str, &str)]) {
+    pub(crate) fn emit_container_with(&self, container: &Container, action: &str, more: &[(&str, &str)]) {
         let mut attributes = container.event_attributes();
         attributes.extend(more.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())));
-        self.events.tell("container", action, &container.id, attributes);
+        self.events.emit("container", action, &container.id, attributes);
     }
 }
 
@@ -338,7 +342,7 @@ fn check_driver(host: &HostConfig, planned: &[Planned]) -> Result<()> {
     let driver = host.volume_driver.as_str();
     let named = planned.iter().find(|p| p.mount.kind == "volume");
     match named.filter(|_| !matches!(driver, "" | "local")) {
-        Some(planned) => Err(Refusal::missing(format!(
+        Some(planned) => Err(Error::missing(format!(
             "create {}: error looking up volume plugin {driver}: plugin \"{driver}\" not found",
             planned.mount.name
         ))),
@@ -349,23 +353,23 @@ fn check_driver(host: &HostConfig, planned: &[Planned]) -> Result<()> {
 fn check_config(config: &RunConfig) -> Result<()> {
     let none = |list: &Option<Vec<String>>| list.as_ref().is_none_or(Vec::is_empty);
     if none(&config.entrypoint) && none(&config.cmd) {
-        return Err(Refusal::bad("No command specified"));
+        return Err(Error::bad("No command specified"));
     }
     if !config.working_dir.is_empty() && !config.working_dir.starts_with('/') {
-        return Err(Refusal::bad(format!(
+        return Err(Error::bad(format!(
             "the working directory '{}' is invalid, it needs to be an absolute path",
             config.working_dir
         )));
     }
     if config.env.iter().flatten().any(|e| e.is_empty() || e.starts_with('=')) {
         let bad = config.env.iter().flatten().find(|e| e.is_empty() || e.starts_with('=')).cloned();
-        return Err(Refusal::bad(format!("invalid environment variable: {}", bad.unwrap_or_default())));
+        return Err(Error::bad(format!("invalid environment variable: {}", bad.unwrap_or_default())));
     }
     if let Some(health) = &config.healthcheck {
         check_health(health)?;
     }
     if !config.stop_signal.is_empty() {
-        super::kill::parse_signal(&config.stop_signal)?;
+        signal::parse(&config.stop_signal)?;
     }
     Ok(())
 }
@@ -373,14 +377,14 @@ fn check_config(config: &RunConfig) -> Result<()> {
 fn check_health(health: &engine_image::Healthcheck) -> Result<()> {
     for (name, value) in [("Interval", health.interval), ("Timeout", health.timeout)] {
         if value != 0 && value < 1_000_000 {
-            return Err(Refusal::bad(format!("{name} in Healthcheck cannot be less than 1ms")));
+            return Err(Error::bad(format!("{name} in Healthcheck cannot be less than 1ms")));
         }
     }
     if health.retries < 0 {
-        return Err(Refusal::bad("Retries in Healthcheck cannot be negative"));
+        return Err(Error::bad("Retries in Healthcheck cannot be negative"));
     }
     if health.start_period != 0 && health.start_period < 1_000_000 {
-        return Err(Refusal::bad("StartPeriod in Healthcheck cannot be less than 1ms"));
+        return Err(Error::bad("StartPeriod in Healthcheck cannot be less than 1ms"));
     }
     Ok(())
 }
@@ -391,7 +395,7 @@ pub(crate) const NO_BLKIO_WEIGHT: &str =
 /// What cannot be had here, taken out of the request.
 fn warnings(host: &mut HostConfig) -> Vec<String> {
     let mut warnings = Vec::new();
-    if host.blkio_weight > 0 && !host::has_blkio_weight() {
+    if host.blkio_weight > 0 && !LocalSystem.has_blkio_weight() {
         host.blkio_weight = 0;
         warnings.push(NO_BLKIO_WEIGHT.to_owned());
     }

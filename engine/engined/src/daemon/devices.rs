@@ -4,10 +4,9 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 
 use engine_api::host_config::{DeviceMapping, HostConfig};
+use engine_core::{Error, Result};
 use engine_runtime::DeviceRule;
 use engine_runtime::spec::Device;
-
-use super::error::{Refusal, Result};
 
 /// How deep folders of devices are looked through.
 const DEPTH: u32 = 4;
@@ -40,7 +39,7 @@ pub(crate) fn rules(host: &HostConfig) -> Result<Vec<DeviceRule>> {
     for text in host.device_cgroup_rules.iter().flatten() {
         rules.push(
             parse_rule(text)
-                .ok_or_else(|| Refusal::bad(format!("invalid device cgroup rule format: '{text}'")))?,
+                .ok_or_else(|| Error::bad(format!("invalid device cgroup rule format: '{text}'")))?,
         );
     }
     Ok(rules)
@@ -53,7 +52,7 @@ fn target(mapping: &DeviceMapping) -> &str {
 fn mapped(mapping: &DeviceMapping) -> Result<Vec<Device>> {
     let path = Path::new(&mapping.path_on_host);
     let wrong = || {
-        Refusal::internal(format!(
+        Error::internal(format!(
             "error gathering device information while adding custom device \"{}\": no such file or directory",
             mapping.path_on_host
         ))
@@ -66,7 +65,7 @@ fn mapped(mapping: &DeviceMapping) -> Result<Vec<Device>> {
         nodes.extend(node(&meta, target(mapping)));
     }
     if nodes.is_empty() {
-        return Err(Refusal::internal(format!(
+        return Err(Error::internal(format!(
             "error gathering device information while adding custom device \"{}\": not a device node",
             mapping.path_on_host
         )));
@@ -114,7 +113,7 @@ fn collect(dir: &Path, shown: &str, depth: u32, nodes: &mut Vec<Device>) {
 /// Major and minor of a device node.
 pub(crate) fn numbers(path: &Path) -> Result<(u32, u32)> {
     let meta = std::fs::metadata(path)
-        .map_err(|_| Refusal::bad(format!("stat {}: no such file or directory", path.display())))?;
+        .map_err(|_| Error::bad(format!("stat {}: no such file or directory", path.display())))?;
     Ok((nix::sys::stat::major(meta.rdev()) as u32, nix::sys::stat::minor(meta.rdev()) as u32))
 }
 

@@ -5,12 +5,13 @@
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
+use engine_core::names;
+use engine_core::network::gateway::{self, Candidate};
+use engine_core::record::Record;
 use engine_net::{Names, Reverse};
 
 use super::Daemon;
-use super::container::{Container, Record};
-use super::gateway::{self, Candidate};
-use super::{endpoint, names};
+use super::container::Container;
 
 /// What one container can resolve.
 pub(crate) struct ContainerNames {
@@ -26,8 +27,8 @@ struct Known {
 }
 
 impl ContainerNames {
-    pub(crate) fn new(daemon: &Arc<Daemon>, container: &Arc<Container>) -> ContainerNames {
-        let upstreams = daemon.resolver(&container.record()).servers;
+    pub(crate) fn new(daemon: &Arc<Daemon>, container: &Arc<Container>, record: &Record) -> ContainerNames {
+        let upstreams = daemon.resolver(record).servers;
         ContainerNames { daemon: Arc::downgrade(daemon), container: Arc::downgrade(container), upstreams }
     }
 
@@ -42,7 +43,7 @@ impl ContainerNames {
         let mut candidates: Vec<Candidate> = joined
             .filter_map(|network| {
                 let settings = record.networks.get(&network.name)?;
-                Some(Candidate::new(network, settings, endpoint::uses_ipv6(&record, settings)))
+                Some(network.candidate(&record, settings))
             })
             .collect();
         gateway::sort(&mut candidates);

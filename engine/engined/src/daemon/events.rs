@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use engine_core::timestamp::Nanos;
 use serde_json::{Value, json};
 use tokio::sync::broadcast;
 
-use crate::clock::{self, Nanos};
+use crate::clock;
 
 /// Past events that can be asked for, as in dockerd.
 const KEPT: usize = 256;
@@ -60,7 +61,7 @@ impl Default for Events {
 }
 
 impl Events {
-    pub(crate) fn tell(
+    pub(crate) fn emit(
         &self,
         kind: &'static str,
         action: impl Into<String>,
@@ -111,9 +112,9 @@ mod tests {
     #[tokio::test]
     async fn past_and_live_join_without_a_gap() {
         let events = Events::default();
-        events.tell("volume", "create", "a", attributes([("driver", "local")]));
+        events.emit("volume", "create", "a", attributes([("driver", "local")]));
         let (old, mut live) = events.listen(Some(0));
-        events.tell("volume", "destroy", "a", attributes([]));
+        events.emit("volume", "destroy", "a", attributes([]));
         assert_eq!(old.len(), 1);
         assert_eq!(live.recv().await.unwrap().action, "destroy");
         assert!(events.listen(None).0.is_empty());

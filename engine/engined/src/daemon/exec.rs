@@ -3,14 +3,15 @@
 use std::sync::{Arc, Mutex};
 
 use engine_api::container::ExecConfig;
+use engine_core::record::Record;
+use engine_core::{Error, Result, caps};
+use engine_options::Config;
 use engine_runtime::spec::{ExecSpec, Process};
 use engine_runtime::{Chunk, RuntimeError, SessionStream, Streams};
 use serde_json::{Value, json};
 
-use super::container::{Container, Record};
-use super::error::{Refusal, Result};
-use super::{Daemon, caps, names, spec};
-use crate::options::Config;
+use super::container::Container;
+use super::{Daemon, random, spec};
 
 /// How many finished sessions of a container can be asked about.
 const KEPT: usize = 128;
@@ -85,7 +86,7 @@ impl Daemon {
         config: ExecConfig,
     ) -> Result<Arc<ExecSession>> {
         if config.cmd.is_empty() {
-            return Err(Refusal::bad("No exec command specified"));
+            return Err(Error::bad("No exec command specified"));
         }
         check_can_exec(&container.record(), shown)?;
         let user = match config.user.as_str() {
@@ -95,7 +96,7 @@ impl Daemon {
         let session = Arc::new(ExecSession {
             user,
             console_size: Mutex::new(config.console_size),
-            id: names::new_id(),
+            id: random::id(),
             container: container.id.clone(),
             config,
             state: Mutex::default(),
@@ -111,13 +112,13 @@ impl Daemon {
         self.execs.lock().expect("no code panics holding it").insert(session.id.clone(), session.clone());
         drop(execs);
         let action = format!("exec_create: {}", action_text(&session));
-        self.tell_container_with(container, &action, &[("execID", &session.id)]);
+        self.emit_container_with(container, &action, &[("execID", &session.id)]);
         Ok(session)
     }
 
     pub(crate) fn find_exec(&self, id: &str) -> Result<Arc<ExecSession>> {
         let found = self.execs.lock().expect("no code panics holding it").get(id).cloned();
-        found.ok_or_else(|| Refusal::missing(format!("No such exec instance: {id}")))
+        found.ok_or_else(|| Error::missing(format!("No such exec instance: {id}")))
     }
 
     /// Checks what can be said before the connection is taken over.
@@ -126,10 +127,10 @@ impl Daemon {
         check_can_exec(&container.record(), &session.container)?;
         let state = session.state();
         if state.exit_code.is_some() {
-            return Err(Refusal::conflict(format!("exec command {} has already run", session.id)));
+            return Err(Error::conflict(format!("exec command {} has already run", session.id)));
         }
         if state.started {
-            return Err(Refusal::conflict(format!("exec command {} is already running", session.id)));
+            return Err(Error::conflict(format!("exec command {} is already running", session.id)));
         }
         Ok(container)
     }
@@ -144,18 +145,19 @@ impl Daemon {
         {
             let mut state = session.state();
             if std::mem::replace(&mut state.started, true) {
-                return Err(Refusal::conflict(format!("exec command {} is already running", session.id)));
+                return Err(Error::conflict(format!("exec command {} is already running", session.id)));
             }
             state.running = true;
         }
         let program = container.program();
         let program =
-            program.ok_or_else(|| Refusal::conflict(format!("Container {} is not running", container.id)))?;
+            program.ok_or_else(|| Error::conflict(format!("Container {} is not running", container.id)))?;
         let size = *session.console_size.lock().expect("no code panics holding it");
         let mut process = exec_process(&container.record(), &session.config, size, &self.config)?;
-        self.add_link_environment(container, &mut process.env);
+        let record = container.record().clone();
+        engine_core::network::links::add_environment(&mut process.env, &record.name, &self.links(&record));
         let action = format!("exec_start: {}", action_text(session));
-        self.tell_container_with(container, &action, &[("execID", &session.id)]);
+        self.emit_container_with(container, &action, &[("execID", &session.id)]);
         let exec = ExecSpec { id: session.id.clone(), process, stdin: streams.stdin };
         let started = match exec.process.cwd.starts_with('/') || exec.process.cwd.is_empty() {
             true => program.exec(exec, streams).await,
@@ -164,7 +166,7 @@ impl Daemon {
         match started {
             Ok((pid, stream)) => {
                 session.state().pid = pid;
-                stream.ok_or_else(|| Refusal::internal("the exec session has no stream"))
+                stream.ok_or_else(|| Error::internal("the exec session has no stream"))
             }
             Err(error) => {
                 let code = if matches!(&error, RuntimeError::Start { code: 127, .. }) { 127 } else { 126 };
@@ -185,7 +187,7 @@ impl Daemon {
             state.exit_code = Some(code);
         }
         let code = code.to_string();
-        self.tell_container_with(container, "exec_die", &[("execID", &session.id), ("exitCode", &code)]);
+        self.emit_container_with(container, "exec_die", &[("execID", &session.id), ("exitCode", &code)]);
     }
 
     /// Runs a session to its end without a client. At most `limit` bytes of its output go to `kept`.
@@ -262,15 +264,15 @@ fn action_text(session: &ExecSession) -> String {
 fn check_can_exec(record: &Record, shown: &str) -> Result<()> {
     let state = &record.state;
     if !state.running {
-        return Err(Refusal::conflict(format!("Container {} is not running", record.id)));
+        return Err(Error::conflict(format!("Container {} is not running", record.id)));
     }
     if state.paused {
-        return Err(Refusal::conflict(format!(
+        return Err(Error::conflict(format!(
             "Container {shown} is paused, unpause the container before exec"
         )));
     }
     if state.restarting {
-        return Err(Refusal::conflict(format!(
+        return Err(Error::conflict(format!(
             "Container {} is restarting, wait until the container is running",
             record.id
         )));
@@ -311,13 +313,13 @@ fn exec_process(
 /// What the runtime says of such a folder, before it has started anything.
 const RELATIVE: &str = "Cwd must be an absolute path";
 
-fn exec_failure(error: RuntimeError) -> Refusal {
+fn exec_failure(error: RuntimeError) -> Error {
     match error {
-        RuntimeError::Start { message, .. } if super::start::names_no_user(&message) => Refusal::bad(message),
+        RuntimeError::Start { message, .. } if super::start::names_no_user(&message) => Error::bad(message),
         RuntimeError::Start { message, .. } if message == RELATIVE => {
-            Refusal::bad(format!("OCI runtime exec failed: exec failed: {message}: unknown"))
+            Error::bad(format!("OCI runtime exec failed: exec failed: {message}: unknown"))
         }
-        RuntimeError::Start { message, .. } => Refusal::bad(format!(
+        RuntimeError::Start { message, .. } => Error::bad(format!(
             "OCI runtime exec failed: exec failed: unable to start container process: {message}: unknown"
         )),
         other => other.into(),

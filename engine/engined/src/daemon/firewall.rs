@@ -3,15 +3,13 @@
 //! Each container opens and closes its own ports and links, so that a start costs the same however many
 //! others there are.
 
-use std::net::Ipv4Addr;
+use engine_core::Result;
+use engine_core::network::firewall;
+use engine_core::record::Record;
 
-use engine_net::Openings;
-use engine_net::model::Link;
-
-use super::container::{Container, Record};
-use super::error::Result;
+use super::Daemon;
+use super::container::Container;
 use super::sandbox::Sandbox;
-use super::{Daemon, publish};
 
 impl Daemon {
     /// Writes the firewall for the networks there are, and what containers have open.
@@ -30,12 +28,8 @@ impl Daemon {
 
     /// Opens the firewall for a container's ports and links as they are now, and closes it for what was.
     pub(crate) fn open_firewall(&self, record: &Record, sandbox: &mut Sandbox) -> Result<()> {
-        let mut wanted = Openings::default();
-        if self.config.firewall {
-            let ports = sandbox.published.iter().filter(|p| self.config.firewall6 || p.host_ip.is_ipv4());
-            wanted.ports = ports.cloned().collect();
-            wanted.links = self.doors(record, sandbox);
-        }
+        let bridge = self.networks.find("bridge").map(|network| network.net.bridge).unwrap_or_default();
+        let wanted = firewall::openings(&self.config, record, &bridge, &self.links(record));
         if wanted == sandbox.openings {
             return Ok(());
         }
@@ -45,31 +39,10 @@ impl Daemon {
         Ok(())
     }
 
-    /// Where containers are closed to each other, links are the doors between them.
-    fn doors(&self, record: &Record, sandbox: &Sandbox) -> Vec<Link> {
-        if self.config.icc || record.host.links.as_ref().is_none_or(Vec::is_empty) {
-            return Vec::new();
-        }
-        let Ok(bridge) = self.networks.find("bridge").map(|network| network.net.bridge) else {
-            return Vec::new();
-        };
-        let Some(from) = sandbox.endpoints.iter().find_map(|(_, endpoint)| endpoint.address) else {
-            return Vec::new();
-        };
-        let door = |to: Ipv4Addr, port: &String| {
-            let (port, protocol) = publish::parse_port(port).ok()?;
-            Some(Link { bridge: bridge.clone(), from, to, protocol, port })
-        };
-        let links = self.links(record);
-        let ports =
-            links.iter().flat_map(|link| link.target.config.exposed_ports.keys().map(|p| (link.address, p)));
-        ports.filter_map(|(to, port)| door(to, port)).collect()
-    }
-
-    /// Opens and closes the doors of a container that runs, after its links changed.
-    pub(crate) fn refresh_doors(&self, container: &Container) -> Result<()> {
-        let record = container.record().clone();
+    /// Updates the rules of a container that runs, after its links changed.
+    pub(crate) fn refresh_link_rules(&self, container: &Container) -> Result<()> {
         let mut slot = container.network.lock().expect("no code panics holding it");
+        let record = container.record().clone();
         slot.as_mut().map_or(Ok(()), |sandbox| self.open_firewall(&record, sandbox))
     }
 }

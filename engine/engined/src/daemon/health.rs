@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use engine_api::container::{ExecConfig, Health, HealthResult};
+use engine_core::timestamp;
 use engine_image::Healthcheck;
 
 use super::Daemon;
@@ -67,8 +68,8 @@ impl Daemon {
             let begun = clock::now();
             let (code, output) = self.probe_once(container, check, or(check.timeout, TIMEOUT)).await;
             let result = HealthResult {
-                start: clock::rfc3339(begun),
-                end: clock::rfc3339(clock::now()),
+                start: timestamp::rfc3339(begun),
+                end: timestamp::rfc3339(clock::now()),
                 exit_code: code,
                 output,
             };
@@ -92,7 +93,7 @@ impl Daemon {
         };
         let session = match self.create_exec(container, &container.id, config) {
             Ok(session) => session,
-            Err(refusal) => return (-1, refusal.message),
+            Err(error) => return (-1, error.message),
         };
         let program = container.program();
         let mut kept = Vec::new();
@@ -102,7 +103,7 @@ impl Daemon {
         let output = shown(&kept);
         match done {
             Ok(Ok(code)) => (code, output),
-            Ok(Err(refusal)) => (-1, refusal.message),
+            Ok(Err(error)) => (-1, error.message),
             Err(_) => {
                 if let Some(program) = program {
                     // It may have ended in this very moment.
@@ -141,7 +142,7 @@ impl Daemon {
             (health.status != old).then(|| health.status.clone())
         };
         if let Some(status) = changed {
-            self.tell_container(container, &format!("health_status: {status}"));
+            self.emit_container(container, &format!("health_status: {status}"));
         }
     }
 }

@@ -4,6 +4,7 @@ use std::io::Write;
 use std::path::Path;
 
 use anyhow::Context;
+use engine_core::timestamp;
 
 /// Name and version of the operating system, from os-release.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -49,13 +50,6 @@ pub(crate) fn cpus() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// Memory nodes, counted from 0.
-pub(crate) fn memory_nodes() -> usize {
-    let online = std::fs::read_to_string("/sys/devices/system/node/online").unwrap_or_default();
-    let last = online.trim().rsplit([',', '-']).next().unwrap_or_default();
-    last.parse::<usize>().map_or(1, |last| last + 1)
-}
-
 /// Bytes of memory.
 pub(crate) fn memory_total() -> u64 {
     let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
@@ -94,12 +88,6 @@ pub(crate) fn has_swap_limit() -> bool {
     is_pure_cgroup2() || Path::new("/sys/fs/cgroup/memory/memory.memsw.limit_in_bytes").exists()
 }
 
-/// Whether groups can have shares of a disk's time.
-pub(crate) fn has_blkio_weight() -> bool {
-    let v1 = |file: &str| Path::new("/sys/fs/cgroup/blkio").join(file).exists();
-    if is_pure_cgroup2() { has_controller("io") } else { v1("blkio.weight") || v1("blkio.bfq.weight") }
-}
-
 /// The file system's name as Docker has it.
 pub(crate) fn filesystem_name(path: &Path) -> &'static str {
     let magic = nix::sys::statfs::statfs(path).map(|s| s.filesystem_type().0).unwrap_or_default();
@@ -115,7 +103,7 @@ pub(crate) fn filesystem_name(path: &Path) -> &'static str {
 }
 
 pub(crate) fn now_rfc3339() -> String {
-    crate::clock::rfc3339(crate::clock::now())
+    timestamp::rfc3339(crate::clock::now())
 }
 
 /// The engine's id, made once and kept in the data root.
@@ -138,6 +126,43 @@ pub(crate) fn engine_id(data_root: &Path) -> anyhow::Result<String> {
     Ok(id)
 }
 
+/// This machine, for the decisions of engine-core.
+pub(crate) struct LocalSystem;
+
+impl engine_core::system::System for LocalSystem {
+    fn cpus(&self) -> usize {
+        cpus()
+    }
+
+    /// Memory nodes, counted from 0.
+    fn memory_nodes(&self) -> usize {
+        let online = std::fs::read_to_string("/sys/devices/system/node/online").unwrap_or_default();
+        let last = online.trim().rsplit([',', '-']).next().unwrap_or_default();
+        last.parse::<usize>().map_or(1, |last| last + 1)
+    }
+
+    /// Whether groups can have shares of a disk's time.
+    fn has_blkio_weight(&self) -> bool {
+        let v1 = |file: &str| Path::new("/sys/fs/cgroup/blkio").join(file).exists();
+        if is_pure_cgroup2() { has_controller("io") } else { v1("blkio.weight") || v1("blkio.bfq.weight") }
+    }
+
+    fn is_cgroup2(&self) -> bool {
+        is_pure_cgroup2()
+    }
+
+    fn has_controller(&self, name: &str) -> bool {
+        has_controller(name)
+    }
+
+    fn exists(&self, path: &Path) -> bool {
+        path.exists()
+    }
+
+    fn hostname(&self) -> String {
+        name()
+    }
+}
 #[cfg(test)]
 mod tests {
     use super::*;

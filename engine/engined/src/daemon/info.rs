@@ -1,10 +1,10 @@
 //! What `GET /info` says: the engine's settings and what the host can do.
 
 use engine_api::ApiVersion;
+use engine_options::{Config, Host};
 use serde_json::{Value, json};
 
 use super::{Daemon, host};
-use crate::options::{Config, Host};
 use crate::version;
 
 impl Daemon {

@@ -6,12 +6,12 @@ use engine_api::ApiVersion;
 use engine_api::container::State as ShownState;
 use engine_api::host_config::{HostConfig, Ulimit};
 use engine_api::network::EndpointSettings;
+use engine_core::record::{Record, State};
+use engine_core::{Result, names, timestamp};
 use serde_json::{Value, json};
 
 use super::Daemon;
-use super::container::{Container, Record, State};
-use super::error::Result;
-use crate::clock;
+use super::container::Container;
 
 impl Daemon {
     /// A container's own limits, and the engine's where it has none.
@@ -55,7 +55,7 @@ impl Daemon {
         }
         let mut body = json!({
             "Id": record.id,
-            "Created": clock::rfc3339(record.created),
+            "Created": timestamp::rfc3339(record.created),
             "Path": record.path,
             "Args": record.args,
             "State": shown_state(&record.state),
@@ -143,8 +143,8 @@ fn shown_state(state: &State) -> ShownState {
         pid: state.pid,
         exit_code: state.exit_code,
         error: state.error.clone(),
-        started_at: clock::rfc3339(state.started_at),
-        finished_at: clock::rfc3339(state.finished_at),
+        started_at: timestamp::rfc3339(state.started_at),
+        finished_at: timestamp::rfc3339(state.finished_at),
         health: state.health.clone(),
     }
 }
@@ -170,7 +170,7 @@ impl Daemon {
 
 /// Aliases that a user gave.
 fn own_aliases(record: &Record, settings: &EndpointSettings) -> Option<Vec<String>> {
-    let short = super::names::short(&record.id);
+    let short = names::short(&record.id);
     let given = settings.aliases.iter().flatten().filter(|a| *a != short).cloned();
     Some(given.collect()).filter(|given: &Vec<String>| !given.is_empty())
 }
@@ -179,7 +179,7 @@ fn own_aliases(record: &Record, settings: &EndpointSettings) -> Option<Vec<Strin
 fn dns_names(record: &Record, settings: &EndpointSettings) -> Vec<String> {
     let mut names = vec![record.name.clone()];
     names.extend(own_aliases(record, settings).into_iter().flatten());
-    names.extend([super::names::short(&record.id).to_owned(), record.config.hostname.clone()]);
+    names.extend([names::short(&record.id).to_owned(), record.config.hostname.clone()]);
     let mut seen = std::collections::BTreeSet::new();
     names.retain(|name| !name.is_empty() && seen.insert(name.clone()));
     names

@@ -3,79 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine_core::{Error, Result, signal};
 use engine_runtime::RuntimeError;
 
 use super::Daemon;
 use super::container::Container;
 use super::durable::Survive;
-use super::error::{Refusal, Result};
 
 const KILL: i32 = libc::SIGKILL;
 /// How long stop waits before it kills, unless told otherwise.
 const STOP_TIMEOUT: i64 = 10;
 /// How long a killed program may take to be gone.
 const KILL_PATIENCE: Duration = Duration::from_secs(10);
-
-/// Signals by their names without `SIG`.
-const SIGNALS: [(&str, i32); 31] = [
-    ("HUP", 1),
-    ("INT", 2),
-    ("QUIT", 3),
-    ("ILL", 4),
-    ("TRAP", 5),
-    ("ABRT", 6),
-    ("BUS", 7),
-    ("FPE", 8),
-    ("KILL", 9),
-    ("USR1", 10),
-    ("SEGV", 11),
-    ("USR2", 12),
-    ("PIPE", 13),
-    ("ALRM", 14),
-    ("TERM", 15),
-    ("STKFLT", 16),
-    ("CHLD", 17),
-    ("CONT", 18),
-    ("STOP", 19),
-    ("TSTP", 20),
-    ("TTIN", 21),
-    ("TTOU", 22),
-    ("URG", 23),
-    ("XCPU", 24),
-    ("XFSZ", 25),
-    ("VTALRM", 26),
-    ("PROF", 27),
-    ("WINCH", 28),
-    ("IO", 29),
-    ("PWR", 30),
-    ("SYS", 31),
-];
-
-/// A signal by number or name.
-pub(crate) fn parse_signal(text: &str) -> Result<i32> {
-    let wrong = || Refusal::bad(format!("Invalid signal: {text}"));
-    if let Ok(number) = text.parse::<i32>() {
-        return if (1..=64).contains(&number) { Ok(number) } else { Err(wrong()) };
-    }
-    let upper = text.to_ascii_uppercase();
-    let name = upper.strip_prefix("SIG").unwrap_or(&upper);
-    if let Some((_, number)) = SIGNALS.iter().find(|(known, _)| *known == name) {
-        return Ok(*number);
-    }
-    match name {
-        "CLD" => return Ok(17),
-        "POLL" => return Ok(29),
-        _ => {}
-    }
-    let offset = |prefix: &str| {
-        name.strip_prefix(prefix).and_then(|n| if n.is_empty() { Some(0) } else { n.parse::<i32>().ok() })
-    };
-    match (offset("RTMIN"), offset("RTMAX")) {
-        (Some(n), _) if (0..=15).contains(&n) => Ok(34 + n),
-        (_, Some(n)) if (-14..=0).contains(&n) => Ok(64 + n),
-        _ => Err(wrong()),
-    }
-}
 
 impl Daemon {
     /// `shown` is what the user called the container. A kill that must end the program waits for its end.
@@ -85,9 +24,9 @@ impl Daemon {
         shown: &str,
         signal: &str,
     ) -> Result<()> {
-        let number = if signal.is_empty() { KILL } else { parse_signal(signal)? };
+        let number = if signal.is_empty() { KILL } else { signal::parse(signal)? };
         let not_running = || {
-            Refusal::conflict(format!(
+            Error::conflict(format!(
                 "Cannot kill container: {shown}: Container {} is not running",
                 container.id
             ))
@@ -98,7 +37,7 @@ impl Daemon {
                 return Err(not_running());
             }
             let own = Some(record.config.stop_signal.as_str()).filter(|s| !s.is_empty());
-            (record.state.paused, own.map_or(Ok(libc::SIGTERM), parse_signal).unwrap_or(libc::SIGTERM))
+            (record.state.paused, own.map_or(Ok(libc::SIGTERM), signal::parse).unwrap_or(libc::SIGTERM))
         };
         if number == KILL || number == stop_signal {
             container.record().stopped_by_user = true;
@@ -107,7 +46,7 @@ impl Daemon {
             }
         }
         let program = container.program().ok_or_else(not_running)?;
-        self.tell_container_with(container, "kill", &[("signal", &number.to_string())]);
+        self.emit_container_with(container, "kill", &[("signal", &number.to_string())]);
         match program.signal(None, number).await {
             // It has ended, whether we were told already or not.
             Err(RuntimeError::NotRunning(_)) => {}
@@ -162,7 +101,7 @@ impl Daemon {
     ) -> Result<bool> {
         let (daemon, container, signal) = (self.clone(), container.clone(), signal.to_owned());
         let stopped = tokio::spawn(async move { daemon.stop_inner(&container, timeout, &signal).await });
-        stopped.await.map_err(|e| Refusal::internal(format!("stopping the container failed: {e}")))?
+        stopped.await.map_err(|e| Error::internal(format!("stopping the container failed: {e}")))?
     }
 
     async fn stop_inner(
@@ -178,13 +117,13 @@ impl Daemon {
             }
             record.stopped_by_user = true;
             let own = if signal.is_empty() { record.config.stop_signal.as_str() } else { signal };
-            let number = if own.is_empty() { libc::SIGTERM } else { parse_signal(own)? };
+            let number = if own.is_empty() { libc::SIGTERM } else { signal::parse(own)? };
             (number, timeout.or(record.config.stop_timeout).unwrap_or(STOP_TIMEOUT), record.state.paused)
         };
         if !self.give_up_restart(container).await
             && let Some(program) = container.program()
         {
-            self.tell_container_with(container, "kill", &[("signal", &number.to_string())]);
+            self.emit_container_with(container, "kill", &[("signal", &number.to_string())]);
             // It may have ended by itself; waiting will tell.
             let _ = program.signal(None, number).await;
             if paused {
@@ -193,10 +132,10 @@ impl Daemon {
             let patience =
                 if seconds < 0 { Duration::MAX } else { Duration::from_secs(seconds.unsigned_abs()) };
             if tokio::time::timeout(patience, program.wait()).await.is_err() {
-                self.tell_container_with(container, "kill", &[("signal", "9")]);
+                self.emit_container_with(container, "kill", &[("signal", "9")]);
                 let _ = program.signal(None, KILL).await;
                 if tokio::time::timeout(KILL_PATIENCE, program.wait()).await.is_err() {
-                    return Err(Refusal::internal(format!(
+                    return Err(Error::internal(format!(
                         "container {} PID {} is zombie and can not be killed. Use the --init option when creating containers to run an init inside the container that forwards signals and reaps processes",
                         container.id,
                         program.pid()
@@ -205,7 +144,7 @@ impl Daemon {
             }
         }
         self.settled(container).await;
-        self.tell_container(container, "stop");
+        self.emit_container(container, "stop");
         Ok(true)
     }
 
@@ -234,7 +173,7 @@ impl Daemon {
         container.record().host.auto_remove = auto_remove;
         stopped?;
         self.start(container).await?;
-        self.tell_container(container, "restart");
+        self.emit_container(container, "restart");
         Ok(())
     }
 
@@ -243,13 +182,13 @@ impl Daemon {
         let program = {
             let record = container.record();
             if !record.state.running {
-                return Err(Refusal::conflict(format!("Container {} is not running", record.id)));
+                return Err(Error::conflict(format!("Container {} is not running", record.id)));
             }
             if record.state.paused {
-                return Err(Refusal::conflict(format!("Container {} is already paused", record.id)));
+                return Err(Error::conflict(format!("Container {} is already paused", record.id)));
             }
             if record.state.restarting {
-                return Err(Refusal::conflict(format!(
+                return Err(Error::conflict(format!(
                     "Container {} is restarting, wait until the container is running",
                     record.id
                 )));
@@ -257,11 +196,11 @@ impl Daemon {
             container.program()
         };
         let program =
-            program.ok_or_else(|| Refusal::conflict(format!("Container {} is not running", container.id)))?;
+            program.ok_or_else(|| Error::conflict(format!("Container {} is not running", container.id)))?;
         program.pause().await?;
         container.record().state.paused = true;
         container.save_or_warn(Survive::Crash);
-        self.tell_container(container, "pause");
+        self.emit_container(container, "pause");
         Ok(())
     }
 
@@ -269,28 +208,11 @@ impl Daemon {
         let _alive = container.lifecycle.lock().await;
         let program = container.program().filter(|_| container.record().state.paused);
         let program =
-            program.ok_or_else(|| Refusal::conflict(format!("Container {} is not paused", container.id)))?;
+            program.ok_or_else(|| Error::conflict(format!("Container {} is not paused", container.id)))?;
         program.unpause().await?;
         container.record().state.paused = false;
         container.save_or_warn(Survive::Crash);
-        self.tell_container(container, "unpause");
+        self.emit_container(container, "unpause");
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn signals() {
-        for (text, number) in
-            [("9", 9), ("KILL", 9), ("sigterm", 15), ("SIGRTMIN+3", 37), ("RTMAX-1", 63), ("SIGCLD", 17)]
-        {
-            assert_eq!(parse_signal(text).ok(), Some(number), "{text}");
-        }
-        for text in ["", "0", "65", "NOPE", "RTMIN+99", "-1"] {
-            assert_eq!(parse_signal(text).unwrap_err().message, format!("Invalid signal: {text}"));
-        }
     }
 }

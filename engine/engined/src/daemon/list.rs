@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use engine_core::filters::Filters;
+use engine_core::record::{Mounted, Record, State};
+use engine_core::{Error, Result, timestamp};
 use serde_json::{Value, json};
 
 use super::Daemon;
-use super::container::{Container, Record, State};
-use super::error::{Refusal, Result};
-use super::filters::Filters;
+use super::container::Container;
 use crate::clock;
 
 /// What `GET /containers/json` was asked.
@@ -107,7 +108,8 @@ impl Daemon {
                 });
                 published.into_iter().any(|port| port_matches(&port, v))
             })
-            && filters.any("is-task", |v| matches!(v, "false" | "0"))
+            && filters
+                .any("is-task", |v| matches!(v, "true" | "1") == labels.contains_key("com.docker.swarm.task"))
     }
 
     /// The container's image, or one that it was built on here, is the one named.
@@ -127,8 +129,7 @@ impl Daemon {
             settings.aliases = None;
             settings.links = None;
         }
-        let mut mounts: Vec<_> =
-            record.mounts.iter().filter(|m| !m.hidden).map(super::container::Mounted::shown).collect();
+        let mut mounts: Vec<_> = record.mounts.iter().filter(|m| !m.hidden).map(Mounted::shown).collect();
         for mount in mounts.iter_mut().filter(|m| m.kind == "volume") {
             mount.source.clear();
         }
@@ -170,13 +171,13 @@ fn check_words(filters: &Filters) -> Result<()> {
     const STATUS: [&str; 7] = ["created", "restarting", "running", "removing", "paused", "exited", "dead"];
     const HEALTH: [&str; 4] = ["starting", "healthy", "unhealthy", "none"];
     if let Some(bad) = filters.values("status").find(|v| !STATUS.contains(v)) {
-        return Err(Refusal::bad(format!("Invalid filter 'status={bad}'")));
+        return Err(Error::bad(format!("Invalid filter 'status={bad}'")));
     }
     if let Some(bad) = filters.values("health").find(|v| !HEALTH.contains(v)) {
-        return Err(Refusal::bad(format!("Unrecognised filter value for health: {bad}")));
+        return Err(Error::bad(format!("Unrecognised filter value for health: {bad}")));
     }
     if let Some(bad) = filters.values("is-task").find(|v| !matches!(*v, "true" | "false" | "1" | "0")) {
-        return Err(Refusal::bad(format!("Invalid filter 'is-task=[{bad}]'")));
+        return Err(Error::bad(format!("Invalid filter 'is-task=[{bad}]'")));
     }
     for key in ["publish", "expose"] {
         for wanted in filters.values(key) {
@@ -184,14 +185,14 @@ fn check_words(filters: &Filters) -> Result<()> {
             if let Some(bad) = range.split('-').find(|number| number.parse::<u16>().is_err()) {
                 let all_digits = !bad.is_empty() && bad.bytes().all(|b| b.is_ascii_digit());
                 let why = if all_digits { "value out of range" } else { "invalid syntax" };
-                return Err(Refusal::bad(format!(
+                return Err(Error::bad(format!(
                     "error while looking up for {key} {wanted}: strconv.ParseUint: parsing {bad:?}: {why}"
                 )));
             }
         }
     }
     if let Some(bad) = filters.values("exited").find(|v| v.parse::<i32>().is_err()) {
-        return Err(Refusal::bad(format!("strconv.Atoi: parsing {bad:?}: invalid syntax")));
+        return Err(Error::bad(format!("strconv.Atoi: parsing {bad:?}: invalid syntax")));
     }
     Ok(())
 }
@@ -250,7 +251,7 @@ fn ports(record: &Record) -> Vec<Value> {
 
 /// `Up 3 minutes (healthy)`, `Exited (1) 2 days ago`.
 fn status_text(state: &State, now: i64) -> String {
-    let ago = |then: i64| clock::in_words(now - then);
+    let ago = |then: i64| timestamp::in_words(now - then);
     if state.running {
         if state.paused {
             return format!("Up {} (Paused)", ago(state.started_at));

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use crate::clock::{self, Nanos};
+use engine_core::timestamp::{self, Nanos};
 
 /// One entry of a log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub(crate) struct Entry {
 
 impl Entry {
     pub(crate) fn nanos(&self) -> Nanos {
-        clock::parse(&self.time).unwrap_or(0)
+        timestamp::parse(&self.time).unwrap_or(0)
     }
 }
 

@@ -33,7 +33,7 @@ impl Daemon {
     /// Reports shortages of memory that were not reported yet.
     pub(super) fn note_shortages(&self, container: &Container, all: u64) {
         if container.shortages.fetch_max(all, Ordering::Relaxed) < all {
-            self.tell_container(container, "oom");
+            self.emit_container(container, "oom");
         }
     }
 }

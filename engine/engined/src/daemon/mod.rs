@@ -3,23 +3,18 @@
 pub(crate) mod archive;
 pub(crate) mod attach;
 pub(crate) mod build;
-mod caps;
-mod checks;
+mod compat_delay;
 mod connect;
 pub(crate) mod container;
+mod containers;
 mod copy_up;
 pub(crate) mod create;
 mod devices;
 mod dns;
 mod durable;
-mod endpoint;
-pub(crate) mod error;
 pub(crate) mod events;
 pub(crate) mod exec;
-pub(crate) mod filters;
 mod firewall;
-mod gateway;
-mod haste;
 mod health;
 pub(crate) mod host;
 mod info;
@@ -31,18 +26,15 @@ pub(crate) mod list;
 pub(crate) mod logfile;
 mod memory;
 mod metrics;
-mod mounts;
-pub(crate) mod names;
 mod netfiles;
 pub(crate) mod networks;
 mod publish;
+pub(crate) mod random;
 mod record_file;
-mod registry;
 mod reload;
 mod remove;
 mod restore;
 pub(crate) mod sandbox;
-mod settings;
 mod shutdown;
 mod spec;
 mod stale;
@@ -50,7 +42,6 @@ mod start;
 pub(crate) mod stats;
 mod sweep;
 pub(crate) mod update;
-pub(crate) mod usage;
 pub(crate) mod volumes;
 
 use std::collections::BTreeMap;
@@ -60,10 +51,11 @@ use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
 use anyhow::Context;
+use engine_core::settings;
 use engine_image::Store;
+use engine_options::Config;
 use engine_runtime::{Runtime, RuntimeConfig, ShimProgram};
 
-use crate::options::Config;
 use exec::ExecSession;
 
 /// As of `nice`.
@@ -72,16 +64,13 @@ const LOWEST_PRIORITY: i32 = 19;
 /// How long an engine that just started serves before it makes networks that nobody asked for.
 const FIRST_CALLS: Duration = Duration::from_secs(1);
 
-pub(crate) use mounts::clean as clean_path;
-pub(crate) use settings::merge_image;
-
 /// One engine.
 pub(crate) struct Daemon {
     pub(crate) config: Config,
     /// Stable over restarts; clients only show it.
     id: String,
     pub(crate) events: events::Events,
-    pub(crate) containers: registry::Containers,
+    pub(crate) containers: containers::Containers,
     pub(crate) volumes: volumes::Volumes,
     pub(crate) store: Store,
     pub(crate) runtime: Runtime,
@@ -112,13 +101,13 @@ impl Daemon {
             shim: ShimProgram::Sibling,
             cgroup_parent: config.cgroup_parent.clone().unwrap_or_else(|| "docker".into()),
         })
-        .map_err(|e| anyhow::anyhow!("could not set up the runtime: {}", error::chain(&e)))?;
+        .map_err(|e| anyhow::anyhow!("could not set up the runtime: {}", engine_types::error::chain(&e)))?;
         let networks = networks::Networks::open(&config)
             .map_err(|e| anyhow::anyhow!("could not set up the networks: {e}"))?;
         let daemon = Arc::new(Daemon {
             id,
             events: events::Events::default(),
-            containers: registry::Containers::default(),
+            containers: containers::Containers::default(),
             volumes,
             store,
             runtime,
@@ -199,7 +188,7 @@ impl Daemon {
                     Ok(true) => tracing::warn!("the firewall table was changed from outside and is put back"),
                     Ok(false) => {}
                     Err(error) => {
-                        tracing::error!(error = %error::chain(&error), "could not check the firewall")
+                        tracing::error!(error = %engine_types::error::chain(&error), "could not check the firewall")
                     }
                 }
             }

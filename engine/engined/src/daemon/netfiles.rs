@@ -3,33 +3,33 @@
 use std::net::IpAddr;
 use std::path::Path;
 
+use engine_core::Result;
+use engine_core::record::Record;
 use engine_net::files::{self, Resolver};
 use engine_runtime::spec::Mount;
 
 use super::Daemon;
-use super::container::{Container, Record};
-use super::error::Result;
+use super::container::Container;
 use super::spec::file_mount;
 
 impl Daemon {
     /// Written in place, because running containers have them mounted.
-    pub(crate) fn write_files(&self, container: &Container) -> Result<()> {
-        let record = container.record().clone();
+    pub(crate) fn write_files(&self, container: &Container, record: &Record) -> Result<()> {
         let host_mode = record.host.network() == "host";
-        let resolver = self.resolver(&record);
+        let resolver = self.resolver(record);
         let embedded =
             record.networks.keys().any(|n| self.networks.find(n).is_ok_and(|n| n.net.embedded_dns));
         let resolv = match () {
             () if embedded => resolver.embedded_text(),
             () if host_mode => resolver.host_text(),
-            () => resolver.text(has_ipv6_address(&record)),
+            () => resolver.text(has_ipv6_address(record)),
         };
         let hosts = match host_mode {
             true => {
                 std::fs::read_to_string("/etc/hosts").unwrap_or_else(|_| files::hosts(true, &[]))
-                    + &extra_lines(&record, self)
+                    + &extra_lines(record, self)
             }
-            false => files::hosts(loopback_has_ipv6(&record), &self.host_entries(container, &record)),
+            false => files::hosts(loopback_has_ipv6(record), &self.host_entries(record)),
         };
         let write = |name: &str, text: &str| std::fs::write(container.dir.join(name), text);
         write("resolv.conf", &resolv)?;
@@ -50,7 +50,7 @@ impl Daemon {
         )
     }
 
-    fn host_entries(&self, container: &Container, record: &Record) -> Vec<(String, String)> {
+    fn host_entries(&self, record: &Record) -> Vec<(String, String)> {
         let mut entries = Vec::new();
         for extra in record.host.extra_hosts.iter().flatten() {
             entries.extend(self.extra_host(extra));
@@ -66,8 +66,7 @@ impl Daemon {
             },
             domain => format!("{0}.{domain} {0}", record.config.hostname),
         };
-        let sandbox = container.network.lock().expect("no code panics holding it");
-        let own = sandbox.iter().flat_map(|s| &s.endpoints).flat_map(|(_, e)| e.addresses());
+        let own = record.endpoints.iter().flat_map(|endpoint| endpoint.addresses());
         entries.extend(own.map(|(address, _)| (address.to_string(), name.clone())));
         entries
     }

@@ -10,19 +10,22 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard};
 
-use engine_api::network::{Ipam, IpamPool};
-use engine_net::ipam::Source;
-use engine_net::model::{Network, Pool};
-use engine_net::{Firewall, NetError, Ports, Subnet, bridge, ipam};
+use engine_api::network::{EndpointSettings, Ipam, IpamPool};
+use engine_core::network::endpoint;
+use engine_core::network::gateway::Candidate;
+use engine_core::record::Record;
+use engine_core::timestamp::Nanos;
+use engine_core::{Error, Result};
+use engine_net::ipam::{self, Source};
+use engine_net::model::{DefaultRoutes, Network, Pool};
+use engine_net::{Firewall, Ports, Subnet, bridge};
+use engine_options::Config;
+use engine_types::error::chain;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use super::durable;
-use super::error::{Refusal, Result, chain};
-use super::host;
 use super::stale::Moved;
-use crate::clock::Nanos;
-use crate::options::Config;
+use super::{durable, host};
 
 /// A network with everything the API shows of it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -46,6 +49,20 @@ pub(crate) struct NetRecord {
 }
 
 impl NetRecord {
+    /// This network as a possible gateway of a container.
+    pub(crate) fn candidate(&self, record: &Record, settings: &EndpointSettings) -> Candidate {
+        let routes = |pool: Option<&Pool>| !self.internal && pool.is_some_and(|pool| pool.router().is_some());
+        Candidate {
+            network: self.name.clone(),
+            priority: settings.gw_priority,
+            internal: self.internal,
+            routes: DefaultRoutes {
+                ipv4: routes(self.net.pool.as_ref()),
+                ipv6: routes(self.net.pool6.as_ref()) && endpoint::uses_ipv6(record, settings),
+            },
+        }
+    }
+
     pub(crate) fn is_bridge(&self) -> bool {
         self.driver == "bridge"
     }
@@ -77,19 +94,6 @@ enum Stage {
     Wanted,
     /// They are there.
     Up,
-}
-
-impl From<NetError> for Refusal {
-    fn from(error: NetError) -> Refusal {
-        let text = chain(&error);
-        match error {
-            NetError::PoolOverlaps | NetError::AddressTaken(_) | NetError::NoFreePool { .. } => {
-                Refusal::forbidden(text)
-            }
-            NetError::AddressOutside { .. } => Refusal::bad(text),
-            _ => Refusal::internal(text),
-        }
-    }
 }
 
 impl Networks {
@@ -159,9 +163,9 @@ impl Networks {
         match (starts.next(), starts.next()) {
             (Some(found), None) => Ok(found.clone()),
             (Some(_), Some(_)) => {
-                Err(Refusal::bad(format!("network {text} is ambiguous (2 matches found based on ID prefix)")))
+                Err(Error::bad(format!("network {text} is ambiguous (2 matches found based on ID prefix)")))
             }
-            _ => Err(Refusal::missing(format!("network {text} not found"))),
+            _ => Err(Error::missing(format!("network {text} not found"))),
         }
     }
 
@@ -239,7 +243,7 @@ fn sources(config: &Config) -> Result<Vec<Source>> {
         all.extend(ipam::default_sources());
     }
     if all.iter().all(|source| !source.base.is_ipv6()) {
-        let id = host::engine_id(&config.data_root).map_err(|e| Refusal::internal(e.to_string()))?;
+        let id = host::engine_id(&config.data_root).map_err(|e| Error::internal(e.to_string()))?;
         all.push(Source { base: unique_local(&id), size: 64 });
     }
     Ok(all)

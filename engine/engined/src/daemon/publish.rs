@@ -1,15 +1,12 @@
 //! Published ports: which of the host's lead to which of a container's.
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::ops::RangeInclusive;
 
-use engine_api::host_config::{PortBinding, PortMap};
+use engine_core::network::ports;
+use engine_core::record::Record;
+use engine_core::{Error, Result};
 use engine_net::Ports;
-use engine_net::model::{Protocol, PublishedPort};
-
-use super::container::Record;
-use super::error::{Refusal, Result};
+use engine_net::model::PublishedPort;
 
 /// Where a container serves, by way of its gateway networks.
 #[derive(Debug, Clone, Default)]
@@ -47,14 +44,6 @@ impl Target {
     }
 }
 
-/// One requested port.
-struct Wanted {
-    container_port: u16,
-    protocol: Protocol,
-    host_ip: Option<IpAddr>,
-    range: Option<RangeInclusive<u16>>,
-}
-
 /// Takes the host's ports that a container wants, keeps those it has, and gives back the rest. What it had
 /// stays in `published` when it fails.
 pub(crate) fn publish(
@@ -63,7 +52,7 @@ pub(crate) fn publish(
     target: &Target,
     published: &mut Vec<PublishedPort>,
 ) -> Result<()> {
-    let wanted = wanted(record)?;
+    let wanted = ports::requested(record)?;
     let mut old = std::mem::take(published);
     for one in wanted {
         let taken = take(ports, &one, target, &mut old);
@@ -71,7 +60,7 @@ pub(crate) fn publish(
             Ok(taken) => published.extend(taken),
             Err(error) => {
                 published.append(&mut old);
-                return Err(Refusal::internal(format!(
+                return Err(Error::internal(format!(
                     "driver failed programming external connectivity on endpoint {} ({}): {error}",
                     record.name, record.id,
                 )));
@@ -87,7 +76,7 @@ pub(crate) fn publish(
 /// The same number on all host addresses, and the one it had before if there is one.
 fn take(
     ports: &Ports,
-    wanted: &Wanted,
+    wanted: &ports::PortRequest,
     target: &Target,
     old: &mut Vec<PublishedPort>,
 ) -> std::result::Result<Vec<PublishedPort>, engine_net::NetError> {
@@ -126,93 +115,11 @@ pub(crate) fn relay(ports: &Ports, published: &[PublishedPort]) -> Result<()> {
     Ok(())
 }
 
-/// The requested ports; with `-P`, also every exposed port. Fixed ports come before those with a choice.
-fn wanted(record: &Record) -> Result<Vec<Wanted>> {
-    let mut bindings = record.host.port_bindings.clone().unwrap_or_default();
-    if record.host.publish_all_ports {
-        for port in record.config.exposed_ports.keys() {
-            let own = bindings.entry(port.clone()).or_default();
-            if own.is_empty() {
-                own.push(PortBinding::default());
-            }
-        }
-    }
-    let mut all = Vec::new();
-    for (port, bindings) in bindings {
-        let (container_port, protocol) = parse_port(&port)?;
-        for binding in bindings {
-            let host_ip = match binding.host_ip.as_str() {
-                "" => None,
-                text => Some(text.parse().map_err(|_| Refusal::bad(format!("invalid IP address: {text}")))?),
-            };
-            let range = parse_range(&binding.host_port)?;
-            all.push(Wanted { container_port, protocol, host_ip, range });
-        }
-    }
-    all.sort_by_key(|one| one.range.as_ref().is_none_or(|range| range.start() != range.end()));
-    Ok(all)
-}
-
-pub(crate) fn parse_port(text: &str) -> Result<(u16, Protocol)> {
-    let (number, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
-    let wrong = || Refusal::bad(format!("invalid port specification: \"{text}\""));
-    let protocol = match protocol {
-        "tcp" => Protocol::Tcp,
-        "udp" => Protocol::Udp,
-        "sctp" => return Err(Refusal::bad(format!("publishing {text} is not supported: use tcp or udp"))),
-        _ => return Err(wrong()),
-    };
-    let wrong = |_| Refusal::bad(format!("invalid port specification: \"{number}\""));
-    Ok((number.parse().map_err(wrong)?, protocol))
-}
-
-/// A port that is only exposed: `80`, `80/tcp`, `80-90/udp`, of any protocol.
-pub(crate) fn parse_exposed(text: &str) -> Result<(), String> {
-    let number = text.split_once('/').map_or(text, |(number, _)| number);
-    match parse_range(number) {
-        Ok(Some(_)) => Ok(()),
-        _ => Err(format!("invalid port specification: \"{number}\"")),
-    }
-}
-
-/// `8080`, `8000-8010`, or nothing for any.
-pub(crate) fn parse_range(text: &str) -> Result<Option<RangeInclusive<u16>>> {
-    if text.is_empty() || text == "0" {
-        return Ok(None);
-    }
-    let (low, high) = text.split_once('-').unwrap_or((text, text));
-    match (low.parse(), high.parse()) {
-        (Ok(low), Ok(high)) if low <= high => Ok(Some(low..=high)),
-        _ => Err(Refusal::bad(format!("invalid port specification: \"{text}\""))),
-    }
-}
-
-/// As inspect shows them.
-pub(crate) fn shown(published: &[PublishedPort]) -> PortMap {
-    let mut shown: BTreeMap<String, Vec<PortBinding>> = BTreeMap::new();
-    for port in published {
-        let protocol = if port.protocol == Protocol::Tcp { "tcp" } else { "udp" };
-        shown
-            .entry(format!("{}/{protocol}", port.container_port))
-            .or_default()
-            .push(PortBinding { host_ip: port.host_ip.to_string(), host_port: port.host_port.to_string() });
-    }
-    shown
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn ports_and_ranges() {
-        assert_eq!(parse_port("80/udp").unwrap(), (80, Protocol::Udp));
-        assert_eq!(parse_port("80").unwrap(), (80, Protocol::Tcp));
-        assert!(parse_port("x").is_err() && parse_port("80/foo").is_err());
-        assert_eq!(parse_range("80-90").unwrap(), Some(80..=90));
-        assert_eq!(parse_range("").unwrap(), None);
-        assert!(parse_range("90-80").is_err());
-    }
+    use engine_api::host_config::PortBinding;
+    use engine_net::model::Protocol;
 
     fn target(last: u8) -> Target {
         let ipv4 = Some(([10, 0, 0, last].into(), format!("br-{last}")));

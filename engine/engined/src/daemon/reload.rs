@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use engine_image::registry::{Proxies, Registry, RegistryConfig};
+use engine_options::Config;
 use serde_json::json;
 
 use super::events::attributes;
 use super::{Daemon, host};
-use crate::options::Config;
 
 /// What may change while the engine runs.
 pub(crate) struct Live {
@@ -74,7 +74,7 @@ impl Daemon {
             ("registry-mirrors", &list(&live.mirrors)),
             ("shutdown-timeout", &live.shutdown_timeout.to_string()),
         ]);
-        self.events.tell("daemon", "reload", self.id.clone(), told);
+        self.events.emit("daemon", "reload", self.id.clone(), told);
         tracing::info!("settings reloaded");
     }
 }

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use engine_core::record::Record;
+use engine_core::{Error, Result, names};
+
 use super::Daemon;
 use super::container::Container;
-use super::error::{Refusal, Result};
-use super::names;
 
 impl Daemon {
     pub(crate) async fn remove(
@@ -16,7 +17,7 @@ impl Daemon {
     ) -> Result<()> {
         let (daemon, container) = (self.clone(), container.clone());
         let removed = tokio::spawn(async move { daemon.remove_inner(&container, force, volumes).await });
-        removed.await.map_err(|e| Refusal::internal(format!("removing the container failed: {e}")))?
+        removed.await.map_err(|e| Error::internal(format!("removing the container failed: {e}")))?
     }
 
     async fn remove_inner(
@@ -28,13 +29,13 @@ impl Daemon {
         {
             let mut record = container.record();
             if record.state.removing {
-                return Err(Refusal::conflict(format!(
+                return Err(Error::conflict(format!(
                     "removal of container {} is already in progress",
                     record.name
                 )));
             }
             if record.state.running && !force {
-                return Err(Refusal::conflict(refuse_running(&record)));
+                return Err(Error::conflict(refuse_running(&record)));
             }
             record.state.removing = true;
         }
@@ -42,11 +43,11 @@ impl Daemon {
         let _alive = container.lifecycle.lock().await;
         let done = match killed {
             Ok(()) => self.erase(container, volumes).await,
-            Err(refusal) => Err(refusal),
+            Err(error) => Err(error),
         };
-        if let Err(refusal) = &done {
+        if let Err(error) = &done {
             container.record().state.removing = false;
-            container.phase.send_modify(|p| p.removal_error = Some(refusal.message.clone()));
+            container.phase.send_modify(|p| p.removal_error = Some(error.message.clone()));
         }
         done
     }
@@ -59,7 +60,7 @@ impl Daemon {
             Ok(()) => {}
             // It ended by itself.
             Err(_) if !container.record().state.is_alive() => {}
-            Err(refusal) => return Err(refusal),
+            Err(error) => return Err(error),
         }
         self.settled(container).await;
         Ok(())
@@ -79,12 +80,12 @@ impl Daemon {
             if volumes {
                 daemon.remove_anonymous(&gone);
             }
-            Ok::<(), Refusal>(())
+            Ok::<(), Error>(())
         });
-        erased.await.map_err(|e| Refusal::internal(format!("removing the container failed: {e}")))??;
+        erased.await.map_err(|e| Error::internal(format!("removing the container failed: {e}")))??;
         self.containers.remove(container);
         self.forget_execs(container);
-        self.tell_container(container, "destroy");
+        self.emit_container(container, "destroy");
         container.phase.send_modify(|p| {
             p.running = false;
             p.removed = true;
@@ -100,14 +101,14 @@ impl Daemon {
                 continue;
             }
             match self.volumes.remove(&mount.name) {
-                Ok(()) => self.tell_volume_destroyed(&mount.name),
+                Ok(()) => self.emit_volume_destroyed(&mount.name),
                 Err(error) => tracing::warn!(volume = %mount.name, %error, "could not remove the volume"),
             }
         }
     }
 
-    pub(crate) fn tell_volume_destroyed(&self, name: &str) {
-        self.events.tell("volume", "destroy", name, super::events::attributes([("driver", "local")]));
+    pub(crate) fn emit_volume_destroyed(&self, name: &str) {
+        self.events.emit("volume", "destroy", name, super::events::attributes([("driver", "local")]));
     }
 
     /// Ids of the containers that mount a volume.
@@ -129,7 +130,7 @@ impl Daemon {
     }
 }
 
-fn refuse_running(record: &super::container::Record) -> String {
+fn refuse_running(record: &Record) -> String {
     match record.state.paused {
         true => format!(
             "You cannot remove a paused container {}. Unpause and then stop the container before attempting removal or force remove",
@@ -151,10 +152,10 @@ impl Daemon {
     pub(crate) async fn rename(&self, container: &Arc<Container>, name: &str) -> Result<()> {
         let name = name.strip_prefix('/').unwrap_or(name);
         if name.is_empty() {
-            return Err(Refusal::bad("Neither old nor new names may be empty"));
+            return Err(Error::bad("Neither old nor new names may be empty"));
         }
         if !names::is_valid(name) {
-            return Err(Refusal::bad(format!(
+            return Err(Error::bad(format!(
                 "Error when allocating new name: Invalid container name (/{name}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed"
             )));
         }
@@ -162,9 +163,9 @@ impl Daemon {
         let _alive = container.lifecycle.lock().await;
         let old = container.name();
         if old == name {
-            return Err(Refusal::bad("Renaming a container with the same name as its current name"));
+            return Err(Error::bad("Renaming a container with the same name as its current name"));
         }
-        self.containers.reserve(name, &container.id).map_err(|taken| Refusal {
+        self.containers.reserve(name, &container.id).map_err(|taken| Error {
             message: format!("Error when allocating new name: {}", taken.message),
             ..taken
         })?;
@@ -176,7 +177,7 @@ impl Daemon {
         }
         self.containers.release(&old);
         self.renamed_in_networks(container);
-        self.tell_container_with(container, "rename", &[("oldName", &format!("/{old}"))]);
+        self.emit_container_with(container, "rename", &[("oldName", &format!("/{old}"))]);
         Ok(())
     }
 }

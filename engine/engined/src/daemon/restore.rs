@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::Context;
+use engine_core::record::Record;
 use engine_runtime::{Adopted, Exit};
+use engine_types::error::chain;
 
-use super::Daemon;
-use super::container::{Container, Record};
+use super::container::Container;
 use super::durable::Survive;
-use super::error::chain;
-use super::layout;
 use super::record_file::RecordFile;
+use super::{Daemon, layout};
 
 impl Daemon {
     pub(crate) async fn restore(self: &Arc<Self>) -> anyhow::Result<()> {

@@ -1,28 +1,31 @@
 //! A container's network while it runs: its namespace, its places in networks, its way out, its names.
+//!
+//! Changes are made to a working copy of the record, under the lifecycle lock, and stored by `Record::set_network`.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use engine_api::network::EndpointSettings;
-use engine_net::model::{DefaultRoutes, Endpoint, PublishedPort};
+use engine_core::network::gateway::Gateways;
+use engine_core::network::{endpoint, ports};
+use engine_core::record::Record;
+use engine_core::{Error, Result, names};
+use engine_net::model::{DefaultRoutes, Endpoint};
 use engine_net::{DnsServer, Netns, Openings, address_by_mac, bridge, mac_of};
 use engine_runtime::spec::{Mount, Namespace};
+use engine_types::error::chain;
 
-use super::Daemon;
-use super::container::{Container, Record};
-use super::error::{Refusal, Result, chain};
-use super::gateway::{Candidate, Gateways};
+use super::container::Container;
 use super::netfiles::file_mounts;
 use super::networks::NetRecord;
-use super::{dns, endpoint, names, publish};
+use super::{Daemon, dns, publish, random};
 
 /// What must be given back when the program ends.
 pub(crate) struct Sandbox {
     pub(crate) ns: Netns,
     /// With their networks' names.
     pub(crate) endpoints: Vec<(String, Endpoint)>,
-    pub(crate) published: Vec<PublishedPort>,
     /// Where its default routes lead; not known of a container that was taken over.
     gateways: Option<Gateways>,
     /// What the firewall has open for it.
@@ -32,14 +35,7 @@ pub(crate) struct Sandbox {
 
 impl Sandbox {
     fn new(ns: Netns) -> Sandbox {
-        Sandbox {
-            ns,
-            endpoints: Vec::new(),
-            published: Vec::new(),
-            gateways: None,
-            openings: Openings::default(),
-            dns: None,
-        }
+        Sandbox { ns, endpoints: Vec::new(), gateways: None, openings: Openings::default(), dns: None }
     }
 }
 
@@ -48,48 +44,55 @@ impl Daemon {
     pub(crate) async fn build_sandbox(
         self: &Arc<Self>,
         container: &Arc<Container>,
+        record: &mut Record,
     ) -> Result<(Namespace, Vec<Mount>)> {
         self.networks.are_up().await;
-        let record = container.record().clone();
         let mode = record.host.network().to_owned();
         let net = if mode == "host" {
             Namespace::Host
         } else if let Some(other) = record.host.network_of() {
-            return self.share_network(container, other);
+            return self.share_network(container, self.containers.find(other)?, record);
         } else if mode == "none" || record.config.network_disabled {
             Namespace::New
         } else {
             let (daemon, own) = (self.clone(), container.clone());
-            let path = tokio::task::spawn_blocking(move || daemon.connect_all(&own)).await;
-            let path = path.map_err(|e| Refusal::internal(format!("the network failed: {e}")))??;
-            self.start_dns(container)?;
-            Namespace::Join(path)
+            let copy = record.clone();
+            let connected = tokio::task::spawn_blocking(move || daemon.connect_all(&own, copy)).await;
+            *record = connected.map_err(|e| Error::internal(format!("the network failed: {e}")))??;
+            self.start_dns(container, record)?;
+            Namespace::Join(record.sandbox.clone().into())
         };
-        for (name, settings) in &mut container.record().networks {
+        for (name, settings) in &mut record.networks {
             if let Ok(network) = self.networks.find(name) {
                 settings.network_id = network.id;
                 if network.net.embedded_dns {
-                    super::connect::add_own_name(&container.id, settings);
+                    endpoint::add_own_name(&container.id, settings);
                 }
             }
         }
-        self.write_files(container)?;
-        container.record().joined = true;
-        self.tell_networks(container, "connect");
+        self.write_files(container, record)?;
+        record.joined = true;
+        container.record().set_network(record);
+        self.emit_networks(&container.id, record.networks.keys(), "connect");
         Ok((net, file_mounts(&container.dir, record.host.readonly_rootfs)))
     }
 
-    fn share_network(&self, container: &Container, other: &str) -> Result<(Namespace, Vec<Mount>)> {
-        let other = self.containers.find(other)?;
+    fn share_network(
+        &self,
+        container: &Container,
+        other: Arc<Container>,
+        record: &mut Record,
+    ) -> Result<(Namespace, Vec<Mount>)> {
         if other.id == container.id {
-            return Err(Refusal::internal("cannot join own network"));
+            return Err(Error::internal("cannot join own network"));
         }
         let program = other.program().filter(|_| other.record().state.is_alive());
         let program = program.ok_or_else(|| {
-            Refusal::conflict(format!("cannot join network of a non running container: {}", other.id))
+            Error::conflict(format!("cannot join network of a non running container: {}", other.id))
         })?;
-        container.record().config.hostname = other.record().config.hostname.clone();
-        let readonly = container.record().host.readonly_rootfs;
+        record.config.hostname = other.record().config.hostname.clone();
+        container.record().set_network(record);
+        let readonly = record.host.readonly_rootfs;
         let files = self.network_owner(other);
         Ok((Namespace::Join(program.namespace("net")), file_mounts(&files.dir, readonly)))
     }
@@ -107,51 +110,41 @@ impl Daemon {
     }
 
     /// Blocking.
-    fn connect_all(self: &Arc<Self>, container: &Arc<Container>) -> Result<PathBuf> {
+    fn connect_all(&self, container: &Container, mut record: Record) -> Result<Record> {
         let path = self.netns_path(&container.id);
-        let ns = Netns::create(&path)?;
-        let record = container.record().clone();
-        let mut sandbox = Sandbox::new(ns);
-        let done = self.fill(&mut sandbox, container, &record);
-        // Kept also when it failed: what was taken is given back by release_sandbox.
-        let keep = {
-            let mut record = container.record();
-            record.endpoints = sandbox.endpoints.iter().map(|(_, e)| e.clone()).collect();
-            record.published = sandbox.published.clone();
-            record.sandbox = path.display().to_string();
-            sandbox
-        };
-        *container.network.lock().expect("no code panics holding it") = Some(keep);
-        done?;
-        Ok(path)
+        let mut sandbox = Sandbox::new(Netns::create(&path)?);
+        record.sandbox = path.display().to_string();
+        let done = self.fill(&mut sandbox, &mut record);
+        // Stored also after a failure, for `release_sandbox`.
+        container.record().set_network(&record);
+        *container.network.lock().expect("no code panics holding it") = Some(sandbox);
+        done.map(|()| record)
     }
 
-    fn fill(&self, sandbox: &mut Sandbox, container: &Container, record: &Record) -> Result<()> {
+    fn fill(&self, sandbox: &mut Sandbox, record: &mut Record) -> Result<()> {
         let mode = self.network_name(record.host.network());
-        let mut order: Vec<&String> = record.networks.keys().collect();
+        let mut order: Vec<String> = record.networks.keys().cloned().collect();
         // The network of --network comes first: it is eth0.
-        order.sort_by_key(|name| (name.as_str() != mode, name.as_str()));
+        order.sort_by_key(|name| *name != mode);
         let gateways = self.gateways(record);
-        for (number, name) in order.into_iter().enumerate() {
+        for (number, name) in order.iter().enumerate() {
             let interface = format!("eth{number}");
-            let endpoint = self.join_network(sandbox, container, name, &interface, gateways.by(name))?;
-            sandbox.endpoints.push((name.clone(), endpoint));
+            self.join_network(sandbox, record, name, &interface, gateways.by(name))?;
         }
         sandbox.gateways = Some(gateways);
-        self.publish(sandbox, container, record)
+        self.publish(sandbox, record)
     }
 
     /// The networks that lead a container out.
     fn gateways(&self, record: &Record) -> Gateways {
         let candidate = |(name, settings): (&String, &EndpointSettings)| {
-            let ipv6 = endpoint::uses_ipv6(record, settings);
-            Some(Candidate::new(&self.networks.find(name).ok()?, settings, ipv6))
+            Some(self.networks.find(name).ok()?.candidate(record, settings))
         };
         Gateways::choose(record.networks.iter().filter_map(candidate).collect())
     }
 
     /// Publishes a container's ports by way of its gateways, and no more by others.
-    fn publish(&self, sandbox: &mut Sandbox, container: &Container, record: &Record) -> Result<()> {
+    fn publish(&self, sandbox: &mut Sandbox, record: &mut Record) -> Result<()> {
         let gateways = sandbox.gateways.clone().unwrap_or_default();
         let find = |name: &Option<String>| {
             let (name, endpoint) = sandbox.endpoints.iter().find(|(own, _)| Some(own) == name.as_ref())?;
@@ -164,20 +157,22 @@ impl Daemon {
             ipv6: v6.and_then(|(endpoint, net)| Some((endpoint.address6?, net.bridge))),
             relay: self.config.relay,
         };
-        let done = publish::publish(&self.networks.ports, record, &target, &mut sandbox.published);
-        container.record().ports = publish::shown(&sandbox.published);
+        let mut published = std::mem::take(&mut record.published);
+        let done = publish::publish(&self.networks.ports, record, &target, &mut published);
+        record.ports = ports::shown(&published);
+        record.published = published;
         done?;
         if self.config.relay {
-            publish::relay(&self.networks.ports, &sandbox.published)?;
+            publish::relay(&self.networks.ports, &record.published)?;
         }
         self.open_firewall(record, sandbox)
     }
 
     /// Chooses the way out anew once networks have come or gone.
-    fn choose_gateways(&self, sandbox: &mut Sandbox, container: &Container) -> Result<()> {
-        let mut record = container.record().clone();
-        record.networks.retain(|name, _| sandbox.endpoints.iter().any(|(own, _)| own == name));
-        let new = self.gateways(&record);
+    fn choose_gateways(&self, sandbox: &mut Sandbox, record: &mut Record) -> Result<()> {
+        let mut joined = record.clone();
+        joined.networks.retain(|name, _| sandbox.endpoints.iter().any(|(own, _)| own == name));
+        let new = self.gateways(&joined);
         let old = sandbox.gateways.replace(new.clone());
         let route = |name: &Option<String>, ipv6: bool| {
             let (_, endpoint) = sandbox.endpoints.iter().find(|(own, _)| Some(own) == name.as_ref())?;
@@ -189,23 +184,20 @@ impl Daemon {
         if old.as_ref().is_none_or(|old| old.ipv6 != new.ipv6) {
             sandbox.ns.set_default_route(true, route(&new.ipv6, true))?;
         }
-        let done = self.publish(sandbox, container, &record);
-        container.record().published.clone_from(&sandbox.published);
-        done
+        self.publish(sandbox, record)
     }
 
     /// Gives the container its addresses and an interface in a network.
     fn join_network(
         &self,
-        sandbox: &Sandbox,
-        container: &Container,
+        sandbox: &mut Sandbox,
+        record: &mut Record,
         name: &str,
         interface: &str,
         routes: DefaultRoutes,
     ) -> Result<Endpoint> {
-        let record = container.record().clone();
         let settings = record.networks.get(name).cloned().unwrap_or_default();
-        let (network, mut endpoint) = self.take_addresses(name, &record, &settings)?;
+        let (network, mut endpoint) = self.take_addresses(name, record, &settings)?;
         endpoint.interface = interface.to_owned();
         let connected = sandbox.ns.connect(&endpoint, &network.net, routes).or_else(|error| {
             // Somebody may have taken the bridge away.
@@ -214,12 +206,14 @@ impl Daemon {
             sandbox.ns.connect(&endpoint, &network.net, routes)
         });
         if let Err(error) = connected {
-            self.give_back_addresses(&endpoint);
+            self.release_addresses(&endpoint);
             return Err(error.into());
         }
-        if let Some(shown) = container.record().networks.get_mut(name) {
-            endpoint::show(shown, &network, &endpoint);
+        if let Some(shown) = record.networks.get_mut(name) {
+            endpoint::show(shown, &endpoint, network.internal);
         }
+        record.endpoints.push(endpoint.clone());
+        sandbox.endpoints.push((name.to_owned(), endpoint.clone()));
         Ok(endpoint)
     }
 
@@ -227,16 +221,16 @@ impl Daemon {
     pub(crate) fn join_running(&self, container: &Container, name: &str) -> Result<()> {
         let mut slot = container.network.lock().expect("no code panics holding it");
         let sandbox =
-            slot.as_mut().ok_or_else(|| Refusal::internal("the container has no network of its own"))?;
+            slot.as_mut().ok_or_else(|| Error::internal("the container has no network of its own"))?;
         let interface = sandbox.ns.free_interface()?;
-        let endpoint = self.join_network(sandbox, container, name, &interface, DefaultRoutes::default())?;
-        container.record().endpoints.push(endpoint.clone());
-        sandbox.endpoints.push((name.to_owned(), endpoint.clone()));
-        let done = self.choose_gateways(sandbox, container);
+        let mut record = container.record().clone();
+        let endpoint = self.join_network(sandbox, &mut record, name, &interface, DefaultRoutes::default())?;
+        let mut done = self.choose_gateways(sandbox, &mut record);
         if done.is_err() {
-            // A port may be taken on the new way: all is as it was.
-            self.take_off(sandbox, container, &endpoint)?;
+            // A port may be taken on the new route: roll back.
+            done = self.take_off(sandbox, &mut record, &endpoint).and(done);
         }
+        container.record().set_network(&record);
         done
     }
 
@@ -245,18 +239,19 @@ impl Daemon {
         let mut slot = container.network.lock().expect("no code panics holding it");
         let Some(sandbox) = slot.as_mut() else { return Ok(()) };
         let found = sandbox.endpoints.iter().find(|(_, e)| e.network == network.id);
-        match found.map(|(_, endpoint)| endpoint.clone()) {
-            Some(endpoint) => self.take_off(sandbox, container, &endpoint),
-            None => Ok(()),
-        }
+        let Some((_, endpoint)) = found.cloned() else { return Ok(()) };
+        let mut record = container.record().clone();
+        let done = self.take_off(sandbox, &mut record, &endpoint);
+        container.record().set_network(&record);
+        done
     }
 
-    fn take_off(&self, sandbox: &mut Sandbox, container: &Container, endpoint: &Endpoint) -> Result<()> {
+    fn take_off(&self, sandbox: &mut Sandbox, record: &mut Record, endpoint: &Endpoint) -> Result<()> {
         sandbox.ns.disconnect(endpoint)?;
         sandbox.endpoints.retain(|(_, e)| e.id != endpoint.id);
-        container.record().endpoints.retain(|e| e.id != endpoint.id);
-        let done = self.choose_gateways(sandbox, container);
-        self.give_back_addresses(endpoint);
+        record.endpoints.retain(|e| e.id != endpoint.id);
+        let done = self.choose_gateways(sandbox, record);
+        self.release_addresses(endpoint);
         done
     }
 
@@ -273,14 +268,14 @@ impl Daemon {
             text => text
                 .parse::<IpAddr>()
                 .map(Some)
-                .map_err(|_| Refusal::bad(format!("invalid {family} address: {text}"))),
+                .map_err(|_| Error::bad(format!("invalid {family} address: {text}"))),
         };
         let (want4, want6) = (wanted("IPv4", &ipam.ipv4_address)?, wanted("IPv6", &ipam.ipv6_address)?);
-        let id = names::new_id();
+        let id = random::id();
         let found = self.networks.find(name)?.id;
         let mut all = self.networks.all();
         let network =
-            all.get_mut(&found).ok_or_else(|| Refusal::missing(format!("network {name} not found")))?;
+            all.get_mut(&found).ok_or_else(|| Error::missing(format!("network {name} not found")))?;
         let mut endpoint = Endpoint {
             host_interface: format!("veth{}", &id[..7]),
             network: network.id.clone(),
@@ -317,7 +312,7 @@ impl Daemon {
         Ok((network.clone(), endpoint))
     }
 
-    pub(crate) fn give_back_addresses(&self, endpoint: &Endpoint) {
+    pub(crate) fn release_addresses(&self, endpoint: &Endpoint) {
         if let Some(network) = self.networks.all().get_mut(&endpoint.network) {
             for (address, _) in endpoint.addresses() {
                 if let Some(pool) = network.net.pool_of(address) {
@@ -328,7 +323,7 @@ impl Daemon {
     }
 
     /// Containers on networks of users ask the engine for names.
-    pub(crate) fn start_dns(self: &Arc<Self>, container: &Arc<Container>) -> Result<()> {
+    pub(crate) fn start_dns(self: &Arc<Self>, container: &Arc<Container>, record: &Record) -> Result<()> {
         let mut slot = container.network.lock().expect("no code panics holding it");
         let Some(sandbox) = slot.as_mut().filter(|s| s.dns.is_none()) else { return Ok(()) };
         let embedded = sandbox
@@ -336,37 +331,25 @@ impl Daemon {
             .iter()
             .any(|(name, _)| self.networks.find(name).is_ok_and(|n| n.net.embedded_dns));
         if embedded {
-            let names = Arc::new(dns::ContainerNames::new(self, container));
+            let names = Arc::new(dns::ContainerNames::new(self, container, record));
             sandbox.dns = Some(DnsServer::start(&sandbox.ns, names)?);
         }
         Ok(())
     }
 
-    fn tell_networks(&self, container: &Container, action: &str) {
-        let networks: Vec<String> = container.record().networks.keys().cloned().collect();
-        for name in networks {
-            if let Ok(network) = self.networks.find(&name) {
-                self.tell_network(&network, action, &container.id);
-            }
+    fn emit_networks<'a>(&self, container: &str, networks: impl Iterator<Item = &'a String>, action: &str) {
+        for network in networks.filter_map(|name| self.networks.find(name).ok()) {
+            self.emit_network(&network, action, container);
         }
     }
 
-    pub(crate) fn tell_network(&self, network: &NetRecord, action: &str, container: &str) {
+    pub(crate) fn emit_network(&self, network: &NetRecord, action: &str, container: &str) {
         let mut attributes =
             super::events::attributes([("name", network.name.as_str()), ("type", network.driver.as_str())]);
         if !container.is_empty() {
             attributes.insert("container".into(), container.to_owned());
         }
-        self.events.tell("network", action, &network.id, attributes);
-    }
-
-    pub(crate) async fn network_ready(
-        &self,
-        container: &Container,
-        _program: &engine_runtime::Container,
-    ) -> Result<()> {
-        self.refresh_linked(container);
-        Ok(())
+        self.events.emit("network", action, &network.id, attributes);
     }
 
     /// Finds the network of a container that ran on without the engine.
@@ -395,13 +378,13 @@ impl Daemon {
                 tracing::warn!(container = %container.id, error = %chain(&error), "could not take the published port again");
             }
         }
-        let mut sandbox = Sandbox { endpoints, published: record.published.clone(), ..Sandbox::new(ns) };
+        let mut sandbox = Sandbox { endpoints, ..Sandbox::new(ns) };
         if self.config.relay {
-            publish::relay(&self.networks.ports, &sandbox.published)?;
+            publish::relay(&self.networks.ports, &record.published)?;
         }
         self.open_firewall(&record, &mut sandbox)?;
         *container.network.lock().expect("no code panics holding it") = Some(sandbox);
-        self.start_dns(container)
+        self.start_dns(container, &record)
     }
 
     /// Gives everything back. The namespace goes with its last process; the kernel takes its interfaces along.
@@ -427,7 +410,7 @@ impl Daemon {
             self.networks.ports.release(port.protocol, port.host_ip, port.host_port);
         }
         for endpoint in &endpoints {
-            self.give_back_addresses(endpoint);
+            self.release_addresses(endpoint);
         }
         self.close_links_to(container);
         drop(sandbox);
@@ -437,7 +420,8 @@ impl Daemon {
             tracing::warn!(container = %container.id, %error, "could not remove the network namespace");
         }
         if std::mem::take(&mut container.record().joined) {
-            self.tell_networks(container, "disconnect");
+            let networks: Vec<String> = container.record().networks.keys().cloned().collect();
+            self.emit_networks(&container.id, networks.iter(), "disconnect");
         }
     }
 

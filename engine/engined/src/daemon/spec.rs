@@ -4,15 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use engine_api::host_config::{HostConfig, ThrottleDevice};
+use engine_core::record::{Mounted, Record};
+use engine_core::{Error, Result, caps, mounts, names};
+use engine_options::Config;
 use engine_runtime::spec::{
     Log, Mount, MountKind, Mounts, Namespace, Namespaces, Process, Propagation, Rlimit, Rootfs, Spec, Stdin,
 };
 use engine_runtime::{BlkioDevice, Resources};
 
-use super::container::{Container, Mounted, Record};
-use super::error::{Refusal, Result};
-use super::{Daemon, caps, devices};
-use crate::options::Config;
+use super::container::Container;
+use super::{Daemon, devices};
 
 const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
@@ -81,11 +82,11 @@ impl Daemon {
         let other = self.containers.find(other)?;
         match other.program() {
             Some(program) if other.record().state.is_alive() => Ok(Namespace::Join(program.namespace(name))),
-            _ if name == "ipc" => Err(Refusal::conflict(format!(
+            _ if name == "ipc" => Err(Error::conflict(format!(
                 "can't join IPC of container {0}: container {0} is not running",
                 other.id
             ))),
-            _ => Err(Refusal::conflict(format!("container {} is not running", other.id))),
+            _ => Err(Error::conflict(format!("container {} is not running", other.id))),
         }
     }
 
@@ -107,9 +108,9 @@ impl Daemon {
         let other = self.containers.find(donor)?;
         let program = other.program().filter(|_| other.record().state.is_alive());
         let program =
-            program.ok_or_else(|| Refusal::conflict(format!("container {} is not running", other.id)))?;
+            program.ok_or_else(|| Error::conflict(format!("container {} is not running", other.id)))?;
         if other.record().host.ipc_mode != "shareable" {
-            return Err(Refusal::bad(format!(
+            return Err(Error::bad(format!(
                 "can't join IPC of container {}: non-shareable IPC (hint: use IpcMode:shareable for the donor container)",
                 other.id
             )));
@@ -124,14 +125,14 @@ impl Daemon {
     pub(crate) fn user_mount(&self, mount: &Mounted) -> Result<Mount> {
         if mount.create_source && !mount.source.exists() {
             std::fs::create_dir_all(&mount.source).map_err(|e| {
-                Refusal::internal(format!(
+                Error::internal(format!(
                     "error while creating mount source path '{}': {e}",
                     mount.source.display()
                 ))
             })?;
         }
         if mount.kind == "bind" && !mount.source.exists() {
-            return Err(Refusal::bad(format!(
+            return Err(Error::bad(format!(
                 "invalid mount config for type \"bind\": bind source path does not exist: {}",
                 mount.source.display()
             )));
@@ -162,12 +163,12 @@ impl Daemon {
     fn back_volume(&self, mount: &Mounted, out: &mut Mount) -> Result<()> {
         use super::volumes::Backing;
         let volume = self.volumes.get(&mount.name);
-        let volume = volume.ok_or_else(|| Refusal::missing(format!("get {}: no such volume", mount.name)))?;
+        let volume = volume.ok_or_else(|| Error::missing(format!("get {}: no such volume", mount.name)))?;
         match volume.backing() {
             Backing::Folder => {}
             Backing::Bind(path) if !path.exists() => {
                 let at = self.volumes.data_dir(&mount.name);
-                return Err(Refusal::internal(format!(
+                return Err(Error::internal(format!(
                     "error while mounting volume '{}': failed to mount local volume: mount {}:{}, flags: 0x1000: no such file or directory",
                     at.display(),
                     path.display(),
@@ -180,7 +181,7 @@ impl Daemon {
                 out.data = data;
             }
             Backing::Other(kind) => {
-                return Err(Refusal::bad(format!(
+                return Err(Error::bad(format!(
                     "volume {}: file systems of type {kind} are not mounted by the engine; mount it on the host and use type=none,o=bind,device=PATH",
                     mount.name
                 )));
@@ -259,7 +260,7 @@ pub(crate) fn seccomp(host: &HostConfig, capabilities: &[String], config: &Confi
     {
         return Vec::new();
     }
-    caps::seccomp(capabilities)
+    engine_runtime::default_filter(capabilities)
 }
 
 fn console_size([rows, columns]: [u32; 2]) -> Option<(u16, u16)> {
@@ -316,7 +317,7 @@ fn check_shares(shares: i64) -> Result<()> {
     if super::host::is_pure_cgroup2() {
         return Ok(());
     }
-    Err(Refusal::internal(format!(
+    Err(Error::internal(format!(
         "failed to create shim task: OCI runtime create failed: runc create failed: unable to start container process: error during container init: error setting cgroup config for procHooks process: the {bound}: unknown"
     )))
 }
@@ -355,7 +356,7 @@ fn sysctls(host: &HostConfig, namespaces: &Namespaces) -> Result<BTreeMap<String
             } else {
                 "is not in a separate kernel namespace"
             };
-            return Err(Refusal::internal(format!(
+            return Err(Error::internal(format!(
                 "failed to create shim task: OCI runtime create failed: runc create failed: sysctl \"{key}\" {why}: unknown"
             )));
         }
@@ -387,7 +388,7 @@ fn log(container: &Container, record: &Record) -> Log {
         attrs.extend(pair.map(|(k, v)| (k.to_owned(), v.to_owned())));
     }
     if let Some(tag) = option("tag").filter(|t| !t.is_empty()) {
-        let tag = tag.replace("{{.Name}}", &record.name).replace("{{.ID}}", super::names::short(&record.id));
+        let tag = tag.replace("{{.Name}}", &record.name).replace("{{.ID}}", names::short(&record.id));
         attrs.insert(
             "tag".into(),
             tag.replace("{{.FullID}}", &record.id).replace("{{.ImageName}}", &record.config.image),
@@ -413,7 +414,7 @@ fn stdin(record: &Record) -> Stdin {
 
 /// The parent that `--cgroup-parent` gives a container's cgroup, from the root of the hierarchies.
 pub(crate) fn cgroup_parent(host: &HostConfig) -> Option<String> {
-    Some(super::mounts::clean(&host.cgroup_parent)).filter(|_| !host.cgroup_parent.is_empty())
+    Some(mounts::clean(&host.cgroup_parent)).filter(|_| !host.cgroup_parent.is_empty())
 }
 
 /// The limits of a container's cgroup.

@@ -10,10 +10,10 @@ use std::sync::{Arc, Mutex};
 
 use engine_net::conntrack::{self, Connection};
 use engine_net::model::{Protocol, PublishedPort};
+use engine_types::error::chain;
 use tokio::sync::Notify;
 
 use super::Daemon;
-use super::error::chain;
 use super::networks::Networks;
 
 /// UDP ports of the host that lead elsewhere than before, of IPv4 and of IPv6.

@@ -6,12 +6,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine_core::{Error, Result};
 use engine_runtime::{Exit, RuntimeError};
+use engine_types::error::chain;
 use http::StatusCode;
 
 use super::container::{Container, Phase};
 use super::durable::Survive;
-use super::error::{Refusal, Result, chain};
 use super::{Daemon, spec};
 use crate::clock;
 
@@ -31,10 +32,10 @@ impl Daemon {
             {
                 let mut record = container.record();
                 if record.state.removing || record.state.dead {
-                    return Err(Refusal::conflict("container is marked for removal and cannot be started"));
+                    return Err(Error::conflict("container is marked for removal and cannot be started"));
                 }
                 if record.state.paused {
-                    return Err(Refusal::conflict("cannot start a paused container, try unpause instead"));
+                    return Err(Error::conflict("cannot start a paused container, try unpause instead"));
                 }
                 if record.state.is_alive() {
                     return Ok(false);
@@ -45,7 +46,7 @@ impl Daemon {
             container.no_restart.notify_waiters();
             daemon.start_locked(&container).await.map(|()| true)
         });
-        started.await.map_err(|e| Refusal::internal(format!("starting the container failed: {e}")))?
+        started.await.map_err(|e| Error::internal(format!("starting the container failed: {e}")))?
     }
 
     /// Starts it; the caller holds its lifecycle lock.
@@ -53,35 +54,39 @@ impl Daemon {
         let last = container.record().state.started_at;
         match self.try_start(container).await {
             Ok(()) => Ok(()),
-            Err(refusal) => {
+            Err(error) => {
                 // One that has run before stays one that has ended.
                 container.record().state.started_at = last;
-                self.after_failed_start(container, &refusal).await;
-                Err(refusal)
+                self.after_failed_start(container, &error).await;
+                Err(error)
             }
         }
     }
 
     async fn try_start(self: &Arc<Self>, container: &Arc<Container>) -> Result<()> {
-        let record = container.record().clone();
+        let mut record = container.record().clone();
         self.check_linked_run(&record)?;
-        let host = record.host;
+        let host = record.host.clone();
         if let Some(request) = host.device_requests.iter().flatten().next() {
             return Err(no_device_driver(request));
         }
-        let (net, files) = self.build_sandbox(container).await?;
+        let (net, files) = self.build_sandbox(container, &mut record).await?;
         let parent = spec::cgroup_parent(&host);
         let limits = spec::resources(&host)?;
         let cgroup = self.runtime.make_cgroup_below(parent.as_deref(), &container.id, &limits)?;
         let mut shim_spec = self.spec(container, net, files)?;
-        self.add_link_environment(container, &mut shim_spec.process.env);
+        engine_core::network::links::add_environment(
+            &mut shim_spec.process.env,
+            &record.name,
+            &self.links(&record),
+        );
         shim_spec.cgroup = cgroup.spec();
-        self.tell_volumes(container, "mount");
+        self.emit_volumes(container, "mount");
         let program = self.runtime.prepare(&shim_spec).await.map_err(start_failure)?;
         for warning in program.warnings() {
             tracing::warn!(container = %container.id, "{warning}");
         }
-        self.network_ready(container, &program).await?;
+        self.refresh_linked(container);
         container.serve_attachers(&program).await;
         self.note_start(container, program.pid());
         if let Err(error) = program.start().await {
@@ -91,7 +96,7 @@ impl Daemon {
         *container.program.lock().expect("no code panics holding it") = Some(program.clone());
         container.phase.send_modify(|p| *p = Phase { running: true, error: String::new(), ..p.clone() });
         container.save_or_warn(Survive::Crash);
-        self.tell_container(container, "start");
+        self.emit_container(container, "start");
         self.start_health(container);
         self.watch(container.clone(), program);
         Ok(())
@@ -111,20 +116,20 @@ impl Daemon {
         state.health = None;
     }
 
-    async fn after_failed_start(self: &Arc<Self>, container: &Arc<Container>, refusal: &Refusal) {
+    async fn after_failed_start(self: &Arc<Self>, container: &Arc<Container>, error: &Error) {
         {
             let mut record = container.record();
             let state = &mut record.state;
             state.running = false;
             state.restarting = false;
             state.pid = 0;
-            state.error.clone_from(&refusal.message);
-            state.exit_code = exit_code_of(&refusal.message);
+            state.error.clone_from(&error.message);
+            state.exit_code = exit_code_of(&error.message);
         }
         let code = container.record().state.exit_code;
         container.drop_attachers();
         self.release_sandbox(container).await;
-        self.tell_volumes(container, "unmount");
+        self.emit_volumes(container, "unmount");
         self.clean_runtime(container).await;
         container.save_or_warn(Survive::Crash);
         container.phase.send_modify(|p| {
@@ -132,7 +137,7 @@ impl Daemon {
                 running: false,
                 exits: p.exits + 1,
                 exit_code: code,
-                error: refusal.message.clone(),
+                error: error.message.clone(),
                 ..p.clone()
             };
         });
@@ -179,7 +184,7 @@ impl Daemon {
         self.end_execs(&container);
         self.stop_health(&container);
         self.release_sandbox(&container).await;
-        self.tell_volumes(&container, "unmount");
+        self.emit_volumes(&container, "unmount");
         self.clean_runtime(&container).await;
         container.save_or_warn(Survive::Crash);
         let auto_remove = container.record().host.auto_remove;
@@ -212,7 +217,7 @@ impl Daemon {
             let known = container.program().map_or(1, |program| program.memory_shortages());
             self.note_shortages(container, known.max(1));
         }
-        self.tell_container_with(container, "die", &[("exitCode", &exit.code.to_string())]);
+        self.emit_container_with(container, "die", &[("exitCode", &exit.code.to_string())]);
         container.phase.send_modify(|p| {
             *p = Phase { running: restarting, exits: p.exits + 1, exit_code: exit.code, ..p.clone() };
         });
@@ -253,7 +258,7 @@ impl Daemon {
         });
     }
 
-    fn tell_volumes(&self, container: &Container, action: &str) {
+    fn emit_volumes(&self, container: &Container, action: &str) {
         let mounts = container.record().mounts.clone();
         for mount in mounts.iter().filter(|m| m.kind == "volume") {
             let mut attributes =
@@ -265,13 +270,13 @@ impl Daemon {
                     ("read/write", if mount.rw { "true" } else { "false" }),
                 ]));
             }
-            self.events.tell("volume", action, &mount.name, attributes);
+            self.events.emit("volume", action, &mount.name, attributes);
         }
     }
 }
 
 /// No driver of devices is there: of those asked for, none can be had.
-fn no_device_driver(request: &serde_json::Value) -> Refusal {
+fn no_device_driver(request: &serde_json::Value) -> Error {
     let words = |list: &serde_json::Value| -> String {
         let words = list.as_array().into_iter().flatten().filter_map(|w| w.as_str());
         format!("[{}]", words.collect::<Vec<_>>().join(" "))
@@ -279,9 +284,7 @@ fn no_device_driver(request: &serde_json::Value) -> Refusal {
     let lists = request["Capabilities"].as_array().into_iter().flatten();
     let capabilities = lists.map(words).collect::<Vec<_>>().join(" ");
     let driver = request["Driver"].as_str().unwrap_or_default();
-    Refusal::internal(format!(
-        "could not select device driver {driver:?} with capabilities: [{capabilities}]"
-    ))
+    Error::internal(format!("could not select device driver {driver:?} with capabilities: [{capabilities}]"))
 }
 
 fn pause_after(restarts: u32, life: i64) -> Duration {
@@ -292,7 +295,7 @@ fn pause_after(restarts: u32, life: i64) -> Duration {
 }
 
 /// The failure of a start in Docker's words, which clients turn into exit codes.
-pub(crate) fn start_failure(error: RuntimeError) -> Refusal {
+pub(crate) fn start_failure(error: RuntimeError) -> Error {
     match error {
         RuntimeError::Start { code, message } => {
             let status = if code == 126 || code == 127 {
@@ -304,19 +307,19 @@ pub(crate) fn start_failure(error: RuntimeError) -> Refusal {
                 .strip_prefix("chdir to cwd (\"")
                 .and_then(|rest| rest.strip_suffix("\") set in config.json failed: not a directory"))
             {
-                return Refusal::internal(format!("Cannot mkdir: {path} is not a directory"));
+                return Error::internal(format!("Cannot mkdir: {path} is not a directory"));
             }
             if names_no_user(&message) {
-                return Refusal::internal(message);
+                return Error::internal(message);
             }
             // Clients before 27 know by these words alone that 126 is the exit code.
             let denied = if message.ends_with(": is a directory") { ": permission denied" } else { "" };
             let message = format!(
                 "failed to create shim task: OCI runtime create failed: runc create failed: unable to start container process: {message}{denied}: unknown"
             );
-            Refusal { status, message, event: None }
+            Error { status, message }
         }
-        other => Refusal::from(other),
+        other => Error::from(other),
     }
 }
 

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use engine_core::{Error, Result, timestamp};
 use serde_json::{Value, json};
 
-use super::Daemon;
 use super::container::Container;
-use super::error::{Refusal, Result};
-use super::host;
+use super::{Daemon, host};
 use crate::clock;
 
 /// One sample, as the API has it, without its predecessor.
@@ -69,7 +68,7 @@ impl Daemon {
             "id": container.id,
             "networks": interfaces(program.pid()),
         });
-        Ok(Some(Sample { read: clock::rfc3339(clock::now()), cpu, rest }))
+        Ok(Some(Sample { read: timestamp::rfc3339(clock::now()), cpu, rest }))
     }
 }
 
@@ -136,10 +135,10 @@ fn interfaces(pid: i32) -> BTreeMap<String, Value> {
 impl Daemon {
     /// The processes of a container, as ps would list them.
     pub(crate) fn top(&self, container: &Container, args: &str) -> Result<Value> {
-        let not_running = || Refusal::conflict(format!("Container {} is not running", container.id));
+        let not_running = || Error::conflict(format!("Container {} is not running", container.id));
         let program = container.program().ok_or_else(not_running)?;
         if container.record().state.restarting {
-            return Err(Refusal::conflict(format!(
+            return Err(Error::conflict(format!(
                 "Container {} is restarting, wait until the container is running",
                 container.id
             )));
@@ -166,12 +165,12 @@ fn run_ps(args: &str, pids: &[i32]) -> Result<Value> {
     let renamed =
         args.split_whitespace().find_map(|word| word.split_once('=').filter(|(_, t)| t.starts_with("PID")));
     if let Some((column, title)) = renamed.filter(|(column, _)| *column != "pid") {
-        return Err(Refusal::internal(format!("specifying \"{column}={title}\" is not allowed")));
+        return Err(Error::internal(format!("specifying \"{column}={title}\" is not allowed")));
     }
     let list: Vec<String> = pids.iter().map(i32::to_string).collect();
     let ps = |chosen: Option<String>| {
         let output = std::process::Command::new("ps").args(args.split_whitespace()).args(chosen).output();
-        output.map_err(|_| Refusal::bad("this host has no ps: use -ef or aux"))
+        output.map_err(|_| Error::bad("this host has no ps: use -ef or aux"))
     };
     let mut output = ps(Some(format!("-q{}", list.join(","))))?;
     if !output.status.success() {
@@ -181,7 +180,7 @@ fn run_ps(args: &str, pids: &[i32]) -> Result<Value> {
     if !output.status.success() {
         let text = String::from_utf8_lossy(&output.stderr);
         let first = text.trim().lines().next().unwrap_or_default();
-        return Err(Refusal::internal(format!("ps: {first}")));
+        return Err(Error::internal(format!("ps: {first}")));
     }
     let text = String::from_utf8_lossy(&output.stdout);
     let mut lines = text.lines();
@@ -189,7 +188,7 @@ fn run_ps(args: &str, pids: &[i32]) -> Result<Value> {
     let place = titles
         .iter()
         .position(|t| *t == "PID")
-        .ok_or_else(|| Refusal::internal("Couldn't find PID field in ps output"))?;
+        .ok_or_else(|| Error::internal("Couldn't find PID field in ps output"))?;
     let rows: Vec<Vec<String>> = lines
         .filter_map(|line| {
             let words: Vec<&str> = line.split_whitespace().collect();
@@ -249,7 +248,7 @@ impl Process {
 
     fn started(&self) -> String {
         let at = clock::now() - i64::try_from(self.age()).unwrap_or(0) * 1_000_000_000;
-        clock::rfc3339(at).get(11..16).unwrap_or_default().to_owned()
+        timestamp::rfc3339(at).get(11..16).unwrap_or_default().to_owned()
     }
 
     fn terminal(&self) -> String {

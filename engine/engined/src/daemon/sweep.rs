@@ -8,11 +8,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine_core::names;
 use engine_net::Netns;
 use engine_runtime::Adopted;
+use engine_types::error::chain;
 
-use super::error::chain;
-use super::{Daemon, names};
+use super::Daemon;
 
 /// How long a killed stray may take to be gone.
 const PATIENCE: Duration = Duration::from_secs(10);

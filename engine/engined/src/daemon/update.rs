@@ -3,15 +3,16 @@
 use std::sync::Arc;
 
 use engine_api::host_config::{HostConfig, RestartPolicy};
+use engine_core::system::System;
+use engine_core::{Error, Result, settings};
 use engine_image::config::{History, RootFs, now_rfc3339};
 use engine_image::{ImageConfig, ImageId, Reference, RunConfig};
 use serde::Deserialize;
 
-use super::Daemon;
 use super::container::Container;
 use super::durable::Survive;
-use super::error::{Refusal, Result};
-use super::{host, settings, spec};
+use super::host::LocalSystem;
+use super::{Daemon, spec};
 
 /// What `POST /containers/{id}/update` may change. Zero and empty leave a setting as it is.
 #[derive(Debug, Default, Deserialize)]
@@ -86,16 +87,16 @@ impl Daemon {
     /// What comes back are warnings.
     pub(crate) async fn update(&self, container: &Container, mut update: Update) -> Result<Vec<String>> {
         let mut warnings = Vec::new();
-        if update.blkio_weight > 0 && !host::has_blkio_weight() {
+        if update.blkio_weight > 0 && !LocalSystem.has_blkio_weight() {
             update.blkio_weight = 0;
             warnings.push(super::create::NO_BLKIO_WEIGHT.to_owned());
         }
         let _alive = container.lifecycle.lock().await;
-        let wrong = |text: String| Refusal::bad(text);
+        let wrong = |text: String| Error::bad(text);
         let failed =
-            |text: String| Refusal::internal(format!("Cannot update container {}: {text}", container.id));
+            |text: String| Error::internal(format!("Cannot update container {}: {text}", container.id));
         let conflict =
-            |text: &str| Refusal::conflict(format!("Cannot update container {}: {text}", container.id));
+            |text: &str| Error::conflict(format!("Cannot update container {}: {text}", container.id));
         let (mut host, removing) = {
             let record = container.record();
             (record.host.clone(), record.state.removing || record.state.dead)
@@ -123,13 +124,13 @@ impl Daemon {
             ));
         }
         update.apply(&mut host);
-        settings::check_host(&host, host::cpus()).map_err(wrong)?;
+        settings::check_host(&host, &LocalSystem).map_err(wrong)?;
         if let Some(program) = container.program() {
-            program.update(&spec::resources(&host)?).map_err(|e| failed(super::error::chain(&e)))?;
+            program.update(&spec::resources(&host)?).map_err(|e| failed(engine_types::error::chain(&e)))?;
         }
         container.record().host = host;
         container.save(Survive::PowerCut)?;
-        self.tell_container(container, "update");
+        self.emit_container(container, "update");
         Ok(warnings)
     }
 }
@@ -158,7 +159,7 @@ impl Daemon {
             {
                 return Err(error.into());
             }
-            self.tell_container(container, "pause");
+            self.emit_container(container, "pause");
         }
         let (daemon, own) = (self.clone(), container.clone());
         let done = tokio::task::spawn_blocking(move || daemon.commit_blocking(&own, commit)).await;
@@ -169,15 +170,15 @@ impl Daemon {
             {
                 return Err(error.into());
             }
-            self.tell_container(container, "unpause");
+            self.emit_container(container, "unpause");
         }
-        done.map_err(|e| Refusal::internal(format!("the commit failed: {e}")))?
+        done.map_err(|e| Error::internal(format!("the commit failed: {e}")))?
     }
 
     fn commit_blocking(&self, container: &Container, commit: Commit) -> Result<ImageId> {
         let record = container.record().clone();
         let writable = self.store.writable(&record.id);
-        let writable = writable.ok_or_else(|| Refusal::internal("the container's file system is gone"))?;
+        let writable = writable.ok_or_else(|| Error::internal("the container's file system is gone"))?;
         let parent = writable.image.and_then(|id| self.store.image(&id));
         let layer = self.store.commit_writable(&writable)?;
         let layer = Some(layer).filter(|layer| !layer.diff_id().is_of_nothing());
@@ -214,10 +215,10 @@ impl Daemon {
         let shown = commit.reference.as_ref().map(ToString::to_string).unwrap_or_default();
         if let Some(reference) = &commit.reference {
             self.store.tag(&image.id, reference)?;
-            self.tell_image("tag", &image.id, &shown);
+            self.emit_image("tag", &image.id, &shown);
         }
         let (text, comment) = (image.id.to_string(), commit.comment);
-        self.tell_container_with(
+        self.emit_container_with(
             container,
             "commit",
             &[("comment", &comment), ("imageID", &text), ("imageRef", &shown)],

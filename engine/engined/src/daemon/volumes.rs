@@ -1,17 +1,17 @@
 //! Volumes of the local driver: folders below the data root that outlive containers.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
+use std::{fs, io};
 
+use engine_core::timestamp::{self, Nanos};
+use engine_core::{Error, mounts};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::durable;
-use super::names;
-use crate::clock::{self, Nanos};
+use super::{durable, random};
+use crate::clock;
 
 /// A volume.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -28,7 +28,7 @@ pub(crate) struct Volume {
 impl Volume {
     pub(crate) fn json(&self, root: &Path) -> Value {
         json!({
-            "CreatedAt": clock::rfc3339(self.created / 1_000_000_000 * 1_000_000_000),
+            "CreatedAt": timestamp::rfc3339(self.created / 1_000_000_000 * 1_000_000_000),
             "Driver": "local",
             "Labels": self.labels,
             "Mountpoint": root.join(&self.name).join("_data"),
@@ -99,10 +99,10 @@ impl Volumes {
     /// Makes a volume, or finds the one of that name. True when it is new.
     pub(crate) fn create(&self, mut wanted: Volume) -> Result<(Volume, bool), VolumeError> {
         if wanted.name.is_empty() {
-            wanted.name = names::new_id();
+            wanted.name = random::id();
             wanted.anonymous = true;
         } else {
-            super::mounts::check_volume_name(&wanted.name).map_err(VolumeError::Invalid)?;
+            mounts::check_volume_name(&wanted.name).map_err(VolumeError::Invalid)?;
         }
         check_options(&wanted)?;
         let mut all = self.all.lock().expect("no code panics holding it");
@@ -185,6 +185,22 @@ impl Volume {
             other => Backing::Other(other.to_owned()),
         }
     }
+}
+
+impl From<VolumeError> for Error {
+    fn from(error: VolumeError) -> Error {
+        match error {
+            VolumeError::Invalid(text) => Error::bad(text),
+            VolumeError::Missing(_) => Error::missing(error.to_string()),
+            VolumeError::Write { .. } => Error::from_error(&error),
+        }
+    }
+}
+
+/// Bytes of the files below a folder; what cannot be read counts nothing.
+pub(crate) fn directory_size(path: &Path) -> u64 {
+    use std::os::fd::AsFd;
+    std::fs::File::open(path).and_then(|dir| engine_image::archive::tree_size(dir.as_fd())).unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
 use engine_api::network::{Ipam, IpamPool, NetworkCreate};
+use engine_core::{Error, Result, names};
 use engine_net::model::{Network, Pool};
 use engine_net::{NetError, Subnet, bridge, ipam};
+use engine_options::Config;
 
 use super::{NetRecord, Networks, host_address, shown_pool};
 use crate::clock;
-use crate::daemon::error::{Refusal, Result};
-use crate::daemon::names;
-use crate::options::Config;
+use crate::daemon::random;
 
 impl Networks {
     pub(crate) fn create(&self, request: &NetworkCreate, config: &Config) -> Result<NetRecord> {
@@ -22,7 +22,7 @@ impl Networks {
         let request = &request;
         check_create(request)?;
         if self.all().values().any(|n| n.name == request.name) {
-            return Err(Refusal::conflict(format!("network with name {} already exists", request.name)));
+            return Err(Error::conflict(format!("network with name {} already exists", request.name)));
         }
         let option =
             |key: &str| request.options.get(&format!("com.docker.network.{key}")).map(String::as_str);
@@ -35,9 +35,9 @@ impl Networks {
         let ipv6 = request.enable_ipv6 || option("enable_ipv6").is_some_and(is_true);
         let pool6 = ipv6.then(|| self.pool_for(request, true)).transpose()?;
         if pool.is_none() && pool6.is_none() {
-            return Err(Refusal::bad("IPv4 or IPv6 must be enabled"));
+            return Err(Error::bad("IPv4 or IPv6 must be enabled"));
         }
-        let id = names::new_id();
+        let id = random::id();
         let mtu = option("driver.mtu").and_then(|m| m.parse().ok()).unwrap_or(config.mtu);
         let net = Network {
             id: id.clone(),
@@ -83,9 +83,9 @@ impl Networks {
             let _ = bridge::remove(&record.net);
             return Err(error.into());
         }
-        if let Err(refusal) = self.save(std::slice::from_ref(&record)) {
+        if let Err(error) = self.save(std::slice::from_ref(&record)) {
             let _ = bridge::remove(&record.net);
-            return Err(refusal);
+            return Err(error);
         }
         self.all().insert(record.id.clone(), record.clone());
         self.forward(config);
@@ -98,17 +98,17 @@ impl Networks {
         if config.is_some_and(|c| {
             c.subnet.is_empty() && !(c.gateway.is_empty() && c.ip_range.is_empty() && c.auxiliary.is_empty())
         }) {
-            return Err(Refusal::bad("Invalid subnet  : invalid CIDR address: "));
+            return Err(Error::bad("Invalid subnet  : invalid CIDR address: "));
         }
         let Some(config) = config.filter(|c| !c.subnet.is_empty()) else {
             return Ok(Pool::new(ipam::pick_subnet(&self.sources, &self.used()?, ipv6)?, None, None));
         };
         let subnet = |text: &str| {
             text.parse::<Subnet>()
-                .map_err(|_| Refusal::bad(format!("Invalid subnet {text} : invalid CIDR address: {text}")))
+                .map_err(|_| Error::bad(format!("Invalid subnet {text} : invalid CIDR address: {text}")))
         };
         let address = |text: &str| {
-            text.parse::<IpAddr>().map_err(|_| Refusal::bad(format!("invalid ip address: {text}")))
+            text.parse::<IpAddr>().map_err(|_| Error::bad(format!("invalid ip address: {text}")))
         };
         let own = subnet(&config.subnet)?;
         if self.subnets().iter().any(|other| other.overlaps(own)) {
@@ -116,11 +116,11 @@ impl Networks {
         }
         let gateway = if config.gateway.is_empty() { None } else { Some(address(&config.gateway)?) };
         if let Some(outside) = gateway.filter(|g| !own.contains(*g)) {
-            return Err(Refusal::bad(format!("no matching subnet for gateway {outside}")));
+            return Err(Error::bad(format!("no matching subnet for gateway {outside}")));
         }
         let range = if config.ip_range.is_empty() { None } else { Some(subnet(&config.ip_range)?) };
         if let Some(outside) = range.filter(|r| !own.overlaps(*r)) {
-            return Err(Refusal::bad(format!(
+            return Err(Error::bad(format!(
                 "invalid network config:\ninvalid ip-range {outside}: parent subnet {own} doesn't contain ip-range"
             )));
         }
@@ -128,7 +128,7 @@ impl Networks {
         for (name, text) in &config.auxiliary {
             let reserved = address(text)?;
             if !own.contains(reserved) {
-                return Err(Refusal::forbidden(format!(
+                return Err(Error::forbidden(format!(
                     "auxiliary address: ({name}:{reserved}) must belong to the master pool: {own}"
                 )));
             }
@@ -155,14 +155,14 @@ fn check_options(options: &BTreeMap<String, String>) -> Result<()> {
         let key = format!("com.docker.network.bridge.{key}");
         let Some(value) = options.get(&key) else { continue };
         if !BOOLS.contains(&value.as_str()) {
-            return Err(Refusal::bad(format!(
+            return Err(Error::bad(format!(
                 "failed to parse {key} value: {value} (strconv.ParseBool: parsing {value:?}: invalid syntax)"
             )));
         }
     }
     let key = "com.docker.network.bridge.host_binding_ipv4";
     match options.get(key).filter(|value| value.parse::<Ipv4Addr>().is_err()) {
-        Some(value) => Err(Refusal::bad(format!("failed to parse {key} value: {value} (nil ip)"))),
+        Some(value) => Err(Error::bad(format!("failed to parse {key} value: {value} (nil ip)"))),
         None => Ok(()),
     }
 }
@@ -170,56 +170,55 @@ fn check_options(options: &BTreeMap<String, String>) -> Result<()> {
 fn check_create(request: &NetworkCreate) -> Result<()> {
     let name = request.name.as_str();
     if name.trim().is_empty() {
-        return Err(Refusal::bad("invalid name: name is empty"));
+        return Err(Error::bad("invalid name: name is empty"));
     }
     if matches!(name, "bridge" | "host" | "none" | "default") {
-        return Err(Refusal::forbidden(format!("operation is not permitted on predefined {name} network ")));
+        return Err(Error::forbidden(format!("operation is not permitted on predefined {name} network ")));
     }
     match request.driver.as_str() {
         "" | "bridge" => {}
-        "host" => return Err(Refusal::forbidden("only one instance of \"host\" network is allowed")),
+        "host" => return Err(Error::forbidden("only one instance of \"host\" network is allowed")),
         "null" | "none" => {
-            return Err(Refusal::forbidden("only one instance of \"null\" network is allowed"));
+            return Err(Error::forbidden("only one instance of \"null\" network is allowed"));
         }
         "overlay" => {
-            return Err(Refusal { status: http::StatusCode::SERVICE_UNAVAILABLE, message: "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect this node to swarm and try again.".into(), event: None });
+            return Err(Error { status: http::StatusCode::SERVICE_UNAVAILABLE, message: "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect this node to swarm and try again.".into() });
         }
         other => {
-            return Err(Refusal::missing(format!("plugin \"{other}\" not found")));
+            return Err(Error::missing(format!("plugin \"{other}\" not found")));
         }
     }
     if request.config_only {
-        return Err(Refusal {
+        return Err(Error {
             status: http::StatusCode::NOT_IMPLEMENTED,
             message: "configuration-only networks are not served: give each network its own options".into(),
-            event: None,
         });
     }
     if let Some(from) = request.config_from.as_ref().map(|f| &f.network).filter(|n| !n.is_empty()) {
-        return Err(Refusal::missing(format!("configuration network {from:?} does not exist")));
+        return Err(Error::missing(format!("configuration network {from:?} does not exist")));
     }
     if request.ingress {
-        return Err(Refusal::forbidden("Ingress network can only be global scope network"));
+        return Err(Error::forbidden("Ingress network can only be global scope network"));
     }
     if request.scope == "swarm" {
-        return Err(Refusal::forbidden("cannot create a swarm scoped network when swarm is not active"));
+        return Err(Error::forbidden("cannot create a swarm scoped network when swarm is not active"));
     }
     if let Some(driver) = request.ipam.as_ref().map(|i| i.driver.as_str())
         && !matches!(driver, "" | "default")
     {
-        return Err(Refusal::missing(format!("plugin \"{driver}\" not found")));
+        return Err(Error::missing(format!("plugin \"{driver}\" not found")));
     }
     for ipv6 in [false, true] {
         let pools = request.ipam.iter().flat_map(|ipam| &ipam.config);
         if pools.filter(|pool| !pool.subnet.is_empty() && pool.subnet.contains(':') == ipv6).count() > 1 {
-            return Err(Refusal::forbidden("bridge driver doesn't support multiple subnets"));
+            return Err(Error::forbidden("bridge driver doesn't support multiple subnets"));
         }
     }
     check_options(&request.options)?;
     if let Some(mtu) = request.options.get("com.docker.network.driver.mtu")
         && mtu.parse::<u32>().is_err()
     {
-        return Err(Refusal::bad(format!(
+        return Err(Error::bad(format!(
             "failed to parse com.docker.network.driver.mtu value: {mtu} (strconv.Atoi: parsing {mtu:?}: invalid syntax)"
         )));
     }

@@ -3,14 +3,14 @@
 use std::net::IpAddr;
 
 use engine_api::network::Ipam;
+use engine_core::{Error, Result};
 use engine_net::model::{Network, Pool};
 use engine_net::{Subnet, bridge, ipam};
+use engine_options::Config;
 
 use super::{NetRecord, Networks, host_address, shown_pool};
 use crate::clock;
-use crate::daemon::error::{Refusal, Result};
-use crate::daemon::names;
-use crate::options::Config;
+use crate::daemon::random;
 
 impl Networks {
     pub(super) fn make_predefined(&self, config: &Config) -> Result<()> {
@@ -18,7 +18,7 @@ impl Networks {
         for (name, driver) in [("host", "host"), ("none", "null")] {
             if self.find(name).is_err() {
                 fresh.push(NetRecord {
-                    id: names::new_id(),
+                    id: random::id(),
                     name: name.into(),
                     created: clock::now(),
                     driver: driver.into(),
@@ -68,7 +68,7 @@ impl Networks {
             ("com.docker.network.bridge.name", name.clone()),
             ("com.docker.network.driver.mtu", config.mtu.to_string()),
         ];
-        let id = old.as_ref().map_or_else(names::new_id, |o| o.id.clone());
+        let id = old.as_ref().map_or_else(random::id, |o| o.id.clone());
         let shown = |pool: &Pool| {
             let mut shown = shown_pool(pool, None);
             shown.auxiliary.extend(pool.auxiliary.iter().map(|(name, a)| (name.clone(), a.to_string())));
@@ -107,7 +107,7 @@ impl Networks {
                 let (address, prefix) = addresses
                     .into_iter()
                     .find(|(address, _)| address.is_ipv4())
-                    .ok_or_else(|| Refusal::bad(format!("bridge {name} has no IPv4 address")))?;
+                    .ok_or_else(|| Error::bad(format!("bridge {name} has no IPv4 address")))?;
                 (Subnet::new(address, prefix), address)
             }
             (None, None) => self.default_subnet(old)?,
@@ -153,17 +153,17 @@ impl Networks {
         }
         let subnet = ipam::pick_subnet(&self.sources, &self.used()?, ipv6)?;
         let gateway = Pool::new(subnet, None, None).gateway;
-        Ok((subnet, gateway.ok_or_else(|| Refusal::bad(format!("{subnet} has no room for a bridge")))?))
+        Ok((subnet, gateway.ok_or_else(|| Error::bad(format!("{subnet} has no room for a bridge")))?))
     }
 }
 
 fn bridge_address(text: &str) -> Result<(Subnet, IpAddr)> {
     Subnet::parse_with_address(text)
-        .map_err(|_| Refusal::bad(format!("failed to parse bridge address {text:?}: invalid CIDR address")))
+        .map_err(|_| Error::bad(format!("failed to parse bridge address {text:?}: invalid CIDR address")))
 }
 
 fn subnet_of(text: &str) -> Result<Subnet> {
-    text.parse().map_err(|_| Refusal::bad(format!("invalid CIDR address: {text}")))
+    text.parse().map_err(|_| Error::bad(format!("invalid CIDR address: {text}")))
 }
 
 /// `--default-gateway`: Docker keeps it among the auxiliary addresses.
@@ -171,7 +171,7 @@ fn with_router(mut pool: Pool, router: Option<IpAddr>) -> Result<Pool> {
     let Some(router) = router else { return Ok(pool) };
     let name = if pool.subnet.is_ipv6() { "DefaultGatewayIPv6" } else { "DefaultGatewayIPv4" };
     if !pool.subnet.contains(router) {
-        return Err(Refusal::forbidden(format!(
+        return Err(Error::forbidden(format!(
             "auxiliary address: ({name}:{router}) must belong to the master pool: {}",
             pool.subnet
         )));

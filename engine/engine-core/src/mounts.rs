@@ -3,25 +3,28 @@
 //! Plans only; nothing is made or mounted here.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use engine_api::host_config::{HostConfig, Mount};
 
-use super::container::Mounted;
-use super::names;
+use crate::names;
+use crate::record::Mounted;
+use crate::system::System;
 
 /// A mount that wants a volume made: its labels and options are in the request.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Planned {
-    pub(crate) mount: Mounted,
-    pub(crate) labels: Option<std::collections::BTreeMap<String, String>>,
-    pub(crate) options: Option<std::collections::BTreeMap<String, String>>,
+pub struct Planned {
+    pub mount: Mounted,
+    pub labels: Option<std::collections::BTreeMap<String, String>>,
+    pub options: Option<std::collections::BTreeMap<String, String>>,
 }
 
 /// Mounts in the order in which Docker decides; later ones must not be at the place of an earlier one.
-pub(crate) fn plan<'a>(
+pub fn plan<'a>(
     host: &HostConfig,
     declared: impl Iterator<Item = &'a String>,
     inherited: Vec<Mounted>,
+    system: &dyn System,
 ) -> Result<Vec<Planned>, String> {
     let mut planned: Vec<Planned> =
         inherited.into_iter().map(|mount| Planned { mount, ..Planned::default() }).collect();
@@ -38,7 +41,7 @@ pub(crate) fn plan<'a>(
         add(&mut planned, Planned { mount: parse_bind(bind)?, ..Planned::default() })?;
     }
     for mount in host.mounts.iter().flatten() {
-        add(&mut planned, from_mount(mount)?)?;
+        add(&mut planned, from_mount(mount, system)?)?;
     }
     for (target, data) in host.tmpfs.iter().flatten() {
         let mount = Mounted {
@@ -71,7 +74,7 @@ fn invalid(spec: &str) -> String {
 }
 
 /// `source:target[:options]`, `target`; a source that is no path is a volume's name.
-pub(crate) fn parse_bind(spec: &str) -> Result<Mounted, String> {
+pub fn parse_bind(spec: &str) -> Result<Mounted, String> {
     let parts: Vec<&str> = spec.split(':').collect();
     let (source, target, mode) = match parts.as_slice() {
         [target] => ("", *target, ""),
@@ -111,7 +114,7 @@ pub(crate) fn parse_bind(spec: &str) -> Result<Mounted, String> {
 }
 
 /// What a volume of the local driver may be called.
-pub(crate) fn check_volume_name(name: &str) -> Result<(), String> {
+pub fn check_volume_name(name: &str) -> Result<(), String> {
     // Of one letter it may be, unless it is asked for by itself.
     let one_letter = name.len() == 1 && name.bytes().all(|b| b.is_ascii_alphanumeric());
     if !one_letter && !names::is_valid(name) {
@@ -165,7 +168,7 @@ fn apply_mode(mount: &mut Mounted, mode: &str) {
 }
 
 /// `ro` or `rw` after `--volumes-from NAME:`.
-pub(crate) fn split_volumes_from(spec: &str) -> Result<(&str, bool), String> {
+pub fn split_volumes_from(spec: &str) -> Result<(&str, bool), String> {
     if spec.is_empty() {
         return Err("volumes-from specification cannot be an empty string".into());
     }
@@ -179,7 +182,7 @@ pub(crate) fn split_volumes_from(spec: &str) -> Result<(&str, bool), String> {
     }
 }
 
-fn from_mount(mount: &Mount) -> Result<Planned, String> {
+fn from_mount(mount: &Mount, system: &dyn System) -> Result<Planned, String> {
     let wrong = |what: &str| format!("invalid mount config for type \"{}\": {what}", mount.kind);
     if mount.target.is_empty() {
         return Err(wrong("field Target must not be empty"));
@@ -201,7 +204,7 @@ fn from_mount(mount: &Mount) -> Result<Planned, String> {
     };
     let mut planned = Planned::default();
     match mount.kind.as_str() {
-        "bind" => from_bind_mount(mount, &mut out).map_err(|what| wrong(&what))?,
+        "bind" => from_bind_mount(mount, &mut out, system).map_err(|what| wrong(&what))?,
         "volume" => {
             out.mode = "z".into();
             out.name.clone_from(&mount.source);
@@ -248,7 +251,7 @@ fn from_mount(mount: &Mount) -> Result<Planned, String> {
     Ok(planned)
 }
 
-fn from_bind_mount(mount: &Mount, out: &mut Mounted) -> Result<(), String> {
+fn from_bind_mount(mount: &Mount, out: &mut Mounted, system: &dyn System) -> Result<(), String> {
     if mount.source.is_empty() {
         return Err("field Source must not be empty".into());
     }
@@ -259,7 +262,7 @@ fn from_bind_mount(mount: &Mount, out: &mut Mounted) -> Result<(), String> {
     if !options.propagation.is_empty() && !PROPAGATIONS.contains(&options.propagation.as_str()) {
         return Err(format!("invalid propagation mode: {}", options.propagation));
     }
-    if !options.create_mountpoint && !std::path::Path::new(&mount.source).exists() {
+    if !options.create_mountpoint && !system.exists(Path::new(&mount.source)) {
         return Err(format!("bind source path does not exist: {}", mount.source));
     }
     out.create_source = options.create_mountpoint;
@@ -290,11 +293,7 @@ fn is_local(path: &str) -> bool {
 }
 
 /// Mounts of the daemon's own folders, or of what they lie in, see what is mounted there later.
-pub(crate) fn watch_root(
-    planned: &mut [Planned],
-    host: &HostConfig,
-    root: &std::path::Path,
-) -> Result<(), String> {
+pub fn watch_root(planned: &mut [Planned], host: &HostConfig, root: &std::path::Path) -> Result<(), String> {
     for Planned { mount, .. } in planned.iter_mut().filter(|p| p.mount.kind == "bind") {
         let related = mount.source.starts_with(root) || root.starts_with(&mount.source);
         if !related || matches!(mount.propagation.as_str(), "rslave" | "rshared") {
@@ -335,7 +334,7 @@ fn clean_target(target: &str) -> Result<String, String> {
 }
 
 /// An absolute path without `.`, `..` and doubled slashes.
-pub(crate) fn clean(path: &str) -> String {
+pub fn clean(path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {
         match part {
@@ -391,6 +390,7 @@ fn tmpfs_data(options: &str) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::system::FakeSystem;
     use std::collections::BTreeMap;
 
     #[test]
@@ -419,7 +419,7 @@ mod tests {
             Mounted { kind: "volume".into(), target: "/y".into(), ..Mounted::default() },
         ];
         let declared = ["/x".to_owned(), "/z".to_owned()];
-        let plan = plan(&host, declared.iter(), inherited).unwrap();
+        let plan = plan(&host, declared.iter(), inherited, &FakeSystem).unwrap();
         let kinds: Vec<_> = plan.iter().map(|p| (p.mount.target.as_str(), p.mount.kind.as_str())).collect();
         assert_eq!(kinds, [("/y", "volume"), ("/x", "bind"), ("/t", "tmpfs"), ("/z", "volume")]);
         assert_eq!(plan[2].mount.data, "size=1m");
@@ -452,7 +452,7 @@ mod tests {
         let root = std::path::Path::new("/var/lib/engine");
         let one = |bind: &str| {
             let host = HostConfig { binds: Some(vec![bind.into()]), ..HostConfig::default() };
-            let mut planned = plan(&host, [].iter(), vec![])?;
+            let mut planned = plan(&host, [].iter(), vec![], &FakeSystem)?;
             watch_root(&mut planned, &host, root).map(|()| planned.remove(0).mount.propagation)
         };
         for bind in ["/:/x", "/var/lib/engine:/x:ro", "/var/lib/engine/containers:/x", "/:/x:rslave"] {
@@ -465,6 +465,6 @@ mod tests {
     #[test]
     fn the_same_place_twice_is_refused() {
         let host = HostConfig { binds: Some(vec!["/a:/x".into(), "/b:/x".into()]), ..HostConfig::default() };
-        assert_eq!(plan(&host, [].iter(), vec![]).unwrap_err(), "Duplicate mount point: /x");
+        assert_eq!(plan(&host, [].iter(), vec![], &FakeSystem).unwrap_err(), "Duplicate mount point: /x");
     }
 }

@@ -1,10 +1,12 @@
 //! The containers there are, found by id, by the start of an id, or by name.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
 
+use engine_core::network::links;
+use engine_core::{Error, Result};
+
 use super::container::Container;
-use super::error::{Refusal, Result};
 
 /// All containers and the names that are taken.
 #[derive(Default)]
@@ -17,6 +19,8 @@ struct Inner {
     by_id: BTreeMap<String, Arc<Container>>,
     /// Name → id; reserved from before the container is there until it is gone.
     names: HashMap<String, String>,
+    /// Id → the containers that were created with a link to it, so that a start need not search for them.
+    linking: HashMap<String, BTreeSet<String>>,
 }
 
 impl Containers {
@@ -27,7 +31,7 @@ impl Containers {
     /// Docker's rules: a full id, then a name, then the unambiguous start of an id.
     pub(crate) fn find(&self, text: &str) -> Result<Arc<Container>> {
         if text.is_empty() {
-            return Err(Refusal::bad("invalid name or ID supplied: \"\""));
+            return Err(Error::bad("invalid name or ID supplied: \"\""));
         }
         let inner = self.inner();
         let name = text.strip_prefix('/').unwrap_or(text);
@@ -39,9 +43,9 @@ impl Containers {
         match (starts.next(), starts.next()) {
             (Some((_, found)), None) => Ok(found.clone()),
             (Some(_), Some(_)) => {
-                Err(Refusal::missing(format!("multiple IDs found with provided prefix: {text}")))
+                Err(Error::missing(format!("multiple IDs found with provided prefix: {text}")))
             }
-            _ => Err(Refusal::missing(format!("No such container: {text}"))),
+            _ => Err(Error::missing(format!("No such container: {text}"))),
         }
     }
 
@@ -53,7 +57,7 @@ impl Containers {
     pub(crate) fn reserve(&self, name: &str, id: &str) -> Result<()> {
         let mut inner = self.inner();
         match inner.names.get(name) {
-            Some(other) => Err(Refusal::conflict(format!(
+            Some(other) => Err(Error::conflict(format!(
                 "Conflict. The container name \"/{name}\" is already in use by container \"{other}\". You have to remove (or rename) that container to be able to reuse that name."
             ))),
             None => {
@@ -68,13 +72,29 @@ impl Containers {
     }
 
     pub(crate) fn insert(&self, container: Arc<Container>) {
-        self.inner().by_id.insert(container.id.clone(), container);
+        let targets: Vec<String> =
+            links::targets(&container.record().host).map(|(id, _)| id.to_owned()).collect();
+        let mut inner = self.inner();
+        for target in targets {
+            inner.linking.entry(target).or_default().insert(container.id.clone());
+        }
+        inner.by_id.insert(container.id.clone(), container);
+    }
+
+    /// The containers that were created with a link to this one.
+    pub(crate) fn linking_to(&self, id: &str) -> Vec<Arc<Container>> {
+        let inner = self.inner();
+        inner.linking.get(id).into_iter().flatten().filter_map(|id| inner.by_id.get(id).cloned()).collect()
     }
 
     pub(crate) fn remove(&self, container: &Container) {
         let name = container.name();
         let mut inner = self.inner();
         inner.by_id.remove(&container.id);
+        inner.linking.retain(|_, from| {
+            from.remove(&container.id);
+            !from.is_empty()
+        });
         if inner.names.get(&name).is_some_and(|id| *id == container.id) {
             inner.names.remove(&name);
         }
@@ -84,7 +104,7 @@ impl Containers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::daemon::container::Record;
+    use engine_core::record::Record;
 
     fn add(all: &Containers, id: &str, name: &str) {
         all.reserve(name, id).unwrap();

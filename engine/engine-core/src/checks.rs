@@ -3,12 +3,12 @@
 //! Pure; the texts are Docker's. Limits are checked in [`super::settings`].
 
 use engine_api::host_config::HostConfig;
-use engine_image::RunConfig;
+use engine_types::RunConfig;
 
-use super::publish;
+use crate::network::ports;
 
 /// Refuses what no container can be made of, before anything of it is filled in.
-pub(crate) fn check(config: &RunConfig, host: &HostConfig) -> Result<(), String> {
+pub fn check(config: &RunConfig, host: &HostConfig) -> Result<(), String> {
     check_modes(host)?;
     if host.uts_mode == "host" && !config.hostname.is_empty() {
         return Err("conflicting options: hostname and the UTS mode".into());
@@ -75,12 +75,12 @@ fn check_hosts(host: &HostConfig) -> Result<(), String> {
 
 fn check_ports(config: &RunConfig, host: &HostConfig) -> Result<(), String> {
     for port in config.exposed_ports.keys() {
-        publish::parse_exposed(port)?;
+        ports::parse_exposed(port)?;
     }
     for (port, bindings) in host.port_bindings.iter().flatten() {
-        publish::parse_port(port).map_err(|refusal| refusal.message)?;
+        ports::parse_port(port).map_err(|error| error.message)?;
         for binding in bindings {
-            publish::parse_range(&binding.host_port).map_err(|refusal| refusal.message)?;
+            ports::parse_range(&binding.host_port).map_err(|error| error.message)?;
         }
     }
     Ok(())

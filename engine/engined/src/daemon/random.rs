@@ -1,25 +1,13 @@
-//! Ids and names of containers and volumes.
+//! Random ids and names.
 
 /// 64 hexadecimal digits that are no number alone, so that a short id cannot be taken for one.
-pub(crate) fn new_id() -> String {
+pub(crate) fn id() -> String {
     loop {
         let id = hex::encode(rand::random::<[u8; 32]>());
         if !id[..12].bytes().all(|b| b.is_ascii_digit()) {
             return id;
         }
     }
-}
-
-pub(crate) fn short(id: &str) -> &str {
-    id.get(..12).unwrap_or(id)
-}
-
-/// `[a-zA-Z0-9][a-zA-Z0-9_.-]+` as Docker has it.
-pub(crate) fn is_valid(name: &str) -> bool {
-    let mut bytes = name.bytes();
-    bytes.next().is_some_and(|b| b.is_ascii_alphanumeric())
-        && name.len() > 1
-        && bytes.all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'.' | b'-'))
 }
 
 const MOODS: [&str; 48] = [
@@ -38,7 +26,7 @@ const PEOPLE: [&str; 48] = [
 ];
 
 /// A name for a container that was given none. `attempt` makes later tries longer.
-pub(crate) fn random(attempt: u32) -> String {
+pub(crate) fn name(attempt: u32) -> String {
     let pick = |list: &'static [&str]| list[usize::from(rand::random::<u8>()) % list.len()];
     let name = format!("{}_{}", pick(&MOODS), pick(&PEOPLE));
     if attempt == 0 { name } else { format!("{name}{}", rand::random::<u16>() % 10u16.pow(attempt.min(4))) }
@@ -47,12 +35,11 @@ pub(crate) fn random(attempt: u32) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use engine_core::names;
 
     #[test]
-    fn names() {
-        assert!(is_valid("a1") && is_valid("web_1.x-y"));
-        assert!(!is_valid("a") && !is_valid("-a") && !is_valid("a b") && !is_valid(""));
-        assert!(is_valid(&random(0)) && is_valid(&random(9)));
-        assert_eq!(new_id().len(), 64);
+    fn ids_and_names_are_valid() {
+        assert!(names::is_valid(&name(0)) && names::is_valid(&name(9)));
+        assert_eq!(id().len(), 64);
     }
 }

@@ -1,19 +1,18 @@
 //! Translates between the API's endpoint settings and the network's endpoint.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use engine_api::network::EndpointSettings;
-use engine_net::mac_of;
-use engine_net::model::Endpoint;
+use engine_api::network::{EndpointIpam, EndpointSettings};
+use engine_types::network::{Endpoint, mac_of};
+use engine_types::{Error, Result};
 
-use super::container::Record;
-use super::error::{Refusal, Result};
-use super::networks::NetRecord;
+use crate::names;
+use crate::record::Record;
 
 const SYSCTLS: &str = "com.docker.network.endpoint.sysctls";
 
 /// Settings of the interface in the container, as `net/ipv4/conf/IFNAME/forwarding` and value.
-pub(crate) fn sysctls(settings: &EndpointSettings) -> Vec<(String, String)> {
+pub fn sysctls(settings: &EndpointSettings) -> Vec<(String, String)> {
     requested(settings).filter_map(parse).collect()
 }
 
@@ -36,9 +35,10 @@ fn parse(entry: &str) -> Option<(String, String)> {
     fits.then(|| (format!("{net}/{family}/{kind}/IFNAME/{name}"), value.to_owned()))
 }
 
-pub(crate) fn check_sysctls(settings: &EndpointSettings) -> Result<()> {
+/// Rejects settings that are not about the interface itself.
+pub fn check_sysctls(settings: &EndpointSettings) -> Result<()> {
     match requested(settings).find(|entry| parse(entry).is_none()) {
-        Some(wrong) => Err(Refusal::bad(format!(
+        Some(wrong) => Err(Error::bad(format!(
             "invalid endpoint settings:\nunrecognised network interface sysctl '{wrong}'; represent 'net.X.Y.ethN.Z=V' as 'net.X.Y.IFNAME.Z=V', 'X' must be 'ipv4', 'ipv6' or 'mpls'"
         ))),
         None => Ok(()),
@@ -46,7 +46,7 @@ pub(crate) fn check_sysctls(settings: &EndpointSettings) -> Result<()> {
 }
 
 /// Whether a container has IPv6 in a network that offers it: it may have turned it off everywhere or there.
-pub(crate) fn uses_ipv6(record: &Record, settings: &EndpointSettings) -> bool {
+pub fn uses_ipv6(record: &Record, settings: &EndpointSettings) -> bool {
     let everywhere = record.host.sysctls.iter().flatten();
     let is_off =
         everywhere.filter(|(key, _)| *key == "net.ipv6.conf.all.disable_ipv6").any(|(_, v)| v == "1")
@@ -55,23 +55,23 @@ pub(crate) fn uses_ipv6(record: &Record, settings: &EndpointSettings) -> bool {
 }
 
 /// Puts an endpoint into what inspect shows.
-pub(crate) fn show(shown: &mut EndpointSettings, network: &NetRecord, endpoint: &Endpoint) {
+pub fn show(shown: &mut EndpointSettings, endpoint: &Endpoint, internal: bool) {
     fn text(address: Option<impl ToString>) -> String {
         address.map(|address| address.to_string()).unwrap_or_default()
     }
-    shown.network_id.clone_from(&network.id);
+    shown.network_id.clone_from(&endpoint.network);
     shown.endpoint_id.clone_from(&endpoint.id);
     shown.ip_address = text(endpoint.address);
     shown.ip_prefix_len = endpoint.prefix;
-    shown.gateway = text(endpoint.gateway.filter(|_| !network.internal));
+    shown.gateway = text(endpoint.gateway.filter(|_| !internal));
     shown.global_ipv6_address = text(endpoint.address6);
     shown.global_ipv6_prefix_len = endpoint.prefix6;
-    shown.ipv6_gateway = text(endpoint.gateway6.filter(|_| !network.internal));
+    shown.ipv6_gateway = text(endpoint.gateway6.filter(|_| !internal));
     shown.mac_address.clone_from(&endpoint.mac);
 }
 
 /// Takes it out again; what the user requested stays.
-pub(crate) fn clear(shown: &mut EndpointSettings) {
+pub fn clear(shown: &mut EndpointSettings) {
     let address =
         [&shown.ip_address, &shown.global_ipv6_address].into_iter().find_map(|a| a.parse::<IpAddr>().ok());
     // Made from the address, unless the user chose it.
@@ -85,6 +85,38 @@ pub(crate) fn clear(shown: &mut EndpointSettings) {
     shown.global_ipv6_address.clear();
     shown.global_ipv6_prefix_len = 0;
     shown.ipv6_gateway.clear();
+}
+
+/// Rejects invalid addresses before anything is looked up.
+pub fn check_addresses(ipam: &EndpointIpam) -> Result<()> {
+    let wrong = |what: &str, text: &str| {
+        Error::bad(format!("invalid endpoint settings:\ninvalid {what} address: {text}"))
+    };
+    let (v4, v6) = (ipam.ipv4_address.as_str(), ipam.ipv6_address.as_str());
+    if !v4.is_empty() && v4.parse::<Ipv4Addr>().is_err() {
+        return Err(wrong("IPv4", v4));
+    }
+    if !v6.is_empty() && !v6.parse::<Ipv6Addr>().is_ok_and(|address| address.to_ipv4_mapped().is_none()) {
+        return Err(wrong("IPv6", v6));
+    }
+    let is_local = |text: &String| match text.parse() {
+        Ok(IpAddr::V4(address)) => address.is_link_local(),
+        Ok(IpAddr::V6(address)) => address.is_unicast_link_local(),
+        Err(_) => false,
+    };
+    match ipam.link_local_ips.iter().flatten().find(|text| !is_local(text)) {
+        Some(bad) => Err(wrong("link-local IP", bad)),
+        None => Ok(()),
+    }
+}
+
+/// On networks with names every container has its short id for one.
+pub fn add_own_name(id: &str, settings: &mut EndpointSettings) {
+    let short = names::short(id).to_owned();
+    let aliases = settings.aliases.get_or_insert_default();
+    if !aliases.contains(&short) {
+        aliases.push(short);
+    }
 }
 
 #[cfg(test)]
@@ -110,19 +142,18 @@ mod tests {
             "net.ipv4.conf.IFNAME.../../../kernel/core_pattern=x",
             "kernel.ipv4.conf.IFNAME.x=1",
         ] {
-            let refusal = check_sysctls(&settings(wrong)).expect_err(wrong).message;
-            assert!(refusal.contains("unrecognised network interface sysctl"), "{refusal}");
+            let error = check_sysctls(&settings(wrong)).expect_err(wrong).message;
+            assert!(error.contains("unrecognised network interface sysctl"), "{error}");
         }
     }
 
     #[test]
     fn what_was_chosen_outlives_a_stop() {
-        let network = NetRecord::default();
         let address: std::net::Ipv4Addr = "10.0.0.2".parse().unwrap();
         for (mac, kept) in [(mac_of(address), ""), ("02:00:00:00:00:07".into(), "02:00:00:00:00:07")] {
             let endpoint = Endpoint { address: Some(address), mac, ..Endpoint::default() };
             let mut settings = EndpointSettings::default();
-            show(&mut settings, &network, &endpoint);
+            show(&mut settings, &endpoint, false);
             assert_eq!(settings.ip_address, "10.0.0.2");
             clear(&mut settings);
             assert_eq!((settings.ip_address.as_str(), settings.mac_address.as_str()), ("", kept));

@@ -3,19 +3,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use engine_types::{Error, Result};
 use serde_json::Value;
 
-use super::error::{Refusal, Result};
+use crate::timestamp::{self, Nanos};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Filters(BTreeMap<String, BTreeSet<String>>);
+pub struct Filters(BTreeMap<String, BTreeSet<String>>);
 
 impl Filters {
-    pub(crate) fn parse(text: &str) -> Result<Filters> {
+    pub fn parse(text: &str) -> Result<Filters> {
         if text.is_empty() {
             return Ok(Filters::default());
         }
-        let wrong = || Refusal::bad("invalid filter");
+        let wrong = || Error::bad("invalid filter");
         let object: BTreeMap<String, Value> = serde_json::from_str(text).map_err(|_| wrong())?;
         let mut filters = BTreeMap::new();
         for (key, values) in object {
@@ -36,28 +37,28 @@ impl Filters {
     }
 
     /// Refuses keys that mean nothing here.
-    pub(crate) fn check(&self, known: &[&str]) -> Result<()> {
+    pub fn check(&self, known: &[&str]) -> Result<()> {
         match self.0.keys().find(|k| !known.contains(&k.as_str())) {
-            Some(key) => Err(Refusal::bad(format!("Invalid filter '{key}'"))),
+            Some(key) => Err(Error::bad(format!("Invalid filter '{key}'"))),
             None => Ok(()),
         }
     }
 
-    pub(crate) fn has(&self, key: &str) -> bool {
+    pub fn has(&self, key: &str) -> bool {
         self.0.get(key).is_some_and(|v| !v.is_empty())
     }
 
-    pub(crate) fn values<'a>(&'a self, key: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    pub fn values<'a>(&'a self, key: &str) -> impl Iterator<Item = &'a str> + use<'a> {
         self.0.get(key).into_iter().flatten().map(String::as_str)
     }
 
     /// No such filter, or one of its values fits.
-    pub(crate) fn any(&self, key: &str, fits: impl FnMut(&str) -> bool) -> bool {
+    pub fn any(&self, key: &str, fits: impl FnMut(&str) -> bool) -> bool {
         !self.has(key) || self.values(key).any(fits)
     }
 
     /// One of the values, as a regular expression or a part, is in one of the names.
-    pub(crate) fn matches_name(&self, key: &str, names: &[&str]) -> bool {
+    pub fn matches_name(&self, key: &str, names: &[&str]) -> bool {
         self.any(key, |value| match regex::Regex::new(value) {
             Ok(pattern) => names.iter().any(|n| pattern.is_match(n)),
             Err(_) => names.iter().any(|n| n.contains(value)),
@@ -65,22 +66,37 @@ impl Filters {
     }
 
     /// All of `key` and `key=value` are among the labels.
-    pub(crate) fn labels(&self, key: &str, labels: &BTreeMap<String, String>) -> bool {
+    pub fn labels(&self, key: &str, labels: &BTreeMap<String, String>) -> bool {
         self.values(key).all(|wanted| has_label(labels, wanted))
     }
 
     /// None of them is.
-    pub(crate) fn not_labels(&self, key: &str, labels: &BTreeMap<String, String>) -> bool {
+    pub fn not_labels(&self, key: &str, labels: &BTreeMap<String, String>) -> bool {
         !self.has(key) || !self.values(key).all(|wanted| has_label(labels, wanted))
     }
 
+    /// The moment the filter `until` means: a time, or a span back from now.
+    pub fn until(&self, now: Nanos) -> Result<Option<Nanos>> {
+        let mut values = self.values("until");
+        let Some(text) = values.next() else { return Ok(None) };
+        if values.next().is_some() {
+            return Err(Error::bad("more than one until filter specified"));
+        }
+        if let Some(at) = timestamp::parse_unix(text) {
+            return Ok(Some(at));
+        }
+        let span = timestamp::parse_span(text)
+            .ok_or_else(|| Error::bad(format!("failed to parse value as time or duration: {text:?}")))?;
+        Ok(Some(now - span))
+    }
+
     /// A filter that is true or false.
-    pub(crate) fn flag(&self, key: &str) -> Result<Option<bool>> {
+    pub fn flag(&self, key: &str) -> Result<Option<bool>> {
         let Some(value) = self.values(key).next() else { return Ok(None) };
         match value {
             "1" | "t" | "true" | "True" | "TRUE" => Ok(Some(true)),
             "0" | "f" | "false" | "False" | "FALSE" => Ok(Some(false)),
-            other => Err(Refusal::bad(format!("Invalid filter '{key}=[{other}]'"))),
+            other => Err(Error::bad(format!("Invalid filter '{key}=[{other}]'"))),
         }
     }
 }

@@ -9,10 +9,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use engine_core::record::Record;
 use tokio::sync::Notify;
 
 use super::Daemon;
-use super::container::{Container, Record};
+use super::container::Container;
 use crate::clock;
 
 /// How old a program is before its output is expected to be there.
@@ -80,15 +81,6 @@ impl Container {
     }
 }
 
-impl Record {
-    /// It has ended, and only its removal is left.
-    fn is_leaving(&self) -> bool {
-        self.host.auto_remove
-            && !self.state.running
-            && (self.state.finished_at != 0 || !self.state.error.is_empty())
-    }
-}
-
 impl Daemon {
     /// A container of `--rm` that has ended does not keep its name from others.
     pub(crate) async fn finish_removal(&self, name: &str) {
@@ -123,7 +115,7 @@ async fn finish(container: &Arc<Container>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::daemon::container::Record;
+    use engine_core::record::Record;
 
     fn started_now() -> Container {
         let mut record = Record::default();

@@ -1,4 +1,4 @@
-//! Which of a container's networks leads out. Pure.
+//! Which of a container's networks leads out.
 //!
 //! The endpoint with the highest `GwPriority` wins, then one of a network that is not internal, then one that
 //! leads out in both families, then the first name; for each family the first that has a gateway. Its network
@@ -6,47 +6,27 @@
 
 use std::cmp::Reverse;
 
-use engine_api::network::EndpointSettings;
-use engine_net::model::DefaultRoutes;
-
-use super::networks::NetRecord;
+use engine_types::network::DefaultRoutes;
 
 /// What decides about an endpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Candidate {
-    pub(crate) network: String,
-    priority: i64,
-    internal: bool,
-    routes: DefaultRoutes,
-}
-
-impl Candidate {
-    /// `ipv6`: whether the container uses IPv6 in this network at all.
-    pub(crate) fn new(network: &NetRecord, settings: &EndpointSettings, ipv6: bool) -> Candidate {
-        let leads_out = |pool: Option<&engine_net::model::Pool>| {
-            !network.internal && pool.is_some_and(|pool| pool.router().is_some())
-        };
-        Candidate {
-            network: network.name.clone(),
-            priority: settings.gw_priority,
-            internal: network.internal,
-            routes: DefaultRoutes {
-                ipv4: leads_out(network.net.pool.as_ref()),
-                ipv6: ipv6 && leads_out(network.net.pool6.as_ref()),
-            },
-        }
-    }
+pub struct Candidate {
+    pub network: String,
+    pub priority: i64,
+    pub internal: bool,
+    pub routes: DefaultRoutes,
 }
 
 /// The networks that lead out, by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Gateways {
-    pub(crate) ipv4: Option<String>,
-    pub(crate) ipv6: Option<String>,
+pub struct Gateways {
+    pub ipv4: Option<String>,
+    pub ipv6: Option<String>,
 }
 
 impl Gateways {
-    pub(crate) fn choose(mut candidates: Vec<Candidate>) -> Gateways {
+    /// The best network for each family.
+    pub fn choose(mut candidates: Vec<Candidate>) -> Gateways {
         sort(&mut candidates);
         let first = |leads: fn(&Candidate) -> bool| {
             candidates.iter().find(|candidate| leads(candidate)).map(|candidate| candidate.network.clone())
@@ -55,7 +35,7 @@ impl Gateways {
     }
 
     /// The default routes by way of a network.
-    pub(crate) fn by(&self, network: &str) -> DefaultRoutes {
+    pub fn by(&self, network: &str) -> DefaultRoutes {
         DefaultRoutes {
             ipv4: self.ipv4.as_deref() == Some(network),
             ipv6: self.ipv6.as_deref() == Some(network),
@@ -64,7 +44,7 @@ impl Gateways {
 }
 
 /// The best comes first.
-pub(crate) fn sort(candidates: &mut [Candidate]) {
+pub fn sort(candidates: &mut [Candidate]) {
     candidates.sort_by(|one, other| {
         let key = |c: &Candidate| {
             let families = u8::from(c.routes.ipv4) + u8::from(c.routes.ipv6);

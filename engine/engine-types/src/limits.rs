@@ -90,7 +90,7 @@ pub struct Stats {
 
 impl Resources {
     /// Microseconds per period: as given, or worked out from `nano_cpus`.
-    pub(crate) fn quota(&self) -> Option<i64> {
+    pub fn quota(&self) -> Option<i64> {
         match (self.cpu_quota, self.nano_cpus) {
             (Some(quota), _) if quota != 0 => Some(quota),
             (_, Some(nano)) if nano > 0 => {

@@ -5,16 +5,17 @@
 use std::collections::BTreeMap;
 
 use engine_api::host_config::HostConfig;
-use engine_image::RunConfig;
+use engine_options::Config;
+use engine_types::RunConfig;
 
-use crate::options::Config;
+use crate::system::System;
 
 /// Less memory than this no container can start in.
 const LEAST_MEMORY: i64 = 6 << 20;
 
-pub(crate) const LINKS_ON_HOST: &str = "conflicting options: host type networking can't be used with links. This would result in undefined behavior";
+pub const LINKS_ON_HOST: &str = "conflicting options: host type networking can't be used with links. This would result in undefined behavior";
 
-pub(crate) const MASKED_PATHS: [&str; 12] = [
+pub const MASKED_PATHS: [&str; 12] = [
     "/proc/asound",
     "/proc/acpi",
     "/proc/interrupts",
@@ -28,11 +29,11 @@ pub(crate) const MASKED_PATHS: [&str; 12] = [
     "/sys/firmware",
     "/sys/devices/virtual/powercap",
 ];
-pub(crate) const READONLY_PATHS: [&str; 5] =
+pub const READONLY_PATHS: [&str; 5] =
     ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
 /// Fills in from the image what the user did not say.
-pub(crate) fn merge_image(user: &mut RunConfig, image: &RunConfig) {
+pub fn merge_image(user: &mut RunConfig, image: &RunConfig) {
     if user.user.is_empty() {
         user.user.clone_from(&image.user);
     }
@@ -104,7 +105,7 @@ fn merge_health(user: &mut RunConfig, image: &RunConfig) {
 }
 
 /// Gives every open setting the value inspect shows for it.
-pub(crate) fn fill_host(host: &mut HostConfig, config: &Config, cgroup2: bool) {
+pub fn fill_host(host: &mut HostConfig, config: &Config, cgroup2: bool) {
     if host.network_mode.is_empty() {
         host.network_mode = "default".into();
     }
@@ -157,10 +158,10 @@ fn systempaths_unconfined(host: &HostConfig) -> bool {
 }
 
 /// What Docker refuses at create and update.
-pub(crate) fn check_host(host: &HostConfig, cpus: usize) -> Result<(), String> {
+pub fn check_host(host: &HostConfig, system: &dyn System) -> Result<(), String> {
     check_memory(host)?;
-    check_cpu(host, cpus)?;
-    if super::host::has_blkio_weight() {
+    check_cpu(host, system)?;
+    if host.blkio_weight != 0 && system.has_blkio_weight() {
         check_blkio(host)?;
     }
     check_restart(host)?;
@@ -232,13 +233,13 @@ fn check_memory(host: &HostConfig) -> Result<(), String> {
 }
 
 fn check_blkio(host: &HostConfig) -> Result<(), String> {
-    if host.blkio_weight != 0 && !(10..=1000).contains(&host.blkio_weight) {
+    if !(10..=1000).contains(&host.blkio_weight) {
         return Err("Range of blkio weight is from 10 to 1000".into());
     }
     Ok(())
 }
 
-fn check_cpu(host: &HostConfig, cpus: usize) -> Result<(), String> {
+fn check_cpu(host: &HostConfig, system: &dyn System) -> Result<(), String> {
     let (nano, period, quota) = (host.nano_cpus, host.cpu_period, host.cpu_quota);
     if host.cpu_shares < 0 {
         return Err(format!("invalid CPU shares ({}): value must be a positive integer", host.cpu_shares));
@@ -249,7 +250,8 @@ fn check_cpu(host: &HostConfig, cpus: usize) -> Result<(), String> {
     if nano > 0 && quota > 0 {
         return Err("Conflicting options: Nano CPUs and CPU Quota cannot both be set".into());
     }
-    if nano < 0 || nano > cpus as i64 * 1_000_000_000 {
+    if nano < 0 || (nano > 0 && nano > system.cpus() as i64 * 1_000_000_000) {
+        let cpus = system.cpus();
         return Err(format!(
             "Range of CPUs is from 0.01 to {cpus}.00, as there are only {cpus} CPUs available"
         ));
@@ -262,13 +264,12 @@ fn check_cpu(host: &HostConfig, cpus: usize) -> Result<(), String> {
     if quota > 0 && quota < 1000 {
         return Err("CPU cfs quota can not be less than 1ms (i.e. 1000)".into());
     }
-    check_set(&host.cpuset_cpus, cpus, "cpuset cpus", "CPUs")?;
+    check_set(&host.cpuset_cpus, || system.cpus(), "cpuset cpus", "CPUs")?;
     // Machines with several memory nodes may use them all.
-    let nodes = super::host::memory_nodes();
-    check_set(&host.cpuset_mems, nodes, "cpuset mems", "memory nodes")
+    check_set(&host.cpuset_mems, || system.memory_nodes(), "cpuset mems", "memory nodes")
 }
 
-fn check_set(set: &str, there: usize, what: &str, items: &str) -> Result<(), String> {
+fn check_set(set: &str, count: impl FnOnce() -> usize, what: &str, items: &str) -> Result<(), String> {
     if set.is_empty() {
         return Ok(());
     }
@@ -281,6 +282,7 @@ fn check_set(set: &str, there: usize, what: &str, items: &str) -> Result<(), Str
     let Some(lasts) = lasts else {
         return Err(format!("Invalid value {set} for {what}: invalid format: {set}"));
     };
+    let there = count();
     if lasts.iter().any(|l| *l >= there) {
         let available = if there == 1 { "0".to_owned() } else { format!("0-{}", there - 1) };
         return Err(format!("Requested {items} are not available - requested {set}, available: {available}"));
@@ -306,7 +308,7 @@ fn check_restart(host: &HostConfig) -> Result<(), String> {
     Ok(())
 }
 
-pub(crate) fn check_log(driver: &str, options: &BTreeMap<String, String>) -> Result<(), String> {
+pub fn check_log(driver: &str, options: &BTreeMap<String, String>) -> Result<(), String> {
     let local = driver == "local";
     for (key, value) in options {
         match key.as_str() {
@@ -346,6 +348,7 @@ fn check_security(opt: &str) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::system::FakeSystem;
 
     fn list(items: &[&str]) -> Option<Vec<String>> {
         Some(items.iter().map(|s| (*s).to_owned()).collect())
@@ -389,9 +392,9 @@ mod tests {
             (HostConfig { runtime: "kata".into(), ..base.clone() }, "unknown or invalid runtime name: kata"),
         ];
         for (host, text) in cases {
-            let e = check_host(&host, 2).unwrap_err();
+            let e = check_host(&host, &FakeSystem).unwrap_err();
             assert!(e.starts_with(text), "{e}");
         }
-        assert!(check_host(&base, 2).is_ok());
+        assert!(check_host(&base, &FakeSystem).is_ok());
     }
 }

@@ -1,12 +1,11 @@
-//! Which capabilities a container gets, and the system calls that go with them.
+//! Which capabilities a container gets.
 
 use engine_api::host_config::HostConfig;
-use engine_runtime::caps::{DEFAULT, NAMES as ALL};
-
-use super::error::{Refusal, Result};
+use engine_types::caps::{DEFAULT, NAMES as ALL};
+use engine_types::{Error, Result};
 
 /// The capabilities of a container, with their prefix.
-pub(crate) fn of(host: &HostConfig) -> Result<Vec<String>> {
+pub fn of(host: &HostConfig) -> Result<Vec<String>> {
     if host.privileged {
         return Ok(ALL.iter().map(|c| format!("CAP_{c}")).collect());
     }
@@ -32,7 +31,7 @@ fn names(field: &str, list: Option<&[String]>) -> Result<Vec<String>> {
             let upper = text.to_ascii_uppercase();
             let bare = upper.strip_prefix("CAP_").unwrap_or(&upper);
             if bare != "ALL" && !ALL.contains(&bare) {
-                return Err(Refusal::bad(format!("invalid {field}: unknown capability: \"CAP_{bare}\"")));
+                return Err(Error::bad(format!("invalid {field}: unknown capability: \"CAP_{bare}\"")));
             }
             Ok(bare.to_owned())
         })
@@ -40,13 +39,8 @@ fn names(field: &str, list: Option<&[String]>) -> Result<Vec<String>> {
 }
 
 /// Capabilities are checked when a container is created, too.
-pub(crate) fn check(host: &HostConfig) -> Result<()> {
+pub fn check(host: &HostConfig) -> Result<()> {
     of(host).map(|_| ())
-}
-
-/// The default filter for these capabilities, as the shim loads it.
-pub(crate) fn seccomp(capabilities: &[String]) -> Vec<u64> {
-    engine_runtime::default_filter(capabilities)
 }
 
 #[cfg(test)]

@@ -1,0 +1,18 @@
+//! The engine's decisions as functions from values to values.
+//!
+//! Nothing here reads a clock, a disk or a network, or starts a process. Time comes as an argument, and facts about
+//! the host through [`system::System`]. `engined` holds the locks and performs what is decided here.
+
+pub mod caps;
+pub mod checks;
+pub mod filters;
+pub mod mounts;
+pub mod names;
+pub mod network;
+pub mod record;
+pub mod settings;
+pub mod signal;
+pub mod system;
+pub mod timestamp;
+
+pub use engine_types::{Error, Result};

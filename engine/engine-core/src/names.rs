@@ -1,0 +1,25 @@
+//! Ids and names of containers and volumes.
+
+/// The twelve digits of an id that lists show.
+pub fn short(id: &str) -> &str {
+    id.get(..12).unwrap_or(id)
+}
+
+/// `[a-zA-Z0-9][a-zA-Z0-9_.-]+` as Docker has it.
+pub fn is_valid(name: &str) -> bool {
+    let mut bytes = name.bytes();
+    bytes.next().is_some_and(|b| b.is_ascii_alphanumeric())
+        && name.len() > 1
+        && bytes.all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'.' | b'-'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_as_docker_allows() {
+        assert!(is_valid("a1") && is_valid("web_1.x-y"));
+        assert!(!is_valid("a") && !is_valid("-a") && !is_valid("a b") && !is_valid(""));
+    }
+}

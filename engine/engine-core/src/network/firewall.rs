@@ -1,0 +1,36 @@
+//! What the firewall must open for one container.
+//!
+//! It depends only on that container and those it links to, so a start costs the same however many others run.
+
+use std::net::Ipv4Addr;
+
+use engine_options::Config;
+use engine_types::network::{Link, Openings};
+
+use crate::network::links::KnownLink;
+use crate::network::ports;
+use crate::record::Record;
+
+/// The published ports of a container, and with `--icc=false` the exposed ports of those it links to on `bridge`.
+pub fn openings(config: &Config, record: &Record, bridge: &str, links: &[KnownLink]) -> Openings {
+    if !config.firewall {
+        return Openings::default();
+    }
+    let ports = record.published.iter().filter(|port| config.firewall6 || port.host_ip.is_ipv4());
+    let links = match record.endpoints.iter().find_map(|endpoint| endpoint.address) {
+        Some(from) if !config.icc => links.iter().flat_map(|link| link_rules(bridge, from, link)).collect(),
+        _ => Vec::new(),
+    };
+    Openings { ports: ports.cloned().collect(), links }
+}
+
+fn link_rules(bridge: &str, from: Ipv4Addr, link: &KnownLink) -> impl Iterator<Item = Link> {
+    let exposed = link.target.config.exposed_ports.keys().filter_map(|port| ports::parse_port(port).ok());
+    exposed.map(move |(port, protocol)| Link {
+        bridge: bridge.to_owned(),
+        from,
+        to: link.address,
+        protocol,
+        port,
+    })
+}

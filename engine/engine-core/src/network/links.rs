@@ -1,0 +1,98 @@
+//! Legacy links (`--link` on the default bridge), stored as `ID:ALIAS`: the names and variables they bring.
+
+use std::net::Ipv4Addr;
+
+use engine_api::host_config::HostConfig;
+
+use crate::record::Record;
+
+/// `NAME`, `NAME:ALIAS`, or as inspect shows it, `/NAME:/PARENT/ALIAS`.
+pub fn split(link: &str) -> (&str, &str) {
+    let (name, alias) = link.split_once(':').unwrap_or((link, link));
+    (name, alias.rsplit('/').next().unwrap_or(alias))
+}
+
+/// Whether a container's links are of the old kind; on other networks they are the network's.
+pub fn are_legacy(host: &HostConfig) -> bool {
+    matches!(host.network(), "bridge" | "none")
+}
+
+/// A link of the old kind, on the default bridge.
+pub struct KnownLink {
+    pub address: Ipv4Addr,
+    pub alias: String,
+    pub target: Record,
+}
+
+impl KnownLink {
+    /// The names in /etc/hosts.
+    pub fn names(&self) -> String {
+        let mut names = vec![self.alias.as_str(), self.target.config.hostname.as_str()];
+        if self.target.name != self.alias {
+            names.push(&self.target.name);
+        }
+        names.join(" ")
+    }
+
+    /// The variables it brings.
+    pub fn environment(&self, child: &str) -> Vec<String> {
+        let alias = self.alias.replace('-', "_").to_ascii_uppercase();
+        let mut ports: Vec<(u16, &str)> = self
+            .target
+            .config
+            .exposed_ports
+            .keys()
+            .filter_map(|p| p.split_once('/'))
+            .filter_map(|(n, protocol)| Some((n.parse().ok()?, protocol)))
+            .collect();
+        ports.sort_unstable();
+        let mut env = Vec::new();
+        let address = self.address;
+        if let Some((port, protocol)) = ports.first() {
+            env.push(format!("{alias}_PORT={protocol}://{address}:{port}"));
+        }
+        for (port, protocol) in &ports {
+            let prefix = format!("{alias}_PORT_{port}_{}", protocol.to_ascii_uppercase());
+            env.push(format!("{prefix}={protocol}://{address}:{port}"));
+            env.push(format!("{prefix}_ADDR={address}"));
+            env.push(format!("{prefix}_PORT={port}"));
+            env.push(format!("{prefix}_PROTO={protocol}"));
+        }
+        env.push(format!("{alias}_NAME=/{child}/{}", self.alias));
+        for entry in self.target.config.env.iter().flatten() {
+            if let Some((key, value)) = entry.split_once('=').filter(|(k, _)| !matches!(*k, "HOME" | "PATH"))
+            {
+                env.push(format!("{alias}_ENV_{key}={value}"));
+            }
+        }
+        env
+    }
+}
+
+/// The ids that a container is linked to, each with its alias.
+pub fn targets(host: &HostConfig) -> impl Iterator<Item = (&str, &str)> {
+    host.links.iter().flatten().filter(|_| are_legacy(host)).map(|link| split(link))
+}
+
+/// Adds the variables of links to an environment, whose own win.
+pub fn add_environment(env: &mut Vec<String>, name: &str, links: &[KnownLink]) {
+    for entry in links.iter().flat_map(|link| link.environment(name)) {
+        let key = entry.split('=').next();
+        if !env.iter().any(|own| own.split('=').next() == key) {
+            env.push(entry);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn links_are_read_in_every_form() {
+        assert_eq!(split("db"), ("db", "db"));
+        assert_eq!(split("db:store"), ("db", "store"));
+        assert_eq!(split("/db:/web/store"), ("/db", "store"));
+        assert_eq!(split("/db"), ("/db", "db"));
+    }
+}

@@ -1,0 +1,56 @@
+//! What decisions need to know about the host.
+
+use std::path::Path;
+
+/// Facts about the host, queried only where a decision depends on them.
+pub trait System {
+    /// How many processors the engine may use.
+    fn cpus(&self) -> usize;
+    /// How many NUMA nodes there are.
+    fn memory_nodes(&self) -> usize;
+    /// Whether only the unified cgroup hierarchy is mounted.
+    fn is_cgroup2(&self) -> bool;
+    /// Whether a cgroup controller is available.
+    fn has_controller(&self, name: &str) -> bool;
+    /// Whether cgroups can have shares of a disk's time.
+    fn has_blkio_weight(&self) -> bool;
+    /// Whether there is a file or directory at a path of the host.
+    fn exists(&self, path: &Path) -> bool;
+    /// The name that containers in the host's network get.
+    fn hostname(&self) -> String;
+}
+
+/// Two processors, cgroup v2 without `pids`, and every path except those below `/missing`.
+#[cfg(test)]
+pub(crate) struct FakeSystem;
+
+#[cfg(test)]
+impl System for FakeSystem {
+    fn cpus(&self) -> usize {
+        2
+    }
+
+    fn memory_nodes(&self) -> usize {
+        1
+    }
+
+    fn is_cgroup2(&self) -> bool {
+        true
+    }
+
+    fn has_controller(&self, name: &str) -> bool {
+        name != "pids"
+    }
+
+    fn has_blkio_weight(&self) -> bool {
+        false
+    }
+
+    fn exists(&self, path: &Path) -> bool {
+        !path.starts_with("/missing")
+    }
+
+    fn hostname(&self) -> String {
+        "fake".into()
+    }
+}

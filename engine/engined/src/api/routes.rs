@@ -1,0 +1,191 @@
+//! The endpoints of the API: one row each, and one function that answers it.
+//!
+//! The first row that matches wins. `{name}` stands for a name, which may contain slashes; `{path}` for any rest,
+//! also an empty one; the method `*` for any.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use super::call::{ApiResult, Call};
+use super::{
+    build, containers, disk_usage, events, files, images, logs, metrics, networks, registry, stats, streams,
+    swarm, system, transfer, volumes, websocket,
+};
+use crate::daemon::Daemon;
+
+/// A row: `module::function` is called with the daemon and the call, `module::function(name)` also with what the
+/// placeholder stands for.
+macro_rules! route {
+    ($method:literal, $path:literal, $module:ident::$function:ident) => {
+        Route::new($method, $path, |daemon, call, _| Box::pin($module::$function(daemon, call)))
+    };
+    ($method:literal, $path:literal, $module:ident::$function:ident($name:ident)) => {
+        Route::new($method, $path, |daemon, call, $name| Box::pin($module::$function(daemon, call, $name)))
+    };
+}
+
+const CHECKPOINTS: &str = "checkpoints are not served: stop the container, or pause it";
+const PLUGINS: &str = "plugins are not served: use the local volume driver and bridge networks";
+
+static ROUTES: &[Route] = &[
+    route!("OPTIONS", "{path}", system::options),
+    route!("GET", "/_ping", system::ping),
+    route!("HEAD", "/_ping", system::ping),
+    route!("GET", "/version", system::version),
+    route!("GET", "/info", system::info),
+    route!("GET", "/events", events::events),
+    route!("GET", "/metrics", metrics::metrics),
+    route!("GET", "/system/df", disk_usage::df),
+    route!("GET", "/containers/json", containers::list),
+    route!("POST", "/containers/create", containers::create).timed("create"),
+    route!("POST", "/containers/prune", containers::prune),
+    unsupported("*", "/containers/{name}/checkpoints", CHECKPOINTS),
+    unsupported("*", "/containers/{name}/checkpoints/{path}", CHECKPOINTS),
+    route!("DELETE", "/containers/{name}", containers::remove(name)).timed("delete"),
+    route!("GET", "/containers/{name}/json", containers::inspect(name)),
+    route!("POST", "/containers/{name}/start", containers::start(name)).timed("start"),
+    route!("POST", "/containers/{name}/stop", containers::stop(name)),
+    route!("POST", "/containers/{name}/restart", containers::restart(name)),
+    route!("POST", "/containers/{name}/kill", containers::kill(name)),
+    route!("POST", "/containers/{name}/pause", containers::pause(name)),
+    route!("POST", "/containers/{name}/unpause", containers::unpause(name)),
+    route!("POST", "/containers/{name}/rename", containers::rename(name)),
+    route!("POST", "/containers/{name}/update", containers::update(name)),
+    route!("POST", "/containers/{name}/wait", containers::wait(name)),
+    route!("GET", "/containers/{name}/logs", logs::logs(name)),
+    route!("GET", "/containers/{name}/stats", stats::stats(name)),
+    route!("GET", "/containers/{name}/top", stats::top(name)),
+    route!("GET", "/containers/{name}/changes", files::changes(name)).timed("changes"),
+    route!("GET", "/containers/{name}/export", files::export(name)),
+    route!("HEAD", "/containers/{name}/archive", files::stat(name)),
+    route!("GET", "/containers/{name}/archive", files::get(name)),
+    route!("PUT", "/containers/{name}/archive", files::put(name)),
+    route!("POST", "/containers/{name}/attach", streams::attach(name)),
+    route!("GET", "/containers/{name}/attach/ws", websocket::attach(name)),
+    route!("POST", "/containers/{name}/resize", streams::resize(name)),
+    route!("POST", "/containers/{name}/exec", streams::exec_create(name)),
+    route!("POST", "/exec/{name}/start", streams::exec_start(name)),
+    route!("POST", "/exec/{name}/resize", streams::exec_resize(name)),
+    route!("GET", "/exec/{name}/json", streams::exec_inspect(name)),
+    route!("GET", "/images/json", images::list),
+    route!("GET", "/images/get", transfer::save_many),
+    route!("GET", "/images/search", registry::search),
+    route!("POST", "/images/create", transfer::create),
+    route!("POST", "/images/load", transfer::load),
+    route!("POST", "/images/prune", images::prune),
+    route!("GET", "/images/{name}/json", images::inspect(name)),
+    route!("GET", "/images/{name}/history", images::history(name)),
+    route!("GET", "/images/{name}/get", transfer::save_one(name)),
+    route!("POST", "/images/{name}/push", transfer::push(name)),
+    route!("POST", "/images/{name}/tag", images::tag(name)),
+    route!("DELETE", "/images/{path}", images::remove(path)),
+    route!("POST", "/commit", files::commit).timed("commit"),
+    route!("POST", "/build", build::build),
+    route!("POST", "/build/prune", build::prune),
+    route!("POST", "/build/cancel", build::cancel),
+    route!("POST", "/auth", registry::login),
+    route!("GET", "/distribution/{name}/json", registry::distribution(name)),
+    route!("GET", "/volumes", volumes::list),
+    route!("POST", "/volumes/create", volumes::create),
+    route!("POST", "/volumes/prune", volumes::prune),
+    route!("GET", "/volumes/{name}", volumes::inspect(name)),
+    route!("DELETE", "/volumes/{name}", volumes::remove(name)),
+    route!("GET", "/networks", networks::list),
+    route!("POST", "/networks/create", networks::create),
+    route!("POST", "/networks/prune", networks::prune),
+    route!("GET", "/networks/{name}", networks::inspect(name)),
+    route!("DELETE", "/networks/{name}", networks::remove(name)),
+    route!("GET", "/networks/", networks::list),
+    route!("POST", "/networks/{name}/connect", networks::connect(name)),
+    route!("POST", "/networks/{name}/disconnect", networks::disconnect(name)),
+    route!("GET", "/plugins", system::plugins),
+    unsupported("*", "/plugins/pull", PLUGINS),
+    unsupported("*", "/plugins/create", PLUGINS),
+    unsupported("*", "/plugins/privileges", PLUGINS),
+    route!("*", "/plugins/{path}", system::plugin(path)),
+    route!("*", "/swarm", swarm::forward),
+    route!("*", "/swarm/{path}", swarm::forward),
+    route!("*", "/nodes", swarm::forward),
+    route!("*", "/nodes/{path}", swarm::forward),
+    route!("*", "/services", swarm::forward),
+    route!("*", "/services/{path}", swarm::forward),
+    route!("*", "/tasks", swarm::forward),
+    route!("*", "/tasks/{path}", swarm::forward),
+    route!("*", "/secrets", swarm::forward),
+    route!("*", "/secrets/{path}", swarm::forward),
+    route!("*", "/configs", swarm::forward),
+    route!("*", "/configs/{path}", swarm::forward),
+];
+
+type Reply<'a> = Pin<Box<dyn Future<Output = ApiResult> + Send + 'a>>;
+type Handler = for<'a> fn(&'a Arc<Daemon>, &'a mut Call<'_>, &'a str) -> Reply<'a>;
+
+/// One endpoint.
+pub(super) struct Route {
+    method: &'static str,
+    path: &'static str,
+    /// Its function, or the reason why it answers 501.
+    pub(super) handler: Result<Handler, &'static str>,
+    /// The action under which the metrics time it.
+    pub(super) metric: Option<&'static str>,
+}
+
+impl Route {
+    const fn new(method: &'static str, path: &'static str, handler: Handler) -> Route {
+        Route { method, path, handler: Ok(handler), metric: None }
+    }
+
+    const fn timed(self, action: &'static str) -> Route {
+        Route { metric: Some(action), ..self }
+    }
+}
+
+const fn unsupported(method: &'static str, path: &'static str, reason: &'static str) -> Route {
+    Route { method, path, handler: Err(reason), metric: None }
+}
+
+/// The row for a request, and what its placeholder stands for.
+pub(super) fn find<'a>(method: &str, path: &'a str) -> Option<(&'static Route, &'a str)> {
+    let mut rows = ROUTES.iter().filter(|route| route.method == method || route.method == "*");
+    rows.find_map(|route| Some((route, capture(route.path, path)?)))
+}
+
+fn capture<'a>(pattern: &str, path: &'a str) -> Option<&'a str> {
+    let Some((before, placeholder)) = pattern.split_once('{') else { return (pattern == path).then_some("") };
+    let rest = path.strip_prefix(before)?;
+    let Some(after) = placeholder.strip_prefix("name}") else { return Some(rest) };
+    let name = match after.strip_suffix("{path}") {
+        Some(between) => rest.rsplit_once(between)?.0,
+        None => rest.strip_suffix(after)?,
+    };
+    (!name.is_empty() && !name.ends_with('/')).then_some(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_row_is_hidden_by_an_earlier_one() {
+        for route in ROUTES {
+            let path = route.path.replace("{name}", "a/b:1").replace("{path}", "rest");
+            let (found, _) = find(route.method, &path).expect(route.path);
+            assert!(std::ptr::eq(found, route), "{} hides {}", found.path, route.path);
+        }
+    }
+
+    #[test]
+    fn names_may_look_like_endpoints() {
+        for (method, path, name) in [
+            ("GET", "/images/a/json/json", Some("a/json")),
+            ("GET", "/containers/checkpoints/json", Some("checkpoints")),
+            ("DELETE", "/containers/json", Some("json")),
+            ("GET", "/volumes/create", Some("create")),
+            ("GET", "/volumes/a/", None),
+            ("POST", "/containers/start", None),
+            ("PUT", "/info", None),
+        ] {
+            assert_eq!(find(method, path).map(|(_, name)| name), name, "{method} {path}");
+        }
+    }
+}
