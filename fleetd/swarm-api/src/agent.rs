@@ -1,0 +1,92 @@
+//! What the leader and one machine exchange through the store. These are our records, not Docker's.
+
+use std::net::Ipv4Addr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{ContainerSpec, Driver, Labels, NodeDescription, PortConfig, ResourceRequirements, TaskState};
+
+/// What a machine publishes on its lease. The node is ready while this exists.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Presence {
+    pub description: NodeDescription,
+    /// The advertised IP address, without a port.
+    pub addr: String,
+    /// Where VXLAN packets go; `addr` when empty.
+    pub data_path_addr: String,
+}
+
+/// All that a machine needs to run a task. Only `desired` ever changes. When the assignment is deleted, the
+/// machine stops and removes the container.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Assignment {
+    pub task_id: String,
+    pub service_id: String,
+    /// The container's name: `SERVICE.SLOT.TASK`.
+    pub name: String,
+    /// `Ready` (create, do not start), `Running` or `Shutdown` (stop, keep the container).
+    pub desired: TaskState,
+    /// With templates expanded, the `com.docker.swarm.*` labels added and the stop grace period set.
+    pub container: ContainerSpec,
+    pub resources: ResourceRequirements,
+    pub log_driver: Option<Driver>,
+    /// The value of `X-Registry-Auth` for the pull, or empty.
+    pub registry_auth: String,
+    /// The ingress network comes first.
+    pub networks: Vec<Interface>,
+    /// Ports published in host mode; a published port of 0 lets the engine choose.
+    pub host_ports: Vec<PortConfig>,
+    /// Secrets and configs.
+    pub files: Vec<File>,
+}
+
+/// A task's place in one network.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Interface {
+    /// The id of a [`Network`](crate::mesh::Network).
+    pub network_id: String,
+    /// None in a network whose driver is not `overlay`.
+    pub address: Option<Ipv4Addr>,
+    pub aliases: Vec<String>,
+    pub driver_options: Labels,
+}
+
+/// A secret or config in a container.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct File {
+    /// The id of the secret or config. A manager sends the content, with templates expanded, on request.
+    pub id: String,
+    /// An absolute path.
+    pub target: String,
+    pub uid: u32,
+    pub gid: u32,
+    pub mode: u32,
+}
+
+/// A plain container's request for an address in an attachable network, held until the request is deleted.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AttachRequest {
+    pub network_id: String,
+    pub container_id: String,
+    pub name: String,
+    pub aliases: Vec<String>,
+    /// From `docker run --ip`.
+    pub address: Option<Ipv4Addr>,
+}
+
+/// The leader's response to an [`AttachRequest`]: the address, or why there is none.
+pub type Grant = Result<Ipv4Addr, String>;
+
+/// A task whose log a manager collects. All fields are ids.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogSource {
+    pub task: String,
+    pub service: String,
+    pub node: String,
+    pub machine: String,
+}

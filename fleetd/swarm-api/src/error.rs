@@ -1,0 +1,58 @@
+//! An error as Docker's API reports it.
+
+use std::fmt::Display;
+
+/// An HTTP status and the `message` of the body.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct ApiError {
+    pub status: u16,
+    pub message: String,
+}
+
+impl ApiError {
+    /// Any status, with the message as given.
+    pub fn new(status: u16, message: impl Display) -> Self {
+        Self { status, message: message.to_string() }
+    }
+
+    /// 400, found by Docker before it calls the cluster.
+    pub fn bad_request(message: impl Display) -> Self {
+        Self::new(400, message)
+    }
+
+    /// 404 for an object of a kind such as `service`.
+    pub fn not_found(kind: &str, name: &str) -> Self {
+        Self::new(404, format!("{kind} {name} not found"))
+    }
+
+    /// With the prefix that Docker's cluster errors carry; scripts match on it.
+    pub fn rpc(status: u16, code: &str, message: impl Display) -> Self {
+        Self::new(status, format!("rpc error: code = {code} desc = {message}"))
+    }
+
+    /// 400: the request is wrong in itself.
+    pub fn invalid(message: impl Display) -> Self {
+        Self::rpc(400, "InvalidArgument", message)
+    }
+
+    /// 400: the state of the cluster does not allow the request.
+    pub fn precondition(message: impl Display) -> Self {
+        Self::rpc(400, "FailedPrecondition", message)
+    }
+
+    /// 409: the name is taken.
+    pub fn exists(message: impl Display) -> Self {
+        Self::rpc(409, "AlreadyExists", message)
+    }
+
+    /// 501: no update can make this change.
+    pub fn unsupported(message: impl Display) -> Self {
+        Self::rpc(501, "Unimplemented", message)
+    }
+
+    /// 500: the object has changed since the client read it.
+    pub fn out_of_sequence() -> Self {
+        Self::rpc(500, "Unknown", "update out of sequence")
+    }
+}

@@ -1,0 +1,75 @@
+//! What every machine may read to route packets and resolve names. These are our records, not Docker's.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{NetworkSpec, PortConfig, Timestamp};
+
+/// A swarm-scoped network. It never changes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Network {
+    pub id: String,
+    pub created_at: Timestamp,
+    /// For the driver `overlay`, each of `ipam.config` has its subnet and gateway. Other drivers are node-local.
+    pub spec: NetworkSpec,
+    /// The VXLAN id of an overlay.
+    pub vni: u32,
+    /// The UDP port of VXLAN.
+    pub data_path_port: u16,
+    /// Stands for each engine's own network of that name, `host` or `bridge`, and is not listed.
+    pub predefined: bool,
+}
+
+/// The names, virtual addresses and ingress ports of a service. Its backends are the ready [`Endpoint`]s.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Frontend {
+    pub service_id: String,
+    pub name: String,
+    /// By network id.
+    pub networks: BTreeMap<String, FrontendNetwork>,
+    /// Ingress ports with their allocated numbers.
+    pub ports: Vec<PortConfig>,
+}
+
+/// A service in one network.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FrontendNetwork {
+    /// None with `--endpoint-mode dnsrr`.
+    pub vip: Option<Ipv4Addr>,
+    pub aliases: Vec<String>,
+}
+
+/// An address in use in an overlay network.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Endpoint {
+    pub network_id: String,
+    pub address: Ipv4Addr,
+    pub owner: Owner,
+    /// The id of the machine that has it.
+    pub machine: String,
+    /// That machine's data path address.
+    pub host: String,
+    /// The container's name.
+    pub name: String,
+    /// Further names of this one address: the short container id, a plain container's aliases.
+    pub aliases: Vec<String>,
+    /// Whether it gets a service's traffic: running, healthy, not about to stop, and on a machine that is up.
+    pub ready: bool,
+}
+
+/// What holds an [`Endpoint`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Owner {
+    /// A task of a service.
+    Task { service_id: String, task_id: String },
+    /// A plain container, by the key of its request.
+    Container { request: String },
+    /// The machine's load balancer: one in the ingress network, and one wherever it has another endpoint.
+    Balancer,
+}

@@ -1,0 +1,63 @@
+//! The layout below `/_rmachine/swarm/`. `M` is a machine id, the common name of its certificate.
+//!
+//! | key | value | written by | a worker may |
+//! | --- | --- | --- | --- |
+//! | `assign/M/task/ID`, `assign/M/grant/KEY` | `Assignment`, `Grant` | leader | read its own |
+//! | `data/ID` | content of a secret or config, sealed | API | |
+//! | `state/cluster` | `Swarm`, without tokens | API | |
+//! | `state/{service,node,secret,config}/ID` | what users set | API | |
+//! | `state/{task,progress,status}/ID` | tasks, updates, node states | leader | |
+//! | `state/serial` | changes with each write of what users set | API | |
+//! | `state/mesh/{network,frontend,endpoint}/..` | `swarm_api::mesh` | API, leader | read |
+//! | `state/machine/M/{presence,report/ID,attach/KEY}` | `Presence`, `TaskStatus`, `AttachRequest` | M | read and write its own |
+//!
+//! Managers keep `state/` in memory; the content of secrets is outside it.
+
+/// Everything of swarm mode.
+pub const ROOT: &str = "/_rmachine/swarm/";
+/// What managers keep in memory.
+pub const STATE: &str = "/_rmachine/swarm/state/";
+/// The swarm's settings.
+pub const CLUSTER: &str = "/_rmachine/swarm/state/cluster";
+/// What every machine follows.
+pub const MESH: &str = "/_rmachine/swarm/state/mesh/";
+
+/// The prefix of what the leader assigns to a machine.
+pub fn assigned_to(machine: &str) -> String {
+    format!("{ROOT}assign/{machine}/")
+}
+
+/// One task of a machine.
+pub fn assignment(machine: &str, task: &str) -> String {
+    format!("{}task/{task}", assigned_to(machine))
+}
+
+/// The response to [`attach_request`].
+pub fn grant(machine: &str, request: &str) -> String {
+    format!("{}grant/{request}", assigned_to(machine))
+}
+
+/// The content of a secret or config.
+pub fn data(id: &str) -> String {
+    format!("{ROOT}data/{id}")
+}
+
+/// The prefix of what a machine writes.
+pub fn written_by(machine: &str) -> String {
+    format!("{STATE}machine/{machine}/")
+}
+
+/// Exists while the machine's lease does.
+pub fn presence(machine: &str) -> String {
+    format!("{}presence", written_by(machine))
+}
+
+/// The status of a task.
+pub fn report(machine: &str, task: &str) -> String {
+    format!("{}report/{task}", written_by(machine))
+}
+
+/// A plain container's request for an address.
+pub fn attach_request(machine: &str, request: &str) -> String {
+    format!("{}attach/{request}", written_by(machine))
+}

@@ -1,0 +1,19 @@
+//! Swarm mode's data in kv: the [`keys`], a [`Feed`] that follows a prefix, and [`MachineStore`], which is all
+//! that a worker's certificate allows. The managers' side is in `swarm-control`.
+
+mod feed;
+pub mod keys;
+mod machine;
+mod replica;
+
+pub use feed::{Batch, Entry, Feed};
+pub use machine::MachineStore;
+pub use replica::{Assignments, Mesh, Replica, Table};
+
+/// Operations in one transaction; etcd allows 128.
+pub const OPS_PER_TXN: usize = 120;
+
+/// A record as it is stored.
+pub fn encode(record: &impl serde::Serialize) -> Vec<u8> {
+    serde_json::to_vec(record).expect("records have only text as map keys")
+}

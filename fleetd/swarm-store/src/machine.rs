@@ -1,0 +1,89 @@
+//! One machine's access to the store. Every call fails only when the store does not answer or denies it.
+
+use std::collections::BTreeMap;
+
+use kv_client::{Client, EventType, Result, Txn, op};
+use serde::de::DeserializeOwned;
+use swarm_api::TaskStatus;
+use swarm_api::agent::{Assignment, AttachRequest, Presence};
+
+use crate::{Assignments, Batch, Entry, Feed, Mesh, OPS_PER_TXN, Replica, encode, keys};
+
+/// Reads a machine's assignments and writes its reports. Clones share their connections.
+#[derive(Clone)]
+pub struct MachineStore {
+    client: Client,
+    machine: String,
+}
+
+impl MachineStore {
+    /// For the machine with this id.
+    pub fn new(client: Client, machine: impl Into<String>) -> Self {
+        Self { client, machine: machine.into() }
+    }
+
+    /// The machine's id.
+    pub fn machine(&self) -> &str {
+        &self.machine
+    }
+
+    /// Makes the node ready for as long as the lease lives.
+    pub async fn announce(&self, presence: &Presence, lease: i64) -> Result<()> {
+        self.client.put_leased(keys::presence(&self.machine), encode(presence), lease).await.map(drop)
+    }
+
+    /// Follows the machine's tasks and granted addresses.
+    pub fn assignments(&self) -> Replica<Assignments> {
+        Replica::new(Feed::new(self.client.clone(), keys::assigned_to(&self.machine)))
+    }
+
+    /// Follows the networks of the cluster.
+    pub fn mesh(&self) -> Replica<Mesh> {
+        Replica::new(Feed::new(self.client.clone(), keys::MESH))
+    }
+
+    /// One assignment as a quorum has it now. Read it right before starting a container.
+    pub async fn assignment(&self, task: &str) -> Result<Option<Assignment>> {
+        let pair = self.client.get(keys::assignment(&self.machine, task)).await?;
+        Ok(pair.and_then(|pair| Entry::new("", &pair, EventType::Put).record()))
+    }
+
+    /// Reports the status of tasks by their ids. The leader deletes a report with its task.
+    pub async fn report(&self, statuses: &[(String, TaskStatus)]) -> Result<()> {
+        // A transaction may name a key only once.
+        let latest: BTreeMap<_, _> = statuses.iter().map(|(task, status)| (task, status)).collect();
+        let puts: Vec<_> = latest
+            .iter()
+            .map(|(task, status)| op::put(keys::report(&self.machine, task), encode(status)))
+            .collect();
+        for chunk in puts.chunks(OPS_PER_TXN) {
+            self.client.txn(Txn::new().then(chunk.to_vec())).await?;
+        }
+        Ok(())
+    }
+
+    /// What this machine has reported, by task id.
+    pub async fn reports(&self) -> Result<BTreeMap<String, TaskStatus>> {
+        self.records(&keys::report(&self.machine, "")).await
+    }
+
+    /// Requests an address; the response appears in [`Assignments::grants`] under the same key.
+    pub async fn attach(&self, key: &str, request: &AttachRequest) -> Result<()> {
+        self.client.put(keys::attach_request(&self.machine, key), encode(request)).await.map(drop)
+    }
+
+    /// Releases the address of a request.
+    pub async fn detach(&self, key: &str) -> Result<()> {
+        self.client.delete(keys::attach_request(&self.machine, key)).await.map(drop)
+    }
+
+    /// This machine's requests, by key.
+    pub async fn attach_requests(&self) -> Result<BTreeMap<String, AttachRequest>> {
+        self.records(&keys::attach_request(&self.machine, "")).await
+    }
+
+    async fn records<T: DeserializeOwned>(&self, prefix: &str) -> Result<BTreeMap<String, T>> {
+        let entries = Batch::read(&self.client, prefix).await?.entries;
+        Ok(entries.iter().filter_map(|entry| Some((entry.key.clone(), entry.record()?))).collect())
+    }
+}

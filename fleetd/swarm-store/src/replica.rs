@@ -1,0 +1,83 @@
+//! The two parts of the store that a machine keeps in memory.
+
+use std::collections::BTreeMap;
+
+use swarm_api::agent::{Assignment, Grant};
+use swarm_api::mesh::{Endpoint, Frontend, Network};
+
+use crate::{Entry, Feed};
+
+/// The typed content of a prefix.
+pub trait Table: Default {
+    /// Takes in one change; unknown keys are skipped.
+    fn apply(&mut self, entry: &Entry);
+}
+
+/// A [`Table`] that follows the store.
+pub struct Replica<T> {
+    feed: Feed,
+    table: Option<T>,
+}
+
+impl<T: Table> Replica<T> {
+    pub(crate) fn new(feed: Feed) -> Self {
+        Self { feed, table: None }
+    }
+
+    /// The content: at once the first time, then after each change. Waits through outages. Cancel safe.
+    pub async fn next(&mut self) -> &T {
+        let batch = self.feed.next().await;
+        if batch.is_snapshot {
+            self.table = None;
+        }
+        let table = self.table.get_or_insert_default();
+        batch.entries.iter().for_each(|entry| table.apply(entry));
+        table
+    }
+
+    /// The content as last seen; none before the store has answered.
+    pub fn current(&self) -> Option<&T> {
+        self.table.as_ref()
+    }
+}
+
+/// What the leader has assigned to one machine.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Assignments {
+    /// By task id.
+    pub tasks: BTreeMap<String, Assignment>,
+    /// By the key of the request.
+    pub grants: BTreeMap<String, Grant>,
+}
+
+impl Table for Assignments {
+    fn apply(&mut self, entry: &Entry) {
+        match entry.key.split_once('/') {
+            Some(("task", id)) => entry.apply_to(&mut self.tasks, id),
+            Some(("grant", request)) => entry.apply_to(&mut self.grants, request),
+            _ => {}
+        }
+    }
+}
+
+/// The networks of the whole cluster.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Mesh {
+    /// By network id.
+    pub networks: BTreeMap<String, Network>,
+    /// By service id.
+    pub frontends: BTreeMap<String, Frontend>,
+    /// By `NETWORK/ADDRESS`.
+    pub endpoints: BTreeMap<String, Endpoint>,
+}
+
+impl Table for Mesh {
+    fn apply(&mut self, entry: &Entry) {
+        match entry.key.split_once('/') {
+            Some(("network", id)) => entry.apply_to(&mut self.networks, id),
+            Some(("frontend", id)) => entry.apply_to(&mut self.frontends, id),
+            Some(("endpoint", key)) => entry.apply_to(&mut self.endpoints, key),
+            _ => {}
+        }
+    }
+}
