@@ -33,8 +33,19 @@ const EDGES: &[(&str, &[&str])] = &[
 ];
 
 /// Crates of no area's own business, which every area may use.
-const EVERYWHERE: &[&str] =
-    &["command-guide", "engine-options", "go-template", "must-run", "quiet-stdout", "text-input"];
+const EVERYWHERE: &[&str] = &[
+    "blocking-http",
+    "command-guide",
+    "dhcp-packet",
+    "engine-options",
+    "go-duration",
+    "go-template",
+    "hostos-names",
+    "must-run",
+    "passwd-file",
+    "quiet-stdout",
+    "text-input",
+];
 
 /// hostbox alone links every daemon's library.
 const LINKS_EVERYTHING: &[&str] = &["hostbox", "xtask"];

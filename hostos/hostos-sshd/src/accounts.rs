@@ -22,35 +22,19 @@ pub(crate) fn find(etc: &Path, name: &str) -> Option<Account> {
 }
 
 fn account(passwd: &str, group: &str, name: &str) -> Option<Account> {
-    let line = passwd.lines().find(|line| line.split(':').next() == Some(name))?;
-    let fields: Vec<_> = line.split(':').collect();
-    let [name, _, uid, gid, _, home, shell] = fields.as_slice() else { return None };
-    let shell = if shell.is_empty() { "/bin/sh" } else { shell };
+    let user = passwd_file::users(passwd).find(|user| user.name == name)?;
+    let shell = user.login_shell();
     if shell.ends_with("/nologin") || shell.ends_with("/false") {
         return None;
     }
-    let gid = gid.parse().ok()?;
     Some(Account {
-        name: (*name).to_owned(),
-        uid: uid.parse().ok()?,
-        gid,
-        groups: groups(group, name, gid),
-        home: PathBuf::from(home),
+        name: name.to_owned(),
+        uid: user.uid,
+        gid: user.gid,
+        groups: passwd_file::group_list(group, name, user.gid),
+        home: PathBuf::from(&user.home),
         shell: PathBuf::from(shell),
     })
-}
-
-fn groups(group: &str, name: &str, first: u32) -> Vec<u32> {
-    let mut ids = vec![first];
-    for line in group.lines() {
-        let fields: Vec<_> = line.split(':').collect();
-        let [_, _, gid, members] = fields.as_slice() else { continue };
-        let Ok(gid) = gid.parse() else { continue };
-        if members.split(',').any(|member| member == name) && !ids.contains(&gid) {
-            ids.push(gid);
-        }
-    }
-    ids
 }
 
 #[cfg(test)]

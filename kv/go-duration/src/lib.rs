@@ -1,5 +1,5 @@
-//! Durations as Go's programs read them: `1m30s`, `1.5h`, `500ms`. Users of etcd and etcdctl write all of these in
-//! flags, variables and files. Reads only what is not negative: nothing here waits for less than no time.
+//! Durations as Go's programs read and print them: `1m30s`, `1.5h`, `500ms`. Users of etcd, fleet and Docker write
+//! all of these in flags, variables and files.
 
 use std::time::Duration;
 
@@ -51,6 +51,45 @@ pub fn parse(text: &str) -> Result<Duration, ParseError> {
     }
 }
 
+/// Like [`parse`], but as Go holds a duration: nanoseconds with a sign.
+///
+/// # Errors
+/// When the text is not a duration.
+pub fn parse_nanos(text: &str) -> Result<i64, ParseError> {
+    let (sign, magnitude) = match text.strip_prefix('-') {
+        Some(rest) if rest.starts_with(['+', '-']) => return Err(ParseError::Syntax),
+        Some(rest) => (-1, rest),
+        None => (1, text),
+    };
+    Ok(sign * i64::try_from(parse(magnitude)?.as_nanos()).map_err(|_| ParseError::TooLong)?)
+}
+
+/// As Go prints a duration: `1h0m1.5s`, `20ms`, `0s`.
+#[must_use]
+pub fn format(duration: Duration) -> String {
+    let decimal = |nanos: u128, digits: usize| {
+        let unit = 10_u128.pow(digits as u32);
+        let text = format!("{}.{:0digits$}", nanos / unit, nanos % unit);
+        text.trim_end_matches('0').trim_end_matches('.').to_owned()
+    };
+    let (minutes, nanos) = (duration.as_secs() / 60, duration.as_nanos() % 60_000_000_000);
+    match (minutes, nanos) {
+        (0, 1..1_000) => format!("{nanos}ns"),
+        (0, 1_000..1_000_000) => format!("{}µs", decimal(nanos, 3)),
+        (0, 1_000_000..1_000_000_000) => format!("{}ms", decimal(nanos, 6)),
+        (0, _) => format!("{}s", decimal(nanos, 9)),
+        (1..60, _) => format!("{minutes}m{}s", decimal(nanos, 9)),
+        _ => format!("{}h{}m{}s", minutes / 60, minutes % 60, decimal(nanos, 9)),
+    }
+}
+
+/// [`format`] for nanoseconds with a sign.
+#[must_use]
+pub fn format_nanos(nanos: i64) -> String {
+    let sign = if nanos < 0 { "-" } else { "" };
+    format!("{sign}{}", format(Duration::from_nanos(nanos.unsigned_abs())))
+}
+
 fn nanoseconds(number: &str, unit: &str) -> Result<u128, ParseError> {
     let unit: u128 = match unit {
         "ns" => 1,
@@ -88,6 +127,16 @@ mod tests {
         assert_eq!(ms("+3m"), Ok(180_000));
         assert_eq!(parse("7µs9ns"), Ok(Duration::from_nanos(7_009)));
         assert_eq!(parse("0.1000000000000000000000001ns"), Ok(Duration::ZERO));
+    }
+
+    #[test]
+    fn canonical_forms_are_printed_as_they_were_read() {
+        for text in
+            ["0s", "9ns", "1.05µs", "100ms", "10s", "-1.5s", "1m0s", "1h0m0.001s", "2562047h47m16.854775807s"]
+        {
+            assert_eq!(parse_nanos(text).map(format_nanos).as_deref(), Ok(text));
+        }
+        assert_eq!(parse_nanos("-+1s"), Err(ParseError::Syntax));
     }
 
     #[test]

@@ -1,65 +1,36 @@
-//! DHCP packets as values. Pure: no socket, no clock.
+//! A DHCP client's requests, and the lease in a reply. Pure: no socket, no clock.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use dhcp_packet::{BROADCAST, MessageType, Packet, option};
+
 use crate::{Lease, LeaseRoute};
-
-const COOKIE: [u8; 4] = [99, 130, 83, 99];
-const FIXED: usize = 236;
-/// RFC 2131 servers may drop what is shorter than a BOOTP packet.
-const SHORTEST: usize = 300;
-
-const OPTION_MASK: u8 = 1;
-const OPTION_ROUTER: u8 = 3;
-const OPTION_DNS: u8 = 6;
-const OPTION_HOSTNAME: u8 = 12;
-const OPTION_DOMAIN: u8 = 15;
-const OPTION_MTU: u8 = 26;
-const OPTION_STATIC_ROUTES: u8 = 33;
-const OPTION_NTP: u8 = 42;
-const OPTION_ADDRESS: u8 = 50;
-const OPTION_DURATION: u8 = 51;
-const OPTION_OVERLOAD: u8 = 52;
-const OPTION_KIND: u8 = 53;
-const OPTION_SERVER: u8 = 54;
-const OPTION_WANTED: u8 = 55;
-const OPTION_MAX_SIZE: u8 = 57;
-const OPTION_RENEW: u8 = 58;
-const OPTION_REBIND: u8 = 59;
-const OPTION_CLIENT: u8 = 61;
-const OPTION_ROUTES: u8 = 121;
 
 /// Message types of option 53 that a client meets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Who has an address for me?
+    /// A client looks for servers.
     Discover,
-    /// I have this one.
+    /// A server offers an address.
     Offer,
-    /// I want that one.
+    /// A client requests an address.
     Request,
-    /// It is yours.
+    /// The server grants it.
     Ack,
-    /// It is not.
+    /// The server denies it.
     Nak,
 }
 
 impl Kind {
-    fn code(self) -> u8 {
+    fn message_type(self) -> MessageType {
         match self {
-            Self::Discover => 1,
-            Self::Offer => 2,
-            Self::Request => 3,
-            Self::Ack => 5,
-            Self::Nak => 6,
+            Self::Discover => MessageType::Discover,
+            Self::Offer => MessageType::Offer,
+            Self::Request => MessageType::Request,
+            Self::Ack => MessageType::Ack,
+            Self::Nak => MessageType::Nak,
         }
-    }
-
-    fn from_code(code: u8) -> Option<Self> {
-        [Self::Discover, Self::Offer, Self::Request, Self::Ack, Self::Nak]
-            .into_iter()
-            .find(|kind| kind.code() == code)
     }
 }
 
@@ -145,59 +116,44 @@ impl Request {
     /// The packet, sent `since` after the first try.
     #[must_use]
     pub fn encode(&self, since: Duration) -> Vec<u8> {
-        let seconds = u16::try_from(since.as_secs()).unwrap_or(u16::MAX);
-        // Without an address, answers must be broadcast: a plain socket hears nothing else.
-        let flags: u16 = if self.renewing() { 0 } else { 0x8000 };
-        let mut packet = vec![1, 1, 6, 0];
-        packet.extend(self.transaction.to_be_bytes());
-        packet.extend(seconds.to_be_bytes());
-        packet.extend(flags.to_be_bytes());
-        packet.extend(self.current.octets());
-        packet.resize(28, 0);
-        packet.extend(self.mac.iter().take(16));
-        packet.resize(FIXED, 0);
-        packet.extend(COOKIE);
-        put(&mut packet, OPTION_KIND, &[self.kind.code()]);
+        let mac = self.mac.first_chunk().copied().unwrap_or_default();
+        let mut packet = Packet::new(self.kind.message_type(), self.transaction, mac);
+        packet.seconds = u16::try_from(since.as_secs()).unwrap_or(u16::MAX);
+        // Without an address, replies must be broadcast: a plain socket receives nothing else.
+        packet.flags = if self.renewing() { 0 } else { BROADCAST };
+        packet.client_address = self.current;
         let mut client = vec![1];
         client.extend(&self.mac);
-        put(&mut packet, OPTION_CLIENT, &client);
-        put(&mut packet, OPTION_MAX_SIZE, &1472u16.to_be_bytes());
+        packet.add(option::CLIENT_ID, &client);
+        packet.add(option::MAX_SIZE, &1472u16.to_be_bytes());
         if let Some(address) = self.wanted {
-            put(&mut packet, OPTION_ADDRESS, &address.octets());
+            packet.add(option::REQUESTED_ADDRESS, &address.octets());
         }
         // RFC 2131 4.3.2: a client that renews names the server by writing to it.
         if let Some(server) = self.server.filter(|_| !self.renewing()) {
-            put(&mut packet, OPTION_SERVER, &server.octets());
+            packet.add(option::SERVER, &server.octets());
         }
         if let Some(name) = &self.name {
-            put(&mut packet, OPTION_HOSTNAME, name.as_bytes());
+            packet.add(option::HOSTNAME, name.as_bytes());
         }
         let wanted = [
-            OPTION_MASK,
+            option::SUBNET_MASK,
             // RFC 3442 wants it before the router's.
-            OPTION_ROUTES,
-            OPTION_ROUTER,
-            OPTION_STATIC_ROUTES,
-            OPTION_DNS,
-            OPTION_HOSTNAME,
-            OPTION_DOMAIN,
-            OPTION_MTU,
-            OPTION_NTP,
-            OPTION_DURATION,
-            OPTION_RENEW,
-            OPTION_REBIND,
+            option::CLASSLESS_ROUTES,
+            option::ROUTER,
+            option::STATIC_ROUTES,
+            option::DNS,
+            option::HOSTNAME,
+            option::DOMAIN,
+            option::MTU,
+            option::NTP,
+            option::LEASE_TIME,
+            option::RENEW_TIME,
+            option::REBIND_TIME,
         ];
-        put(&mut packet, OPTION_WANTED, &wanted);
-        packet.push(255);
-        packet.resize(packet.len().max(SHORTEST), 0);
-        packet
+        packet.add(option::PARAMETER_LIST, &wanted);
+        packet.encode()
     }
-}
-
-fn put(packet: &mut Vec<u8>, option: u8, value: &[u8]) {
-    packet.push(option);
-    packet.push(u8::try_from(value.len()).expect("an option of ours is short"));
-    packet.extend(value);
 }
 
 /// A server's answer.
@@ -213,26 +169,23 @@ pub struct Message {
     pub address: Ipv4Addr,
     /// Who answers.
     pub server: Option<Ipv4Addr>,
-    options: Vec<(u8, Vec<u8>)>,
+    packet: Packet,
 }
 
 impl Message {
     /// The answer in `packet`; nothing if it is none.
     #[must_use]
     pub fn decode(packet: &[u8]) -> Option<Self> {
-        if packet.first() != Some(&2) || packet.get(FIXED..FIXED + 4)? != COOKIE {
-            return None;
-        }
-        let length = usize::from(*packet.get(2)?).min(16);
-        let options = all_options(packet);
-        let find = |code: u8| options.iter().find(|(option, _)| *option == code).map(|(_, value)| value);
+        let packet = Packet::decode(packet)?;
         Some(Self {
-            kind: Kind::from_code(*find(OPTION_KIND)?.first()?)?,
-            transaction: u32::from_be_bytes(packet.get(4..8)?.try_into().ok()?),
-            mac: packet.get(28..28 + length)?.to_vec(),
-            address: address(packet.get(16..20)?)?,
-            server: find(OPTION_SERVER).and_then(|value| address(value)),
-            options: options.clone(),
+            kind: [Kind::Offer, Kind::Ack, Kind::Nak]
+                .into_iter()
+                .find(|kind| kind.message_type() == packet.kind)?,
+            transaction: packet.transaction,
+            mac: packet.mac.to_vec(),
+            address: packet.your_address,
+            server: packet.address(option::SERVER),
+            packet,
         })
     }
 
@@ -242,35 +195,39 @@ impl Message {
         if self.address.is_unspecified() {
             return None;
         }
-        let duration = self.seconds(OPTION_DURATION).unwrap_or(Duration::from_secs(3600));
+        let duration = self.seconds(option::LEASE_TIME).unwrap_or(Duration::from_secs(3600));
         let (router, routes) = self.routes();
         Some(Lease {
             address: self.address,
             prefix: self.prefix(),
             router,
             routes,
-            dns: self.addresses(OPTION_DNS),
-            domain: self.text(OPTION_DOMAIN),
-            hostname: self.text(OPTION_HOSTNAME),
-            ntp: self.addresses(OPTION_NTP),
-            mtu: self.option(OPTION_MTU).and_then(|bytes| Some(u16::from_be_bytes(bytes.try_into().ok()?))),
+            dns: self.addresses(option::DNS),
+            domain: self.text(option::DOMAIN),
+            hostname: self.text(option::HOSTNAME),
+            ntp: self.addresses(option::NTP),
+            mtu: self
+                .packet
+                .option(option::MTU)
+                .and_then(|bytes| Some(u16::from_be_bytes(bytes.try_into().ok()?))),
             server: self.server?,
             granted: 0,
             duration,
-            renew_after: self.seconds(OPTION_RENEW).unwrap_or(duration / 2).min(duration),
-            rebind_after: self.seconds(OPTION_REBIND).unwrap_or(duration / 8 * 7).min(duration),
+            renew_after: self.seconds(option::RENEW_TIME).unwrap_or(duration / 2).min(duration),
+            rebind_after: self.seconds(option::REBIND_TIME).unwrap_or(duration / 8 * 7).min(duration),
         })
     }
 
     /// The default gateway and all other routes. A server that sends classless routes means only those.
     fn routes(&self) -> (Option<Ipv4Addr>, Vec<LeaseRoute>) {
-        let classless = self.option(OPTION_ROUTES).and_then(classless_routes).unwrap_or_default();
+        let classless =
+            self.packet.option(option::CLASSLESS_ROUTES).and_then(classless_routes).unwrap_or_default();
         if classless.is_empty() {
-            let pairs = self.addresses(OPTION_STATIC_ROUTES);
+            let pairs = self.addresses(option::STATIC_ROUTES);
             let fixed = pairs.chunks_exact(2).filter(|pair| !pair[0].is_unspecified()).map(|pair| {
                 LeaseRoute { destination: pair[0], prefix: class_prefix(pair[0]), gateway: pair[1] }
             });
-            return (self.addresses(OPTION_ROUTER).first().copied(), fixed.collect());
+            return (self.addresses(option::ROUTER).first().copied(), fixed.collect());
         }
         let is_default = |route: &LeaseRoute| route.prefix == 0 && !route.gateway.is_unspecified();
         let router = classless.iter().find(|route| is_default(route)).map(|route| route.gateway);
@@ -278,26 +235,22 @@ impl Message {
     }
 
     fn prefix(&self) -> u8 {
-        let mask = self.addresses(OPTION_MASK).first().map(|mask| u32::from(*mask));
+        let mask = self.addresses(option::SUBNET_MASK).first().map(|mask| u32::from(*mask));
         mask.map_or(class_prefix(self.address), |mask| u8::try_from(mask.leading_ones()).expect("at most 32"))
     }
 
-    fn option(&self, code: u8) -> Option<&[u8]> {
-        self.options.iter().find(|(option, _)| *option == code).map(|(_, value)| value.as_slice())
-    }
-
     fn addresses(&self, code: u8) -> Vec<Ipv4Addr> {
-        self.option(code).unwrap_or_default().chunks_exact(4).filter_map(address).collect()
+        self.packet.option(code).unwrap_or_default().chunks_exact(4).filter_map(address).collect()
     }
 
     fn seconds(&self, code: u8) -> Option<Duration> {
-        let bytes = self.option(code)?.try_into().ok()?;
+        let bytes = self.packet.option(code)?.try_into().ok()?;
         Some(Duration::from_secs(u64::from(u32::from_be_bytes(bytes))))
     }
 
     /// A name of a server's, only if it is harmless in a file of ours.
     fn text(&self, code: u8) -> Option<String> {
-        let text = std::str::from_utf8(self.option(code)?).ok()?.trim_end_matches('\0');
+        let text = std::str::from_utf8(self.packet.option(code)?).ok()?.trim_end_matches('\0');
         let harmless = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
         (!text.is_empty() && text.len() < 254 && text.chars().all(harmless)).then(|| text.to_owned())
     }
@@ -334,40 +287,6 @@ fn address(bytes: &[u8]) -> Option<Ipv4Addr> {
     Some(Ipv4Addr::from(<[u8; 4]>::try_from(bytes.get(..4)?).ok()?))
 }
 
-/// The options of a packet, also those in the fields for names that no client of today needs (RFC 2132, 9.3).
-fn all_options(packet: &[u8]) -> Vec<(u8, Vec<u8>)> {
-    let mut found = Vec::new();
-    options(&packet[FIXED + 4..], &mut found);
-    let overload = found.iter().find(|(code, _)| *code == OPTION_OVERLOAD);
-    let overload = overload.and_then(|(_, value)| value.first().copied()).unwrap_or(0);
-    if overload & 1 != 0 {
-        options(&packet[108..FIXED], &mut found);
-    }
-    if overload & 2 != 0 {
-        options(&packet[44..108], &mut found);
-    }
-    found
-}
-
-/// The options up to the end mark; what is cut short is left out. Parts of a long one are joined (RFC 3396).
-fn options(mut bytes: &[u8], found: &mut Vec<(u8, Vec<u8>)>) {
-    while let [code, rest @ ..] = bytes {
-        match code {
-            0 => bytes = rest,
-            255 => break,
-            code => {
-                let [length, rest @ ..] = rest else { break };
-                let Some((value, rest)) = rest.split_at_checked(usize::from(*length)) else { break };
-                match found.iter_mut().find(|(other, _)| other == code) {
-                    Some((_, whole)) => whole.extend(value),
-                    None => found.push((*code, value.to_vec())),
-                }
-                bytes = rest;
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -375,21 +294,13 @@ mod tests {
     const MAC: [u8; 6] = [0x52, 0x54, 0, 0x12, 0x34, 0x56];
 
     fn reply(request: &Request, kind: Kind, extra: &[(u8, &[u8])]) -> Vec<u8> {
-        let mut packet = vec![2, 1, 6, 0];
-        packet.extend(request.transaction.to_be_bytes());
-        packet.resize(16, 0);
-        packet.extend([10, 0, 2, 15]);
-        packet.resize(28, 0);
-        packet.extend(MAC);
-        packet.resize(FIXED, 0);
-        packet.extend(COOKIE);
-        put(&mut packet, OPTION_KIND, &[kind.code()]);
-        put(&mut packet, OPTION_SERVER, &[10, 0, 2, 2]);
+        let request = Packet::decode(&request.encode(Duration::ZERO)).unwrap();
+        let mut packet = request.reply(kind.message_type(), [10, 0, 2, 2].into());
+        packet.your_address = [10, 0, 2, 15].into();
         for (code, value) in extra {
-            put(&mut packet, *code, value);
+            packet.add(*code, value);
         }
-        packet.push(255);
-        packet
+        packet.encode()
     }
 
     #[test]
@@ -399,10 +310,10 @@ mod tests {
             &request,
             Kind::Ack,
             &[
-                (OPTION_MASK, &[255, 255, 255, 0]),
-                (OPTION_ROUTER, &[10, 0, 2, 2]),
-                (OPTION_DNS, &[10, 0, 2, 3, 1, 1, 1, 1]),
-                (OPTION_DURATION, &[0, 1, 81, 128]),
+                (option::SUBNET_MASK, &[255, 255, 255, 0]),
+                (option::ROUTER, &[10, 0, 2, 2]),
+                (option::DNS, &[10, 0, 2, 3, 1, 1, 1, 1]),
+                (option::LEASE_TIME, &[0, 1, 81, 128]),
             ],
         );
         let lease = Message::decode(&packet).unwrap().lease().unwrap();
@@ -424,31 +335,31 @@ mod tests {
             let packet = reply(&Request::discover(&MAC), Kind::Ack, extra);
             Message::decode(&packet).unwrap().lease().unwrap()
         };
-        let router: (u8, &[u8]) = (OPTION_ROUTER, &[10, 0, 2, 2]);
+        let router: (u8, &[u8]) = (option::ROUTER, &[10, 0, 2, 2]);
         // In two parts, as a long list comes.
         let both = lease(&[
             router,
-            (OPTION_ROUTES, &[0, 10, 0, 2, 1, 32, 169, 254, 169, 254, 10, 0]),
-            (OPTION_ROUTES, &[2, 3, 12, 172, 16, 0, 0, 0, 0]),
+            (option::CLASSLESS_ROUTES, &[0, 10, 0, 2, 1, 32, 169, 254, 169, 254, 10, 0]),
+            (option::CLASSLESS_ROUTES, &[2, 3, 12, 172, 16, 0, 0, 0, 0]),
         ]);
         assert_eq!(both.router, Some(Ipv4Addr::new(10, 0, 2, 1)));
         let metadata = route([169, 254, 169, 254], 32, [10, 0, 2, 3]);
         assert_eq!(both.routes, [metadata, route([172, 16, 0, 0], 12, [0, 0, 0, 0])]);
         // Without a default route there, there is none.
-        assert_eq!(lease(&[router, (OPTION_ROUTES, &[8, 10, 10, 0, 2, 1])]).router, None);
+        assert_eq!(lease(&[router, (option::CLASSLESS_ROUTES, &[8, 10, 10, 0, 2, 1])]).router, None);
         // What does not add up is no list of routes.
-        let broken = lease(&[router, (OPTION_ROUTES, &[33, 10, 10, 0, 2, 1])]);
+        let broken = lease(&[router, (option::CLASSLESS_ROUTES, &[33, 10, 10, 0, 2, 1])]);
         assert_eq!((broken.router, broken.routes), (Some(Ipv4Addr::new(10, 0, 2, 2)), vec![]));
-        let old = lease(&[router, (OPTION_STATIC_ROUTES, &[192, 0, 2, 0, 10, 0, 2, 9])]);
+        let old = lease(&[router, (option::STATIC_ROUTES, &[192, 0, 2, 0, 10, 0, 2, 9])]);
         assert_eq!(old.routes, [route([192, 0, 2, 0], 24, [10, 0, 2, 9])]);
         assert!(old.router.is_some());
     }
 
     #[test]
     fn options_may_lie_in_the_fields_for_names() {
-        let mut packet = reply(&Request::discover(&MAC), Kind::Ack, &[(OPTION_OVERLOAD, &[3])]);
-        packet[108..115].copy_from_slice(&[OPTION_ROUTER, 4, 10, 0, 2, 2, 255]);
-        packet[44..51].copy_from_slice(&[OPTION_DNS, 4, 10, 0, 2, 3, 255]);
+        let mut packet = reply(&Request::discover(&MAC), Kind::Ack, &[(option::OVERLOAD, &[3])]);
+        packet[108..115].copy_from_slice(&[option::ROUTER, 4, 10, 0, 2, 2, 255]);
+        packet[44..51].copy_from_slice(&[option::DNS, 4, 10, 0, 2, 3, 255]);
         let lease = Message::decode(&packet).unwrap().lease().unwrap();
         assert_eq!((lease.router, lease.dns), (Some([10, 0, 2, 2].into()), vec![[10, 0, 2, 3].into()]));
     }
@@ -456,14 +367,14 @@ mod tests {
     #[test]
     fn a_name_that_would_break_a_file_is_dropped() {
         let request = Request::discover(&MAC);
-        let packet = reply(&request, Kind::Ack, &[(OPTION_DOMAIN, b"lan\nnameserver 6.6.6.6")]);
+        let packet = reply(&request, Kind::Ack, &[(option::DOMAIN, b"lan\nnameserver 6.6.6.6")]);
         assert_eq!(Message::decode(&packet).unwrap().lease().unwrap().domain, None);
     }
 
     #[test]
     fn every_cut_of_a_packet_is_survived() {
         let request = Request::discover(&MAC);
-        let packet = reply(&request, Kind::Ack, &[(OPTION_DNS, &[1, 2, 3, 4])]);
+        let packet = reply(&request, Kind::Ack, &[(option::DNS, &[1, 2, 3, 4])]);
         for end in 0..packet.len() {
             let _ = Message::decode(&packet[..end]).and_then(|message| message.lease());
         }
@@ -473,7 +384,7 @@ mod tests {
     fn a_request_without_an_address_wants_broadcasts() {
         let packet = Request::discover(&MAC).encode(Duration::ZERO);
         assert_eq!(packet[10], 0x80);
-        assert!(packet.len() >= SHORTEST);
+        assert!(packet.len() >= 300);
         let renew = Request::renew(&MAC, Ipv4Addr::new(10, 0, 2, 15), Ipv4Addr::new(10, 0, 2, 2));
         assert_eq!(renew.encode(Duration::ZERO)[10], 0);
         assert_eq!(renew.to(), Ipv4Addr::new(10, 0, 2, 2));

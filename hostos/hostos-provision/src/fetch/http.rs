@@ -1,16 +1,16 @@
 //! HTTP and HTTPS: one GET, its redirects followed, tried again while the server does not answer.
 
-use std::io::{self, BufReader, Read, Write as _};
+use std::io;
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use blocking_http::{Response, TcpConnection};
 use hostos_config::{HttpHeader, VERSION};
 
 use super::address::Address;
-use super::response::{self, Body, Head};
 use super::settings::Settings;
-use super::stream::{Connection, Deadlined};
+use super::stream::Connection;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
@@ -104,7 +104,7 @@ impl Request<'_> {
     /// Hands the body to `receive`, again for every attempt.
     pub(super) fn get<T>(
         &self,
-        mut receive: impl FnMut(Body) -> Result<T, super::unpack::UnpackError>,
+        mut receive: impl FnMut(Response<Connection>) -> Result<T, super::unpack::UnpackError>,
     ) -> Result<T, HttpError> {
         let start = Instant::now();
         let end = start + self.settings.total.unwrap_or(self.patience);
@@ -138,15 +138,15 @@ impl Request<'_> {
     }
 
     /// One attempt: the body of the first response that is no redirect.
-    fn attempt(&self, end: Instant) -> Result<Body, HttpError> {
+    fn attempt(&self, end: Instant) -> Result<Response<Connection>, HttpError> {
         let mut address = Address::parse(self.url).ok_or(HttpError::Url)?;
         let mut headers = self.headers;
         for _ in 0..=MAX_REDIRECTS {
-            let (stream, head) = self.ask(&address, headers, end)?;
-            match head.status {
-                200 | 204 => return Ok(Body::new(stream, &head)),
+            let response = self.send(&address, headers, end)?;
+            match response.status {
+                200 | 204 => return Ok(response),
                 301 | 302 | 303 | 307 | 308 => {
-                    let location = head.location.as_deref().ok_or(HttpError::Redirects)?;
+                    let location = response.header("Location").ok_or(HttpError::Redirects)?;
                     address = address.join(location).ok_or(HttpError::Redirects)?;
                     // What the config says to one server is not for another.
                     headers = &[];
@@ -157,38 +157,35 @@ impl Request<'_> {
         Err(HttpError::Redirects)
     }
 
-    fn ask(
+    fn send(
         &self,
         address: &Address,
         headers: &[HttpHeader],
         end: Instant,
-    ) -> Result<(BufReader<Connection>, Head), HttpError> {
+    ) -> Result<Response<Connection>, HttpError> {
         let deadline = self.settings.headers.map_or(end, |headers| end.min(Instant::now() + headers));
         let proxy = self.settings.proxy_for(address);
-        let mut stream = match (&proxy, address.scheme.as_str()) {
+        let stream = match (&proxy, address.scheme.as_str()) {
             (None, _) => self.connect(address, address, deadline)?,
             (Some(proxy), "https") => self.tunnel(proxy, address, deadline)?,
             (Some(proxy), _) => self.connect(proxy, proxy, deadline)?,
         };
         let through = proxy.as_ref().filter(|_| address.scheme == "http");
-        let request = head_of(address, through, headers);
-        let answer = stream.write_all(request.as_bytes()).and_then(|()| stream.flush()).and_then(|()| {
-            let mut stream = BufReader::new(stream);
-            let head = response::read_head(&mut stream)?;
-            Ok((stream, head))
-        });
-        let (mut stream, head) = answer.map_err(|source| failed(address, source))?;
-        stream.get_mut().set_deadline(end);
-        Ok((stream, head))
+        let mut response = get_request(address, through, headers)
+            .send(stream, &[])
+            .map_err(|source| failed(address, source))?;
+        response.stream_mut().set_deadline(end);
+        Ok(response)
     }
 
     /// A connection to an address, with TLS if its scheme says so for the server at the other end.
     fn connect(&self, to: &Address, server: &Address, deadline: Instant) -> Result<Connection, HttpError> {
-        let stream = Deadlined::connect(&to.host, to.port, deadline).map_err(|source| failed(to, source))?;
+        let stream =
+            TcpConnection::connect(&to.host, to.port, deadline).map_err(|source| failed(to, source))?;
         self.secure(stream, server)
     }
 
-    fn secure(&self, stream: Deadlined, server: &Address) -> Result<Connection, HttpError> {
+    fn secure(&self, stream: TcpConnection, server: &Address) -> Result<Connection, HttpError> {
         if server.scheme != "https" {
             return Ok(Connection::Plain(stream));
         }
@@ -198,61 +195,41 @@ impl Request<'_> {
 
     /// A connection through a proxy that passes bytes on.
     fn tunnel(&self, proxy: &Address, address: &Address, deadline: Instant) -> Result<Connection, HttpError> {
-        let mut stream =
-            Deadlined::connect(&proxy.host, proxy.port, deadline).map_err(|source| failed(proxy, source))?;
+        let stream = TcpConnection::connect(&proxy.host, proxy.port, deadline)
+            .map_err(|source| failed(proxy, source))?;
         let target = format!("{}:{}", bracketed(&address.host), address.port);
         let request =
-            format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n{}\r\n", authorization(proxy, "Proxy-"));
-        stream.write_all(request.as_bytes()).map_err(|source| failed(proxy, source))?;
-        match read_status(&mut stream).map_err(|source| failed(proxy, source))? {
-            200..=299 => self.secure(stream, address),
+            authorize(blocking_http::Request::new("CONNECT", &target, &target), "Proxy-Authorization", proxy);
+        let response = request.send(stream, &[]).map_err(|source| failed(proxy, source))?;
+        match response.status {
+            // Nothing is lost with the buffer: in TLS the client speaks first.
+            200..=299 => self.secure(response.into_stream().into_inner(), address),
             status => Err(HttpError::Proxy { proxy: proxy.authority(), status }),
         }
     }
 }
 
-/// The status of a proxy's answer; not a byte behind its head is read.
-fn read_status(stream: &mut Deadlined) -> io::Result<u16> {
-    let mut head = Vec::new();
-    while !head.ends_with(b"\r\n\r\n") && head.len() < 16 * 1024 {
-        let mut byte = [0];
-        stream.read_exact(&mut byte)?;
-        head.push(byte[0]);
-    }
-    let line = String::from_utf8_lossy(&head);
-    let status = line.split_whitespace().nth(1).and_then(|status| status.parse().ok());
-    status.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the proxy does not speak HTTP"))
-}
-
-fn head_of(address: &Address, proxy: Option<&Address>, headers: &[HttpHeader]) -> String {
+fn get_request(address: &Address, proxy: Option<&Address>, headers: &[HttpHeader]) -> blocking_http::Request {
     let target = if proxy.is_some() { address.to_string() } else { address.path.clone() };
-    let mut lines = vec![
-        ("Host".to_owned(), address.authority()),
-        ("User-Agent".to_owned(), format!("Ignition/{VERSION} rmachine/{}", env!("CARGO_PKG_VERSION"))),
-        ("Accept".to_owned(), format!("application/vnd.coreos.ignition+json;version={VERSION}, */*;q=0.1")),
-        ("Accept-Encoding".to_owned(), "identity".to_owned()),
-        ("Connection".to_owned(), "close".to_owned()),
-    ];
+    let mut request = blocking_http::Request::new("GET", &address.authority(), &target)
+        .header("User-Agent", &format!("Ignition/{VERSION} rmachine/{}", env!("CARGO_PKG_VERSION")))
+        .header("Accept", &format!("application/vnd.coreos.ignition+json;version={VERSION}, */*;q=0.1"))
+        .header("Accept-Encoding", "identity");
+    request = authorize(request, "Authorization", address);
+    if let Some(proxy) = proxy {
+        request = authorize(request, "Proxy-Authorization", proxy);
+    }
     for header in headers {
         let Some(value) = &header.value else { continue };
-        lines.retain(|(name, _)| !name.eq_ignore_ascii_case(&header.name));
-        lines.push((header.name.clone(), value.clone()));
+        request = request.header(&header.name, value);
     }
-    let lines: String =
-        lines.iter().map(|(name, value)| format!("{}: {}\r\n", one_line(name), one_line(value))).collect();
-    let proxy = proxy.map_or(String::new(), |proxy| authorization(proxy, "Proxy-"));
-    format!("GET {target} HTTP/1.1\r\n{lines}{}{proxy}\r\n", authorization(address, ""))
+    request
 }
 
-/// A header cannot carry another one.
-fn one_line(text: &str) -> String {
-    text.replace(['\r', '\n'], " ")
-}
-
-fn authorization(address: &Address, prefix: &str) -> String {
+fn authorize(request: blocking_http::Request, header: &str, address: &Address) -> blocking_http::Request {
     match &address.user {
-        Some(user) => format!("{prefix}Authorization: Basic {}\r\n", STANDARD.encode(user)),
-        None => String::new(),
+        Some(user) => request.header(header, &format!("Basic {}", STANDARD.encode(user))),
+        None => request,
     }
 }
 

@@ -5,7 +5,6 @@
 mod address;
 mod content;
 mod http;
-mod response;
 mod settings;
 mod stream;
 mod tftp;

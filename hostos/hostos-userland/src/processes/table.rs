@@ -93,22 +93,13 @@ fn parse(stat: &str) -> Option<Process> {
 /// The name of a user or group of /etc/passwd or /etc/group, else its number.
 pub(super) fn name_of(file: &str, id: u32) -> String {
     let text = fs::read_to_string(file).unwrap_or_default();
-    let name = text.lines().find_map(|line| {
-        let mut fields = line.split(':');
-        let name = fields.next()?;
-        (fields.nth(1)?.parse() == Ok(id)).then(|| name.to_owned())
-    });
-    name.unwrap_or_else(|| id.to_string())
+    passwd_file::name(&text, id).map_or_else(|| id.to_string(), str::to_owned)
 }
 
 /// The number of a user, by name or number.
 pub(super) fn uid_of(user: &str) -> Option<u32> {
     let text = fs::read_to_string("/etc/passwd").unwrap_or_default();
-    let found = text.lines().find_map(|line| {
-        let mut fields = line.split(':');
-        (fields.next()? == user).then(|| fields.nth(1)?.parse().ok())?
-    });
-    found.or_else(|| user.parse().ok())
+    passwd_file::uid(&text, user)
 }
 
 #[cfg(test)]
