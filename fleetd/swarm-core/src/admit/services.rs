@@ -1,0 +1,105 @@
+//! Creating, updating and rolling back services.
+
+use std::collections::BTreeSet;
+
+use swarm_api::{ApiError, NetworkAttachmentConfig, ServiceSpec, Timestamp};
+
+use super::{Result, endpoint, files, find, require, spec};
+use crate::{Mode, ServiceRecord, State, defaults};
+
+/// A new service. One without a name is named after its id.
+pub fn create(
+    state: &State,
+    id: String,
+    mut spec: ServiceSpec,
+    registry_auth: String,
+    now: Timestamp,
+) -> Result<ServiceRecord> {
+    if spec.name.is_empty() {
+        spec.name = format!("service_{id:.8}");
+    }
+    let service = complete(
+        state,
+        ServiceRecord { id, spec, registry_auth, created_at: now, updated_at: now, ..Default::default() },
+    )?;
+    let name = &service.spec.name;
+    if state.services.values().any(|other| other.spec.name.eq_ignore_ascii_case(name)) {
+        return Err(ApiError::exists(format!(
+            "name conflicts with an existing object: service {name} already exists"
+        )));
+    }
+    Ok(service)
+}
+
+/// The next generation of a service.
+pub fn update(
+    state: &State,
+    old: &ServiceRecord,
+    spec: ServiceSpec,
+    registry_auth: String,
+    now: Timestamp,
+) -> Result<ServiceRecord> {
+    if spec.name != old.spec.name {
+        return Err(ApiError::unsupported("renaming services is not supported"));
+    }
+    if Mode::of(&spec).name() != old.mode().name() {
+        return Err(ApiError::unsupported("service mode change is not allowed"));
+    }
+    let service = ServiceRecord {
+        spec,
+        registry_auth,
+        previous_spec: Some(old.spec.clone()),
+        previous_registry_auth: old.registry_auth.clone(),
+        updated_at: now,
+        generation: old.generation + 1,
+        rollback: None,
+        ..old.clone()
+    };
+    complete(state, service)
+}
+
+/// Swaps the spec and the previous spec. The previous one is checked again: its secrets or ports may be gone.
+pub fn roll_back(
+    state: &State,
+    old: &ServiceRecord,
+    reason: String,
+    now: Timestamp,
+) -> Result<ServiceRecord> {
+    let missing = || ApiError::precondition(format!("service {} does not have a previous spec", old.id));
+    let spec = old.previous_spec.clone().ok_or_else(missing)?;
+    let service = update(state, old, spec, old.previous_registry_auth.clone(), now)?;
+    Ok(ServiceRecord { rollback: (!old.mode().is_job()).then_some(reason), ..service })
+}
+
+fn complete(state: &State, mut service: ServiceRecord) -> Result<ServiceRecord> {
+    let spec = &mut service.spec;
+    resolve_networks(
+        state,
+        if spec.task_template.networks.is_empty() {
+            &mut spec.networks
+        } else {
+            &mut spec.task_template.networks
+        },
+    )?;
+    spec::normalise(spec)?;
+    files::check_references(state, &spec.task_template)?;
+    service.fingerprint = defaults::fingerprint(spec);
+    service.endpoint = endpoint::allocate(state, &service)?;
+    Ok(service)
+}
+
+/// Replaces names by ids.
+fn resolve_networks(state: &State, attachments: &mut [NetworkAttachmentConfig]) -> Result<()> {
+    let mut seen = BTreeSet::new();
+    for attachment in attachments {
+        let network = find::network(state, &attachment.target)?;
+        let name = &network.spec.name;
+        require(
+            !network.spec.ingress,
+            format_args!("Service cannot be explicitly attached to the ingress network {name:?}"),
+        )?;
+        require(seen.insert(&network.id), format_args!("network {name} is attached more than once"))?;
+        attachment.target.clone_from(&network.id);
+    }
+    Ok(())
+}

@@ -1,0 +1,127 @@
+//! Why the tasks of a service run or do not, machine by machine: the text of `fleetctl why`.
+
+use std::collections::BTreeMap;
+
+use swarm_api::{SECOND, TaskState, Timestamp};
+
+use crate::admit::{Result, find};
+use crate::placement::{Candidates, Constraint, Request, Reservations, candidates};
+use crate::{Mode, ServiceRecord, State, TaskRecord, render};
+
+/// The explanation of a service or of one of its tasks.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Explanation {
+    /// The service's name.
+    pub name: String,
+    /// A summary, then a line for each slot, with details indented.
+    pub lines: Vec<String>,
+}
+
+/// Explains a service, a slot (`web.2`) or a task.
+pub fn explain(state: &State, term: &str, units: &Reservations, now: Timestamp) -> Result<Explanation> {
+    let (name, slot) = match (find::service(state, term), find::task(state, term)) {
+        (Err(_), Ok(task)) => (task.service_id.as_str(), Some(task.slot.to_string())),
+        _ => term.split_once('.').map_or((term, None), |(name, slot)| (name, Some(slot.to_owned()))),
+    };
+    let service = find::service(state, name)?;
+    let mut slots = BTreeMap::<_, Vec<_>>::new();
+    for task in state.tasks.values().filter(|task| task.service_id == service.id) {
+        if slot.as_ref().is_none_or(|slot| *slot == task.slot.to_string()) {
+            slots.entry(&task.slot).or_default().push(task.as_ref());
+        }
+    }
+    if slot.is_some() && slots.is_empty() {
+        return Err(swarm_api::ApiError::not_found("task", term));
+    }
+    let candidates = candidates(state, state.tasks.values().map(Box::as_ref), units);
+    let mut report = Report { state, candidates, now, lines: vec![summary(state, service)], detailed: None };
+    slots.into_values().for_each(|tasks| report.add_slot(tasks));
+    if slot.is_none() && matches!(service.mode(), Mode::Global | Mode::GlobalJob) {
+        let request =
+            Request { constraints: Constraint::all_of(&service.spec.task_template), ..Request::default() };
+        report.add_obstacles("no new task: ", &request, None);
+    }
+    Ok(Explanation { name: service.spec.name.clone(), lines: report.lines })
+}
+
+fn summary(state: &State, service: &ServiceRecord) -> String {
+    let counts = render::service_statuses(state).remove(service.id.as_str()).unwrap_or_default();
+    let mut parts = vec![format!("{} of {} tasks running", counts.running_tasks, counts.desired_tasks)];
+    parts.extend(service.mode().is_job().then(|| format!("{} completed", counts.completed_tasks)));
+    parts.extend(render::update_status(state, service).map(|status| status.message));
+    parts.join(", ")
+}
+
+struct Report<'a> {
+    state: &'a State,
+    candidates: Candidates<'a>,
+    now: Timestamp,
+    lines: Vec<String>,
+    /// The generation and bound machine of the last task whose obstacles were listed: its like have the same.
+    detailed: Option<(u64, Option<&'a str>)>,
+}
+
+impl<'a> Report<'a> {
+    fn add_slot(&mut self, mut tasks: Vec<&'a TaskRecord>) {
+        tasks.sort_by_key(|task| (task.is_live(), task.created_at));
+        let Some((&task, earlier)) = tasks.split_last() else { return };
+        self.lines.push(format!("{}.{}: {}", task.service_name, task.slot, self.condition(task)));
+        let reached = self.state.status(task).state;
+        let kind = (task.generation, task.bound_machine());
+        if reached == TaskState::Pending && self.detailed.replace(kind) != Some(kind) {
+            self.add_obstacles("  ", &Request::of(task), task.bound_machine());
+        }
+        self.lines.extend(self.hold_up(task, earlier).map(|reason| format!("  {reason}")));
+        if let Some(previous) = earlier.last().filter(|_| reached < TaskState::Running) {
+            self.lines.push(format!("  previous task: {}", self.condition(previous)));
+        }
+    }
+
+    fn add_obstacles(&mut self, prefix: &str, request: &Request, only: Option<&str>) {
+        let candidates =
+            self.candidates.iter().filter(|(machine, _)| only.is_none_or(|only| only == **machine));
+        let mut lines: Vec<_> = candidates
+            .filter_map(|(machine, candidate)| {
+                Some(format!("{prefix}{} {}", self.host(machine), candidate.obstacle(request)?))
+            })
+            .collect();
+        lines.sort();
+        self.lines.extend(lines);
+    }
+
+    fn condition(&self, task: &TaskRecord) -> String {
+        let status = self.state.status(task);
+        let place = match &task.machine {
+            Some(machine) if self.state.is_down(machine) => {
+                format!(" on {}, which is down", self.host(machine))
+            }
+            Some(machine) => format!(" on {}", self.host(machine)),
+            None => String::new(),
+        };
+        format!("{}{place}{}{}", status.state, if status.err.is_empty() { "" } else { ": " }, status.err)
+    }
+
+    fn hold_up(&self, task: &TaskRecord, earlier: &[&TaskRecord]) -> Option<String> {
+        match task.desired {
+            TaskState::Ready if task.not_before > self.now => Some(format!(
+                "the restart delay ends in {} s",
+                (task.not_before.0 - self.now.0 - 1) / SECOND + 1
+            )),
+            TaskState::Ready => {
+                let stopping =
+                    earlier.iter().find(|task| !task.is_live() && self.state.occupies_machine(task))?;
+                Some(format!("waits for task {:.12} to stop", stopping.id))
+            }
+            TaskState::Shutdown if task.evicted => {
+                Some("its machine was lost, drained or no longer fits".to_owned())
+            }
+            TaskState::Shutdown => Some("the restart policy allows no further attempt".to_owned()),
+            TaskState::Remove => Some("is being removed".to_owned()),
+            _ => None,
+        }
+    }
+
+    fn host(&self, machine: &str) -> String {
+        self.state.presence(machine).map_or(machine, |presence| &presence.description.hostname).to_owned()
+    }
+}

@@ -1,0 +1,20 @@
+//! The decisions of swarm mode, as functions from a [`State`] to [`Change`]s. It reads no clock, disk or network.
+//!
+//! [`admit`] checks what users request. The leader's [`Orchestrator`] turns services into tasks, and uses
+//! [`placement`], which knows nothing of services. [`render`] and [`explain`] present the state.
+
+mod addresses;
+pub mod admit;
+mod assignment;
+pub mod defaults;
+pub mod explain;
+mod orchestrator;
+pub mod placement;
+mod records;
+pub mod render;
+mod state;
+pub mod template;
+
+pub use orchestrator::{Fleet, Inputs, Orchestrator, Plan};
+pub use records::*;
+pub use state::{Change, State};

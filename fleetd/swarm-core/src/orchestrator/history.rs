@@ -1,0 +1,84 @@
+//! Releases what stopped tasks hold, and deletes the records that are no longer needed.
+
+use std::borrow::Cow;
+
+use swarm_api::TaskState;
+
+use super::draft::{Draft, Task, status};
+use super::{Pass, rollout};
+use crate::{Change, State, TaskRecord, defaults};
+
+pub(super) fn prune<'a>(pass: &mut Pass<'a>, draft: &mut Draft<'a>) {
+    let state = pass.state;
+    for (service, slots) in &mut draft.services {
+        let limit = limit(state, service);
+        for tasks in slots.values_mut() {
+            tasks.iter_mut().for_each(|task| release(pass, task));
+            prune_slot(state, tasks, limit, &mut draft.deleted);
+        }
+    }
+    for service in state.progress.keys().filter(|service| !state.services.contains_key(*service)) {
+        pass.write(Change::Progress(service.clone(), None));
+    }
+    for (machine, reports) in &state.reports {
+        let is_stray =
+            |id: &&String| state.tasks.get(*id).is_none_or(|task| task.machine.as_ref() != Some(machine));
+        for id in reports.keys().filter(is_stray) {
+            pass.write(Change::Report((machine.clone(), id.clone()), None));
+        }
+    }
+}
+
+/// Tasks kept per slot, the live one included.
+fn limit(state: &State, service: &str) -> usize {
+    let policy =
+        state.services.get(service).and_then(|service| service.spec.task_template.restart_policy.as_ref());
+    if let Some(policy) = policy.filter(|policy| policy.max_attempts > 0) {
+        return (policy.max_attempts as usize).saturating_add(1);
+    }
+    let configured =
+        state.cluster.as_ref().and_then(|cluster| cluster.spec.orchestration.task_history_retention_limit);
+    configured.unwrap_or(defaults::HISTORY_LIMIT).try_into().unwrap_or(usize::MAX)
+}
+
+fn release(pass: &Pass<'_>, task: &mut Task<'_>) {
+    let state = pass.state;
+    if !task.addresses.is_empty() && !state.occupies_machine(task) {
+        task.to_mut().addresses.clear();
+    }
+    if task.is_live() || state.status(task).state.is_terminal() {
+        return;
+    }
+    match &task.machine {
+        None => task.to_mut().status = status(pass.now, TaskState::Shutdown, "shutdown"),
+        Some(machine) if !state.nodes.contains_key(machine) => {
+            task.to_mut().status = status(pass.now, TaskState::Orphaned, "node removed");
+        }
+        Some(_) => {}
+    }
+}
+
+/// Deletes only tasks whose stored record says that they are over, oldest first, so that any part of it is safe.
+fn prune_slot<'a>(state: &State, tasks: &mut Vec<Task<'a>>, limit: usize, deleted: &mut Vec<&'a TaskRecord>) {
+    let mut newer = tasks.len();
+    tasks.retain(|task| {
+        newer -= 1;
+        let Cow::Borrowed(task) = *task else { return true };
+        let never_placed = task.status.state == TaskState::Shutdown;
+        // The last task of a slot is the evidence that it is not to be restarted.
+        let is_surplus =
+            newer > 0 && (newer >= limit || never_placed) && !task.is_live() && !is_on_trial(state, task);
+        let goes = (is_surplus || task.desired == TaskState::Remove) && !state.occupies_machine(task);
+        deleted.extend(goes.then_some(task));
+        !goes
+    });
+}
+
+/// Whether an update under way still counts it.
+fn is_on_trial(state: &State, task: &TaskRecord) -> bool {
+    let progress = state.progress.get(&task.service_id);
+    task.trial.is_some()
+        && progress.is_some_and(|progress| {
+            progress.generation == task.generation && rollout::is_active(&progress.status)
+        })
+}

@@ -1,0 +1,125 @@
+//! The leader's pass: compares what users want with what machines report, and plans the writes in between.
+//!
+//! A pass works from the stored state alone, and every prefix of a [`Plan`] leaves a state that the next pass can
+//! continue from. So a leader may die between any two steps.
+
+mod draft;
+mod history;
+mod mesh;
+mod nodes;
+mod restart;
+mod rollout;
+mod scale;
+mod schedule;
+
+use std::collections::BTreeSet;
+
+use draft::{Draft, Slots};
+use swarm_api::{TaskState, Timestamp};
+
+use crate::placement::{Constraint, Reservation, Reservations};
+use crate::{Change, ServiceRecord, State};
+
+/// One leader's term.
+#[derive(Debug)]
+pub struct Orchestrator {
+    liveness: nodes::Liveness,
+}
+
+/// What a pass needs besides the state.
+pub struct Inputs<'a> {
+    pub now: Timestamp,
+    pub fleet: &'a Fleet,
+    pub new_id: &'a mut dyn FnMut() -> String,
+}
+
+/// What the scheduler of units knows about the same machines.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Fleet {
+    /// What units hold.
+    pub reserved: Reservations,
+    pub draining: BTreeSet<String>,
+}
+
+/// The outcome of a pass. After writing any steps, run another.
+#[derive(Debug, Default)]
+pub struct Plan {
+    /// To be written in order, each atomically. No key occurs twice.
+    pub steps: Vec<Vec<Change>>,
+    /// When a pass is due even if nothing changes.
+    pub wake_at: Option<Timestamp>,
+    /// What tasks hold once the steps are written.
+    pub reserved: Reservations,
+}
+
+impl Orchestrator {
+    /// Gives no machine up before `patient_until`: after an outage of the store they need time to come back.
+    pub fn new(patient_until: Timestamp) -> Self {
+        Self { liveness: nodes::Liveness::new(patient_until) }
+    }
+
+    /// Plans from a state that contains all earlier writes of all leaders.
+    pub fn plan<'a>(&mut self, state: &'a State, inputs: Inputs<'a>) -> Plan {
+        let mut pass =
+            Pass { state, now: inputs.now, new_id: inputs.new_id, plan: Plan::default(), rollback: None };
+        self.liveness.check(&mut pass, &inputs.fleet.draining);
+        let mut draft = Draft::of(state);
+        for (id, slots) in &mut draft.services {
+            match state.services.get(*id) {
+                Some(service) => reconcile(&mut pass, service, slots),
+                None => slots.values_mut().flatten().for_each(|task| draft::desire(task, TaskState::Remove)),
+            }
+        }
+        // A rollback allocates ports and addresses as a user's update does, so it is written alone.
+        if let Some(service) = pass.rollback {
+            let steps = vec![vec![Change::Service(service.id.clone(), Some(Box::new(service)))]];
+            return Plan { steps, wake_at: None, reserved: Reservation::of_tasks(state, draft.tasks()) };
+        }
+        let mut mesh = mesh::Mesh::new(state);
+        schedule::assign(&pass, &mut draft, &mut mesh, &inputs.fleet.reserved);
+        history::prune(&mut pass, &mut draft);
+        let released = mesh.publish(&mut pass, &draft);
+        pass.plan.reserved = Reservation::of_tasks(state, draft.tasks());
+        draft.write(&mut pass);
+        released.into_iter().for_each(|change| pass.write(change));
+        pass.plan
+    }
+}
+
+fn reconcile<'a>(pass: &mut Pass<'a>, service: &ServiceRecord, slots: &mut Slots<'a>) {
+    let constraints = Constraint::all_of(&service.spec.task_template);
+    scale::end_earlier_iterations(service, slots);
+    for tasks in slots.values_mut() {
+        rollout::observe(pass, service, tasks);
+        restart::replace_ended(pass, service, &constraints, tasks);
+    }
+    scale::adjust(pass, service, &constraints, slots);
+    if !service.mode().is_job() {
+        rollout::advance(pass, service, slots);
+    }
+    slots.values_mut().for_each(|tasks| restart::start_when_due(pass, tasks));
+}
+
+/// A pass under way.
+struct Pass<'a> {
+    state: &'a State,
+    now: Timestamp,
+    new_id: &'a mut dyn FnMut() -> String,
+    plan: Plan,
+    /// A service whose update failed, with its previous spec restored.
+    rollback: Option<ServiceRecord>,
+}
+
+impl Pass<'_> {
+    fn write(&mut self, change: Change) {
+        self.plan.steps.push(vec![change]);
+    }
+
+    /// Whether a time has come. If not, a pass will run then.
+    fn has_reached(&mut self, time: Timestamp) -> bool {
+        if self.now < time {
+            self.plan.wake_at = Some(self.plan.wake_at.map_or(time, |earlier| earlier.min(time)));
+        }
+        self.now >= time
+    }
+}

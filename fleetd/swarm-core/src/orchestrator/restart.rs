@@ -1,0 +1,103 @@
+//! Replaces tasks that ended or lost their machine, and starts replacements once their slot is free.
+
+use swarm_api::{Availability, Nanos, RestartCondition, SECOND, TaskState, Timestamp};
+
+use super::Pass;
+use super::draft::{Task, create, desire};
+use crate::placement::Constraint;
+use crate::{ServiceRecord, Slot, State, TaskRecord, Trial, defaults};
+
+/// Keeps a task that fails at once, without a restart delay, from flooding the store.
+const SHORTEST_LIFE: Nanos = SECOND / 10;
+
+pub(super) fn replace_ended(
+    pass: &mut Pass<'_>,
+    service: &ServiceRecord,
+    constraints: &[Constraint],
+    tasks: &mut Vec<Task<'_>>,
+) {
+    for index in 0..tasks.len() {
+        let task = &tasks[index];
+        let state = pass.state.status(task).state;
+        if !task.is_live() || state == TaskState::Complete && service.mode().is_job() {
+            continue;
+        }
+        // During a start-first update the older task has its successor already.
+        let is_newest = !tasks[index + 1..].iter().any(|task| task.is_live());
+        if state.is_terminal() {
+            // One that is rejected while it waits still sits out its delay.
+            if pass.has_reached(task.not_before.max(task.created_at + SHORTEST_LIFE)) {
+                desire(&mut tasks[index], TaskState::Shutdown);
+                if is_newest {
+                    restart(pass, service, tasks, index);
+                }
+            }
+        } else if must_leave(pass.state, task, constraints) {
+            desire(&mut tasks[index], TaskState::Shutdown);
+            tasks[index].to_mut().evicted = true;
+            if is_newest {
+                relocate(pass, service, tasks, index);
+            }
+        }
+    }
+}
+
+/// A replica that only breaks the service's new constraints is left to the rolling update.
+fn must_leave(state: &State, task: &TaskRecord, constraints: &[Constraint]) -> bool {
+    let Some(machine) = task.bound_machine() else { return false };
+    let breaks =
+        |constraints: &[Constraint]| !constraints.is_empty() && !state.satisfies(machine, constraints);
+    state.is_down(machine)
+        || state.availability(machine) == Availability::Drain
+        || breaks(constraints)
+            && (matches!(task.slot, Slot::Machine(_)) || breaks(&Constraint::all_of(&task.spec)))
+}
+
+fn restart(pass: &mut Pass<'_>, service: &ServiceRecord, tasks: &mut Vec<Task<'_>>, index: usize) {
+    let ended = &tasks[index];
+    let policy = ended.spec.restart_policy.clone().unwrap_or_default();
+    let applies = match policy.condition {
+        RestartCondition::Any => true,
+        RestartCondition::OnFailure => pass.state.status(ended).state != TaskState::Complete,
+        RestartCondition::None => false,
+    };
+    let mut restarts = inherited_restarts(ended, service);
+    restarts.retain(|time| policy.window.is_none_or(|window| window == 0 || *time + window > pass.now));
+    restarts.extend((policy.max_attempts > 0).then_some(pass.now));
+    if applies && restarts.len() as u64 <= policy.max_attempts {
+        // The delay slows a failing spec down; another spec, such as that of a rollback, need not wait.
+        let is_same_spec = ended.fingerprint == service.fingerprint;
+        let delay = if is_same_spec { policy.delay.unwrap_or(defaults::RESTART_DELAY) } else { 0 };
+        let task = create(pass, service, ended.slot.clone(), tasks);
+        task.not_before = pass.now + delay;
+        task.restarts = restarts;
+        task.trial = (!is_same_spec).then(Trial::default);
+    }
+}
+
+/// Losing its machine is not the task's fault: there is no delay, and no attempt is used up.
+fn relocate(pass: &mut Pass<'_>, service: &ServiceRecord, tasks: &mut Vec<Task<'_>>, index: usize) {
+    let evicted = &tasks[index];
+    let runs_once =
+        evicted.spec.restart_policy.iter().any(|policy| policy.condition == RestartCondition::None);
+    if runs_once || matches!(evicted.slot, Slot::Machine(_)) {
+        return;
+    }
+    let trial = evicted.trial.filter(|trial| trial.settled_at.is_none());
+    let restarts = inherited_restarts(evicted, service);
+    let task = create(pass, service, evicted.slot.clone(), tasks);
+    (task.trial, task.restarts) = (trial, restarts);
+}
+
+fn inherited_restarts(task: &TaskRecord, service: &ServiceRecord) -> Vec<Timestamp> {
+    if task.fingerprint == service.fingerprint { task.restarts.clone() } else { Vec::new() }
+}
+
+/// There is no time limit on the wait for a predecessor: it ends when that one stops or its machine is down.
+pub(super) fn start_when_due(pass: &mut Pass<'_>, tasks: &mut [Task<'_>]) {
+    let Some(index) = tasks.iter().rposition(|task| task.desired == TaskState::Ready) else { return };
+    let is_blocked = tasks.iter().any(|task| !task.is_live() && pass.state.occupies_machine(task));
+    if !is_blocked && pass.has_reached(tasks[index].not_before) {
+        desire(&mut tasks[index], TaskState::Running);
+    }
+}

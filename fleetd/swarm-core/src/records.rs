@@ -1,0 +1,241 @@
+//! What managers store. A `version` is the store's revision of the record and is not part of it.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use serde::{Deserialize, Serialize};
+use swarm_api::agent::{AttachRequest, Grant, Presence};
+use swarm_api::{
+    GenericResource, Labels, NetworkAttachmentConfig, NodeSpec, PortConfig, ServiceEndpoint, ServiceSpec,
+    TaskSpec, TaskState, TaskStatus, Timestamp, UpdateStatus, Version,
+};
+
+/// A service. Only users and automatic rollbacks write it, so progress never invalidates a client's version.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServiceRecord {
+    pub id: String,
+    #[serde(skip)]
+    pub version: Version,
+    pub created_at: Timestamp,
+    pub updated_at: Timestamp,
+    pub spec: ServiceSpec,
+    pub registry_auth: String,
+    pub previous_spec: Option<ServiceSpec>,
+    pub previous_registry_auth: String,
+    pub endpoint: ServiceEndpoint,
+    /// Counts updates; the iteration of a job.
+    pub generation: u64,
+    /// A digest of what, when it changes, requires new tasks.
+    pub fingerprint: String,
+    /// Set when this generation is a rollback: why.
+    pub rollback: Option<String>,
+}
+
+impl ServiceRecord {
+    /// Its mode, with defaults.
+    pub fn mode(&self) -> Mode {
+        Mode::of(&self.spec)
+    }
+}
+
+/// The networks that a spec names, in the template or, from older clients, beside it.
+pub(crate) fn networks_of(spec: &ServiceSpec) -> &[NetworkAttachmentConfig] {
+    if spec.task_template.networks.is_empty() { &spec.networks } else { &spec.task_template.networks }
+}
+
+/// The ports that a spec publishes.
+pub(crate) fn ports_of(spec: &ServiceSpec) -> &[PortConfig] {
+    spec.endpoint_spec.as_ref().map_or(&[], |endpoint| &endpoint.ports)
+}
+
+/// How many tasks a service has, and for how long.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    Replicated(u64),
+    Global,
+    ReplicatedJob { concurrent: u64, total: u64 },
+    GlobalJob,
+}
+
+impl Mode {
+    pub(crate) fn of(spec: &ServiceSpec) -> Self {
+        let mode = &spec.mode;
+        if let Some(job) = &mode.replicated_job {
+            let concurrent = job.max_concurrent.unwrap_or(1);
+            Self::ReplicatedJob { concurrent, total: job.total_completions.unwrap_or(concurrent) }
+        } else if mode.global.is_some() {
+            Self::Global
+        } else if mode.global_job.is_some() {
+            Self::GlobalJob
+        } else {
+            Self::Replicated(mode.replicated.as_ref().and_then(|mode| mode.replicas).unwrap_or(1))
+        }
+    }
+
+    /// Whether tasks run to completion.
+    pub fn is_job(self) -> bool {
+        matches!(self, Self::ReplicatedJob { .. } | Self::GlobalJob)
+    }
+
+    /// As in `--mode`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Replicated(_) => "replicated",
+            Self::Global => "global",
+            Self::ReplicatedJob { .. } => "replicated-job",
+            Self::GlobalJob => "global-job",
+        }
+    }
+}
+
+/// The rolling update to one generation of a service. Each slot's part in it is the [`Trial`] of its task.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Progress {
+    pub generation: u64,
+    pub status: UpdateStatus,
+    /// How many slots were outdated when it began: the base of the failure ratio.
+    pub slots: usize,
+}
+
+/// The place that successive tasks of a service fill.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Slot {
+    /// Replicas count from 1, the tasks of a job from 0.
+    Number(u64),
+    /// Of a global service or job.
+    Machine(String),
+}
+
+impl Default for Slot {
+    fn default() -> Self {
+        Self::Number(0)
+    }
+}
+
+impl std::fmt::Display for Slot {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Number(number) => number.fmt(formatter),
+            Self::Machine(machine) => swarm_api::node_id(machine).fmt(formatter),
+        }
+    }
+}
+
+/// A task, as the leader decided it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TaskRecord {
+    pub id: String,
+    #[serde(skip)]
+    pub version: Version,
+    /// Strictly increasing within a slot, whatever the leaders' clocks say.
+    pub created_at: Timestamp,
+    pub service_id: String,
+    pub service_name: String,
+    /// As when the task was created; `docker stack ps` filters by them even after the service is gone.
+    pub service_labels: Labels,
+    pub slot: Slot,
+    pub generation: u64,
+    pub fingerprint: String,
+    pub spec: Box<TaskSpec>,
+    /// Ingress first.
+    pub networks: Vec<NetworkAttachmentConfig>,
+    pub host_ports: Vec<PortConfig>,
+    /// `Ready`, `Running`, `Shutdown` or `Remove`.
+    pub desired: TaskState,
+    /// Holds until its machine reports: see [`State::status`](crate::State::status).
+    pub status: TaskStatus,
+    /// Set once, on assignment.
+    pub machine: Option<String>,
+    /// By network id; emptied when the task has stopped.
+    pub addresses: BTreeMap<String, Ipv4Addr>,
+    pub generic_resources: Vec<GenericResource>,
+    /// The end of the restart delay.
+    pub not_before: Timestamp,
+    /// The restarts of this slot that count towards `MaxAttempts`.
+    pub restarts: Vec<Timestamp>,
+    /// It was stopped because of its machine, and did not end by itself.
+    pub evicted: bool,
+    pub trial: Option<Trial>,
+}
+
+impl TaskRecord {
+    /// `SERVICE.SLOT.ID`, also the name of its container.
+    pub fn name(&self) -> String {
+        format!("{}.{}.{}", self.service_name, self.slot, self.id)
+    }
+
+    /// Whether it is meant to run, now or after a wait.
+    pub fn is_live(&self) -> bool {
+        self.desired <= TaskState::Running
+    }
+
+    /// The machine that it is assigned or, as a global task, bound to.
+    pub fn bound_machine(&self) -> Option<&str> {
+        match &self.slot {
+            Slot::Machine(machine) => Some(machine),
+            Slot::Number(_) => self.machine.as_deref(),
+        }
+    }
+}
+
+/// How a task that a rolling update created has fared.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Trial {
+    /// When the leader first saw it running or ended.
+    pub settled_at: Option<Timestamp>,
+    /// It ended within the monitoring period.
+    pub failed: bool,
+}
+
+/// What users set of a node.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeRecord {
+    #[serde(skip)]
+    pub version: Version,
+    pub created_at: Timestamp,
+    pub updated_at: Timestamp,
+    pub spec: NodeSpec,
+    /// The leader assumed a worker because the machine appeared before it was registered.
+    pub provisional: bool,
+}
+
+/// What the leader knows of a node's health.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeHealth {
+    /// Outlives the machine's lease.
+    pub last_presence: Presence,
+    pub down: bool,
+    /// Drained through fleet, as before a host update.
+    pub draining: bool,
+}
+
+/// A request for an address with the response that it got.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct GrantRecord {
+    pub request: AttachRequest,
+    pub grant: Grant,
+}
+
+/// Secrets and configs differ in little but their name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FileKind {
+    Secret,
+    Config,
+}
+
+impl FileKind {
+    /// `secret` or `config`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Secret => "secret",
+            Self::Config => "config",
+        }
+    }
+}
