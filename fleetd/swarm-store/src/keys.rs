@@ -6,8 +6,9 @@
 //! | `data/ID` | content of a secret or config, sealed | API | |
 //! | `state/cluster` | `Swarm`, without tokens | API | |
 //! | `state/{service,node,secret,config}/ID` | what users set | API | |
-//! | `state/{task,progress,status}/ID` | tasks, updates, node states | leader | |
-//! | `state/serial` | changes with each write of what users set | API | |
+//! | `state/{task,progress,health,grant}/..` | tasks, updates, node states, granted addresses | leader | |
+//! | `state/removed/M`, `state/vni` | removed nodes, the last VXLAN id | API | |
+//! | [`SERIAL`], [`PASS`] | empty: only their revisions count | API, leader | |
 //! | `state/mesh/{network,frontend,endpoint}/..` | `swarm_api::mesh` | API, leader | read |
 //! | `state/machine/M/{presence,report/ID,attach/KEY}` | `Presence`, `TaskStatus`, `AttachRequest` | M | read and write its own |
 //!
@@ -19,6 +20,10 @@ pub const ROOT: &str = "/_rmachine/swarm/";
 pub const STATE: &str = "/_rmachine/swarm/state/";
 /// The swarm's settings.
 pub const CLUSTER: &str = "/_rmachine/swarm/state/cluster";
+/// Written with every change of what users set.
+pub const SERIAL: &str = "/_rmachine/swarm/state/serial";
+/// Written with every transaction of the leader.
+pub const PASS: &str = "/_rmachine/swarm/state/pass";
 /// What every machine follows.
 pub const MESH: &str = "/_rmachine/swarm/state/mesh/";
 

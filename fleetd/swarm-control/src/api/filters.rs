@@ -1,0 +1,78 @@
+//! The `filters` of list requests. All keys must match; of one key's values any, but of labels all.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use swarm_api::{ApiError, Labels};
+
+use crate::Result;
+
+#[derive(Default)]
+pub(super) struct Filters(BTreeMap<String, Vec<String>>);
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Values {
+    List(Vec<String>),
+    Set(BTreeMap<String, bool>),
+}
+
+impl Filters {
+    pub(super) fn parse(text: &str, known: &[&str]) -> Result<Self> {
+        if text.is_empty() || text == "null" {
+            return Ok(Self::default());
+        }
+        let invalid = |_| ApiError::bad_request(r#"invalid filter: expected JSON such as {"name":["web"]}"#);
+        let given: BTreeMap<String, Values> = serde_json::from_str(text).map_err(invalid)?;
+        let entry = |(key, values): (String, Values)| match values {
+            _ if !known.contains(&key.as_str()) => {
+                Err(ApiError::bad_request(format!("Invalid filter '{key}'")))
+            }
+            Values::List(list) => Ok((key, list)),
+            Values::Set(set) => Ok((key, set.into_keys().collect())),
+        };
+        given.into_iter().map(entry).collect::<Result<_>>().map(Self)
+    }
+
+    pub(super) fn values(&self, key: &str) -> &[String] {
+        self.0.get(key).map_or(&[], Vec::as_slice)
+    }
+
+    /// Replaces the values of a key, such as names by ids.
+    pub(super) fn resolve(&mut self, key: &str, resolve: impl Fn(&str) -> Result<String>) -> Result<()> {
+        for value in self.0.get_mut(key).into_iter().flatten() {
+            *value = resolve(value)?;
+        }
+        Ok(())
+    }
+
+    /// Rejects values other than these words, which may be in any case.
+    pub(super) fn restrict(&mut self, key: &str, is_valid: impl Fn(&str) -> bool) -> Result<()> {
+        self.resolve(key, |value| {
+            let word = Some(value.to_ascii_lowercase()).filter(|word| is_valid(word));
+            word.ok_or_else(|| ApiError::bad_request(format!("Invalid {key} filter: '{value}'")))
+        })
+    }
+
+    pub(super) fn any(&self, key: &str, matches: impl Fn(&str) -> bool) -> bool {
+        self.values(key).is_empty() || self.values(key).iter().any(|value| matches(value))
+    }
+
+    pub(super) fn exact(&self, key: &str, actual: &str) -> bool {
+        self.any(key, |value| value == actual)
+    }
+
+    /// The filters that every kind has: prefixes of `id` and `name`, and `label`.
+    pub(super) fn identity(&self, id: &str, name: &str, labels: &Labels) -> bool {
+        self.any("id", |prefix| id.starts_with(prefix))
+            && self.any("name", |prefix| name.starts_with(prefix))
+            && self.labels("label", labels)
+    }
+
+    pub(super) fn labels(&self, key: &str, labels: &Labels) -> bool {
+        self.values(key).iter().all(|filter| {
+            let (name, wanted) = filter.split_once('=').unwrap_or((filter, ""));
+            labels.get(name).is_some_and(|value| wanted.is_empty() || wanted == value)
+        })
+    }
+}

@@ -1,0 +1,87 @@
+//! `/services`.
+
+use http::StatusCode;
+use swarm_api::{ApiError, Service, ServiceSpec};
+use swarm_core::admit::{check_version, find, services};
+use swarm_core::{Change, ServiceRecord, defaults, render};
+
+use super::{Call, Response, created, empty, ok};
+use crate::{Control, Result, new_id, now};
+
+pub(super) async fn list(control: &Control, call: &Call) -> Result<Response> {
+    let filters = call.filters(&["id", "name", "label", "mode", "runtime"])?;
+    let with_status = call.api_minor >= 41 && call.strict_flag("status")?;
+    let matches = |service: &ServiceRecord| {
+        filters.identity(&service.id, &service.spec.name, &service.spec.labels)
+            && filters.exact("mode", service.mode().name())
+            && filters.exact("runtime", "container")
+    };
+    let services = control.read(|state| {
+        let mut statuses = if with_status { render::service_statuses(state) } else { Default::default() };
+        let services = state.services.values().filter(|service| matches(service));
+        Ok(services
+            .map(|service| Service {
+                service_status: statuses.remove(service.id.as_str()),
+                ..render::service(state, service)
+            })
+            .collect::<Vec<_>>())
+    });
+    ok(&services.await?)
+}
+
+pub(super) async fn inspect(control: &Control, call: &Call, term: &str) -> Result<Response> {
+    let with_defaults = call.strict_flag("insertDefaults")?;
+    let mut service = control.read(|state| Ok(render::service(state, find::service(state, term)?))).await?;
+    if with_defaults {
+        defaults::insert(&mut service.spec);
+    }
+    ok(&service)
+}
+
+pub(super) async fn create(control: &Control, call: &Call) -> Result<Response> {
+    let (id, spec, auth) = (new_id(), call.body::<ServiceSpec>()?, call.registry_auth().unwrap_or_default());
+    control
+        .write(&mut |state| services::create(state, id.clone(), spec.clone(), auth.clone(), now()).map(store))
+        .await?;
+    created(&id)
+}
+
+pub(super) async fn update(control: &Control, call: &Call, term: &str) -> Result<Response> {
+    let (spec, version) = (call.body::<ServiceSpec>()?, call.version("service")?);
+    control
+        .write(&mut |state| {
+            let old = find::service(state, term)?;
+            check_version(&old.version, version)?;
+            let new = match call.parameter("rollback").as_str() {
+                "" | "none" => services::update(state, old, spec.clone(), registry_auth(call, old)?, now()),
+                "previous" => {
+                    services::roll_back(state, old, "manually requested rollback".to_owned(), now())
+                }
+                other => Err(ApiError::bad_request(format!("unrecognized rollback option {other}"))),
+            };
+            new.map(store)
+        })
+        .await?;
+    ok(&serde_json::json!({ "Warnings": null }))
+}
+
+pub(super) async fn remove(control: &Control, term: &str) -> Result<Response> {
+    control
+        .write(&mut |state| Ok(vec![Change::Service(find::service(state, term)?.id.clone(), None)]))
+        .await?;
+    Ok(empty(StatusCode::OK))
+}
+
+fn registry_auth(call: &Call, old: &ServiceRecord) -> Result<String> {
+    match (call.registry_auth(), call.parameter("registryAuthFrom").as_str()) {
+        (Some(given), _) => Ok(given),
+        (None, "" | "spec") => Ok(old.registry_auth.clone()),
+        (None, "previous-spec") if old.previous_spec.is_some() => Ok(old.previous_registry_auth.clone()),
+        (None, "previous-spec") => Err(ApiError::bad_request("service does not have a previous spec")),
+        (None, _) => Err(ApiError::bad_request("unsupported registryAuthFrom value")),
+    }
+}
+
+fn store(service: ServiceRecord) -> Vec<Change> {
+    vec![Change::Service(service.id.clone(), Some(Box::new(service)))]
+}

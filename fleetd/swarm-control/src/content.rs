@@ -1,0 +1,63 @@
+//! The content of secrets and configs: sealed in the store, and opened only for a machine whose task uses it.
+
+use bytes::Bytes;
+use swarm_api::{ApiError, Labels};
+use swarm_core::admit::files::references;
+use swarm_core::template::Context;
+use swarm_core::{FileKind, State, TaskRecord};
+use swarm_store::keys;
+
+use crate::transaction::unavailable;
+use crate::{Control, Result};
+
+impl Control {
+    /// The content of a secret or config, with templates expanded. `machine` must be authenticated by the caller.
+    ///
+    /// # Errors
+    /// 403 unless the task is meant to run on that machine and uses the file.
+    pub async fn secret_for(&self, machine: &str, task: &str, id: &str) -> Result<Bytes> {
+        // The machine may have seen its assignment before this manager has.
+        self.synchronise(keys::PASS).await?;
+        let (task, is_template) = authorise(&self.mirror.borrow().state, machine, task, id)?;
+        let content = self.required_content(id).await?;
+        Ok(if is_template { self.expand(&task, id, content).await?.into() } else { content.into() })
+    }
+
+    /// None when it has been removed.
+    pub(crate) async fn content(&self, id: &str) -> Result<Option<Vec<u8>>> {
+        let pair = self.client.get(keys::data(id)).await.map_err(unavailable)?;
+        pair.map(|pair| self.host.open(id, &pair.value)).transpose()
+    }
+
+    async fn required_content(&self, id: &str) -> Result<Vec<u8>> {
+        self.content(id).await?.ok_or_else(|| ApiError::not_found("secret or config", id))
+    }
+
+    async fn expand(&self, task: &TaskRecord, id: &str, template: Vec<u8>) -> Result<String> {
+        let (mut secrets, mut configs) = (Labels::new(), Labels::new());
+        let references: Vec<_> = references(&task.spec).collect();
+        for reference in references {
+            let content = String::from_utf8_lossy(&self.required_content(reference.id).await?).into_owned();
+            let by_target = if reference.kind == FileKind::Secret { &mut secrets } else { &mut configs };
+            by_target.extend(reference.file.map(|file| (file.name.clone(), content)));
+        }
+        String::from_utf8(template)
+            .map_err(|error| error.to_string())
+            .and_then(|text| {
+                Context::of(&self.mirror.borrow().state, task).expand_file(&text, &secrets, &configs)
+            })
+            .map_err(|error| ApiError::bad_request(format!("failed to expand the template {id}: {error}")))
+    }
+}
+
+/// The task, and whether the file is a template.
+fn authorise(state: &State, machine: &str, task: &str, id: &str) -> Result<(Box<TaskRecord>, bool)> {
+    let denied = || ApiError::new(403, format!("machine {machine} runs no task {task} that uses {id}"));
+    let is_there = |task: &TaskRecord| {
+        task.machine.as_deref() == Some(machine) && task.is_live() && state.occupies_machine(task)
+    };
+    let task = state.tasks.get(task).filter(|task| is_there(task)).ok_or_else(denied)?;
+    let kind = references(&task.spec).find(|reference| reference.id == id).ok_or_else(denied)?.kind;
+    let templating = state.files(kind).get(id).and_then(|file| file.spec.templating.as_ref());
+    Ok((task.clone(), templating.is_some_and(|driver| !driver.name.is_empty())))
+}

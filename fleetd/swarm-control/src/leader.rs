@@ -1,0 +1,169 @@
+//! The leader's side: runs the orchestrator's passes and writes their plans.
+//!
+//! Each transaction holds only while this process leads and only directly after its previous transaction, so
+//! neither a deposed leader nor a delayed request of this one can change anything.
+
+use std::time::Duration;
+
+use kv_client::{Ownership, Txn, compare, op};
+use swarm_core::{Change, Fleet, Inputs, Orchestrator, State};
+use swarm_store::{OPS_PER_TXN, keys};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+
+use crate::codec::{self, Write};
+use crate::mirror::Mirror;
+use crate::{Control, Reservations, new_id, now};
+
+const BYTES_PER_TXN: usize = 512 << 10;
+const CATCH_UP: Duration = Duration::from_secs(5);
+const RETRY: Duration = Duration::from_millis(500);
+/// Bounds the effect of a step of the wall clock on timers.
+const LONGEST_SLEEP: Duration = Duration::from_secs(60);
+
+/// One term of leading. Call [`Leader::pass`] and [`Leader::wait`] in turn.
+pub struct Leader {
+    control: Control,
+    ownership: Ownership,
+    orchestrator: Orchestrator,
+    mirror: watch::Receiver<Mirror>,
+    /// The revision of the last transaction; none when its outcome is unknown.
+    written: Option<i64>,
+    fleet: Fleet,
+    reserved: Reservations,
+    /// The next pass is not due before this, whatever changes.
+    rest_until: Instant,
+    wake_at: Instant,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum PassError {
+    #[error(transparent)]
+    Store(#[from] kv_client::Error),
+    #[error("the watch of the store is behind")]
+    Behind,
+    #[error("a user's request or another leader came in between")]
+    Conflict,
+}
+
+/// Steps that share a transaction.
+#[derive(Default)]
+struct Batch {
+    writes: Vec<Write>,
+    /// It takes an address, which a user's request might have taken too.
+    allocates: bool,
+    /// It writes what users write too.
+    changes_specs: bool,
+}
+
+impl Leader {
+    /// For the winner of an election. No machine is given up during `patience`.
+    pub fn new(control: Control, ownership: Ownership, patience: Duration) -> Self {
+        Self {
+            mirror: control.mirror.subscribe(),
+            control,
+            ownership,
+            orchestrator: Orchestrator::new((std::time::SystemTime::now() + patience).into()),
+            written: None,
+            fleet: Fleet::default(),
+            reserved: Reservations::new(),
+            rest_until: Instant::now(),
+            wake_at: Instant::now(),
+        }
+    }
+
+    /// Runs a pass if one is due, and returns what tasks hold. A failed pass is logged and repeated later.
+    pub async fn pass(&mut self, fleet: Fleet) -> &Reservations {
+        let is_due = fleet != self.fleet
+            || self.wake_at <= Instant::now()
+            || self.mirror.has_changed().unwrap_or(false);
+        self.fleet = fleet;
+        if is_due && let Err(error) = self.try_pass().await {
+            (self.written, self.wake_at) = (None, Instant::now());
+            self.rest_until = Instant::now() + RETRY / 25;
+            if !matches!(error, PassError::Conflict) {
+                tracing::warn!(%error, "tasks are not reconciled");
+                self.rest_until += RETRY;
+            }
+        }
+        &self.reserved
+    }
+
+    /// Returns when a pass is due. Cancel safe.
+    pub async fn wait(&mut self) {
+        sleep_until(self.rest_until).await;
+        let _ = timeout_at(self.wake_at, self.mirror.changed()).await;
+        self.wake_at = Instant::now();
+    }
+
+    async fn try_pass(&mut self) -> Result<(), PassError> {
+        let control = self.control.clone();
+        // An empty transaction marks the point before which all earlier writes lie.
+        let written = match self.written {
+            Some(revision) => revision,
+            None => self.commit(Batch::default(), &mut 0).await?,
+        };
+        timeout(CATCH_UP, control.catch_up(written)).await.map_err(|_| PassError::Behind)?;
+        let _turn = control.writing.lock().await;
+        let (batches, mut serial) = self.plan();
+        for batch in batches {
+            self.commit(batch, &mut serial).await?;
+        }
+        Ok(())
+    }
+
+    fn plan(&mut self) -> (Vec<Batch>, i64) {
+        let (began, now) = (Instant::now(), now());
+        let mirror = self.mirror.borrow_and_update();
+        let plan =
+            self.orchestrator.plan(&mirror.state, Inputs { now, fleet: &self.fleet, new_id: &mut new_id });
+        let sleep = plan.wake_at.map_or(LONGEST_SLEEP, |time| Duration::from_nanos(time.0.abs_diff(now.0)));
+        self.wake_at = began + sleep.min(LONGEST_SLEEP);
+        // Reports that arrive meanwhile share a pass, and planning takes at most a third of a processor.
+        self.rest_until = began + 3 * began.elapsed();
+        self.reserved = plan.reserved;
+        (batches(&mirror.state, plan.steps), mirror.serial)
+    }
+
+    async fn commit(&mut self, batch: Batch, serial: &mut i64) -> Result<i64, PassError> {
+        let txn = Txn::new()
+            .when([self.ownership.still_ours()])
+            .when(self.written.take().map(|revision| compare::modified_at(keys::PASS, revision)))
+            .when(
+                (batch.allocates || batch.changes_specs).then(|| compare::modified_at(keys::SERIAL, *serial)),
+            )
+            .then(batch.writes.into_iter().map(Write::into_op))
+            .then(batch.changes_specs.then(|| op::put(keys::SERIAL, "")))
+            .then([op::put(keys::PASS, "")]);
+        let response = self.control.client.txn(txn).await?;
+        if !response.succeeded {
+            return Err(PassError::Conflict);
+        }
+        let revision = response.header.unwrap_or_default().revision;
+        if batch.changes_specs {
+            *serial = revision;
+        }
+        Ok(*self.written.insert(revision))
+    }
+}
+
+fn batches(state: &State, steps: Vec<Vec<Change>>) -> Vec<Batch> {
+    let (mut batches, mut batch) = (Vec::new(), Batch::default());
+    for step in steps {
+        let writes: Vec<_> = step.iter().flat_map(codec::writes).collect();
+        let size: usize = batch.writes.iter().chain(&writes).map(Write::size).sum();
+        if !batch.writes.is_empty()
+            && (batch.writes.len() + writes.len() > OPS_PER_TXN || size > BYTES_PER_TXN)
+        {
+            batches.push(std::mem::take(&mut batch));
+        }
+        batch.writes.extend(writes);
+        for change in &step {
+            batch.allocates |=
+                matches!(change, Change::Endpoint(key, _) if !state.endpoints.contains_key(key));
+            batch.changes_specs |= matches!(change, Change::Service(..) | Change::Node(..));
+        }
+    }
+    batches.extend((!batch.writes.is_empty()).then_some(batch));
+    batches
+}

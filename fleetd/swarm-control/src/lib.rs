@@ -1,0 +1,93 @@
+//! A swarm manager. [`Control`] serves Docker's API from a copy of the store in memory, and [`Leader`] writes what
+//! `swarm-core` plans. Membership, certificates and listening sockets belong to the [`Host`].
+
+mod api;
+mod codec;
+mod content;
+mod events;
+mod leader;
+mod membership;
+mod mirror;
+mod transaction;
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use bytes::Bytes;
+pub use leader::Leader;
+use swarm_api::agent::LogSource;
+use swarm_api::{ManagerStatus, NodeRole, Timestamp};
+pub use swarm_core::Fleet;
+pub use swarm_core::admit::Result;
+pub use swarm_core::explain::Explanation;
+pub use swarm_core::placement::{Reservation, Reservations};
+use tokio::sync::{Mutex, watch};
+
+/// The body of a response.
+pub type Body = http_body_util::combinators::BoxBody<Bytes, Infallible>;
+/// What the asynchronous methods of [`Host`] return.
+pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// What the daemon around a manager provides. Machines are named by their machine id.
+pub trait Host: Send + Sync {
+    /// Encrypts the content of the secret or config with this id.
+    fn seal(&self, id: &str, plain: &[u8]) -> Result<Vec<u8>>;
+    /// Decrypts what any manager of this swarm sealed.
+    fn open(&self, id: &str, sealed: &[u8]) -> Result<Vec<u8>>;
+    /// The members of the store. Called for every request about nodes.
+    fn managers(&self) -> BoxFuture<'_, BTreeMap<String, ManagerStatus>>;
+    /// May veto a promotion or demotion.
+    fn before_role_change<'a>(&'a self, machine: &'a str, role: NodeRole) -> BoxFuture<'a, Result<()>>;
+    /// Ends a machine's membership, or vetoes that.
+    fn before_removal<'a>(&'a self, machine: &'a str) -> BoxFuture<'a, Result<()>>;
+    /// Collects the logs of tasks from their machines. The channel closes when the service or task is gone.
+    fn logs(&self, query: &str, tty: bool, tasks: watch::Receiver<Vec<LogSource>>) -> http::Response<Body>;
+}
+
+/// One manager; clones share its state. Calls fail with 503 while the store has no quorum.
+#[derive(Clone)]
+pub struct Control {
+    client: kv_client::Client,
+    host: Arc<dyn Host>,
+    mirror: watch::Sender<mirror::Mirror>,
+    nodes_changed: watch::Sender<()>,
+    events: watch::Sender<events::Log>,
+    /// Writers of one process take turns instead of invalidating each other's transactions.
+    writing: Arc<Mutex<()>>,
+}
+
+impl Control {
+    /// Nothing is served unless [`Control::follow`] runs.
+    pub fn new(client: kv_client::Client, host: Arc<dyn Host>) -> Self {
+        Self {
+            client,
+            host,
+            mirror: watch::Sender::default(),
+            nodes_changed: watch::Sender::default(),
+            events: watch::Sender::default(),
+            writing: Arc::default(),
+        }
+    }
+
+    /// Why the tasks of a service run or do not, given what fleet's units hold.
+    pub async fn why(&self, name: &str, units: &Reservations) -> Result<Explanation> {
+        self.read(|state| swarm_core::explain::explain(state, name, units, now())).await
+    }
+
+    /// What tasks hold on each machine, as last seen.
+    pub fn reserved(&self) -> Reservations {
+        let state = &self.mirror.borrow().state;
+        Reservation::of_tasks(state, state.tasks.values().map(Box::as_ref))
+    }
+}
+
+fn now() -> Timestamp {
+    SystemTime::now().into()
+}
+
+fn new_id() -> String {
+    swarm_api::format_id(rand::random())
+}

@@ -1,0 +1,89 @@
+//! What the daemon reports about the cluster and its members. Nothing here calls back into the [`Host`](crate::Host).
+
+use std::collections::BTreeMap;
+
+use swarm_api::{Availability, Node, NodeRole, NodeSpec, Swarm};
+use swarm_core::{Change, NodeRecord, admit, render};
+use tokio::sync::watch;
+
+use crate::{Control, Result, new_id, now};
+
+impl Control {
+    /// Stores the swarm's settings. The first call creates the ingress network.
+    pub async fn configure(&self, mut swarm: Swarm) -> Result<()> {
+        swarm.join_tokens = None;
+        swarm.spec.ca_config.signing_ca_key.clear();
+        self.write(&mut |state| {
+            let mut changes = match &state.cluster {
+                Some(stored) if *stored == swarm => return Ok(Vec::new()),
+                Some(_) => Vec::new(),
+                None => admit::networks::initial(&swarm, &mut new_id, now())?,
+            };
+            changes.push(Change::Cluster(Some(Box::new(swarm.clone()))));
+            Ok(changes)
+        })
+        .await
+    }
+
+    /// Makes a machine a node, also one that was removed. A node that was registered before stays as it is.
+    pub async fn register_node(
+        &self,
+        machine: &str,
+        role: NodeRole,
+        availability: Availability,
+    ) -> Result<()> {
+        self.write(&mut |state| {
+            if state.nodes.get(machine).is_some_and(|node| !node.provisional) {
+                return Ok(Vec::new());
+            }
+            let spec = NodeSpec { role, availability, ..NodeSpec::default() };
+            let node = NodeRecord { created_at: now(), updated_at: now(), spec, ..NodeRecord::default() };
+            Ok(vec![Change::Node(machine.to_owned(), Some(node)), Change::Removed(machine.to_owned(), false)])
+        })
+        .await
+    }
+
+    /// Sets the role of a node, if there is one, without checks.
+    pub async fn set_role(&self, machine: &str, role: NodeRole) -> Result<()> {
+        self.write(&mut |state| {
+            let node = state.nodes.get(machine).filter(|node| node.spec.role != role);
+            Ok(node
+                .map(|node| with_spec(machine, node, NodeSpec { role, ..node.spec.clone() }))
+                .into_iter()
+                .collect())
+        })
+        .await
+    }
+
+    /// Removes a node without checks.
+    pub async fn forget_node(&self, machine: &str) -> Result<()> {
+        self.write(&mut |state| {
+            Ok(if state.removed.contains(machine) { Vec::new() } else { admit::nodes::removal(machine) })
+        })
+        .await
+    }
+
+    /// The nodes by machine id, without their `ManagerStatus`.
+    pub async fn nodes(&self) -> Result<BTreeMap<String, Node>> {
+        self.read(|state| {
+            Ok(state
+                .nodes
+                .iter()
+                .map(|(machine, node)| (machine.clone(), render::node(state, machine, node)))
+                .collect())
+        })
+        .await
+    }
+
+    /// Signals that [`Control::nodes`] may have changed.
+    pub fn nodes_changed(&self) -> watch::Receiver<()> {
+        self.nodes_changed.subscribe()
+    }
+}
+
+pub(crate) fn with_spec(machine: &str, node: &NodeRecord, spec: NodeSpec) -> Change {
+    Change::Node(
+        machine.to_owned(),
+        Some(NodeRecord { spec, updated_at: now(), provisional: false, ..node.clone() }),
+    )
+}

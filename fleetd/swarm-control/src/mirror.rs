@@ -1,0 +1,54 @@
+//! The manager's copy of the swarm's state, kept up to date by a watch.
+
+use swarm_core::{Change, State};
+use swarm_store::{Batch, Feed, keys};
+
+use crate::{Control, codec, events};
+
+#[derive(Default)]
+pub(crate) struct Mirror {
+    pub(crate) state: State,
+    /// The state contains every write up to this revision; 0 until it is loaded.
+    pub(crate) revision: i64,
+    /// The revision of [`keys::SERIAL`] in this state.
+    pub(crate) serial: i64,
+}
+
+impl Control {
+    /// Keeps the copy of the state up to date. Never returns.
+    pub async fn follow(&self) {
+        let mut feed = Feed::new(self.client.clone(), keys::STATE);
+        loop {
+            let batch = feed.next().await;
+            self.mirror.send_modify(|mirror| self.absorb(mirror, &batch));
+        }
+    }
+
+    fn absorb(&self, mirror: &mut Mirror, batch: &Batch) {
+        if batch.is_snapshot {
+            *mirror = Mirror::default();
+        }
+        for entry in &batch.entries {
+            if keys::SERIAL.strip_prefix(keys::STATE) == Some(&entry.key) {
+                mirror.serial = if entry.value.is_some() { entry.revision } else { 0 };
+            }
+            let Some(change) = codec::change(entry) else { continue };
+            if !batch.is_snapshot
+                && let Some(event) = events::of(&mirror.state, &change)
+            {
+                self.events.send_modify(|log| log.push(event));
+            }
+            if matches!(change, Change::Node(..) | Change::Health(..) | Change::Presence(..)) {
+                self.nodes_changed.send_replace(());
+            }
+            mirror.state.apply(change, entry.revision.unsigned_abs());
+        }
+        mirror.revision = mirror.revision.max(batch.revision);
+    }
+
+    /// Waits until the copy is loaded and contains a write below [`keys::STATE`]. Callers set the deadline.
+    pub(crate) async fn catch_up(&self, revision: i64) {
+        // `self` holds the sender, so the channel cannot close.
+        let _ = self.mirror.subscribe().wait_for(|mirror| mirror.revision >= revision.max(1)).await;
+    }
+}
