@@ -62,6 +62,8 @@ pub struct Cluster {
     pub(crate) dirty: BTreeSet<UnitName>,
     /// Units that found no machine: any change of the cluster may help them.
     pub(crate) unschedulable: BTreeSet<UnitName>,
+    /// What swarm tasks hold on each machine.
+    pub(crate) reserved_by_tasks: BTreeMap<MachineId, Resources>,
     free_slots: Vec<Slot>,
 }
 
@@ -89,7 +91,21 @@ impl Cluster {
         self.by_id.get(id).into_iter().flat_map(|&slot| &self.entry(slot).units)
     }
 
-    /// A machine joined, or says something new of itself.
+    /// What units reserve, on each machine where they reserve anything.
+    pub fn reservations(&self) -> impl Iterator<Item = (&MachineId, Resources)> {
+        let entries = self.slots.iter().flatten().filter(|entry| entry.reserved != Resources::default());
+        entries.map(|entry| (&entry.machine.id, entry.reserved))
+    }
+
+    /// Sets what swarm tasks hold. It keeps further units off a machine, and never moves one away.
+    pub fn set_reserved_by_tasks(&mut self, reserved: BTreeMap<MachineId, Resources>) {
+        if self.reserved_by_tasks != reserved {
+            self.reserved_by_tasks = reserved;
+            self.wake_unschedulable();
+        }
+    }
+
+    /// A machine joined or changed.
     pub fn set_machine(&mut self, machine: Machine) {
         self.wake_unschedulable();
         match self.by_id.get(&machine.id) {

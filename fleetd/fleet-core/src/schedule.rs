@@ -234,6 +234,8 @@ fn lacking(cluster: &Cluster, unit: &UnitSpec, slot: Slot) -> Option<Obstacle> {
         let own =
             cluster.units.get(&unit.name).map(|known| known.spec.placement.resources).unwrap_or_default();
         reserved = reserved.minus(own);
+    } else if let Some(tasks) = cluster.reserved_by_tasks.get(&entry.machine.id) {
+        reserved = reserved.plus(*tasks);
     }
     let wanted = unit.placement.resources;
     let free = capacity.minus(reserved);

@@ -27,6 +27,12 @@ impl Lead {
         self.ownership.fence
     }
 
+    /// The condition for other writes that only the leader may make.
+    #[must_use]
+    pub fn ownership(&self) -> &Ownership {
+        &self.ownership
+    }
+
     /// Returns when the lead is lost.
     pub async fn lost(&self) {
         self.lease.lost().await;

@@ -1,9 +1,12 @@
 //! The scheduler of the cluster, while this machine leads: feeds what changes into the view, writes
-//! the moves that come out.
+//! the moves that come out. Units and swarm tasks are placed in turn by one loop, so that neither takes capacity
+//! that the other has just reserved.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use fleet_registry::{Lead, Registry, RegistryError};
+use swarm_control::{Control, Leader};
 use tokio::time::Instant;
 
 use crate::metrics::Metrics;
@@ -19,13 +22,36 @@ const GATHER: Duration = Duration::from_millis(5);
 /// Where changes never cease, nobody waits longer than this.
 const GATHER_MOST: Duration = Duration::from_millis(500);
 
-/// Leads whenever nobody else does, until it is cancelled.
+/// Schedules units whenever this machine wins the election, until it is cancelled.
 pub async fn run(
     registry: Registry,
     machine: String,
     interval: Duration,
     grace: Duration,
-    metrics: std::sync::Arc<Metrics>,
+    metrics: Arc<Metrics>,
+) {
+    campaign(registry, machine, interval, grace, metrics, None).await;
+}
+
+/// As [`run`], and reconciles the swarm's tasks too.
+pub async fn run_with_swarm(
+    registry: Registry,
+    machine: String,
+    interval: Duration,
+    grace: Duration,
+    metrics: Arc<Metrics>,
+    control: Control,
+) {
+    campaign(registry, machine, interval, grace, metrics, Some(control)).await;
+}
+
+async fn campaign(
+    registry: Registry,
+    machine: String,
+    interval: Duration,
+    grace: Duration,
+    metrics: Arc<Metrics>,
+    control: Option<Control>,
 ) {
     // After an outage of the store, machines may not have come back yet: that is no reason to move
     // their units. An outage that costs a machine its lease costs the shorter lead first, or the wait
@@ -36,7 +62,10 @@ pub async fn run(
             Ok(lead) => {
                 tracing::info!(machine = %machine, fence = lead.fence(), "scheduler leads");
                 metrics.leads();
-                let ended = govern(&registry, &lead, interval, troubled + grace, &metrics).await;
+                let patience = grace.saturating_sub(troubled.elapsed());
+                let swarm =
+                    control.clone().map(|control| Leader::new(control, lead.ownership().clone(), patience));
+                let ended = govern(&registry, &lead, interval, troubled + grace, &metrics, swarm).await;
                 troubled = Instant::now();
                 metrics.leads_no_more();
                 if let Err(error) = ended {
@@ -63,12 +92,16 @@ async fn govern(
     interval: Duration,
     patient_until: Instant,
     metrics: &Metrics,
+    mut swarm: Option<Leader>,
 ) -> Result<(), RegistryError> {
     let snapshot = registry.snapshot().await?;
     let mut watch = registry.watch_all(snapshot.revision).await?.without_states();
     let mut view = View::new(snapshot);
     loop {
-        let waits = !view.absent_machines().is_empty() && Instant::now() < patient_until;
+        if let Some(swarm) = &mut swarm {
+            view.set_reserved_by_tasks(swarm.pass(view.for_swarm()).await);
+        }
+        let waits = Instant::now() < patient_until && !view.absent_machines().is_empty();
         if !waits {
             let began = Instant::now();
             let moves = view.moves();
@@ -91,6 +124,14 @@ async fn govern(
                 }
             }
             () = tokio::time::sleep_until(again) => {}
+            () = tasks_are_due(swarm.as_mut()) => {}
         }
+    }
+}
+
+async fn tasks_are_due(swarm: Option<&mut Leader>) {
+    match swarm {
+        Some(swarm) => swarm.wait().await,
+        None => std::future::pending().await,
     }
 }

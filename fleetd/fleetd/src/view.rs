@@ -6,8 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use fleet_core::{Action, Cluster, Machine, MachineId, UnitSpec, reconcile};
 use fleet_registry::{Assignment, Change, MachineRecord, Move, Snapshot, StoredUnit, override_metadata};
 use fleet_unit::{Placement, Resources, TargetState, UnitName};
+use swarm_control::{Fleet, Reservation, Reservations};
 
-/// A cluster as last heard of.
+const NANOS_PER_MILLI: u64 = 1_000_000;
+
+/// A cluster as last seen.
 #[derive(Debug, Default)]
 pub(crate) struct View {
     pub(crate) cluster: Cluster,
@@ -42,6 +45,21 @@ impl View {
     pub(crate) fn absent_machines(&self) -> BTreeSet<&str> {
         let named = self.assigned.values().map(|(machine, _)| machine.as_str());
         named.filter(|machine| !self.records.contains_key(*machine)).collect()
+    }
+
+    /// What the placement of swarm tasks must know about units and machines.
+    pub(crate) fn for_swarm(&self) -> Fleet {
+        let reserved = self.cluster.reservations().map(|(id, Resources { memory, milli_cpus })| {
+            (id.0.clone(), Reservation { memory, nano_cpus: milli_cpus.saturating_mul(NANOS_PER_MILLI) })
+        });
+        Fleet { reserved: reserved.collect(), draining: self.draining.clone() }
+    }
+
+    pub(crate) fn set_reserved_by_tasks(&mut self, reserved: &Reservations) {
+        let reserved = reserved.iter().map(|(id, &Reservation { memory, nano_cpus })| {
+            (MachineId(id.clone()), Resources { memory, milli_cpus: nano_cpus.div_ceil(NANOS_PER_MILLI) })
+        });
+        self.cluster.set_reserved_by_tasks(reserved.collect());
     }
 
     pub(crate) fn apply(&mut self, change: Change) {
