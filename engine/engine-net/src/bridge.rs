@@ -87,7 +87,7 @@ pub fn enable_forwarding6() -> Result<(), NetError> {
     set_sysctl("/proc/sys/net/ipv6/conf/all/forwarding", "1")
 }
 
-fn set_sysctl(path: &str, value: &str) -> Result<(), NetError> {
+pub(crate) fn set_sysctl(path: &str, value: &str) -> Result<(), NetError> {
     // Only what differs is written: /proc/sys may be read-only and right.
     if std::fs::read_to_string(path).is_ok_and(|current| current.trim() == value) {
         return Ok(());

@@ -10,9 +10,10 @@
 //! Firewall::new().set_networks(networks)                one nft table a family, replaced atomically
 //! firewall.change(&closed, &opened)                     published ports and links, one by one
 //! conntrack::forget(ipv6, is_stale)                     connections that would keep an old translation
-//! Monitor::new()?.changed().await; firewall.heal()      puts it back after somebody's flush
-//! Ports::new().reserve(protocol, ips, range)            holds the host port so nobody else takes it
-//! ports.relay(protocol, ip, port, target)               serves whom the firewall cannot redirect
+//! Monitor::new()?.changed().await; firewall.heal()      restores it after a flush from outside
+//! Ports::new().reserve(protocol, ips, range)            holds the host port against other programs
+//! ports.relay(protocol, ip, port, target)               serves clients that the firewall cannot redirect
+//! Overlay::create(path, settings)?.update(&topology)    a network across machines, with its load balancer
 //! DnsServer::start(&ns, Arc<dyn Names>)                 127.0.0.11:53 inside the namespace
 //! files::{hosts, hostname, Resolver}                    contents of the three files
 //! ```
@@ -33,6 +34,7 @@ pub mod model;
 mod netlink;
 mod netns;
 mod nft;
+pub mod overlay;
 mod ports;
 mod relay;
 mod route;

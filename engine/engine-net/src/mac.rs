@@ -14,6 +14,11 @@ pub fn address_by_mac(subnet: Subnet, mac: &str) -> Option<IpAddr> {
     subnet.nth(number).filter(|_| subnet.is_ipv6() && subnet.prefix() <= 80)
 }
 
+/// [`mac_of`] as the kernel takes it.
+pub(crate) fn mac_bytes(address: impl Into<IpAddr>) -> [u8; 6] {
+    parse_mac(&mac_of(address)).unwrap_or_default()
+}
+
 pub(crate) fn parse_mac(text: &str) -> Option<[u8; 6]> {
     let mut mac = [0; 6];
     let mut parts = text.split([':', '-']);

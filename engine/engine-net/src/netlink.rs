@@ -13,6 +13,7 @@ const REQUEST: u16 = 0x1;
 const ACK: u16 = 0x4;
 pub(crate) const CREATE: u16 = 0x400;
 pub(crate) const EXCLUSIVE: u16 = 0x200;
+pub(crate) const REPLACE: u16 = 0x100;
 pub(crate) const DUMP: u16 = 0x300;
 pub(crate) const APPEND: u16 = 0x800;
 const ERROR: u16 = 2;
@@ -131,7 +132,9 @@ impl Socket {
         // Refusals come without a copy of what was sent.
         set_option(&fd, 270, 10, &1i32)?;
         let bytes: i32 = 4 << 20;
-        let _ = set_option(&fd, libc::SOL_SOCKET, libc::SO_SNDBUF, &bytes);
+        // A transaction must fit into one send, whatever the host's limit for buffers is.
+        let _ = set_option(&fd, libc::SOL_SOCKET, libc::SO_SNDBUFFORCE, &bytes)
+            .or_else(|_| set_option(&fd, libc::SOL_SOCKET, libc::SO_SNDBUF, &bytes));
         let _ = set_option(&fd, libc::SOL_SOCKET, libc::SO_RCVBUF, &bytes);
         Ok(Self { fd, sequence: 1 })
     }

@@ -10,7 +10,7 @@ use std::ffi::CString;
 use std::fs::File;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, TcpListener, UdpSocket};
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -29,6 +29,15 @@ pub struct Netns {
     file: File,
     /// A route socket that lives in the namespace.
     inside: Mutex<Socket>,
+}
+
+/// The outer end of a container's interface.
+#[derive(Clone, Copy)]
+pub(crate) struct BridgePort {
+    /// The index of the bridge.
+    pub(crate) bridge: u32,
+    pub(crate) mtu: u32,
+    pub(crate) hairpin: bool,
 }
 
 impl Netns {
@@ -96,17 +105,29 @@ impl Netns {
         let mut host = route::open()?;
         let bridge = route::index_of_name(&network.bridge)
             .ok_or_else(|| NetError::NoBridge(network.bridge.clone()))?;
+        let port = BridgePort { bridge, mtu: network.mtu, hairpin: bridged_packets_are_filtered(false) };
+        self.plug_into(&mut host, port, endpoint, routes)
+    }
+
+    /// Connects to a bridge in the namespace of the socket `host`.
+    pub(crate) fn plug_into(
+        &self,
+        host: &mut Socket,
+        port: BridgePort,
+        endpoint: &Endpoint,
+        routes: DefaultRoutes,
+    ) -> Result<(), NetError> {
         let mac = parse_mac(&endpoint.mac).ok_or_else(|| NetError::BadMac(endpoint.mac.clone()))?;
         let veth = route::Veth {
             name: &endpoint.host_interface,
-            bridge,
+            bridge: port.bridge,
             peer: &endpoint.interface,
             peer_mac: mac,
             peer_namespace: self.file.as_fd(),
-            mtu: network.mtu,
+            mtu: port.mtu,
         };
         let mut batch = vec![route::add_veth(&veth)];
-        if bridged_packets_are_filtered(false) {
+        if port.hairpin {
             batch.push(route::set_hairpin(&endpoint.host_interface));
         }
         host.batch(&mut batch)?;
@@ -145,17 +166,12 @@ impl Netns {
         if wanted.is_empty() {
             return Ok(());
         }
-        let set = || {
-            for (key, value) in &wanted {
+        self.enter(|| {
+            wanted.iter().try_for_each(|(key, value)| {
                 let path = format!("/proc/sys/{key}");
-                if let Err(source) = std::fs::write(&path, value) {
-                    return Ok(Err(NetError::Sysctl { path, source }));
-                }
-            }
-            Ok(Ok(()))
-        };
-        let at = |source| NetError::Namespace { path: self.path.clone(), source };
-        inside(&self.file, set).map_err(at)?
+                std::fs::write(&path, value).map_err(|source| NetError::Sysctl { path, source })
+            })
+        })
     }
 
     /// Takes the interface of a network away. Takes the kernel some 30 ms: only
@@ -213,7 +229,17 @@ impl Netns {
         inside(&self.file, work)
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Socket> {
+    /// [`Netns::run`] for this crate's own operations.
+    pub(crate) fn enter(&self, work: impl FnOnce() -> Result<(), NetError> + Send) -> Result<(), NetError> {
+        self.run(|| Ok(work())).map_err(|source| NetError::Namespace { path: self.path.clone(), source })?
+    }
+
+    pub(crate) fn descriptor(&self) -> BorrowedFd<'_> {
+        self.file.as_fd()
+    }
+
+    /// The route socket inside.
+    pub(crate) fn lock(&self) -> std::sync::MutexGuard<'_, Socket> {
         self.inside.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 }

@@ -8,11 +8,11 @@ use crate::netlink::{CREATE, DUMP, EXCLUSIVE, Message, NetlinkError, Socket, att
 
 const IFF_UP: u32 = 1;
 const VETH_INFO_PEER: u16 = 1;
-const IFLA_INFO_KIND: u16 = 1;
-const IFLA_INFO_DATA: u16 = 2;
+pub(crate) const IFLA_INFO_KIND: u16 = 1;
+pub(crate) const IFLA_INFO_DATA: u16 = 2;
 
 /// `struct ifinfomsg`
-fn link_header(index: u32, up: bool) -> [u8; 16] {
+pub(crate) fn link_header(index: u32, up: bool) -> [u8; 16] {
     let mut header = [0; 16];
     header[4..8].copy_from_slice(&index.to_ne_bytes());
     if up {
@@ -77,14 +77,18 @@ pub(crate) fn add_veth(veth: &Veth<'_>) -> Message {
 /// Lets a frame go back out of the port it came in by. Where the kernel filters
 /// bridged packets, a container reaches its own published port only so.
 pub(crate) fn set_hairpin(name: &str) -> Message {
+    const MODE: u16 = 4;
+    set_port_option(name, MODE, true, format!("set the bridge port {name} to hairpin mode"))
+}
+
+/// Turns an `IFLA_BRPORT_*` option on or off.
+pub(crate) fn set_port_option(name: &str, option: u16, on: bool, purpose: String) -> Message {
     const SLAVE_KIND: u16 = 4;
     const SLAVE_DATA: u16 = 5;
-    const MODE: u16 = 4;
-    let purpose = format!("set the bridge port {name} to hairpin mode");
     let mut message = Message::new(libc::RTM_NEWLINK, 0, &link_header(0, false), purpose);
     message.text(libc::IFLA_IFNAME, name).nest(libc::IFLA_LINKINFO, |info| {
         info.attribute(SLAVE_KIND, b"bridge").nest(SLAVE_DATA, |data| {
-            data.attribute(MODE, &[1]);
+            data.attribute(option, &[u8::from(on)]);
         });
     });
     message
@@ -127,9 +131,17 @@ pub(crate) fn add_address(index: u32, address: IpAddr, prefix: u8) -> Message {
     let mut message = Message::new(libc::RTM_NEWADDR, CREATE | EXCLUSIVE, &header, purpose);
     let own = bytes(address);
     message.attribute(libc::IFA_LOCAL, &own).attribute(libc::IFA_ADDRESS, &own);
-    if address.is_ipv4() {
+    if address.is_ipv4() && prefix < 32 {
         message.attribute(libc::IFA_BROADCAST, &bytes(crate::Subnet::new(address, prefix).last()));
     }
+    message
+}
+
+pub(crate) fn delete_address(index: u32, address: IpAddr, prefix: u8) -> Message {
+    let header = [[family(address), prefix, 0, 0], index.to_ne_bytes()].concat();
+    let mut message =
+        Message::new(libc::RTM_DELADDR, 0, &header, format!("delete address {address}/{prefix}"));
+    message.attribute(libc::IFA_LOCAL, &bytes(address));
     message
 }
 
@@ -206,7 +218,7 @@ pub(crate) fn routed_subnets(socket: &mut Socket) -> Result<Vec<crate::Subnet>, 
     Ok(found)
 }
 
-/// Is this the refusal of something that is there already?
+/// Ignores the error that something exists already.
 pub(crate) fn unless_there(result: Result<(), NetlinkError>) -> Result<(), NetlinkError> {
     match result {
         Err(error) if error.errno() == Some(libc::EEXIST) => Ok(()),

@@ -9,8 +9,11 @@ const INTERNET: u16 = 1;
 const HEADER: usize = 12;
 /// Answers are trusted this long, seconds; Docker's figure.
 const TTL: u32 = 600;
-/// What an answer may be long without the client having said so.
-const LONGEST: usize = 512;
+/// The longest answer over UDP that every client accepts.
+const LONGEST_DATAGRAM: usize = 512;
+const LONGEST_STREAM: usize = 65_535;
+/// The flag that makes a client repeat its query over TCP.
+const TRUNCATED: u8 = 2;
 
 /// A query's only question.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,11 +85,19 @@ pub(super) fn reverse_address(name: &str) -> Option<IpAddr> {
 }
 
 /// An answer with these records' contents, all of the question's kind; as many as it may hold.
-pub(super) fn respond(query: &[u8], question: &Question, code: Code, records: &[Vec<u8>]) -> Vec<u8> {
+pub(super) fn respond(
+    query: &[u8],
+    question: &Question,
+    code: Code,
+    records: &[Vec<u8>],
+    tcp: bool,
+) -> Vec<u8> {
     let each = HEADER + records.first().map_or(0, Vec::len);
-    let records = &records[..records.len().min((LONGEST - question.end) / each)];
+    let room = (if tcp { LONGEST_STREAM } else { LONGEST_DATAGRAM } - question.end) / each;
+    let truncated = if records.len() > room { TRUNCATED } else { 0 };
+    let records = &records[..records.len().min(room)];
     let mut out = query[..question.end].to_vec();
-    out[2] = 0x80 | (query[2] & 1);
+    out[2] = 0x80 | truncated | (query[2] & 1);
     out[3] = 0x80 | code as u8;
     out[6..8].copy_from_slice(&(records.len() as u16).to_be_bytes());
     out[8..12].fill(0);
@@ -166,10 +177,19 @@ mod tests {
     }
 
     #[test]
+    fn a_long_answer_is_truncated_over_udp_and_whole_over_tcp() {
+        let query = query("tasks.web", A);
+        let records: Vec<_> = (0..100).map(|last| vec![10, 0, 0, last]).collect();
+        let answer = |tcp| respond(&query, &parse(&query).unwrap(), Code::Ok, &records, tcp);
+        assert_eq!((answer(false)[2] & TRUNCATED, answer(false)[7]), (TRUNCATED, 30));
+        assert_eq!((answer(true)[2] & TRUNCATED, answer(true)[7]), (0, 100));
+    }
+
+    #[test]
     fn an_answer_keeps_id_and_question() {
         let query = query("db", A);
         let question = parse(&query).unwrap();
-        let answer = respond(&query, &question, Code::Ok, &[vec![10, 0, 0, 2]]);
+        let answer = respond(&query, &question, Code::Ok, &[vec![10, 0, 0, 2]], false);
         assert_eq!(answer[..4], [0x12, 0x34, 0x81, 0x80]);
         assert_eq!(answer[12..question.end], query[12..question.end]);
         assert!(answer.ends_with(&[0, 4, 10, 0, 0, 2]));

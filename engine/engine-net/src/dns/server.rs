@@ -1,4 +1,4 @@
-//! One resolver: two sockets in a container's namespace, and whom to ask.
+//! One resolver: two sockets in a container's namespace, and its upstream servers.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -15,7 +15,7 @@ use crate::netns::Netns;
 
 const ADDRESS: (Ipv4Addr, u16) = (Ipv4Addr::new(127, 0, 0, 11), 53);
 /// How long an upstream server has.
-const PATIENCE: Duration = Duration::from_secs(4);
+const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(4);
 /// Questions of one container in work at once.
 const AT_ONCE: usize = 256;
 /// An idle TCP client is sent away after this.
@@ -36,7 +36,7 @@ pub trait Names: Send + Sync + 'static {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reverse {
     Name(String),
-    /// In one of our networks, but nobody's.
+    /// In one of our networks, but unused.
     Nobody,
     /// Not ours: ask elsewhere.
     Foreign,
@@ -83,18 +83,18 @@ async fn serve_udp(socket: Arc<UdpSocket>, resolver: Arc<Resolver>) {
         let Ok((length, client)) = socket.recv_from(&mut buffer).await else { continue };
         let query = buffer[..length].to_vec();
         // What is known here is answered here; only waiting costs a task.
-        match resolver.answer_locally(&query) {
+        match resolver.answer_locally(&query, false) {
             Local::Answer(answer) => drop(socket.send_to(&answer, client).await),
             Local::Ignore => {}
-            Local::AskElsewhere(question) => {
+            Local::Forward(question) => {
                 if work.len() >= AT_ONCE {
-                    let answer = message::respond(&query, &question, Code::ServerFailure, &[]);
+                    let answer = message::respond(&query, &question, Code::ServerFailure, &[], false);
                     let _ = socket.send_to(&answer, client).await;
                     continue;
                 }
                 let (socket, resolver) = (socket.clone(), resolver.clone());
                 work.spawn(async move {
-                    let answer = resolver.ask_elsewhere(&query, &question, false).await;
+                    let answer = resolver.forward(&query, &question, false).await;
                     let _ = socket.send_to(&answer, client).await;
                 });
             }
@@ -122,10 +122,10 @@ async fn serve_client(mut client: TcpStream, resolver: &Resolver) -> io::Result<
         let length = tokio::time::timeout(TCP_IDLE, client.read_u16()).await??;
         let mut query = vec![0; usize::from(length)];
         tokio::time::timeout(TCP_IDLE, client.read_exact(&mut query)).await??;
-        let answer = match resolver.answer_locally(&query) {
+        let answer = match resolver.answer_locally(&query, true) {
             Local::Answer(answer) => answer,
             Local::Ignore => return Ok(()),
-            Local::AskElsewhere(question) => resolver.ask_elsewhere(&query, &question, true).await,
+            Local::Forward(question) => resolver.forward(&query, &question, true).await,
         };
         let mut out = (answer.len() as u16).to_be_bytes().to_vec();
         out.extend(answer);
@@ -135,21 +135,21 @@ async fn serve_client(mut client: TcpStream, resolver: &Resolver) -> io::Result<
 
 enum Local {
     Answer(Vec<u8>),
-    AskElsewhere(Question),
+    Forward(Question),
     Ignore,
 }
 
 impl Resolver {
-    fn answer_locally(&self, query: &[u8]) -> Local {
+    fn answer_locally(&self, query: &[u8], tcp: bool) -> Local {
         let Some(question) = message::parse(query) else {
             return message::refuse(query).map_or(Local::Ignore, Local::Answer);
         };
         let answer =
-            |code, records: &[Vec<u8>]| Local::Answer(message::respond(query, &question, code, records));
+            |code, records: &[Vec<u8>]| Local::Answer(message::respond(query, &question, code, records, tcp));
         match question.kind {
             A | AAAA => {
                 let Some(addresses) = self.names.addresses(&question.name) else {
-                    return Local::AskElsewhere(question);
+                    return Local::Forward(question);
                 };
                 // A name without an address of the wanted family exists all the same.
                 let wanted = addresses.into_iter().filter(|a| a.is_ipv4() == (question.kind == A));
@@ -160,28 +160,28 @@ impl Resolver {
                 match message::reverse_address(&question.name).map(|address| self.names.name_of(address)) {
                     Some(Reverse::Name(name)) => answer(Code::Ok, &[message::encode_name(&name)]),
                     Some(Reverse::Nobody) => answer(Code::NoSuchName, &[]),
-                    Some(Reverse::Foreign) | None => Local::AskElsewhere(question),
+                    Some(Reverse::Foreign) | None => Local::Forward(question),
                 }
             }
             _ => match self.names.addresses(&question.name) {
                 Some(_) => answer(Code::Ok, &[]),
-                None => Local::AskElsewhere(question),
+                None => Local::Forward(question),
             },
         }
     }
 
-    async fn ask_elsewhere(&self, query: &[u8], question: &Question, tcp: bool) -> Vec<u8> {
+    async fn forward(&self, query: &[u8], question: &Question, tcp: bool) -> Vec<u8> {
         let upstreams = self.names.upstreams();
-        let none_left = || message::respond(query, question, Code::ServerFailure, &[]);
+        let none_left = || message::respond(query, question, Code::ServerFailure, &[], tcp);
         if upstreams.is_empty() {
             return none_left();
         }
         let Ok(_slot) = self.slots.acquire().await else { return none_left() };
         for upstream in upstreams {
             let server = SocketAddr::new(upstream, 53);
-            let asked =
-                async { if tcp { ask_tcp(server, query).await } else { ask_udp(server, query).await } };
-            if let Ok(Ok(answer)) = tokio::time::timeout(PATIENCE, asked).await {
+            let exchange =
+                async { if tcp { query_tcp(server, query).await } else { query_udp(server, query).await } };
+            if let Ok(Ok(answer)) = tokio::time::timeout(UPSTREAM_TIMEOUT, exchange).await {
                 return answer;
             }
         }
@@ -190,7 +190,7 @@ impl Resolver {
 }
 
 /// A socket for each question, so that its port is as hard to guess as its id.
-async fn ask_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
+async fn query_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     let any = if server.is_ipv4() {
         IpAddr::V4(Ipv4Addr::UNSPECIFIED)
     } else {
@@ -209,7 +209,7 @@ async fn ask_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     }
 }
 
-async fn ask_tcp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
+async fn query_tcp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(server).await?;
     let mut out = (query.len() as u16).to_be_bytes().to_vec();
     out.extend_from_slice(query);
@@ -255,7 +255,7 @@ mod tests {
         let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (udp_at, tcp_at) = (udp.local_addr().unwrap(), tcp.local_addr().unwrap());
         let server = DnsServer::serve(udp, tcp, Arc::new(Fixed)).unwrap();
-        let ask = async |name: &str, kind| ask_udp(udp_at, &message::query(name, kind)).await.unwrap();
+        let ask = async |name: &str, kind| query_udp(udp_at, &message::query(name, kind)).await.unwrap();
         assert!(ask("WEB", A).await.ends_with(&[0, 4, 10, 0, 0, 3]));
         assert!(
             ask("web", AAAA).await.ends_with(&[0, 16, 0xfd, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2])
@@ -265,7 +265,7 @@ mod tests {
         assert_eq!(ask("elsewhere.example", A).await[3] & 15, Code::ServerFailure as u8);
         assert!(ask("2.0.0.10.in-addr.arpa", PTR).await.ends_with(b"\x03web\x03net\0"));
         assert_eq!(ask("9.0.0.10.in-addr.arpa", PTR).await[3] & 15, Code::NoSuchName as u8);
-        let answer = ask_tcp(tcp_at, &message::query("web", A)).await.unwrap();
+        let answer = query_tcp(tcp_at, &message::query("web", A)).await.unwrap();
         assert!(answer.ends_with(&[0, 4, 10, 0, 0, 3]));
         assert!(server.is_serving());
     }

@@ -1,5 +1,7 @@
 //! The kernel's rule expressions: load something, compare it, act.
 
+use std::net::Ipv4Addr;
+
 use super::published::Set;
 use super::rules::Family;
 use crate::Subnet;
@@ -30,6 +32,16 @@ pub(super) enum Expression {
     RedirectBy(Set),
     /// A container with published ports called one of them.
     CallsItself,
+    /// The address is a member of the named set.
+    SourceInSet(&'static str),
+    DestinationInSet(&'static str),
+    /// To each address of a map with the keys `0..count` in turn, and to another port if one is given.
+    RoundRobin {
+        map: String,
+        count: u32,
+        port: Option<u16>,
+    },
+    RedirectTo(Ipv4Addr, Option<u16>),
     Masquerade,
     Accept,
     Drop,
@@ -94,7 +106,21 @@ impl Expression {
             CallsItself => {
                 let words = load_end(list, family, End::Source, WORDS);
                 load_end(list, family, End::Destination, WORDS + words);
-                look_up(list, Set::Callers, None);
+                look_up(list, Set::Callers.name(), None);
+            }
+            SourceInSet(set) => address_in_set(list, family, End::Source, set),
+            DestinationInSet(set) => address_in_set(list, family, End::Destination, set),
+            RoundRobin { map, count, port } => {
+                // Register, modulus, kind: incremental.
+                expression(list, "numgen", |data| {
+                    data.big(1, WORDS).big(2, *count).big(3, 0);
+                });
+                look_up(list, map, Some(WORDS));
+                redirect_to_loaded(list, *port);
+            }
+            RedirectTo(address, port) => {
+                constant(list, FIRST, &address.octets());
+                redirect_to_loaded(list, *port);
             }
             Masquerade => expression(list, "masq", |_| {}),
             Accept => verdict(list, 1, None),
@@ -199,9 +225,9 @@ fn conntrack(list: &mut Message, key: u32, bits: u32) {
 }
 
 /// Looks up what lies in the words, and puts the value there. The rule ends if nothing is found.
-fn look_up(list: &mut Message, set: Set, value: Option<u32>) {
+fn look_up(list: &mut Message, set: &str, value: Option<u32>) {
     expression(list, "lookup", |data| {
-        data.text(1, set.name()).big(2, WORDS);
+        data.text(1, set).big(2, WORDS);
         if let Some(register) = value {
             data.big(3, register);
         }
@@ -216,11 +242,38 @@ fn redirect(list: &mut Message, family: Family, map: Set) {
     }
     meta(list, META_PROTOCOL, word);
     load(list, word + 1, TRANSPORT_HEADER, 2, 2);
-    look_up(list, map, Some(WORDS));
+    look_up(list, map.name(), Some(WORDS));
     let (_, length) = place_of(family, End::Destination);
     expression(list, "nat", |data| {
         // Kind: destination; family; address and port registers.
         data.big(1, 1).big(2, u32::from(family.number())).big(3, WORDS).big(5, WORDS + length / 4);
+    });
+}
+
+fn address_in_set(list: &mut Message, family: Family, end: End, set: &str) {
+    load_end(list, family, end, WORDS);
+    look_up(list, set, None);
+}
+
+fn constant(list: &mut Message, register: u32, value: &[u8]) {
+    expression(list, "immediate", |data| {
+        data.big(1, register).nest(2, |inner| {
+            inner.attribute(VALUE, value);
+        });
+    });
+}
+
+/// Destination NAT to the IPv4 address in the first register.
+fn redirect_to_loaded(list: &mut Message, port: Option<u16>) {
+    const SECOND: u32 = 2;
+    if let Some(port) = port {
+        constant(list, SECOND, &port.to_be_bytes());
+    }
+    expression(list, "nat", |data| {
+        data.big(1, 1).big(2, u32::from(Family::Ip.number())).big(3, FIRST);
+        if port.is_some() {
+            data.big(5, SECOND);
+        }
     });
 }
 

@@ -6,6 +6,7 @@
 //! element of a map: what it costs does not depend on how many others there are.
 //! The chain `DOCKER-USER` is made once and never emptied: it is the users'.
 
+pub(crate) mod balancer;
 mod expression;
 mod monitor;
 mod published;
@@ -16,6 +17,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Mutex;
 
+use crate::Subnet;
 use crate::error::NetError;
 use crate::model::{Link, Network};
 pub use engine_types::network::Openings;
@@ -47,6 +49,8 @@ struct Wanted {
     networks: Vec<Network>,
     links: BTreeSet<Link>,
     published: Published,
+    /// See [`Firewall::set_shadowed`].
+    shadowed: Option<(String, Subnet)>,
     /// The rules in the kernel; `None` until networks were set.
     applied: Option<Vec<Chain>>,
 }
@@ -84,13 +88,24 @@ impl Firewall {
         wanted.refresh(&gone, &new)
     }
 
+    /// Names a bridge behind which a subnet is also in use, as that of the ingress network is. Clients from that
+    /// subnet are masqueraded, or replies would never reach them.
+    pub fn set_shadowed(&self, shadowed: Option<(String, Subnet)>) -> Result<(), NetError> {
+        let mut wanted = self.lock();
+        wanted.shadowed = shadowed;
+        if wanted.applied.is_none() {
+            return Ok(());
+        }
+        wanted.refresh(&Published::default(), &Published::default())
+    }
+
     /// Where a UDP port of the host leads, if it is published.
     #[must_use]
     pub fn leads(&self, called: SocketAddr) -> Option<SocketAddr> {
         self.lock().published.leads(called)
     }
 
-    /// Are all our rules still there? Somebody may have flushed them.
+    /// Are all our rules still there? Another program may have flushed them.
     pub fn intact(&self) -> Result<bool, NetError> {
         let wanted = self.lock();
         let Some(chains) = wanted.applied.as_ref() else { return Ok(true) };
@@ -128,7 +143,10 @@ impl Wanted {
             publishes: self.published.was_used(),
             sees_bridged: (bridged_packets_are_filtered(false), bridged_packets_are_filtered(true)),
         };
-        let chains = rules::chains(&self.networks, &self.links, now);
+        let mut chains = rules::chains(&self.networks, &self.links, now);
+        if let Some((bridge, subnet)) = &self.shadowed {
+            rules::masquerade_clients(&mut chains, bridge, *subnet);
+        }
         if self.applied.as_ref() == Some(&chains) {
             match transaction::exchange(gone, new) {
                 // The maps or their contents were changed from outside.

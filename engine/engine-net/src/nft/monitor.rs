@@ -1,4 +1,4 @@
-//! Tells when somebody changed the kernel's firewall.
+//! Reports changes of the kernel's firewall.
 #![allow(unsafe_code, reason = "tokio asks for a promise about the descriptor")]
 
 use std::io;

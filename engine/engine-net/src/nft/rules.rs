@@ -58,12 +58,12 @@ pub(super) struct Hook {
     pub(super) priority: i32,
 }
 
-const PREROUTING: u32 = 0;
-const FORWARD: u32 = 2;
+pub(super) const PREROUTING: u32 = 0;
+pub(super) const FORWARD: u32 = 2;
 const OUTPUT: u32 = 3;
-const POSTROUTING: u32 = 4;
+pub(super) const POSTROUTING: u32 = 4;
 
-fn hook(kind: &'static str, number: u32, priority: i32) -> Option<Hook> {
+pub(super) fn hook(kind: &'static str, number: u32, priority: i32) -> Option<Hook> {
     Some(Hook { kind, number, priority })
 }
 
@@ -87,6 +87,18 @@ pub(super) fn chains(networks: &[Network], links: &BTreeSet<Link>, now: Circumst
         rules: between_containers(networks, links),
     });
     all
+}
+
+/// Hides the clients from an IPv4 subnet that reach published ports behind a bridge.
+pub(super) fn masquerade_clients(chains: &mut [Chain], bridge: &str, clients: Subnet) {
+    for chain in chains.iter_mut().filter(|chain| (chain.family, chain.name) == (Family::Ip, "postrouting")) {
+        chain.rules.push(vec![
+            Redirected,
+            SourceIn(clients, true),
+            OutputIs(bridge.into(), true),
+            Masquerade,
+        ]);
+    }
 }
 
 /// The chains for packets that this host routes, of one family; without rules if no network has it.

@@ -3,6 +3,8 @@
 //! Table and chains are made if missing, our chains emptied and filled again:
 //! to every packet the change is one moment, and the users' chain stays.
 
+use std::borrow::Borrow;
+
 use super::published::{Element, Published, SETS, Set};
 use super::rules::{Chain, Family};
 use super::{TABLE, USER_CHAIN};
@@ -17,7 +19,9 @@ const NEW_RULE: u16 = SUBSYSTEM | 6;
 const GET_RULE: u16 = SUBSYSTEM | 7;
 const DELETE_RULE: u16 = SUBSYSTEM | 8;
 const NEW_SET: u16 = SUBSYSTEM | 9;
-const NEW_ELEMENTS: u16 = SUBSYSTEM | 12;
+const GET_SET: u16 = SUBSYSTEM | 10;
+const DELETE_SET: u16 = SUBSYSTEM | 11;
+pub(super) const NEW_ELEMENTS: u16 = SUBSYSTEM | 12;
 const DELETE_ELEMENTS: u16 = SUBSYSTEM | 14;
 const BEGIN: u16 = 0x10;
 const END: u16 = 0x11;
@@ -59,7 +63,7 @@ pub(super) fn replace(chains: &[Chain], published: &Published) -> Result<(), Net
     let needs_bridge = needs(Family::Bridge);
     let with_bridge = [families.as_slice(), &[Family::Bridge]].concat();
     match send(chains, published, &with_bridge) {
-        // Without icc=off nobody needs the bridge family, which a kernel may lack.
+        // Only icc=off needs the bridge family, which a kernel may lack.
         Err(error) if !needs_bridge && is_missing(&error) => send(chains, published, &families),
         other => other,
     }
@@ -67,18 +71,13 @@ pub(super) fn replace(chains: &[Chain], published: &Published) -> Result<(), Net
 
 /// Takes elements out of the maps and puts others in.
 pub(super) fn exchange(gone: &Published, new: &Published) -> Result<(), NetError> {
-    let mut batch = vec![mark(BEGIN)];
+    let mut batch = Vec::new();
     for (kind, published) in [(DELETE_ELEMENTS, gone), (NEW_ELEMENTS, new)] {
         for family in [Family::Ip, Family::Ip6] {
             batch.extend(elements(kind, family, published));
         }
     }
-    if batch.len() == 1 {
-        return Ok(());
-    }
-    batch.push(mark(END));
-    open()?.transaction(&mut batch)?;
-    Ok(())
+    commit(batch)
 }
 
 fn is_missing(error: &NetError) -> bool {
@@ -91,97 +90,137 @@ fn lacks(error: &NetlinkError) -> bool {
 }
 
 fn send(chains: &[Chain], published: &Published, families: &[Family]) -> Result<(), NetError> {
-    let mut batch = vec![mark(BEGIN)];
-    for family in families {
-        let mut table =
-            Message::new(NEW_TABLE, CREATE, &header(family.number()), "create the firewall table");
-        table.text(1, TABLE).big(2, 0);
-        batch.push(table);
-        if *family != Family::Bridge {
-            batch.push(new_chain(*family, USER_CHAIN, None));
-            batch.extend(SETS.map(|set| new_set(*family, set)));
+    let mut batch = Vec::new();
+    for &family in families {
+        batch.push(new_table(family));
+        if family != Family::Bridge {
+            batch.push(new_chain(family, USER_CHAIN, None));
+            batch.extend(SETS.into_iter().flat_map(|set| empty_set(family, set.name(), shape(family, set))));
+            batch.extend(elements(NEW_ELEMENTS, family, published));
         }
     }
-    let chains: Vec<&Chain> = chains.iter().filter(|chain| families.contains(&chain.family)).collect();
-    for chain in &chains {
-        batch.push(new_chain(chain.family, chain.name, chain.hook));
-    }
-    for chain in &chains {
-        let purpose = format!("empty the firewall chain {}", chain.name);
-        let mut flush = Message::new(DELETE_RULE, 0, &header(chain.family.number()), purpose);
-        flush.text(1, TABLE).text(2, chain.name);
-        batch.push(flush);
-    }
-    for family in families.iter().filter(|family| **family != Family::Bridge) {
-        for set in SETS {
-            let purpose = format!("empty the firewall's set {}", set.name());
-            let mut flush = Message::new(DELETE_ELEMENTS, 0, &header(family.number()), purpose);
-            flush.text(1, TABLE).text(2, set.name());
-            batch.push(flush);
-        }
-        batch.extend(elements(NEW_ELEMENTS, *family, published));
-    }
-    for chain in &chains {
-        for rule in &chain.rules {
-            let purpose = format!("add a rule to the firewall chain {}: {rule:?}", chain.name);
-            let mut message =
-                Message::new(NEW_RULE, CREATE | APPEND, &header(chain.family.number()), purpose);
-            message.text(1, TABLE).text(2, chain.name).nest(4, |list| {
-                for expression in rule {
-                    expression.encode(chain.family, list);
-                }
-            });
-            batch.push(message);
-        }
-    }
-    batch.push(mark(END));
-    open()?.transaction(&mut batch)?;
-    Ok(())
+    batch.extend(write_chains(chains.iter().filter(|chain| families.contains(&chain.family))));
+    commit(batch)
 }
 
-/// Types of the parts of keys and values, as nft shows them.
-const ADDRESS: u32 = 7;
-const ADDRESS6: u32 = 8;
-const PROTOCOL: u32 = 12;
-const PORT: u32 = 13;
-
-fn new_set(family: Family, set: Set) -> Message {
-    const IS_MAP: u32 = 8;
-    let (address, length) = if family == Family::Ip6 { (ADDRESS6, 16) } else { (ADDRESS, 4) };
-    let (key, key_length): (&[u32], u32) = match set {
-        Set::OnAddress => (&[address, PROTOCOL, PORT], length + 8),
-        Set::OnAll => (&[PROTOCOL, PORT], 8),
-        Set::Callers => (&[address, address], 2 * length),
-    };
-    let joined = |parts: &[u32]| parts.iter().fold(0, |all, part| all << 6 | part);
-    let purpose = format!("create the firewall's set {}", set.name());
-    let mut message = Message::new(NEW_SET, CREATE, &header(family.number()), purpose);
-    message.text(1, TABLE).text(2, set.name()).big(3, if set.is_map() { IS_MAP } else { 0 });
-    message.big(4, joined(key)).big(5, key_length);
-    if set.is_map() {
-        message.big(6, joined(&[address, PORT])).big(7, length + 4);
+/// Applies all of the messages or none.
+pub(super) fn commit(mut batch: Vec<Message>) -> Result<(), NetError> {
+    if batch.is_empty() {
+        return Ok(());
     }
-    // Any number will do: nothing in the batch refers to it.
-    message.big(10, set as u32 + 1);
+    batch.insert(0, mark(BEGIN));
+    batch.push(mark(END));
+    Ok(open()?.transaction(&mut batch)?)
+}
+
+pub(super) fn new_table(family: Family) -> Message {
+    let mut table = Message::new(NEW_TABLE, CREATE, &header(family.number()), "create the firewall table");
+    table.text(1, TABLE).big(2, 0);
+    table
+}
+
+/// A message about one chain or set of our table.
+fn about(kind: u16, flags: u16, family: Family, name: &str, action: &str) -> Message {
+    let mut message = Message::new(kind, flags, &header(family.number()), format!("{action} {name}"));
+    message.text(1, TABLE).text(2, name);
     message
 }
 
-/// Messages that add or delete elements. A list of them has a length of 16 bits.
+/// Creates missing chains and replaces the rules of all.
+pub(super) fn write_chains<'a>(chains: impl Iterator<Item = &'a Chain> + Clone) -> Vec<Message> {
+    let mut batch: Vec<_> =
+        chains.clone().map(|chain| new_chain(chain.family, chain.name, chain.hook)).collect();
+    for chain in chains {
+        batch.push(about(DELETE_RULE, 0, chain.family, chain.name, "empty the firewall chain"));
+        for rule in &chain.rules {
+            let action = format!("add the rule {rule:?} to the firewall chain");
+            let mut message = about(NEW_RULE, CREATE | APPEND, chain.family, chain.name, &action);
+            message.nest(4, |list| rule.iter().for_each(|expression| expression.encode(chain.family, list)));
+            batch.push(message);
+        }
+    }
+    batch
+}
+
+/// Types of the parts of keys and values, as nft shows them.
+pub(super) const ADDRESS: u32 = 7;
+const ADDRESS6: u32 = 8;
+const PROTOCOL: u32 = 12;
+const PORT: u32 = 13;
+pub(super) const NUMBER: u32 = 19;
+
+/// Type and length of a set's keys, and of its values if it is a map.
+#[derive(Clone, Copy)]
+pub(super) struct Shape {
+    pub(super) key: (u32, u32),
+    pub(super) value: Option<(u32, u32)>,
+}
+
+fn shape(family: Family, set: Set) -> Shape {
+    let (address, length) = if family == Family::Ip6 { (ADDRESS6, 16) } else { (ADDRESS, 4) };
+    let joined = |parts: &[u32]| parts.iter().fold(0, |all, part| all << 6 | part);
+    let key = match set {
+        Set::OnAddress => (joined(&[address, PROTOCOL, PORT]), length + 8),
+        Set::OnAll => (joined(&[PROTOCOL, PORT]), 8),
+        Set::Callers => (joined(&[address, address]), 2 * length),
+    };
+    Shape { key, value: set.is_map().then(|| (joined(&[address, PORT]), length + 4)) }
+}
+
+/// Creates a set if it is missing, and empties it.
+pub(super) fn empty_set(family: Family, name: &str, shape: Shape) -> [Message; 2] {
+    const IS_MAP: u32 = 8;
+    let mut create = about(NEW_SET, CREATE, family, name, "create the firewall's set");
+    create.big(3, if shape.value.is_some() { IS_MAP } else { 0 }).big(4, shape.key.0).big(5, shape.key.1);
+    if let Some((kind, length)) = shape.value {
+        create.big(6, kind).big(7, length);
+    }
+    // Any id will do: rules and elements refer to the set by name.
+    create.big(10, 1);
+    [create, about(DELETE_ELEMENTS, 0, family, name, "empty the firewall's set")]
+}
+
+pub(super) fn delete_set(family: Family, name: &str) -> Message {
+    about(DELETE_SET, 0, family, name, "delete the firewall's set")
+}
+
+/// The names of all sets of a family.
+pub(super) fn set_names(family: Family) -> Result<Vec<String>, NetError> {
+    let mut names = Vec::new();
+    let mut message = Message::new(GET_SET, DUMP, &header(family.number()), "list the firewall's sets");
+    open()?.dump(&mut message, |_, body| {
+        let ours = body.get(4..).filter(|rest| text_of(rest, 1) == Some(TABLE.as_bytes()));
+        names.extend(
+            ours.and_then(|rest| text_of(rest, 2)).map(|name| String::from_utf8_lossy(name).into_owned()),
+        );
+    })?;
+    Ok(names)
+}
+
 fn elements(kind: u16, family: Family, published: &Published) -> Vec<Message> {
+    SETS.into_iter()
+        .flat_map(|set| change_set(kind, family, set.name(), &published.of(family, set)))
+        .collect()
+}
+
+/// Messages that add or delete elements. A list of them has a length of 16 bits.
+pub(super) fn change_set(
+    kind: u16,
+    family: Family,
+    name: &str,
+    elements: &[impl Borrow<Element>],
+) -> Vec<Message> {
     const MOST: usize = 500;
     let flags = if kind == NEW_ELEMENTS { CREATE } else { 0 };
     let mut messages = Vec::new();
-    for set in SETS {
-        for part in published.of(family, set).chunks(MOST) {
-            let purpose = format!("change the firewall's set {}", set.name());
-            let mut message = Message::new(kind, flags, &header(family.number()), purpose);
-            message.text(1, TABLE).text(2, set.name()).nest(3, |list| {
-                for element in part {
-                    list.nest(1, |inner| encode(element, inner));
-                }
-            });
-            messages.push(message);
-        }
+    for part in elements.chunks(MOST) {
+        let mut message = about(kind, flags, family, name, "change the firewall's set");
+        message.nest(3, |list| {
+            for element in part {
+                list.nest(1, |inner| encode(element.borrow(), inner));
+            }
+        });
+        messages.push(message);
     }
     messages
 }

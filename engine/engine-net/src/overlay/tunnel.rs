@@ -1,0 +1,132 @@
+//! The VXLAN device of an overlay, and which machine has which address.
+//!
+//! Nothing is learned or flooded: every remote address has permanent neighbour and forwarding entries, and the
+//! device answers ARP from them.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+use std::os::fd::AsRawFd;
+
+use super::Settings;
+use crate::mac::mac_bytes;
+use crate::netlink::{CREATE, DUMP, EXCLUSIVE, Message, REPLACE, attributes};
+use crate::route::{self, IFLA_INFO_DATA, IFLA_INFO_KIND};
+use crate::{NetError, Netns};
+
+const DEVICE: &str = "vxlan0";
+
+const IFLA_VXLAN_ID: u16 = 1;
+const IFLA_VXLAN_LEARNING: u16 = 7;
+const IFLA_VXLAN_PROXY: u16 = 11;
+const IFLA_VXLAN_PORT: u16 = 15;
+const IFLA_VXLAN_LOCAL6: u16 = 17;
+const IFLA_BRPORT_LEARNING: u16 = 8;
+
+#[derive(Debug)]
+pub(super) struct Tunnel {
+    index: u32,
+    /// The addresses that have entries; without a machine where the entries may be incomplete.
+    peers: BTreeMap<Ipv4Addr, Option<IpAddr>>,
+}
+
+impl Tunnel {
+    /// Creates the device in `namespace`. Its UDP socket stays in the namespace of the calling thread.
+    pub(super) fn create(namespace: &Netns, settings: Settings, ipv6: bool) -> Result<(), NetError> {
+        let purpose =
+            format!("create the VXLAN device with id {} on UDP port {}", settings.vni, settings.port);
+        let mut message =
+            Message::new(libc::RTM_NEWLINK, CREATE | EXCLUSIVE, &route::link_header(0, true), purpose);
+        message.text(libc::IFLA_IFNAME, DEVICE).attribute(libc::IFLA_MTU, &settings.mtu.to_ne_bytes());
+        message.attribute(libc::IFLA_NET_NS_FD, &namespace.descriptor().as_raw_fd().to_ne_bytes());
+        message.nest(libc::IFLA_LINKINFO, |info| {
+            info.attribute(IFLA_INFO_KIND, b"vxlan").nest(IFLA_INFO_DATA, |data| {
+                data.attribute(IFLA_VXLAN_ID, &settings.vni.to_ne_bytes());
+                data.attribute(IFLA_VXLAN_PORT, &settings.port.to_be_bytes());
+                data.attribute(IFLA_VXLAN_LEARNING, &[0]).attribute(IFLA_VXLAN_PROXY, &[1]);
+                if ipv6 {
+                    data.attribute(IFLA_VXLAN_LOCAL6, &[0; 16]);
+                }
+            });
+        });
+        Ok(route::open()?.batch(&mut [message])?)
+    }
+
+    /// The device, if it exists, as a port of `bridge`.
+    pub(super) fn find(namespace: &Netns, bridge: u32) -> Result<Option<Self>, NetError> {
+        let mut socket = namespace.lock();
+        let Some(index) = route::index_of(&mut socket, DEVICE)? else { return Ok(None) };
+        let mut join = route::set_up(DEVICE);
+        join.attribute(libc::IFLA_MASTER, &bridge.to_ne_bytes());
+        let purpose = format!("turn off learning on {DEVICE}");
+        socket.batch(&mut [join, route::set_port_option(DEVICE, IFLA_BRPORT_LEARNING, false, purpose)])?;
+
+        let mut peers = BTreeMap::new();
+        let mut list =
+            Message::new(libc::RTM_GETNEIGH, DUMP, &header(libc::AF_INET, 0, 0, 0), "list neighbours");
+        socket.dump(&mut list, |_, body| {
+            let own = body.get(12..).filter(|_| body[4..8] == index.to_ne_bytes());
+            let found = own.and_then(|rest| attributes(rest).find(|(kind, _)| *kind == libc::NDA_DST));
+            if let Some(IpAddr::V4(address)) = found.and_then(|(_, value)| route::address_of(value)) {
+                peers.insert(address, None);
+            }
+        })?;
+        Ok(Some(Self { index, peers }))
+    }
+
+    /// The kernel would delete it with its namespace, but at some later time.
+    pub(super) fn delete(namespace: &Netns) -> Result<(), NetError> {
+        match namespace.lock().batch(&mut [route::delete_link(DEVICE)]) {
+            Err(error) if error.errno() != Some(libc::ENODEV) => Err(error.into()),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn set_peers(
+        &mut self,
+        namespace: &Netns,
+        desired: &BTreeMap<Ipv4Addr, IpAddr>,
+    ) -> Result<(), NetError> {
+        let mut socket = namespace.lock();
+        let gone: Vec<_> =
+            self.peers.keys().copied().filter(|address| !desired.contains_key(address)).collect();
+        for address in gone {
+            match socket.batch(&mut self.entries(address, None)) {
+                Err(error) if error.errno() != Some(libc::ENOENT) => return Err(error.into()),
+                _ => self.peers.remove(&address),
+            };
+        }
+        for (&address, &machine) in desired {
+            if self.peers.insert(address, None) != Some(Some(machine)) {
+                socket.batch(&mut self.entries(address, Some(machine)))?;
+            }
+            self.peers.insert(address, Some(machine));
+        }
+        Ok(())
+    }
+
+    /// Sets, or without a machine deletes: address to MAC, MAC to machine, and MAC to this port of the bridge.
+    fn entries(&self, address: Ipv4Addr, machine: Option<IpAddr>) -> [Message; 3] {
+        let (kind, flags, purpose) = match machine {
+            Some(machine) => (libc::RTM_NEWNEIGH, CREATE | REPLACE, format!("tunnel {address} to {machine}")),
+            None => (libc::RTM_DELNEIGH, 0, format!("remove {address} from the tunnel")),
+        };
+        let entry = |family, state, table, destination: Option<IpAddr>| {
+            let mut message = Message::new(kind, flags, &header(family, self.index, state, table), &purpose);
+            message.attribute(libc::NDA_LLADDR, &mac_bytes(address));
+            if let Some(destination) = destination {
+                message.attribute(libc::NDA_DST, &route::bytes(destination));
+            }
+            message
+        };
+        [
+            entry(libc::AF_INET, libc::NUD_PERMANENT, 0, Some(address.into())),
+            entry(libc::AF_BRIDGE, libc::NUD_PERMANENT, libc::NTF_SELF, machine),
+            entry(libc::AF_BRIDGE, libc::NUD_NOARP, libc::NTF_MASTER, None),
+        ]
+    }
+}
+
+/// `struct ndmsg`
+fn header(family: i32, index: u32, state: u16, flags: u8) -> Vec<u8> {
+    [&[family as u8, 0, 0, 0][..], &index.to_ne_bytes(), &state.to_ne_bytes(), &[flags, 0]].concat()
+}

@@ -1,0 +1,136 @@
+//! An overlay between two machines: the test's own namespace and the rig's world.
+
+use std::io::Write;
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine_net::model::{Endpoint, Protocol, PublishedPort};
+use engine_net::overlay::{Overlay, Service, ServicePort, Settings, Topology, UPLINK};
+use engine_net::{Netns, mac_of};
+
+use crate::rig::{self, HOST, Host, OUT, Rig, WORLD, rig};
+
+const SETTINGS: Settings = Settings { vni: 4097, port: 4789, mtu: 1450, prefix: 24 };
+const VIP: Ipv4Addr = address(100);
+
+const fn address(last: u8) -> Ipv4Addr {
+    Ipv4Addr::new(10, 0, 1, last)
+}
+
+/// A container that answers with its number on TCP and UDP port 80.
+fn container(rig: &Rig, overlay: &Overlay, number: u8) -> Host {
+    let namespace = Netns::create(&rig.dir.path().join(number.to_string())).unwrap();
+    let endpoint = Endpoint {
+        address: Some(address(number)),
+        prefix: SETTINGS.prefix,
+        mac: mac_of(address(number)),
+        host_interface: format!("veth{number}"),
+        interface: "eth0".into(),
+        ..Endpoint::default()
+    };
+    overlay.connect(&namespace, &endpoint).unwrap();
+    let (tcp, udp) =
+        namespace.run(|| Ok((TcpListener::bind("0.0.0.0:80")?, UdpSocket::bind("0.0.0.0:80")?))).unwrap();
+    std::thread::spawn(move || {
+        tcp.incoming().flatten().for_each(|mut client| drop(write!(client, "{number}")))
+    });
+    std::thread::spawn(move || {
+        while let Ok((_, client)) = udp.recv_from(&mut [0]) {
+            let _ = udp.send_to(&[number], client);
+        }
+    });
+    Host { namespace: Arc::new(namespace), address: address(number), address6: None }
+}
+
+/// This machine has the balancer .10 and the containers .1 and .2; the other has .20 and .3.
+fn topology(backends: &[u8]) -> Topology {
+    let service = Service {
+        id: "web".into(),
+        address: Some(VIP),
+        ports: vec![ServicePort { protocol: Protocol::Tcp, published: 8080, target: 80 }],
+        backends: backends.iter().copied().map(address).collect(),
+    };
+    let peers = [3, 20].map(|last| (address(last), WORLD.into())).into();
+    Topology { balancer: Some(address(10)), peers, services: vec![service], only_balancers: None }
+}
+
+fn two_machines(rig: &Rig) -> (Overlay, [Host; 3]) {
+    let mut here = Overlay::create(&rig.dir.path().join("here"), SETTINGS).unwrap();
+    let mut there = Overlay::create(&rig.dir.path().join("there"), SETTINGS).unwrap();
+    here.update(&topology(&[1, 2, 3])).unwrap();
+    let peers = [1, 2, 10].map(|last| (address(last), HOST.into())).into();
+    let theirs = Topology { balancer: Some(address(20)), peers, ..topology(&[1, 2, 3]) };
+    rig.world.namespace.run(|| Ok(there.update(&theirs))).unwrap().unwrap();
+    let containers = [container(rig, &here, 1), container(rig, &here, 2), container(rig, &there, 3)];
+    (here, containers)
+}
+
+/// The containers that answer six connections, sorted.
+fn spread(client: &Host, address: Ipv4Addr, port: u16) -> String {
+    let mut answers: Vec<_> = (0..6).map(|_| client.ask(address, port).unwrap()).collect();
+    answers.sort();
+    answers.concat()
+}
+
+#[test]
+fn a_virtual_ip_spreads_connections_over_both_machines() {
+    let Some(rig) = rig() else { return };
+    let (mut here, [one, _, three]) = two_machines(&rig);
+    assert_eq!(one.ask(three.address, 80).unwrap(), "3");
+    assert_eq!(spread(&one, VIP, 80), "112233");
+    assert_eq!(spread(&three, VIP, 80), "112233");
+    here.update(&topology(&[2, 3])).unwrap();
+    assert_eq!(spread(&one, VIP, 80), "222333");
+    here.update(&topology(&[])).unwrap();
+    assert_eq!(one.ask(VIP, 80).unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
+}
+
+#[test]
+fn a_udp_client_follows_the_backends() {
+    let Some(rig) = rig() else { return };
+    let (mut here, [one, ..]) = two_machines(&rig);
+    let socket = one.namespace.run(|| UdpSocket::bind("0.0.0.0:0")).unwrap();
+    socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    for backend in [2, 3] {
+        here.update(&topology(&[backend])).unwrap();
+        let mut answer = [0];
+        socket.send_to(&[0], (VIP, 80)).unwrap();
+        socket.recv(&mut answer).unwrap();
+        assert_eq!(answer, [backend]);
+    }
+}
+
+#[test]
+fn a_reopened_overlay_drops_stale_entries_and_an_address_can_move() {
+    let Some(rig) = rig() else { return };
+    let (here, [one, _, three]) = two_machines(&rig);
+    drop(here);
+    let path = rig.dir.path().join("here");
+    let mut here = Overlay::open(&path, SETTINGS).unwrap();
+    assert_eq!(one.ask(three.address, 80).unwrap(), "3");
+    here.update(&Topology::default()).unwrap();
+    assert!(one.ask(three.address, 80).is_err() && one.ask(VIP, 80).is_err());
+    container(&rig, &here, 3);
+    assert_eq!(one.ask(three.address, 80).unwrap(), "3");
+
+    Overlay::remove(&path).unwrap();
+    Overlay::create(&path, SETTINGS).unwrap().update(&topology(&[])).expect("the VNI is free at once");
+}
+
+#[test]
+fn the_mesh_serves_published_ports_and_keeps_its_containers_apart() {
+    let Some(rig) = rig() else { return };
+    let (mut here, [one, two, three]) = two_machines(&rig);
+    here.update(&Topology { only_balancers: Some(vec![address(20)]), ..topology(&[1, 2, 3]) }).unwrap();
+    let uplink = Endpoint { interface: UPLINK.into(), ..rig.endpoint(&rig.network, "ingress") };
+    here.namespace().connect(&uplink, &rig.network, OUT).unwrap();
+    let port =
+        PublishedPort { container_port: 8080, ..crate::port(&rig, "0.0.0.0", 8080, uplink.address.unwrap()) };
+    let _firewall = crate::firewall(&[&rig.network], vec![port]);
+
+    assert_eq!(spread(&rig.world, HOST, 8080), "112233");
+    rig::ask(Ipv4Addr::LOCALHOST, 8080).expect("from the machine itself");
+    assert_eq!(spread(&three, VIP, 80), "112233", "through the other machine's balancer");
+    assert!(one.ask(two.address, 80).is_err() && three.ask(one.address, 80).is_err());
+}
