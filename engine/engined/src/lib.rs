@@ -19,6 +19,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 
+pub use engine_dns::run as run_resolver;
 pub use options::command;
 use options::{Config, OptionsError};
 use tokio::signal::unix::Signal;

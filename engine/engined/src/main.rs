@@ -1,7 +1,7 @@
 //! The engine as a program of its own; everything is in the libraries.
 //!
 //! Called as `engine-shim` it is the shim, so that the engine also works where no program of that name lies
-//! beside it.
+//! beside it. Called as `engine-dns` it is the resolver of containers.
 
 use std::process::ExitCode;
 
@@ -10,6 +10,9 @@ fn main() -> ExitCode {
     let called = args.first().map(std::path::Path::new).and_then(|p| p.file_name());
     if called == Some("engine-shim".as_ref()) {
         return engine_shim::run(args);
+    }
+    if called == Some(engine_dns::PROGRAM.as_ref()) {
+        return engined::run_resolver(args);
     }
     engined::run(args)
 }

@@ -18,6 +18,7 @@ const MAIN: &[Program] = &[
     program("docker", engine_cli::run),
     // The name that units of Docker's own documentation start.
     program("dockerd", engined::run),
+    program("engine-dns", engined::run_resolver),
     program("engined", engined::run),
     program("etcd", kvd::run),
     program("etcdctl", kvctl::run),

@@ -15,6 +15,7 @@ mod images;
 mod logs;
 mod metrics;
 mod networks;
+mod node;
 mod progress;
 mod registry;
 mod routes;

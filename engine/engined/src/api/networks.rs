@@ -1,6 +1,6 @@
 //! Networks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use engine_api::network::{NetworkConnect, NetworkCreate, NetworkDisconnect};
@@ -13,43 +13,55 @@ use super::call::{ApiError, ApiResult, Call, blocking};
 use crate::clock;
 use crate::daemon::Daemon;
 use crate::daemon::events::attributes;
-use crate::daemon::networks::NetRecord;
+use crate::daemon::networks::{NetRecord, Role};
 
-fn shown(d: &Daemon, network: &NetRecord, members: bool, call: &Call<'_>) -> Value {
+/// Adds this machine's containers, and the machines of an overlay.
+fn add_members(d: &Daemon, network: &NetRecord, shown: &mut Value) {
     let mut containers: BTreeMap<String, Value> = BTreeMap::new();
-    for member in d.members(&network.id).iter().filter(|_| members) {
+    for member in d.members(&network.id) {
         let record = member.record();
-        let Some(settings) = record.networks.values().find(|s| s.network_id == network.id) else { continue };
-        let with_prefix = |address: &str, prefix: u8| match address {
-            "" => String::new(),
-            address => format!("{address}/{prefix}"),
+        let Some(endpoint) = record.endpoints.iter().find(|it| it.network == network.id) else { continue };
+        let address = |ipv6: bool| {
+            let found = endpoint.addresses().find(|(address, _)| address.is_ipv6() == ipv6);
+            found.map(|(address, prefix)| format!("{address}/{prefix}")).unwrap_or_default()
         };
         let entry = json!({
             "Name": record.name,
-            "EndpointID": settings.endpoint_id,
-            "MacAddress": settings.mac_address,
-            "IPv4Address": with_prefix(&settings.ip_address, settings.ip_prefix_len),
-            "IPv6Address": with_prefix(&settings.global_ipv6_address, settings.global_ipv6_prefix_len),
+            "EndpointID": endpoint.id,
+            "MacAddress": endpoint.mac,
+            "IPv4Address": address(false),
+            "IPv6Address": address(true),
         });
         containers.insert(record.id.clone(), entry);
     }
+    shown["Containers"] = json!(containers);
+    if let Some(overlay) = d.networks.overlays.network(&network.id).filter(|it| it.is_overlay()) {
+        let hosts: BTreeSet<_> = overlay.endpoints.iter().map(|endpoint| endpoint.host).collect();
+        shown["Peers"] = hosts.iter().map(|host| json!({ "Name": host, "IP": host })).collect();
+    }
+}
+
+fn shown(d: &Daemon, network: &NetRecord, members: bool, call: &Call<'_>) -> Value {
     let mut shown = json!({
         "Name": network.name,
         "Id": network.id,
         "Created": timestamp::rfc3339(network.created),
-        "Scope": "local",
+        "Scope": network.scope(),
         "Driver": network.driver,
         "EnableIPv6": network.net.pool6.is_some(),
         "IPAM": network.ipam,
         "Internal": network.internal,
         "Attachable": network.attachable,
-        "Ingress": false,
+        "Ingress": network.role == Role::Ingress,
         "ConfigFrom": { "Network": "" },
         "ConfigOnly": false,
-        "Containers": containers,
+        "Containers": {},
         "Options": network.options,
         "Labels": network.labels,
     });
+    if members {
+        add_members(d, network, &mut shown);
+    }
     if call.at_least(48) {
         shown["EnableIPv4"] = json!(!network.is_bridge() || network.net.pool.is_some());
     }
@@ -74,7 +86,7 @@ pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
             filters.any("driver", |v| n.driver == v)
                 && filters.any("id", |v| n.id.contains(v))
                 && filters.matches_name("name", &[&n.name])
-                && filters.any("scope", |v| v == "local")
+                && filters.any("scope", |v| v == n.scope())
                 && filters.any("type", |v| (v == "builtin") == n.is_predefined())
                 && filters.labels("label", &n.labels)
                 && dangling.is_none_or(|wanted| !n.is_predefined() && d.members(&n.id).is_empty() == wanted)
@@ -101,11 +113,11 @@ pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) ->
 }
 
 pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
-    let asked: NetworkCreate = call.json().await?;
+    let request: NetworkCreate = call.json().await?;
     d.networks.are_up().await;
     let daemon = d.clone();
     let made = blocking(move || {
-        let made = daemon.networks.create(&asked, &daemon.config)?;
+        let made = daemon.networks.create(&request, &daemon.config)?;
         daemon.apply_firewall()?;
         Ok(made)
     })
@@ -127,7 +139,12 @@ async fn remove_one(d: &Arc<Daemon>, name: &str) -> Result<(), ApiError> {
             format!("{} is a pre-defined network and cannot be removed", network.name),
         ));
     }
-    if !d.members(&network.id).is_empty() {
+    if network.is_swarm() {
+        let message =
+            format!("This node is not a swarm manager. Remove network {} on a manager node.", network.name);
+        return Err(ApiError::Status(StatusCode::SERVICE_UNAVAILABLE, message));
+    }
+    if !d.members(&network.id).is_empty() || d.networks.overlays.routes_through(&network.id) {
         return Err(ApiError::Status(
             StatusCode::FORBIDDEN,
             format!(
@@ -148,20 +165,20 @@ async fn remove_one(d: &Arc<Daemon>, name: &str) -> Result<(), ApiError> {
 }
 
 pub(super) async fn connect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
-    let asked: NetworkConnect = call.json().await?;
+    let request: NetworkConnect = call.json().await?;
     // The container first, as Docker looks.
-    let container = d.containers.find(&asked.container)?;
-    d.connect(name, &container, asked.endpoint_config.unwrap_or_default()).await?;
+    let container = d.containers.find(&request.container)?;
+    d.connect(name, &container, request.endpoint_config.unwrap_or_default()).await?;
     call.empty(StatusCode::OK).await
 }
 
 pub(super) async fn disconnect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
-    let asked: NetworkDisconnect = call.json().await?;
-    let container = match d.containers.find(&asked.container) {
+    let request: NetworkDisconnect = call.json().await?;
+    let container = match d.containers.find(&request.container) {
         // By force, what is left of a container that is gone would go too; nothing ever is.
-        Err(_) if asked.force && !asked.container.is_empty() => {
+        Err(_) if request.force && !request.container.is_empty() => {
             d.networks.find(name)?;
-            return Err(Error::missing(format!("endpoint {} not found", asked.container)).into());
+            return Err(Error::missing(format!("endpoint {} not found", request.container)).into());
         }
         found => found?,
     };

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use super::call::{ApiResult, Call};
 use super::{
-    build, containers, disk_usage, events, files, images, logs, metrics, networks, registry, stats, streams,
-    swarm, system, transfer, volumes, websocket,
+    build, containers, disk_usage, events, files, images, logs, metrics, networks, node, registry, stats,
+    streams, swarm, system, transfer, volumes, websocket,
 };
 use crate::daemon::Daemon;
 
@@ -98,6 +98,11 @@ static ROUTES: &[Route] = &[
     route!("GET", "/networks/", networks::list),
     route!("POST", "/networks/{name}/connect", networks::connect(name)),
     route!("POST", "/networks/{name}/disconnect", networks::disconnect(name)),
+    route!("PUT", "/_node/networks", node::set_networks),
+    route!("DELETE", "/_node/networks", node::clear_networks),
+    route!("GET", "/_node/attachments", node::attachments),
+    route!("PUT", "/_node/containers/{name}/files", node::set_files(name)),
+    route!("GET", "/_node/ports", node::ports),
     route!("GET", "/plugins", system::plugins),
     unsupported("*", "/plugins/pull", PLUGINS),
     unsupported("*", "/plugins/create", PLUGINS),

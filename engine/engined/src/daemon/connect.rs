@@ -9,6 +9,7 @@ use engine_core::{Error, Result};
 use super::Daemon;
 use super::container::Container;
 use super::durable::Survive;
+use super::networks::NetRecord;
 
 const HOST_NETWORK: &str = "container cannot be disconnected from host network or connected to host network";
 
@@ -18,7 +19,7 @@ impl Daemon {
         self.networks.find(called).map_or_else(|_| called.to_owned(), |network| network.name)
     }
 
-    /// Checks what a container asks of a network.
+    /// Checks what a container requests of a network.
     pub(crate) fn check_endpoint(&self, name: &str, settings: &EndpointSettings) -> Result<()> {
         if let Some(ipam) = &settings.ipam_config {
             endpoint::check_addresses(ipam)?;
@@ -53,10 +54,24 @@ impl Daemon {
         self: &Arc<Self>,
         name: &str,
         container: &Arc<Container>,
+        settings: EndpointSettings,
+    ) -> Result<()> {
+        let _alive = container.lifecycle.lock().await;
+        let record = container.record().clone();
+        let done = match self.obtain_network(name, &record, &settings).await {
+            Ok(network) => self.connect_to(network, container, settings).await,
+            Err(error) => Err(error),
+        };
+        self.networks.overlays.update_attachments(container);
+        done
+    }
+
+    async fn connect_to(
+        self: &Arc<Self>,
+        network: NetRecord,
+        container: &Arc<Container>,
         mut settings: EndpointSettings,
     ) -> Result<()> {
-        let network = self.networks.find(name)?;
-        let _alive = container.lifecycle.lock().await;
         let (mode, connected, alive) = {
             let record = container.record();
             (
@@ -102,7 +117,6 @@ impl Daemon {
                 return Err(error);
             }
             let record = container.record().clone();
-            self.start_dns(container, &record)?;
             self.write_files(container, &record)?;
             self.emit_network(&network, "connect", &container.id);
         }
@@ -140,6 +154,7 @@ impl Daemon {
             let record = container.record().clone();
             self.write_files(container, &record)?;
             self.emit_network(&network, "disconnect", &container.id);
+            self.networks.overlays.update_attachments(container);
         }
         Ok(container.save(Survive::PowerCut)?)
     }
@@ -152,17 +167,19 @@ impl Daemon {
         }
     }
 
-    /// Names are looked up when they are asked for; hosts files of linked containers know the old one.
+    /// Passes a new name on to the resolver, the swarm and the hosts files of linked containers.
     pub(crate) fn renamed_in_networks(&self, container: &Container) {
+        let record = container.record().clone();
+        if let Err(error) = self.publish_names(&record) {
+            tracing::warn!(container = %container.id, %error, "the new name does not resolve");
+        }
+        self.networks.overlays.update_attachments(container);
         self.refresh_linked(container);
     }
 
     /// The containers with an endpoint in a network.
     pub(crate) fn members(&self, network: &str) -> Vec<Arc<Container>> {
         let all = self.containers.all().into_iter();
-        all.filter(|c| {
-            c.record().networks.values().any(|s| s.network_id == network && !s.endpoint_id.is_empty())
-        })
-        .collect()
+        all.filter(|c| c.record().endpoints.iter().any(|endpoint| endpoint.network == network)).collect()
     }
 }

@@ -1,5 +1,6 @@
 //! The engine behind the API: its containers, images, networks and volumes, and what it knows of the host.
 
+mod addresses;
 pub(crate) mod archive;
 pub(crate) mod attach;
 pub(crate) mod build;
@@ -28,6 +29,7 @@ mod memory;
 mod metrics;
 mod netfiles;
 pub(crate) mod networks;
+mod overlays;
 mod publish;
 pub(crate) mod random;
 mod record_file;
@@ -41,6 +43,7 @@ mod stale;
 mod start;
 pub(crate) mod stats;
 mod sweep;
+mod task_files;
 pub(crate) mod update;
 pub(crate) mod volumes;
 
@@ -125,7 +128,9 @@ impl Daemon {
             daemon.make_bridges();
             daemon.networks.set_up();
         }
+        daemon.restore_overlays();
         daemon.restore().await?;
+        daemon.finish_restoring_overlays();
         if later {
             let daemon = daemon.clone();
             tokio::spawn(async move {

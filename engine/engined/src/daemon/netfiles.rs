@@ -66,7 +66,13 @@ impl Daemon {
             },
             domain => format!("{0}.{domain} {0}", record.config.hostname),
         };
-        let own = record.endpoints.iter().flat_map(|endpoint| endpoint.addresses());
+        // The gateway bridge is not listed.
+        let is_listed = |network: &String| record.networks.values().any(|it| it.network_id == *network);
+        let own = record
+            .endpoints
+            .iter()
+            .filter(|endpoint| is_listed(&endpoint.network))
+            .flat_map(|endpoint| endpoint.addresses());
         entries.extend(own.map(|(address, _)| (address.to_string(), name.clone())));
         entries
     }

@@ -1,4 +1,4 @@
-//! The networks there are: what the user asked for, and what the kernel is told.
+//! The networks there are: what users requested, and how they are set up in the kernel.
 //!
 //! Addresses given out are not kept on disk: at start they are taken again from the containers that run.
 
@@ -24,6 +24,7 @@ use engine_types::error::chain;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use super::overlays::Overlays;
 use super::stale::Moved;
 use super::{durable, host};
 
@@ -34,8 +35,9 @@ pub(crate) struct NetRecord {
     pub(crate) id: String,
     pub(crate) name: String,
     pub(crate) created: Nanos,
-    /// `bridge`, `host` or `null`.
+    /// `bridge`, `overlay`, `host` or `null`.
     pub(crate) driver: String,
+    pub(crate) role: Role,
     pub(crate) ipam: Ipam,
     pub(crate) internal: bool,
     /// The user chose the subnet, so containers may choose addresses.
@@ -46,6 +48,20 @@ pub(crate) struct NetRecord {
     pub(crate) options: BTreeMap<String, String>,
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) net: Network,
+}
+
+/// What a network has to do with a swarm.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Role {
+    #[default]
+    Local,
+    /// The gateway bridge, if the engine created it.
+    Gateway,
+    /// Its scope is the swarm, whose agent adds and removes it.
+    Swarm,
+    /// The swarm network of the routing mesh.
+    Ingress,
 }
 
 impl NetRecord {
@@ -67,6 +83,18 @@ impl NetRecord {
         self.driver == "bridge"
     }
 
+    pub(crate) fn is_overlay(&self) -> bool {
+        self.driver == "overlay"
+    }
+
+    pub(crate) fn is_swarm(&self) -> bool {
+        matches!(self.role, Role::Swarm | Role::Ingress)
+    }
+
+    pub(crate) fn scope(&self) -> &'static str {
+        if self.is_swarm() { "swarm" } else { "local" }
+    }
+
     /// Made by the engine, not by a user.
     pub(crate) fn is_predefined(&self) -> bool {
         matches!(self.name.as_str(), "bridge" | "host" | "none")
@@ -82,15 +110,17 @@ pub(crate) struct Networks {
     pub(crate) firewall: Firewall,
     pub(crate) ports: Ports,
     pub(crate) moved: Moved,
+    pub(crate) names: engine_dns::Resolver,
+    pub(crate) overlays: Overlays,
     /// How far the bridges and the firewall of the start are.
     stage: watch::Sender<Stage>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// Nobody needs them yet.
+    /// Nothing needs them yet.
     Idle,
-    /// Somebody waits for them.
+    /// A request waits for them.
     Wanted,
     /// They are there.
     Up,
@@ -126,6 +156,8 @@ impl Networks {
             firewall: Firewall::new(),
             ports: Ports::new(),
             moved: Moved::default(),
+            names: engine_dns::Resolver::new(config.exec_root.clone()),
+            overlays: Overlays::new(config.exec_root.join("overlays")),
             stage: watch::Sender::new(Stage::Idle),
         };
         networks.make_predefined(config)?;
@@ -204,7 +236,7 @@ impl Networks {
         let _ = self.stage.subscribe().wait_for(|stage| *stage == Stage::Up).await;
     }
 
-    /// Waits until somebody needs them.
+    /// Waits until a request needs them.
     pub(crate) async fn are_wanted(&self) {
         let _ = self.stage.subscribe().wait_for(|stage| *stage != Stage::Idle).await;
     }
@@ -262,9 +294,9 @@ fn host_address(ip: IpAddr) -> Option<IpAddr> {
     Some(ip).filter(|ip| *ip != IpAddr::from([0, 0, 0, 0]))
 }
 
-/// What was asked for, and the subnet and gateway that were chosen.
-fn shown_pool(pool: &Pool, asked: Option<&IpamPool>) -> IpamPool {
-    let mut shown = asked.cloned().unwrap_or_default();
+/// What was requested, and the subnet and gateway that were chosen.
+fn shown_pool(pool: &Pool, requested: Option<&IpamPool>) -> IpamPool {
+    let mut shown = requested.cloned().unwrap_or_default();
     if shown.subnet.is_empty() {
         shown.gateway = pool.gateway.map(|g| g.to_string()).unwrap_or_default();
     }

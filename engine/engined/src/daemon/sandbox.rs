@@ -2,7 +2,7 @@
 //!
 //! Changes are made to a working copy of the record, under the lifecycle lock, and stored by `Record::set_network`.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -12,14 +12,15 @@ use engine_core::network::{endpoint, ports};
 use engine_core::record::Record;
 use engine_core::{Error, Result, names};
 use engine_net::model::{DefaultRoutes, Endpoint};
-use engine_net::{DnsServer, Netns, Openings, address_by_mac, bridge, mac_of};
+use engine_net::{Netns, Openings, bridge};
 use engine_runtime::spec::{Mount, Namespace};
 use engine_types::error::chain;
 
 use super::container::Container;
 use super::netfiles::file_mounts;
 use super::networks::NetRecord;
-use super::{Daemon, dns, publish, random};
+use super::overlays::GATEWAY_BRIDGE;
+use super::{Daemon, publish};
 
 /// What must be given back when the program ends.
 pub(crate) struct Sandbox {
@@ -30,17 +31,23 @@ pub(crate) struct Sandbox {
     gateways: Option<Gateways>,
     /// What the firewall has open for it.
     pub(crate) openings: Openings,
-    dns: Option<DnsServer>,
 }
 
 impl Sandbox {
     fn new(ns: Netns) -> Sandbox {
-        Sandbox { ns, endpoints: Vec::new(), gateways: None, openings: Openings::default(), dns: None }
+        Sandbox { ns, endpoints: Vec::new(), gateways: None, openings: Openings::default() }
+    }
+
+    fn unplug(&mut self, record: &mut Record, endpoint: &Endpoint) -> Result<()> {
+        self.ns.disconnect(endpoint)?;
+        self.endpoints.retain(|(_, e)| e.id != endpoint.id);
+        record.endpoints.retain(|e| e.id != endpoint.id);
+        Ok(())
     }
 }
 
 impl Daemon {
-    /// Makes the network of a container that is about to start, and the files that tell it about it.
+    /// Makes the network of a container that is about to start, and returns it with the files to mount.
     pub(crate) async fn build_sandbox(
         self: &Arc<Self>,
         container: &Arc<Container>,
@@ -55,11 +62,11 @@ impl Daemon {
         } else if mode == "none" || record.config.network_disabled {
             Namespace::New
         } else {
+            self.obtain_networks(record).await?;
             let (daemon, own) = (self.clone(), container.clone());
             let copy = record.clone();
             let connected = tokio::task::spawn_blocking(move || daemon.connect_all(&own, copy)).await;
             *record = connected.map_err(|e| Error::internal(format!("the network failed: {e}")))??;
-            self.start_dns(container, record)?;
             Namespace::Join(record.sandbox.clone().into())
         };
         for (name, settings) in &mut record.networks {
@@ -74,7 +81,9 @@ impl Daemon {
         record.joined = true;
         container.record().set_network(record);
         self.emit_networks(&container.id, record.networks.keys(), "connect");
-        Ok((net, file_mounts(&container.dir, record.host.readonly_rootfs)))
+        let mut files = file_mounts(&container.dir, record.host.readonly_rootfs);
+        files.extend(self.task_file_mounts(&container.id)?);
+        Ok((net, files))
     }
 
     fn share_network(
@@ -131,8 +140,10 @@ impl Daemon {
             let interface = format!("eth{number}");
             self.join_network(sandbox, record, name, &interface, gateways.by(name))?;
         }
+        self.use_gateway_bridge(sandbox, record, &gateways, gateways.by(GATEWAY_BRIDGE))?;
         sandbox.gateways = Some(gateways);
-        self.publish(sandbox, record)
+        self.publish(sandbox, record)?;
+        self.publish_names(record)
     }
 
     /// The networks that lead a container out.
@@ -140,7 +151,37 @@ impl Daemon {
         let candidate = |(name, settings): (&String, &EndpointSettings)| {
             Some(self.networks.find(name).ok()?.candidate(record, settings))
         };
-        Gateways::choose(record.networks.iter().filter_map(candidate).collect())
+        let mut gateways = Gateways::choose(record.networks.iter().filter_map(candidate).collect());
+        let is_open_overlay =
+            |name: &String| self.networks.find(name).is_ok_and(|it| it.is_overlay() && !it.internal);
+        if gateways.ipv4.is_none() && record.networks.keys().any(is_open_overlay) {
+            gateways.ipv4 = Some(GATEWAY_BRIDGE.into());
+        }
+        gateways
+    }
+
+    /// Joins or leaves the gateway bridge as `gateways` require. It is not listed among the container's networks.
+    fn use_gateway_bridge(
+        &self,
+        sandbox: &mut Sandbox,
+        record: &mut Record,
+        gateways: &Gateways,
+        routes: DefaultRoutes,
+    ) -> Result<()> {
+        let joined = sandbox.endpoints.iter().find(|(name, _)| name == GATEWAY_BRIDGE).cloned();
+        match (joined, gateways.by(GATEWAY_BRIDGE).ipv4) {
+            (None, true) => {
+                self.ensure_gateway_bridge()?;
+                let interface = sandbox.ns.free_interface()?;
+                self.join_network(sandbox, record, GATEWAY_BRIDGE, &interface, routes).map(drop)
+            }
+            (Some((name, endpoint)), false) if !record.networks.contains_key(&name) => {
+                sandbox.unplug(record, &endpoint)?;
+                self.release_addresses(&endpoint);
+                Ok(())
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Publishes a container's ports by way of its gateways, and no more by others.
@@ -168,11 +209,12 @@ impl Daemon {
         self.open_firewall(record, sandbox)
     }
 
-    /// Chooses the way out anew once networks have come or gone.
+    /// Chooses the way out anew once networks have come or gone, and updates ports and names.
     fn choose_gateways(&self, sandbox: &mut Sandbox, record: &mut Record) -> Result<()> {
         let mut joined = record.clone();
         joined.networks.retain(|name, _| sandbox.endpoints.iter().any(|(own, _)| own == name));
         let new = self.gateways(&joined);
+        self.use_gateway_bridge(sandbox, record, &new, DefaultRoutes::default())?;
         let old = sandbox.gateways.replace(new.clone());
         let route = |name: &Option<String>, ipv6: bool| {
             let (_, endpoint) = sandbox.endpoints.iter().find(|(own, _)| Some(own) == name.as_ref())?;
@@ -184,7 +226,8 @@ impl Daemon {
         if old.as_ref().is_none_or(|old| old.ipv6 != new.ipv6) {
             sandbox.ns.set_default_route(true, route(&new.ipv6, true))?;
         }
-        self.publish(sandbox, record)
+        self.publish(sandbox, record)?;
+        self.publish_names(record)
     }
 
     /// Gives the container its addresses and an interface in a network.
@@ -199,22 +242,32 @@ impl Daemon {
         let settings = record.networks.get(name).cloned().unwrap_or_default();
         let (network, mut endpoint) = self.take_addresses(name, record, &settings)?;
         endpoint.interface = interface.to_owned();
-        let connected = sandbox.ns.connect(&endpoint, &network.net, routes).or_else(|error| {
-            // Somebody may have taken the bridge away.
-            bridge::ensure(&network.net)?;
-            tracing::debug!(error = %chain(&error), "connecting once more");
-            sandbox.ns.connect(&endpoint, &network.net, routes)
-        });
-        if let Err(error) = connected {
-            self.release_addresses(&endpoint);
-            return Err(error.into());
-        }
+        self.plug_in(&sandbox.ns, &network, &endpoint, routes)
+            .inspect_err(|_| self.release_addresses(&endpoint))?;
         if let Some(shown) = record.networks.get_mut(name) {
             endpoint::show(shown, &endpoint, network.internal);
         }
         record.endpoints.push(endpoint.clone());
         sandbox.endpoints.push((name.to_owned(), endpoint.clone()));
         Ok(endpoint)
+    }
+
+    fn plug_in(
+        &self,
+        namespace: &Netns,
+        network: &NetRecord,
+        endpoint: &Endpoint,
+        routes: DefaultRoutes,
+    ) -> Result<()> {
+        if network.is_overlay() {
+            return self.networks.overlays.connect(namespace, endpoint);
+        }
+        namespace.connect(endpoint, &network.net, routes).or_else(|error| {
+            // Another program may have deleted the bridge.
+            bridge::ensure(&network.net)?;
+            tracing::debug!(error = %chain(&error), "connecting once more");
+            Ok(namespace.connect(endpoint, &network.net, routes)?)
+        })
     }
 
     /// Connects a container that runs. Blocking.
@@ -247,94 +300,10 @@ impl Daemon {
     }
 
     fn take_off(&self, sandbox: &mut Sandbox, record: &mut Record, endpoint: &Endpoint) -> Result<()> {
-        sandbox.ns.disconnect(endpoint)?;
-        sandbox.endpoints.retain(|(_, e)| e.id != endpoint.id);
-        record.endpoints.retain(|e| e.id != endpoint.id);
+        sandbox.unplug(record, endpoint)?;
         let done = self.choose_gateways(sandbox, record);
         self.release_addresses(endpoint);
         done
-    }
-
-    /// An endpoint without an interface yet.
-    fn take_addresses(
-        &self,
-        name: &str,
-        record: &Record,
-        settings: &EndpointSettings,
-    ) -> Result<(NetRecord, Endpoint)> {
-        let ipam = settings.ipam_config.clone().unwrap_or_default();
-        let wanted = |family: &str, text: &str| match text {
-            "" => Ok(None),
-            text => text
-                .parse::<IpAddr>()
-                .map(Some)
-                .map_err(|_| Error::bad(format!("invalid {family} address: {text}"))),
-        };
-        let (want4, want6) = (wanted("IPv4", &ipam.ipv4_address)?, wanted("IPv6", &ipam.ipv6_address)?);
-        let id = random::id();
-        let found = self.networks.find(name)?.id;
-        let mut all = self.networks.all();
-        let network =
-            all.get_mut(&found).ok_or_else(|| Error::missing(format!("network {name} not found")))?;
-        let mut endpoint = Endpoint {
-            host_interface: format!("veth{}", &id[..7]),
-            network: network.id.clone(),
-            container: record.id.clone(),
-            sysctls: endpoint::sysctls(settings),
-            link_local: ipam.link_local_ips.iter().flatten().filter_map(|text| text.parse().ok()).collect(),
-            id,
-            ..Endpoint::default()
-        };
-        if let Some(pool) = &mut network.net.pool {
-            let address = pool.allocate(&endpoint.id, want4)?;
-            endpoint.address = v4(address);
-            (endpoint.prefix, endpoint.gateway) = (pool.subnet.prefix(), pool.router().and_then(v4));
-        }
-        endpoint.mac.clone_from(&settings.mac_address);
-        if let (true, Some(address)) = (endpoint.mac.is_empty(), endpoint.address) {
-            endpoint.mac = mac_of(address);
-        }
-        let is_default = !network.net.embedded_dns;
-        if let Some(pool) = network.net.pool6.as_mut().filter(|_| endpoint::uses_ipv6(record, settings)) {
-            let by_mac = || address_by_mac(pool.subnet, &endpoint.mac).filter(|_| is_default);
-            let wanted = want6.or_else(by_mac);
-            let address = pool.allocate(&endpoint.id, wanted).inspect_err(|_| {
-                if let (Some(pool), Some(address)) = (&mut network.net.pool, endpoint.address) {
-                    pool.release(address.into(), &endpoint.id);
-                }
-            })?;
-            endpoint.address6 = v6(address);
-            (endpoint.prefix6, endpoint.gateway6) = (pool.subnet.prefix(), pool.router().and_then(v6));
-        }
-        if let (true, Some(address)) = (endpoint.mac.is_empty(), endpoint.address6) {
-            endpoint.mac = mac_of(address);
-        }
-        Ok((network.clone(), endpoint))
-    }
-
-    pub(crate) fn release_addresses(&self, endpoint: &Endpoint) {
-        if let Some(network) = self.networks.all().get_mut(&endpoint.network) {
-            for (address, _) in endpoint.addresses() {
-                if let Some(pool) = network.net.pool_of(address) {
-                    pool.release(address, &endpoint.id);
-                }
-            }
-        }
-    }
-
-    /// Containers on networks of users ask the engine for names.
-    pub(crate) fn start_dns(self: &Arc<Self>, container: &Arc<Container>, record: &Record) -> Result<()> {
-        let mut slot = container.network.lock().expect("no code panics holding it");
-        let Some(sandbox) = slot.as_mut().filter(|s| s.dns.is_none()) else { return Ok(()) };
-        let embedded = sandbox
-            .endpoints
-            .iter()
-            .any(|(name, _)| self.networks.find(name).is_ok_and(|n| n.net.embedded_dns));
-        if embedded {
-            let names = Arc::new(dns::ContainerNames::new(self, container, record));
-            sandbox.dns = Some(DnsServer::start(&sandbox.ns, names)?);
-        }
-        Ok(())
     }
 
     fn emit_networks<'a>(&self, container: &str, networks: impl Iterator<Item = &'a String>, action: &str) {
@@ -359,16 +328,8 @@ impl Daemon {
             return Ok(());
         }
         let ns = Netns::open(Path::new(&record.sandbox))?;
-        let mut endpoints = Vec::new();
-        for endpoint in &record.endpoints {
-            let mut all = self.networks.all();
-            let Some(network) = all.get_mut(&endpoint.network) else { continue };
-            for (address, _) in endpoint.addresses() {
-                // An address that is taken twice would be a broken state file; the container has it anyway.
-                let _ = network.net.pool_of(address).map(|pool| pool.allocate(&endpoint.id, Some(address)));
-            }
-            endpoints.push((network.name.clone(), endpoint.clone()));
-        }
+        let reclaim = |endpoint: &Endpoint| Some((self.reclaim_addresses(endpoint)?, endpoint.clone()));
+        let endpoints = record.endpoints.iter().filter_map(reclaim).collect();
         for port in &record.published {
             if let Err(error) = self.networks.ports.reserve(
                 port.protocol,
@@ -384,7 +345,7 @@ impl Daemon {
         }
         self.open_firewall(&record, &mut sandbox)?;
         *container.network.lock().expect("no code panics holding it") = Some(sandbox);
-        self.start_dns(container, &record)
+        self.publish_names(&record)
     }
 
     /// Gives everything back. The namespace goes with its last process; the kernel takes its interfaces along.
@@ -405,6 +366,7 @@ impl Daemon {
         {
             tracing::error!(error = %chain(&error), "could not update the firewall");
         }
+        self.withdraw_names(&container.id);
         self.networks.moved.add(&published);
         for port in &published {
             self.networks.ports.release(port.protocol, port.host_ip, port.host_port);
@@ -423,17 +385,11 @@ impl Daemon {
             let networks: Vec<String> = container.record().networks.keys().cloned().collect();
             self.emit_networks(&container.id, networks.iter(), "disconnect");
         }
+        self.networks.overlays.update_attachments(container);
+        self.remove_task_files(&container.id);
     }
 
     fn netns_path(&self, id: &str) -> PathBuf {
         self.config.exec_root.join("netns").join(names::short(id))
     }
-}
-
-fn v4(address: IpAddr) -> Option<Ipv4Addr> {
-    if let IpAddr::V4(v4) = address { Some(v4) } else { None }
-}
-
-fn v6(address: IpAddr) -> Option<Ipv6Addr> {
-    if let IpAddr::V6(v6) = address { Some(v6) } else { None }
 }

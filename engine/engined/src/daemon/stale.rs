@@ -80,7 +80,8 @@ impl Networks {
     /// A container had this address, and none has it now.
     fn is_abandoned(&self, address: IpAddr) -> bool {
         let all = self.all();
-        let mut pools = all.values().filter(|n| !n.net.foreign_bridge).flat_map(|n| n.net.pools());
+        let mut pools =
+            all.values().filter(|n| n.is_bridge() && !n.net.foreign_bridge).flat_map(|n| n.net.pools());
         pools.any(|pool| pool.subnet.contains(address) && pool.is_free(address))
     }
 }

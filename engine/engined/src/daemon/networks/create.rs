@@ -9,12 +9,26 @@ use engine_net::model::{Network, Pool};
 use engine_net::{NetError, Subnet, bridge, ipam};
 use engine_options::Config;
 
-use super::{NetRecord, Networks, host_address, shown_pool};
+use super::{NetRecord, Networks, Role, host_address, shown_pool};
 use crate::clock;
 use crate::daemon::random;
 
 impl Networks {
     pub(crate) fn create(&self, request: &NetworkCreate, config: &Config) -> Result<NetRecord> {
+        if request.scope == "swarm" && request.driver != "overlay" {
+            return Err(Error::forbidden("cannot create a swarm scoped network when swarm is not active"));
+        }
+        self.create_as(random::id(), Role::Local, request, config)
+    }
+
+    /// Creates a bridge network with a given id.
+    pub(crate) fn create_as(
+        &self,
+        id: String,
+        role: Role,
+        request: &NetworkCreate,
+        config: &Config,
+    ) -> Result<NetRecord> {
         let mut request = request.clone();
         for (key, value) in config.network_opts.get("bridge").into_iter().flatten() {
             request.options.entry(key.clone()).or_insert_with(|| value.clone());
@@ -37,7 +51,6 @@ impl Networks {
         if pool.is_none() && pool6.is_none() {
             return Err(Error::bad("IPv4 or IPv6 must be enabled"));
         }
-        let id = random::id();
         let mtu = option("driver.mtu").and_then(|m| m.parse().ok()).unwrap_or(config.mtu);
         let net = Network {
             id: id.clone(),
@@ -62,6 +75,7 @@ impl Networks {
             name: request.name.clone(),
             created: clock::now(),
             driver: "bridge".into(),
+            role,
             ipam: Ipam {
                 driver: if ipam.driver.is_empty() { "default".into() } else { ipam.driver },
                 options: ipam.options,
@@ -199,9 +213,6 @@ fn check_create(request: &NetworkCreate) -> Result<()> {
     }
     if request.ingress {
         return Err(Error::forbidden("Ingress network can only be global scope network"));
-    }
-    if request.scope == "swarm" {
-        return Err(Error::forbidden("cannot create a swarm scoped network when swarm is not active"));
     }
     if let Some(driver) = request.ipam.as_ref().map(|i| i.driver.as_str())
         && !matches!(driver, "" | "default")

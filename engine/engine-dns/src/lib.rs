@@ -1,0 +1,20 @@
+//! The resolver of containers, a process that outlives the engine.
+//!
+//! The engine describes each container and each overlay network as an [`Entry`] and hands it to a [`Resolver`],
+//! which starts the process when the first container needs it. The process ([`run`]) answers on 127.0.0.11 inside
+//! each container, also while no engine runs, and exits after the last container.
+//!
+//! They talk over a unix socket: one JSON line per change, answered by an empty line or an error message. An engine
+//! may meet the process of an earlier release, so fields may be added but never changed.
+
+mod directory;
+mod entry;
+mod process;
+mod resolver;
+
+pub use entry::{Client, Entry, Record, Zone};
+pub use process::run;
+pub use resolver::Resolver;
+
+/// The name under which the engine's executable must call [`run`].
+pub const PROGRAM: &str = "engine-dns";

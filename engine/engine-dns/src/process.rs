@@ -1,0 +1,169 @@
+//! The resolver process: applies the engine's changes and serves each container.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
+use std::hash::{BuildHasher, RandomState};
+use std::io;
+use std::net::IpAddr;
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::process::ExitCode;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use engine_net::{DnsServer, Names, Netns, Reverse};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::time::timeout;
+
+use crate::directory::Directory;
+use crate::entry::Change;
+
+/// How often containers are checked that no engine looks after.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the process waits for another container after the last one.
+const LINGER: Duration = Duration::from_secs(5);
+
+/// The whole program. Its standard input is the listening socket.
+pub fn run(_args: Vec<OsString>) -> ExitCode {
+    // Started as /proc/self/exe, it would be listed as "exe".
+    let _ = rustix::thread::set_name(c"engine-dns");
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    match runtime.and_then(|runtime| runtime.block_on(Process::default().serve())) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!(
+                "error: could not serve names: {error}\nhint: only the engine starts {}",
+                crate::PROGRAM
+            );
+            ExitCode::FAILURE
+        }
+    }
+}
+
+#[derive(Default)]
+struct Process {
+    directory: Arc<Mutex<Directory>>,
+    containers: BTreeMap<String, Served>,
+}
+
+/// The sockets in one container.
+struct Served {
+    _server: DnsServer,
+    /// The inode of its network namespace.
+    namespace: u64,
+    /// The engine that would report its end is gone.
+    orphaned: bool,
+}
+
+impl Process {
+    async fn serve(mut self) -> io::Result<()> {
+        let listener = std::os::unix::net::UnixListener::from(io::stdin().as_fd().try_clone_to_owned()?);
+        // Fails unless it is a socket.
+        listener.local_addr()?;
+        listener.set_nonblocking(true)?;
+        let listener = UnixListener::from_std(listener)?;
+        loop {
+            if let Ok(accepted) = timeout(SWEEP_INTERVAL, listener.accept()).await {
+                // A broken connection means that the engine died, which is what this process is for.
+                let _ = self.follow(accepted?.0).await;
+                self.containers.values_mut().for_each(|served| served.orphaned = true);
+            }
+            self.sweep();
+            if self.containers.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Applies an engine's changes until it disconnects or has no containers left.
+    async fn follow(&mut self, mut engine: UnixStream) -> io::Result<()> {
+        if engine.peer_cred()?.uid() != rustix::process::geteuid().as_raw() {
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
+        let (reader, mut writer) = engine.split();
+        let mut lines = BufReader::new(reader).lines();
+        loop {
+            match timeout(LINGER, lines.next_line()).await {
+                Ok(line) => {
+                    let Some(line) = line? else { return Ok(()) };
+                    let error = self.apply(&line).err().map(|error| error.to_string()).unwrap_or_default();
+                    // Lets a dropped server close its sockets before the engine goes on.
+                    tokio::task::yield_now().await;
+                    writer.write_all((error.replace('\n', " ") + "\n").as_bytes()).await?;
+                }
+                Err(_) if self.containers.is_empty() => return Ok(()),
+                Err(_) => self.sweep(),
+            }
+        }
+    }
+
+    fn apply(&mut self, line: &str) -> io::Result<()> {
+        let Change { key, entry } = serde_json::from_str(line)?;
+        match entry.as_ref().and_then(|entry| entry.client.as_ref()) {
+            Some(client) => self.listen(&key, &client.namespace)?,
+            None => drop(self.containers.remove(&key)),
+        }
+        lock(&self.directory).set(&key, entry);
+        Ok(())
+    }
+
+    fn listen(&mut self, key: &str, path: &Path) -> io::Result<()> {
+        let namespace = path.metadata()?.ino();
+        if let Some(served) = self.containers.get_mut(key).filter(|served| served.namespace == namespace) {
+            served.orphaned = false;
+            return Ok(());
+        }
+        let view = View { directory: self.directory.clone(), key: key.to_owned() };
+        let server = DnsServer::start(&Netns::open(path).map_err(io::Error::other)?, Arc::new(view))?;
+        self.containers.insert(key.to_owned(), Served { _server: server, namespace, orphaned: false });
+        Ok(())
+    }
+
+    /// Forgets orphaned containers in whose namespace no process is left.
+    fn sweep(&mut self) {
+        if !self.containers.values().any(|served| served.orphaned) {
+            return;
+        }
+        let Ok(processes) = std::fs::read_dir("/proc") else { return };
+        let namespaces =
+            processes.flatten().filter_map(|process| process.path().join("ns/net").metadata().ok());
+        let used: BTreeSet<u64> = namespaces.map(|namespace| namespace.ino()).collect();
+        for (key, _) in
+            self.containers.extract_if(.., |_, served| served.orphaned && !used.contains(&served.namespace))
+        {
+            lock(&self.directory).set(&key, None);
+        }
+    }
+}
+
+fn lock(directory: &Mutex<Directory>) -> MutexGuard<'_, Directory> {
+    directory.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The directory as one container sees it.
+struct View {
+    directory: Arc<Mutex<Directory>>,
+    key: String,
+}
+
+impl Names for View {
+    fn addresses(&self, name: &str) -> Option<Vec<IpAddr>> {
+        let directory = lock(&self.directory);
+        let mut addresses = directory.addresses(directory.client(&self.key)?, name)?;
+        // Most clients take the first address, so a random order spreads them.
+        let random = RandomState::new();
+        addresses.sort_by_cached_key(|address| random.hash_one(address));
+        Some(addresses)
+    }
+
+    fn name_of(&self, address: IpAddr) -> Reverse {
+        let directory = lock(&self.directory);
+        directory.client(&self.key).map_or(Reverse::Foreign, |client| directory.name_of(client, address))
+    }
+
+    fn upstreams(&self) -> Vec<IpAddr> {
+        lock(&self.directory).client(&self.key).map(|client| client.upstreams.clone()).unwrap_or_default()
+    }
+}

@@ -1,0 +1,160 @@
+//! The wire between the swarm agent and the engine of its machine: what the Docker API has no calls for.
+//!
+//! | call on the engine's socket | body | response |
+//! | --- | --- | --- |
+//! | `PUT /_node/networks` | [`Networks`] | [`NetworkErrors`] |
+//! | `DELETE /_node/networks` | | the machine has left its swarm |
+//! | `GET /_node/attachments` | | a line of [`Attachments`] now and after each change |
+//! | `PUT /_node/containers/{id}/files` | a list of [`File`] | they are mounted at the next start |
+//! | `GET /_node/ports` | | a list of [`IngressPort`] |
+//!
+//! Each message is the whole state, so either side may restart at any moment.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+
+use engine_api::network::NetworkCreate;
+use serde::{Deserialize, Serialize};
+
+/// The label that holds the id of a container's task.
+pub const TASK_LABEL: &str = "com.docker.swarm.task.id";
+
+/// The swarm networks that a machine takes part in.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Networks {
+    /// By id.
+    pub networks: BTreeMap<String, Network>,
+    /// Why [`Attachments`] get no address, by their keys.
+    pub denied: BTreeMap<String, String>,
+}
+
+/// What the engine could not set up, by network id, or by service id for a published port.
+pub type NetworkErrors = BTreeMap<String, String>;
+
+/// A swarm network. One whose driver is not `overlay` is local to each machine and has only a spec.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Network {
+    pub spec: NetworkCreate,
+    /// Nanoseconds since 1970.
+    pub created: i64,
+    /// The VXLAN network identifier.
+    pub vni: u32,
+    /// The UDP port of VXLAN.
+    pub port: u16,
+    /// Of all machines.
+    pub endpoints: Vec<Endpoint>,
+    pub services: Vec<Service>,
+}
+
+impl Network {
+    /// Whether it spans machines.
+    pub fn is_overlay(&self) -> bool {
+        self.spec.driver == "overlay"
+    }
+
+    /// The address that `owner` has on this machine.
+    pub fn local_address(&self, owner: &Owner) -> Option<Ipv4Addr> {
+        self.endpoints
+            .iter()
+            .find(|endpoint| endpoint.local && endpoint.owner == *owner)
+            .map(|found| found.address)
+    }
+
+    /// Whether a container of this machine has an address in it.
+    pub fn has_local_containers(&self) -> bool {
+        self.endpoints.iter().any(|endpoint| endpoint.local && endpoint.owner != Owner::Balancer)
+    }
+
+    /// Whether a container can join: both it and this machine's balancer have their addresses.
+    pub fn admits(&self, owner: &Owner) -> bool {
+        self.local_address(owner).is_some() && self.local_address(&Owner::Balancer).is_some()
+    }
+}
+
+/// An address in use in an overlay.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Endpoint {
+    pub address: Ipv4Addr,
+    pub owner: Owner,
+    /// The data path address of its machine.
+    pub host: IpAddr,
+    /// That machine is this one.
+    pub local: bool,
+    /// The container's name, then its aliases.
+    pub names: Vec<String>,
+}
+
+/// What holds an [`Endpoint`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Owner {
+    /// By task id.
+    Task(String),
+    /// A plain container, by its key in [`Attachments`].
+    Attachment(String),
+    /// A machine's load balancer.
+    Balancer,
+}
+
+/// A service in one overlay.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Service {
+    pub id: String,
+    pub name: String,
+    pub aliases: Vec<String>,
+    /// Without one its names resolve to the backends.
+    pub virtual_ip: Option<Ipv4Addr>,
+    /// Only in the ingress network.
+    pub ports: Vec<Port>,
+    /// The tasks that take new connections.
+    pub backends: Vec<Ipv4Addr>,
+}
+
+/// A port of the routing mesh.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Port {
+    /// Otherwise TCP.
+    pub udp: bool,
+    pub published: u16,
+    pub target: u16,
+}
+
+/// A port of the routing mesh that is open on this machine.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IngressPort {
+    /// The service's name.
+    pub service: String,
+    #[serde(flatten)]
+    pub port: Port,
+}
+
+/// The addresses that plain containers have or wait for. A key is never used twice.
+pub type Attachments = BTreeMap<String, Attachment>;
+
+/// A plain container's request for an address in an attachable overlay.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Attachment {
+    /// A name, an id or the start of an id.
+    pub network: String,
+    pub container_id: String,
+    pub name: String,
+    pub aliases: Vec<String>,
+    /// From `docker run --ip`.
+    pub address: Option<Ipv4Addr>,
+}
+
+/// A secret or config. The engine keeps it in memory until the container stops.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct File {
+    /// An absolute path in the container.
+    pub target: String,
+    pub uid: u32,
+    pub gid: u32,
+    pub mode: u32,
+    /// Base64.
+    pub content: String,
+}

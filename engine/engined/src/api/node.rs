@@ -1,0 +1,63 @@
+//! `/_node/*`: the calls of the machine's swarm agent, as `engine-node-api` describes them.
+
+use std::sync::Arc;
+
+use engine_node_api::File;
+use http::StatusCode;
+use serde::de::DeserializeOwned;
+
+use super::call::{ApiError, ApiResult, Call, blocking};
+use crate::daemon::Daemon;
+
+/// A task may have dozens of configs of a megabyte each.
+const BODY_LIMIT: usize = 128 << 20;
+
+async fn body<T: DeserializeOwned>(call: &mut Call<'_>) -> Result<T, ApiError> {
+    let bytes = call.ex.body(BODY_LIMIT).await?;
+    serde_json::from_slice(&bytes).map_err(|error| ApiError::bad(format!("invalid request body: {error}")))
+}
+
+pub(super) async fn set_networks(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
+    let (daemon, desired) = (d.clone(), body(call).await?);
+    d.networks.are_up().await;
+    let errors = blocking(move || Ok(daemon.set_swarm_networks(desired))).await?;
+    d.start_deferred();
+    call.ok_json(&errors).await
+}
+
+pub(super) async fn clear_networks(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
+    let daemon = d.clone();
+    d.networks.are_up().await;
+    blocking(move || daemon.clear_swarm_networks()).await?;
+    call.empty(StatusCode::NO_CONTENT).await
+}
+
+pub(super) async fn attachments(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
+    let mut attachments = d.networks.overlays.attachments.subscribe();
+    let mut reply = call.ex.stream(StatusCode::OK, "application/json").await?;
+    loop {
+        let line =
+            serde_json::to_string(&*attachments.borrow_and_update()).map_err(std::io::Error::from)? + "\n";
+        reply.send(line.as_bytes()).await?;
+        tokio::select! {
+            _ = attachments.changed() => {}
+            () = reply.closed() => return Ok(()),
+        }
+    }
+}
+
+pub(super) async fn set_files(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
+    let files: Vec<File> = body(call).await?;
+    let container = d.containers.find(name)?;
+    let _lifecycle = container.lifecycle.lock().await;
+    // It may have been removed while this call waited for the lock.
+    let (daemon, id) = (d.clone(), d.containers.find(&container.id)?.id.clone());
+    blocking(move || daemon.set_task_files(&id, &files)).await?;
+    call.empty(StatusCode::NO_CONTENT).await
+}
+
+pub(super) async fn ports(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
+    let daemon = d.clone();
+    let ports = blocking(move || Ok(daemon.networks.overlays.ingress_ports())).await?;
+    call.ok_json(&ports).await
+}

@@ -1,0 +1,244 @@
+//! Swarm networks on this machine, as its agent describes them through `engine-node-api`.
+//!
+//! The last description is kept in the exec root, so a restarted engine takes its overlays over without the agent.
+//! Outside a swarm none of this exists.
+
+mod attach;
+mod ingress;
+mod translate;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use engine_core::{Error, Result};
+use engine_net::Netns;
+use engine_net::model::Endpoint;
+use engine_net::overlay::Overlay;
+use engine_node_api::{Attachments, Network, NetworkErrors, Networks};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::watch;
+
+use super::Daemon;
+use super::durable::{self, Survive};
+use super::networks::Role;
+pub(crate) use ingress::GATEWAY_BRIDGE;
+
+const NETWORKS_FILE: &str = "networks.json";
+
+#[derive(Default)]
+pub(crate) struct Overlays {
+    /// Holds the namespaces, by network id, and the state files.
+    dir: PathBuf,
+    /// Taken after a container's network lock, and before its record and the list of networks.
+    kernel: Mutex<Kernel>,
+    /// `None` outside a swarm.
+    applied: watch::Sender<Option<Arc<Applied>>>,
+    pub(crate) attachments: watch::Sender<Attachments>,
+    startup: Mutex<attach::Startup>,
+}
+
+#[derive(Default)]
+struct Kernel {
+    /// By network id.
+    open: BTreeMap<String, Overlay>,
+    ingress: ingress::Ingress,
+}
+
+#[derive(Default)]
+struct Applied {
+    networks: Networks,
+    errors: NetworkErrors,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Overlays {
+    pub(super) fn new(dir: PathBuf) -> Self {
+        Self { dir, ..Self::default() }
+    }
+
+    /// A network as the agent last described it.
+    pub(crate) fn network(&self, id: &str) -> Option<Network> {
+        self.applied()?.networks.networks.get(id).cloned()
+    }
+
+    /// Gives a container its interface in an overlay. Blocking.
+    pub(super) fn connect(&self, container: &Netns, endpoint: &Endpoint) -> Result<()> {
+        let kernel = lock(&self.kernel);
+        let removed = || Error::missing(format!("network {} not found", endpoint.network));
+        Ok(kernel.open.get(&endpoint.network).ok_or_else(removed)?.connect(container, endpoint)?)
+    }
+
+    fn applied(&self) -> Option<Arc<Applied>> {
+        self.applied.borrow().clone()
+    }
+
+    /// Only the next engine reads it, so a failure is no reason to stop serving.
+    fn store(&self, file: &str, value: &impl Serialize) {
+        let written = std::fs::create_dir_all(&self.dir)
+            .and_then(|()| durable::write(&self.dir.join(file), value, Survive::Crash));
+        if let Err(error) = written {
+            tracing::error!(%file, %error, "could not store the state of swarm networks");
+        }
+    }
+
+    fn load<T: DeserializeOwned>(&self, file: &str) -> Option<T> {
+        let read = durable::read(&self.dir.join(file));
+        read.inspect_err(|error| tracing::error!(%file, %error, "could not read the state of swarm networks"))
+            .ok()?
+    }
+}
+
+impl Daemon {
+    /// Takes over the previous engine's overlays. Call it before containers are adopted.
+    pub(super) fn restore_overlays(&self) {
+        if let Some(networks) = self.networks.overlays.load(NETWORKS_FILE) {
+            self.networks.overlays.load_attachments();
+            self.set_swarm_networks(networks);
+        }
+    }
+
+    /// Makes the machine's swarm networks what `desired` says, as far as it can. Blocking.
+    pub(crate) fn set_swarm_networks(&self, mut desired: Networks) -> NetworkErrors {
+        let overlays = &self.networks.overlays;
+        let kernel = &mut *lock(&overlays.kernel);
+        let previous = overlays.applied().unwrap_or_default();
+        let mut errors = self.remove_obsolete(kernel, &previous.networks, &mut desired);
+        overlays.store(NETWORKS_FILE, &desired);
+        for (id, network) in &desired.networks {
+            if let Err(error) = self.set_up_swarm_network(kernel, id, network, &mut errors) {
+                errors.insert(id.clone(), error.message);
+            }
+        }
+        for (id, error) in errors.iter().filter(|(id, error)| previous.errors.get(*id) != Some(error)) {
+            tracing::warn!(%id, %error, "a swarm network or port is not as desired");
+        }
+        overlays.applied.send_replace(Some(Arc::new(Applied { networks: desired, errors: errors.clone() })));
+        errors
+    }
+
+    /// Removes everything that the swarm brought, from running containers too. Blocking.
+    pub(crate) fn clear_swarm_networks(&self) -> Result<()> {
+        let overlays = &self.networks.overlays;
+        let kernel = &mut *lock(&overlays.kernel);
+        overlays.applied.send_replace(None);
+        overlays.attachments.send_replace(Attachments::new());
+        let mut results: Vec<_> =
+            self.swarm_network_ids().iter().map(|id| self.remove_swarm_network(kernel, id)).collect();
+        results.push(self.remove_gateway_bridge());
+        if overlays.dir.exists() {
+            results.push(std::fs::remove_dir_all(&overlays.dir).map_err(Error::from));
+        }
+        results.into_iter().collect()
+    }
+
+    fn swarm_network_ids(&self) -> Vec<String> {
+        self.networks
+            .all()
+            .values()
+            .filter(|network| network.is_swarm())
+            .map(|network| network.id.clone())
+            .collect()
+    }
+
+    /// `docker stack rm` deletes networks while their tasks are still stopping. Such a network is added to `desired`
+    /// and reported, so that the agent calls again, unless a new network needs its name or VNI.
+    fn remove_obsolete(
+        &self,
+        kernel: &mut Kernel,
+        previous: &Networks,
+        desired: &mut Networks,
+    ) -> NetworkErrors {
+        let mut errors = NetworkErrors::new();
+        for id in self.swarm_network_ids() {
+            if desired.networks.contains_key(&id) {
+                continue;
+            }
+            let is_replaced = |old: &Network| {
+                let collides = |new: &Network| {
+                    new.spec.name == old.spec.name || (old.is_overlay() && new.vni == old.vni)
+                };
+                old.spec.ingress || desired.networks.values().any(collides)
+            };
+            if let Some(old) =
+                previous.networks.get(&id).filter(|old| !is_replaced(old) && !self.members(&id).is_empty())
+            {
+                desired.networks.insert(id.clone(), old.clone());
+                errors.insert(id, "it is removed once its containers have stopped".into());
+            } else if let Err(error) = self.remove_swarm_network(kernel, &id) {
+                errors.insert(id, error.message);
+            }
+        }
+        errors
+    }
+
+    fn remove_swarm_network(&self, kernel: &mut Kernel, id: &str) -> Result<()> {
+        let record = self.networks.find(id)?;
+        if record.is_bridge() {
+            self.networks.remove(&record)?;
+            return self.apply_firewall();
+        }
+        if record.role == Role::Ingress {
+            self.close_ingress(&mut kernel.ingress, kernel.open.get(id))?;
+        }
+        kernel.open.remove(id);
+        Overlay::remove(&self.networks.overlays.dir.join(id))?;
+        self.networks.all().remove(id);
+        Ok(self.networks.names.set(id, None)?)
+    }
+
+    fn set_up_swarm_network(
+        &self,
+        kernel: &mut Kernel,
+        id: &str,
+        network: &Network,
+        errors: &mut NetworkErrors,
+    ) -> Result<()> {
+        self.register_swarm_network(id, network)?;
+        if !network.is_overlay() {
+            return Ok(());
+        }
+        let path = self.networks.overlays.dir.join(id);
+        let is_used =
+            network.has_local_containers() || network.services.iter().any(|it| !it.ports.is_empty());
+        if !kernel.open.contains_key(id) && (is_used || path.exists()) {
+            let settings = translate::settings(network)?;
+            let overlay = Overlay::open(&path, settings).or_else(|_| Overlay::create(&path, settings))?;
+            kernel.open.insert(id.to_owned(), overlay);
+        }
+        let Some(overlay) = kernel.open.get_mut(id) else { return Ok(()) };
+        overlay.update(&translate::topology(network))?;
+        if network.spec.ingress {
+            return self.open_ingress(&mut kernel.ingress, overlay, network, errors);
+        }
+        Ok(self.networks.names.set(id, Some(translate::names(id, network)))?)
+    }
+
+    /// Adds it to the engine's list, unless it is there.
+    fn register_swarm_network(&self, id: &str, network: &Network) -> Result<()> {
+        let mut all = self.networks.all();
+        if all.contains_key(id) {
+            return Ok(());
+        }
+        if id.len() < 12 || !id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
+            return Err(Error::bad(format!("invalid network id {id:?}")));
+        }
+        let name = &network.spec.name;
+        if all.values().any(|other| other.name == *name) {
+            return Err(Error::conflict(format!(
+                "a local network with name {name} already exists on this node; remove it"
+            )));
+        }
+        if network.is_overlay() {
+            all.insert(id.to_owned(), translate::record(id, network)?);
+            return Ok(());
+        }
+        drop(all);
+        self.networks.create_as(id.to_owned(), Role::Swarm, &network.spec, &self.config)?;
+        self.apply_firewall()
+    }
+}

@@ -1,0 +1,109 @@
+//! From the agent's description of an overlay to what the API, the kernel and the resolver need. Pure.
+
+use std::net::Ipv4Addr;
+
+use engine_core::{Error, Result};
+use engine_dns::{Entry, Record};
+use engine_net::Subnet;
+use engine_net::model::{self, Pool, Protocol};
+use engine_net::overlay::{self, ServicePort, Settings, Topology};
+use engine_node_api::{Network, Owner, Port, Service};
+
+use crate::daemon::networks::{NetRecord, Role};
+
+/// The MTU of the network between the machines.
+const MTU_OPTION: &str = "com.docker.network.driver.mtu";
+const VXLAN_OVERHEAD: u32 = 50;
+
+pub(super) fn subnet(network: &Network) -> Result<Subnet> {
+    let pools = network.spec.ipam.iter().flat_map(|ipam| &ipam.config);
+    let mut subnets = pools.filter_map(|pool| pool.subnet.parse::<Subnet>().ok());
+    subnets
+        .find(|subnet| !subnet.is_ipv6())
+        .ok_or_else(|| Error::bad("an overlay network needs an IPv4 subnet"))
+}
+
+pub(super) fn settings(network: &Network) -> Result<Settings> {
+    let text = network.spec.options.get(MTU_OPTION).map_or("1500", String::as_str);
+    let mtu = text.parse::<u32>().ok().filter(|mtu| (576..=65535).contains(mtu));
+    let mtu = mtu.ok_or_else(|| Error::bad(format!("invalid {MTU_OPTION} {text:?}: use 576 to 65535")))?;
+    Ok(Settings {
+        vni: network.vni,
+        port: network.port,
+        mtu: mtu - VXLAN_OVERHEAD,
+        prefix: subnet(network)?.prefix(),
+    })
+}
+
+pub(super) fn record(id: &str, network: &Network) -> Result<NetRecord> {
+    let spec = network.spec.clone();
+    let mut pool = Pool::new(subnet(network)?, None, None);
+    // No route leads out of an overlay.
+    pool.gateway = None;
+    Ok(NetRecord {
+        id: id.to_owned(),
+        name: spec.name,
+        created: network.created,
+        driver: spec.driver,
+        role: if spec.ingress { Role::Ingress } else { Role::Swarm },
+        ipam: spec.ipam.unwrap_or_default(),
+        internal: spec.internal,
+        own_subnet: true,
+        attachable: spec.attachable,
+        options: spec.options,
+        labels: spec.labels,
+        net: model::Network { pool: Some(pool), embedded_dns: true, ..model::Network::default() },
+        ..NetRecord::default()
+    })
+}
+
+pub(super) fn protocol(port: &Port) -> Protocol {
+    if port.udp { Protocol::Udp } else { Protocol::Tcp }
+}
+
+/// Unrelated services share the ingress network, so there only published ports lead to a task.
+pub(super) fn topology(network: &Network) -> Topology {
+    let ingress = network.spec.ingress;
+    let port = |port: &Port| ServicePort {
+        protocol: protocol(port),
+        published: port.published,
+        target: port.target,
+    };
+    let service = |service: &Service| overlay::Service {
+        id: service.id.clone(),
+        address: service.virtual_ip.filter(|_| !ingress),
+        ports: service.ports.iter().map(port).collect(),
+        backends: service.backends.clone(),
+    };
+    let remote = network.endpoints.iter().filter(|endpoint| !endpoint.local);
+    let balancers = remote.clone().filter(|endpoint| endpoint.owner == Owner::Balancer);
+    Topology {
+        balancer: network.local_address(&Owner::Balancer),
+        peers: remote.map(|endpoint| (endpoint.address, endpoint.host)).collect(),
+        services: network.services.iter().map(service).collect(),
+        only_balancers: ingress.then(|| balancers.map(|endpoint| endpoint.address).collect()),
+    }
+}
+
+/// The names of services and of other machines' containers. Local containers have entries of their own.
+pub(super) fn names(id: &str, network: &Network) -> Entry {
+    let record = |address: Ipv4Addr, names: &[String], reverse: Option<&String>| Record {
+        network: id.to_owned(),
+        address: address.into(),
+        names: names.to_vec(),
+        reverse: reverse.cloned(),
+    };
+    let remote =
+        network.endpoints.iter().filter(|endpoint| !endpoint.local && endpoint.owner != Owner::Balancer);
+    let mut records: Vec<_> = remote.map(|it| record(it.address, &it.names, it.names.first())).collect();
+    for service in &network.services {
+        let names: Vec<_> = [&service.name].into_iter().chain(&service.aliases).cloned().collect();
+        let mut of_tasks: Vec<_> = names.iter().map(|name| format!("tasks.{name}")).collect();
+        match service.virtual_ip {
+            Some(address) => records.push(record(address, &names, None)),
+            None => of_tasks.extend(names),
+        }
+        records.extend(service.backends.iter().map(|&address| record(address, &of_tasks, None)));
+    }
+    Entry { records, client: None }
+}
