@@ -27,7 +27,10 @@ const EDGES: &[(&str, &[&str])] = &[
     ("hostos", &["fleet-join"]),
     ("engine", &[]),
     ("kv", &[]),
-    ("fleetd", &["kv-client", "kv-api", "kv-discovery", "unit-file", "units-api"]),
+    (
+        "fleetd",
+        &["engine-api", "engine-node-api", "kv-client", "kv-api", "kv-discovery", "unit-file", "units-api"],
+    ),
     ("images", &["hostos-api"]),
     ("tests", &["hostos-api"]),
 ];

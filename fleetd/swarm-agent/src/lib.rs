@@ -1,0 +1,131 @@
+//! Runs the swarm tasks of one machine, and passes the cluster's networks to its engine.
+//!
+//! ```text
+//! store ── assignments ──▶ one runner per task ── Docker API ──▶ engine
+//!       ◀─ reports, presence ─┘
+//!       ── mesh ─────────▶ network ◀── engine-node-api ──▶ engine
+//! ```
+//!
+//! The agent stores nothing. It acts only on what it has read from both the store and the engine, so an outage of
+//! either, or its own restart, stops no container and starts none twice.
+
+mod container;
+mod engine;
+mod images;
+pub mod logs;
+mod network;
+mod presence;
+mod reports;
+mod task;
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::Method;
+use swarm_store::{Assignments, MachineStore};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
+
+use engine::Engine;
+pub use engine::EngineError;
+
+/// The pause before a call to the engine or the store is repeated.
+const RETRY: Duration = Duration::from_millis(250);
+/// How many containers are created or started at a time.
+const PARALLEL_STARTS: usize = 8;
+
+/// A future that borrows nothing.
+pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
+/// Fetches the content of a secret or config from a manager, by the task's id and its own.
+pub type Secrets = Arc<dyn Fn(String, String) -> BoxFuture<Result<Bytes, String>> + Send + Sync>;
+
+/// What the agent must know of its machine.
+#[derive(Clone)]
+pub struct Config {
+    /// The machine's id.
+    pub machine: String,
+    /// Where its engine serves the Docker API.
+    pub engine_socket: PathBuf,
+    /// The advertised address.
+    pub address: IpAddr,
+    /// Where other machines send VXLAN packets.
+    pub data_address: IpAddr,
+    /// The source of secrets and configs.
+    pub secrets: Secrets,
+}
+
+/// What the agent's loops share.
+struct Agent {
+    config: Config,
+    engine: Engine,
+    store: MachineStore,
+    /// `None` until the store has answered.
+    assignments: watch::Sender<Option<Assignments>>,
+    networks: watch::Sender<network::Applied>,
+    reports: reports::Reports,
+    images: images::Images,
+    starts: Semaphore,
+}
+
+/// Runs until it is dropped, which leaves all containers as they are.
+pub async fn run(config: Config, client: kv_client::Client) {
+    let agent = Arc::new(Agent {
+        engine: Engine::new(&config.engine_socket),
+        store: MachineStore::new(client.clone(), &config.machine),
+        assignments: watch::Sender::default(),
+        networks: watch::Sender::default(),
+        reports: reports::Reports::default(),
+        images: images::Images::default(),
+        starts: Semaphore::new(PARALLEL_STARTS),
+        config,
+    });
+    tokio::join!(
+        presence::keep(&agent, &client),
+        follow_assignments(&agent),
+        agent.reports.send_to(&agent.store),
+        network::run(&agent),
+        task::supervise(&agent),
+    );
+}
+
+async fn follow_assignments(agent: &Agent) {
+    let mut replica = agent.store.assignments();
+    loop {
+        agent.assignments.send_replace(Some(replica.next().await.clone()));
+    }
+}
+
+/// Removes the containers of all tasks and all swarm networks from the engine. Call it after [`run`] was dropped.
+/// It goes on past a failure and returns the first.
+pub async fn leave(engine_socket: &Path) -> Result<(), EngineError> {
+    /// Time for tasks to exit by themselves; a user is waiting.
+    const GRACE_SECONDS: u64 = 2;
+    let engine = Engine::new(engine_socket);
+    let mut removals = JoinSet::new();
+    for container in engine.task_containers(None).await?.into_values() {
+        let engine = engine.clone();
+        removals.spawn(async move {
+            let stopped = engine.stop(&container, GRACE_SECONDS).await;
+            engine.remove(&container).await.and(stopped)
+        });
+    }
+    let mut results = removals.join_all().await;
+    results.push(engine.call(Method::DELETE, "/_node/networks").await.map(drop));
+    results.into_iter().collect()
+}
+
+/// Repeats a call to the store until it succeeds.
+async fn retry<T, F: Future<Output = kv_client::Result<T>>>(call: impl Fn() -> F) -> T {
+    loop {
+        match call().await {
+            Ok(value) => return value,
+            Err(error) => tracing::debug!(%error, "the store is unavailable"),
+        }
+        tokio::time::sleep(RETRY).await;
+    }
+}

@@ -1,0 +1,157 @@
+//! Keeps the engine's swarm networks in step with the store, and the store in step with the engine's attachments.
+
+mod view;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use engine_node_api::{Attachments, NetworkErrors, Networks, Owner};
+use http::{Method, Request};
+use swarm_api::agent::{Assignment, AttachRequest, Interface};
+use swarm_store::{MachineStore, Mesh, Replica};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::engine::{JsonLines, Result, invalid, unavailable};
+use crate::{Agent, RETRY, retry};
+
+/// Changes within this time reach the engine together.
+const BATCH: Duration = Duration::from_millis(20);
+/// How often the engine tries again what it could not set up, such as a port that another program holds.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a task waits for its networks.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// By the keys of their attachments.
+type AttachRequests = BTreeMap<String, AttachRequest>;
+
+/// What the engine has acknowledged.
+#[derive(Default)]
+pub(crate) struct Applied {
+    /// `None` while the engine is away.
+    networks: Option<Networks>,
+    errors: NetworkErrors,
+    /// The names of the engine's own networks, `host` and `bridge`, by their swarm ids.
+    predefined: BTreeMap<String, String>,
+}
+
+impl Applied {
+    /// The name of a network, once the task can join it.
+    fn name(&self, task: &str, interface: &Interface) -> Option<Result<String>> {
+        let id = &interface.network_id;
+        if let Some(name) = self.predefined.get(id) {
+            return Some(Ok(name.clone()));
+        }
+        let network = self.networks.as_ref()?.networks.get(id)?;
+        let name = &network.spec.name;
+        if let Some(error) = self.errors.get(id) {
+            return Some(Err(invalid(format!("could not set up network {name}: {error}"))));
+        }
+        (!network.is_overlay() || network.admits(&Owner::Task(task.into()))).then(|| Ok(name.clone()))
+    }
+}
+
+/// Waits until the engine has the networks of a task, and returns their names.
+pub(crate) async fn wait_for(agent: &Agent, assignment: &Assignment) -> Result<Vec<String>> {
+    let mut applied = agent.networks.subscribe();
+    let mut names = Vec::new();
+    for interface in &assignment.networks {
+        let name = |applied: &Applied| applied.name(&assignment.task_id, interface);
+        let _ = timeout(TIMEOUT, applied.wait_for(|applied| name(applied).is_some())).await;
+        let applied = applied.borrow();
+        names.push(name(&applied).ok_or_else(|| match applied.networks {
+            Some(_) => invalid(format!("the task has no address in network {}", interface.network_id)),
+            None => unavailable("it has not acknowledged the swarm's networks"),
+        })??);
+    }
+    Ok(names)
+}
+
+/// Never returns.
+pub(crate) async fn run(agent: &Agent) {
+    let (requests, desired) = watch::channel(AttachRequests::new());
+    let to_engine = async {
+        let mut mesh = agent.store.mesh();
+        loop {
+            if let Err(error) = follow_engine(agent, &mut mesh, &requests).await {
+                tracing::debug!(%error, "could not update the engine's networks");
+            }
+            agent.networks.send_replace(Applied::default());
+            sleep(RETRY).await;
+        }
+    };
+    tokio::join!(to_engine, store_requests(&agent.store, desired));
+}
+
+/// Returns when the engine is gone.
+async fn follow_engine(
+    agent: &Agent,
+    mesh: &mut Replica<Mesh>,
+    requests: &watch::Sender<AttachRequests>,
+) -> Result<()> {
+    let mut lines = JsonLines::new(agent.engine.stream(Request::get("/_node/attachments")).await?);
+    let (mut assignments, mut ended) = (agent.assignments.subscribe(), agent.reports.ended.subscribe());
+    let mut latest: Option<Attachments> = lines.next().await?;
+    while let Some(attachments) = &latest {
+        let _ = timeout(BATCH, absorb(mesh)).await;
+        if let Some(mesh) = mesh.current() {
+            requests.send_replace(view::attach_requests(mesh, attachments));
+            let desired = assignments.borrow_and_update().as_ref().map(|assignments| {
+                let ended = &ended.borrow_and_update();
+                view::View { machine: &agent.config.machine, mesh, assignments, attachments, ended }
+                    .networks()
+            });
+            if let Some(desired) = desired {
+                apply(agent, mesh, desired?).await?;
+            }
+        }
+        let incomplete = !agent.networks.borrow().errors.is_empty();
+        tokio::select! {
+            _ = mesh.next() => {}
+            _ = assignments.changed() => {}
+            _ = ended.changed() => {}
+            () = sleep(REPAIR_INTERVAL), if incomplete => {}
+            line = lines.next() => latest = line?,
+        }
+    }
+    Ok(())
+}
+
+async fn absorb(mesh: &mut Replica<Mesh>) {
+    loop {
+        mesh.next().await;
+    }
+}
+
+async fn apply(agent: &Agent, mesh: &Mesh, desired: Networks) -> Result<()> {
+    let is_current =
+        |applied: &Applied| applied.errors.is_empty() && applied.networks.as_ref() == Some(&desired);
+    let mut errors = NetworkErrors::new();
+    if !is_current(&agent.networks.borrow()) {
+        let response = agent.engine.send(Method::PUT, "/_node/networks", &desired).await?;
+        errors = serde_json::from_slice(&response).map_err(unavailable)?;
+    }
+    let predefined = mesh.networks.values().filter(|network| network.predefined);
+    let predefined = predefined.map(|network| (network.id.clone(), network.spec.name.clone())).collect();
+    agent.networks.send_replace(Applied { networks: Some(desired), errors, predefined });
+    Ok(())
+}
+
+/// Mirrors the requests in the store. Deletions go first: a restarted container may request its old address.
+async fn store_requests(store: &MachineStore, mut changes: watch::Receiver<AttachRequests>) {
+    let mut stored = retry(|| store.attach_requests()).await;
+    while changes.changed().await.is_ok() {
+        let desired = changes.borrow_and_update().clone();
+        for key in stored.keys() {
+            if !desired.contains_key(key) {
+                retry(|| store.detach(key)).await;
+            }
+        }
+        for (key, request) in &desired {
+            if stored.get(key) != Some(request) {
+                retry(|| store.attach(key, request)).await;
+            }
+        }
+        stored = desired;
+    }
+}

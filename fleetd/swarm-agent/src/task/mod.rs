@@ -1,0 +1,116 @@
+//! Keeps one [`Runner`] for each task that has an assignment or a container, and wakes it when either changes.
+
+mod create;
+mod plan;
+mod runner;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use engine_node_api::TASK_LABEL;
+use http::Request;
+use serde::Deserialize;
+use swarm_api::{Labels, TaskStatus};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::container::task_filter;
+use crate::engine::{JsonLines, Result};
+use crate::{Agent, RETRY, retry};
+use runner::{Input, Runner};
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Event {
+    action: String,
+    actor: Actor,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Actor {
+    attributes: Labels,
+}
+
+struct Supervisor<'a> {
+    agent: &'a Arc<Agent>,
+    /// What earlier agents reported, until a runner takes it over.
+    reported: BTreeMap<String, TaskStatus>,
+    inputs: BTreeMap<String, watch::Sender<Input>>,
+    runners: JoinSet<()>,
+}
+
+/// Never returns.
+pub(crate) async fn supervise(agent: &Arc<Agent>) {
+    let reported = retry(|| agent.store.reports()).await;
+    // Before the first read every container would look unassigned.
+    let _ = agent.assignments.subscribe().wait_for(Option::is_some).await;
+    let mut supervisor = Supervisor { agent, reported, inputs: BTreeMap::new(), runners: JoinSet::new() };
+    loop {
+        if let Err(error) = supervisor.follow_engine().await {
+            tracing::debug!(%error, "waiting for the engine");
+        }
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
+impl Supervisor<'_> {
+    /// Returns when the engine is gone.
+    async fn follow_engine(&mut self) -> Result<()> {
+        let engine = &self.agent.engine;
+        let mut assignments = self.agent.assignments.subscribe();
+        let request = Request::get(format!("/events?filters={}", task_filter(None)));
+        let mut events = JsonLines::new(engine.stream(request).await?);
+        let containers = engine.task_containers(None).await?;
+        self.distribute(containers.into_keys().collect());
+        // Events were missed.
+        self.inputs.values().for_each(|input| input.send_modify(|_| {}));
+        loop {
+            tokio::select! {
+                _ = assignments.changed() => self.distribute(Vec::new()),
+                Some(_) = self.runners.join_next() => self.distribute(Vec::new()),
+                event = events.next() => match event? {
+                    Some(event) => self.wake(&event),
+                    None => return Ok(()),
+                },
+            }
+        }
+    }
+
+    /// Passes on the current assignments, and starts runners for them and for `found` tasks.
+    fn distribute(&mut self, found: Vec<String>) {
+        let assignments = self.agent.assignments.borrow();
+        let Some(assignments) = assignments.as_ref() else { return };
+        self.inputs.retain(|_, input| !input.is_closed());
+        for (task, input) in &self.inputs {
+            let assignment = assignments.tasks.get(task);
+            if input.borrow().assignment.as_ref() != assignment {
+                input.send_modify(|input| input.assignment = assignment.cloned());
+            }
+        }
+        for task in assignments.tasks.keys().chain(&found) {
+            self.inputs.entry(task.clone()).or_insert_with(|| {
+                let (sender, input) = watch::channel(Input {
+                    assignment: assignments.tasks.get(task).cloned(),
+                    exit_code: None,
+                });
+                let status = self.reported.remove(task).unwrap_or_default();
+                self.runners
+                    .spawn(Runner { agent: self.agent.clone(), task: task.clone(), input, status }.run());
+                sender
+            });
+        }
+    }
+
+    fn wake(&self, event: &Event) {
+        let attribute = |key| event.actor.attributes.get(key);
+        let Some(input) = attribute(TASK_LABEL).and_then(|task| self.inputs.get(task)) else { return };
+        match event.action.split(':').next() {
+            Some("die") => input.send_modify(|input| {
+                input.exit_code = attribute("exitCode").and_then(|code| code.parse().ok())
+            }),
+            Some("start" | "destroy" | "health_status") => input.send_modify(|_| {}),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! Drives one task: inspects its container, takes the next step, reports.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use http::{Method, StatusCode};
+use swarm_api::agent::{Assignment, File};
+use swarm_api::{ContainerStatus, TaskState, TaskStatus};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use super::create;
+use super::plan::{self, Phase, Step};
+use crate::container::Container;
+use crate::engine::{EngineError, Result, escape, invalid};
+use crate::{Agent, RETRY, network, retry};
+
+/// Time for all machines to take a task out of their load balancers before it is stopped.
+const DRAIN: Duration = Duration::from_secs(2);
+/// How long managers may fail to send a secret before the task fails.
+const SECRET_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What the supervisor knows of a task.
+#[derive(Clone)]
+pub(super) struct Input {
+    pub(super) assignment: Option<Assignment>,
+    /// From the engine's event: after `docker rm -f` there is nothing left to inspect.
+    pub(super) exit_code: Option<i64>,
+}
+
+pub(super) struct Runner {
+    pub(super) agent: Arc<Agent>,
+    pub(super) task: String,
+    pub(super) input: watch::Receiver<Input>,
+    pub(super) status: TaskStatus,
+}
+
+impl Runner {
+    /// Returns when the task has neither an assignment nor a container.
+    pub(super) async fn run(mut self) {
+        loop {
+            match self.step().await {
+                Ok(ControlFlow::Continue(())) => {}
+                Ok(ControlFlow::Break(())) => return self.agent.reports.forget(&self.task),
+                Err(EngineError::Unavailable(_)) => sleep(RETRY).await,
+                Err(error) => {
+                    tracing::warn!(task = %self.task, %error, "engine call failed, retrying");
+                    sleep(20 * RETRY).await;
+                }
+            }
+        }
+    }
+
+    async fn step(&mut self) -> Result<ControlFlow<()>> {
+        let Input { assignment, exit_code } = self.input.borrow_and_update().clone();
+        let container = self.inspect().await?;
+        let phase = container.as_ref().map(|container| Phase::of(&container.state));
+        let phase = phase.or(exit_code.map(Phase::Exited)).unwrap_or(Phase::Missing);
+        let step = plan::next_step(assignment.as_ref().map(|it| it.desired), self.status.state, phase);
+        // The plan has no step that needs one that is missing.
+        let (assignment, container) = (assignment.unwrap_or_default(), container.unwrap_or_default());
+        match step {
+            Step::Create => {
+                self.report(TaskState::Preparing);
+                let result = self.create(&assignment).await;
+                self.end_on_error(TaskState::Rejected, result)?;
+            }
+            Step::Start => {
+                self.report(TaskState::Starting);
+                let result = self.start(&assignment, &container.id).await;
+                self.end_on_error(TaskState::Failed, result)?;
+            }
+            Step::Stop => self.stop(&assignment, &container).await?,
+            Step::StopUnhealthy => self.stop_unhealthy(&container).await?,
+            Step::Remove if container.id.is_empty() => return Ok(ControlFlow::Break(())),
+            Step::Remove => self.agent.engine.remove(&container.id).await?,
+            Step::Fail(error) => {
+                if let Phase::Exited(code) = phase {
+                    self.note_exit(code);
+                }
+                self.end(TaskState::Failed, error);
+            }
+            Step::Settle(state) => {
+                self.report(state);
+                if self.input.changed().await.is_err() {
+                    return Ok(ControlFlow::Break(()));
+                }
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Finds the container by its known id or by label, and notes it for the next report.
+    async fn inspect(&mut self) -> Result<Option<Container>> {
+        let engine = &self.agent.engine;
+        let mut container = None;
+        if let Some(known) = &self.status.container_status {
+            container = engine.inspect(&known.container_id).await?;
+        }
+        if container.is_none()
+            && let Some(id) = engine.task_containers(Some(&self.task)).await?.get(&self.task)
+        {
+            container = engine.inspect(id).await?;
+        }
+        if let Some(container @ Container { id, state, .. }) = &container {
+            let (pid, exit_code) = (state.pid.into(), state.exit_code.into());
+            self.status.container_status = Some(ContainerStatus { container_id: id.clone(), pid, exit_code });
+            self.status.port_status.ports = container.ports();
+        }
+        Ok(container)
+    }
+
+    async fn create(&self, assignment: &Assignment) -> Result<()> {
+        let agent = &self.agent;
+        let prepare = async {
+            agent
+                .images
+                .ensure(&agent.engine, &assignment.container.image, &assignment.registry_auth)
+                .await?;
+            network::wait_for(agent, assignment).await
+        };
+        let Some(networks) = self.unless_cancelled(prepare).await? else { return Ok(()) };
+        let path = format!("/containers/create?name={}", escape(&assignment.name));
+        let _permit = agent.starts.acquire().await;
+        match agent.engine.send(Method::POST, &path, &create::request(assignment, &networks)?).await {
+            // The call of an agent that was killed is still in progress.
+            Err(EngineError::Status(StatusCode::CONFLICT, error)) if error.contains(&assignment.name) => {
+                Err(EngineError::Unavailable(error))
+            }
+            other => other.map(drop),
+        }
+    }
+
+    async fn start(&self, assignment: &Assignment, container: &str) -> Result<()> {
+        let agent = &self.agent;
+        let prepare = async {
+            network::wait_for(agent, assignment).await?;
+            let mut files = Vec::new();
+            for file in &assignment.files {
+                files.push(self.fetch(file).await?);
+            }
+            let permit = agent.starts.acquire().await;
+            // The watch may be behind: a machine that was cut off must not start a task that was replaced.
+            let current = retry(|| agent.store.assignment(&self.task)).await;
+            Ok(current.filter(|current| current.desired == assignment.desired).map(|_| (files, permit)))
+        };
+        let Some((files, _permit)) = self.unless_cancelled(prepare).await?.flatten() else {
+            sleep(RETRY).await;
+            return Ok(());
+        };
+        if !files.is_empty() {
+            agent.engine.send(Method::PUT, &format!("/_node/containers/{container}/files"), &files).await?;
+        }
+        match agent.engine.call(Method::POST, &format!("/containers/{container}/start")).await {
+            Err(EngineError::Status(_, error)) => Err(invalid(format!("starting container failed: {error}"))),
+            other => other.map(drop),
+        }
+    }
+
+    async fn fetch(&self, file: &File) -> Result<engine_node_api::File> {
+        let File { id, target, uid, gid, mode } = file.clone();
+        let deadline = Instant::now() + SECRET_TIMEOUT;
+        loop {
+            match (self.agent.config.secrets)(self.task.clone(), id.clone()).await {
+                Ok(bytes) => {
+                    return Ok(engine_node_api::File {
+                        target,
+                        uid,
+                        gid,
+                        mode,
+                        content: BASE64_STANDARD.encode(bytes),
+                    });
+                }
+                Err(_) if Instant::now() < deadline => sleep(RETRY).await,
+                Err(error) => return Err(invalid(format!("could not get the content of {target}: {error}"))),
+            }
+        }
+    }
+
+    async fn stop(&self, assignment: &Assignment, container: &Container) -> Result<()> {
+        if self.status.state == TaskState::Running
+            && assignment.networks.iter().any(|it| it.address.is_some())
+        {
+            sleep(DRAIN).await;
+        }
+        self.agent.engine.stop(&container.id, container.grace_seconds()).await
+    }
+
+    async fn stop_unhealthy(&mut self, container: &Container) -> Result<()> {
+        const UNHEALTHY: &str = "dockerexec: unhealthy container";
+        // The error takes the task out of the load balancers for the grace period.
+        self.status.err = UNHEALTHY.into();
+        self.agent.reports.add(&self.task, self.status.clone());
+        self.agent.engine.stop(&container.id, container.grace_seconds()).await?;
+        let error = match self.inspect().await?.map_or(0, |stopped| stopped.state.exit_code) {
+            0 => UNHEALTHY.into(),
+            code => format!("{}: {UNHEALTHY}", plan::exit_error(code.into())),
+        };
+        self.end(TaskState::Failed, error);
+        Ok(())
+    }
+
+    /// Abandons `work` when the task is to be shut down.
+    async fn unless_cancelled<T>(&self, work: impl Future<Output = Result<T>>) -> Result<Option<T>> {
+        let mut input = self.input.clone();
+        let is_cancelled =
+            |input: &Input| input.assignment.as_ref().is_none_or(|it| it.desired == TaskState::Shutdown);
+        tokio::select! {
+            result = work => result.map(Some),
+            _ = input.wait_for(is_cancelled) => Ok(None),
+        }
+    }
+
+    /// The container has started, even if it exited too soon to be seen running.
+    fn note_exit(&mut self, code: i64) {
+        self.status.message = plan::message(TaskState::Running).unwrap_or_default().into();
+        if let Some(container) = &mut self.status.container_status {
+            (container.pid, container.exit_code) = (0, code);
+        }
+    }
+
+    /// Ends the task if the engine rejected a call. One that the engine did not answer is left to be repeated.
+    fn end_on_error(&mut self, state: TaskState, result: Result<()>) -> Result<()> {
+        let Err(EngineError::Status(_, error)) = result else { return result };
+        self.end(state, error);
+        Ok(())
+    }
+
+    fn end(&mut self, state: TaskState, error: String) {
+        tracing::info!(task = %self.task, %state, %error, "task ended");
+        self.status.err = error;
+        self.report(state);
+    }
+
+    /// States only go forward.
+    fn report(&mut self, state: TaskState) {
+        if state <= self.status.state {
+            return;
+        }
+        (self.status.state, self.status.timestamp) = (state, SystemTime::now().into());
+        if let Some(message) = plan::message(state) {
+            self.status.message = message.into();
+        }
+        self.agent.reports.add(&self.task, self.status.clone());
+    }
+}
