@@ -1,4 +1,4 @@
-//! Three machines that are one cluster. One cluster is made for all these stories: each leaves it whole.
+//! Three machines that are one cluster. Each test has its own cluster and one topic.
 
 use std::process::Command;
 use std::time::Duration;
@@ -6,43 +6,68 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use system_tests::{Cluster, eventually, ran};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const MACHINES: [&str; 3] = ["worker1", "worker2", "worker3"];
 const HELLO: &str = "[Service]\nExecStart=/bin/sh -c 'while true; do echo hello; sleep 1; done'\n";
 
 #[test]
-fn three_machines_live_as_one() -> Result<()> {
-    let cluster = Cluster::create("demo", &MACHINES, &[])?;
-    used_from_the_workstation(&cluster)?;
+fn a_cluster_is_used_from_the_workstation() -> Result<()> {
+    let cluster = cluster_at_work()?;
+    every_client_reaches_it(&cluster)?;
     a_container_image_goes_to_all_machines(&cluster)?;
-    a_killed_machine_hands_its_units_over(&cluster)?;
-    a_kv_outage_stops_nothing(&cluster)?;
-    a_partition_heals(&cluster)?;
-    a_lost_machine_is_replaced(&cluster)?;
     a_refused_create_changes_nothing(&cluster)?;
-    a_later_machine_joins(&cluster)?;
-    one_leaves_and_joins_again(&cluster)?;
     a_token_is_rotated(&cluster)?;
+    no_port_is_open_without_a_certificate(&cluster)
+}
+
+#[test]
+fn units_leave_a_killed_or_unreachable_machine() -> Result<()> {
+    let cluster = cluster_at_work()?;
+    a_killed_machine_hands_its_units_over(&cluster)?;
+    a_partition_heals(&cluster)
+}
+
+#[test]
+fn members_are_replaced_added_and_removed() -> Result<()> {
+    let cluster = cluster_at_work()?;
+    a_lost_machine_is_replaced(&cluster)?;
+    a_later_machine_joins(&cluster)?;
+    one_leaves_and_joins_again(&cluster)
+}
+
+#[test]
+fn a_cluster_survives_outages_of_all_machines() -> Result<()> {
+    let cluster = cluster_at_work()?;
+    a_kv_outage_stops_nothing(&cluster)?;
     a_dead_switch_is_shown(&cluster)?;
-    all_come_back_from_a_reboot(&cluster)?;
-    no_port_is_open_without_a_certificate(&cluster)?;
+    all_come_back_from_a_reboot(&cluster)
+}
+
+#[test]
+fn a_lost_majority_is_recovered() -> Result<()> {
+    let cluster = cluster_at_work()?;
     one_machine_is_enough_to_recover(&cluster)
 }
 
-fn used_from_the_workstation(cluster: &Cluster) -> Result<()> {
+/// Three machines with the key `greeting` and the running unit `hello.service`.
+fn cluster_at_work() -> Result<Cluster> {
+    let cluster = Cluster::create("demo", &MACHINES, &[])?;
     ensure!(cluster.is_healthy());
-    ensure!(cluster.fleetctl(&["list-machines", "--no-legend"])?.lines().count() == 3);
     ensure!(cluster.kvctl(&["put", "greeting", "hello"])?.trim() == "OK");
+    cluster.fleetctl(&["start", &cluster.unit_file("hello.service", HELLO)?])?;
+    eventually("hello runs", TIMEOUT, || cluster.machine_of("hello.service").is_some())?;
+    Ok(cluster)
+}
+
+fn every_client_reaches_it(cluster: &Cluster) -> Result<()> {
+    ensure!(cluster.fleetctl(&["list-machines", "--no-legend"])?.lines().count() == 3);
     ensure!(cluster.kvctl(&["get", "greeting", "--print-value-only"])?.trim() == "hello");
     for machine in MACHINES {
         ensure!(cluster.here.docker(machine, &["version"])?.contains("Server:"), "{machine}");
         let there = "sudo etcdctl get greeting --print-value-only";
         ensure!(cluster.here.rmachine(&["ssh", machine, there])?.trim() == "hello", "{machine}");
     }
-    let unit = cluster.unit_file("hello.service", HELLO)?;
-    cluster.fleetctl(&["start", &unit])?;
-    eventually("hello runs", PATIENCE, || cluster.machine_of("hello.service").is_some())?;
-    eventually("its journal is read", PATIENCE, || {
+    eventually("its journal is read", TIMEOUT, || {
         cluster.fleetctl(&["journal", "hello.service"]).is_ok_and(|text| text.contains("hello"))
     })
 }
@@ -67,11 +92,11 @@ fn a_container_image_goes_to_all_machines(cluster: &Cluster) -> Result<()> {
 fn a_killed_machine_hands_its_units_over(cluster: &Cluster) -> Result<()> {
     let Some(first) = cluster.machine_of("hello.service") else { anyhow::bail!("hello runs nowhere") };
     cluster.pull_the_plug(&first)?;
-    eventually("hello runs elsewhere", PATIENCE, || {
+    eventually("hello runs elsewhere", TIMEOUT, || {
         cluster.machine_of("hello.service").is_some_and(|now| now != first)
     })?;
     cluster.here.rmachine(&["start", "--timeout", "300", &first])?;
-    eventually("the cluster is whole", PATIENCE, || cluster.is_healthy())
+    eventually("the cluster is whole", TIMEOUT, || cluster.is_healthy())
 }
 
 fn a_kv_outage_stops_nothing(cluster: &Cluster) -> Result<()> {
@@ -86,7 +111,7 @@ fn a_kv_outage_stops_nothing(cluster: &Cluster) -> Result<()> {
     for other in MACHINES {
         cluster.here.rmachine(&["ssh", &format!("root@{other}"), "systemctl start kv.service"])?;
     }
-    eventually("the cluster is whole", PATIENCE, || cluster.is_healthy())?;
+    eventually("the cluster is whole", TIMEOUT, || cluster.is_healthy())?;
     ensure!(main_pid()? == before, "hello was touched afterwards");
     Ok(())
 }
@@ -94,15 +119,15 @@ fn a_kv_outage_stops_nothing(cluster: &Cluster) -> Result<()> {
 fn a_partition_heals(cluster: &Cluster) -> Result<()> {
     let Some(first) = cluster.machine_of("hello.service") else { anyhow::bail!("hello runs nowhere") };
     cluster.link(&first, false)?;
-    eventually("hello runs on the larger side", PATIENCE, || {
+    eventually("hello runs on the larger side", TIMEOUT, || {
         cluster.machine_of("hello.service").is_some_and(|now| now != first)
     })?;
     // A member that has lost the others, and is asked first, keeps a client waiting as etcd's do.
-    eventually("the larger side takes writes", PATIENCE, || {
+    eventually("the larger side takes writes", TIMEOUT, || {
         cluster.kvctl(&["put", "side", "larger"]).is_ok_and(|said| said.trim() == "OK")
     })?;
     cluster.link(&first, true)?;
-    eventually("the cluster is whole", PATIENCE, || cluster.is_healthy())
+    eventually("the cluster is whole", TIMEOUT, || cluster.is_healthy())
 }
 
 fn a_lost_machine_is_replaced(cluster: &Cluster) -> Result<()> {
@@ -110,7 +135,7 @@ fn a_lost_machine_is_replaced(cluster: &Cluster) -> Result<()> {
     std::fs::remove_dir_all(cluster.here.machine_dir("worker3"))?;
     let create = ["create", "-d", "qemu", "--qemu-memory", "512", "--timeout", "300", "--cluster", "demo"];
     cluster.here.rmachine(&[&create[..], &["worker3"]].concat())?;
-    eventually("the cluster is whole", PATIENCE, || cluster.is_healthy())?;
+    eventually("the cluster is whole", TIMEOUT, || cluster.is_healthy())?;
     ensure!(cluster.kvctl(&["member", "list"])?.lines().count() == 3);
     Ok(())
 }
@@ -129,7 +154,7 @@ fn a_later_machine_joins(cluster: &Cluster) -> Result<()> {
     cluster.here.rmachine(&[&create[..], &["worker4"]].concat())?;
     ensure!(cluster.kvctl(&["member", "list"])?.lines().filter(|line| line.ends_with("false")).count() == 4);
     cluster.here.rmachine(&["rm", "-y", "worker4"])?;
-    eventually("its member is gone", PATIENCE, || {
+    eventually("its member is gone", TIMEOUT, || {
         cluster.kvctl(&["member", "list"]).is_ok_and(|members| members.lines().count() == 3)
     })
 }
@@ -137,14 +162,14 @@ fn a_later_machine_joins(cluster: &Cluster) -> Result<()> {
 fn one_leaves_and_joins_again(cluster: &Cluster) -> Result<()> {
     cluster.here.rmachine(&["cluster", "leave", "worker3"])?;
     ensure!(cluster.kvctl(&["member", "list"])?.lines().count() == 2);
-    eventually("the fleet knows two", PATIENCE, || {
+    eventually("the fleet knows two", TIMEOUT, || {
         cluster.fleetctl(&["list-machines", "--no-legend"]).is_ok_and(|text| text.lines().count() == 2)
     })?;
     ensure!(cluster.here.docker("worker3", &["version"])?.contains("Server:"), "it goes on alone");
     let again = cluster.here.try_rmachine(&["cluster", "leave", "worker3"])?;
     ensure!(again.code == Some(1) && again.stderr.contains("is in no cluster"), "{again:?}");
     cluster.here.rmachine(&["cluster", "join", "demo", "worker3"])?;
-    eventually("the cluster is whole", PATIENCE, || cluster.is_healthy())?;
+    eventually("the cluster is whole", TIMEOUT, || cluster.is_healthy())?;
     ensure!(cluster.kvctl(&["member", "list"])?.lines().count() == 3);
     let again = cluster.here.try_rmachine(&["cluster", "join", "demo", "worker3"])?;
     ensure!(again.code == Some(1) && again.stderr.contains("is a member of cluster `demo` already"));
@@ -182,7 +207,7 @@ fn a_dead_switch_is_shown(cluster: &Cluster) -> Result<()> {
     ensure!(pids.len() == 1, "{pids:?}");
     let killed = std::process::Command::new("kill").args(["-9", &pids[0].to_string()]).status()?;
     ensure!(killed.success());
-    eventually("each machine says so", PATIENCE, || listed("switch is gone").is_ok_and(|count| count == 3))?;
+    eventually("each machine says so", TIMEOUT, || listed("switch is gone").is_ok_and(|count| count == 3))?;
     cluster.here.rmachine(&[&["start", "--timeout", "300"], &MACHINES[..]].concat())?;
     eventually("the cluster is whole", Duration::from_secs(240), || cluster.is_healthy())?;
     ensure!(listed("switch is gone")? == 0);
@@ -196,7 +221,7 @@ fn all_come_back_from_a_reboot(cluster: &Cluster) -> Result<()> {
     std::thread::sleep(Duration::from_secs(5));
     eventually("the cluster is whole", Duration::from_secs(240), || cluster.is_healthy())?;
     ensure!(cluster.kvctl(&["get", "greeting", "--print-value-only"])?.trim() == "hello");
-    eventually("hello runs again", PATIENCE, || cluster.machine_of("hello.service").is_some())
+    eventually("hello runs again", TIMEOUT, || cluster.machine_of("hello.service").is_some())
 }
 
 fn no_port_is_open_without_a_certificate(cluster: &Cluster) -> Result<()> {
@@ -239,7 +264,7 @@ fn one_machine_is_enough_to_recover(cluster: &Cluster) -> Result<()> {
     ensure!(before.trim() == "MainPID=0" || before == after, "hello was touched");
     let create = ["create", "-d", "qemu", "--qemu-memory", "512", "--timeout", "300", "--cluster", "demo"];
     cluster.here.rmachine(&[&create[..], &["worker2"]].concat())?;
-    eventually("the cluster is whole", PATIENCE, || cluster.is_healthy())?;
+    eventually("the cluster is whole", TIMEOUT, || cluster.is_healthy())?;
     ensure!(cluster.kvctl(&["member", "list"])?.lines().count() == 2);
     Ok(())
 }
