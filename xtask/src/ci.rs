@@ -7,10 +7,12 @@ use std::process::{Child, Command, Stdio};
 use anyhow::{Context, Result, bail};
 
 use crate::progress::Progress;
-use crate::{cargo, docs, image, release, setup, tidy};
+use crate::{cargo, docs, image, previous_release, release, setup, tidy};
 
-/// Its tests boot machines from the image.
-const DRIVER: &str = "binary_id(machine-driver-qemu::it)";
+/// The tests that boot machines from the image.
+const ON_MACHINES: &str = "(package(system-tests) or binary_id(machine-driver-qemu::it))";
+/// The test that runs programs of the previous release.
+const ROLLING_UPGRADE: &str = "(package(upgrade-tests) and test(rolling::))";
 
 /// Flags of `test`.
 #[derive(clap::Args)]
@@ -43,8 +45,7 @@ fn stages(args: &Args, progress: &mut Progress) -> Result<()> {
     let image = if all { Some(Image::start()?) } else { None };
     if all || args.fast {
         progress.stage("unit and contract tests", || {
-            let others = format!("not {DRIVER}");
-            nextest(&["--workspace", "--exclude", "system-tests", "-E", &others], &args.filter, None)
+            nextest(&format!("not {ON_MACHINES} and not {ROLLING_UPGRADE}"), &args.filter, None)
         })?;
     }
     if all || args.system {
@@ -52,14 +53,17 @@ fn stages(args: &Args, progress: &mut Progress) -> Result<()> {
             Some(image) => image.finish(),
             None => image::run(&image::Args::default()),
         })?;
-        let is_wanted = args.filter.is_empty() || args.filter.iter().any(|name| name.contains("install"));
-        let packages = is_wanted.then(|| progress.stage("packages", release::pack_built)).transpose()?;
-        progress.stage("system tests", || {
-            let words = ["--package", "system-tests", "--package", "machine-driver-qemu"];
-            let on_machines = format!("package(system-tests) or {DRIVER}");
-            let selection = [&words[..], &["-E", &on_machines]].concat();
-            nextest(&selection, &args.filter, packages.as_deref())
-        })?;
+        let wants = |test| args.filter.is_empty() || args.filter.iter().any(|name| name.contains(test));
+        let mut selection = ON_MACHINES.to_owned();
+        if wants("rolling") && previous_release::is_in_history() {
+            progress.stage("previous release", previous_release::build)?;
+            selection = format!("{ON_MACHINES} or {ROLLING_UPGRADE}");
+        } else if wants("rolling") {
+            eprintln!("warning: the rolling upgrade is not tested without history: `git fetch --unshallow`");
+        }
+        let packages =
+            wants("install").then(|| progress.stage("packages", release::pack_built)).transpose()?;
+        progress.stage("system tests", || nextest(&selection, &args.filter, packages.as_deref()))?;
     }
     Ok(())
 }
@@ -110,10 +114,12 @@ impl Drop for Image {
     }
 }
 
-fn nextest(selection: &[&str], filter: &[String], packages: Option<&Path>) -> Result<()> {
+fn nextest(selection: &str, filter: &[String], packages: Option<&Path>) -> Result<()> {
     let mut command = cargo::cargo(["nextest", "run", "--no-fail-fast", "--status-level", "slow"]);
-    command.args(selection).args(filter).arg("--no-tests=pass");
+    // Always the whole workspace: for fewer packages cargo chooses other features, and compiles again.
+    command.args(["--workspace", "-E", selection]).args(filter).arg("--no-tests=pass");
     command.env("PATH", setup::path_with_elders()).env("RMACHINE_BIN", image::rmachine());
+    command.env("PREVIOUS_RELEASE", previous_release::programs());
     // Everything was set up: a test that cannot run is a failure.
     command.env("TESTS_MUST_RUN", "1").envs(packages.map(|dir| ("RMACHINE_PACKAGES", dir)));
     cargo::run(cargo::checked(&mut command))

@@ -18,10 +18,10 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     use crate::cargo;
 
     // The same packages and targets as for the tests: with others, cargo would choose other features.
-    let words = ["build", "--quiet", "--workspace", "--exclude", "system-tests", "--all-targets"];
+    let words = ["build", "--quiet", "--workspace", "--all-targets"];
     let mut build = cargo::cargo(words);
     build.args(["--features", "xtask/docs"]);
-    cargo::run(if args.check { cargo::checked(&mut build) } else { &mut build })?;
+    cargo::run(cargo::checked(&mut build))?;
     let program = cargo::target_dir().join("debug/xtask");
     cargo::run(std::process::Command::new(program).arg("docs").args(args.check.then_some("--check")))
 }
@@ -41,7 +41,7 @@ mod generate {
     use super::Args;
     use crate::cargo;
 
-    /// Every program of ours: the folder of its crate and its definition.
+    /// Every program of ours: the directory of its crate and its definition.
     fn programs() -> Vec<(&'static str, Command)> {
         vec![
             ("machine/rmachine", rmachine::command()),
@@ -54,16 +54,17 @@ mod generate {
     }
 
     pub(crate) fn run(args: &Args) -> Result<()> {
+        crate::interface::check(programs().into_iter().map(|(_, command)| command).collect())?;
         let mut stale = Vec::new();
-        for (folder, command) in programs() {
-            let page = cargo::root().join(folder).join("help.txt");
+        for (directory, command) in programs() {
+            let page = cargo::root().join(directory).join("help.txt");
             let text = help_page(command.clone());
             if let Some(line) = text.lines().find(|line| line.chars().count() > 80) {
-                bail!("{folder}: a help line is longer than 80 columns: {line}");
+                bail!("{directory}: a help line is longer than 80 columns: {line}");
             }
             let committed = std::fs::read_to_string(&page).unwrap_or_default();
             if committed != text && args.check {
-                stale.push(folder);
+                stale.push(directory);
             } else if committed != text {
                 std::fs::write(&page, text).with_context(|| format!("could not write {}", page.display()))?;
             }

@@ -1,4 +1,4 @@
-//! Every chore of the project: `cargo xtask VERB`. Nothing depends on this crate.
+//! Every chore of the project: `cargo xtask TASK`. Nothing depends on this crate.
 
 mod bench;
 mod cargo;
@@ -6,6 +6,9 @@ mod ci;
 mod demo;
 mod docs;
 mod image;
+#[cfg(any(feature = "docs", test))]
+mod interface;
+mod previous_release;
 mod progress;
 mod release;
 mod setup;
@@ -18,12 +21,12 @@ use clap::{Parser, Subcommand};
 #[command(name = "cargo xtask", bin_name = "cargo xtask", version, arg_required_else_help = true)]
 struct Cli {
     #[command(subcommand)]
-    verb: Verb,
+    task: Task,
 }
 
 #[derive(Subcommand)]
-enum Verb {
-    /// Install the Debian packages that the other verbs need
+enum Task {
+    /// Install the Debian packages that the other tasks need
     Setup(setup::Args),
     /// Build the programs of the image and assemble a release
     Image(image::Args),
@@ -35,7 +38,7 @@ enum Verb {
     Test(ci::Args),
     /// Run what CI runs: the same as `test`
     Ci(ci::Args),
-    /// Measure ours and the elder, alternating
+    /// Measure ours and the reference implementation, alternating
     Bench(bench::Args),
     /// Write help pages, man pages and shell completions
     Docs(docs::Args),
@@ -44,15 +47,15 @@ enum Verb {
 }
 
 fn main() -> std::process::ExitCode {
-    let outcome = match Cli::parse().verb {
-        Verb::Setup(args) => setup::run(&args),
-        Verb::Image(args) => image::run(&args),
-        Verb::Release(args) => release::run(&args),
-        Verb::Demo(args) => demo::run(&args),
-        Verb::Test(args) | Verb::Ci(args) => ci::run(&args),
-        Verb::Bench(args) => bench::run(&args),
-        Verb::Docs(args) => docs::run(&args),
-        Verb::Tidy => tidy::run(),
+    let outcome = match Cli::parse().task {
+        Task::Setup(args) => setup::run(&args),
+        Task::Image(args) => image::run(&args),
+        Task::Release(args) => release::run(&args),
+        Task::Demo(args) => demo::run(&args),
+        Task::Test(args) | Task::Ci(args) => ci::run(&args),
+        Task::Bench(args) => bench::run(&args),
+        Task::Docs(args) => docs::run(&args),
+        Task::Tidy => tidy::run(),
     };
     match outcome {
         Ok(()) => std::process::ExitCode::SUCCESS,

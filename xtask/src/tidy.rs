@@ -50,8 +50,8 @@ const EVERYWHERE: &[&str] = &[
     "text-input",
 ];
 
-/// hostbox alone links every daemon's library.
-const LINKS_EVERYTHING: &[&str] = &["hostbox", "xtask"];
+/// Crates whose job spans all areas.
+const LINKS_EVERYTHING: &[&str] = &["hostbox", "upgrade-tests", "xtask"];
 
 /// Crates that take time, disk and network as arguments, and what that forbids them.
 const PURE: &[&str] = &[

@@ -17,6 +17,7 @@ mod network_boot;
 mod power_cut;
 mod published_ports;
 mod pxe;
+mod released;
 mod resume;
 mod sources;
 mod store;

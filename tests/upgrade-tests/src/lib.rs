@@ -1,0 +1,139 @@
+//! Machines as sets of real daemons on a private loopback, from the current build or from the previous release.
+
+use std::fs::{self, File};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use fleet_testbed::{call, eventually};
+use nix::mount::{MsFlags, mount};
+use nix::sched::{CloneFlags, unshare};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::Value;
+
+/// For anything that takes seconds.
+pub const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Gives this thread, and all that it starts, their own network and mounts. Returns a directory to work in,
+/// or nothing if the test must be skipped.
+pub fn isolate() -> Option<tempfile::TempDir> {
+    if let Err(error) = unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWNET) {
+        must_run::skip(format!("could not create namespaces: {error}"));
+        return None;
+    }
+    let none = None::<&str>;
+    mount(none, "/", none, MsFlags::MS_PRIVATE | MsFlags::MS_REC, none).expect("private mounts");
+    // Default socket paths must not lead to daemons of the workstation.
+    mount(Some("tmpfs"), "/run", Some("tmpfs"), MsFlags::empty(), none).expect("an empty /run");
+    assert!(Command::new("ip").args(["link", "set", "lo", "up"]).status().expect("ip runs").success());
+    Some(tempfile::tempdir().expect("a temporary directory"))
+}
+
+/// The directory with the programs of the current build.
+pub fn current_build() -> PathBuf {
+    let test = std::env::current_exe().expect("the test's own path");
+    test.ancestors().nth(2).expect("tests are in target/PROFILE/deps").to_owned()
+}
+
+/// A file that was recorded from the previous release.
+pub fn released(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../released/099d3b7").join(name)
+}
+
+/// A process that is terminated when the value is dropped. A failing test prints its log.
+pub struct Daemon {
+    child: Child,
+    log: PathBuf,
+}
+
+impl Daemon {
+    /// Starts it with its output in `log`.
+    pub fn start(command: &mut Command, log: PathBuf) -> Self {
+        let file = File::options().create(true).append(true).open(&log).expect("a log file");
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(file);
+        let child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}; is it built?"));
+        Self { child, log }
+    }
+
+    /// Waits until it accepts connections.
+    pub fn listening_on(self, socket: &Path) -> Self {
+        eventually(&format!("{} accepts", socket.display()), TIMEOUT, || UnixStream::connect(socket).is_ok());
+        self
+    }
+}
+
+impl Drop for Daemon {
+    fn drop(&mut self) {
+        let _ = kill(Pid::from_raw(self.child.id().cast_signed()), Signal::SIGTERM);
+        let deadline = Instant::now() + TIMEOUT;
+        while matches!(self.child.try_wait(), Ok(None)) && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+        if std::thread::panicking() {
+            eprintln!("{}:\n{}", self.log.display(), fs::read_to_string(&self.log).unwrap_or_default());
+        }
+    }
+}
+
+/// Where the store's member with this number, counted from 1, serves clients.
+pub fn client_url(number: usize) -> String {
+    format!("http://127.0.0.{number}:2379")
+}
+
+/// Starts one member of a store of `size`.
+pub fn store_member(programs: &Path, data: &Path, number: usize, size: usize) -> Daemon {
+    let peer_url = |number| format!("http://127.0.0.{number}:2380");
+    let members: Vec<String> = (1..=size).map(|number| format!("n{number}={}", peer_url(number))).collect();
+    let (client, peer) = (client_url(number), peer_url(number));
+    let mut kvd = Command::new(programs.join("kvd"));
+    kvd.args(["--name", &format!("n{number}"), "--initial-cluster", &members.join(","), "--enable-v2=true"]);
+    kvd.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
+    kvd.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
+    Daemon::start(kvd.arg("--data-dir").arg(data), data.with_extension("log"))
+}
+
+/// A fleetd and its supervisor. Dropping it is a shutdown: its units stop.
+pub struct Machine {
+    /// Of fleet's API.
+    pub socket: PathBuf,
+    _fleetd: Daemon,
+    _supervisor: Daemon,
+}
+
+impl Machine {
+    /// Boots one with an empty `/run/ID`, as a client of a store of `store_size` members.
+    pub fn boot(programs: &Path, id: &str, metadata: &str, store_size: usize) -> Self {
+        let dir = Path::new("/run").join(id);
+        let _ = fs::remove_dir_all(&dir);
+        fs::create_dir(&dir).expect("a directory");
+        let (units_socket, socket) = (dir.join("run/units.sock"), dir.join("fleet.sock"));
+        let mut supervisor = Command::new(current_build().join("hostos-units"));
+        supervisor.arg("--below").arg(&dir).args(["--cgroup", "/run/no/cgroup", "--start", "basic.target"]);
+        let supervisor = Daemon::start(&mut supervisor, dir.join("units.log")).listening_on(&units_socket);
+        let store: Vec<String> = (1..=store_size).map(client_url).collect();
+        let mut fleetd = Command::new(programs.join("fleetd"));
+        fleetd.args(["--config", "/dev/null", "--etcd-servers", &store.join(",")]);
+        for setting in [
+            format!("machine_id={id}"),
+            format!("metadata={metadata}"),
+            "public_ip=127.0.0.1".to_owned(),
+            format!("units_socket={}", units_socket.display()),
+            format!("units_directory={}", dir.join("fleet").display()),
+            format!("listen={}", socket.display()),
+        ] {
+            fleetd.args(["--set", &setting]);
+        }
+        let fleetd = Daemon::start(&mut fleetd, dir.join("fleetd.log")).listening_on(&socket);
+        Self { socket, _fleetd: fleetd, _supervisor: supervisor }
+    }
+
+    /// The array `field` of a resource of fleet's API; empty while the store is away.
+    pub fn list(&self, resource: &str, field: &str) -> Vec<Value> {
+        let answer = call(&self.socket, "GET", &format!("/fleet/v1/{resource}"), &[], "");
+        answer.json()[field].as_array().cloned().unwrap_or_default()
+    }
+}
