@@ -4,12 +4,12 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use machine_types::MachineName;
+use machine_types::{CONFIG_VERSION, MachineName};
 
 /// What can go wrong with files of the store.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// A file or folder could not be read.
+    /// A file or directory could not be read.
     #[error("could not read {}", path.display())]
     Read {
         /// Which.
@@ -18,7 +18,7 @@ pub enum StoreError {
         #[source]
         source: io::Error,
     },
-    /// A file or folder could not be written.
+    /// A file or directory could not be written.
     #[error("could not write {}", path.display())]
     Write {
         /// Which.
@@ -27,7 +27,7 @@ pub enum StoreError {
         #[source]
         source: io::Error,
     },
-    /// A file or folder could not be removed.
+    /// A file or directory could not be removed.
     #[error("could not remove {}", path.display())]
     Remove {
         /// Which.
@@ -36,7 +36,7 @@ pub enum StoreError {
         #[source]
         source: io::Error,
     },
-    /// A record is no JSON, or not a machine's.
+    /// A record is not JSON, or not a machine's.
     #[error("{} does not describe a machine", path.display())]
     Parse {
         /// Which.
@@ -44,6 +44,14 @@ pub enum StoreError {
         /// Why.
         #[source]
         source: serde_json::Error,
+    },
+    /// A record has a format that this release does not know.
+    #[error("{} was written by a newer rmachine (format {found}, this one reads up to {CONFIG_VERSION}) and is left unchanged; upgrade rmachine", path.display())]
+    NewerFormat {
+        /// Which.
+        path: PathBuf,
+        /// Its `ConfigVersion`.
+        found: u64,
     },
     /// No such machine.
     #[error(

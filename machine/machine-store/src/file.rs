@@ -12,7 +12,7 @@ use crate::StoreError;
 
 static COUNTER: AtomicU64 = AtomicU64::new(0);
 
-/// Replaces a file: temporary file beside it, `fsync`, rename, `fsync` of the folder.
+/// Replaces a file: temporary file beside it, `fsync`, rename, `fsync` of the directory.
 ///
 /// A reader at any time, and after a crash, sees the old or the new contents.
 pub fn write_atomic(path: &Path, contents: &[u8], mode: u32) -> Result<(), StoreError> {
@@ -25,7 +25,7 @@ pub fn write_unsynced(path: &Path, contents: &[u8], mode: u32) -> Result<(), Sto
     replace(path, contents, mode, false)
 }
 
-/// Brings the plain files of a folder, up to `largest` bytes each, and the folder itself to the disk.
+/// Brings the plain files of a directory, up to `largest` bytes each, and the directory itself to the disk.
 pub fn sync_files(dir: &Path, largest: u64) -> Result<(), StoreError> {
     let failed = |source| StoreError::Write { path: dir.to_owned(), source };
     let is_small = |entry: &fs::DirEntry| {
@@ -37,7 +37,7 @@ pub fn sync_files(dir: &Path, largest: u64) -> Result<(), StoreError> {
     sync_dir(dir).map_err(failed)
 }
 
-/// Brings these files and their folders to the disk, all at once: a disk that is asked for several
+/// Brings these files and their directories to the disk, all at once: a disk that is asked for several
 /// commits together needs hardly longer than for one.
 pub fn sync_paths(files: &[PathBuf]) -> Result<(), StoreError> {
     let sync = |path: &Path| {
@@ -51,8 +51,8 @@ pub fn sync_paths(files: &[PathBuf]) -> Result<(), StoreError> {
         })
     };
     all(files.iter().map(PathBuf::as_path).collect())?;
-    let folders: BTreeSet<&Path> = files.iter().filter_map(|file| file.parent()).collect();
-    all(folders.into_iter().collect())
+    let directories: BTreeSet<&Path> = files.iter().filter_map(|file| file.parent()).collect();
+    all(directories.into_iter().collect())
 }
 
 fn replace(path: &Path, contents: &[u8], mode: u32, sync: bool) -> Result<(), StoreError> {
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn a_file_is_replaced_with_its_mode_and_leaves_nothing_beside_it() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("key.pem");
         write_atomic(&path, b"one", 0o600).expect("first write");
         write_atomic(&path, b"two", 0o600).expect("second write");
@@ -109,9 +109,9 @@ mod tests {
 
     #[test]
     fn a_failed_write_names_the_file_and_keeps_the_old_one() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("gone/key.pem");
-        let error = write_atomic(&path, b"x", 0o600).expect_err("its folder is missing");
+        let error = write_atomic(&path, b"x", 0o600).expect_err("its directory is missing");
         assert!(error.to_string().contains("gone/key.pem"));
     }
 }

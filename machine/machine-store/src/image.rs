@@ -1,4 +1,4 @@
-//! Releases that machines boot, as folders `images/ID/`. `ID` is the version and the first digits
+//! Releases that machines boot, as directories `images/ID/`. `ID` is the version and the first digits
 //! of the manifest's digest, so that two builds of one version lie side by side.
 //!
 //! A release is copied in and checked once. Later uses compare sizes and times only.
@@ -23,9 +23,9 @@ const LOCK_LIMIT: Duration = Duration::from_secs(60);
 /// A release in the store, checked.
 #[derive(Clone, Debug)]
 pub struct Image {
-    /// Name of its folder.
+    /// Name of its directory.
     pub id: String,
-    /// Its folder, absolute.
+    /// Its directory, absolute.
     pub dir: PathBuf,
     /// What it says of itself.
     pub manifest: Manifest,
@@ -34,11 +34,11 @@ pub struct Image {
 /// Why a release cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ImageError {
-    /// There is no release in that folder.
+    /// There is no release in that directory.
     #[error("there is no image in {}: it has no {MANIFEST_FILE}", .0.display())]
     NoManifest(PathBuf),
     /// The manifest is not readable as one.
-    #[error("{} is no manifest of an image", path.display())]
+    #[error("{} is not a valid manifest of an image", path.display())]
     Manifest {
         /// Which file.
         path: PathBuf,
@@ -54,7 +54,7 @@ pub enum ImageError {
         /// What it says.
         found: u32,
     },
-    /// A name in the manifest leads out of the folder, or is missing from the list.
+    /// A name in the manifest leads out of the directory, or is missing from the list.
     #[error("{} lists the file name `{name}`, which cannot be", path.display())]
     FileName {
         /// Which manifest.
@@ -105,7 +105,7 @@ impl Image {
         self.manifest.files.values().map(|file| file.size).sum()
     }
 
-    /// Brings a release folder into the store, unless it is there, and returns it checked.
+    /// Brings a release directory into the store, unless it is there, and returns it checked.
     pub fn add(store: &Store, source: &Path) -> Result<Self, ImageError> {
         let (bytes, manifest) = read_manifest(source)?;
         let id = id_of(&manifest, &bytes);
@@ -132,6 +132,9 @@ impl Image {
 
     /// An image of the store by its id, or the newest whose version or id begins so.
     pub fn find(store: &Store, wanted: &str) -> Result<Self, ImageError> {
+        if let Err(error @ ImageError::Format { .. }) = read_manifest(&store.images().join(wanted)) {
+            return Err(error);
+        }
         let mut all = Self::list(store)?;
         let exact = all.iter().position(|image| image.id == wanted);
         let at = exact.or_else(|| all.iter().rposition(|image| image.id.starts_with(wanted)));
@@ -228,11 +231,17 @@ fn read_manifest(dir: &Path) -> Result<(Vec<u8>, Manifest), ImageError> {
         }
         Err(source) => return Err(read_error(&path, source)),
     };
-    let manifest: Manifest = serde_json::from_slice(&bytes)
-        .map_err(|source| ImageError::Manifest { path: path.clone(), source })?;
-    if manifest.format != FORMAT {
-        return Err(ImageError::Format { path, found: manifest.format });
+    #[derive(Deserialize)]
+    struct Header {
+        format: u32,
     }
+    let invalid = |source| ImageError::Manifest { path: path.clone(), source };
+    // First, because another format may have other fields.
+    let Header { format } = serde_json::from_slice(&bytes).map_err(invalid)?;
+    if format != FORMAT {
+        return Err(ImageError::Format { path, found: format });
+    }
+    let manifest: Manifest = serde_json::from_slice(&bytes).map_err(invalid)?;
     let plain = |name: &String| !name.is_empty() && !name.starts_with('.') && !name.contains('/');
     let listed = |name: &String| manifest.files.contains_key(name);
     let version_is_safe = semver::Version::parse(&manifest.version).is_ok();
@@ -243,7 +252,10 @@ fn read_manifest(dir: &Path) -> Result<(Vec<u8>, Manifest), ImageError> {
         return Err(ImageError::FileName { path, name: name.clone() });
     }
     if !version_is_safe {
-        return Err(ImageError::Damaged { path, what: format!("`{}` is no version", manifest.version) });
+        return Err(ImageError::Damaged {
+            path,
+            what: format!("`{}` is not a valid version", manifest.version),
+        });
     }
     Ok((bytes, manifest))
 }
@@ -336,7 +348,7 @@ mod tests {
             "cmdline": "quiet", "kernel": "vmlinuz", "initramfs": "initrd.zst",
             "files": {"vmlinuz": file(kernel), "initrd.zst": file(b"initrd")},
         });
-        fs::create_dir_all(dir).expect("a folder");
+        fs::create_dir_all(dir).expect("a directory");
         fs::write(dir.join("vmlinuz"), kernel).expect("a kernel");
         fs::write(dir.join("initrd.zst"), b"initrd").expect("an initramfs");
         fs::write(dir.join(MANIFEST_FILE), manifest.to_string()).expect("a manifest");
@@ -344,7 +356,7 @@ mod tests {
 
     #[test]
     fn two_builds_of_one_version_lie_side_by_side() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let store = Store::at(&dir.path().join("store")).expect("a store");
         let source = dir.path().join("release");
         release(&source, b"one");
@@ -362,7 +374,7 @@ mod tests {
 
     #[test]
     fn a_damaged_release_is_refused_and_nothing_stays() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let store = Store::at(&dir.path().join("store")).expect("a store");
         let source = dir.path().join("release");
         release(&source, b"one");
@@ -374,7 +386,7 @@ mod tests {
 
     #[test]
     fn damage_after_the_check_is_noticed() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let store = Store::at(&dir.path().join("store")).expect("a store");
         let source = dir.path().join("release");
         release(&source, b"one");
@@ -388,7 +400,7 @@ mod tests {
 
     #[test]
     fn a_manifest_cannot_lead_out_of_its_folder() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let store = Store::at(&dir.path().join("store")).expect("a store");
         release(dir.path(), b"one");
         let path = dir.path().join(MANIFEST_FILE);

@@ -6,6 +6,8 @@
 //! images/ID/       manifest.json and the files it lists
 //! cache/  locks/   what can be thrown away when nothing runs
 //! failed/          serial logs of machines that never got ready
+//! leftovers/ID/    machines that `rm -f` could not remove at their provider
+//! id               tags the resources of this store at providers
 //! renamed/NAME     what a machine that had this name is called now
 //! ```
 //!
@@ -18,6 +20,7 @@ mod draft;
 mod error;
 mod file;
 mod image;
+mod leftovers;
 mod lock;
 mod snapshot;
 mod store;

@@ -1,5 +1,5 @@
 //! Locks between rmachine processes: `flock` on files in `locks/`, freed by the kernel when their
-//! holder dies. They lie outside the machines' folders, so that removing a machine keeps its lock.
+//! holder dies. They lie outside the machines' directories, so that removing a machine keeps its lock.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::path::Path;
@@ -14,7 +14,7 @@ pub struct Lock(#[expect(dead_code, reason = "held for its drop")] File);
 
 const POLL: Duration = Duration::from_millis(20);
 /// A wait shorter than this is not worth a word.
-const PATIENCE: Duration = Duration::from_secs(1);
+const REPORT_AFTER: Duration = Duration::from_secs(1);
 
 impl Lock {
     /// Waits for a lock up to `limit`, or until `give_up` says so. `on_wait` is called once if that takes a while.
@@ -41,7 +41,7 @@ impl Lock {
             if start.elapsed() >= limit {
                 return Err(StoreError::Busy { what: what.to_owned(), limit });
             }
-            if !reported && start.elapsed() >= PATIENCE {
+            if !reported && start.elapsed() >= REPORT_AFTER {
                 on_wait(what);
                 reported = true;
             }

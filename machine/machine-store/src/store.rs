@@ -1,4 +1,4 @@
-//! The store itself: folders, records, who may touch what.
+//! The store itself: directories, records, who may touch what.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -15,7 +15,7 @@ const CONFIG: &str = "config.json";
 /// Directory with a file for each name that a machine no longer has.
 const RENAMED: &str = "renamed";
 
-/// A folder with machines, keys and images.
+/// A directory with machines, keys and images.
 #[derive(Clone, Debug)]
 pub struct Store {
     root: PathBuf,
@@ -23,7 +23,7 @@ pub struct Store {
 }
 
 impl Store {
-    /// The store in this folder, which need not exist yet: reading commands make nothing.
+    /// The store in this directory, which need not exist yet: reading commands make nothing.
     pub fn at(root: &Path) -> Result<Self, StoreError> {
         let root =
             std::path::absolute(root).map_err(|source| StoreError::Read { path: root.to_owned(), source })?;
@@ -37,25 +37,25 @@ impl Store {
         self
     }
 
-    /// Its folder, absolute.
+    /// Its directory, absolute.
     #[must_use]
     pub fn root(&self) -> &Path {
         &self.root
     }
 
-    /// Folder of the authority and the client.
+    /// Directory of the authority and the client.
     #[must_use]
     pub fn certs(&self) -> PathBuf {
         self.root.join("certs")
     }
 
-    /// Folder of a machine.
+    /// Directory of a machine.
     #[must_use]
     pub fn machine(&self, name: &MachineName) -> PathBuf {
         self.root.join("machines").join(name.as_str())
     }
 
-    /// Folder of the images.
+    /// Directory of the images.
     #[must_use]
     pub fn images(&self) -> PathBuf {
         self.root.join("images")
@@ -67,19 +67,19 @@ impl Store {
         self.images().join(".download")
     }
 
-    /// Folder of what can be found out again.
+    /// Directory of what can be found out again.
     #[must_use]
     pub fn cache(&self) -> PathBuf {
         self.root.join("cache")
     }
 
-    /// Folder of serial logs of machines that never got ready.
+    /// Directory of serial logs of machines that never got ready.
     #[must_use]
     pub fn failed(&self) -> PathBuf {
         self.root.join("failed")
     }
 
-    /// Makes a folder of the store, for its owner only.
+    /// Makes a directory of the store, for its owner only.
     pub fn make_dir(&self, dir: &Path) -> Result<(), StoreError> {
         DirBuilder::new()
             .recursive(true)
@@ -130,7 +130,7 @@ impl Store {
         self.lock(&format!("cluster-{name}"), &format!("cluster `{name}`"), limit, &|| false)
     }
 
-    /// Folder of everything about a cluster.
+    /// Directory of everything about a cluster.
     #[must_use]
     pub fn cluster(&self, name: &MachineName) -> PathBuf {
         self.root.join("clusters").join(name.as_str())
@@ -146,7 +146,23 @@ impl Store {
         self.lock("downloads", "an image that is being fetched", limit, give_up)
     }
 
-    fn lock(
+    /// Waits until no other machine is joining this cluster.
+    pub fn lock_joins(
+        &self,
+        cluster: &MachineName,
+        limit: Duration,
+        give_up: &dyn Fn() -> bool,
+    ) -> Result<Lock, StoreError> {
+        // The machines of one command wait for each other here, which needs no message.
+        self.clone().on_wait(|_| {}).lock(
+            &format!("join-{cluster}"),
+            &format!("cluster `{cluster}`"),
+            limit,
+            give_up,
+        )
+    }
+
+    pub(crate) fn lock(
         &self,
         file: &str,
         what: &str,
@@ -193,7 +209,7 @@ impl Store {
         is_there(&self.machine(name))
     }
 
-    /// Whether a create was ended before it could write a record: there is a folder, with nothing in
+    /// Whether a create was ended before it could write a record: there is a directory, with nothing in
     /// it or with half a record.
     #[must_use]
     pub fn is_barely_begun(&self, name: &MachineName) -> bool {
@@ -225,8 +241,9 @@ impl Store {
         }
         let path = self.machine(name).join(CONFIG);
         let bytes = crate::read(&path)?;
+        reject_newer(&path, &bytes)?;
         let record = Record::from_json(&bytes).map_err(|source| StoreError::Parse { path, source })?;
-        // docker-machine keeps the name twice, and the folder's counts.
+        // docker-machine keeps the name twice, and the directory's counts.
         Ok(Record { name: name.clone(), ..record })
     }
 
@@ -292,7 +309,7 @@ impl Store {
         }
     }
 
-    /// Removes a machine's folder: it is gone at once, or still there whole. The caller holds the
+    /// Removes a machine's directory: it is gone at once, or still there whole. The caller holds the
     /// machine's lock.
     pub fn remove(&self, name: &MachineName) -> Result<(), StoreError> {
         let dir = self.machine(name);
@@ -305,14 +322,14 @@ impl Store {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             other => other.map_err(failed(&dir))?,
         }
-        // Not a folder: someone put a file there. It goes as well.
+        // Not a directory: someone put a file there. It goes as well.
         let result = if aside.is_dir() { fs::remove_dir_all(&aside) } else { fs::remove_file(&aside) };
         result.map_err(failed(&aside))?;
         sync_dir(&self.root.join("machines")).map_err(failed(&dir))
     }
 }
 
-/// Whether a file or folder is there; that one may not look is an error, not a no.
+/// Whether a file or directory is there; that one may not look is an error, not a no.
 pub fn is_there(path: &Path) -> Result<bool, StoreError> {
     match fs::symlink_metadata(path) {
         Ok(_) => Ok(true),
@@ -323,15 +340,29 @@ pub fn is_there(path: &Path) -> Result<bool, StoreError> {
 
 /// docker-machine cannot read our records, so its own stays beside them, as it does at its own upgrades.
 fn keep_legacy(dir: &Path) -> Result<(), StoreError> {
-    #[derive(serde::Deserialize)]
-    #[serde(rename_all = "PascalCase")]
-    struct Version {
-        config_version: u32,
-    }
     let (config, backup) = (dir.join(CONFIG), dir.join("config.json.bak"));
     let Ok(text) = fs::read(&config) else { return Ok(()) };
-    let is_legacy = serde_json::from_slice(&text).is_ok_and(|it: Version| it.config_version < CONFIG_VERSION);
+    reject_newer(&config, &text)?;
+    let is_legacy = version(&text).is_some_and(|version| version < CONFIG_VERSION.into());
     if is_legacy { write_atomic(&backup, &text, 0o600) } else { Ok(()) }
+}
+
+fn version(record: &[u8]) -> Option<u64> {
+    #[derive(serde::Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Header {
+        config_version: u64,
+    }
+    serde_json::from_slice(record).ok().map(|header: Header| header.config_version)
+}
+
+fn reject_newer(path: &Path, record: &[u8]) -> Result<(), StoreError> {
+    match version(record) {
+        Some(found) if found > CONFIG_VERSION.into() => {
+            Err(StoreError::NewerFormat { path: path.to_owned(), found })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Sorts `w` before `w2` before `w10`, as docker-machine does: numbers count by their value.
@@ -372,7 +403,7 @@ mod tests {
 
     #[test]
     fn records_come_back_sorted_as_a_person_counts() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let store = Store::at(&dir.path().join("new")).expect("a store");
         assert_eq!(store.names().expect("empty"), []);
         for name in ["w10", "W2", "a", "w1", "w", "w01", "w99999999999999999999999"] {
@@ -386,26 +417,26 @@ mod tests {
 
     #[test]
     fn docker_machines_own_record_is_kept_beside_ours() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let store = Store::at(dir.path()).expect("a store");
         let name: MachineName = "old".parse().expect("a name");
         let text =
             r#"{"ConfigVersion": 3, "Name": "old", "DriverName": "none", "Driver": {"URL": "tcp://h:1"}}"#;
-        let folder = store.machine(&name);
-        store.make_dir(&folder).expect("a folder");
-        fs::write(folder.join(CONFIG), text).expect("written");
+        let directory = store.machine(&name);
+        store.make_dir(&directory).expect("a directory");
+        fs::write(directory.join(CONFIG), text).expect("written");
         let record = store.load(&name).expect("readable");
         assert_eq!(record.driver["URL"], "tcp://h:1");
         for _ in 0..2 {
             store.save(&record).expect("saved");
         }
-        assert_eq!(fs::read_to_string(folder.join("config.json.bak")).expect("a copy"), text);
+        assert_eq!(fs::read_to_string(directory.join("config.json.bak")).expect("a copy"), text);
         assert_eq!(store.load(&name).expect("ours"), record);
     }
 
     #[test]
     fn who_asks_for_an_old_name_is_told_the_new_one() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let store = Store::at(dir.path()).expect("a store");
         let name = |text: &str| text.parse::<MachineName>().expect("a name");
         store.save(&record("a")).expect("saved");
@@ -422,7 +453,7 @@ mod tests {
 
     #[test]
     fn what_killed_processes_left_goes_unless_it_is_worked_on() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let store = Store::at(dir.path()).expect("a store");
         store.save(&record("w.1")).expect("saved");
         for leftover in [".w.1.77.0.tmp", ".busy.78.3.tmp", ".other"] {
@@ -440,9 +471,9 @@ mod tests {
 
     #[test]
     fn a_store_that_one_may_not_read_is_not_empty() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let store = Store::at(dir.path()).expect("a store");
-        // A file where a folder should be cannot be looked into by anybody, not even by root.
+        // A file where a directory should be cannot be looked into by anybody, not even by root.
         fs::write(dir.path().join("machines"), "").expect("written");
         let name = "w1".parse().expect("a name");
         assert!(matches!(store.has(&name), Err(StoreError::Read { .. })));
@@ -451,7 +482,7 @@ mod tests {
 
     #[test]
     fn a_machine_is_removed_even_when_it_is_half_made_or_vanished() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let store = Store::at(dir.path()).expect("a store");
         let name = "w1".parse().expect("a name");
         assert!(matches!(store.load(&name), Err(StoreError::NoMachine(_))));
@@ -468,21 +499,21 @@ mod tests {
 
     #[test]
     fn a_folder_with_half_a_record_is_a_create_that_barely_began() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let store = Store::at(dir.path()).expect("a store");
         let name = "w1".parse().expect("a name");
         assert!(!store.is_barely_begun(&name), "nothing is there");
-        let folder = store.machine(&name);
-        store.make_dir(&folder).expect("a folder");
-        fs::write(folder.join(".config.json.1.0.tmp"), "{").expect("written");
+        let directory = store.machine(&name);
+        store.make_dir(&directory).expect("a directory");
+        fs::write(directory.join(".config.json.1.0.tmp"), "{").expect("written");
         assert!(store.is_barely_begun(&name));
-        fs::write(folder.join("disk.qcow2"), "").expect("written");
+        fs::write(directory.join("disk.qcow2"), "").expect("written");
         assert!(!store.is_barely_begun(&name));
     }
 
     #[test]
     fn a_lock_holds_off_another_taker_for_the_named_limit_only() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let store = Store::at(dir.path()).expect("a store");
         let name = "w1".parse().expect("a name");
         let held = store.lock_machine(&name, Duration::ZERO, &|| false).expect("free");
@@ -494,7 +525,7 @@ mod tests {
 
     #[test]
     fn a_machine_is_being_made_as_long_as_its_maker_holds_on() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let store = Store::at(dir.path()).expect("a store");
         let name = "w1".parse().expect("a name");
         assert!(!store.is_announced(&name));

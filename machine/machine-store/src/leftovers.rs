@@ -1,0 +1,61 @@
+//! What `rmachine gc` needs: the store's id, and machines whose removal at their provider failed.
+//!
+//! Each leftover is a store with one machine, so that its driver finds every file where it expects it.
+
+use std::fs;
+use std::time::Duration;
+
+use machine_types::Record;
+use uuid::Uuid;
+
+use crate::file::sync_dir;
+use crate::{Store, StoreError, is_there, write_atomic};
+
+const LEFTOVERS: &str = "leftovers";
+const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl Store {
+    /// The id that tags this store's resources at providers. Generated on first use.
+    pub fn id(&self) -> Result<Uuid, StoreError> {
+        let _lock = self.lock("id", "the id of the store", LOCK_TIMEOUT, &|| false)?;
+        let path = self.root().join("id");
+        if !is_there(&path)? {
+            write_atomic(&path, format!("{}\n", Uuid::new_v4()).as_bytes(), 0o600)?;
+        }
+        Uuid::try_parse_ascii(crate::read(&path)?.trim_ascii())
+            .map_err(|error| StoreError::Read { path, source: std::io::Error::other(error) })
+    }
+
+    /// Moves a machine to the leftovers, which frees its name. The caller holds the machine's lock.
+    pub fn keep_as_leftover(&self, record: &Record) -> Result<(), StoreError> {
+        let dir = self.root().join(LEFTOVERS).join(record.id.to_string()).join("machines");
+        self.make_dir(&dir)?;
+        fs::rename(self.machine(&record.name), dir.join(record.name.as_str()))
+            .and_then(|()| sync_dir(&dir))
+            .map_err(|source| StoreError::Write { path: dir, source })
+    }
+
+    /// Every leftover machine with the store that holds it.
+    pub fn leftovers(&self) -> Result<Vec<(Self, Record)>, StoreError> {
+        let dir = self.root().join(LEFTOVERS);
+        let mut leftovers = Vec::new();
+        if !is_there(&dir)? {
+            return Ok(leftovers);
+        }
+        let failed = |source| StoreError::Read { path: dir.clone(), source };
+        for entry in fs::read_dir(&dir).map_err(failed)? {
+            let store = Self::at(&entry.map_err(failed)?.path())?;
+            for name in store.names()? {
+                leftovers.push((store.clone(), store.load(&name)?));
+            }
+        }
+        leftovers.sort_by(|a, b| a.1.name.cmp(&b.1.name));
+        Ok(leftovers)
+    }
+
+    /// Deletes the files of a leftover machine.
+    pub fn forget_leftover(&self, id: Uuid) -> Result<(), StoreError> {
+        let path = self.root().join(LEFTOVERS).join(id.to_string());
+        fs::remove_dir_all(&path).map_err(|source| StoreError::Remove { path, source })
+    }
+}
