@@ -33,7 +33,7 @@ pub struct Cluster {
     pub created: String,
     /// Keeps two clusters of the same addresses apart; no secret.
     pub token: String,
-    /// The network of its switch, a /24.
+    /// The network of its switch, a /24; `0.0.0.0` in a routed cluster, which has no switch.
     pub network: Ipv4Addr,
     /// Where its first machines found each other, or empty: rmachine told them.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -45,7 +45,7 @@ pub struct Cluster {
 /// One machine of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its address on the switch.
+    /// The address at which other members reach it.
     pub address: Ipv4Addr,
     /// Which machine it is, once it is made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -70,7 +70,14 @@ impl Member {
     }
 }
 
-/// Why a machine cannot be taken in.
+/// A locally administered MAC address, the same in every start and different for every machine.
+#[must_use]
+pub fn mac(id: Uuid, interface: u8) -> String {
+    let b = id.as_bytes();
+    format!("02:{:02x}:{:02x}:{:02x}:{:02x}:{:02x}", b[0], b[1], b[2], b[3], b[4] ^ interface)
+}
+
+/// Why a machine cannot be added.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AdmitError {
     /// The /24 is used up.
@@ -157,7 +164,28 @@ impl Cluster {
         Ok(if founded { Entry::Join } else { Entry::Found })
     }
 
-    /// Takes in a machine that only runs units, under its hardware address; answers its address.
+    /// Whether its members reach each other at their own addresses instead of through a local switch.
+    #[must_use]
+    pub fn is_routed(&self) -> bool {
+        self.network.is_unspecified()
+    }
+
+    /// Adds a machine that has an address already, which makes the cluster a routed one. Such machines join one at a
+    /// time, so the first bootstraps the store alone.
+    ///
+    /// # Errors
+    /// The cluster is full.
+    pub fn admit_at(&mut self, name: &MachineName, address: Ipv4Addr) -> Result<Entry, AdmitError> {
+        if !self.is_founded() {
+            self.members.clear();
+        }
+        self.network = Ipv4Addr::UNSPECIFIED;
+        let entry = self.admit(name, &[])?;
+        self.members.entry(name.clone()).and_modify(|member| member.address = address);
+        Ok(entry)
+    }
+
+    /// Adds a machine that only runs units, under its hardware address; answers its address.
     ///
     /// # Errors
     /// No address is left for it.

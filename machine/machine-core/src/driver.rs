@@ -1,7 +1,9 @@
-//! The one trait behind every kind of machine, and the values it speaks in.
+//! The one trait behind every kind of machine, and the types of its calls.
 //!
 //! Calls block: a driver waits for processes and sockets, and `rmachine` runs one thread per
-//! machine. Every call gets a [`Session`] with a cancel switch and ends soon after it is thrown.
+//! machine. Every call gets a [`Session`] with a cancellation flag and returns soon after that is set.
+
+mod error;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -14,12 +16,13 @@ use machine_types::{MachineName, State};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+pub use self::error::{DriverError, ErrorKind};
 use crate::directory::Directory;
 use crate::resources::{Change, Resources};
 
-/// Makes, runs and unmakes one machine.
+/// Creates, runs and removes one machine.
 ///
-/// Every method may be called again after it failed or was interrupted: it finds done what is done.
+/// Every method is idempotent: it may be called again after a failure or an interruption.
 pub trait Driver: Send {
     /// Name of the driver, as after `-d`.
     fn name(&self) -> &'static str;
@@ -30,7 +33,13 @@ pub trait Driver: Send {
     /// Whether a create can work at all. Nothing is made yet.
     fn check(&mut self, session: &Session<'_>) -> Result<(), DriverError>;
 
-    /// Makes what the machine consists of, without turning it on. `ignition` is its whole config.
+    /// Creates what needs no config, so that the machine's address is known before its certificate is issued.
+    /// [`Self::create`] does the same if this was not called.
+    fn allocate(&mut self, _session: &Session<'_>) -> Result<(), DriverError> {
+        Ok(())
+    }
+
+    /// Creates the machine's resources; a provider may power it on at once. `ignition` is its whole config.
     fn create(&mut self, session: &Session<'_>, ignition: &[u8]) -> Result<(), DriverError>;
 
     /// Turns it on. Already on is fine.
@@ -39,31 +48,41 @@ pub trait Driver: Send {
     /// Waits until the machine says that it is ready, or that it never will be.
     fn wait_ready(&mut self, session: &Session<'_>) -> Result<(), DriverError>;
 
-    /// Asks it to go down, and turns it off when it does not.
+    /// Shuts it down, and powers it off if that takes too long.
     fn stop(&mut self, session: &Session<'_>) -> Result<(), DriverError>;
 
     /// Turns it off as by pulling the plug.
     fn kill(&mut self, session: &Session<'_>) -> Result<(), DriverError>;
 
-    /// Goes down and up again.
+    /// Stops and starts it.
     fn restart(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
         self.stop(session)?;
         self.start(session)
     }
 
-    /// Unmakes everything outside the machine's folder that `create` and `start` made.
+    /// Removes everything outside the machine's directory that `create` and `start` made.
     fn remove(&mut self, session: &Session<'_>) -> Result<(), DriverError>;
 
     /// What it is doing now. Answers within `limit`.
-    fn state(&self, place: &Place, limit: Duration) -> Result<State, DriverError>;
+    fn state(&self, place: &MachineDir, limit: Duration) -> Result<State, DriverError>;
 
     /// What is known of it now beyond its record, for `inspect`: an object to be merged in.
-    fn live(&self, _place: &Place) -> serde_json::Value {
+    fn live(&self, _place: &MachineDir) -> serde_json::Value {
         serde_json::Value::Null
     }
 
     /// Address or name that a user would put after `ssh`.
     fn address(&self) -> Option<String>;
+
+    /// Its address in the provider's private network, if it has one.
+    fn private_address(&self) -> Option<String> {
+        None
+    }
+
+    /// Allows [`crate::ports::CLUSTER_PORTS`] in the firewall, if the driver manages one.
+    fn open_cluster_ports(&mut self, _session: &Session<'_>) -> Result<(), DriverError> {
+        Ok(())
+    }
 
     /// URL of its engine, whether it runs or not.
     fn engine_url(&self) -> Option<String>;
@@ -90,17 +109,17 @@ pub trait Driver: Send {
         false
     }
 
-    /// Ways in from this workstation, if the driver makes such.
+    /// Port forwards from this workstation, if the driver uses any.
     fn forwards(&self) -> Vec<Forward> {
         Vec::new()
     }
 
-    /// Opens a way in. A host port of 0 lets the driver choose; the answer says which it took.
+    /// Adds a port forward. A host port of 0 lets the driver choose; the result has its choice.
     fn add_forward(&mut self, _session: &Session<'_>, _forward: Forward) -> Result<Forward, DriverError> {
         Err(DriverError::unsupported(self.name(), "port forwards"))
     }
 
-    /// Closes a way in.
+    /// Removes a port forward.
     fn remove_forward(&mut self, _session: &Session<'_>, _forward: &Forward) -> Result<(), DriverError> {
         Err(DriverError::unsupported(self.name(), "port forwards"))
     }
@@ -110,8 +129,8 @@ pub trait Driver: Send {
         Vec::new()
     }
 
-    /// Plugs in a way to a directory, at once if the machine runs. The number is the driver's to choose. Its files are
-    /// served by who calls.
+    /// Attaches a directory, at once if the machine runs. The number is the driver's to choose. Its files are
+    /// served by the caller.
     fn add_directory(
         &mut self,
         _session: &Session<'_>,
@@ -120,7 +139,7 @@ pub trait Driver: Send {
         Err(DriverError::unsupported(self.name(), "directories of this workstation"))
     }
 
-    /// Unplugs it.
+    /// Detaches it.
     fn remove_directory(&mut self, _session: &Session<'_>, _number: u32) -> Result<(), DriverError> {
         Err(DriverError::unsupported(self.name(), "directories of this workstation"))
     }
@@ -182,10 +201,10 @@ pub trait Driver: Send {
 
 /// Where a machine is kept.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct MachineDir {
     /// The store, absolute.
     pub store: PathBuf,
-    /// The machine's folder in it, absolute. It belongs to the machine alone.
+    /// The machine's directory in it, absolute. It belongs to the machine alone.
     pub dir: PathBuf,
     /// Its name.
     pub name: MachineName,
@@ -193,8 +212,11 @@ pub struct Place {
     pub id: Uuid,
 }
 
-impl Place {
-    /// The machine's folder as the store names it.
+/// The former name of [`MachineDir`].
+pub type Place = MachineDir;
+
+impl MachineDir {
+    /// The machine's directory as the store names it.
     #[must_use]
     pub fn relative_dir(&self) -> PathBuf {
         self.dir.strip_prefix(&self.store).map_or_else(|_| self.dir.clone(), Path::to_path_buf)
@@ -204,40 +226,40 @@ impl Place {
 /// What every driver call needs to know of its surroundings.
 pub struct Session<'a> {
     /// Where the machine is kept.
-    pub place: &'a Place,
-    /// Who wants to know how it goes.
+    pub place: &'a MachineDir,
+    /// Receives progress events.
     pub observer: &'a dyn Observer,
-    /// Thrown when the user gives up.
+    /// Set when the user interrupts the command.
     pub cancel: &'a Cancel,
     /// How long a machine may take from power on to ready.
     pub ready_limit: Duration,
 }
 
-/// A switch that says: stop what you do, clean up, return [`ErrorKind::Cancelled`].
+/// A flag that means: stop, clean up, return [`ErrorKind::Cancelled`].
 #[derive(Clone, Debug, Default)]
 pub struct Cancel(Arc<AtomicBool>);
 
 impl Cancel {
-    /// Throws the switch.
+    /// Sets the flag.
     pub fn cancel(&self) {
         self.0.store(true, Ordering::SeqCst);
     }
 
-    /// Whether it was thrown.
+    /// Whether it is set.
     #[must_use]
     pub fn is_cancelled(&self) -> bool {
         self.0.load(Ordering::SeqCst)
     }
 
-    /// An error once it was thrown.
+    /// An error once it is set.
     pub fn check(&self) -> Result<(), DriverError> {
         if self.is_cancelled() { Err(DriverError::cancelled()) } else { Ok(()) }
     }
 }
 
-/// Someone who shows how a call is going.
+/// Displays the progress of a call.
 pub trait Observer: Sync {
-    /// Takes notice of one event. Must not block for long.
+    /// Handles one event. Must not block for long.
     fn notice(&self, event: Event);
 }
 
@@ -289,7 +311,7 @@ impl fmt::Display for Protocol {
     }
 }
 
-/// A way from this workstation into a machine.
+/// A port forward from this workstation into a machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Forward {
@@ -306,95 +328,5 @@ pub struct Forward {
 impl fmt::Display for Forward {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{} -> {}/{}", self.host_address, self.host_port, self.guest_port, self.protocol)
-    }
-}
-
-/// What sort of trouble a [`DriverError`] is; callers choose exit codes and retries by it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ErrorKind {
-    /// Found out before anything was made.
-    Check,
-    /// The user gave up.
-    Cancelled,
-    /// This driver cannot do that, ever.
-    Unsupported,
-    /// The machine said that it failed, or fell over.
-    Guest,
-    /// A named limit passed.
-    TimedOut,
-    /// Anything else.
-    Failed,
-}
-
-/// What happened to what, why, and what to do next.
-#[derive(Debug, thiserror::Error)]
-#[error("{message}")]
-pub struct DriverError {
-    /// Sort of trouble.
-    pub kind: ErrorKind,
-    /// One sentence without its cause.
-    pub message: String,
-    /// What to do next, or empty.
-    pub hint: String,
-    /// Lines that show it: the end of a serial log, what a program wrote.
-    pub evidence: Vec<String>,
-    /// The cause.
-    #[source]
-    pub source: Option<Box<dyn std::error::Error + Send + Sync>>,
-}
-
-impl DriverError {
-    /// An error of this sort.
-    pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into(), hint: String::new(), evidence: Vec::new(), source: None }
-    }
-
-    /// An error of no special sort.
-    pub fn failed(message: impl Into<String>) -> Self {
-        Self::new(ErrorKind::Failed, message)
-    }
-
-    /// A create cannot work.
-    pub fn check(message: impl Into<String>) -> Self {
-        Self::new(ErrorKind::Check, message)
-    }
-
-    /// The user gave up.
-    #[must_use]
-    pub fn cancelled() -> Self {
-        Self::new(ErrorKind::Cancelled, "interrupted")
-    }
-
-    /// The driver has no such thing.
-    #[must_use]
-    pub fn unsupported(driver: &str, what: &str) -> Self {
-        Self::new(ErrorKind::Unsupported, format!("the driver `{driver}` has no {what}"))
-    }
-
-    /// The machine is made of what rmachine does not rule over.
-    fn elsewhere(driver: &str, what: &str) -> Self {
-        Self::unsupported(driver, what)
-            .hint("do it where the machine was made, at its provider or on the host itself; rmachine goes on using it")
-    }
-
-    /// The same with what to do next.
-    #[must_use]
-    pub fn hint(mut self, hint: impl Into<String>) -> Self {
-        self.hint = hint.into();
-        self
-    }
-
-    /// The same with its cause.
-    #[must_use]
-    pub fn source(mut self, source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
-        self.source = Some(source.into());
-        self
-    }
-
-    /// The same with lines that show it.
-    #[must_use]
-    pub fn evidence(mut self, lines: Vec<String>) -> Self {
-        self.evidence = lines;
-        self
     }
 }

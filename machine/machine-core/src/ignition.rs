@@ -1,4 +1,4 @@
-//! What a new machine is told about itself: its Ignition config, built from keys and wishes.
+//! What a new machine is told about itself: its Ignition config, built from keys and options.
 //!
 //! The config is plain JSON of spec 3.3.0, the only thing that machine and workstation agree on.
 //! Merging a user's config into it is `hostos-config`'s work.
@@ -11,7 +11,7 @@ use uuid::Uuid;
 /// Spec version of the configs made here.
 pub const SPEC_VERSION: &str = "3.3.0";
 
-/// Keys and wishes that become a config.
+/// Keys and options that become a config.
 #[derive(Clone, Debug)]
 pub struct Identity<'a> {
     /// Becomes the host name.

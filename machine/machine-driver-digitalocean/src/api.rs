@@ -217,12 +217,12 @@ impl Api {
         let mut tags = config.tags.clone();
         tags.push(config.tag());
         let image = config.image.parse::<u64>().map_or_else(|_| json!(config.image), |id| json!(id));
-        let wish = json!({
+        let request = json!({
             "name": config.machine_name, "region": config.region, "size": config.size, "image": image,
             "ssh_keys": [key], "backups": config.backups, "ipv6": config.ipv6,
             "monitoring": config.monitoring, "tags": tags, "user_data": user_data,
         });
-        let answer = self.once(Method::POST, "/v2/droplets", Some(&wish), "make the droplet").await?;
+        let answer = self.once(Method::POST, "/v2/droplets", Some(&request), "make the droplet").await?;
         take(&answer["droplet"], "make the droplet")
     }
 
@@ -309,7 +309,7 @@ impl Api {
             StatusCode::NOT_FOUND => Err(ApiError::Gone(what.to_owned())),
             status if status.is_success() && is_delete => Ok(Value::Null),
             status if status.is_success() => {
-                answer.ok_or_else(|| lost("its answer is no JSON".to_owned(), after))
+                answer.ok_or_else(|| lost("its answer is not JSON".to_owned(), after))
             }
             StatusCode::TOO_MANY_REQUESTS => {
                 let until =

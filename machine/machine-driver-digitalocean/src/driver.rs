@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use machine_core::driver::{Driver, DriverError, ErrorKind, Event, Place, Session, SshEndpoint};
+use machine_core::driver::{Driver, DriverError, ErrorKind, Event, MachineDir, Session, SshEndpoint};
 use machine_store::write_atomic;
 use machine_types::State;
 use serde::{Deserialize, Serialize};
@@ -97,7 +97,7 @@ impl DigitalOceanDriver {
             .hint(hint)
     }
 
-    fn note(&self, place: &Place) -> Result<(), DriverError> {
+    fn note(&self, place: &MachineDir) -> Result<(), DriverError> {
         let cleanup = Cleanup {
             endpoint: self.config.endpoint().to_owned(),
             droplet_tag: Some(self.config.tag()),
@@ -376,7 +376,7 @@ impl Driver for DigitalOceanDriver {
             .map_err(|error| DriverError::failed("the list of what to remove stays").source(error))
     }
 
-    fn state(&self, _place: &Place, limit: Duration) -> Result<State, DriverError> {
+    fn state(&self, _place: &MachineDir, limit: Duration) -> Result<State, DriverError> {
         if self.config.droplet_id == 0 {
             return Ok(State::Stopped);
         }

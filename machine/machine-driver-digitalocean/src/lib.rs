@@ -11,18 +11,21 @@ mod actions;
 mod api;
 mod config;
 mod driver;
+mod flags;
 mod keys;
+mod kind;
 mod retry;
 
 pub use api::{Api, ApiError, Timing};
 pub use config::{DEFAULT_ENDPOINT, DropletConfig, TOKEN_VARIABLE};
 pub use driver::DigitalOceanDriver;
 pub use keys::fingerprint;
+pub use kind::DRIVER;
 
 /// Name of the driver, as after `-d`.
 pub const NAME: &str = "digitalocean";
 
-/// Files in a machine's folder.
+/// Files in a machine's directory.
 pub mod files {
     /// What may exist at DigitalOcean and must be removed with the machine.
     pub const CLEANUP: &str = "digitalocean.cleanup.json";

@@ -1,20 +1,16 @@
 //! `generic`: a Linux host that exists already, reached over ssh. It is checked, gets our engine as a
 //! systemd unit, and is secured; turning it on and off is its owner's business.
 
-mod install;
-mod shell;
-
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use machine_core::driver::{Driver, DriverError, ErrorKind, Event, Place, Session, SshEndpoint};
+use machine_core::driver::{Driver, DriverError, ErrorKind, MachineDir, Session, SshEndpoint};
+use machine_provision::{Shell, check_engine, provision};
 use machine_types::State;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-
-use self::shell::Shell;
 
 /// As docker-machine: how long its ssh port may take to answer.
 const DIAL: Duration = Duration::from_secs(15);
@@ -60,7 +56,7 @@ impl GenericDriver {
         SocketAddr::new(self.ip_address, self.ssh_port)
     }
 
-    fn shell(&self, place: &Place) -> Result<Shell, DriverError> {
+    fn shell(&self, place: &MachineDir) -> Result<Shell, DriverError> {
         Shell::connect(place, self.address_of_ssh(), &self.ssh_user)
     }
 
@@ -90,11 +86,7 @@ impl Driver for GenericDriver {
     }
 
     fn create(&mut self, session: &Session<'_>, ignition: &[u8]) -> Result<(), DriverError> {
-        let shell = self.shell(session.place)?;
-        let facts = install::inspect(&shell)?;
-        session.observer.notice(Event::Step(format!("found {}", facts.system)));
-        session.cancel.check()?;
-        install::install(&shell, self.program.as_deref(), ignition, session)
+        provision(&self.shell(session.place)?, self.program.as_deref(), ignition, session)
     }
 
     fn start(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
@@ -108,7 +100,7 @@ impl Driver for GenericDriver {
         let deadline = Instant::now() + session.ready_limit;
         loop {
             session.cancel.check()?;
-            match self.shell(session.place).and_then(|shell| install::is_active(&shell)) {
+            match self.shell(session.place).and_then(|shell| check_engine(&shell, session.place)) {
                 Ok(()) => return Ok(()),
                 Err(error) if Instant::now() >= deadline => return Err(error),
                 Err(error) => tracing::debug!(%error, "not ready yet"),
@@ -150,7 +142,7 @@ impl Driver for GenericDriver {
         Ok(())
     }
 
-    fn state(&self, _place: &Place, limit: Duration) -> Result<State, DriverError> {
+    fn state(&self, _place: &MachineDir, limit: Duration) -> Result<State, DriverError> {
         match TcpStream::connect_timeout(&self.address_of_ssh(), limit.min(DIAL)) {
             Ok(_) => Ok(State::Running),
             Err(_) => Ok(State::Stopped),

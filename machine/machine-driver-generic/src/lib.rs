@@ -1,9 +1,12 @@
 //! Machines that exist already: `none` knows only a URL, `generic` is reached over ssh.
 //!
-//! Deliberately not here: making or unmaking computers.
+//! Deliberately not here: creating or deleting hosts.
 
+mod flags;
 mod generic;
+mod kind;
 mod none;
 
 pub use generic::GenericDriver;
+pub use kind::{GENERIC, NONE};
 pub use none::NoneDriver;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use machine_core::driver::{Driver, DriverError, ErrorKind, Event, Place, Session, SshEndpoint};
+use machine_core::driver::{Driver, DriverError, ErrorKind, Event, MachineDir, Session, SshEndpoint};
 use machine_types::State;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -93,7 +93,7 @@ impl Driver for NoneDriver {
         Ok(())
     }
 
-    fn state(&self, _place: &Place, _limit: Duration) -> Result<State, DriverError> {
+    fn state(&self, _place: &MachineDir, _limit: Duration) -> Result<State, DriverError> {
         Ok(State::Running)
     }
 
@@ -128,8 +128,8 @@ mod tests {
 
     #[test]
     fn it_keeps_the_contract() {
-        let dir = tempfile::tempdir().expect("a folder");
-        let place = Place {
+        let dir = tempfile::tempdir().expect("a directory");
+        let place = MachineDir {
             store: dir.path().to_owned(),
             dir: dir.path().to_owned(),
             name: "m".parse().expect("a name"),

@@ -4,21 +4,14 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
 
 use hostos_config::KernelArguments;
+pub use machine_core::cluster::mac;
 use machine_core::directory::Directory;
 use machine_core::driver::{Forward, Protocol};
+pub use machine_core::ports::{ENGINE_PORT, FLEET_PORT, KV_PORT, SSH_PORT};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::accel::Accel;
-
-/// Port of the engine in every machine.
-pub const ENGINE_PORT: u16 = 2376;
-/// Port of the key-value store in every machine of a cluster.
-pub const KV_PORT: u16 = 2379;
-/// Port of fleetd in every machine of a cluster.
-pub const FLEET_PORT: u16 = 49153;
-/// Port of the ssh server in every machine.
-pub const SSH_PORT: u16 = 22;
 
 /// How a machine reaches others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -236,13 +229,6 @@ impl QemuConfig {
         };
         (self.ssh_port, self.engine_port) = (host_port(SSH_PORT), host_port(ENGINE_PORT));
     }
-}
-
-/// A locally administered address, the same in every start and different for every machine.
-#[must_use]
-pub fn mac(id: Uuid, interface: u8) -> String {
-    let b = id.as_bytes();
-    format!("02:{:02x}:{:02x}:{:02x}:{:02x}:{:02x}", b[0], b[1], b[2], b[3], b[4] ^ interface)
 }
 
 #[cfg(test)]

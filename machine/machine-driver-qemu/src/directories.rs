@@ -19,7 +19,7 @@ const LIMIT: Duration = Duration::from_secs(5);
 /// The socket in a machine's folder where the files of a directory are served.
 #[must_use]
 pub fn socket(number: u32) -> String {
-    format!("directory-{number}.sock")
+    machine_core::files::directory_socket(number)
 }
 
 /// QEMU's name for the port and its socket.

@@ -15,8 +15,10 @@ mod directories;
 mod disk;
 mod disk_header;
 mod driver;
+mod flags;
 mod forward;
 mod kernel_arguments;
+mod kind;
 mod pause;
 mod process;
 mod qcow2;
@@ -32,6 +34,7 @@ pub use control::{sweep, sweep_orphans};
 pub use directories::socket as directory_socket;
 pub use disk_header::DiskHeader;
 pub use driver::QemuDriver;
+pub use kind::DRIVER;
 pub use qmp::{Qmp, QmpError};
 pub use running::{Ports, RunningQemu};
 
@@ -40,20 +43,10 @@ pub const NAME: &str = "qemu";
 
 /// Files in a machine's folder.
 pub mod files {
-    /// The Ignition config, secret.
-    pub const CONFIG: &str = "config.ign";
-    /// A second config with the machine's new identity, where its disk was another's or had another name. Secret.
-    pub const IDENTITY: &str = "identity.ign";
-    /// The state disk.
-    pub const DISK: &str = "disk.qcow2";
-    /// What the guest's console said since the last start.
-    pub const SERIAL: &str = "serial.log";
-    /// What the guest reported since the last start.
-    pub const REPORT: &str = "report.log";
-    /// What QEMU itself said.
-    pub const QEMU_LOG: &str = "qemu.log";
-    /// What went wrong with ports that containers publish.
-    pub const PORTS_LOG: &str = "ports.log";
+    pub use machine_core::files::{
+        CONFIG, DISK, HYPERVISOR_LOG as QEMU_LOG, IDENTITY, PORTS_LOG, REPORT, SERIAL,
+    };
+
     /// Control socket, for whoever holds the machine's lock.
     pub const CONTROL: &str = "qmp.sock";
     /// Control socket for short questions.

@@ -1,16 +1,16 @@
-//! The name of a machine: also a folder of the store and, without what no host name has, its host name.
+//! The name of a machine: also a directory of the store and, without what no host name has, its host name.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// A name that is safe as a folder. docker-machine takes the same, but longer ones too.
+/// A name that is safe as a directory. docker-machine takes the same, but longer ones too.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct MachineName(String);
 
-/// Why a text is no machine name.
+/// Why a text is not a valid machine name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     /// Nothing was given.

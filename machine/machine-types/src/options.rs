@@ -59,7 +59,7 @@ pub struct SwarmOptions {
     pub discovery: String,
     /// Where a master listens.
     pub host: String,
-    /// Image of the elder's agent; kept for scripts that read it.
+    /// Image of classic Swarm's agent; kept for scripts that read it.
     pub image: String,
     /// Placement strategy.
     pub strategy: String,
@@ -67,7 +67,7 @@ pub struct SwarmOptions {
     pub arbitrary_flags: Vec<String>,
     /// `key=value` for a member.
     pub arbitrary_join_flags: Vec<String>,
-    /// The elder's switch for unfinished features.
+    /// Classic Swarm's switch for unfinished features.
     pub is_experimental: bool,
 }
 
@@ -75,7 +75,7 @@ pub struct SwarmOptions {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AuthOptions {
-    /// Folder of the authority.
+    /// Directory of the authority.
     pub cert_dir: String,
     /// The authority's certificate.
     pub ca_cert_path: String,
@@ -89,7 +89,7 @@ pub struct AuthOptions {
     pub server_cert_path: String,
     /// The machine's key.
     pub server_key_path: String,
-    /// Folder with what a client of this machine needs: `DOCKER_CERT_PATH`.
+    /// Directory with what a client of this machine needs: `DOCKER_CERT_PATH`.
     pub store_path: String,
     /// Further names and addresses in the machine's certificate.
     #[serde(rename = "ServerCertSANs")]

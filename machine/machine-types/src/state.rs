@@ -1,4 +1,4 @@
-//! What a machine is doing, in the elders' nine words.
+//! What a machine is doing, in docker-machine's terms.
 
 use std::fmt;
 use std::str::FromStr;
@@ -28,7 +28,9 @@ pub enum State {
 
 /// A text that is none of the states.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no state: use Running, Paused, Saved, Stopped, Stopping, Starting, Error or Timeout")]
+#[error(
+    "`{0}` is not a valid state: use Running, Paused, Saved, Stopped, Stopping, Starting, Error or Timeout"
+)]
 pub struct UnknownState(String);
 
 impl State {

@@ -58,7 +58,7 @@ pub(crate) struct Global {
 }
 
 /// What docker-machine takes for yes and no in the environment; empty counts as not set.
-fn go_bool(text: &str) -> Result<bool, String> {
+pub(crate) fn go_bool(text: &str) -> Result<bool, String> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
         "" | "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
@@ -86,6 +86,8 @@ pub(crate) enum Command {
     Create(Box<commands::create::Create>),
     /// Keep the places where machines find each other
     Discovery(commands::discovery::Discovery),
+    /// List drivers, or test one
+    Driver(commands::driver::DriverArgs),
     /// The same as kvctl, under etcd's name
     #[command(disable_help_flag = true)]
     Etcdctl(commands::tools::Tool),
@@ -96,6 +98,8 @@ pub(crate) enum Command {
     /// Run and watch services on a cluster
     #[command(disable_help_flag = true)]
     Fleetctl(commands::tools::Tool),
+    /// Remove what deleted machines left at their providers
+    Gc(commands::gc::Gc),
     /// Keep the images that machines boot
     Image(commands::image::ImageArgs),
     /// Make a machine from a file that export wrote

@@ -92,9 +92,11 @@ fn store_path(global: &Global) -> Result<PathBuf, Failure> {
 
 /// Where programs look that call this one by docker-machine's name, such as GitLab's runner.
 fn default_folder(program: Option<OsString>) -> &'static str {
-    let program = program.map(PathBuf::from).unwrap_or_default();
-    let is_docker_machine = program.file_stem().is_some_and(|name| name == "docker-machine");
-    if is_docker_machine { ".docker/machine" } else { ".rmachine" }
+    if is_docker_machine(program) { ".docker/machine" } else { ".rmachine" }
+}
+
+pub(crate) fn is_docker_machine(program: Option<OsString>) -> bool {
+    program.map(PathBuf::from).unwrap_or_default().file_stem().is_some_and(|name| name == "docker-machine")
 }
 
 #[cfg(test)]

@@ -15,8 +15,8 @@ use clap::Args;
 use hostos_api::directories::Mount;
 use machine_core::directory::Directory;
 use machine_core::driver::{Event, Observer};
+use machine_core::files::directory_socket;
 use machine_directories::{Change, Share};
-use machine_driver_qemu::directory_socket;
 use machine_types::MachineName;
 use serde::{Deserialize, Serialize};
 

@@ -120,6 +120,7 @@ impl From<DriverError> for Failure {
         let mut failure = Self::new(chain(&error)).code(code);
         failure.hint = if full { MAKE_ROOM.into() } else { error.hint };
         failure.evidence = error.evidence;
+        failure.verbatim = error.message.starts_with(machine_driver::flags::INVALID_FLAGS);
         failure
     }
 }

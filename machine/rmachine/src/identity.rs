@@ -3,8 +3,8 @@
 
 use hostos_api::manifest::NEW_IDENTITY;
 use hostos_config::Config;
+use machine_core::files;
 use machine_core::ignition::data_url;
-use machine_driver_qemu::files;
 use machine_store::Image;
 use serde_json::{Value, json};
 use uuid::Uuid;

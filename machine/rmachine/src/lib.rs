@@ -13,6 +13,7 @@ mod commands;
 mod context;
 mod directories;
 mod discovery;
+mod drivers;
 mod engine;
 mod failure;
 mod guide;
@@ -41,8 +42,11 @@ pub fn command() -> clap::Command {
 /// Runs `rmachine` with these arguments, the first being the program's name.
 #[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
-    let parsed =
-        command().try_get_matches_from(args).and_then(|matches| cli::Cli::from_arg_matches(&matches));
+    let command = match drivers::flags::adapt(command(), &args) {
+        Ok(command) => command,
+        Err(failure) => return failure.print(),
+    };
+    let parsed = command.try_get_matches_from(args).and_then(|matches| cli::Cli::from_arg_matches(&matches));
     let cli = match parsed {
         Ok(cli) => cli,
         Err(error) => return misuse::tell(error),

@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-use machine_core::driver::{Driver, DriverError, Observer, Place, Session};
-use machine_driver_digitalocean::DigitalOceanDriver;
-use machine_driver_generic::{GenericDriver, NoneDriver};
-use machine_driver_qemu::QemuDriver;
+use machine_core::driver::{Cancel, Driver, DriverError, MachineDir, Observer, Session};
+use machine_driver::{DriverKind, LocalNetwork};
+use machine_store::Store;
 use machine_types::{MachineName, Record, State};
+use uuid::Uuid;
 
 use crate::commands::pause::paused;
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::progress::Printer;
 
 /// The machine that commands mean when no name is given.
 const DEFAULT: &str = "default";
@@ -22,8 +23,9 @@ pub(crate) const READY_LIMIT: Duration = Duration::from_secs(120);
 /// A machine of the store together with its driver.
 pub(crate) struct Machine {
     pub(crate) record: Record,
+    pub(crate) kind: &'static dyn DriverKind,
     pub(crate) driver: Box<dyn Driver>,
-    pub(crate) place: Place,
+    pub(crate) place: MachineDir,
 }
 
 impl Machine {
@@ -32,14 +34,39 @@ impl Machine {
     }
 
     pub(crate) fn of(context: &Context, record: Record) -> Result<Self, Failure> {
-        let driver = load_driver(&record)?;
-        let place = Place {
-            store: context.store.root().to_owned(),
-            dir: context.store.machine(&record.name),
-            name: record.name.clone(),
-            id: record.id,
-        };
-        Ok(Self { record, driver, place })
+        Self::in_store(&context.store, record)
+    }
+
+    pub(crate) fn in_store(store: &Store, record: Record) -> Result<Self, Failure> {
+        let kind = crate::drivers::find(&record.driver_name)?;
+        let place = directory(store, &record.name, record.id);
+        let driver = kind.load(&place, record.driver.clone())?;
+        Ok(Self { record, kind, driver, place })
+    }
+
+    /// How other machines reach it, if it runs on this workstation.
+    pub(crate) fn local_network(&self) -> Option<LocalNetwork> {
+        Some(self.kind.hypervisor()?.network(&self.record.driver))
+    }
+
+    /// The cluster whose switch it is attached to.
+    pub(crate) fn switch(&self) -> Option<&MachineName> {
+        self.record
+            .host_options
+            .cluster
+            .as_ref()
+            .filter(|_| self.local_network() == Some(LocalNetwork::Switch))
+    }
+
+    /// Whether ports that its containers publish are forwarded from this workstation.
+    pub(crate) fn forwards_published_ports(&self) -> bool {
+        self.kind.hypervisor().is_some_and(|it| it.forwards_published_ports(&self.record.driver))
+    }
+
+    /// Removes everything of the machine outside its directory.
+    pub(crate) fn remove_resources(&mut self, cancel: &Cancel) -> Result<(), Failure> {
+        let observer = &Printer::new(&self.record.name);
+        Ok(self.driver.remove(&Session { place: &self.place, observer, cancel, ready_limit: READY_LIMIT })?)
     }
 
     /// Calls the driver, and keeps what it changed of itself, whether it succeeded or not.
@@ -85,15 +112,9 @@ impl Machine {
     }
 }
 
-fn load_driver(record: &Record) -> Result<Box<dyn Driver>, Failure> {
-    let data = record.driver.clone();
-    Ok(match record.driver_name.as_str() {
-        machine_driver_qemu::NAME => Box::new(QemuDriver::load(data)?),
-        NoneDriver::NAME => Box::new(NoneDriver::load(data)?),
-        GenericDriver::NAME => Box::new(GenericDriver::load(data)?),
-        machine_driver_digitalocean::NAME => Box::new(DigitalOceanDriver::load(data)?),
-        other => return Err(Failure::new(format!("this rmachine has no driver `{other}`"))),
-    })
+/// Where a machine of this name and id is stored.
+pub(crate) fn directory(store: &Store, name: &MachineName, id: Uuid) -> MachineDir {
+    MachineDir { store: store.root().to_owned(), dir: store.machine(name), name: name.clone(), id }
 }
 
 /// A word of the command line as the name of a machine that may be there.

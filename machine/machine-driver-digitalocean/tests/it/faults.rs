@@ -12,9 +12,9 @@ use crate::mock::{Fault, Mock};
 
 const TOKEN: &str = "dop_v1_secret";
 
-struct Nobody;
+struct NullObserver;
 
-impl Observer for Nobody {
+impl Observer for NullObserver {
     fn notice(&self, _event: Event) {}
 }
 
@@ -38,18 +38,22 @@ pub(crate) fn driver(mock: &Mock, id: Uuid) -> DigitalOceanDriver {
 /// Makes a machine under a fault and removes it; says how making went.
 fn live_and_die(fault: Fault) -> (Result<(), DriverError>, Mock) {
     let mock = Mock::start(fault);
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let place = Place {
         store: dir.path().to_owned(),
         dir: dir.path().join("machines/w1"),
         name: "w1".parse().expect("a name"),
         id: Uuid::new_v4(),
     };
-    std::fs::create_dir_all(&place.dir).expect("a folder");
+    std::fs::create_dir_all(&place.dir).expect("a directory");
     std::fs::write(place.dir.join(files::PUBLIC_KEY), "ssh-ed25519 AAAA w1\n").expect("written");
     let cancel = Cancel::default();
-    let session =
-        Session { place: &place, observer: &Nobody, cancel: &cancel, ready_limit: Duration::from_secs(1) };
+    let session = Session {
+        place: &place,
+        observer: &NullObserver,
+        cancel: &cancel,
+        ready_limit: Duration::from_secs(1),
+    };
     let mut driver = driver(&mock, place.id);
     let made = driver.check(&session).and_then(|()| driver.create(&session, b"{\"ignition\":{}}"));
     if made.is_ok() {
@@ -70,7 +74,7 @@ fn live_and_die(fault: Fault) -> (Result<(), DriverError>, Mock) {
 }
 
 fn nothing_has_the_token(dir: &Path) {
-    for entry in std::fs::read_dir(dir).expect("a folder").flatten() {
+    for entry in std::fs::read_dir(dir).expect("a directory").flatten() {
         if entry.path().is_dir() {
             nothing_has_the_token(&entry.path());
         } else {
@@ -163,7 +167,7 @@ fn a_limit_that_outlasts_our_patience_is_reported_at_once() {
 #[test]
 fn a_config_that_is_larger_than_user_data_may_be_is_refused_before_anything_is_made() {
     let mock = Mock::start(Fault::None);
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let place = Place {
         store: dir.path().to_owned(),
         dir: dir.path().to_owned(),
@@ -172,8 +176,12 @@ fn a_config_that_is_larger_than_user_data_may_be_is_refused_before_anything_is_m
     };
     std::fs::write(place.dir.join(files::PUBLIC_KEY), "ssh-ed25519 AAAA w1\n").expect("written");
     let cancel = Cancel::default();
-    let session =
-        Session { place: &place, observer: &Nobody, cancel: &cancel, ready_limit: Duration::from_secs(1) };
+    let session = Session {
+        place: &place,
+        observer: &NullObserver,
+        cancel: &cancel,
+        ready_limit: Duration::from_secs(1),
+    };
     let error = driver(&mock, place.id).create(&session, &[b' '; 65_537]).expect_err("it is too large");
     assert_eq!(error.kind, machine_core::driver::ErrorKind::Check);
     assert!(error.message.contains("65537") && error.message.contains("65536"), "{error}");
@@ -184,7 +192,7 @@ fn a_config_that_is_larger_than_user_data_may_be_is_refused_before_anything_is_m
 #[test]
 fn a_create_that_was_killed_leaves_a_list_that_rm_works_by() {
     let mock = Mock::start(Fault::StuckNew);
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let place = Place {
         store: dir.path().to_owned(),
         dir: dir.path().to_owned(),
@@ -193,8 +201,12 @@ fn a_create_that_was_killed_leaves_a_list_that_rm_works_by() {
     };
     std::fs::write(place.dir.join(files::PUBLIC_KEY), "ssh-ed25519 AAAA w1\n").expect("written");
     let cancel = Cancel::default();
-    let session =
-        Session { place: &place, observer: &Nobody, cancel: &cancel, ready_limit: Duration::from_secs(1) };
+    let session = Session {
+        place: &place,
+        observer: &NullObserver,
+        cancel: &cancel,
+        ready_limit: Duration::from_secs(1),
+    };
     driver(&mock, place.id).create(&session, b"{}").expect_err("it never runs");
     assert_eq!(mock.world().droplets.len(), 1);
     // What another rmachine knows is what the record kept, which may be from before the call.
@@ -206,7 +218,7 @@ fn a_create_that_was_killed_leaves_a_list_that_rm_works_by() {
 #[test]
 fn a_droplet_of_docker_machines_is_removed_by_its_numbers_and_with_its_own_token() {
     let mock = Mock::start(Fault::None);
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let place = Place {
         store: dir.path().to_owned(),
         dir: dir.path().to_owned(),
@@ -215,8 +227,12 @@ fn a_droplet_of_docker_machines_is_removed_by_its_numbers_and_with_its_own_token
     };
     std::fs::write(place.dir.join(files::PUBLIC_KEY), "ssh-ed25519 AAAA old\n").expect("written");
     let cancel = Cancel::default();
-    let session =
-        Session { place: &place, observer: &Nobody, cancel: &cancel, ready_limit: Duration::from_secs(1) };
+    let session = Session {
+        place: &place,
+        observer: &NullObserver,
+        cancel: &cancel,
+        ready_limit: Duration::from_secs(1),
+    };
     let mut made = driver(&mock, place.id);
     made.create(&session, b"{}").expect("made");
     let key = *mock.world().keys.keys().next().expect("a key");

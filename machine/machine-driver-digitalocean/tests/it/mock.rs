@@ -30,7 +30,7 @@ pub(crate) enum Fault {
     CreateHangsAfter,
     /// It is made, the answer is cut.
     CreateCut,
-    /// It is made, the answer is no JSON.
+    /// It is made, the answer is not JSON.
     CreateGarbage,
     /// It is made, the answer names no droplet.
     CreateEmpty,
@@ -290,9 +290,9 @@ fn answer(world: &mut World, fault: Fault, method: &str, target: &str, body: &st
             Reply::Json(200, json!({ "ssh_keys": keys }))
         }
         ("POST", "/v2/account/keys") => {
-            let wish: Value = serde_json::from_str(body).unwrap_or_default();
-            let name = wish["name"].as_str().unwrap_or_default().to_owned();
-            let public = wish["public_key"].as_str().unwrap_or_default();
+            let request: Value = serde_json::from_str(body).unwrap_or_default();
+            let name = request["name"].as_str().unwrap_or_default().to_owned();
+            let public = request["public_key"].as_str().unwrap_or_default();
             let Some(fingerprint) = fingerprint(public) else {
                 return Reply::Json(
                     422,
@@ -359,8 +359,8 @@ fn by_number(world: &mut World, fault: Fault, method: &str, path: &str, body: &s
         if droplet.pending.is_some() {
             return busy();
         }
-        let wish: Value = serde_json::from_str(body).unwrap_or_default();
-        let action = wish["type"].as_str().unwrap_or_default().to_owned();
+        let request: Value = serde_json::from_str(body).unwrap_or_default();
+        let action = request["type"].as_str().unwrap_or_default().to_owned();
         world.actions.push(action.clone());
         droplet.pending = Some((action, 2));
         if is_first && fault == Fault::ActionLostAfter {
@@ -410,11 +410,12 @@ fn create(world: &mut World, fault: Fault, body: &str) -> Reply {
         }
         _ => {}
     }
-    let wish: Value = serde_json::from_str(body).unwrap_or_default();
-    if wish["user_data"].as_str().unwrap_or_default().len() > 64 * 1024 {
+    let request: Value = serde_json::from_str(body).unwrap_or_default();
+    if request["user_data"].as_str().unwrap_or_default().len() > 64 * 1024 {
         return Reply::Json(422, json!({ "message": "User data is too long" }));
     }
-    let tags = wish["tags"].as_array().into_iter().flatten().filter_map(|tag| Some(tag.as_str()?.to_owned()));
+    let tags =
+        request["tags"].as_array().into_iter().flatten().filter_map(|tag| Some(tag.as_str()?.to_owned()));
     world.next += 1;
     let id = world.next;
     let droplet = Droplet {

@@ -27,7 +27,7 @@ fn with_a_droplet(
     work: impl FnOnce(&mut DigitalOceanDriver, &Session<'_>, &Mock),
 ) -> Vec<String> {
     let mock = Mock::start(fault);
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let place = Place {
         store: dir.path().to_owned(),
         dir: dir.path().to_owned(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use kv_api::etcdserverpb::SnapshotRequest;
 use kv_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use kv_client::{Client, Config};
-use machine_driver_qemu::KV_PORT;
+use machine_core::ports::KV_PORT;
 use machine_types::MachineName;
 use tokio::io::AsyncWriteExt;
 

@@ -54,7 +54,14 @@ pub(crate) fn member_names(machine: &Machine, address: Ipv4Addr) -> Vec<String> 
     let own = [host_name.as_str(), "localhost", "127.0.0.1", "::1", &address.to_string()];
     let more = machine.record.host_options.auth_options.server_cert_sans.iter();
     let more = more.filter(|name| !name.contains('*')).cloned();
-    own.iter().map(|&name| name.to_owned()).chain(more).collect()
+    let mut names: Vec<String> = own.iter().map(|&name| name.to_owned()).chain(more).collect();
+    // The workstation may use another address than the members do.
+    for address in machine.driver.address().into_iter().chain(machine.driver.private_address()) {
+        if !names.contains(&address) {
+            names.push(address);
+        }
+    }
+    names
 }
 
 /// A new certificate for a member, whatever the old one is worth; with the files of the machine that hold

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use http::Method;
 use kv_client::Tls;
 use kv_client::fetch::fetch;
-use machine_driver_qemu::{FLEET_PORT, KV_PORT};
+use machine_core::ports::{FLEET_PORT, KV_PORT};
 use machine_types::MachineName;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
@@ -98,8 +98,8 @@ impl Kv {
 
     /// Makes a member known, as one that learns.
     pub(crate) fn add_learner(&self, peer_url: &str) -> Result<u64, Failure> {
-        let wish = json!({ "peerURLs": [peer_url], "isLearner": true });
-        Ok(id(&self.any("/v3/cluster/member/add", &wish)?["member"]["ID"]))
+        let request = json!({ "peerURLs": [peer_url], "isLearner": true });
+        Ok(id(&self.any("/v3/cluster/member/add", &request)?["member"]["ID"]))
     }
 
     /// Lets a learner vote.
@@ -193,13 +193,13 @@ impl Kv {
 
     /// A token that lets this machine in, once, as a worker of these names.
     pub(crate) fn invite(&self, id: Uuid, names: &[String], good_for: Duration) -> Result<String, Failure> {
-        let wish = json!({
+        let request = json!({
             "machineID": id.simple().to_string(),
             "role": "worker",
             "names": names,
             "validSeconds": good_for.as_secs(),
         });
-        let answer = self.ask_fleet(&Method::POST, "/fleet/v1/join/invitations", Some(&wish))?;
+        let answer = self.ask_fleet(&Method::POST, "/fleet/v1/join/invitations", Some(&request))?;
         let token = answer["token"].as_str().map(str::to_owned);
         token.ok_or_else(|| Failure::new("the fleet gave no invitation"))
     }
@@ -224,10 +224,10 @@ impl Kv {
     }
 
     /// Asks one after the other. What a member refuses, no other would grant.
-    fn any(&self, path: &str, wish: &Value) -> Result<Value, AskError> {
+    fn any(&self, path: &str, request: &Value) -> Result<Value, AskError> {
         let mut last = AskError::NoneRuns { cluster: self.name.clone() };
         for (_, at) in self.endpoints() {
-            match self.ask(at, path, wish) {
+            match self.ask(at, path, request) {
                 Ok(answer) => return Ok(answer),
                 Err(refused @ AskError::Refused(_)) => return Err(refused),
                 Err(error) => last = error,
@@ -236,11 +236,11 @@ impl Kv {
         Err(last)
     }
 
-    fn ask(&self, at: &str, path: &str, wish: &Value) -> Result<Value, AskError> {
+    fn ask(&self, at: &str, path: &str, request: &Value) -> Result<Value, AskError> {
         let url = format!("https://{at}{path}");
         let changes = ["add", "remove", "promote"].iter().any(|verb| path.ends_with(verb));
         let limit = if changes { CHANGE } else { ASK };
-        let asked = fetch(Method::POST, &url, Some(wish.to_string()), Some(&self.tls), limit);
+        let asked = fetch(Method::POST, &url, Some(request.to_string()), Some(&self.tls), limit);
         let (status, _, text) = self.runtime.block_on(asked)?;
         let answer: Value = serde_json::from_str(&text).unwrap_or_default();
         match status {

@@ -2,10 +2,12 @@
 //! by `machine_core::cluster`.
 
 pub(crate) mod backup;
+pub(crate) mod daemons;
 pub(crate) mod keys;
 pub(crate) mod kv;
 pub(crate) mod membership;
 pub(crate) mod quorum;
+pub(crate) mod routing;
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -27,7 +29,7 @@ const FILE: &str = "cluster.json";
 pub(crate) const RESERVED: &str = "reserved";
 /// Its presence tells the switch that firmware is answered by somebody else.
 pub(crate) const PXE: &str = "pxe.address";
-/// The part of a machine's Ignition config that makes it a member, in its folder.
+/// The part of a machine's Ignition config that makes it a member, in its directory.
 pub(crate) const MEMBER_CONFIG: &str = "cluster.ign";
 /// Joining machines wait for each other.
 const LOCK_LIMIT: Duration = Duration::from_secs(30);
@@ -43,15 +45,22 @@ pub(crate) fn find(context: &Context, name: &MachineName) -> Result<Option<Clust
         return Ok(None);
     }
     let bytes = machine_store::read(&path)?;
-    let cluster: Cluster = serde_json::from_slice(&bytes).map_err(|error| {
+    reject_newer(context, name)?;
+    serde_json::from_slice(&bytes).map(Some).map_err(|error| {
         Failure::because(format!("{} is damaged", path.display()), &error)
             .hint(format!("remove the cluster with `rmachine cluster rm -f {name}`"))
-    })?;
-    if cluster.version > CLUSTER_VERSION {
+    })
+}
+
+/// Fails if a newer release wrote the cluster's record, whose other fields may then differ.
+pub(crate) fn reject_newer(context: &Context, name: &MachineName) -> Result<(), Failure> {
+    let bytes = std::fs::read(file(context, name)).unwrap_or_default();
+    let record: serde_json::Value = serde_json::from_slice(&bytes).unwrap_or_default();
+    if record["version"].as_u64() > Some(CLUSTER_VERSION.into()) {
         return Err(Failure::new(format!("cluster `{name}` was made by a newer rmachine"))
             .hint("use that version, or a newer one"));
     }
-    Ok(Some(cluster))
+    Ok(())
 }
 
 /// The cluster of this name, or a failure that says so.
@@ -126,7 +135,7 @@ fn reserved(cluster: &Cluster) -> String {
     let line = |member: &machine_core::cluster::Member| {
         let mac = match &member.mac {
             Some(mac) => mac.clone(),
-            None => machine_driver_qemu::mac(member.machine?, 1),
+            None => machine_core::cluster::mac(member.machine?, 1),
         };
         Some(format!("{mac} {}\n", member.address.octets()[3]))
     };

@@ -113,7 +113,7 @@ pub(crate) fn renew(context: &Context, machine: &mut Machine, renew: bool) -> Re
         return answers(context, machine);
     }
     machine_store::write_atomic(
-        &machine.place.dir.join(machine_driver_qemu::files::CONFIG),
+        &machine.place.dir.join(machine_core::files::CONFIG),
         config.as_bytes(),
         0o600,
     )?;

@@ -53,7 +53,7 @@ fn copy(context: &Context, name: &MachineName, new: &MachineName) -> Result<(), 
     context.store.sweep();
     let draft = Draft::begin(&context.store.machine(new))?;
     printer.step(&format!("copying the disk of {name}"));
-    copy_disk(context, &mut source, &printer, &draft.path().join(machine_driver_qemu::files::DISK))?;
+    copy_disk(context, &mut source, &printer, &draft.path().join(machine_core::files::DISK))?;
     let record = Record { id, driver, created: now(), ..source.record.clone() };
     settle(context, in_directory_of(record, new), draft, ignition::kept(&source)?.as_ref())?;
     printer.step(&format!("is a copy of {name}"));

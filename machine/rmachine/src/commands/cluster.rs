@@ -1,6 +1,6 @@
 //! `rmachine cluster`: clusters as wholes.
 
-mod join;
+pub(crate) mod join;
 mod leave;
 mod power;
 mod recover;
@@ -36,7 +36,7 @@ enum Verb {
     Show(Name),
     /// Print the token by which machines join by themselves
     Token(Token),
-    /// Make machines members that were made alone; each is restarted once
+    /// Add existing machines to a cluster; local ones restart once
     Join(Join),
     /// Take a machine off its cluster and let it go on alone
     Leave(Leave),
@@ -86,6 +86,10 @@ struct Join {
     /// Names of machines
     #[arg(required = true, value_name = "MACHINE")]
     machines: Vec<MachineName>,
+    /// Address at which other members reach a machine that is not on the
+    /// cluster's switch: public, private or an IPv4 address
+    #[arg(long, value_name = "ADDRESS", default_value = "public")]
+    cluster_address: cluster::routing::PeerAddress,
 }
 
 #[derive(Debug, Args)]
@@ -113,8 +117,10 @@ pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Fai
         Verb::Show(args) => show(context, &args.name),
         Verb::Token(args) => token(context, args),
         Verb::Join(args) => {
-            // One after the other: kv takes one that learns at a time.
-            args.machines.iter().try_for_each(|machine| join::join(context, &args.name, machine))?;
+            args.cluster_address.check_count(args.machines.len())?;
+            for machine in &args.machines {
+                join::join(context, &args.name, machine, args.cluster_address)?;
+            }
             Ok(ExitCode::SUCCESS)
         }
         Verb::Leave(args) => leave::leave(context, &args.machines, args.force.answer()),
@@ -154,7 +160,7 @@ fn list(context: &Context, args: &Listing) -> Result<ExitCode, Failure> {
                 vec![
                     cluster.name.to_string(),
                     cluster.members.len().to_string(),
-                    format!("{}/24", cluster.network),
+                    if cluster.is_routed() { "routed".to_owned() } else { format!("{}/24", cluster.network) },
                     discovery.to_owned(),
                 ]
             }));
@@ -171,6 +177,7 @@ fn show(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
 }
 
 fn remove(context: &Context, args: &Remove) -> Result<ExitCode, Failure> {
+    cluster::reject_newer(context, &args.name)?;
     let name = &args.name;
     let machines: Vec<MachineName> =
         cluster::machines(context, name)?.into_iter().map(|machine| machine.record.name).collect();

@@ -3,18 +3,15 @@
 
 pub(crate) mod cluster;
 mod daemon_json;
-mod digitalocean;
 mod engine;
 mod flags;
-mod generic;
 pub(crate) mod ignition;
 pub(crate) mod member;
 mod mounts;
 pub(crate) mod prepare;
-mod qemu;
 mod resources;
-pub(crate) mod size;
 mod undo;
+mod workstation;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -22,57 +19,46 @@ use std::sync::{Mutex, PoisonError};
 use std::thread;
 
 pub(crate) use flags::Create;
-use machine_driver_generic::{GenericDriver, NoneDriver};
+pub(crate) use machine_core::size;
 use machine_types::Progress;
 use prepare::Prepared;
 
 use crate::commands::certs::certificate_names;
+use crate::commands::cluster::join;
 use crate::commands::each;
 use crate::commands::power::bring_up;
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::image;
 use crate::keys::{MachineKeys, machine_keys, sync_store_keys};
 use crate::machine::Machine;
 use crate::progress::Printer;
 
-const DRIVERS: [&str; 4] =
-    [machine_driver_qemu::NAME, machine_driver_digitalocean::NAME, GenericDriver::NAME, NoneDriver::NAME];
-/// How docker-machine begins to tell that flags of a driver are wrong.
-const WRONG_FLAGS: &str = "Error setting machine configuration from flags provided";
-/// Files of a machine's folder that are larger are no keys.
+/// Files of a machine's directory that are larger are no keys.
 const LARGEST_KEY: u64 = 64 * 1024;
 
 pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure> {
-    if !DRIVERS.contains(&args.driver.as_str()) {
-        return Err(no_driver(&args.driver));
-    }
-    let names = args.check()?;
-    // Without a wait for whoever works on them: what exists is refused in any case.
-    prepare::left_to_make(context, args, &names)?;
+    let kind = crate::drivers::find(&args.driver)?;
+    let names = args.check(kind)?;
+    // Before waiting for their locks: what exists is refused in any case.
+    prepare::left_to_create(context, args, &names)?;
     let extra = args.ignition.as_deref().map(ignition::read).transpose()?;
-    engine::check(args, extra.as_ref())?;
+    engine::check(kind, args, extra.as_ref())?;
     // In one order, so that two creates never wait for each other.
     let mut sorted = names.clone();
     sorted.sort();
     let _locks = sorted.iter().map(|name| context.lock(name)).collect::<Result<Vec<_>, _>>()?;
     let all = names;
-    let names = prepare::left_to_make(context, args, &all)?;
+    let names = prepare::left_to_create(context, args, &all)?;
     for name in all.iter().filter(|name| !names.contains(name)) {
         eprintln!("({name}) is finished already, and left as it is");
     }
     cluster::check(context, args, &names)?;
-    // An image is brought into the store once, not by each of the threads.
-    let image = match args.driver.as_str() {
-        machine_driver_qemu::NAME => Some(image::choose(context, args.qemu.image.as_deref())?.id),
-        _ => None,
-    };
-    let prepare = |name| {
-        let prepared = prepare::prepare(context, args, name, image.as_deref())?;
-        Ok::<_, Failure>((name, Mutex::new(Some(prepared))))
-    };
+    let prepare = |name| prepare::prepare(context, kind, args, name);
     let prepared = names.iter().map(prepare).collect::<Result<Vec<_>, _>>()?;
-    let plan = cluster::plan(context, args, &names)?;
+    let on_switch = prepared.iter().any(|it| it.machine.switch().is_some());
+    let plan = if on_switch { cluster::plan(context, args, &names)? } else { None };
+    let routed = prepared.iter().find_map(|it| cluster::to_join_after_boot(args, &it.machine));
+    let prepared: Vec<_> = names.iter().zip(prepared.into_iter().map(|it| Mutex::new(Some(it)))).collect();
     let plan = plan.as_ref();
     let made = each(&prepared, |(name, prepared)| {
         let prepared = prepared.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -82,10 +68,11 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
         }
         made
     });
-    match (plan, &made) {
-        (Some(plan), Ok(_)) => member::settle(context, plan)?,
-        (Some(plan), Err(_)) => cluster::withdraw(context, plan),
-        (None, _) => {}
+    if let (Some(plan), Err(_)) = (plan, &made) {
+        cluster::withdraw(context, plan);
+    }
+    if let (Some(cluster), Ok(_)) = (plan.map(|plan| &plan.name).or(routed.as_ref()), &made) {
+        member::wait_for_fleet(context, cluster, &names)?;
     }
     made
 }
@@ -97,14 +84,14 @@ fn one(
     extra: Option<&hostos_config::Config>,
     plan: Option<&cluster::Plan>,
 ) -> Result<(), Failure> {
-    let (mut machine, printer) = prepared.begin(context, args)?;
+    let (mut machine, printer) = prepared.begin(context)?;
     match finish(context, args, &mut machine, extra, plan, &printer) {
         Ok(()) => {
             let name = &machine.record.name;
             printer.step("ready");
             eprintln!("hint: point your docker client to it with `eval $(rmachine env {name})`");
-            if machine.driver.name() == machine_driver_qemu::NAME && plan.is_none() {
-                eprintln!("hint: {}", args.qemu.port_hint(name));
+            if machine.kind.hypervisor().is_some() && plan.is_none() {
+                eprintln!("hint: {}", port_hint(&machine));
             }
             Ok(())
         }
@@ -112,12 +99,21 @@ fn one(
     }
 }
 
-fn no_driver(name: &str) -> Failure {
-    Failure::elder(format!("Driver \"{name}\" not found."))
-        .hint(format!("the drivers are {}", DRIVERS.join(", ")))
+/// How to reach a container of a local machine.
+fn port_hint(machine: &Machine) -> String {
+    if machine.forwards_published_ports() {
+        "what a container publishes is open here too: after `docker run -d -p 8080:80 …`, look at \
+         http://localhost:8080"
+            .to_owned()
+    } else {
+        format!(
+            "open a port that a container publishes here too: `rmachine port add {} 8080`",
+            machine.record.name
+        )
+    }
 }
 
-/// Every step from the record to the answer; each finds done what is done.
+/// Every step from the record to a running engine; each is idempotent.
 fn finish(
     context: &Context,
     args: &Create,
@@ -130,23 +126,27 @@ fn finish(
         // Its keys are its owner's; only ours are kept beside the record.
         own_keys(context, machine)?;
         sync_keys(context, &machine.place.dir)?;
-        return reached(context, machine, Progress::Done);
+        return save_progress(context, machine, Progress::Done);
     }
     if let Some(extra) = extra {
         let path = machine.place.dir.join(ignition::EXTRA);
         machine_store::write_unsynced(&path, extra.to_json().as_bytes(), 0o600)?;
         machine.record.host_options.ignition = context.relative(&path);
     }
+    let limit = args.ready_limit();
+    if machine.driver.has_own_ssh() {
+        save_progress(context, machine, Progress::Driver)?;
+        machine.drive(context, printer, limit, |driver, session| driver.allocate(session))?;
+    }
     let keys = own_keys(context, machine)?;
-    machine.record.progress = Progress::Keys;
+    machine.record.progress = machine.record.progress.max(Progress::Keys);
     printer.step("keys and certificates are made");
     context.cancel().check()?;
     if let Some(plan) = plan {
-        member::bring(context, plan, machine, printer)?;
+        member::register(context, plan, machine, printer)?;
     }
     let config = ignition::whole(machine, &keys, extra)?;
-    reached(context, machine, Progress::Driver)?;
-    let limit = args.ready_limit();
+    save_progress(context, machine, Progress::Driver)?;
     machine.drive(context, printer, limit, |driver, session| driver.create(session, config.as_bytes()))?;
     let dir = machine.place.dir.clone();
     // The disk has time for the keys while the machine starts.
@@ -157,9 +157,12 @@ fn finish(
     });
     up?;
     synced?;
-    reached(context, machine, Progress::Done)?;
+    if let Some(cluster) = cluster::to_join_after_boot(args, machine) {
+        join::join_new(context, &cluster, machine, args.cluster_address, printer)?;
+    }
+    save_progress(context, machine, Progress::Done)?;
     match plan {
-        Some(plan) => member::arrive(context, args.swarm_discovery(), plan, machine, printer),
+        Some(plan) => member::wait_until_voting(context, args.swarm_discovery(), plan, machine, printer),
         None => Ok(()),
     }
 }
@@ -174,7 +177,7 @@ pub(crate) fn own_keys(context: &Context, machine: &Machine) -> Result<MachineKe
     machine_keys(context, &machine.place, &certificate_names(machine), machine.driver.has_own_ssh())
 }
 
-fn reached(context: &Context, machine: &mut Machine, progress: Progress) -> Result<(), Failure> {
+fn save_progress(context: &Context, machine: &mut Machine, progress: Progress) -> Result<(), Failure> {
     machine.record.progress = progress;
     Ok(context.store.save(&machine.record)?)
 }

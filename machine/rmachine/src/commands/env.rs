@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use machine_driver_qemu::{FLEET_PORT, KV_PORT};
+use machine_core::ports::{FLEET_PORT, KV_PORT};
 use machine_types::{MachineName, State};
 
 use crate::cluster;

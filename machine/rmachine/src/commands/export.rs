@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::Args;
 use hostos_api::manifest::MANIFEST_FILE;
-use machine_driver_qemu::files;
+use machine_core::files;
 use machine_store::{Archive, ArchiveError, Draft, Image};
 use machine_types::{EngineOptions, MachineName, State};
 use serde::{Deserialize, Serialize};

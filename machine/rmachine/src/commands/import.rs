@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
-use machine_driver_qemu::{DiskHeader, QemuConfig, QemuDriver, files};
+use machine_core::files;
 use machine_store::{Draft, Image, check_room, read_archive, write_sparse};
 use machine_types::{CONFIG_VERSION, HostOptions, MachineName, Progress, Record};
 use uuid::Uuid;
@@ -143,12 +143,6 @@ impl Begun {
     fn finish(self, context: &Context) -> Result<(), Failure> {
         let Self { name, description, draft, printer, _lock } = self;
         let disk = draft.path().join(files::DISK);
-        let header =
-            DiskHeader::read(&disk).map_err(|error| Failure::because("its disk is unusable", &error))?;
-        if !header.is_alone {
-            return Err(Failure::new("its disk names files outside of it, which may be anybody's")
-                .hint("ask for a file that `rmachine export` wrote"));
-        }
         let release = draft.path().join(IMAGE);
         let image = match Image::find(&context.store, &description.image) {
             Ok(image) if image.id == description.image => image,
@@ -156,7 +150,8 @@ impl Begun {
         };
         fs::remove_dir_all(&release).map_err(|error| Failure::because("could not clean up", &error))?;
         let id = Uuid::new_v4();
-        let config = config(&name, id, &image.id, description.driver, &header)?;
+        let (driver_name, hypervisor) = crate::drivers::importer()?;
+        let driver = hypervisor.import(&name, id, &image.id, description.driver, &disk)?;
         let extra = draft.path().join(ignition::EXTRA);
         let extra = extra.exists().then(|| ignition::read(&extra)).transpose()?;
         let ignition =
@@ -167,8 +162,8 @@ impl Begun {
             id,
             created: now(),
             progress: Progress::Done,
-            driver_name: machine_driver_qemu::NAME.into(),
-            driver: serde_json::to_value(config).expect("a configuration is plain JSON"),
+            driver_name: driver_name.into(),
+            driver,
             host_options: HostOptions {
                 engine_options: description.engine_options,
                 auth_options: auth_options(context, &name, &[]),
@@ -181,36 +176,6 @@ impl Begun {
         printer.step("is imported");
         Ok(())
     }
-}
-
-/// The machine's configuration here. What names a program, a file or a device of the other workstation stays behind.
-fn config(
-    name: &MachineName,
-    id: Uuid,
-    image: &str,
-    exported: serde_json::Value,
-    disk: &DiskHeader,
-) -> Result<QemuConfig, Failure> {
-    let exported = QemuDriver::load(exported)?.config().clone();
-    let mut config = QemuConfig {
-        ssh_user: exported.ssh_user,
-        memory: exported.memory,
-        cpu: exported.cpu,
-        disk_size: disk.size / 1_000_000,
-        cmdline: exported.cmdline,
-        kernel_arguments: exported.kernel_arguments,
-        next: exported.next,
-        ..QemuConfig::new(name.as_str(), id, image)
-    };
-    for forward in exported.forwards {
-        // On loopback, under the same number if that is free.
-        if !config.forwards.iter().any(|own| own.guest_port == forward.guest_port) {
-            config
-                .forwards
-                .push(machine_core::driver::Forward { host_address: config.ip_address, ..forward });
-        }
-    }
-    Ok(config)
 }
 
 fn text(contents: &mut dyn Read) -> Result<Vec<u8>, Failure> {

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use machine_driver_qemu::files;
+use machine_core::files;
 
 use crate::context::Context;
 use crate::failure::Failure;
@@ -44,7 +44,7 @@ pub(crate) fn run(context: &Context, args: &Logs) -> Result<ExitCode, Failure> {
     let file = match args.log {
         Which::Serial => files::SERIAL,
         Which::Stages => files::REPORT,
-        Which::Qemu => files::QEMU_LOG,
+        Which::Qemu => files::HYPERVISOR_LOG,
         Which::Ports => files::PORTS_LOG,
     };
     let path = machine.place.dir.join(file);

@@ -9,8 +9,10 @@ pub(crate) mod config;
 pub(crate) mod confirm;
 pub(crate) mod create;
 pub(crate) mod discovery;
+pub(crate) mod driver;
 pub(crate) mod env;
 pub(crate) mod export;
+pub(crate) mod gc;
 pub(crate) mod image;
 pub(crate) mod import;
 pub(crate) mod inspect;
@@ -50,10 +52,12 @@ pub(crate) fn dispatch(cli: Cli) -> Result<ExitCode, Failure> {
         Command::Config(args) => config::run(&context, &args),
         Command::Create(args) => create::run(&context, &args),
         Command::Discovery(args) => discovery::run(&context, &args),
+        Command::Driver(args) => driver::run(&context, &args),
         Command::Etcdctl(args) => tools::run(&context, "etcdctl", &args),
         Command::Env(args) => env::run(&context, &args),
         Command::Export(args) => export::run(&context, &args),
         Command::Fleetctl(args) => tools::run(&context, "fleetctl", &args),
+        Command::Gc(args) => gc::run(&context, &args),
         Command::Image(args) => image::run(&context, &args),
         Command::Import(args) => import::run(&context, &args),
         Command::Inspect(args) => inspect::run(&context, &args),

@@ -6,8 +6,8 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use machine_core::driver::{Forward, Protocol};
+use machine_core::ports::{ENGINE_PORT, FLEET_PORT, KV_PORT, SSH_PORT};
 use machine_core::published::MachinePort;
-use machine_driver_qemu::{ENGINE_PORT, FLEET_PORT, KV_PORT, SSH_PORT};
 use serde_json::{Value, json};
 
 use crate::commands::power::locked;

@@ -81,7 +81,7 @@ pub(crate) fn start_all(
             machine.drive(context, &printer, limit, |driver, session| driver.stop(session))?;
         }
         // After the store was restored from a copy, the machine may run on with the disk that it had before.
-        if machine_driver_qemu::sweep_orphans(&machine.place.dir) > 0 {
+        if crate::drivers::kill_orphans(&machine.place.dir) > 0 {
             printer.step("ended a process of it that the store no longer knew");
         }
         printer.step("starting");
@@ -98,10 +98,7 @@ pub(crate) fn is_cut_off(context: &Context, name: &MachineName) -> bool {
 
 /// Whether a machine is to be on a cluster's switch that is not there.
 pub(crate) fn lost_its_switch(context: &Context, machine: &Machine) -> bool {
-    let record = &machine.record;
-    let on_switch = record.driver["Network"] == "cluster";
-    let cluster = record.host_options.cluster.as_ref().filter(|_| on_switch);
-    cluster.is_some_and(|cluster| !switch::is_there(context, cluster))
+    machine.switch().is_some_and(|cluster| !switch::is_there(context, cluster))
 }
 
 pub(crate) fn restart(context: &Context, args: &Restart) -> Result<ExitCode, Failure> {
@@ -121,7 +118,7 @@ pub(crate) fn restart_all(
         let printer = Printer::new(name);
         let url = machine.driver.engine_url();
         printer.step("restarting");
-        if let Some(cluster) = &machine.record.host_options.cluster {
+        if let Some(cluster) = machine.switch() {
             switch::ensure(context, cluster)?;
         }
         if machine.state(STATE_LIMIT)? != State::Stopped {
@@ -177,7 +174,7 @@ pub(crate) fn bring_up(
     observer: &dyn Observer,
     limit: Duration,
 ) -> Result<(), Failure> {
-    if let Some(cluster) = &machine.record.host_options.cluster {
+    if let Some(cluster) = machine.switch() {
         switch::ensure(context, cluster)?;
     }
     machine.drive(context, observer, limit, |driver, session| driver.start(session))?;

@@ -4,15 +4,18 @@ use std::process::ExitCode;
 
 use clap::Args;
 use machine_core::cluster::Cluster;
+use machine_driver::Scope;
+use machine_store::StoreError;
 use machine_types::MachineName;
 
+use crate::cluster::keys::MEMBER;
 use crate::cluster::membership::{Departure, plan_departures};
 use crate::commands::confirm::{Answer, ask};
 use crate::commands::each;
 use crate::context::Context;
+use crate::drivers;
 use crate::failure::Failure;
-use crate::machine::{Machine, READY_LIMIT};
-use crate::progress::Silent;
+use crate::machine::Machine;
 
 /// Flags of `rm`.
 #[derive(Debug, Args)]
@@ -105,6 +108,9 @@ fn removable(
         return if force { Ok(None) } else { Err(missing()) };
     };
     if context.store.has(&name)? {
+        if let Err(error @ StoreError::NewerFormat { .. }) = context.store.load(&name) {
+            return Err(error.into());
+        }
         // What cannot be read may be a server that costs money: its record is all that leads there.
         if !force
             && !context.store.is_barely_begun(&name)
@@ -115,12 +121,11 @@ fn removable(
         }
         return Ok(Some(name));
     }
-    // Somebody removed its folder by hand: its cluster may still count on it, and its QEMU does not notice.
+    // Its directory was deleted by hand: its cluster may still count on it, and its process may still run.
     if clusters(context, force)?.iter().any(|cluster| cluster.members.contains_key(&name)) {
         return Ok(Some(name));
     }
-    let ends_orphan =
-        || answer == Answer::Yes && machine_driver_qemu::sweep_orphans(&context.store.machine(&name)) > 0;
+    let ends_orphan = || answer == Answer::Yes && drivers::kill_orphans(&context.store.machine(&name)) > 0;
     if ends_orphan() || force { Ok(None) } else { Err(missing()) }
 }
 
@@ -137,11 +142,18 @@ fn clusters(context: &Context, force: bool) -> Result<Vec<Cluster>, Failure> {
 
 fn remove(context: &Context, name: &MachineName, force: bool) -> Result<(), Failure> {
     let _lock = context.lock(name)?;
-    match (unmake(context, name), force) {
-        (Ok(()), _) => {}
-        (Err(failure), true) => eprintln!("warning: {}", failure.message),
-        (Err(failure), false) => {
-            return Err(failure.hint(format!("`rmachine rm -f {name}` removes what is here anyway")));
+    if let Err(failure) = remove_resources(context, name) {
+        if !force {
+            let anyway = format!("`rmachine rm -f {name}` removes what is here anyway");
+            let hint =
+                if failure.hint.is_empty() { anyway } else { format!("{}\nhint: {anyway}", failure.hint) };
+            return Err(failure.hint(hint));
+        }
+        eprintln!("warning: {}", failure.message);
+        let is_local = Machine::load(context, name).is_ok_and(|machine| machine.kind.hypervisor().is_some());
+        if let (false, Ok(record)) = (is_local, context.store.load(name)) {
+            context.store.keep_as_leftover(&record)?;
+            eprintln!("hint: `{name}` may still exist at its provider; `rmachine gc` tries again");
         }
     }
     context.store.remove(name)?;
@@ -149,25 +161,25 @@ fn remove(context: &Context, name: &MachineName, force: bool) -> Result<(), Fail
     Ok(())
 }
 
-/// Ends and removes everything of a machine that is not in its folder.
-fn unmake(context: &Context, name: &MachineName) -> Result<(), Failure> {
+/// Stops and removes everything of a machine outside its directory.
+fn remove_resources(context: &Context, name: &MachineName) -> Result<(), Failure> {
+    let dir = context.store.machine(name);
     if !context.store.has(name)? {
-        machine_driver_qemu::sweep_orphans(&context.store.machine(name));
+        drivers::kill_orphans(&dir);
         return Ok(());
     }
-    match Machine::load(context, name) {
-        Ok(mut machine) => {
-            let session = machine_core::driver::Session {
-                place: &machine.place,
-                observer: &Silent,
-                cancel: context.cancel(),
-                ready_limit: READY_LIMIT,
-            };
-            Ok(machine.driver.remove(&session)?)
+    let mut machine = match Machine::load(context, name) {
+        Ok(machine) => machine,
+        Err(failure) => {
+            drivers::kill_unrecorded(&dir)?;
+            return if context.store.load(name).is_ok() { Err(failure) } else { Ok(()) };
         }
-        // Its record is lost or broken, but a QEMU may still run in its folder.
-        Err(_) => Ok(machine_driver_qemu::sweep(&context.store.machine(name))?),
+    };
+    // The host outlives its record, and must not keep the cluster's keys.
+    if machine.kind.info().scope == Scope::Daemons && dir.join(MEMBER[0]).exists() {
+        crate::cluster::daemons::stop(&machine);
     }
+    machine.remove_resources(context.cancel())
 }
 
 fn confirmed(names: &[String]) -> Result<bool, Failure> {

@@ -12,8 +12,9 @@ use std::time::Duration;
 
 use clap::Args;
 use machine_core::driver::{DriverError, Forward, Place, Protocol};
+use machine_core::files;
 use machine_core::published::{MachinePort, Published, PublishedPorts};
-use machine_driver_qemu::{PortRange, Ports, QemuDriver, RunningQemu, files};
+use machine_driver::{PortTable, RunningMachine};
 use machine_types::MachineName;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
@@ -54,14 +55,13 @@ pub(crate) fn run(context: &Context, args: &Companion) -> Result<ExitCode, Failu
     std::env::set_current_dir(dir)
         .map_err(|error| Failure::because(format!("could not enter {}", dir.display()), &error))?;
     let place = Place { dir: ".".into(), ..machine.place.clone() };
-    let Some(qemu) = RunningQemu::claim(&place)? else { return Ok(ExitCode::SUCCESS) };
+    let claimed = machine.kind.hypervisor().map(|it| it.claim(&place, machine.record.driver.clone()));
+    let Some(vm) = claimed.transpose()?.flatten() else { return Ok(ExitCode::SUCCESS) };
     let url = machine.driver.engine_url().unwrap_or_default();
-    let config = QemuDriver::load(machine.record.driver.clone())?;
     let mut companion = State {
-        range: config.config().local_ports.unwrap_or_default(),
         login: Arc::new(Login::new(ssh::target(&machine)?)),
-        left: left_over(&qemu, &machine.driver.forwards())?,
-        qemu,
+        left: left_over(vm.as_ref(), &machine.driver.forwards())?,
+        vm,
         engine: None,
         running: PublishedPorts::new(),
         is_known: false,
@@ -73,16 +73,15 @@ pub(crate) fn run(context: &Context, args: &Companion) -> Result<ExitCode, Failu
 }
 
 /// What a former companion opened.
-fn left_over(qemu: &RunningQemu, recorded: &[Forward]) -> Result<Vec<Forward>, DriverError> {
-    let mut open = qemu.ports()?.all()?;
+fn left_over(vm: &dyn RunningMachine, recorded: &[Forward]) -> Result<Vec<Forward>, DriverError> {
+    let mut open = vm.ports()?.all()?;
     open.retain(|forward| !recorded.contains(forward));
     Ok(open)
 }
 
 struct State {
-    qemu: RunningQemu,
+    vm: Box<dyn RunningMachine>,
     /// Numbers for ports whose own is taken.
-    range: PortRange,
     login: Arc<Login>,
     engine: Option<Engine>,
     /// What running containers publish.
@@ -108,7 +107,7 @@ struct Opened {
 
 enum Way {
     /// QEMU listens.
-    Qemu(Forward),
+    Hypervisor(Forward),
     /// We listen.
     Ssh(Tunnel),
     /// The user opened one that does as well.
@@ -120,7 +119,7 @@ enum Way {
 impl State {
     async fn serve(&mut self, url: String) -> Result<ExitCode, Failure> {
         let failed = |error: io::Error| Failure::because("could not watch over ports", &error);
-        let process = self.qemu.as_fd().try_clone_to_owned().map_err(failed)?;
+        let process = self.vm.as_fd().try_clone_to_owned().map_err(failed)?;
         let starts = engine_starts(process, Path::new(files::REPORT)).map_err(failed)?;
         match std::fs::remove_file(SOCKET) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(failed(error)),
@@ -219,16 +218,16 @@ impl State {
             return Ok(());
         }
         // QEMU answers within a millisecond. One that does not would carry no connection meanwhile either.
-        let mut ports = self.qemu.ports()?;
+        let mut ports = self.vm.ports()?;
         let mut others = ports.all()?;
         self.left.retain(|forward| others.contains(forward));
         others.retain(|forward| !self.left.contains(forward));
         let mut before = std::mem::take(&mut self.open);
         for (port, opened) in std::mem::take(&mut before) {
-            let own = others.iter().position(|it| matches!(&opened.way, Way::Qemu(own) if own == it));
+            let own = others.iter().position(|it| matches!(&opened.way, Way::Hypervisor(own) if own == it));
             let own = own.map(|at| others.swap_remove(at));
             let is_there = match &opened.way {
-                Way::Qemu(_) => own.is_some(),
+                Way::Hypervisor(_) => own.is_some(),
                 Way::Ssh(_) => true,
                 Way::Users(forward) => others.contains(forward),
                 Way::Closed => false,
@@ -240,7 +239,7 @@ impl State {
                 }
                 None => {
                     if let Some(own) = own {
-                        self.close(&mut ports, own);
+                        self.close(ports.as_mut(), own);
                     }
                     before.insert(port, Opened { way: Way::Closed, ..opened });
                 }
@@ -255,7 +254,7 @@ impl State {
                 continue;
             }
             let (way, note) = match published.only_at {
-                None => self.open_direct(&mut ports, &others, port)?,
+                None => self.open_direct(ports.as_mut(), &others, port)?,
                 Some(address) => self.open_tunnel(port, address).await,
             };
             let is_news = before.get(&port).is_none_or(|before| before.note != note);
@@ -267,13 +266,13 @@ impl State {
         // What is left and not published any more is of no use.
         if self.is_known {
             for forward in std::mem::take(&mut self.left) {
-                self.close(&mut ports, forward);
+                self.close(ports.as_mut(), forward);
             }
         }
         Ok(())
     }
 
-    fn close(&mut self, ports: &mut Ports, forward: Forward) {
+    fn close(&mut self, ports: &mut dyn PortTable, forward: Forward) {
         if let Err(error) = ports.close(&forward) {
             eprintln!("{}", chain(&error));
             // The next change is another chance.
@@ -284,7 +283,7 @@ impl State {
     /// Has QEMU listen: under the same number, or one that is close, or any.
     fn open_direct(
         &mut self,
-        ports: &mut Ports,
+        ports: &mut dyn PortTable,
         others: &[Forward],
         port: MachinePort,
     ) -> Result<(Way, String), DriverError> {
@@ -292,7 +291,7 @@ impl State {
         if let Some(at) = self.left.iter().position(|forward| port.is_behind(forward)) {
             let forward = self.left.swap_remove(at);
             let note = if forward.host_port == guest_port { String::new() } else { why_not(port) };
-            return Ok((Way::Qemu(forward), note));
+            return Ok((Way::Hypervisor(forward), note));
         }
         if let Some(users) = others.iter().find(|forward| port.is_served_by(forward)) {
             return Ok((Way::Users(users.clone()), String::new()));
@@ -301,7 +300,7 @@ impl State {
         for host_port in port.numbers() {
             let forward = Forward { protocol, host_address: LOCALHOST, host_port, guest_port };
             if ports.open(&forward)? {
-                return Ok((Way::Qemu(forward), note));
+                return Ok((Way::Hypervisor(forward), note));
             }
             if note.is_empty() {
                 note = why_not(port);
@@ -310,7 +309,7 @@ impl State {
                 }
             }
         }
-        Ok((Way::Qemu(ports.open_anywhere(protocol, guest_port, self.range)?), note))
+        Ok((Way::Hypervisor(ports.open_anywhere(protocol, guest_port)?), note))
     }
 
     async fn open_tunnel(&self, port: MachinePort, address: IpAddr) -> (Way, String) {
@@ -337,7 +336,7 @@ impl Opened {
     fn shown(&self, port: MachinePort) -> ContainerPort {
         let closed = SocketAddr::new(LOCALHOST, 0);
         let here = match &self.way {
-            Way::Qemu(forward) | Way::Users(forward) => {
+            Way::Hypervisor(forward) | Way::Users(forward) => {
                 SocketAddr::new(forward.host_address, forward.host_port)
             }
             Way::Ssh(tunnel) => tunnel.here,

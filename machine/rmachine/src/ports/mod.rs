@@ -22,8 +22,8 @@ use std::time::{Duration, Instant};
 use companion::CLOSED;
 pub(crate) use companion::{Companion, run};
 use machine_core::driver::Forward;
+use machine_core::files;
 use machine_core::published::MachinePort;
-use machine_driver_qemu::files;
 use machine_types::{MachineName, State};
 use serde::{Deserialize, Serialize};
 
@@ -143,7 +143,7 @@ fn warning(machine: &MachineName, port: &ContainerPort) -> String {
 }
 
 fn is_wanted(machine: &Machine) -> bool {
-    machine.driver.name() == machine_driver_qemu::NAME && machine.record.driver["NoAutoPorts"] != true
+    machine.forwards_published_ports()
 }
 
 fn request_from(dir: &Path, request: Request, limit: Duration) -> io::Result<Vec<ContainerPort>> {

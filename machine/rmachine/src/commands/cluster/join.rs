@@ -1,170 +1,170 @@
-//! `rmachine cluster join`: a machine that was made alone becomes a member. It is restarted once, for
-//! its second network card, and told over ssh what others find in their Ignition config.
+//! `rmachine cluster join`: a running machine becomes a member. It gets over ssh what machines on a switch find in their
+//! Ignition config. New machines of a routed cluster join in this way too.
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use machine_core::cluster::Entry;
-use machine_ssh::{CopyError, Session};
+use machine_driver::Attachment;
 use machine_types::{MachineName, State};
-use serde_json::{Value, json};
 
 use super::leave::detach;
 use crate::cluster::kv::Kv;
 use crate::cluster::membership::deregister;
 use crate::cluster::quorum::require_majority;
-use crate::cluster::{self, MEMBER_CONFIG};
+use crate::cluster::routing::{self, PeerAddress};
+use crate::cluster::{self, daemons};
 use crate::commands::create::cluster::Plan;
-use crate::commands::create::member::{arrive, bring};
+use crate::commands::create::member::{register, wait_until_voting};
 use crate::commands::power::{bring_up, locked};
-use crate::commands::ssh::{run_as_root, runtime, ssh_failure, target};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::machine::{Machine, READY_LIMIT};
 use crate::progress::Printer;
 use crate::switch;
 
-/// Makes one machine a member of a cluster.
-pub(super) fn join(context: &Context, cluster: &MachineName, name: &MachineName) -> Result<(), Failure> {
-    let (machine, _lock) = locked(context, name)?;
-    let record = &machine.record;
-    if record.driver_name != machine_driver_qemu::NAME {
-        return Err(Failure::new(format!("machine `{name}` has the driver `{}`", record.driver_name))
-            .hint("only machines of the driver qemu can join later"));
-    }
-    if let Some(other) = record.host_options.cluster.as_ref().filter(|other| *other != cluster) {
+/// The store accepts one learner at a time, so machines queue.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(1800);
+
+/// Adds an existing machine to an existing cluster.
+pub(super) fn join(
+    context: &Context,
+    cluster: &MachineName,
+    name: &MachineName,
+    address: PeerAddress,
+) -> Result<(), Failure> {
+    let (mut machine, _lock) = locked(context, name)?;
+    if let Some(other) = machine.record.host_options.cluster.as_ref().filter(|other| *other != cluster) {
         return Err(Failure::new(format!("machine `{name}` is in cluster `{other}`"))
             .hint(format!("take it off with `rmachine cluster leave {name}` first")));
     }
-    let entry = admit(context, cluster, name)?;
-    become_member(context, machine, cluster, entry).map_err(|failure| {
-        // The machine goes on alone, as before.
-        let undone = deregister(context, cluster, name).and_then(|()| detach(context, name).map(drop));
-        if let Err(left) = undone {
+    let record = cluster::load(context, cluster)?;
+    let on_switch = routing::joins_on_switch(&record, &machine);
+    routing::check(&record, &machine, on_switch)?;
+    let printer = Printer::new(name);
+    if on_switch {
+        return add(context, cluster, &mut machine, None, &printer);
+    }
+    bring_up(context, &mut machine, &printer, READY_LIMIT)?;
+    let address = address.of(&machine)?;
+    add(context, cluster, &mut machine, Some(address), &printer)
+}
+
+/// Adds a machine that `create` has just started to a routed cluster, which is created if need be.
+pub(crate) fn join_new(
+    context: &Context,
+    cluster: &MachineName,
+    machine: &mut Machine,
+    address: PeerAddress,
+    printer: &Printer,
+) -> Result<(), Failure> {
+    let member = cluster::find(context, cluster)?.and_then(|mut it| it.members.remove(&machine.record.name));
+    if member.is_some_and(|member| member.complete && member.machine == Some(machine.record.id)) {
+        // An interrupted create got this far.
+        return Ok(());
+    }
+    add(context, cluster, machine, Some(address.of(machine)?), printer)
+}
+
+/// Without an `address`, the machine gets one on the switch. After a failure it runs alone, as before.
+fn add(
+    context: &Context,
+    cluster: &MachineName,
+    machine: &mut Machine,
+    address: Option<Ipv4Addr>,
+    printer: &Printer,
+) -> Result<(), Failure> {
+    let name = &machine.record.name.clone();
+    let _turn = context.store.lock_joins(cluster, QUEUE_TIMEOUT, &|| context.cancel().is_cancelled())?;
+    let entry = admit(context, cluster, machine, address)?;
+    let attachment =
+        if address.is_some() { Attachment::Lan } else { Attachment::Switch(switch::socket(cluster)) };
+    become_member(context, machine, cluster, entry, attachment, printer).map_err(|failure| {
+        if address.is_some() {
+            daemons::stop(machine);
+        }
+        if let Err(left) = deregister(context, cluster, name).and_then(|()| detach(context, name)) {
             eprintln!("warning: `{name}` is still a member of cluster `{cluster}`: {}", left.message);
         }
         failure.within(&format!("`{name}` did not join cluster `{cluster}`"))
     })
 }
 
-/// Writes down that the machine joins, once nothing speaks against it.
-fn admit(context: &Context, cluster: &MachineName, name: &MachineName) -> Result<Entry, Failure> {
+/// Records that the machine joins, after all checks.
+fn admit(
+    context: &Context,
+    cluster: &MachineName,
+    machine: &Machine,
+    address: Option<Ipv4Addr>,
+) -> Result<Entry, Failure> {
+    let name = &machine.record.name;
     let _lock = cluster::lock(context, cluster)?;
-    let mut kept = cluster::load(context, cluster)?;
-    if kept.is_founded() {
-        let members = require_majority(context, &kept)?.members;
+    let mut record = cluster::find(context, cluster)?.unwrap_or_else(|| cluster::new(cluster));
+    routing::check(&record, machine, address.is_none())?;
+    if record.others(name).next().is_some() {
+        let members = require_majority(context, &record)?.members;
         let voters = members.iter().filter(|member| !member.is_learner);
-        kept.note_voters(&voters.flat_map(|member| member.peer_urls.clone()).collect::<Vec<_>>());
+        record.note_voters(&voters.flat_map(|member| member.peer_urls.clone()).collect::<Vec<_>>());
     }
-    // Joining begins with an empty kv: one that serves must not lose its own.
-    if kept.members.get(name).is_some_and(|member| member.complete) {
+    // Joining begins with an empty store: a member that serves must not lose its data.
+    if machine.record.is_complete() && record.members.get(name).is_some_and(|member| member.complete) {
         return Err(Failure::new(format!("machine `{name}` is a member of cluster `{cluster}` already")));
     }
-    let entry =
-        kept.admit(name, &[]).map_err(|error| Failure::because(format!("`{name}` does not join"), &error))?;
+    if let Some((other, member)) = record.others(name).find(|(_, member)| Some(member.address) == address) {
+        return Err(Failure::new(format!("member `{other}` has the address {} already", member.address))
+            .hint("name another with `--cluster-address`"));
+    }
+    let entry = match address {
+        Some(address) => record.admit_at(name, address),
+        None => record.admit(name, &[]),
+    };
+    let entry = entry.map_err(|error| Failure::because(format!("`{name}` does not join"), &error))?;
     cluster::keys::cluster_keys(context, cluster)?;
-    cluster::save(context, &kept)?;
+    cluster::save(context, &record)?;
     Ok(entry)
 }
 
 fn become_member(
     context: &Context,
-    machine: Machine,
+    machine: &mut Machine,
     cluster: &MachineName,
     entry: Entry,
+    attachment: Attachment,
+    printer: &Printer,
 ) -> Result<(), Failure> {
-    let name = &machine.record.name.clone();
-    let printer = Printer::new(name);
-    let mut machine = connect(context, machine, cluster)?;
-    let plan = Plan::of_one(cluster, name, entry);
-    bring(context, &plan, &machine, &printer)?;
-    if entry != Entry::Found {
+    machine.record.host_options.cluster = Some(cluster.clone());
+    let needs_restart = attach(context, machine, attachment)? || machine.switch().is_some();
+    machine.drive(context, printer, READY_LIMIT, |driver, session| driver.open_cluster_ports(session))?;
+    let plan = Plan::of_one(cluster, &machine.record.name, entry);
+    register(context, &plan, machine, printer)?;
+    if entry == Entry::Found {
+        printer.step(&format!("bootstrapping cluster {cluster}"));
+    } else {
         // It may have been in this cluster before.
         Kv::of(context, cluster)?.forgive_machine(machine.record.id)?;
     }
-    if machine.state(READY_LIMIT)? != State::Stopped {
-        printer.step("restarting, for its second network card");
-        machine.drive(context, &printer, READY_LIMIT, |driver, session| driver.stop(session))?;
-    }
-    bring_up(context, &mut machine, &printer, READY_LIMIT)?;
-    tell(&machine, "rm -rf /var/lib/kv", "true")?;
-    if entry == Entry::Found {
-        printer.step("founds the cluster");
-    }
-    arrive(context, None, &plan, &machine, &printer)
-}
-
-/// Puts it on the cluster's switch from its next start on.
-fn connect(context: &Context, machine: Machine, cluster: &MachineName) -> Result<Machine, Failure> {
-    let mut record = machine.record;
-    record.host_options.cluster = Some(cluster.clone());
-    record.driver["Network"] = json!("cluster");
-    record.driver["NetworkSwitch"] = json!(switch::socket(cluster));
-    if let Some(forwards) = record.driver["Forwards"].as_array_mut() {
-        for port in [machine_driver_qemu::KV_PORT, machine_driver_qemu::FLEET_PORT] {
-            if !forwards.iter().any(|forward| forward["GuestPort"] == port) {
-                forwards.push(json!({
-                    "Protocol": "tcp", "HostAddress": "127.0.0.1", "HostPort": 0, "GuestPort": port,
-                }));
-            }
+    if needs_restart {
+        if machine.state(READY_LIMIT)? != State::Stopped {
+            printer.step("restarting with the cluster's network");
+            machine.drive(context, printer, READY_LIMIT, |driver, session| driver.stop(session))?;
         }
+        bring_up(context, machine, printer, READY_LIMIT)?;
     }
-    context.store.save(&record)?;
-    Machine::of(context, record)
+    daemons::start(machine, "systemctl stop kv.service; rm -rf /var/lib/kv", "true")?;
+    wait_until_voting(context, None, &plan, machine, printer)
 }
 
-/// Writes the files of its part of the config into the running machine, and starts its daemons. `before` makes room
-/// for the store, `after` adds to its settings.
-pub(super) fn tell(machine: &Machine, before: &str, after: &str) -> Result<(), Failure> {
-    let text = machine_store::read(&machine.place.dir.join(MEMBER_CONFIG))?;
-    let config: Value = serde_json::from_slice(&text)
-        .map_err(|error| Failure::because("the cluster's part of the config is damaged", &error))?;
-    let mut target = target(machine)?;
-    target.user = "root".into();
-    run_as_root(machine, &format!("mkdir -p /etc/fleet /var/lib/fleet/tls && {before}"))?;
-    let runtime = runtime()?;
-    let copied = runtime.block_on(async {
-        let session = Session::connect(&target).await.map_err(|error| ssh_failure(&error))?;
-        let copy = |error: CopyError| Failure::because("could not tell the machine", &error);
-        let remote = session.files().await.map_err(copy)?;
-        for file in config["storage"]["files"].as_array().into_iter().flatten() {
-            let path = file["path"].as_str().unwrap_or_default();
-            let contents = decode(file["contents"]["source"].as_str().unwrap_or_default());
-            let mode = u32::try_from(file["mode"].as_u64().unwrap_or(0o600)).unwrap_or(0o600);
-            remote.write(path, &contents, mode).await.map_err(copy)?;
-        }
-        session.close().await;
-        Ok::<_, Failure>(())
-    });
-    runtime.shutdown_background();
-    copied?;
-    let start = "systemctl enable kv.service fleet.service && systemctl restart kv.service fleet.service";
-    run_as_root(machine, &format!("{after} && {start}"))
-}
-
-/// What `machine_core::ignition::data_url` wrote.
-fn decode(url: &str) -> Vec<u8> {
-    let mut bytes = url.strip_prefix("data:,").unwrap_or_default().bytes();
-    let mut decoded = Vec::new();
-    while let Some(byte) = bytes.next() {
-        let digits = [bytes.clone().next(), bytes.clone().nth(1)];
-        match (byte, digits) {
-            (b'%', [Some(high), Some(low)]) => {
-                bytes.nth(1);
-                let digits = [high, low];
-                let text = std::str::from_utf8(&digits).unwrap_or("20");
-                decoded.push(u8::from_str_radix(text, 16).unwrap_or(b' '));
-            }
-            (byte, _) => decoded.push(byte),
-        }
+/// Saves the record with this attachment, and returns whether a local machine's network changes at its next start.
+pub(super) fn attach(
+    context: &Context,
+    machine: &mut Machine,
+    attachment: Attachment,
+) -> Result<bool, Failure> {
+    let before = machine.record.driver.clone();
+    if let Some(hypervisor) = machine.kind.hypervisor() {
+        machine.record.driver = hypervisor.attach(before.clone(), attachment)?;
+        machine.driver = machine.kind.load(&machine.place, machine.record.driver.clone())?;
     }
-    decoded
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_was_written_as_a_url_reads_back() {
-        let text = "a b\n%é{\"x\": [1]}\n";
-        assert_eq!(decode(&machine_core::ignition::data_url(text)), text.as_bytes());
-    }
+    context.store.save(&machine.record)?;
+    Ok(machine.record.driver != before)
 }

@@ -3,22 +3,20 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use machine_types::{MachineName, Record};
+use machine_driver::Attachment;
+use machine_types::MachineName;
 
 use crate::cluster;
 use crate::cluster::keys::MEMBER;
 use crate::cluster::kv::{Kv, eventually};
 use crate::cluster::membership::{Departure, plan_departures};
 use crate::commands::confirm::Answer;
-use crate::commands::ssh::run_as_root;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::machine::Machine;
 
 /// For units to move away from a machine that leaves.
 const MOVE_LIMIT: Duration = Duration::from_secs(15);
-/// What a machine no longer runs or keeps that is in no cluster.
-const STOP: &str = "systemctl disable --now fleet.service kv.service && rm -rf /var/lib/fleet/tls";
 
 pub(super) fn leave(
     context: &Context,
@@ -46,10 +44,7 @@ fn leave_one(context: &Context, departure: &Departure, name: &MachineName) -> Re
         eprintln!("warning: the units of `{name}` stop without moving first: {}", failure.message);
     }
     departure.depart(context, name)?;
-    let machine = detach(context, name)?;
-    if let Err(failure) = run_as_root(&machine, STOP) {
-        eprintln!("warning: the daemons of `{name}` still run: {}", failure.message);
-    }
+    cluster::daemons::stop(&detach(context, name)?);
     Ok(())
 }
 
@@ -62,20 +57,9 @@ pub(super) fn detach(context: &Context, name: &MachineName) -> Result<Machine, F
             .or_else(|error| if error.kind() == std::io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
             .map_err(|error| Failure::because(format!("could not remove {}", path.display()), &error))?;
     }
-    alone(&mut machine.record);
-    context.store.save(&machine.record)?;
+    machine.record.host_options.cluster = None;
+    super::join::attach(context, &mut machine, Attachment::Detached)?;
     Ok(machine)
-}
-
-/// From its next start on, a machine needs no switch.
-fn alone(record: &mut Record) {
-    record.host_options.cluster = None;
-    record.driver["Network"] = serde_json::json!("user");
-    record.driver["NetworkSwitch"] = serde_json::json!("");
-    let ports = [machine_driver_qemu::KV_PORT, machine_driver_qemu::FLEET_PORT];
-    if let Some(forwards) = record.driver["Forwards"].as_array_mut() {
-        forwards.retain(|forward| !ports.iter().any(|port| forward["GuestPort"] == *port));
-    }
 }
 
 /// Waits until a machine's units have moved to others, if there are any.

@@ -1,37 +1,33 @@
 //! `rmachine cluster recover`: most members of a store are lost, so it cannot even be told to do without them. A new
 //! store begins with the data that one machine still has; the others leave the cluster and may join again.
 
-use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
 use machine_core::cluster::{Cluster, Entry, Member};
-use machine_ssh::{CopyError, Session};
 use machine_types::{MachineName, State};
 use uuid::Uuid;
 
-use super::join::tell;
 use super::leave::detach;
 use crate::cluster;
 use crate::cluster::backup::save;
+use crate::cluster::daemons::{self, run_as_root};
 use crate::cluster::kv::{Kv, eventually};
 use crate::cluster::quorum::observe;
 use crate::commands::confirm::{self, Force};
 use crate::commands::create::cluster::Plan;
-use crate::commands::create::member::{arrive, bring};
+use crate::commands::create::member::{register, wait_until_voting};
 use crate::commands::power::{bring_up, locked};
-use crate::commands::ssh::{run_as_root, runtime, ssh_failure, target};
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::machine::{Machine, READY_LIMIT};
+use crate::machine::READY_LIMIT;
 use crate::progress::Printer;
 
 /// For the kv of a machine that was just started.
 const ANSWER: Duration = Duration::from_secs(30);
 /// What the store had when it was last recovered, in the cluster's directory here.
 const COPY: &str = "recovery.db";
-const MAKE_ROOM: &str = "mkdir -p /var/lib/kv-recovery";
 /// Whether an earlier try was interrupted after it had stopped the store.
 const IS_SET_ASIDE: &str = "test -d /var/lib/kv-recovery/old";
 /// The old store stays until the new one serves; what an earlier try began is no loss.
@@ -122,10 +118,13 @@ fn restart(context: &Context, name: &MachineName, from: &MachineName) -> Result<
             return Err(failure);
         }
     }
-    run_as_root(&machine, MAKE_ROOM)?;
-    upload(&machine, &copy, "/var/lib/kv-recovery/snapshot.db")?;
+    daemons::shell(&machine)?.write(
+        "/var/lib/kv-recovery/snapshot.db",
+        0o600,
+        &machine_store::read(&copy)?,
+    )?;
     printer.step("its data is saved");
-    let (left, ids) = begin_anew(context, name, from)?;
+    let (left, ids) = reset_membership(context, name, from)?;
     for other in &left {
         if context.store.has(other)? {
             let machine = detach(context, other)?;
@@ -137,9 +136,9 @@ fn restart(context: &Context, name: &MachineName, from: &MachineName) -> Result<
         }
     }
     let plan = Plan::of_one(name, from, Entry::Found);
-    bring(context, &plan, &machine, &printer)?;
-    tell(&machine, SET_ASIDE, BEGIN_WITH_IT)?;
-    arrive(context, None, &plan, &machine, &printer)?;
+    register(context, &plan, &machine, &printer)?;
+    daemons::start(&machine, SET_ASIDE, BEGIN_WITH_IT)?;
+    wait_until_voting(context, None, &plan, &machine, &printer)?;
     printer.step("serves the cluster's kv alone");
     let kv = Kv::of(context, name)?;
     for id in ids {
@@ -153,23 +152,8 @@ fn restart(context: &Context, name: &MachineName, from: &MachineName) -> Result<
     Ok(())
 }
 
-fn upload(machine: &Machine, file: &Path, to: &str) -> Result<(), Failure> {
-    let mut target = target(machine)?;
-    target.user = "root".into();
-    let runtime = runtime()?;
-    let copied = runtime.block_on(async {
-        let session = Session::connect(&target).await.map_err(|error| ssh_failure(&error))?;
-        let failed = |error: CopyError| Failure::because("could not bring the data to the machine", &error);
-        session.files().await.map_err(failed)?.upload(file, to, false).await.map_err(failed)?;
-        session.close().await;
-        Ok(())
-    });
-    runtime.shutdown_background();
-    copied
-}
-
 /// Notes that the cluster consists of one machine; answers who left it, and their identities.
-fn begin_anew(
+fn reset_membership(
     context: &Context,
     name: &MachineName,
     from: &MachineName,

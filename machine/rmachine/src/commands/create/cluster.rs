@@ -1,4 +1,4 @@
-//! Which machines of a `create` found their cluster, and which join it. [`super::member`] carries that out.
+//! Which machines of a `create` bootstrap their cluster, and which join it. [`super::member`] applies the plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -6,17 +6,17 @@ use std::sync::{Mutex, PoisonError};
 
 use kv_discovery::Source;
 use machine_core::cluster::{Cluster, Entry};
-use machine_driver_qemu::Network;
 use machine_store::Lock;
 use machine_types::MachineName;
 
 use super::flags::Create;
 use crate::cluster::membership::deregister;
 use crate::cluster::quorum::{Observation, require_majority};
-use crate::cluster::{self, keys};
+use crate::cluster::{self, keys, routing};
 use crate::context::Context;
 use crate::discovery;
 use crate::failure::Failure;
+use crate::machine::Machine;
 
 /// What was decided for the machines of one `create`.
 pub(crate) struct Plan {
@@ -43,7 +43,7 @@ impl Plan {
     }
 
     /// Why waiting for the store is in vain: too few of its founders are left.
-    pub(super) fn hopeless(&self) -> Option<Failure> {
+    pub(super) fn lost_majority(&self) -> Option<Failure> {
         let failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
         let left = self.entries.len() - failed.len();
         (left < self.needed).then(|| {
@@ -75,11 +75,27 @@ impl Plan {
 pub(super) fn check(context: &Context, args: &Create, names: &[MachineName]) -> Result<(), Failure> {
     let known = args.cluster_name().map(|name| cluster::find(context, &name)).transpose()?.flatten();
     match known {
-        Some(cluster) if args.driver == machine_driver_qemu::NAME => {
-            majority(context, &cluster, names).map(drop)
-        }
-        _ => Ok(()),
+        Some(cluster) => majority(context, &cluster, names).map(drop),
+        None => Ok(()),
     }
+}
+
+/// The cluster that a machine joins once it runs, because only then its address is known.
+pub(super) fn to_join_after_boot(args: &Create, machine: &Machine) -> Option<MachineName> {
+    args.cluster.clone().filter(|_| machine.switch().is_none())
+}
+
+/// Rejects a machine that the other members of its cluster could not reach.
+pub(super) fn check_network(context: &Context, args: &Create, machine: &Machine) -> Result<(), Failure> {
+    let Some(name) = &args.cluster else { return Ok(()) };
+    let on_switch = machine.switch().is_some();
+    if !on_switch && args.discovery().is_some() {
+        return Err(Failure::new("`--discovery` works only for machines on a cluster's switch")
+            .hint("leave it out: rmachine introduces the members to each other")
+            .code(3));
+    }
+    let cluster = cluster::find(context, name)?.unwrap_or_else(|| cluster::new(name));
+    routing::check(&cluster, machine, on_switch).map_err(|failure| failure.code(3))
 }
 
 /// What the store of a cluster says that has members besides these; it must be able to take in others.
@@ -92,13 +108,9 @@ fn majority(
     has_others.then(|| require_majority(context, cluster).map_err(|failure| failure.code(3))).transpose()
 }
 
-/// Decides who founds and who joins, and writes it down once nothing speaks against it. Nothing for machines without a
-/// kv of ours.
+/// Decides which machines on a switch bootstrap the cluster and which join it, and saves that after all checks.
 pub(crate) fn plan(context: &Context, args: &Create, names: &[MachineName]) -> Result<Option<Plan>, Failure> {
     let Some(name) = args.cluster_name() else { return Ok(None) };
-    if args.driver != machine_driver_qemu::NAME || args.qemu.network(Some(&name))? != Network::Cluster {
-        return Ok(None);
-    }
     if let Some(url) = args.swarm_discovery() {
         discovery::check(context, url)?;
     }
@@ -106,7 +118,7 @@ pub(crate) fn plan(context: &Context, args: &Create, names: &[MachineName]) -> R
     let known = cluster::find(context, &name)?;
     let is_new = known.is_none();
     let mut cluster = known.unwrap_or_else(|| cluster::new(&name));
-    forget_the_unborn(context, &mut cluster, names);
+    forget_failed_members(context, &mut cluster, names);
     if let Some(seen) = majority(context, &cluster, names)? {
         let voters = seen.members.iter().filter(|member| !member.is_learner);
         cluster.note_voters(&voters.flat_map(|member| member.peer_urls.clone()).collect::<Vec<_>>());
@@ -173,8 +185,8 @@ pub(super) fn withdraw(context: &Context, plan: &Plan) {
     }
 }
 
-/// Founders whose create failed and that nobody makes now: the cluster must not wait for them.
-fn forget_the_unborn(context: &Context, cluster: &mut Cluster, names: &[MachineName]) {
+/// Initial members whose create failed and is not being repeated: the cluster must not wait for them.
+fn forget_failed_members(context: &Context, cluster: &mut Cluster, names: &[MachineName]) {
     if !cluster.is_founded() {
         cluster.members.retain(|name, _| {
             names.contains(name) || context.store.exists(name) || context.store.is_announced(name)

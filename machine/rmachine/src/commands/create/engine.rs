@@ -4,15 +4,15 @@
 use engine_options::{Config as EngineConfig, by_flag, nearest_flag, nearest_key};
 use hostos_config::Config;
 use machine_core::ignition::{FIXED, daemon_json, merge_settings};
-use machine_driver_generic::NoneDriver;
-use machine_driver_qemu::ENGINE_PORT;
+use machine_core::ports::ENGINE_PORT;
+use machine_driver::{DriverKind, Scope};
 
 use super::{Create, daemon_json as users_daemon_json};
 use crate::failure::Failure;
 
 /// Refuses what the engine would.
-pub(super) fn check(args: &Create, extra: Option<&Config>) -> Result<(), Failure> {
-    if args.driver == NoneDriver::NAME {
+pub(super) fn check(kind: &dyn DriverKind, args: &Create, extra: Option<&Config>) -> Result<(), Failure> {
+    if kind.info().scope == Scope::Record {
         return Ok(());
     }
     let options = args.engine_options();

@@ -1,15 +1,15 @@
-//! The flags of `create` that all drivers share; each driver's own are in a file of its own.
+//! The flags of `create` that all drivers share; each driver's own are in its crate.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use machine_driver::DriverKind;
 use machine_types::{EngineOptions, MachineName, NameError, SwarmOptions};
 
-use super::digitalocean::DigitalOcean;
-use super::generic::Generic;
-use super::qemu::Qemu;
 use super::resources::Resources;
+use crate::cluster::routing::PeerAddress;
+use crate::drivers::flags::DriverFlags;
 use crate::failure::Failure;
 use crate::machine::READY_LIMIT;
 
@@ -18,9 +18,10 @@ use crate::machine::READY_LIMIT;
 pub(crate) struct Create {
     /// Names of the new machines
     #[arg(value_name = "NAME", required = true)]
-    names: Vec<String>,
-    /// What makes the machine: qemu, digitalocean, generic or none
-    #[arg(long, short, default_value = "qemu", env = "MACHINE_DRIVER")]
+    pub(super) names: Vec<String>,
+    /// What creates the machine: see `rmachine driver ls`; with --help, list
+    /// only its flags
+    #[arg(long, short, default_value = crate::drivers::default_name(), env = "MACHINE_DRIVER")]
     pub(crate) driver: String,
     #[command(flatten)]
     pub(crate) resources: Resources,
@@ -41,25 +42,22 @@ pub(crate) struct Create {
     /// Make the machines members of this cluster: one network, one kv, one
     /// fleet
     #[arg(long, value_name = "NAME")]
-    cluster: Option<MachineName>,
+    pub(super) cluster: Option<MachineName>,
     /// How the first machines of the cluster find each other: token://ID,
     /// token://HOST:PORT/ID, file:///PATH or nodes://A,B [default: told by
     /// rmachine]
     #[arg(long, value_name = "URL", requires = "cluster")]
     discovery: Option<String>,
-    /// URL of the engine, for the driver none
-    #[arg(long)]
-    pub(crate) url: Option<String>,
+    /// Address at which other members reach a machine that is not on the
+    /// cluster's switch: public, private or an IPv4 address
+    #[arg(long, value_name = "ADDRESS", default_value = "public", requires = "cluster")]
+    pub(crate) cluster_address: PeerAddress,
     #[command(flatten)]
     engine: Engine,
     #[command(flatten)]
     swarm: Swarm,
     #[command(flatten)]
-    pub(crate) qemu: Qemu,
-    #[command(flatten)]
-    pub(crate) generic: Generic,
-    #[command(flatten)]
-    pub(crate) digitalocean: DigitalOcean,
+    pub(crate) driver_flags: DriverFlags<true>,
 }
 
 #[derive(Debug, Args)]
@@ -115,10 +113,10 @@ struct Swarm {
     /// Address to announce
     #[arg(long, hide = true)]
     swarm_addr: Option<String>,
-    /// Image of the elder's agent
+    /// Image of classic Swarm's agent
     #[arg(long, default_value = "swarm:latest", hide = true, env = "MACHINE_SWARM_IMAGE")]
     swarm_image: String,
-    /// The elder's unfinished features
+    /// Classic Swarm's unfinished features
     #[arg(long, hide = true)]
     swarm_experimental: bool,
 }
@@ -140,7 +138,7 @@ impl Create {
         self.discovery.as_deref()
     }
 
-    /// The elder's discovery URL, where machines of a swarm are listed.
+    /// Classic Swarm's discovery URL, where machines of a swarm are listed.
     pub(crate) fn swarm_discovery(&self) -> Option<&str> {
         self.swarm.swarm_discovery.as_deref().filter(|_| self.is_swarm())
     }
@@ -154,12 +152,12 @@ impl Create {
     }
 
     /// The names, or what is wrong with the flags alone.
-    pub(crate) fn check(&self) -> Result<Vec<MachineName>, Failure> {
+    pub(crate) fn check(&self, kind: &dyn DriverKind) -> Result<Vec<MachineName>, Failure> {
         if self.engine.engine_install_url.is_some() {
             return Err(Failure::new(
                 "`--engine-install-url` cannot be honoured: the engine is part of the image",
             )
-            .hint("leave it out, and choose an image with `--qemu-image`"));
+            .hint("leave it out: rmachine provides the engine"));
         }
         if let Some(url) = &self.swarm.swarm_discovery
             && !url.contains("://")
@@ -174,23 +172,16 @@ impl Create {
                 return Err(Failure::new(format!("`{pair}` is not of the form NAME=VALUE")));
             }
         }
-        if self.driver == machine_driver_qemu::NAME {
-            self.qemu.check(self.cluster_name().as_ref())?;
-        } else {
-            self.resources.refuse_for(&self.driver)?;
-            if !self.mount.is_empty() {
-                return Err(Failure::new(format!("the driver `{}` has no `--mount`", self.driver))
-                    .hint("copy the files with `rmachine scp -r`"));
-            }
+        self.resources.check(kind.info())?;
+        if kind.hypervisor().is_none() && !self.mount.is_empty() {
+            return Err(Failure::new(format!("the driver `{}` has no `--mount`", self.driver))
+                .hint("copy the files with `rmachine scp -r`"));
         }
         let names: std::collections::BTreeSet<_> = self.names.iter().collect();
         if names.len() < self.names.len() {
             return Err(Failure::new("a name is given twice"));
         }
-        if self.qemu.has_fixed_port() && self.names.len() > 1 {
-            return Err(Failure::new("several machines cannot share one port of this workstation")
-                .hint("leave out the port, or create one machine at a time"));
-        }
+        self.cluster_address.check_count(self.names.len())?;
         let parse = |name: &String| {
             name.parse().map_err(|error: NameError| {
                 let allowed = "Invalid hostname specified. Allowed hostname chars are: 0-9a-zA-Z . -";

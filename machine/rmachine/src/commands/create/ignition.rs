@@ -4,7 +4,7 @@ use std::path::Path;
 
 use hostos_config::{Config, Diagnostic};
 use machine_core::ignition::{Identity, Keys, config, merge_settings, set_contents};
-use machine_driver_qemu::ENGINE_PORT;
+use machine_core::ports::ENGINE_PORT;
 use serde_json::Value;
 
 use super::daemon_json;
@@ -14,7 +14,7 @@ use crate::failure::Failure;
 use crate::keys::MachineKeys;
 use crate::machine::Machine;
 
-/// The user's part, kept in the machine's folder for when keys change.
+/// The user's part, kept in the machine's directory for when keys change.
 pub(crate) const EXTRA: &str = "extra.ign";
 
 /// A user's config, checked.

@@ -22,12 +22,12 @@ use crate::progress::Printer;
 /// election, and that is part of how soon a lost machine's units run elsewhere.
 const HEARTBEAT_MS: u32 = 150;
 /// From a machine's engine to its vote.
-const ARRIVE: Duration = Duration::from_secs(180);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(180);
 /// For another machine of the cluster to say whether it runs.
-const LOOK: Duration = Duration::from_secs(3);
+const STATE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Makes a machine known to the others, and writes down what it will be told.
-pub(crate) fn bring(
+pub(crate) fn register(
     context: &Context,
     plan: &Plan,
     machine: &Machine,
@@ -46,7 +46,7 @@ pub(crate) fn bring(
     };
     if entry != Entry::Found {
         printer.step(&format!("joining cluster {}", plan.name));
-        make_known(context, &plan.name, name, address)?;
+        add_learner(context, &plan.name, name, address)?;
         // What was on the disk of its old self opens nothing any more.
         if let Some(former) = former {
             Kv::of(context, &plan.name)?.remove_machine(former)?;
@@ -89,14 +89,14 @@ pub(crate) fn bring(
 
 /// Removes what the members know of an earlier self, and tells them of this one. One learner at a
 /// time is etcd's rule, so this waits for others that are on their way.
-fn make_known(
+fn add_learner(
     context: &Context,
     cluster: &MachineName,
     name: &MachineName,
     address: Ipv4Addr,
 ) -> Result<(), Failure> {
     let url = format!("https://{address}:2380");
-    eventually(context, ARRIVE, || {
+    eventually(context, JOIN_TIMEOUT, || {
         let kv = Kv::of(context, cluster)?;
         for member in kv.members()? {
             let is_here = member.peer_urls.contains(&url);
@@ -115,7 +115,7 @@ fn make_known(
 }
 
 /// Waits until a machine's kv serves and votes.
-pub(crate) fn arrive(
+pub(crate) fn wait_until_voting(
     context: &Context,
     swarm: Option<&str>,
     plan: &Plan,
@@ -129,8 +129,8 @@ pub(crate) fn arrive(
         );
         Failure::new(format!("the kv of `{name}` does not serve: {}", failure.message)).hint(hint)
     };
-    let status = eventually(context, ARRIVE, || {
-        if let Some(failure) = plan.hopeless() {
+    let status = eventually(context, JOIN_TIMEOUT, || {
+        if let Some(failure) = plan.lost_majority() {
             return Ok(Err(failure));
         }
         let status = Kv::of(context, &plan.name)?.status(name)?;
@@ -145,7 +145,7 @@ pub(crate) fn arrive(
     let mut cluster = cluster::load(context, &plan.name)?;
     let member = cluster.members.get_mut(name).ok_or_else(|| vanished(name, &plan.name))?;
     member.complete = true;
-    let engine = format!("{}:{}", member.address, machine_driver_qemu::ENGINE_PORT);
+    let engine = format!("{}:{}", member.address, machine_core::ports::ENGINE_PORT);
     cluster::save(context, &cluster)?;
     match swarm {
         Some(url) => discovery::register(context, url, &engine),
@@ -155,7 +155,7 @@ pub(crate) fn arrive(
 
 /// Lets a learner vote as soon as it has learned enough.
 pub(crate) fn promote(context: &Context, cluster: &MachineName, id: u64) -> Result<(), Failure> {
-    eventually(context, ARRIVE, || {
+    eventually(context, JOIN_TIMEOUT, || {
         let kv = Kv::of(context, cluster)?;
         if kv.members()?.iter().any(|member| member.id == id && !member.is_learner) {
             return Ok(());
@@ -165,14 +165,18 @@ pub(crate) fn promote(context: &Context, cluster: &MachineName, id: u64) -> Resu
 }
 
 /// Waits until the fleet has the machines of this command, and says how the cluster is.
-pub(crate) fn settle(context: &Context, plan: &Plan) -> Result<(), Failure> {
-    let printer = Printer::new(&plan.name);
-    let kept = cluster::load(context, &plan.name)?;
-    let own = kept.members.iter().filter(|(name, _)| plan.entries.contains_key(name));
+pub(crate) fn wait_for_fleet(
+    context: &Context,
+    cluster: &MachineName,
+    names: &[MachineName],
+) -> Result<(), Failure> {
+    let printer = Printer::new(cluster);
+    let kept = cluster::load(context, cluster)?;
+    let own = kept.members.iter().filter(|(name, _)| names.contains(name));
     let own: Vec<(&MachineName, String)> =
         own.filter_map(|(name, member)| Some((name, member.machine?.simple().to_string()))).collect();
-    let seen = eventually(context, ARRIVE, || {
-        let machines = Kv::of(context, &plan.name)?.fleet("/fleet/v1/machines")?;
+    let seen = eventually(context, JOIN_TIMEOUT, || {
+        let machines = Kv::of(context, cluster)?.fleet("/fleet/v1/machines")?;
         let machines = machines["machines"].as_array().map(Vec::as_slice).unwrap_or_default();
         let is_seen = |id: &String| machines.iter().any(|machine| machine["id"] == *id);
         match own.iter().find(|(_, id)| !is_seen(id)) {
@@ -180,18 +184,18 @@ pub(crate) fn settle(context: &Context, plan: &Plan) -> Result<(), Failure> {
             None => Ok(machines.len()),
         }
     })?;
-    let members = Kv::of(context, &plan.name)?.members()?;
+    let members = Kv::of(context, cluster)?.members()?;
     let voting = members.iter().filter(|member| !member.is_learner).count();
     printer.notice(machine_core::driver::Event::Step(format!(
         "{voting} kv members, {seen} machines in the fleet"
     )));
-    for (name, _) in kept.members.iter().filter(|(name, it)| !plan.entries.contains_key(name) && !it.worker) {
-        let state = Machine::load(context, name).and_then(|machine| machine.state(LOOK)).ok();
-        if let Some(problem) = absence(&plan.name, name, is_there(context, name), state) {
+    for (name, _) in kept.members.iter().filter(|(name, it)| !names.contains(name) && !it.worker) {
+        let state = Machine::load(context, name).and_then(|machine| machine.state(STATE_TIMEOUT)).ok();
+        if let Some(problem) = absence(cluster, name, is_there(context, name), state) {
             eprintln!("warning: {problem}");
         }
     }
-    eprintln!("hint: look at the cluster with `rmachine status --cluster {}`", plan.name);
+    eprintln!("hint: look at the cluster with `rmachine status --cluster {cluster}`");
     Ok(())
 }
 

@@ -1,22 +1,24 @@
 //! Everything about a create that can be found out without writing: what exists, what the driver says.
 
-use machine_core::driver::{Driver, Session};
-use machine_driver_generic::{GenericDriver, NoneDriver};
-use machine_driver_qemu::{QemuConfig, QemuDriver};
+use machine_core::driver::Session;
+use machine_core::files;
+use machine_driver::{CreateRequest, DriverKind};
+use machine_store::StoreError;
 use machine_types::{AuthOptions, CONFIG_VERSION, HostOptions, MachineName, Progress, Record};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use uuid::Uuid;
 
-use super::{Create, WRONG_FLAGS, mounts, no_driver, undo};
+use super::workstation::ThisWorkstation;
+use super::{Create, cluster, undo};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::machine::Machine;
 use crate::progress::Printer;
 
 /// A machine that can be made, and of which nothing is there yet, or an unfinished one.
-pub(super) struct Prepared {
-    machine: Machine,
+pub(crate) struct Prepared {
+    pub(super) machine: Machine,
     printer: Printer,
     /// The private key to log in with, where that is the user's.
     login_key: Option<Vec<u8>>,
@@ -25,7 +27,7 @@ pub(super) struct Prepared {
 
 /// The machines that are still to be made. Finished ones are refused, unless this is an interrupted create that comes
 /// again: then they are left as they are.
-pub(super) fn left_to_make(
+pub(super) fn left_to_create(
     context: &Context,
     args: &Create,
     names: &[MachineName],
@@ -39,8 +41,9 @@ pub(super) fn left_to_make(
             unfinished |= member.is_some_and(|member| !member.complete);
             continue;
         }
-        let found = context.store.load(name).map_err(|error| {
-            Failure::from(error).hint(format!("remove what is left of it with `rmachine rm -f {name}`"))
+        let found = context.store.load(name).map_err(|error| match error {
+            StoreError::NewerFormat { .. } => error.into(),
+            _ => Failure::from(error).hint(format!("remove what is left of it with `rmachine rm -f {name}`")),
         })?;
         if found.is_complete() {
             finished.push(name.clone());
@@ -56,8 +59,8 @@ pub(super) fn left_to_make(
         let refuse = |name: &MachineName| Failure::elder(format!("Docker machine \"{name}\" already exists"));
         let hint = if left.is_empty() {
             let first = &finished[0];
-            let change = match context.store.load(first) {
-                Ok(record) if record.driver_name == machine_driver_qemu::NAME => {
+            let change = match Machine::load(context, first) {
+                Ok(machine) if machine.driver.resources().is_ok() => {
                     format!("change its memory, processors or disk with `rmachine set {first}`, or ")
                 }
                 _ => String::new(),
@@ -78,43 +81,73 @@ pub(super) fn left_to_make(
 }
 
 /// Checks all that can be checked before a machine is made.
-pub(super) fn prepare(
+pub(crate) fn prepare(
+    context: &Context,
+    kind: &'static dyn DriverKind,
+    args: &Create,
+    name: &MachineName,
+) -> Result<Prepared, Failure> {
+    let printer = Printer::new(name);
+    let interrupted = interrupted_create(context, args, name)?;
+    let resumed = interrupted.is_some();
+    let mut record = interrupted.unwrap_or_else(|| new_record(context, args, name));
+    let place = crate::machine::directory(&context.store, name, record.id);
+    let request = CreateRequest {
+        machine: &place,
+        flags: &args.driver_flags.0,
+        index: args.names.iter().position(|other| other == name.as_str()).unwrap_or_default(),
+        count: args.names.len(),
+        size: args.resources.size(),
+        switch: args.cluster_name().as_ref().map(crate::switch::socket),
+        workstation: &ThisWorkstation { context, args },
+    };
+    let driver =
+        if resumed { kind.resume(&request, record.driver.clone()) } else { kind.configure(&request) }?;
+    let login_key = kind.login_key(request.flags)?;
+    record.driver = driver.data();
+    let mut machine = Machine { record, kind, driver, place };
+    cluster::check_network(context, args, &machine)?;
+    if !resumed {
+        // The driver may check the free space there. A refused create leaves nothing else.
+        context.store.make_dir(context.store.root())?;
+        machine.driver.check(&Session {
+            place: &machine.place,
+            observer: &printer,
+            cancel: context.cancel(),
+            ready_limit: args.ready_limit(),
+        })?;
+    }
+    Ok(Prepared { machine, printer, login_key, resumed })
+}
+
+fn interrupted_create(
     context: &Context,
     args: &Create,
     name: &MachineName,
-    image: Option<&str>,
-) -> Result<Prepared, Failure> {
-    let printer = Printer::new(name);
-    let is_generic = args.driver == GenericDriver::NAME;
-    // What is wrong with the flags comes first.
-    let login_key = || is_generic.then(|| args.generic.login_key()).transpose();
-    if context.store.has(name)? && !context.store.is_barely_begun(name) {
-        let found = context.store.load(name)?;
-        if found.driver_name != args.driver {
-            return Err(Failure::new(format!(
-                "an interrupted create of \"{name}\" used the driver `{}`, not `{}`",
-                found.driver_name, args.driver
-            ))
-            .hint(format!("finish it with that driver, or `rmachine rm {name}` first")));
-        }
-        let mut machine = Machine::of(context, found)?;
-        if is_generic {
-            // Where our programs are is not kept.
-            machine.driver = Box::new(args.generic.driver(name)?);
-        }
-        return Ok(Prepared { machine, printer, login_key: login_key()?, resumed: true });
+) -> Result<Option<Record>, Failure> {
+    if !context.store.has(name)? || context.store.is_barely_begun(name) {
+        return Ok(None);
     }
-    let id = Uuid::new_v4();
-    let driver = new_driver(context, args, name, id, image)?;
-    let login_key = login_key()?;
-    let record = Record {
+    let found = context.store.load(name)?;
+    if found.driver_name != args.driver {
+        return Err(Failure::new(format!(
+            "an interrupted create of \"{name}\" used the driver `{}`, not `{}`",
+            found.driver_name, args.driver
+        ))
+        .hint(format!("finish it with that driver, or `rmachine rm {name}` first")));
+    }
+    Ok(Some(found))
+}
+
+fn new_record(context: &Context, args: &Create, name: &MachineName) -> Record {
+    Record {
         config_version: CONFIG_VERSION,
         name: name.clone(),
-        id,
+        id: Uuid::new_v4(),
         created: OffsetDateTime::now_utc().format(&Rfc3339).expect("the present has a date"),
         progress: Progress::Recorded,
         driver_name: args.driver.clone(),
-        driver: driver.data(),
+        driver: serde_json::Value::Null,
         host_options: HostOptions {
             engine_options: args.engine_options(),
             swarm_options: args.swarm_options(),
@@ -122,66 +155,27 @@ pub(super) fn prepare(
             ignition: String::new(),
             cluster: args.cluster_name(),
         },
-    };
-    let mut machine = Machine::of(context, record)?;
-    // It knows more than what is kept of it.
-    machine.driver = driver;
-    // The store's own folder must be there to look at its disk; a refused create leaves nothing else.
-    context.store.make_dir(context.store.root())?;
-    machine.driver.check(&Session {
-        place: &machine.place,
-        observer: &printer,
-        cancel: context.cancel(),
-        ready_limit: args.ready_limit(),
-    })?;
-    Ok(Prepared { machine, printer, login_key, resumed: false })
+    }
 }
 
 impl Prepared {
-    /// Writes the record, from which on the machine exists.
-    pub(super) fn begin(self, context: &Context, args: &Create) -> Result<(Machine, Printer), Failure> {
+    /// Writes the record. From then on the machine exists.
+    pub(crate) fn begin(self, context: &Context) -> Result<(Machine, Printer), Failure> {
         let Self { machine, printer, login_key, resumed } = self;
         let name = &machine.record.name;
         if resumed {
             printer.step("going on with an interrupted create");
         } else {
             context.store.remove(name)?;
-            // A machine of that name whose folder was removed by hand must not run on beside the new one.
-            machine_driver_qemu::sweep_orphans(&context.store.machine(name));
-            context.store.save(&machine.record)?;
+            // A machine of that name whose directory was deleted by hand must not run beside the new one.
+            crate::drivers::kill_orphans(&machine.place.dir);
         }
-        let kept = login_key.map(|key| args.generic.keep_login_key(&machine, &key)).transpose();
-        match kept {
-            Ok(_) => Ok((machine, printer)),
-            Err(failure) => Err(undo::undo(context, machine, failure)),
+        context.store.save(&machine.record)?;
+        let path = machine.place.dir.join(files::LOGIN_KEY);
+        match login_key.map_or(Ok(()), |key| machine_store::write_unsynced(&path, &key, 0o600)) {
+            Ok(()) => Ok((machine, printer)),
+            Err(error) => Err(undo::undo(context, machine, error.into())),
         }
-    }
-}
-
-fn new_driver(
-    context: &Context,
-    args: &Create,
-    name: &MachineName,
-    id: Uuid,
-    image: Option<&str>,
-) -> Result<Box<dyn Driver>, Failure> {
-    match args.driver.as_str() {
-        machine_driver_qemu::NAME => {
-            let config = QemuConfig::new(name.as_str(), id, image.unwrap_or_default());
-            let mut config = args.qemu.apply(config, args.cluster_name().as_ref())?;
-            args.resources.apply(&mut config);
-            config.directories = mounts::directories(context, args, &config.ssh_user)?;
-            Ok(Box::new(QemuDriver::new(config)))
-        }
-        NoneDriver::NAME => match args.url.as_deref() {
-            Some(url) if !url.is_empty() => Ok(Box::new(NoneDriver::new(url))),
-            _ => Err(Failure::elder(format!(
-                "{WRONG_FLAGS}: --url option is required when no driver is selected"
-            ))),
-        },
-        GenericDriver::NAME => Ok(Box::new(args.generic.driver(name)?)),
-        machine_driver_digitalocean::NAME => Ok(Box::new(args.digitalocean.driver(name, id)?)),
-        other => Err(no_driver(other)),
     }
 }
 

@@ -1,7 +1,8 @@
 //! `--memory`, `--cpus`, `--disk`: the flags that everybody tries first.
 
 use clap::Args;
-use machine_driver_qemu::QemuConfig;
+use machine_core::resources::Change;
+use machine_driver::{DriverInfo, Sizing};
 
 use super::size;
 use crate::failure::Failure;
@@ -21,26 +22,19 @@ pub(crate) struct Resources {
 }
 
 impl Resources {
-    /// Lays the flags over a new machine's configuration.
-    pub(super) fn apply(&self, config: &mut QemuConfig) {
-        config.memory = self.memory.unwrap_or(config.memory);
-        config.cpu = self.cpus.unwrap_or(config.cpu);
-        config.disk_size = self.disk.unwrap_or(config.disk_size);
+    pub(super) fn size(&self) -> Change {
+        Change { memory: self.memory, cpus: self.cpus, disk: self.disk }
     }
 
-    /// Other drivers do not make machines of a given size, so nothing is swallowed.
-    pub(super) fn refuse_for(&self, driver: &str) -> Result<(), Failure> {
+    /// Rejects these flags for a driver that would ignore them.
+    pub(super) fn check(&self, DriverInfo { name: driver, sizing, .. }: DriverInfo) -> Result<(), Failure> {
+        let Sizing::Other(hint) = sizing else { return Ok(()) };
         let given = [
             ("--memory", self.memory.is_some()),
             ("--cpus", self.cpus.is_some()),
             ("--disk", self.disk.is_some()),
         ];
         let Some((flag, _)) = given.into_iter().find(|(_, given)| *given) else { return Ok(()) };
-        let hint = if driver == machine_driver_digitalocean::NAME {
-            "choose the size of a droplet with `--digitalocean-size`"
-        } else {
-            "leave it out: such a machine exists already"
-        };
         Err(Failure::new(format!("`{flag}` has no effect with the driver {driver}")).hint(hint))
     }
 }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use machine_core::driver::{Cancel, Session};
-use machine_driver_qemu::files;
+use machine_core::driver::Cancel;
+use machine_core::files;
 
 use crate::commands::ssh;
 use crate::context::Context;
@@ -26,18 +26,12 @@ pub(super) fn undo(context: &Context, mut machine: Machine, mut failure: Failure
             add_hint(&mut failure, &format!("its console said more: {log}"));
         }
     }
-    // The user may have given up already, and this must still happen.
-    let session = Session {
-        place: &machine.place,
-        observer: &crate::progress::Silent,
-        cancel: &Cancel::default(),
-        ready_limit: Duration::ZERO,
-    };
-    let removed = machine.driver.remove(&session).map_err(Failure::from);
+    // This must happen even after Ctrl-C.
+    let removed = machine.remove_resources(&Cancel::default());
     let gone = removed.and_then(|()| Ok(context.store.remove(&name)?));
     if let Err(left) = gone {
         failure.message.push_str(&format!("\nerror: what was made is still there: {}", left.message));
-        failure.hint = format!("remove it with `rmachine rm -f {name}`");
+        failure.hint = format!("remove it with `rmachine rm {name}`");
     }
     failure
 }
@@ -48,7 +42,7 @@ fn explain(machine: &Machine, failure: &mut Failure) {
     let command = format!("journalctl -u {unit} -n {READ} -o cat --no-pager");
     match ssh::output_as_root(machine, &command, JOURNAL_LIMIT) {
         Ok(log) => {
-            let lines = telling(&log, unit);
+            let lines = relevant_lines(&log, unit);
             if !lines.is_empty() {
                 failure.evidence.extend(lines);
                 failure.hint.clear();
@@ -60,7 +54,7 @@ fn explain(machine: &Machine, failure: &mut Failure) {
 
 /// The last lines that the unit's programs wrote, each once: after some restarts the supervisor's own lines are the
 /// most. Those stand in if the programs wrote nothing.
-fn telling(log: &str, unit: &str) -> Vec<String> {
+fn relevant_lines(log: &str, unit: &str) -> Vec<String> {
     let prefix = format!("{unit}: ");
     let last = |own: bool| {
         let mut lines: Vec<String> = Vec::new();
@@ -107,10 +101,10 @@ mod tests {
     fn what_a_program_said_counts_more_than_that_it_was_started_again() {
         let said = "error: unknown setting `log-levle`, is it `log-level`?";
         let round = format!("{said}\nx.service: Main process exited\nx.service: Failed to start X.\n");
-        assert_eq!(telling(&round.repeat(5), "x.service"), [said]);
+        assert_eq!(relevant_lines(&round.repeat(5), "x.service"), [said]);
         let silent = "x.service: Main process exited, status=203/EXEC\nx.service: Failed to start X.\n";
-        assert_eq!(telling(&silent.repeat(5), "x.service").len(), 2);
-        assert_eq!(telling("", "x.service"), Vec::<String>::new());
+        assert_eq!(relevant_lines(&silent.repeat(5), "x.service").len(), 2);
+        assert_eq!(relevant_lines("", "x.service"), Vec::<String>::new());
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use machine_core::cluster::{JOIN_UNIT, Part, Proof, config};
 use machine_core::ignition::{self, Identity, Keys};
-use machine_driver_qemu::ENGINE_PORT;
+use machine_core::ports::ENGINE_PORT;
 use machine_pxe::{Host, Known};
 use machine_types::{EngineOptions, MachineName};
 use serde_json::Value;

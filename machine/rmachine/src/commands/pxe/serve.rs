@@ -43,6 +43,7 @@ pub(super) fn serve(context: &Context, args: &Serve) -> Result<ExitCode, Failure
         initramfs: read(image.initramfs())?,
         cmdline: image.manifest.cmdline.clone(),
     };
+    crate::cluster::routing::require_switch(&kept)?;
     let server = args.listen.unwrap_or(in_network(&kept, HOST));
     let port = if args.listen.is_some() && args.http_port != 80 {
         format!(":{}", args.http_port)

@@ -3,14 +3,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use machine_driver_qemu::{
-    Accel, ENGINE_PORT, FLEET_PORT, KV_PORT, Network, PortRange, QemuConfig, SSH_PORT,
-};
-use machine_types::MachineName;
+use machine_core::driver::DriverError;
+use machine_core::size;
 
-use super::size;
-use crate::failure::Failure;
-use crate::switch;
+use crate::{Accel, ENGINE_PORT, FLEET_PORT, KV_PORT, Network, PortRange, QemuConfig, SSH_PORT};
 
 /// Flags of the driver qemu.
 #[derive(Debug, Args)]
@@ -74,10 +70,10 @@ pub(crate) struct Qemu {
     #[arg(long, default_value = "threads", value_name = "MODE")]
     #[arg(value_parser = ["threads", "native"], hide_possible_values = true)]
     qemu_io_mode: String,
-    /// Taken for docker-machine's sake: there is no window in any case
+    /// Accepted for compatibility: there is no window in any case
     #[arg(long, hide = true)]
     qemu_nographic: bool,
-    /// Taken for docker-machine's sake: disks are always virtio
+    /// Accepted for compatibility: disks are always virtio
     #[arg(long, hide = true, env = "QEMU_VIRTIO_DRIVES")]
     qemu_virtio_drives: bool,
     /// Refused: a machine has no screen
@@ -105,8 +101,8 @@ impl Qemu {
     pub(crate) fn apply(
         &self,
         mut config: QemuConfig,
-        cluster: Option<&MachineName>,
-    ) -> Result<QemuConfig, Failure> {
+        switch: Option<&str>,
+    ) -> Result<QemuConfig, DriverError> {
         config.memory = self.qemu_memory;
         config.cpu = self.qemu_cpu_count;
         config.disk_size = self.qemu_disk_size;
@@ -118,9 +114,11 @@ impl Qemu {
         config.no_auto_ports = self.no_auto_ports;
         config.cache_mode = word_unless(&self.qemu_cache_mode, "default");
         config.io_mode = word_unless(&self.qemu_io_mode, "threads");
-        config.network = self.network(cluster)?;
-        if let (Network::Cluster, Some(cluster)) = (config.network, cluster) {
-            config.network_switch = switch::socket(cluster);
+        config.network = self.network(switch)?;
+        if let (Network::Cluster, Some(switch)) = (config.network, switch) {
+            switch.clone_into(&mut config.network_switch);
+        }
+        if switch.is_some() && config.network != Network::User {
             config.open(KV_PORT, 0);
             config.open(FLEET_PORT, 0);
         }
@@ -142,30 +140,19 @@ impl Qemu {
     }
 
     /// What is wrong with the flags alone.
-    pub(super) fn check(&self, cluster: Option<&MachineName>) -> Result<(), Failure> {
-        self.refuse_the_impossible()?;
-        self.network(cluster)?;
+    pub(crate) fn check(&self, switch: Option<&str>) -> Result<(), DriverError> {
+        self.reject_unsupported()?;
+        self.network(switch)?;
         self.qemu_open_port.iter().try_for_each(|ports| parse_ports(ports).map(drop))
     }
 
-    /// How to reach a container of this machine from here.
-    pub(crate) fn port_hint(&self, name: &MachineName) -> String {
-        if self.no_auto_ports {
-            format!("open a port that a container publishes here too: `rmachine port add {name} 8080`")
-        } else {
-            "what a container publishes is open here too: after `docker run -d -p 8080:80 …`, look at \
-             http://localhost:8080"
-                .to_owned()
-        }
-    }
-
     /// Whether it can hold for one machine only.
-    pub(super) fn has_fixed_port(&self) -> bool {
+    pub(crate) fn has_fixed_port(&self) -> bool {
         self.qemu_engine_port.or(self.qemu_ssh_port).is_some()
     }
 
     /// Flags of the third-party driver that would change nothing here are not swallowed.
-    fn refuse_the_impossible(&self) -> Result<(), Failure> {
+    fn reject_unsupported(&self) -> Result<(), DriverError> {
         let screen = "leave it out: `rmachine logs` and `rmachine ssh` show what goes on";
         for (given, flag, hint) in [
             (self.qemu_display, "--qemu-display", screen),
@@ -183,16 +170,16 @@ impl Qemu {
             ),
         ] {
             if given {
-                return Err(Failure::new(format!("`{flag}` cannot be honoured")).hint(hint));
+                return Err(DriverError::failed(format!("`{flag}` cannot be honoured")).hint(hint));
             }
         }
         Ok(())
     }
 
     /// The network asked for, or the one that fits.
-    pub(crate) fn network(&self, cluster: Option<&MachineName>) -> Result<Network, Failure> {
-        let refuse = |message: &str, hint: &str| Err(Failure::new(message).hint(hint));
-        match (self.qemu_network.as_deref(), cluster) {
+    pub(crate) fn network(&self, switch: Option<&str>) -> Result<Network, DriverError> {
+        let refuse = |message: &str, hint: &str| Err(DriverError::failed(message).hint(hint));
+        match (self.qemu_network.as_deref(), switch) {
             (None | Some("cluster"), Some(_)) => Ok(Network::Cluster),
             (None | Some("user"), _) => Ok(Network::User),
             (Some("bridge"), _) => Ok(Network::Bridge),
@@ -201,7 +188,7 @@ impl Qemu {
                 refuse("the network `cluster` needs the name of the cluster", "add `--cluster NAME`")
             }
             (Some(other), _) => refuse(
-                &format!("`{other}` is no network of the driver qemu"),
+                &format!("`{other}` is not a network of the driver qemu"),
                 "use user, cluster, bridge or tap",
             ),
         }
@@ -209,11 +196,11 @@ impl Qemu {
 }
 
 /// `GUEST` or `HOST:GUEST`, as guest and host port.
-fn parse_ports(text: &str) -> Result<(u16, u16), Failure> {
+fn parse_ports(text: &str) -> Result<(u16, u16), DriverError> {
     let (host, guest) = text.split_once(':').map_or(("0", text), |(host, guest)| (host, guest));
     match (guest.parse(), host.parse()) {
         (Ok(guest), Ok(host)) if guest != 0 => Ok((guest, host)),
-        _ => Err(Failure::new(format!("`{text}` is not of the form GUEST or HOST:GUEST"))),
+        _ => Err(DriverError::failed(format!("`{text}` is not of the form GUEST or HOST:GUEST"))),
     }
 }
 

@@ -3,13 +3,13 @@
 const UNITS: [(&str, u32); 4] = [("k", 1), ("m", 2), ("g", 3), ("t", 4)];
 
 /// A size in MiB: `512`, `512M`, `2G`, `2GiB`. Memory comes in powers of two, so that is what a letter means.
-pub(crate) fn mebibytes(text: &str) -> Result<u32, String> {
+pub fn mebibytes(text: &str) -> Result<u32, String> {
     let bytes = bytes(text, 1 << 20, 1024).ok_or("write it as 512, 512M or 2G")?;
     u32::try_from(bytes >> 20).map_err(|_| "that is more than any machine has".to_owned())
 }
 
 /// A size in MB: `20000`, `20G`, `20GB`; `20GiB` is 21475. Disks are sold in powers of ten.
-pub(crate) fn megabytes(text: &str) -> Result<u64, String> {
+pub fn megabytes(text: &str) -> Result<u64, String> {
     let bytes = bytes(text, 1_000_000, 1000).ok_or("write it as 20000, 20G or 20GiB")?;
     Ok(bytes.div_ceil(1_000_000))
 }

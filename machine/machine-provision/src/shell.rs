@@ -4,30 +4,33 @@ use std::fs;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use machine_core::driver::{DriverError, Place};
+use machine_core::driver::{DriverError, MachineDir};
+use machine_core::files;
 use machine_ssh::{HostKey, Session, SshError, Target};
 use machine_store::{write_atomic, write_unsynced};
 use tokio::runtime::{Builder, Runtime};
 
+use crate::login::login_key;
+
 const CONNECT: Duration = Duration::from_secs(20);
-const COMMAND: Duration = Duration::from_secs(120);
+const COMMAND: Duration = Duration::from_secs(600);
 
 /// A logged-in session.
-pub(crate) struct Shell {
+pub struct Shell {
     runtime: Runtime,
     session: Session,
     is_root: bool,
 }
 
 impl Shell {
-    /// Logs in. The first time, the host's key is believed and pinned.
-    pub(crate) fn connect(place: &Place, address: SocketAddr, user: &str) -> Result<Self, DriverError> {
+    /// Logs in. The first time, the host's key is trusted and pinned.
+    pub fn connect(place: &MachineDir, address: SocketAddr, user: &str) -> Result<Self, DriverError> {
         let failed = |what: &str| {
             let message = format!("{what} for the host at {address}");
             move |error: std::io::Error| DriverError::failed(message).source(error)
         };
-        let key = fs::read_to_string(place.dir.join("id_ed25519")).map_err(failed("no ssh key"))?;
-        let known_hosts = place.dir.join("known_hosts");
+        let key = fs::read_to_string(login_key(place)).map_err(failed("no ssh key"))?;
+        let known_hosts = place.dir.join(files::KNOWN_HOSTS);
         let pinned =
             fs::read_to_string(&known_hosts).ok().and_then(|text| HostKey::from_known_hosts(&text).ok());
         let target = Target {
@@ -41,9 +44,9 @@ impl Shell {
         let session = runtime.block_on(Session::connect(&target)).map_err(|error| {
             let hint = match &error {
                 SshError::Locked => "unlock it with `ssh-add FILE`, or name a key without a passphrase",
-                SshError::NoKey => "add a key with `ssh-add FILE`, or name one: `--generic-ssh-key FILE`",
+                SshError::NoKey => "add a key with `ssh-add FILE`, or name one with the driver's flags",
                 SshError::Agent(_) => "is `SSH_AUTH_SOCK` the socket of a running ssh-agent?",
-                _ => "check `--generic-ssh-user`, `--generic-ssh-port` and `--generic-ssh-key`",
+                _ => "check the driver's flags for the ssh user, port and key",
             };
             DriverError::failed(format!("could not log in at {address}")).source(error).hint(hint)
         })?;
@@ -53,22 +56,32 @@ impl Shell {
         Ok(Self { runtime, session, is_root: user == "root" })
     }
 
-    /// What a command prints; an error holds what it complained of.
-    pub(crate) fn run(&self, command: &str) -> Result<String, DriverError> {
+    /// Runs a command and returns its output. An error includes its stderr.
+    pub fn run(&self, command: &str) -> Result<String, DriverError> {
         self.run_with(command, &[])
     }
 
     /// As root.
-    pub(crate) fn root(&self, command: &str) -> Result<String, DriverError> {
+    pub fn root(&self, command: &str) -> Result<String, DriverError> {
         self.root_with(command, &[])
     }
 
     /// As root, with this input.
-    pub(crate) fn root_with(&self, command: &str, input: &[u8]) -> Result<String, DriverError> {
+    pub fn root_with(&self, command: &str, input: &[u8]) -> Result<String, DriverError> {
         if self.is_root {
             return self.run_with(command, input);
         }
         self.run_with(&format!("sudo -n sh -c {}", quote(command)), input)
+    }
+
+    /// Replaces a file on the host atomically.
+    pub fn write(&self, path: &str, mode: u32, contents: &[u8]) -> Result<(), DriverError> {
+        let dir = quote(path.rsplit_once('/').map_or("/", |(dir, _)| dir));
+        let (new, path) = (quote(&format!("{path}.new")), quote(path));
+        let command = format!(
+            "mkdir -p {dir} && umask 077 && cat > {new} && chmod {mode:o} {new} && mv -f {new} {path}"
+        );
+        self.root_with(&command, contents).map(drop)
     }
 
     fn run_with(&self, command: &str, input: &[u8]) -> Result<String, DriverError> {
@@ -81,8 +94,8 @@ impl Shell {
         if exit.code() == 0 {
             return Ok(String::from_utf8_lossy(&output).trim().to_owned());
         }
-        let said = String::from_utf8_lossy(&errors).trim().to_owned();
-        Err(DriverError::failed(format!("`{command}` failed on the host: {said}")))
+        let stderr = String::from_utf8_lossy(&errors).trim().to_owned();
+        Err(DriverError::failed(format!("`{command}` failed on the host: {stderr}")))
     }
 }
 
@@ -95,14 +108,14 @@ fn pin(path: &std::path::Path, key: &HostKey, address: SocketAddr) -> Result<(),
     let line = key
         .to_known_hosts(&[name])
         .map_err(|error| DriverError::failed("could not pin the ssh host key").source(error))?;
-    // Durable: a key that is believed once must not be believed again.
+    // Durable: only the first key may be trusted unseen.
     let write = if path.exists() { write_unsynced } else { write_atomic };
     write(path, line.as_bytes(), 0o600)
         .map_err(|error| DriverError::failed("could not pin the ssh host key").source(error))
 }
 
 /// One word for a POSIX shell.
-pub(crate) fn quote(text: &str) -> String {
+fn quote(text: &str) -> String {
     format!("'{}'", text.replace('\'', "'\\''"))
 }
 

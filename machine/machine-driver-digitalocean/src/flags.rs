@@ -1,11 +1,11 @@
 //! The flags of the driver digitalocean, as docker-machine names them.
 
 use clap::Args;
-use machine_driver_digitalocean::{DigitalOceanDriver, DropletConfig};
+use machine_core::driver::DriverError;
 use machine_types::MachineName;
 use uuid::Uuid;
 
-use crate::failure::Failure;
+use crate::{DigitalOceanDriver, DropletConfig};
 
 /// Flags of the driver digitalocean.
 #[derive(Debug, Args)]
@@ -44,16 +44,15 @@ pub(crate) struct DigitalOcean {
 
 impl DigitalOcean {
     /// The driver of a new machine.
-    pub(crate) fn driver(&self, name: &MachineName, id: Uuid) -> Result<DigitalOceanDriver, Failure> {
+    pub(crate) fn driver(&self, name: &MachineName, id: Uuid) -> Result<DigitalOceanDriver, DriverError> {
         let endpoint = &self.digitalocean_endpoint;
         let is_safe = endpoint.is_empty()
             || endpoint.starts_with("https://")
             || endpoint.starts_with("http://127.0.0.1:")
             || endpoint.starts_with("http://localhost:");
         if !is_safe {
-            return Err(Failure::new(format!("`{endpoint}` would be told the token in the open"))
-                .hint("use https://, or http:// on this workstation")
-                .code(3));
+            return Err(DriverError::check(format!("`{endpoint}` would be told the token in the open"))
+                .hint("use https://, or http:// on this workstation"));
         }
         let image = self.digitalocean_image.as_deref().unwrap_or_default();
         let config = DropletConfig {

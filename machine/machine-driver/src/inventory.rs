@@ -1,0 +1,29 @@
+//! Resources at a provider, found by their tags.
+
+use machine_core::driver::{Cancel, DriverError};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+/// Something at a provider that was created for one machine.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Resource {
+    /// The provider's term, such as `server` or `ssh-key`.
+    pub kind: String,
+    /// The provider's id.
+    pub id: String,
+    /// The name shown in the provider's console.
+    pub name: String,
+    /// The id of the machine.
+    pub machine: Uuid,
+    /// The id of the store that created it. Several workstations may share an account.
+    pub store: Option<Uuid>,
+}
+
+/// The tagged resources of one account.
+pub trait Inventory {
+    /// Every resource that is tagged with a machine id, in an order in which they can be deleted.
+    fn list(&self, cancel: &Cancel) -> Result<Vec<Resource>, DriverError>;
+
+    /// Deletes a resource. One that is gone already is not an error.
+    fn delete(&self, cancel: &Cancel, resource: &Resource) -> Result<(), DriverError>;
+}

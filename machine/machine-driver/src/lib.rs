@@ -1,0 +1,84 @@
+//! What a driver's crate exports: one [`DriverKind`], which is one row in rmachine's table of drivers.
+//!
+//! A kind builds the [`Driver`] of each machine. Commands query its capabilities and never compare its name.
+
+pub mod flags;
+mod hypervisor;
+mod inventory;
+mod request;
+
+use clap::{ArgMatches, Command};
+pub use hypervisor::{Attachment, Hypervisor, LocalNetwork, PortTable, RunningMachine};
+pub use inventory::{Inventory, Resource};
+use machine_core::driver::{Driver, DriverError, MachineDir};
+pub use request::{CreateRequest, Workstation};
+use serde_json::Value;
+
+/// One value of `create --driver`.
+pub trait DriverKind: Sync {
+    /// Its name and capabilities.
+    fn info(&self) -> DriverInfo;
+
+    /// Adds the driver's flags to a command. Only external drivers can fail.
+    fn add_flags(&self, command: Command) -> Result<Command, DriverError>;
+
+    /// Builds the driver of a new machine. Creates nothing.
+    fn configure(&self, request: &CreateRequest<'_>) -> Result<Box<dyn Driver>, DriverError>;
+
+    /// Builds the driver of a stored machine from [`Driver::data`].
+    fn load(&self, machine: &MachineDir, data: Value) -> Result<Box<dyn Driver>, DriverError>;
+
+    /// Builds the driver that continues an interrupted create.
+    fn resume(&self, request: &CreateRequest<'_>, _data: Value) -> Result<Box<dyn Driver>, DriverError> {
+        self.configure(request)
+    }
+
+    /// The user's private key, if the flags name one to log in with. It is copied into the machine's directory.
+    fn login_key(&self, _flags: &ArgMatches) -> Result<Option<Vec<u8>>, DriverError> {
+        Ok(None)
+    }
+
+    /// Present if its machines run on this workstation.
+    fn hypervisor(&self) -> Option<&dyn Hypervisor> {
+        None
+    }
+
+    /// The tagged resources of the account that these flags select.
+    fn inventory(&self, _flags: &ArgMatches) -> Result<Box<dyn Inventory>, DriverError> {
+        Err(DriverError::unsupported(self.info().name, "list of resources")
+            .hint("`rmachine gc` without `-d` retries the removals that failed"))
+    }
+}
+
+/// The name and capabilities of a driver.
+#[derive(Clone, Copy, Debug)]
+pub struct DriverInfo {
+    /// As after `-d`.
+    pub name: &'static str,
+    /// What it creates, for `rmachine driver ls`.
+    pub summary: &'static str,
+    /// How much of a machine it manages.
+    pub scope: Scope,
+    /// How the size of a machine is chosen.
+    pub sizing: Sizing,
+}
+
+/// How much of a machine a driver manages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// It creates and removes the machine.
+    Machine,
+    /// It installs the daemons on an existing host.
+    Daemons,
+    /// It only records where an existing engine is.
+    Record,
+}
+
+/// How the size of a machine is chosen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sizing {
+    /// With `--memory`, `--cpus` and `--disk`.
+    CommonFlags,
+    /// In another way, which this hint explains.
+    Other(&'static str),
+}

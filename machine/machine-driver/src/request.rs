@@ -1,0 +1,36 @@
+//! The input from which a driver configures a new machine.
+
+use clap::ArgMatches;
+use machine_core::directory::Directory;
+use machine_core::driver::{DriverError, MachineDir};
+use machine_core::resources::Change;
+
+/// One machine of a `create` command.
+pub struct CreateRequest<'a> {
+    /// Its name, id and future directory.
+    pub machine: &'a MachineDir,
+    /// The parsed command line, including the driver's flags.
+    pub flags: &'a ArgMatches,
+    /// The position of this machine on the command line, from 0.
+    pub index: usize,
+    /// How many machines the command names.
+    pub count: usize,
+    /// `--memory`, `--cpus` and `--disk`.
+    pub size: Change,
+    /// With `--cluster`: the socket of that cluster's switch, relative to the store.
+    pub switch: Option<String>,
+    /// Images and directories, looked up only when a driver needs them.
+    pub workstation: &'a dyn Workstation,
+}
+
+/// What rmachine provides to drivers.
+pub trait Workstation {
+    /// Adds the requested release, or the default one, to the store and returns its id.
+    fn release(&self, requested: Option<&str>) -> Result<String, DriverError>;
+
+    /// The directories to share with a machine whose login is `user`.
+    fn shared_directories(&self, user: &str) -> Result<Vec<Directory>, DriverError>;
+
+    /// Whether the program was started under the name `docker-machine`.
+    fn is_docker_machine(&self) -> bool;
+}

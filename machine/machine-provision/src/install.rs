@@ -1,0 +1,205 @@
+//! Installs the engine: inspects the host, copies the programs, keys and settings, and starts the unit.
+
+use std::path::{Path, PathBuf};
+
+use machine_core::driver::{DriverError, Event, MachineDir, Session};
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+
+use crate::Shell;
+use crate::login::is_from_docker_machine;
+
+pub(crate) const BIN: &str = "/opt/rmachine/bin";
+const UNIT: &str = "rmachine-engine.service";
+const DROP_INS: &str = "/etc/systemd/system/docker.service.d/";
+
+/// Installs the engine with the keys and settings in `ignition`, and starts it. Without `hostbox`, the programs that the
+/// host has are kept. A machine that docker-machine created keeps Docker's engine and only gets new certificates.
+pub fn provision(
+    shell: &Shell,
+    hostbox: Option<&Path>,
+    ignition: &[u8],
+    session: &Session<'_>,
+) -> Result<(), DriverError> {
+    if is_from_docker_machine(session.place) {
+        return replace_docker_certificates(shell, ignition);
+    }
+    session.observer.notice(Event::Step(format!("found {}", inspect(shell)?)));
+    session.cancel.check()?;
+    install(shell, hostbox, ignition, session)
+}
+
+/// The static program with all daemons: `RMACHINE_HOSTBOX`, the one beside this program, or that of its package.
+#[must_use]
+pub fn find_hostbox() -> Option<PathBuf> {
+    if let Some(path) = std::env::var_os("RMACHINE_HOSTBOX") {
+        return Some(path.into());
+    }
+    let own = std::env::current_exe().ok()?;
+    let dir = own.parent()?;
+    [dir.join("hostbox"), dir.join("../lib/rmachine/hostbox")].into_iter().find(|path| path.is_file())
+}
+
+/// Fails if there is nothing to install, so that no server is paid for in vain.
+pub fn require_hostbox(hostbox: Option<&Path>) -> Result<(), DriverError> {
+    if hostbox.is_some_and(Path::is_file) {
+        return Ok(());
+    }
+    Err(DriverError::check("there is no `hostbox` to install on the host").hint(
+        "install rmachine's package, build one with `cargo xtask image`, or name one with RMACHINE_HOSTBOX",
+    ))
+}
+
+fn replace_docker_certificates(shell: &Shell, ignition: &[u8]) -> Result<(), DriverError> {
+    let (dir, restart) = match shell.run("test -d /var/lib/boot2docker") {
+        Ok(_) => ("/var/lib/boot2docker", "/etc/init.d/docker restart"),
+        Err(_) => ("/etc/docker", "systemctl restart docker || service docker restart"),
+    };
+    for file in files(ignition, |path| path.starts_with("/etc/docker/") && path.ends_with(".pem"))? {
+        shell.write(&file.path.replacen("/etc/docker", dir, 1), file.mode, &file.contents)?;
+    }
+    shell.root(restart).map(drop)
+}
+
+/// Checks that the daemons can run there, and returns the name of the operating system.
+fn inspect(shell: &Shell) -> Result<String, DriverError> {
+    let system = shell.run("uname -sm")?;
+    if system != "Linux x86_64" {
+        return Err(DriverError::failed(format!("the host is {system}, our daemons need Linux x86_64")));
+    }
+    shell.root("true").map_err(|error| {
+        DriverError::failed("the user may not become root on the host")
+            .source(error)
+            .hint("log in as root, or let the user `sudo` without a password")
+    })?;
+    shell
+        .run("test -d /run/systemd/system")
+        .map_err(|_| DriverError::failed("the host does not run systemd, which starts our engine there"))?;
+    let other = shell.run("systemctl is-active docker.service || true")?;
+    if other == "active" {
+        return Err(DriverError::failed("the host runs another Docker engine already")
+            .hint("stop it there (`systemctl disable --now docker`), or adopt it with the driver none"));
+    }
+    let name = shell.run("sed -n 's/^PRETTY_NAME=//p' /etc/os-release | tr -d '\"'").unwrap_or_default();
+    Ok(if name.is_empty() { system } else { name })
+}
+
+/// Copies what is missing or different, and (re)starts the engine.
+fn install(
+    shell: &Shell,
+    program: Option<&Path>,
+    ignition: &[u8],
+    session: &Session<'_>,
+) -> Result<(), DriverError> {
+    match program {
+        Some(program) => copy_program(shell, program, session)?,
+        None if shell.root(&format!("test -x {BIN}/hostbox")).is_ok() => {}
+        None => require_hostbox(None)?,
+    }
+    let link = format!(
+        "cd {BIN} && for name in $(./hostbox --list | grep -E '^(engine|kv|fleet)'); do ln -sf hostbox $name; done && test -e engined"
+    );
+    shell.root(&link)?;
+    session.cancel.check()?;
+    for file in engine_files(ignition)? {
+        shell.write(&file.path, file.mode, &file.contents)?;
+    }
+    shell.write(&format!("/etc/systemd/system/{UNIT}"), 0o644, unit().as_bytes())?;
+    shell.root(&format!("systemctl daemon-reload && systemctl enable {UNIT} && systemctl restart {UNIT}"))?;
+    session.observer.notice(Event::Step("the engine is installed".into()));
+    Ok(())
+}
+
+fn copy_program(shell: &Shell, program: &Path, session: &Session<'_>) -> Result<(), DriverError> {
+    let bytes = std::fs::read(program).map_err(|error| {
+        DriverError::failed(format!("could not read {}", program.display())).source(error)
+    })?;
+    let digest = hex::encode(Sha256::digest(&bytes));
+    let there = shell.root(&format!("sha256sum {BIN}/hostbox")).unwrap_or_default();
+    if there.starts_with(&digest) {
+        return Ok(());
+    }
+    session.observer.notice(Event::Step(format!("copying {:.1} MB of programs", bytes.len() as f64 / 1e6)));
+    shell.write(&format!("{BIN}/hostbox"), 0o755, &bytes)
+}
+
+/// Fails with the end of the engine's log unless its unit is active.
+pub fn check_engine(shell: &Shell, machine: &MachineDir) -> Result<(), DriverError> {
+    if is_from_docker_machine(machine) {
+        return Ok(());
+    }
+    shell.root(&format!("systemctl is-active {UNIT}")).map(drop).map_err(|error| {
+        let log = shell.root(&format!("journalctl -n 12 --no-pager -o cat -u {UNIT}")).unwrap_or_default();
+        error.evidence(log.lines().map(str::to_owned).collect())
+    })
+}
+
+/// A file of an Ignition config.
+pub(crate) struct File {
+    pub(crate) path: String,
+    pub(crate) mode: u32,
+    pub(crate) contents: Vec<u8>,
+}
+
+/// The rest of a machine's config does not apply to a host that has its own operating system.
+fn engine_files(ignition: &[u8]) -> Result<Vec<File>, DriverError> {
+    let mut files = files(ignition, |path| path.starts_with("/etc/docker/") || path.starts_with(DROP_INS))?;
+    for file in &mut files {
+        file.path = file.path.replacen(DROP_INS, &format!("/etc/systemd/system/{UNIT}.d/"), 1);
+    }
+    Ok(files)
+}
+
+/// The selected files of a config. Their contents must be inline.
+pub(crate) fn files(ignition: &[u8], select: fn(&str) -> bool) -> Result<Vec<File>, DriverError> {
+    let config: Value = serde_json::from_slice(ignition)
+        .map_err(|error| DriverError::failed("the machine's Ignition config is damaged").source(error))?;
+    let mut files = Vec::new();
+    for file in config["storage"]["files"].as_array().into_iter().flatten() {
+        let Some(path) = file["path"].as_str().filter(|path| select(path)) else { continue };
+        let contents =
+            hostos_config::data_url::decode(file["contents"]["source"].as_str().unwrap_or("data:,"))
+                .map_err(|error| DriverError::failed(format!("{path} cannot be copied over ssh: {error}")))?;
+        let mode = file["mode"].as_u64().and_then(|mode| mode.try_into().ok()).unwrap_or(0o644);
+        files.push(File { path: path.to_owned(), mode, contents });
+    }
+    Ok(files)
+}
+
+fn unit() -> String {
+    format!(
+        "[Unit]\nDescription=Engine of rmachine\nAfter=network-online.target\nWants=network-online.target\n\
+         Conflicts=docker.service\n\n[Service]\n\
+         Type=notify\nTimeoutStartSec=0\n\
+         ExecStart={BIN}/engined --config-file /etc/docker/daemon.json\n\
+         Environment=PATH={BIN}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin\n\
+         Restart=always\nRestartSec=1\nDelegate=yes\nKillMode=process\nLimitNOFILE=1048576\n\n\
+         [Install]\nWantedBy=multi-user.target\n"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_the_engines_files_go_to_a_host() {
+        let file = |path: &str| {
+            json!({"path": path, "mode": 0o600,
+                   "contents": {"source": machine_core::ignition::data_url("a b\n%é")}})
+        };
+        let config = json!({"storage": {"files": [
+            file("/etc/hostname"), file("/etc/docker/key.pem"),
+            file("/etc/systemd/system/docker.service.d/10-environment.conf"),
+        ]}});
+        let files = engine_files(config.to_string().as_bytes()).unwrap();
+        let paths: Vec<&str> = files.iter().map(|file| file.path.as_str()).collect();
+        assert_eq!(
+            paths,
+            ["/etc/docker/key.pem", "/etc/systemd/system/rmachine-engine.service.d/10-environment.conf"]
+        );
+        assert_eq!((files[0].mode, files[0].contents.as_slice()), (0o600, "a b\n%é".as_bytes()));
+    }
+}

@@ -1,0 +1,42 @@
+//! Starts and stops the store and the scheduler on a running machine, over ssh.
+
+use machine_provision::{Shell, install_member_units, write_member_files};
+
+use super::MEMBER_CONFIG;
+use crate::commands::ssh::target;
+use crate::failure::Failure;
+use crate::machine::Machine;
+
+/// A session that can run commands as root: by `sudo` on other systems, by root's login on ours.
+pub(crate) fn shell(machine: &Machine) -> Result<Shell, Failure> {
+    let target = target(machine)?;
+    let user = if machine.driver.has_own_ssh() { &target.user } else { "root" };
+    Ok(Shell::connect(&machine.place, target.address, user)?)
+}
+
+pub(crate) fn run_as_root(machine: &Machine, command: &str) -> Result<(), Failure> {
+    Ok(shell(machine)?.root(command).map(drop)?)
+}
+
+/// Writes the cluster's part of the config to the machine and starts its daemons. The command `before` prepares the data
+/// directory, and `after` may add settings.
+pub(crate) fn start(machine: &Machine, before: &str, after: &str) -> Result<(), Failure> {
+    let config = machine_store::read(&machine.place.dir.join(MEMBER_CONFIG))?;
+    let shell = shell(machine)?;
+    if machine.driver.has_own_ssh() {
+        install_member_units(&shell, &machine.place)?;
+    }
+    shell.root(before)?;
+    write_member_files(&shell, &config)?;
+    let units = "kv.service fleet.service";
+    shell.root(&format!("{after} && sync && systemctl enable {units} && systemctl restart {units}"))?;
+    Ok(())
+}
+
+/// Stops the daemons of a former member and deletes its keys, or warns.
+pub(crate) fn stop(machine: &Machine) {
+    let command = "systemctl disable --now fleet.service kv.service && rm -rf /var/lib/fleet/tls";
+    if let Err(failure) = run_as_root(machine, command) {
+        eprintln!("warning: the daemons of `{}` may still run: {}", machine.record.name, failure.message);
+    }
+}

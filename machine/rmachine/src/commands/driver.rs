@@ -1,0 +1,107 @@
+//! `rmachine driver`: lists drivers, and runs the conformance suite against one.
+
+use std::cell::Cell;
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use clap::{Args, FromArgMatches, Subcommand};
+use machine_core::contract::{self, Subject};
+use machine_core::driver::Cancel;
+use machine_types::Progress;
+use uuid::Uuid;
+
+use crate::commands::create::prepare::prepare;
+use crate::commands::create::{Create, ignition, own_keys};
+use crate::context::Context;
+use crate::drivers;
+use crate::failure::Failure;
+use crate::machine::Machine;
+use crate::progress::Printer;
+
+/// Arguments of `driver`.
+#[derive(Debug, Args)]
+pub(crate) struct DriverArgs {
+    #[command(subcommand)]
+    command: DriverCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum DriverCommand {
+    /// List the drivers that `create -d` accepts
+    Ls,
+    /// Test a driver: create, stop, start, kill and remove one real machine
+    Check {
+        /// Name of the driver
+        driver: String,
+        /// Flags as for `create`
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "FLAG")]
+        flags: Vec<OsString>,
+    },
+}
+
+pub(crate) fn run(context: &Context, args: &DriverArgs) -> Result<ExitCode, Failure> {
+    match &args.command {
+        DriverCommand::Ls => list(),
+        DriverCommand::Check { driver, flags } => check(context, &create_args(driver, flags)?)?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn list() {
+    let drivers: Vec<_> = drivers::BUILT_IN.iter().map(|kind| kind.info()).collect();
+    let width = drivers.iter().map(|driver| driver.name.len()).max().unwrap_or_default();
+    say!("{:width$}   DESCRIPTION", "NAME");
+    for driver in drivers {
+        say!("{:width$}   {}", driver.name, driver.summary);
+    }
+}
+
+fn create_args(driver: &str, flags: &[OsString]) -> Result<Create, Failure> {
+    let name = format!("check-{:08x}", Uuid::new_v4().as_fields().0);
+    let args = [&["rmachine", "create", "-d", driver, &name].map(OsString::from), flags].concat();
+    let matches = drivers::flags::adapt(crate::command(), &args)?.try_get_matches_from(args);
+    matches
+        .and_then(|all| {
+            Create::from_arg_matches(all.subcommand_matches("create").expect("it was named above"))
+        })
+        .map_err(|error| Failure::elder(error.to_string().trim_end()))
+}
+
+/// The machine is in the store meanwhile, so that `rm` finds it if this command is killed.
+fn check(context: &Context, args: &Create) -> Result<(), Failure> {
+    let kind = drivers::find(&args.driver)?;
+    let name = args.check(kind)?.remove(0);
+    let _lock = context.lock(&name)?;
+    let (machine, printer) = prepare(context, kind, args, &name)?.begin(context)?;
+    let result = run_suite(context, args, machine, &printer);
+    match Machine::load(context, &name).and_then(|mut it| it.remove_resources(&Cancel::default())) {
+        Ok(()) => context.store.remove(&name)?,
+        Err(left) => {
+            eprintln!("warning: {}\nhint: remove the machine with `rmachine rm {name}`", left.message)
+        }
+    }
+    result?;
+    say!("driver {} passed", args.driver);
+    Ok(())
+}
+
+fn run_suite(
+    context: &Context,
+    args: &Create,
+    mut machine: Machine,
+    printer: &Printer,
+) -> Result<(), Failure> {
+    let config = ignition::whole(&machine, &own_keys(context, &machine)?, None)?;
+    machine.record.progress = Progress::Driver;
+    context.store.save(&machine.record)?;
+    let Machine { kind, driver, place, .. } = machine;
+    let driver = Cell::new(Some(driver));
+    let subject = Subject {
+        place: &place,
+        new: &|| driver.take().expect("the suite takes the driver once"),
+        load: &|data| kind.load(&place, data),
+        ignition: config.as_bytes(),
+        ready_limit: args.ready_limit(),
+    };
+    Ok(contract::run(&subject, printer, context.cancel())?)
+}

@@ -1,0 +1,116 @@
+//! `rmachine gc`: removes what machines that are no longer in the store left at their providers.
+
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+
+use clap::Args;
+use machine_driver::{Inventory, Resource};
+use uuid::Uuid;
+
+use crate::commands::confirm::ask;
+use crate::context::Context;
+use crate::drivers::flags::DriverFlags;
+use crate::failure::Failure;
+use crate::machine::Machine;
+
+/// Flags of `gc`.
+#[derive(Debug, Args)]
+pub(crate) struct Gc {
+    /// Search this driver's account by tag; its flags and variables select the
+    /// account [default: retry what `rm -f` could not remove]
+    #[arg(long, short)]
+    driver: Option<String>,
+    /// Include what other stores created, even machines that are in use there
+    #[arg(long, requires = "driver")]
+    all_stores: bool,
+    /// Give up on what `rm -f` could not remove
+    #[arg(long, conflicts_with = "driver")]
+    forget: bool,
+    /// Only list what would be removed
+    #[arg(long, short = 'n')]
+    dry_run: bool,
+    /// Do not ask
+    #[arg(short)]
+    yes: bool,
+    #[command(flatten)]
+    driver_flags: DriverFlags<false>,
+}
+
+pub(crate) fn run(context: &Context, args: &Gc) -> Result<ExitCode, Failure> {
+    let failures = match &args.driver {
+        Some(name) => {
+            search(context, args, crate::drivers::find(name)?.inventory(&args.driver_flags.0)?.as_ref())?
+        }
+        None => retry_removals(context, args)?,
+    };
+    Failure::join(failures).map_or(Ok(ExitCode::SUCCESS), Err)
+}
+
+fn retry_removals(context: &Context, args: &Gc) -> Result<Vec<Failure>, Failure> {
+    let leftovers = context.store.leftovers()?;
+    let lines = leftovers.iter().map(|(_, it)| format!("{} machine {} ({})", it.driver_name, it.name, it.id));
+    if !confirm(args, lines.collect())? {
+        eprintln!("hint: `rmachine gc -d DRIVER` searches an account by tag");
+        return Ok(Vec::new());
+    }
+    let results = leftovers.into_iter().map(|(store, record)| {
+        let (name, id) = (record.name.clone(), record.id);
+        if !args.forget {
+            let removed =
+                Machine::in_store(&store, record).and_then(|mut it| it.remove_resources(context.cancel()));
+            removed.map_err(|failure| {
+                let hint = "if it is gone at its provider, `rmachine gc --forget` drops it";
+                failure.within(&format!("`{name}` is not removed")).hint(hint)
+            })?;
+        }
+        context.store.forget_leftover(id)?;
+        eprintln!("{} {name}", if args.forget { "Forgot" } else { "Removed" });
+        Ok(())
+    });
+    Ok(results.filter_map(Result::err).collect())
+}
+
+fn search(context: &Context, args: &Gc, inventory: &dyn Inventory) -> Result<Vec<Failure>, Failure> {
+    // A record is saved before its resources are created. In this order, a concurrent create is never a leftover.
+    let resources = inventory.list(&Default::default())?;
+    let (in_use, store) = (machine_ids(context)?, context.store.id()?);
+    let unused = resources.into_iter().filter(|resource| !in_use.contains(&resource.machine));
+    let (ours, others): (Vec<_>, Vec<_>) = unused.partition(|it| args.all_stores || it.store == Some(store));
+    if !others.is_empty() {
+        eprintln!("note: skipped {} of other stores; `--all-stores --dry-run` lists them", others.len());
+    }
+    let describe = |resource: &Resource| format!("{} {} ({})", resource.kind, resource.name, resource.id);
+    if !confirm(args, ours.iter().map(describe).collect())? {
+        return Ok(Vec::new());
+    }
+    let results = ours.iter().map(|resource| {
+        inventory.delete(context.cancel(), resource)?;
+        eprintln!("Removed {}", describe(resource));
+        Ok(())
+    });
+    Ok(results.filter_map(Result::err).collect())
+}
+
+/// Fails if a record is unreadable: that machine's resources would look unused.
+fn machine_ids(context: &Context) -> Result<BTreeSet<Uuid>, Failure> {
+    let mut ids = BTreeSet::new();
+    for name in context.store.names()? {
+        match context.store.load(&name) {
+            Ok(record) => ids.extend([record.id]),
+            Err(_) if !context.store.has(&name)? || context.store.is_barely_begun(&name) => {}
+            Err(error) => {
+                return Err(Failure::from(error).within("cannot determine which resources are in use"));
+            }
+        }
+    }
+    Ok(ids)
+}
+
+fn confirm(args: &Gc, lines: Vec<String>) -> Result<bool, Failure> {
+    if lines.is_empty() {
+        eprintln!("Nothing to remove");
+        return Ok(false);
+    }
+    say!("{}", lines.join("\n"));
+    Ok(!args.dry_run && (args.yes || ask(if args.forget { "Forget these?" } else { "Remove these?" })?))
+}

@@ -1,0 +1,53 @@
+//! The table of drivers. No other module names one: commands query a driver's capabilities.
+
+pub(crate) mod flags;
+
+use std::path::Path;
+
+use machine_driver::{DriverKind, Hypervisor};
+
+use crate::failure::Failure;
+
+/// The built-in drivers. The first is the default.
+pub(crate) const BUILT_IN: &[&dyn DriverKind] = &[
+    machine_driver_qemu::DRIVER,
+    machine_driver_digitalocean::DRIVER,
+    machine_driver_generic::GENERIC,
+    machine_driver_generic::NONE,
+];
+
+pub(crate) fn default_name() -> &'static str {
+    BUILT_IN[0].info().name
+}
+
+fn built_in(name: &str) -> Option<&'static dyn DriverKind> {
+    BUILT_IN.iter().copied().find(|kind| kind.info().name == name)
+}
+
+/// The driver of this name.
+pub(crate) fn find(name: &str) -> Result<&'static dyn DriverKind, Failure> {
+    built_in(name).ok_or_else(|| {
+        let names: Vec<&str> = BUILT_IN.iter().map(|kind| kind.info().name).collect();
+        Failure::elder(format!("Driver \"{name}\" not found."))
+            .hint(format!("the drivers are {}", names.join(", ")))
+    })
+}
+
+fn hypervisors() -> impl Iterator<Item = (&'static str, &'static dyn Hypervisor)> {
+    BUILT_IN.iter().filter_map(|kind| Some((kind.info().name, kind.hypervisor()?)))
+}
+
+/// The driver that runs imported machines, with its name.
+pub(crate) fn importer() -> Result<(&'static str, &'static dyn Hypervisor), Failure> {
+    hypervisors().next().ok_or_else(|| Failure::new("no driver runs machines on this workstation"))
+}
+
+/// Kills local machines whose directory was deleted or replaced, and returns their number.
+pub(crate) fn kill_orphans(dir: &Path) -> usize {
+    hypervisors().map(|(_, hypervisor)| hypervisor.kill_orphans(dir)).sum()
+}
+
+/// Kills the local machine in a directory whose record is unreadable.
+pub(crate) fn kill_unrecorded(dir: &Path) -> Result<(), Failure> {
+    Ok(hypervisors().try_for_each(|(_, hypervisor)| hypervisor.kill_unrecorded(dir))?)
+}
