@@ -3,9 +3,10 @@
 //! Pure; the texts are Docker's. Limits are checked in [`super::settings`].
 
 use engine_api::host_config::HostConfig;
-use engine_types::RunConfig;
+use engine_types::{Error, Healthcheck, Result, RunConfig};
 
 use crate::network::ports;
+use crate::signal;
 
 /// Refuses what no container can be made of, before anything of it is filled in.
 pub fn check(config: &RunConfig, host: &HostConfig) -> Result<(), String> {
@@ -112,6 +113,46 @@ fn check_shared_network(config: &RunConfig, host: &HostConfig) -> Result<(), Str
     }
     if !config.exposed_ports.is_empty() {
         return conflict("port exposing and the container type network mode");
+    }
+    Ok(())
+}
+
+/// Checks the configuration once the image's is merged in.
+pub(crate) fn check_config(config: &RunConfig) -> Result<()> {
+    let none = |list: &Option<Vec<String>>| list.as_ref().is_none_or(Vec::is_empty);
+    if none(&config.entrypoint) && none(&config.cmd) {
+        return Err(Error::bad("No command specified"));
+    }
+    if !config.working_dir.is_empty() && !config.working_dir.starts_with('/') {
+        return Err(Error::bad(format!(
+            "the working directory '{}' is invalid, it needs to be an absolute path",
+            config.working_dir
+        )));
+    }
+    if config.env.iter().flatten().any(|e| e.is_empty() || e.starts_with('=')) {
+        let bad = config.env.iter().flatten().find(|e| e.is_empty() || e.starts_with('=')).cloned();
+        return Err(Error::bad(format!("invalid environment variable: {}", bad.unwrap_or_default())));
+    }
+    if let Some(health) = &config.healthcheck {
+        check_health(health)?;
+    }
+    if !config.stop_signal.is_empty() {
+        signal::parse(&config.stop_signal)?;
+    }
+    Ok(())
+}
+
+fn check_health(health: &Healthcheck) -> Result<()> {
+    for (name, value) in [("Interval", health.interval), ("Timeout", health.timeout)] {
+        if value != 0 && value < 1_000_000 {
+            return Err(Error::bad(format!("{name} in Healthcheck cannot be less than 1ms")));
+        }
+    }
+    if health.retries < 0 {
+        return Err(Error::bad("Retries in Healthcheck cannot be negative"));
+    }
+    if health.start_period != 0 && health.start_period < 1_000_000 {
+        return Err(Error::bad("StartPeriod in Healthcheck cannot be less than 1ms"));
     }
     Ok(())
 }

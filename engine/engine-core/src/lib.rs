@@ -5,14 +5,24 @@
 
 pub mod caps;
 pub mod checks;
+pub mod create;
+pub mod failure;
 pub mod filters;
+pub mod health;
+pub mod inspect;
+pub mod lifecycle;
+pub mod list;
 pub mod mounts;
 pub mod names;
 pub mod network;
 pub mod record;
 pub mod settings;
 pub mod signal;
+pub mod spec;
 pub mod system;
+#[cfg(test)]
+mod tests;
 pub mod timestamp;
+pub mod update;
 
 pub use engine_types::{Error, Result};

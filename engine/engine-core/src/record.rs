@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use engine_api::container::{Health, MountPoint};
+use engine_api::container::MountPoint;
 use engine_api::host_config::HostConfig;
 use engine_api::network::EndpointSettings;
 use engine_types::RunConfig;
 use engine_types::network::{Endpoint, PublishedPort};
 use serde::{Deserialize, Serialize};
 
+use crate::lifecycle::State;
 use crate::timestamp::Nanos;
 
 /// What is on disk about a container.
@@ -45,10 +46,18 @@ pub struct Record {
 }
 
 impl Record {
+    /// The attributes that every event of this container has: labels, image, name.
+    pub fn event_attributes(&self) -> BTreeMap<String, String> {
+        let mut attributes = self.config.labels.clone().unwrap_or_default();
+        attributes.insert("image".into(), self.config.image.clone());
+        attributes.insert("name".into(), self.name.clone());
+        attributes
+    }
+
     /// It has ended, and only its removal is left.
     pub fn is_leaving(&self) -> bool {
         self.host.auto_remove
-            && !self.state.running
+            && !self.state.is_running()
             && (self.state.finished_at != 0 || !self.state.error.is_empty())
     }
 
@@ -61,12 +70,6 @@ impl Record {
         self.sandbox.clone_from(&from.sandbox);
         self.config.hostname.clone_from(&from.config.hostname);
         self.joined = from.joined;
-    }
-
-    /// Whether `on-failure:N` allows another restart.
-    pub fn has_tries_left(&self) -> bool {
-        let most = self.host.restart_policy.maximum_retry_count;
-        most == 0 || i64::from(self.restart_count) < most
     }
 }
 
@@ -103,6 +106,7 @@ pub struct Mounted {
 }
 
 impl Mounted {
+    /// As the API lists it.
     pub fn shown(&self) -> MountPoint {
         let source = if self.kind == "tmpfs" { String::new() } else { self.source.display().to_string() };
         MountPoint {
@@ -115,64 +119,5 @@ impl Mounted {
             rw: self.rw,
             propagation: self.propagation.clone(),
         }
-    }
-}
-
-/// Where a container stands.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct State {
-    /// Also true while it is paused, and between the tries of a restart policy.
-    pub running: bool,
-    pub paused: bool,
-    pub restarting: bool,
-    pub oom_killed: bool,
-    pub removing: bool,
-    pub dead: bool,
-    pub pid: i32,
-    pub exit_code: i32,
-    pub error: String,
-    pub started_at: Nanos,
-    pub finished_at: Nanos,
-    pub health: Option<Health>,
-}
-
-impl State {
-    /// Docker's word for it.
-    pub fn status(&self) -> &'static str {
-        match self {
-            State { running: true, paused: true, .. } => "paused",
-            State { running: true, restarting: true, .. } => "restarting",
-            State { running: true, .. } => "running",
-            State { removing: true, .. } => "removing",
-            State { dead: true, .. } => "dead",
-            State { started_at: 0, .. } => "created",
-            _ => "exited",
-        }
-    }
-
-    /// The program runs right now.
-    pub fn is_alive(&self) -> bool {
-        self.running && !self.restarting
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn status_words() {
-        let mut s = State::default();
-        assert_eq!(s.status(), "created");
-        s.started_at = 1;
-        assert_eq!(s.status(), "exited");
-        s.running = true;
-        assert_eq!(s.status(), "running");
-        s.restarting = true;
-        assert!(s.status() == "restarting" && !s.is_alive());
-        s.restarting = false;
-        s.paused = true;
-        assert_eq!(s.status(), "paused");
     }
 }

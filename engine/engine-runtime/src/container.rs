@@ -170,6 +170,12 @@ impl Container {
         self.freeze(false).await
     }
 
+    /// Whether its processes are frozen now.
+    #[must_use]
+    pub fn is_paused(&self) -> bool {
+        self.inner.cgroup.is_frozen()
+    }
+
     async fn freeze(&self, frozen: bool) -> Result<(), RuntimeError> {
         const STEPS: u32 = 2000;
         self.inner.cgroup.set_frozen(frozen)?;

@@ -2,22 +2,21 @@
 
 use std::sync::Arc;
 
-use engine_api::container::NetworkingConfig;
-use engine_api::host_config::HostConfig;
-use engine_api::lenient;
+use engine_core::create::CreateRequest;
 use engine_core::filters::Filters;
-use engine_core::signal;
-use engine_image::{Platform, RunConfig};
+use engine_core::lifecycle::{State, StopReason};
+use engine_core::update::Update;
+use engine_core::{Error, Result, signal};
+use engine_image::Platform;
 use http::StatusCode;
 use serde_json::{Value, json};
 
 use super::call::{ApiError, ApiResult, Call, blocking, parse_json};
 use crate::clock;
 use crate::daemon::Daemon;
-use crate::daemon::create::CreateRequest;
 use crate::daemon::events::attributes;
+use crate::daemon::host::LocalSystem;
 use crate::daemon::list::ListOptions;
-use crate::daemon::update::Update;
 
 pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let bytes = call.json_bytes().await?;
@@ -28,67 +27,13 @@ pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
         "" => None,
         text => Some(Platform::parse(text)?),
     };
-    let mut request = read_create(name, &body, platform)?;
-    let warning = super::gates::adapt_create(&mut request, call.version)?;
-    let mut created = d.create(request).await?;
+    let mut request = CreateRequest::parse(name, &body)?;
+    let warning = engine_core::create::adapt_to_version(&mut request, call.version, &LocalSystem)?;
+    let mut created = d.create(request, platform).await?;
     created.warnings.extend(warning);
     let warnings =
         if call.at_least(25) || !created.warnings.is_empty() { json!(created.warnings) } else { Value::Null };
     call.reply_json(StatusCode::CREATED, &json!({ "Id": created.container.id, "Warnings": warnings })).await
-}
-
-fn read_create(name: String, body: &Value, platform: Option<Platform>) -> Result<CreateRequest, ApiError> {
-    const OWNER: &str = "container.CreateRequest";
-    let config: RunConfig = lenient::from_value(body)?;
-    let mut host = read_host(body, OWNER)?;
-    let networking: NetworkingConfig = lenient::from_field(body, OWNER, "NetworkingConfig")?;
-    let is_part =
-        |key: &str| key.eq_ignore_ascii_case("HostConfig") || key.eq_ignore_ascii_case("NetworkingConfig");
-    if body.as_object().is_none_or(|o| o.keys().all(|key| is_part(key))) {
-        return Err(ApiError::bad("config cannot be empty in order to create a container"));
-    }
-    if let Some(name) = unsaid_endpoint(body) {
-        return Err(ApiError::bad(format!("no EndpointSettings for {name}")));
-    }
-    if host.memory_swappiness == Some(-1) {
-        host.memory_swappiness = None;
-    }
-    Ok(CreateRequest { name, config, host, networking, platform, flat_readonly: false })
-}
-
-/// Before there was a `HostConfig`, its settings stood in the request itself, and there they still count.
-fn read_host(body: &Value, owner: &str) -> Result<HostConfig, ApiError> {
-    let outer: HostConfig = lenient::from_value(body)?;
-    let is_there = |o: &serde_json::Map<String, Value>| {
-        o.iter().any(|(key, value)| key.eq_ignore_ascii_case("HostConfig") && !value.is_null())
-    };
-    if !body.as_object().is_some_and(is_there) {
-        return Ok(outer);
-    }
-    let mut host: HostConfig = lenient::from_field(body, owner, "HostConfig")?;
-    for (own, old) in [
-        (&mut host.memory, outer.memory),
-        (&mut host.memory_swap, outer.memory_swap),
-        (&mut host.cpu_shares, outer.cpu_shares),
-    ] {
-        if *own == 0 {
-            *own = old;
-        }
-    }
-    for (own, old) in
-        [(&mut host.cpuset_cpus, outer.cpuset_cpus), (&mut host.volume_driver, outer.volume_driver)]
-    {
-        if own.is_empty() {
-            *own = old;
-        }
-    }
-    Ok(host)
-}
-
-/// A network of which nothing is said, not even that there is nothing to say.
-fn unsaid_endpoint(body: &Value) -> Option<&str> {
-    let endpoints = body.get("NetworkingConfig")?.get("EndpointsConfig")?.as_object()?;
-    endpoints.iter().find(|(_, settings)| settings.is_null()).map(|(name, _)| name.as_str())
 }
 
 pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
@@ -127,16 +72,23 @@ pub(super) async fn start(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Api
 pub(super) async fn stop(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let timeout = call.query.number("t")?;
     let container = d.containers.find(id)?;
-    let signal = if call.at_least(42) { call.query.text("signal").to_owned() } else { String::new() };
-    let stopped = d.stop(&container, timeout, &signal).await?;
+    let signal = stop_signal(call)?;
+    let stopped = d.stop(&container, StopReason::User, timeout, signal).await?;
     call.empty(if stopped { StatusCode::NO_CONTENT } else { StatusCode::NOT_MODIFIED }).await
+}
+
+fn stop_signal(call: &Call<'_>) -> Result<Option<i32>> {
+    Some(call.query.text("signal"))
+        .filter(|name| !name.is_empty() && call.at_least(42))
+        .map(signal::parse)
+        .transpose()
 }
 
 pub(super) async fn restart(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let timeout = call.query.number("t")?;
     let container = d.containers.find(id)?;
-    let signal = if call.at_least(42) { call.query.text("signal").to_owned() } else { String::new() };
-    d.restart(&container, timeout, &signal).await?;
+    let signal = stop_signal(call)?;
+    d.restart(&container, timeout, signal).await?;
     call.empty(StatusCode::NO_CONTENT).await
 }
 
@@ -147,26 +99,25 @@ pub(super) async fn kill(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiR
     if !signal.is_empty() && number.is_none() {
         signal::parse(&signal)?;
     }
-    let found = d.containers.find(id);
-    let container = found.map_err(|missing| {
-        ApiError::Status(missing.status, format!("Cannot kill container: {id}: {missing}"))
-    })?;
+    let cannot = |error: Error| Error::new(error.status, format!("Cannot kill container: {id}: {error}"));
+    let container = d.containers.find(id).map_err(cannot)?;
     if let Some(number) = number.filter(|_| signal::parse(&signal).is_err()) {
         return Err(ApiError::bad(format!(
             "Cannot kill container: {id}: The linux daemon does not support signal {number}"
         )));
     }
-    d.kill(&container, id, &signal).await?;
+    let number = if signal.is_empty() { signal::KILL } else { signal::parse(&signal)? };
+    d.kill(&container, number).await.map_err(cannot)?;
     call.empty(StatusCode::NO_CONTENT).await
 }
 
 pub(super) async fn pause(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
-    d.pause(&*d.containers.find(id)?).await?;
+    d.set_paused(&d.containers.find(id)?, true).await?;
     call.empty(StatusCode::NO_CONTENT).await
 }
 
 pub(super) async fn unpause(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
-    d.unpause(&*d.containers.find(id)?).await?;
+    d.set_paused(&d.containers.find(id)?, false).await?;
     call.empty(StatusCode::NO_CONTENT).await
 }
 
@@ -198,22 +149,20 @@ pub(super) async fn wait(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiR
         return Err(ApiError::bad(format!("invalid condition: {condition:?}")));
     }
     let container = d.containers.find(id)?;
-    let mut phase = container.phase.subscribe();
-    let exits = phase.borrow().exits;
-    let done = move |p: &crate::daemon::container::Phase| match condition.as_str() {
-        "" | "not-running" => !p.running || p.exits > exits,
-        "next-exit" => p.exits > exits || p.removed,
-        "removed" => p.removed || p.removal_error.is_some(),
-        _ => true,
+    let exits = container.record().state.exits;
+    let done = move |state: &State| match condition.as_str() {
+        "next-exit" => state.exits > exits || state.is_removed(),
+        "removed" => state.is_removed() || state.removal_error.is_some(),
+        _ => state.exits > exits || !state.is_running(),
     };
     let _waiter = (call.query.text("condition") == "removed").then(|| container.removal_waiters.join());
     let mut reply = call.ex.stream(StatusCode::OK, "application/json").await?;
     let ended = tokio::select! {
-        ended = phase.wait_for(done) => ended.map(|p| p.clone()).unwrap_or_default(),
+        ended = container.wait_until(done) => ended,
         () = reply.closed() => return Ok(()),
     };
     let error = ended.removal_error.map_or(Value::Null, |message| json!({ "Message": message }));
-    let body = json!({ "Error": error, "StatusCode": ended.exit_code });
+    let body = json!({ "Error": error, "StatusCode": ended.last_exit_code });
     reply.send(format!("{body}\n").as_bytes()).await?;
     Ok(reply.end().await?)
 }
@@ -226,7 +175,7 @@ pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     for container in d.containers.all() {
         let record = container.record().clone();
         let labels = record.config.labels.clone().unwrap_or_default();
-        let wanted = !record.state.running
+        let wanted = !record.state.is_running()
             && until.is_none_or(|u| record.created < u)
             && filters.labels("label", &labels)
             && filters.not_labels("label!", &labels);

@@ -218,7 +218,7 @@ pub(super) async fn tag(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> Api
 pub(super) fn users(d: &Daemon, id: &ImageId) -> Vec<Usage> {
     let text = id.to_string();
     let all = d.containers.all().into_iter().filter(|c| c.record().image_id == text);
-    all.map(|c| Usage { container: c.id.clone(), running: c.record().state.running }).collect()
+    all.map(|c| Usage { container: c.id.clone(), running: c.record().state.is_running() }).collect()
 }
 
 pub(super) fn removed_json(removed: &[Removed]) -> Vec<Value> {

@@ -138,7 +138,7 @@ fn read(
     let Some(container) = watched else { return sink.flush().map(drop) };
     loop {
         // Ask first, read then: what was written before the end is not missed.
-        let running = container.record().state.running;
+        let running = container.record().state.is_running();
         if last.is_none() {
             last = Follower::open(path, 0).ok();
         }

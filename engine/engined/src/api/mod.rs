@@ -9,7 +9,6 @@ mod detach;
 mod disk_usage;
 mod events;
 mod files;
-mod gates;
 mod golang;
 mod images;
 mod logs;

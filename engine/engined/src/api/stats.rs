@@ -29,7 +29,7 @@ pub(super) async fn stats(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Api
     let mut before: Option<stats::Sample> = None;
     loop {
         let sample =
-            if container.phase.borrow().removed { break } else { d.sample(&container).unwrap_or(None) };
+            if container.record().state.is_removed() { break } else { d.sample(&container).unwrap_or(None) };
         let body = sample.as_ref().map_or_else(|| stats::empty(&container), |s| s.json(before.as_ref()));
         reply.send(format!("{body}\n").as_bytes()).await?;
         before = sample;

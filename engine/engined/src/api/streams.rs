@@ -96,7 +96,12 @@ impl Attaching {
         let container = d.containers.find(id)?;
         let (tty, paused, restarting, open_stdin) = {
             let record = container.record();
-            (record.config.tty, record.state.paused, record.state.restarting, record.config.open_stdin)
+            (
+                record.config.tty,
+                record.state.is_paused(),
+                record.state.is_restarting(),
+                record.config.open_stdin,
+            )
         };
         if paused {
             return Err(ApiError::conflict(format!(
@@ -396,9 +401,7 @@ fn size(call: &Call<'_>) -> Result<(u16, u16), ApiError> {
 pub(super) async fn resize(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let (rows, columns) = size(call)?;
     let container = d.containers.find(id)?;
-    let program = container
-        .program()
-        .ok_or_else(|| ApiError::conflict(format!("Container {} is not running", container.id)))?;
+    let program = container.running_program()?;
     program.resize(None, rows, columns).await.map_err(|e| ApiError::internal(e.to_string()))?;
     let (h, w) = (rows.to_string(), columns.to_string());
     d.emit_container_with(&container, "resize", &[("height", &h), ("width", &w)]);
@@ -409,9 +412,7 @@ pub(super) async fn exec_resize(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) 
     let (rows, columns) = size(call)?;
     let session = d.find_exec(id)?;
     let container = d.containers.find(&session.container)?;
-    let program = container
-        .program()
-        .ok_or_else(|| ApiError::conflict(format!("Container {} is not running", container.id)))?;
+    let program = container.running_program()?;
     program.resize(Some(id), rows, columns).await.map_err(|e| ApiError::internal(e.to_string()))?;
     call.empty(StatusCode::OK).await
 }

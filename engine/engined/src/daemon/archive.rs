@@ -8,18 +8,17 @@ use std::io::{BufRead, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
+use engine_core::spec::file_mount;
 use engine_core::{Error, Result, mounts, timestamp};
-use engine_image::Writable;
 use engine_image::archive::{
     ExtractOptions, NoWatch, PackMode, Reader, Writer, decompress, extract, pack, pack_entry,
 };
 use engine_runtime::SafeRoot;
-use engine_runtime::spec::{Mount, Rootfs};
+use engine_runtime::spec::Mount;
 use serde_json::{Value, json};
 
 use super::Daemon;
 use super::container::Container;
-use super::spec::file_mount;
 
 /// Longest passwd or group file that is read.
 const LONGEST_LIST: u64 = 1 << 20;
@@ -54,16 +53,6 @@ impl PathStat {
     }
 }
 
-/// The file system of a container that does not run, to be mounted.
-pub(super) fn writable_root(writable: &Writable) -> Rootfs {
-    Rootfs::Overlay {
-        lower: writable.lowers.clone(),
-        upper: writable.upper.clone(),
-        work: writable.work.clone(),
-        volatile: false,
-    }
-}
-
 /// Go's bits for what a file is.
 fn go_mode(mode: u32) -> u32 {
     let kind = match mode & libc::S_IFMT {
@@ -95,7 +84,11 @@ impl Daemon {
         }
         let writable = self.store.writable(&container.id);
         let writable = writable.ok_or_else(|| Error::internal("the container's file system is gone"))?;
-        Ok(engine_runtime::mount_root(&writable_root(&writable), &self.kept_mounts(container), &place)?)
+        Ok(engine_runtime::mount_root(
+            &super::resolve::overlay(&writable, false),
+            &self.kept_mounts(container),
+            &place,
+        )?)
     }
 
     /// Volumes, folders of the host, and the files that tell a container about its network, once it has run.

@@ -20,14 +20,18 @@ pub(crate) enum Attached {
 
 impl Container {
     pub(crate) async fn attach(&self, streams: Streams) -> Result<Attached> {
-        if let Some(program) = self.program() {
-            return Ok(Attached::Now(program.attach(streams).await?));
-        }
-        let (send, receive) = oneshot::channel();
-        let mut waiting = self.attachers.0.lock().expect("no code panics holding it");
-        waiting.retain(|(_, other)| !other.is_closed());
-        waiting.push((streams, send));
-        Ok(Attached::Later(receive))
+        let program = {
+            // Checked under this lock, so that a start in between cannot miss the client.
+            let mut waiting = self.attachers.0.lock().expect("no code panics holding it");
+            let Some(program) = self.program() else {
+                let (send, receive) = oneshot::channel();
+                waiting.retain(|(_, other)| !other.is_closed());
+                waiting.push((streams, send));
+                return Ok(Attached::Later(receive));
+            };
+            program
+        };
+        Ok(Attached::Now(program.attach(streams).await?))
     }
 
     /// Connects everybody who waits.

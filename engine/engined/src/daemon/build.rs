@@ -8,13 +8,14 @@ use engine_core::record::Record;
 use engine_core::{Error, Result, names, settings};
 use engine_image::registry::AuthConfigs;
 use engine_image::{Event, ImageId, Platform, Reference, RunConfig, Sink, Writable};
-use engine_runtime::spec::{Log, Rootfs};
+use engine_runtime::spec::Log;
 use engine_runtime::{Chunk, Streams};
+use engine_types::spec::Spec;
 use tokio::io::AsyncWriteExt;
 
+use super::Daemon;
 use super::container::Container;
 use super::host::{self, LocalSystem};
-use super::{Daemon, spec};
 
 /// The engine as one build sees it.
 pub(crate) struct BuildHost {
@@ -164,7 +165,7 @@ impl Daemon {
 
     fn step_container(&self, step: &RunStep, limits: HostConfig) -> Result<Arc<Container>> {
         let mut record = step_record(&step.id, step.config.clone())?;
-        record.config.network_disabled |= self.lacks_bridge(&limits);
+        record.config.network_disabled |= engine_core::create::lacks_bridge(&limits, &self.config);
         if limits.network_of().is_none() && !record.config.network_disabled {
             let name = limits.network().to_owned();
             let settings = engine_api::network::EndpointSettings::default();
@@ -184,7 +185,7 @@ impl Daemon {
         record.host = host_config(&step.limits)?;
         settings::fill_host(&mut record.host, &self.config, host::is_pure_cgroup2());
         if let Some(code) = step.exit_code {
-            record.state.exit_code = i32::try_from(code).unwrap_or(-1);
+            record.state.last_exit_code = i32::try_from(code).unwrap_or(-1);
             record.state.started_at = record.created;
             record.state.finished_at = record.created;
         }
@@ -205,24 +206,16 @@ impl Daemon {
     ) -> Result<i64> {
         let container = &cleanup.container;
         let mut record = container.record().clone();
-        let (net, files) = self.build_sandbox(container, &mut record).await?;
-        let limits = container.record().host.clone();
-        let parent = spec::cgroup_parent(&limits);
-        let cgroup =
-            self.runtime.make_cgroup_below(parent.as_deref(), &container.id, &spec::resources(&limits)?)?;
-        let mut shim_spec = self.spec(container, net, files)?;
-        shim_spec.cgroup = cgroup.spec();
-        shim_spec.log = Log::None;
-        shim_spec.rootfs = Rootfs::Overlay {
-            lower: layer.lowers.clone(),
-            upper: layer.upper.clone(),
-            work: layer.work.clone(),
-            volatile: true,
+        let shim_spec = Spec {
+            log: Log::None,
+            rootfs: super::resolve::overlay(layer, true),
+            ..self.set_up(container, &mut record).await?
         };
-        let program = self.runtime.prepare(&shim_spec).await.map_err(super::start::start_failure)?;
+        let program =
+            self.runtime.prepare(&shim_spec).await.map_err(|error| super::start::start_error(error).error)?;
         *cleanup.program.lock().expect("no code panics holding it") = Some(program.clone());
         let mut session = program.attach(Streams::OUTPUT).await?;
-        program.start().await.map_err(super::start::start_failure)?;
+        program.start().await.map_err(|error| super::start::start_error(error).error)?;
         self.emit_container(container, "start");
         let code = loop {
             match session.output.next().await {

@@ -60,9 +60,7 @@ impl Container {
     pub(crate) async fn first_output(&self) {
         let alive = self.record().state.is_alive();
         if let Some(left) = self.younger_than(OUTPUT).filter(|_| alive) {
-            let mut phase = self.phase.subscribe();
-            // Either will do.
-            let _ = tokio::time::timeout(left, phase.wait_for(|p| !p.running)).await;
+            self.wait_at_most(left, |state| !state.is_running()).await;
         }
     }
 
@@ -106,21 +104,17 @@ async fn finish(container: &Arc<Container>) {
         return;
     }
     let _waiter = container.removal_waiters.join();
-    let mut phase = container.phase.subscribe();
-    let gone = phase.wait_for(|p| p.removed || p.removal_error.is_some());
-    // One that stays is in the way, and the client is told.
-    let _ = tokio::time::timeout(REMOVAL, gone).await;
+    // If it stays, the caller reports the conflict.
+    container.wait_at_most(REMOVAL, |state| state.is_removed() || state.removal_error.is_some()).await;
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine_core::record::Record;
 
     fn started_now() -> Container {
         let mut record = Record::default();
-        record.state.started_at = clock::now();
-        record.state.running = true;
+        record.prepared(1, clock::now());
         Container::new("/nowhere".into(), record)
     }
 
@@ -151,7 +145,7 @@ mod tests {
     #[tokio::test]
     async fn an_end_ends_the_wait_for_output() {
         let container = started_now();
-        container.phase.send_modify(|p| p.running = false);
+        container.record().exited(Default::default(), false);
         let begun = std::time::Instant::now();
         container.first_output().await;
         assert!(begun.elapsed() < OUTPUT);

@@ -4,26 +4,16 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
+use engine_core::Result;
+use engine_core::lifecycle::State;
 use engine_core::record::Record;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 
 use super::durable::Survive;
 use super::exec::ExecSession;
 use super::record_file::RecordFile;
-
-/// What waiters watch.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Phase {
-    pub(crate) running: bool,
-    /// How often the program has ended since the engine runs.
-    pub(crate) exits: u64,
-    pub(crate) exit_code: i32,
-    pub(crate) error: String,
-    pub(crate) removed: bool,
-    /// Why removing it failed, when it did.
-    pub(crate) removal_error: Option<String>,
-}
 
 /// A container.
 pub(crate) struct Container {
@@ -31,13 +21,12 @@ pub(crate) struct Container {
     pub(crate) dir: PathBuf,
     record: Mutex<Record>,
     file: RecordFile,
-    pub(crate) phase: watch::Sender<Phase>,
+    /// Wakes the tasks that wait for a state.
+    changed: watch::Sender<()>,
     /// Held by what changes the container's life: start, stop's end, remove, rename, update.
     pub(crate) lifecycle: tokio::sync::Mutex<()>,
-    /// The running program.
-    pub(crate) program: Mutex<Option<engine_runtime::Container>>,
-    /// Ends a pending restart.
-    pub(crate) no_restart: Notify,
+    /// The connection to the shim, from the start to the clean-up. Only the record says whether it runs.
+    program: Mutex<Option<engine_runtime::Container>>,
     pub(crate) execs: Mutex<BTreeMap<String, Arc<ExecSession>>>,
     /// What must go when the program ends: published ports, names, addresses.
     pub(crate) network: Mutex<Option<super::sandbox::Sandbox>>,
@@ -52,17 +41,14 @@ pub(crate) struct Container {
 
 impl Container {
     pub(crate) fn new(dir: PathBuf, record: Record) -> Container {
-        let phase =
-            Phase { running: record.state.running, exit_code: record.state.exit_code, ..Phase::default() };
         Container {
             id: record.id.clone(),
             file: RecordFile::new(dir.clone()),
             dir,
             record: Mutex::new(record),
-            phase: watch::Sender::new(phase),
+            changed: watch::Sender::new(()),
             lifecycle: tokio::sync::Mutex::default(),
             program: Mutex::default(),
-            no_restart: Notify::new(),
             execs: Mutex::default(),
             network: Mutex::default(),
             removal_waiters: super::compat_delay::RemovalWaiters::default(),
@@ -81,36 +67,57 @@ impl Container {
         self.record().name.clone()
     }
 
+    /// The program, while the container is alive. Takes the record's lock.
     pub(crate) fn program(&self) -> Option<engine_runtime::Container> {
-        self.program.lock().expect("no code panics holding it").clone()
+        let alive = self.record().state.is_alive();
+        self.program.lock().expect("no code panics holding it").clone().filter(|_| alive)
+    }
+
+    /// The same for requests that fail without one.
+    pub(crate) fn running_program(&self) -> Result<engine_runtime::Container> {
+        self.program().ok_or_else(|| self.record().not_running())
+    }
+
+    pub(super) fn set_program(&self, program: Option<engine_runtime::Container>) {
+        *self.program.lock().expect("no code panics holding it") = program;
+    }
+
+    /// Waits for a state, and returns it.
+    pub(crate) async fn wait_until(&self, reached: impl Fn(&State) -> bool) -> State {
+        let mut changed = self.changed.subscribe();
+        loop {
+            let state = self.record().state.clone();
+            if reached(&state) || changed.changed().await.is_err() {
+                return state;
+            }
+        }
+    }
+
+    /// Whether a state was reached in time.
+    pub(crate) async fn wait_at_most(&self, limit: Duration, reached: impl Fn(&State) -> bool) -> bool {
+        tokio::time::timeout(limit, self.wait_until(reached)).await.is_ok()
+    }
+
+    pub(super) fn wake_waiters(&self) {
+        self.changed.send_replace(());
     }
 
     /// Writes the record to disk.
     pub(crate) fn save(&self, survive: Survive) -> std::io::Result<()> {
-        let record = self.record().clone();
-        self.file.write(&record, survive)
+        self.file.write(&self.record, survive)
     }
 
     /// Writes the record for the first time. It outlives a power cut, and so do the files it relies on.
     pub(crate) fn save_new(&self, relies_on: &[PathBuf], parent: &Path) -> std::io::Result<()> {
-        let record = self.record().clone();
-        self.file.create(&record, relies_on, parent)
+        self.file.create(&self.record, relies_on, parent)
     }
 
     /// Writes the record; what fails is logged, because the state in memory is right all the same.
-    pub(crate) fn save_or_warn(&self, survive: Survive) {
-        if let Err(error) = self.save(survive) {
+    pub(crate) fn save_state(&self) {
+        let removed = self.record().state.is_removed();
+        if !removed && let Err(error) = self.save(Survive::Crash) {
             tracing::error!(container = %self.id, %error, "could not save the container's state");
         }
-    }
-
-    /// The attributes every event of this container has: labels, image, name.
-    pub(crate) fn event_attributes(&self) -> BTreeMap<String, String> {
-        let record = self.record();
-        let mut attributes = record.config.labels.clone().unwrap_or_default();
-        attributes.insert("image".into(), record.config.image.clone());
-        attributes.insert("name".into(), record.name.clone());
-        attributes
     }
 
     /// Where the log is, for the json-file driver.

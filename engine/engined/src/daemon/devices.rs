@@ -3,10 +3,10 @@
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 
-use engine_api::host_config::{DeviceMapping, HostConfig};
-use engine_core::{Error, Result};
-use engine_runtime::DeviceRule;
+use engine_api::host_config::{DeviceMapping, HostConfig, ThrottleDevice};
+use engine_core::{Error, Result, spec};
 use engine_runtime::spec::Device;
+use engine_runtime::{BlkioDevice, DeviceRule, Resources};
 
 /// How deep folders of devices are looked through.
 const DEPTH: u32 = 4;
@@ -131,6 +131,28 @@ fn parse_rule(text: &str) -> Option<DeviceRule> {
         minor: number(minor)?,
         access: access.to_owned(),
     })
+}
+
+/// The limits of a container's cgroup, with the devices that they name looked up.
+pub(super) fn resources(host: &HostConfig) -> Result<Resources> {
+    Ok(Resources {
+        blkio_read_bps: throttled(host.blkio_device_read_bps.as_deref())?,
+        blkio_write_bps: throttled(host.blkio_device_write_bps.as_deref())?,
+        blkio_read_iops: throttled(host.blkio_device_read_iops.as_deref())?,
+        blkio_write_iops: throttled(host.blkio_device_write_iops.as_deref())?,
+        devices: rules(host)?,
+        ..spec::resources(host)
+    })
+}
+
+fn throttled(list: Option<&[ThrottleDevice]>) -> Result<Vec<BlkioDevice>> {
+    list.unwrap_or_default()
+        .iter()
+        .map(|t| {
+            let (major, minor) = numbers(Path::new(&t.path))?;
+            Ok(BlkioDevice { major, minor, rate: t.rate })
+        })
+        .collect()
 }
 
 #[cfg(test)]

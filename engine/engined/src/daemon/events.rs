@@ -4,10 +4,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use engine_core::record::Record;
 use engine_core::timestamp::Nanos;
+use engine_image::ImageId;
 use serde_json::{Value, json};
 use tokio::sync::broadcast;
 
+use super::Daemon;
+use super::container::Container;
 use crate::clock;
 
 /// Past events that can be asked for, as in dockerd.
@@ -105,6 +109,45 @@ pub(crate) fn attributes<const N: usize>(pairs: [(&str, &str); N]) -> BTreeMap<S
     pairs.into_iter().map(|(k, v)| (k.to_owned(), v.to_owned())).collect()
 }
 
+impl Daemon {
+    /// An event about an image, with its labels.
+    pub(crate) fn emit_image(&self, action: &str, id: &ImageId, name: &str) {
+        let image = self.store.image(id);
+        let labels = image.and_then(|image| image.config.config.as_ref()?.labels.clone());
+        let mut attributes = attributes([("name", name)]);
+        attributes.extend(labels.unwrap_or_default());
+        self.events.emit("image", action, id.to_string(), attributes);
+    }
+
+    pub(crate) fn emit_container(&self, container: &Container, action: &str) {
+        self.events.emit("container", action, &container.id, container.record().event_attributes());
+    }
+
+    /// The same, with attributes of its own.
+    pub(crate) fn emit_container_with(&self, container: &Container, action: &str, more: &[(&str, &str)]) {
+        let mut attributes = container.record().event_attributes();
+        attributes.extend(more.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())));
+        self.events.emit("container", action, &container.id, attributes);
+    }
+
+    pub(super) fn emit_volumes(&self, record: &Record, action: &str) {
+        for mount in record.mounts.iter().filter(|m| m.kind == "volume") {
+            let mut all = attributes([("container", record.id.as_str()), ("driver", "local")]);
+            if action == "mount" {
+                all.extend(attributes([
+                    ("destination", mount.target.as_str()),
+                    ("propagation", mount.propagation.as_str()),
+                    ("read/write", if mount.rw { "true" } else { "false" }),
+                ]));
+            }
+            self.events.emit("volume", action, &mount.name, all);
+        }
+    }
+
+    pub(crate) fn emit_volume_destroyed(&self, name: &str) {
+        self.events.emit("volume", "destroy", name, attributes([("driver", "local")]));
+    }
+}
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,14 +4,13 @@ use std::sync::{Arc, Mutex};
 
 use engine_api::container::ExecConfig;
 use engine_core::record::Record;
-use engine_core::{Error, Result, caps};
-use engine_options::Config;
-use engine_runtime::spec::{ExecSpec, Process};
+use engine_core::{Error, Result, failure};
+use engine_runtime::spec::ExecSpec;
 use engine_runtime::{Chunk, RuntimeError, SessionStream, Streams};
 use serde_json::{Value, json};
 
 use super::container::Container;
-use super::{Daemon, random, spec};
+use super::{Daemon, random};
 
 /// How many finished sessions of a container can be asked about.
 const KEPT: usize = 128;
@@ -149,19 +148,16 @@ impl Daemon {
             }
             state.running = true;
         }
-        let program = container.program();
-        let program =
-            program.ok_or_else(|| Error::conflict(format!("Container {} is not running", container.id)))?;
+        let program = container.running_program()?;
         let size = *session.console_size.lock().expect("no code panics holding it");
-        let mut process = exec_process(&container.record(), &session.config, size, &self.config)?;
         let record = container.record().clone();
-        engine_core::network::links::add_environment(&mut process.env, &record.name, &self.links(&record));
+        let process = self.process(&record, |context| context.exec(&record, &session.config, size))?;
         let action = format!("exec_start: {}", action_text(session));
         self.emit_container_with(container, &action, &[("execID", &session.id)]);
         let exec = ExecSpec { id: session.id.clone(), process, stdin: streams.stdin };
         let started = match exec.process.cwd.starts_with('/') || exec.process.cwd.is_empty() {
             true => program.exec(exec, streams).await,
-            false => Err(RuntimeError::Start { code: 126, message: RELATIVE.into() }),
+            false => Err(RuntimeError::Start { code: 126, message: failure::RELATIVE_CWD.into() }),
         };
         match started {
             Ok((pid, stream)) => {
@@ -262,66 +258,17 @@ fn action_text(session: &ExecSession) -> String {
 }
 
 fn check_can_exec(record: &Record, shown: &str) -> Result<()> {
-    let state = &record.state;
-    if !state.running {
-        return Err(Error::conflict(format!("Container {} is not running", record.id)));
-    }
-    if state.paused {
+    if record.state.is_paused() {
         return Err(Error::conflict(format!(
             "Container {shown} is paused, unpause the container before exec"
         )));
     }
-    if state.restarting {
-        return Err(Error::conflict(format!(
-            "Container {} is restarting, wait until the container is running",
-            record.id
-        )));
-    }
-    Ok(())
+    record.check_alive()
 }
-
-fn exec_process(
-    record: &Record,
-    config: &ExecConfig,
-    console_size: Option<[u16; 2]>,
-    daemon: &Config,
-) -> Result<Process> {
-    let mut env = spec::environment(record, config.tty);
-    spec::override_env(&mut env, config.env.as_deref().unwrap_or_default());
-    let mut host = record.host.clone();
-    host.privileged |= config.privileged;
-    let capabilities = caps::of(&host)?;
-    let pick =
-        |own: &String, container: &String| if own.is_empty() { container.clone() } else { own.clone() };
-    Ok(Process {
-        args: config.cmd.clone(),
-        env,
-        cwd: pick(&config.working_dir, &record.config.working_dir),
-        user: pick(&config.user, &record.config.user),
-        groups: record.host.group_add.clone().unwrap_or_default(),
-        tty: config.tty,
-        console_size: console_size.map(|[rows, columns]| (rows, columns)).filter(|s| s.0 > 0 && s.1 > 0),
-        seccomp: spec::seccomp(&host, &capabilities, daemon),
-        no_new_privileges: spec::no_new_privileges(&record.host, daemon),
-        rlimits: spec::rlimits(&record.host, daemon),
-        oom_score_adj: Some(record.host.oom_score_adj),
-        capabilities,
-        ..Process::default()
-    })
-}
-
-/// What the runtime says of such a folder, before it has started anything.
-const RELATIVE: &str = "Cwd must be an absolute path";
 
 fn exec_failure(error: RuntimeError) -> Error {
     match error {
-        RuntimeError::Start { message, .. } if super::start::names_no_user(&message) => Error::bad(message),
-        RuntimeError::Start { message, .. } if message == RELATIVE => {
-            Error::bad(format!("OCI runtime exec failed: exec failed: {message}: unknown"))
-        }
-        RuntimeError::Start { message, .. } => Error::bad(format!(
-            "OCI runtime exec failed: exec failed: unable to start container process: {message}: unknown"
-        )),
+        RuntimeError::Start { message, .. } => failure::of_exec(message),
         other => other.into(),
     }
 }

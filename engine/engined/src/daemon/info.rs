@@ -111,7 +111,7 @@ impl Daemon {
         for container in self.containers.all() {
             let record = container.record();
             counts[0] += 1;
-            match (record.state.running, record.state.paused) {
+            match (record.state.is_running(), record.state.is_paused()) {
                 (true, true) => counts[2] += 1,
                 (true, false) => counts[1] += 1,
                 (false, _) => counts[3] += 1,

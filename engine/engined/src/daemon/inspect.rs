@@ -1,13 +1,10 @@
 //! What the API shows of a container.
 
-use std::collections::BTreeMap;
-
 use engine_api::ApiVersion;
-use engine_api::container::State as ShownState;
 use engine_api::host_config::{HostConfig, Ulimit};
 use engine_api::network::EndpointSettings;
-use engine_core::record::{Record, State};
-use engine_core::{Result, names, timestamp};
+use engine_core::record::Record;
+use engine_core::{Result, inspect, timestamp};
 use serde_json::{Value, json};
 
 use super::Daemon;
@@ -58,7 +55,7 @@ impl Daemon {
             "Created": timestamp::rfc3339(record.created),
             "Path": record.path,
             "Args": record.args,
-            "State": shown_state(&record.state),
+            "State": inspect::shown_state(&record.state),
             "Image": record.image_id,
             "ResolvConfPath": file("resolv.conf"),
             "HostnamePath": file("hostname"),
@@ -101,7 +98,7 @@ impl Daemon {
         let Some(writable) = self.store.writable(&record.id) else { return Value::Null };
         let lowers: Vec<String> = writable.lowers.iter().map(|p| p.display().to_string()).collect();
         // Mounted in the container's own namespace only, where its first process leads.
-        let merged = match record.state.pid {
+        let merged = match record.state.pid() {
             0 => writable.upper.with_file_name("merged"),
             pid => format!("/proc/{pid}/root").into(),
         };
@@ -132,96 +129,21 @@ impl Daemon {
     }
 }
 
-fn shown_state(state: &State) -> ShownState {
-    ShownState {
-        status: state.status().into(),
-        running: state.running,
-        paused: state.paused,
-        restarting: state.restarting,
-        oom_killed: state.oom_killed,
-        dead: state.dead,
-        pid: state.pid,
-        exit_code: state.exit_code,
-        error: state.error.clone(),
-        started_at: timestamp::rfc3339(state.started_at),
-        finished_at: timestamp::rfc3339(state.finished_at),
-        health: state.health.clone(),
-    }
-}
-
 impl Daemon {
     fn network_settings(&self, record: &Record, version: ApiVersion) -> Value {
-        let mut shown = network_settings(record);
+        let mut shown = inspect::network_settings(record);
         let names = |settings: &EndpointSettings| {
             let network = self.networks.all().get(&settings.network_id).map(|n| n.net.embedded_dns);
-            network.unwrap_or(false).then(|| dns_names(record, settings))
+            network.unwrap_or(false).then(|| inspect::dns_names(record, settings))
         };
         for (name, settings) in record.networks.iter().filter(|_| version >= ApiVersion::v1(44)) {
             let own = &mut shown["Networks"][name];
             own["DNSNames"] = json!(names(settings));
             if version >= ApiVersion::v1(45) {
                 // The name that every container has is among the others now.
-                own["Aliases"] = json!(own_aliases(record, settings));
+                own["Aliases"] = json!(inspect::own_aliases(record, settings));
             }
         }
         shown
     }
-}
-
-/// Aliases that a user gave.
-fn own_aliases(record: &Record, settings: &EndpointSettings) -> Option<Vec<String>> {
-    let short = names::short(&record.id);
-    let given = settings.aliases.iter().flatten().filter(|a| *a != short).cloned();
-    Some(given.collect()).filter(|given: &Vec<String>| !given.is_empty())
-}
-
-/// What a container answers to in a network, the name for reverse look-ups first.
-fn dns_names(record: &Record, settings: &EndpointSettings) -> Vec<String> {
-    let mut names = vec![record.name.clone()];
-    names.extend(own_aliases(record, settings).into_iter().flatten());
-    names.extend([names::short(&record.id).to_owned(), record.config.hostname.clone()]);
-    let mut seen = std::collections::BTreeSet::new();
-    names.retain(|name| !name.is_empty() && seen.insert(name.clone()));
-    names
-}
-
-fn network_settings(record: &Record) -> Value {
-    let empty = EndpointSettings::default();
-    let bridge = record.networks.get("bridge").unwrap_or(&empty);
-    let ports: BTreeMap<String, Value> =
-        if record.state.is_alive() { shown_ports(record) } else { BTreeMap::new() };
-    let sandbox_id = if record.sandbox.is_empty() { "" } else { record.id.as_str() };
-    json!({
-        "Bridge": "",
-        "SandboxID": sandbox_id,
-        "HairpinMode": false,
-        "LinkLocalIPv6Address": "",
-        "LinkLocalIPv6PrefixLen": 0,
-        "Ports": ports,
-        "SandboxKey": record.sandbox,
-        "SecondaryIPAddresses": null,
-        "SecondaryIPv6Addresses": null,
-        "EndpointID": bridge.endpoint_id,
-        "Gateway": bridge.gateway,
-        "GlobalIPv6Address": bridge.global_ipv6_address,
-        "GlobalIPv6PrefixLen": bridge.global_ipv6_prefix_len,
-        "IPAddress": bridge.ip_address,
-        "IPPrefixLen": bridge.ip_prefix_len,
-        "IPv6Gateway": bridge.ipv6_gateway,
-        "MacAddress": bridge.mac_address,
-        "Networks": record.networks,
-    })
-}
-
-/// Published ports with their bindings, exposed ones with null.
-fn shown_ports(record: &Record) -> BTreeMap<String, Value> {
-    let mut shown: BTreeMap<String, Value> =
-        record.config.exposed_ports.keys().map(|port| (port.clone(), Value::Null)).collect();
-    if record.networks.is_empty() || matches!(record.host.network(), "host" | "none") {
-        shown.clear();
-    }
-    for (port, bindings) in &record.ports {
-        shown.insert(port.clone(), json!(bindings));
-    }
-    shown
 }

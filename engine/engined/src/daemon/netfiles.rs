@@ -5,12 +5,12 @@ use std::path::Path;
 
 use engine_core::Result;
 use engine_core::record::Record;
+use engine_core::spec::file_mount;
 use engine_net::files::{self, Resolver};
 use engine_runtime::spec::Mount;
 
 use super::Daemon;
 use super::container::Container;
-use super::spec::file_mount;
 
 impl Daemon {
     /// Written in place, because running containers have them mounted.

@@ -2,68 +2,34 @@
 
 use std::sync::Arc;
 
-use engine_core::record::Record;
+use engine_core::lifecycle::State;
 use engine_core::{Error, Result, names};
 
 use super::Daemon;
 use super::container::Container;
+use super::effects::{Task, detached};
 
 impl Daemon {
-    pub(crate) async fn remove(
+    pub(crate) fn remove(
         self: &Arc<Self>,
         container: &Arc<Container>,
         force: bool,
         volumes: bool,
-    ) -> Result<()> {
+    ) -> Task<()> {
         let (daemon, container) = (self.clone(), container.clone());
-        let removed = tokio::spawn(async move { daemon.remove_inner(&container, force, volumes).await });
-        removed.await.map_err(|e| Error::internal(format!("removing the container failed: {e}")))?
-    }
-
-    async fn remove_inner(
-        self: &Arc<Self>,
-        container: &Arc<Container>,
-        force: bool,
-        volumes: bool,
-    ) -> Result<()> {
-        {
-            let mut record = container.record();
-            if record.state.removing {
-                return Err(Error::conflict(format!(
-                    "removal of container {} is already in progress",
-                    record.name
-                )));
+        detached(async move {
+            let effects = daemon.try_apply(&container, |record| record.remove(force))?;
+            let mut outcome = daemon.perform_unlocked(&container, effects).await;
+            if outcome.is_ok() {
+                outcome = container.wait_killed(State::is_stopped).await;
             }
-            if record.state.running && !force {
-                return Err(Error::conflict(refuse_running(&record)));
+            let _lock = container.lifecycle.lock().await;
+            if outcome.is_ok() {
+                outcome = daemon.erase(&container, volumes).await;
             }
-            record.state.removing = true;
-        }
-        let killed = self.end_for_removal(container).await;
-        let _alive = container.lifecycle.lock().await;
-        let done = match killed {
-            Ok(()) => self.erase(container, volumes).await,
-            Err(error) => Err(error),
-        };
-        if let Err(error) = &done {
-            container.record().state.removing = false;
-            container.phase.send_modify(|p| p.removal_error = Some(error.message.clone()));
-        }
-        done
-    }
-
-    async fn end_for_removal(self: &Arc<Self>, container: &Arc<Container>) -> Result<()> {
-        if !container.record().state.running {
-            return Ok(());
-        }
-        match self.kill(container, &container.id, "KILL").await {
-            Ok(()) => {}
-            // It ended by itself.
-            Err(_) if !container.record().state.is_alive() => {}
-            Err(error) => return Err(error),
-        }
-        self.settled(container).await;
-        Ok(())
+            daemon.apply(&container, |record| record.removed(&outcome));
+            outcome
+        })
     }
 
     async fn erase(self: &Arc<Self>, container: &Arc<Container>, volumes: bool) -> Result<()> {
@@ -85,11 +51,7 @@ impl Daemon {
         erased.await.map_err(|e| Error::internal(format!("removing the container failed: {e}")))??;
         self.containers.remove(container);
         self.forget_execs(container);
-        self.emit_container(container, "destroy");
-        container.phase.send_modify(|p| {
-            p.running = false;
-            p.removed = true;
-        });
+        container.drop_attachers();
         Ok(())
     }
 
@@ -107,10 +69,6 @@ impl Daemon {
         }
     }
 
-    pub(crate) fn emit_volume_destroyed(&self, name: &str) {
-        self.events.emit("volume", "destroy", name, super::events::attributes([("driver", "local")]));
-    }
-
     /// Ids of the containers that mount a volume.
     pub(crate) fn users_of_volume(&self, name: &str) -> Vec<String> {
         let uses =
@@ -123,24 +81,10 @@ impl Daemon {
         let daemon = self.clone();
         tokio::spawn(async move {
             container.before_removal().await;
-            if let Err(error) = daemon.remove_inner(&container, true, true).await {
+            if let Err(error) = daemon.remove(&container, true, true).await {
                 tracing::debug!(container = %container.id, %error, "automatic removal");
             }
         });
-    }
-}
-
-fn refuse_running(record: &Record) -> String {
-    match record.state.paused {
-        true => format!(
-            "You cannot remove a paused container {}. Unpause and then stop the container before attempting removal or force remove",
-            record.id
-        ),
-        false => format!(
-            "You cannot remove a {} container {}. Stop the container before attempting removal or force remove",
-            record.state.status(),
-            record.id
-        ),
     }
 }
 

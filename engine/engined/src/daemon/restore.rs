@@ -2,23 +2,31 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use anyhow::Context;
+use engine_core::lifecycle::Found;
 use engine_core::record::Record;
-use engine_runtime::{Adopted, Exit};
+use engine_runtime::Adopted;
 use engine_types::error::chain;
 
 use super::container::Container;
-use super::durable::Survive;
+use super::effects::exit_of;
 use super::record_file::RecordFile;
 use super::{Daemon, layout};
+use crate::clock;
 
 impl Daemon {
     pub(crate) async fn restore(self: &Arc<Self>) -> anyhow::Result<()> {
         self.read_containers()?;
         self.sweep().await;
+        let shims: BTreeSet<String> = self.runtime.list().unwrap_or_default().into_iter().collect();
         for container in self.containers.all() {
-            self.take_over(&container).await;
+            let _lock = container.lifecycle.lock().await;
+            let found =
+                if shims.contains(&container.id) { self.adopt(&container).await } else { Found::Nothing };
+            let effects = self.apply(&container, |record| record.recover(found, clock::now()));
+            self.perform_or_log(&container, effects).await;
         }
         self.sweep_unused().await;
         let (mut order, mut seen) = (Vec::new(), BTreeSet::new());
@@ -26,7 +34,8 @@ impl Daemon {
             self.add_in_order(container, &mut order, &mut seen);
         }
         for container in order {
-            self.start_again(&container).await;
+            let effects = container.record().resume().into_iter().collect();
+            self.perform_or_log(&container, effects).await;
         }
         Ok(())
     }
@@ -80,111 +89,45 @@ impl Daemon {
         Ok(())
     }
 
-    async fn take_over(self: &Arc<Self>, container: &Arc<Container>) {
-        let known = self.runtime.list().unwrap_or_default().contains(&container.id);
-        if !known {
-            if container.record().state.running {
-                self.ended_unseen(container, None).await;
-            }
-            return;
-        }
+    async fn adopt(self: &Arc<Self>, container: &Arc<Container>) -> Found {
         match self.runtime.adopt(&container.id).await {
             Ok(Adopted::Running(program)) if self.config.live_restore => {
-                self.adopt_running(container, program).await;
+                self.adopt_running(container, program).await
             }
             Ok(Adopted::Running(program)) => {
-                // The engine before was killed; else it would have ended with it.
+                // The previous engine was killed before it could stop it.
                 let _ = program.kill_all();
-                let exit = program.wait().await;
-                self.ended_unseen(container, Some(exit)).await;
+                let _ = program.unpause().await;
+                Found::Exited(exit_of(&program.wait().await))
             }
             Ok(Adopted::Prepared(program)) => {
-                // Its start was never answered.
+                // Its start was never acknowledged.
                 let _ = program.abandon().await;
                 program.wait().await;
-                self.ended_unseen(container, None).await;
+                Found::Nothing
             }
-            Ok(Adopted::Exited(exit)) => self.ended_unseen(container, Some(exit)).await,
+            Ok(Adopted::Exited(exit)) => Found::Exited(exit_of(&exit)),
             Err(error) => {
                 tracing::error!(container = %container.id, error = %chain(&error), "could not take the container over");
-                self.ended_unseen(container, None).await;
+                Found::Nothing
             }
         }
     }
 
-    async fn adopt_running(self: &Arc<Self>, container: &Arc<Container>, program: engine_runtime::Container) {
-        {
-            let mut record = container.record();
-            record.state.running = true;
-            record.state.restarting = false;
-            let known = record.state.pid == program.pid() && record.state.started_at != 0;
-            record.state.pid = program.pid();
-            // The end of a start may have been lost; else the time that was told stays.
-            if let Some(started) = self.runtime.started(&container.id).filter(|_| !known) {
-                record.state.started_at = started.started_at;
-            }
-        }
-        *container.program.lock().expect("no code panics holding it") = Some(program.clone());
-        container.phase.send_modify(|p| p.running = true);
+    async fn adopt_running(
+        self: &Arc<Self>,
+        container: &Arc<Container>,
+        program: engine_runtime::Container,
+    ) -> Found {
+        container.set_program(Some(program.clone()));
+        // The previous engine has reported these.
+        container.shortages.store(program.memory_shortages(), Ordering::Relaxed);
         if let Err(error) = self.adopt_sandbox(container).await {
             tracing::error!(container = %container.id, %error, "could not take over the container's network");
         }
-        container.save_or_warn(Survive::Crash);
-        self.resume_health(container);
-        self.watch(container.clone(), program);
         tracing::info!(container = %container.id, "took over a running container");
-    }
-
-    /// It ended while no engine was there.
-    async fn ended_unseen(self: &Arc<Self>, container: &Arc<Container>, exit: Option<Exit>) {
-        {
-            let mut record = container.record();
-            let state = &mut record.state;
-            // Between two tries of its restart policy the last end is known already.
-            if (state.running && !state.restarting) || exit.is_some() {
-                let exit =
-                    exit.unwrap_or(Exit { code: 137, finished_at: crate::clock::now(), ..Exit::default() });
-                state.exit_code = exit.code;
-                state.oom_killed = exit.oom_killed;
-                state.finished_at = exit.finished_at;
-            }
-            state.running = false;
-            state.paused = false;
-            state.restarting = false;
-            state.pid = 0;
-        }
-        let code = container.record().state.exit_code;
-        container.phase.send_modify(|p| {
-            p.running = false;
-            p.exit_code = code;
-        });
-        self.release_sandbox(container).await;
-        self.clean_runtime(container).await;
-        container.save_or_warn(Survive::Crash);
-    }
-
-    /// What a restart policy wants up, and what `--rm` wants gone.
-    async fn start_again(self: &Arc<Self>, container: &Arc<Container>) {
-        let (wanted, gone) = {
-            let record = container.record();
-            let down = !record.state.running;
-            let wanted = match record.host.restart_policy.name.as_str() {
-                "always" => record.state.started_at != 0,
-                "unless-stopped" => record.state.started_at != 0 && !record.stopped_by_user,
-                "on-failure" => {
-                    record.state.exit_code != 0
-                        && record.state.started_at != 0
-                        && !record.stopped_by_user
-                        && record.has_tries_left()
-                }
-                _ => false,
-            };
-            (wanted && down, down && record.host.auto_remove && record.state.started_at != 0)
-        };
-        if gone {
-            self.remove_later(container.clone());
-        } else if wanted && let Err(error) = self.start(container).await {
-            tracing::error!(container = %container.id, %error, "could not start the container again");
-        }
+        let started_at =
+            self.runtime.started(&container.id).map_or_else(clock::now, |started| started.started_at);
+        Found::Running { pid: program.pid(), started_at, paused: program.is_paused() }
     }
 }

@@ -95,7 +95,7 @@ impl Daemon {
         if other.id == container.id {
             return Err(Error::internal("cannot join own network"));
         }
-        let program = other.program().filter(|_| other.record().state.is_alive());
+        let program = other.program();
         let program = program.ok_or_else(|| {
             Error::conflict(format!("cannot join network of a non running container: {}", other.id))
         })?;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine_core::lifecycle::StopReason;
 use tokio::task::JoinSet;
 
 use super::Daemon;
 use super::container::Container;
-use super::durable::Survive;
 
 /// What a container's own stop timeout may take longer than the engine's, for the killing after it.
 const GRACE: i64 = 5;
@@ -19,8 +19,12 @@ impl Daemon {
         if live.live_restore {
             return;
         }
-        let running: Vec<_> =
-            self.containers.all().into_iter().filter(|container| container.record().state.running).collect();
+        let running: Vec<_> = self
+            .containers
+            .all()
+            .into_iter()
+            .filter(|container| container.record().state.is_running())
+            .collect();
         let patience =
             patience(live.shutdown_timeout, running.iter().map(|c| c.record().config.stop_timeout));
         let mut stops = JoinSet::new();
@@ -35,12 +39,9 @@ impl Daemon {
 
     /// The next start of the engine brings it back if its restart policy says so: no user has stopped it.
     async fn stop_with_engine(self: Arc<Self>, container: Arc<Container>) {
-        let stopped_by_user = container.record().stopped_by_user;
-        if let Err(error) = self.stop(&container, None, "").await {
+        if let Err(error) = self.stop(&container, StopReason::Shutdown, None, None).await {
             tracing::error!(container = %container.id, %error, "could not stop the container");
         }
-        container.record().stopped_by_user = stopped_by_user;
-        container.save_or_warn(Survive::Crash);
     }
 }
 

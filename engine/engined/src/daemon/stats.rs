@@ -135,15 +135,8 @@ fn interfaces(pid: i32) -> BTreeMap<String, Value> {
 impl Daemon {
     /// The processes of a container, as ps would list them.
     pub(crate) fn top(&self, container: &Container, args: &str) -> Result<Value> {
-        let not_running = || Error::conflict(format!("Container {} is not running", container.id));
-        let program = container.program().ok_or_else(not_running)?;
-        if container.record().state.restarting {
-            return Err(Error::conflict(format!(
-                "Container {} is restarting, wait until the container is running",
-                container.id
-            )));
-        }
-        let pids = program.pids()?;
+        container.record().check_alive()?;
+        let pids = container.running_program()?.pids()?;
         let (titles, rows): (&[&str], Vec<Vec<String>>) = match args {
             "" | "-ef" => (
                 &["UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD"],

@@ -58,7 +58,7 @@ impl Daemon {
     pub(crate) async fn sweep_unused(self: &Arc<Self>) {
         let mut used = BTreeSet::new();
         for container in self.containers.all() {
-            let running = container.record().state.running;
+            let running = container.record().state.is_running();
             if running {
                 used.insert(names::short(&container.id).to_owned());
             } else {

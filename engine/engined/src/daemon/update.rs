@@ -2,131 +2,27 @@
 
 use std::sync::Arc;
 
-use engine_api::host_config::{HostConfig, RestartPolicy};
-use engine_core::system::System;
-use engine_core::{Error, Result, settings};
+use engine_core::update::Update;
+use engine_core::{Error, Result};
 use engine_image::config::{History, RootFs, now_rfc3339};
 use engine_image::{ImageConfig, ImageId, Reference, RunConfig};
-use serde::Deserialize;
 
+use super::Daemon;
 use super::container::Container;
 use super::durable::Survive;
 use super::host::LocalSystem;
-use super::{Daemon, spec};
-
-/// What `POST /containers/{id}/update` may change. Zero and empty leave a setting as it is.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename(deserialize = "container.UpdateConfig"), rename_all = "PascalCase", default)]
-pub(crate) struct Update {
-    cpu_shares: i64,
-    memory: i64,
-    nano_cpus: i64,
-    cpu_period: i64,
-    cpu_quota: i64,
-    cpuset_cpus: String,
-    cpuset_mems: String,
-    memory_reservation: i64,
-    memory_swap: i64,
-    pids_limit: Option<i64>,
-    blkio_weight: u16,
-    restart_policy: RestartPolicy,
-}
-
-impl Update {
-    /// Two ways of saying how much time of a processor, of which one has been used before.
-    fn cpu_conflict(&self, host: &HostConfig) -> Option<(&'static str, &'static str)> {
-        match () {
-            () if host.nano_cpus > 0 && self.cpu_period > 0 => Some(("CPU Period", "NanoCPUs")),
-            () if host.nano_cpus > 0 && self.cpu_quota > 0 => Some(("CPU Quota", "NanoCPUs")),
-            () if self.nano_cpus > 0 && host.cpu_period > 0 => Some(("Nano CPUs", "CPU Period")),
-            () if self.nano_cpus > 0 && host.cpu_quota > 0 => Some(("Nano CPUs", "CPU Quota")),
-            () => None,
-        }
-    }
-
-    /// What a client of before 1.40 says of processes was never read.
-    pub(crate) fn without_pids_limit(self) -> Update {
-        Update { pids_limit: None, ..self }
-    }
-
-    fn apply(&self, host: &mut HostConfig) {
-        for (new, old) in [
-            (self.cpu_shares, &mut host.cpu_shares),
-            (self.memory, &mut host.memory),
-            (self.nano_cpus, &mut host.nano_cpus),
-            (self.cpu_period, &mut host.cpu_period),
-            (self.cpu_quota, &mut host.cpu_quota),
-            (self.memory_reservation, &mut host.memory_reservation),
-            (self.memory_swap, &mut host.memory_swap),
-        ] {
-            if new != 0 {
-                *old = new;
-            }
-        }
-        for (new, old) in
-            [(&self.cpuset_cpus, &mut host.cpuset_cpus), (&self.cpuset_mems, &mut host.cpuset_mems)]
-        {
-            if !new.is_empty() {
-                old.clone_from(new);
-            }
-        }
-        if self.blkio_weight != 0 {
-            host.blkio_weight = self.blkio_weight;
-        }
-        // Nothing and less mean without a limit.
-        if let Some(pids) = self.pids_limit {
-            host.pids_limit = Some(pids.max(0));
-        }
-        if !self.restart_policy.name.is_empty() {
-            host.restart_policy = self.restart_policy.clone();
-        }
-    }
-}
 
 impl Daemon {
     /// What comes back are warnings.
-    pub(crate) async fn update(&self, container: &Container, mut update: Update) -> Result<Vec<String>> {
-        let mut warnings = Vec::new();
-        if update.blkio_weight > 0 && !LocalSystem.has_blkio_weight() {
-            update.blkio_weight = 0;
-            warnings.push(super::create::NO_BLKIO_WEIGHT.to_owned());
-        }
-        let _alive = container.lifecycle.lock().await;
-        let wrong = |text: String| Error::bad(text);
+    pub(crate) async fn update(&self, container: &Container, update: Update) -> Result<Vec<String>> {
+        let _lock = container.lifecycle.lock().await;
+        let (host, warnings) = update.plan(&container.record(), &LocalSystem)?;
         let failed =
             |text: String| Error::internal(format!("Cannot update container {}: {text}", container.id));
-        let conflict =
-            |text: &str| Error::conflict(format!("Cannot update container {}: {text}", container.id));
-        let (mut host, removing) = {
-            let record = container.record();
-            (record.host.clone(), record.state.removing || record.state.dead)
-        };
-        if removing {
-            return Err(failed("container is marked for removal and cannot be \"update\"".into()));
-        }
-        if update.memory > 0
-            && update.memory_swap == 0
-            && host.memory_swap > 0
-            && update.memory > host.memory_swap
-        {
-            return Err(conflict(
-                "Memory limit should be smaller than already set memoryswap limit, update the memoryswap at the same time",
-            ));
-        }
-        if let Some((new, old)) = update.cpu_conflict(&host) {
-            return Err(conflict(&format!(
-                "Conflicting options: {new} cannot be updated as {old} has already been set"
-            )));
-        }
-        if host.auto_remove && !matches!(update.restart_policy.name.as_str(), "" | "no") {
-            return Err(conflict(
-                "Restart policy cannot be updated because AutoRemove is enabled for the container",
-            ));
-        }
-        update.apply(&mut host);
-        settings::check_host(&host, &LocalSystem).map_err(wrong)?;
         if let Some(program) = container.program() {
-            program.update(&spec::resources(&host)?).map_err(|e| failed(engine_types::error::chain(&e)))?;
+            program
+                .update(&super::devices::resources(&host)?)
+                .map_err(|e| failed(engine_types::error::chain(&e)))?;
         }
         container.record().host = host;
         container.save(Survive::PowerCut)?;
@@ -151,7 +47,7 @@ impl Daemon {
         container: &Arc<Container>,
         commit: Commit,
     ) -> Result<ImageId> {
-        let program = container.program().filter(|_| commit.pause && !container.record().state.paused);
+        let program = container.program().filter(|_| commit.pause && !container.record().state.is_paused());
         if let Some(program) = &program {
             // One that ends meanwhile holds still by itself.
             if let Err(error) = program.pause().await

@@ -3,16 +3,17 @@
 
 use engine_api::ApiVersion;
 use engine_api::host_config::{HostConfig, Mount};
+use engine_types::{Error, Result};
 
-use super::call::ApiError;
-use crate::daemon::create::CreateRequest;
-use crate::daemon::host::is_pure_cgroup2;
+use crate::create::CreateRequest;
+use crate::system::System;
 
 /// Makes a request what a client of `version` means by it. What comes back is a warning for the client.
-pub(super) fn adapt_create(
+pub fn adapt_to_version(
     request: &mut CreateRequest,
     version: ApiVersion,
-) -> Result<Option<String>, ApiError> {
+    system: &dyn System,
+) -> Result<Option<String>> {
     let before = |minor| version < ApiVersion::v1(minor);
     let CreateRequest { config, host, networking, flat_readonly, .. } = request;
     if before(25) {
@@ -22,7 +23,7 @@ pub(super) fn adapt_create(
     if before(40) && host.ipc_mode.is_empty() {
         host.ipc_mode = "shareable".into();
     }
-    if before(41) && host.cgroupns_mode.is_empty() && !is_pure_cgroup2() {
+    if before(41) && host.cgroupns_mode.is_empty() && !system.is_cgroup2() {
         host.cgroupns_mode = "host".into();
     }
     adapt_mounts(host, version)?;
@@ -40,7 +41,7 @@ pub(super) fn adapt_create(
         let endpoints = &networking.endpoints_config;
         if endpoints.len() > 1 {
             let names: Vec<&str> = endpoints.keys().map(String::as_str).collect();
-            return Err(ApiError::bad(format!(
+            return Err(Error::bad(format!(
                 "Container cannot be created with multiple network endpoints: {}",
                 names.join(", ")
             )));
@@ -55,14 +56,14 @@ pub(super) fn adapt_create(
         if !request.config.mac_address.is_empty()
             && (matches!(mode, "host" | "none") || mode.starts_with("container:"))
         {
-            return Err(ApiError::bad("conflicting options: mac-address and the network mode"));
+            return Err(Error::bad("conflicting options: mac-address and the network mode"));
         }
         return Ok(None);
     }
     adapt_address(request)
 }
 
-fn adapt_mounts(host: &mut HostConfig, version: ApiVersion) -> Result<(), ApiError> {
+fn adapt_mounts(host: &mut HostConfig, version: ApiVersion) -> Result<()> {
     let before = |minor| version < ApiVersion::v1(minor);
     for mount in host.mounts.iter_mut().flatten() {
         if !before(42) {
@@ -72,37 +73,34 @@ fn adapt_mounts(host: &mut HostConfig, version: ApiVersion) -> Result<(), ApiErr
             options.non_recursive &= !before(40);
             options.create_mountpoint &= !before(42);
             if options.read_only_force_recursive && before(44) {
-                return Err(ApiError::bad("BindOptions.ReadOnlyForceRecursive needs API v1.44 or newer"));
+                return Err(Error::bad("BindOptions.ReadOnlyForceRecursive needs API v1.44 or newer"));
             }
         }
         if let Some(options) = mount.tmpfs_options.as_mut().filter(|_| before(46)) {
             options.options = None;
         }
         if before(45) && mount.volume_options.as_ref().is_some_and(|o| !o.subpath.is_empty()) {
-            return Err(ApiError::bad("VolumeOptions.Subpath needs API v1.45 or newer"));
+            return Err(Error::bad("VolumeOptions.Subpath needs API v1.45 or newer"));
         }
     }
     Ok(())
 }
 
-fn check_options(mount: &Mount) -> Result<(), ApiError> {
+fn check_options(mount: &Mount) -> Result<()> {
     for (there, kind, field) in [
         (mount.volume_options.is_some(), "volume", "VolumeOptions"),
         (mount.bind_options.is_some(), "bind", "BindOptions"),
         (mount.tmpfs_options.is_some(), "tmpfs", "TmpfsOptions"),
     ] {
         if there && mount.kind != kind {
-            return Err(ApiError::bad(format!(
-                "{field} must not be specified on mount type {:?}",
-                mount.kind
-            )));
+            return Err(Error::bad(format!("{field} must not be specified on mount type {:?}", mount.kind)));
         }
     }
     Ok(())
 }
 
 /// The container's own MAC address has become its main network's.
-fn adapt_address(request: &mut CreateRequest) -> Result<Option<String>, ApiError> {
+fn adapt_address(request: &mut CreateRequest) -> Result<Option<String>> {
     if request.config.mac_address.is_empty() {
         return Ok(None);
     }
@@ -113,7 +111,7 @@ fn adapt_address(request: &mut CreateRequest) -> Result<Option<String>, ApiError
         // The default network goes by two names.
         let key = if mode == "bridge" && endpoints.contains_key("default") { "default".into() } else { mode };
         if !endpoints.is_empty() && !endpoints.contains_key(&key) {
-            return Err(ApiError::bad(
+            return Err(Error::bad(
                 "if a container-wide MAC address is supplied, HostConfig.NetworkMode must match the identity of a network in NetworkSettings.Networks",
             ));
         }
@@ -121,7 +119,7 @@ fn adapt_address(request: &mut CreateRequest) -> Result<Option<String>, ApiError
         if own.mac_address.is_empty() {
             own.mac_address = address;
         } else if own.mac_address != address {
-            return Err(ApiError::bad(
+            return Err(Error::bad(
                 "the container-wide MAC address must match the endpoint-specific MAC address for the main network, or be left empty",
             ));
         }
@@ -135,22 +133,16 @@ fn adapt_address(request: &mut CreateRequest) -> Result<Option<String>, ApiError
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::system::FakeSystem;
     use engine_api::host_config::{BindOptions, VolumeOptions};
 
     fn request(host: HostConfig) -> CreateRequest {
-        CreateRequest {
-            name: String::new(),
-            config: engine_image::RunConfig::default(),
-            host,
-            networking: engine_api::container::NetworkingConfig::default(),
-            platform: None,
-            flat_readonly: false,
-        }
+        CreateRequest { host, ..CreateRequest::default() }
     }
 
     fn refused(host: HostConfig, minor: u32) -> String {
-        match adapt_create(&mut request(host), ApiVersion::v1(minor)) {
-            Err(ApiError::Status(_, message)) => message,
+        match adapt_to_version(&mut request(host), ApiVersion::v1(minor), &FakeSystem) {
+            Err(error) => error.message,
             other => format!("{other:?}"),
         }
     }
@@ -164,7 +156,7 @@ mod tests {
         let bind = BindOptions { create_mountpoint: true, non_recursive: true, ..BindOptions::default() };
         let mount = Mount { kind: "bind".into(), bind_options: Some(bind), ..Mount::default() };
         let mut old = request(HostConfig { auto_remove: true, ..mounts(mount) });
-        assert!(adapt_create(&mut old, ApiVersion::v1(24)).is_ok());
+        assert!(adapt_to_version(&mut old, ApiVersion::v1(24), &FakeSystem).is_ok());
         assert!(!old.host.auto_remove && old.flat_readonly && old.host.ipc_mode == "shareable");
         assert_eq!(old.host.mounts.unwrap()[0].bind_options, Some(BindOptions::default()));
     }
@@ -183,13 +175,18 @@ mod tests {
     fn one_address_for_the_main_network() {
         let mut one = request(HostConfig::default());
         one.config.mac_address = "02:00:00:00:00:01".into();
-        assert!(adapt_create(&mut one, ApiVersion::v1(50)).unwrap().unwrap().contains("deprecated"));
+        assert!(
+            adapt_to_version(&mut one, ApiVersion::v1(50), &FakeSystem)
+                .unwrap()
+                .unwrap()
+                .contains("deprecated")
+        );
         assert_eq!(one.networking.endpoints_config["bridge"].mac_address, "02:00:00:00:00:01");
         assert!(one.config.mac_address.is_empty());
         one.config.mac_address = "02:00:00:00:00:02".into();
         one.host.network_mode = "host".into();
-        assert!(adapt_create(&mut one, ApiVersion::v1(43)).is_err());
+        assert!(adapt_to_version(&mut one, ApiVersion::v1(43), &FakeSystem).is_err());
         one.host.network_mode = "bridge".into();
-        assert!(adapt_create(&mut one, ApiVersion::v1(50)).is_err());
+        assert!(adapt_to_version(&mut one, ApiVersion::v1(50), &FakeSystem).is_err());
     }
 }

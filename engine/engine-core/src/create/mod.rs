@@ -1,0 +1,152 @@
+//! From a create request to a record: parse, adapt to the API version, check, complete, plan.
+
+mod parse;
+mod versions;
+mod warnings;
+
+use std::collections::BTreeMap;
+
+use engine_api::container::NetworkingConfig;
+use engine_api::host_config::HostConfig;
+use engine_api::network::EndpointSettings;
+use engine_options::Config;
+use engine_types::{Error, Result, RunConfig};
+
+use crate::mounts::{self, Planned};
+use crate::record::{Mounted, Record};
+use crate::system::System;
+use crate::timestamp::Nanos;
+use crate::{caps, checks, names, settings};
+
+pub use versions::adapt_to_version;
+pub(crate) use warnings::NO_BLKIO_WEIGHT;
+
+/// What a client requested.
+#[derive(Debug, Default)]
+pub struct CreateRequest {
+    pub name: String,
+    pub config: RunConfig,
+    pub host: HostConfig,
+    pub networking: NetworkingConfig,
+    /// Mounts below a read-only mount stay writable, as before API 1.44.
+    pub flat_readonly: bool,
+}
+
+/// What the engine has chosen or looked up for a request.
+#[derive(Debug, Default)]
+pub struct Assigned {
+    pub id: String,
+    pub name: String,
+    pub image_id: String,
+    pub now: Nanos,
+    /// From [`CreateRequest::networks`].
+    pub networks: BTreeMap<String, EndpointSettings>,
+    /// The mounts of `--volumes-from`.
+    pub inherited: Vec<Mounted>,
+}
+
+/// A container that is ready to be written.
+#[derive(Debug)]
+pub struct Plan {
+    /// Without its mounts, whose volumes the engine has yet to create.
+    pub record: Record,
+    pub mounts: Vec<Planned>,
+    pub warnings: Vec<String>,
+}
+
+impl CreateRequest {
+    /// Rejects what is invalid whatever the image, so that clients do not pull one in vain.
+    pub fn check(&self, system: &dyn System) -> Result<()> {
+        settings::check_host(&self.host, system).map_err(Error::bad)?;
+        checks::check(&self.config, &self.host).map_err(Error::bad)
+    }
+
+    /// Fills in the settings of the image and the defaults of the engine.
+    pub fn complete(&mut self, image: &RunConfig, engine: &Config, system: &dyn System) -> Result<()> {
+        let CreateRequest { config, host, .. } = self;
+        settings::merge_image(config, image);
+        checks::check_config(config)?;
+        config.volumes = config.volumes.take().filter(|volumes| !volumes.is_empty());
+        caps::check(host)?;
+        settings::fill_host(host, engine, system.is_cgroup2());
+        config.network_disabled |= lacks_bridge(host, engine);
+        Ok(())
+    }
+
+    /// The networks to join at the start, by name. `name_of` gives the name of one that is called by its id.
+    pub fn networks(&self, name_of: impl Fn(&str) -> String) -> Result<BTreeMap<String, EndpointSettings>> {
+        if self.host.network_of().is_some() || self.config.network_disabled {
+            return Ok(BTreeMap::new());
+        }
+        let main = name_of(self.host.network());
+        let mut requested = self.networking.endpoints_config.clone();
+        if let Some(own) = requested.remove("default") {
+            requested.entry("bridge".into()).or_insert(own);
+        }
+        if requested.is_empty() {
+            requested.insert(main.clone(), EndpointSettings::default());
+        }
+        let mut networks: BTreeMap<_, _> =
+            requested.into_iter().map(|(name, own)| (name_of(&name), own)).collect();
+        if matches!(main.as_str(), "host" | "none") && networks.keys().any(|name| *name != main) {
+            return Err(Error::bad(
+                "conflicting options: cannot attach both user-defined and non-user-defined network-modes",
+            ));
+        }
+        if let Some(own) = networks.get_mut(&main).filter(|own| own.mac_address.is_empty()) {
+            own.mac_address.clone_from(&self.config.mac_address);
+        }
+        Ok(networks)
+    }
+
+    /// The record of a completed request.
+    pub fn plan(self, assigned: Assigned, engine: &Config, system: &dyn System) -> Result<Plan> {
+        let CreateRequest { mut config, mut host, flat_readonly, .. } = self;
+        let Assigned { id, name, image_id, now, networks, inherited } = assigned;
+        if config.hostname.is_empty() && host.network_of().is_none() {
+            config.hostname =
+                if host.network() == "host" { system.hostname() } else { names::short(&id).to_owned() };
+        }
+        let warnings = warnings::discard_unsupported(&mut host, system);
+        let declared = config.volumes.iter().flat_map(BTreeMap::keys);
+        let mut mounts = mounts::plan(&host, declared, inherited, system).map_err(Error::bad)?;
+        mounts::watch_root(&mut mounts, &host, &engine.data_root).map_err(Error::bad)?;
+        if flat_readonly {
+            mounts.iter_mut().for_each(|planned| planned.mount.readonly_below = false);
+        }
+        check_driver(&host, &mounts)?;
+        let mut command = config.entrypoint.iter().chain(&config.cmd).flatten().cloned();
+        let (path, args) = (command.next().unwrap_or_default(), command.collect());
+        let record = Record {
+            id,
+            name,
+            created: now,
+            path,
+            args,
+            image_id,
+            config,
+            host,
+            networks,
+            ..Record::default()
+        };
+        Ok(Plan { record, mounts, warnings })
+    }
+}
+
+/// With `--bridge none`, a container of the default network is in none.
+pub fn lacks_bridge(host: &HostConfig, engine: &Config) -> bool {
+    engine.bridge.as_deref() == Some("none") && host.network() == "bridge"
+}
+
+/// `--volume-driver` is for the volumes that `-v` names.
+fn check_driver(host: &HostConfig, planned: &[Planned]) -> Result<()> {
+    let driver = host.volume_driver.as_str();
+    let named = planned.iter().find(|p| p.mount.kind == "volume");
+    match named.filter(|_| !matches!(driver, "" | "local")) {
+        Some(planned) => Err(Error::missing(format!(
+            "create {}: error looking up volume plugin {driver}: plugin \"{driver}\" not found",
+            planned.mount.name
+        ))),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,78 @@
+//! Failures of the runtime in Docker's words, from which clients derive their exit codes.
+
+use engine_types::Error;
+
+/// The runtime's message for a relative working directory.
+pub const RELATIVE_CWD: &str = "Cwd must be an absolute path";
+
+/// Why a start failed, and the exit code that the container gets for it.
+#[derive(Debug)]
+pub struct StartError {
+    pub error: Error,
+    pub exit_code: i32,
+}
+
+impl StartError {
+    /// From the shim's report: 126 and 127 mean that the program itself cannot be executed or found.
+    pub fn of_shim(code: i32, message: String) -> StartError {
+        let cwd = message.strip_prefix("chdir to cwd (\"");
+        if let Some(path) =
+            cwd.and_then(|rest| rest.strip_suffix("\") set in config.json failed: not a directory"))
+        {
+            return Error::internal(format!("Cannot mkdir: {path} is not a directory")).into();
+        }
+        if is_about_user(&message) {
+            return Error::internal(message).into();
+        }
+        // Clients before 27 know by these words alone that 126 is the exit code.
+        let denied = if message.ends_with(": is a directory") { ": permission denied" } else { "" };
+        let message = format!(
+            "failed to create shim task: OCI runtime create failed: runc create failed: unable to start container process: {message}{denied}: unknown"
+        );
+        match code {
+            126 | 127 => StartError { error: Error::bad(message), exit_code: code },
+            _ => Error::internal(message).into(),
+        }
+    }
+}
+
+/// For a failed set-up Docker takes the exit code from the message: a missing device gives 127.
+impl From<Error> for StartError {
+    fn from(error: Error) -> StartError {
+        let has = |text: &str| error.message.contains(text);
+        let exit_code = match () {
+            () if has("no such file or directory") => 127,
+            () if has("permission denied") || has("is a directory") || has("not a directory") => 126,
+            () => 128,
+        };
+        StartError { error, exit_code }
+    }
+}
+
+/// From the shim's report on an exec session.
+pub fn of_exec(message: String) -> Error {
+    if is_about_user(&message) {
+        return Error::bad(message);
+    }
+    let stage = if message == RELATIVE_CWD { "" } else { "unable to start container process: " };
+    Error::bad(format!("OCI runtime exec failed: exec failed: {stage}{message}: unknown"))
+}
+
+/// What the engine itself says, and not the runtime, when a container's user is wrong.
+fn is_about_user(message: &str) -> bool {
+    ["unable to find user", "unable to find group", "uids and gids must be"]
+        .iter()
+        .any(|m| message.starts_with(m))
+}
+
+/// For `--gpus` and other device requests: the engine has no device drivers.
+pub fn no_device_driver(request: &serde_json::Value) -> Error {
+    let words = |list: &serde_json::Value| -> String {
+        let words = list.as_array().into_iter().flatten().filter_map(|w| w.as_str());
+        format!("[{}]", words.collect::<Vec<_>>().join(" "))
+    };
+    let lists = request["Capabilities"].as_array().into_iter().flatten();
+    let capabilities = lists.map(words).collect::<Vec<_>>().join(" ");
+    let driver = request["Driver"].as_str().unwrap_or_default();
+    Error::internal(format!("could not select device driver {driver:?} with capabilities: [{capabilities}]"))
+}

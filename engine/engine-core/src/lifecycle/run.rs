@@ -1,0 +1,157 @@
+//! From a start to the exit, and on to the next attempt of the restart policy.
+
+use std::time::Duration;
+
+use engine_types::{Error, Result};
+
+use super::state::Phase;
+use crate::lifecycle::{Effect, StopReason};
+use crate::record::Record;
+use crate::timestamp::Nanos;
+
+/// The first delay between two attempts of a restart policy; it doubles.
+const FIRST_DELAY: Duration = Duration::from_millis(100);
+const LONGEST_DELAY: Duration = Duration::from_secs(60);
+/// A run of this length counts as a success, after which the delay is short again.
+const LONG_RUN: Nanos = 10_000_000_000;
+
+/// How a program ended.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Exit {
+    pub code: i32,
+    pub oom_killed: bool,
+    pub at: Nanos,
+}
+
+impl Record {
+    /// A user starts it. True: the caller sets it up. False: it runs already.
+    pub fn start(&mut self) -> Result<bool> {
+        if self.state.removing {
+            return Err(Error::conflict("container is marked for removal and cannot be started"));
+        }
+        if self.state.is_paused() {
+            return Err(Error::conflict("cannot start a paused container, try unpause instead"));
+        }
+        // A request that is served before the clean-up was queued while the program still ran.
+        if self.state.needs_cleanup || !matches!(self.state.phase, Phase::Stopped | Phase::Restarting) {
+            return Ok(false);
+        }
+        self.stopped_by_user = false;
+        self.restart_count = 0;
+        self.state.phase = Phase::Preparing { restarting: self.state.is_restarting() };
+        Ok(true)
+    }
+
+    /// The delay of [`Effect::ScheduleRestart`] is over. True: the caller sets it up.
+    pub fn restart_due(&mut self, ticket: u64) -> bool {
+        let due = self.state.phase == Phase::Restarting && self.state.exits == ticket;
+        if due {
+            self.state.phase = Phase::Preparing { restarting: true };
+        }
+        due
+    }
+
+    /// Its process exists. Clients see it running before the program's first instruction.
+    pub fn prepared(&mut self, pid: i32, now: Nanos) {
+        self.state.phase = Phase::Starting { pid, previous_start: self.state.started_at };
+        self.state.started_at = now;
+        self.state.oom_killed = false;
+        self.state.error.clear();
+        self.reset_health();
+    }
+
+    /// The program was executed. A signal that was requested during the start is sent now.
+    pub fn started(&mut self) -> Vec<Effect> {
+        self.state.phase = Phase::Running { pid: self.state.pid(), paused: false };
+        let mut effects = vec![Effect::Emit("start", None), Effect::Watch, Effect::Save];
+        if let Some(signal) = self.state.signal {
+            effects.extend(self.send(signal));
+        }
+        effects
+    }
+
+    /// The set-up or the execution failed. A restart policy does not try again.
+    pub fn start_failed(&mut self, code: i32, message: &str) -> Vec<Effect> {
+        if let Phase::Starting { previous_start, .. } = self.state.phase {
+            self.state.started_at = previous_start;
+            self.state.health = None;
+        }
+        self.state.last_exit_code = code;
+        message.clone_into(&mut self.state.error);
+        let mut effects = vec![Effect::CleanUp, Effect::Save];
+        effects.extend(self.end_run());
+        effects
+    }
+
+    /// The program ended. An engine that is shutting down leaves restarts to the next one.
+    pub fn exited(&mut self, exit: Exit, shutting_down: bool) -> Vec<Effect> {
+        self.store_exit(exit);
+        self.state.needs_cleanup = true;
+        let stopped = shutting_down || self.stopped_by_user || self.state.stopping.is_some();
+        let mut effects =
+            vec![Effect::Emit("die", Some(("exitCode", exit.code))), Effect::CleanUp, Effect::Save];
+        effects.extend(self.end_run());
+        if !stopped && self.policy_restarts() {
+            let delay = restart_delay(self.restart_count, exit.at - self.state.started_at);
+            self.restart_count += 1;
+            self.state.phase = Phase::Restarting;
+            effects.push(Effect::ScheduleRestart { delay, ticket: self.state.exits });
+        }
+        effects
+    }
+
+    /// [`Effect::CleanUp`] is done.
+    pub fn cleaned_up(&mut self) {
+        self.state.needs_cleanup = false;
+    }
+
+    pub(super) fn store_exit(&mut self, exit: Exit) {
+        self.state.last_exit_code = exit.code;
+        self.state.oom_killed = exit.oom_killed;
+        self.state.finished_at = exit.at;
+        if let Some(health) = &mut self.state.health {
+            health.status = "unhealthy".into();
+        }
+    }
+
+    /// Enters `Stopped`; requests that were meant for this run end with it.
+    pub(super) fn end_run(&mut self) -> Option<Effect> {
+        self.state.phase = Phase::Stopped;
+        self.state.exits += 1;
+        self.state.signal = None;
+        let starts_again = self.state.stopping.take() == Some(StopReason::Restart);
+        (self.host.auto_remove && !starts_again).then_some(Effect::AutoRemove)
+    }
+
+    pub(super) fn policy_restarts(&self) -> bool {
+        let policy = &self.host.restart_policy;
+        let retries = policy.maximum_retry_count;
+        match policy.name.as_str() {
+            "always" | "unless-stopped" => true,
+            "on-failure" => {
+                self.state.last_exit_code != 0 && (retries == 0 || i64::from(self.restart_count) < retries)
+            }
+            _ => false,
+        }
+    }
+}
+
+fn restart_delay(restarts: u32, ran: Nanos) -> Duration {
+    if ran > LONG_RUN {
+        return FIRST_DELAY;
+    }
+    FIRST_DELAY.saturating_mul(2u32.saturating_pow(restarts)).min(LONGEST_DELAY)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn delays_double_up_to_a_minute() {
+        assert_eq!(restart_delay(0, 0), Duration::from_millis(100));
+        assert_eq!(restart_delay(3, 0), Duration::from_millis(800));
+        assert_eq!(restart_delay(40, 0), Duration::from_secs(60));
+        assert_eq!(restart_delay(40, LONG_RUN + 1), Duration::from_millis(100));
+    }
+}

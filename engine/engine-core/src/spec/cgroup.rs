@@ -1,0 +1,52 @@
+//! Where a container's cgroup goes, and its limits.
+
+use engine_api::host_config::HostConfig;
+use engine_types::limits::Resources;
+use engine_types::{Error, Result};
+
+use crate::mounts;
+use crate::system::System;
+
+/// The parent that `--cgroup-parent` gives a container's cgroup, from the root of the hierarchies.
+pub fn cgroup_parent(host: &HostConfig) -> Option<String> {
+    Some(mounts::clean(&host.cgroup_parent)).filter(|_| !host.cgroup_parent.is_empty())
+}
+
+/// The limits of a container's cgroup, except those that name devices.
+pub fn resources(host: &HostConfig) -> Resources {
+    let positive = |n: i64| u64::try_from(n).ok().filter(|n| *n > 0);
+    Resources {
+        memory: positive(host.memory),
+        memory_reservation: positive(host.memory_reservation),
+        memory_swap: Some(host.memory_swap).filter(|n| *n != 0),
+        memory_swappiness: host.memory_swappiness.and_then(|n| u64::try_from(n).ok()),
+        oom_kill_disable: host.oom_kill_disable.unwrap_or(false),
+        cpu_shares: positive(host.cpu_shares),
+        cpu_period: positive(host.cpu_period),
+        // An update may have left "without a limit" beside a number of processors.
+        cpu_quota: Some(host.cpu_quota).filter(|n| *n != 0 && host.nano_cpus == 0),
+        nano_cpus: positive(host.nano_cpus),
+        cpuset_cpus: host.cpuset_cpus.clone(),
+        cpuset_mems: host.cpuset_mems.clone(),
+        pids: host.pids_limit,
+        blkio_weight: Some(host.blkio_weight).filter(|n| *n != 0),
+        all_devices: host.privileged,
+        ..Resources::default()
+    }
+}
+
+/// The kernel bends shares that are out of its bounds in silence; the runtime says so, where it can read
+/// them back.
+pub(super) fn check_shares(shares: i64, system: &dyn System) -> Result<()> {
+    let bound = match shares {
+        1 => "minimum allowed cpu-shares is 2",
+        262_145.. => "maximum allowed cpu-shares is 262144",
+        _ => return Ok(()),
+    };
+    if system.is_cgroup2() {
+        return Ok(());
+    }
+    Err(Error::internal(format!(
+        "failed to create shim task: OCI runtime create failed: runc create failed: unable to start container process: error during container init: error setting cgroup config for procHooks process: the {bound}: unknown"
+    )))
+}

@@ -1,0 +1,169 @@
+//! Looks up what a container's record names (layers, volumes, devices, other containers) for its spec.
+
+use std::path::PathBuf;
+
+use engine_api::host_config::HostConfig;
+use engine_core::record::{Mounted, Record};
+use engine_core::{Error, Result, spec};
+use engine_runtime::spec::{Mount, MountKind, Namespace, Namespaces, Process, Rootfs, Spec};
+
+use super::host::LocalSystem;
+use super::{Daemon, devices};
+
+impl Daemon {
+    /// The spec of a container, except its cgroup.
+    pub(super) fn spec(
+        &self,
+        record: &Record,
+        log_path: PathBuf,
+        net: Namespace,
+        files: Vec<Mount>,
+    ) -> Result<Spec> {
+        let host = &record.host;
+        let resolved = spec::Resolved {
+            namespaces: self.namespaces(host, net)?,
+            // A build step has a layer of the builder's.
+            rootfs: self
+                .store
+                .writable(&record.id)
+                .map(|layer| overlay(&layer, host.auto_remove))
+                .unwrap_or_default(),
+            mounts: record.mounts.iter().map(|mount| self.user_mount(mount)).collect::<Result<_>>()?,
+            shm_of: host
+                .ipc_mode
+                .strip_prefix("container:")
+                .map(|donor| self.mounts_of(donor))
+                .transpose()?,
+            devices: devices::nodes(host)?,
+            files,
+            log_path,
+        };
+        spec::build(record, self.process(record, |context| context.main(record))?, resolved, &LocalSystem)
+    }
+
+    /// Describes a process of this container.
+    pub(super) fn process(
+        &self,
+        record: &Record,
+        describe: impl FnOnce(&spec::ProcessContext<'_>) -> Result<Process>,
+    ) -> Result<Process> {
+        describe(&spec::ProcessContext {
+            config: &self.config,
+            links: &self.links(record),
+            compile: &|choice, capabilities| self.seccomp_filter(choice, capabilities),
+        })
+    }
+
+    fn seccomp_filter(&self, choice: spec::Seccomp<'_>, capabilities: &[String]) -> Result<Vec<u64>> {
+        Ok(if choice == spec::Seccomp::Unconfined {
+            Vec::new()
+        } else {
+            engine_runtime::default_filter(capabilities)
+        })
+    }
+
+    fn namespaces(&self, host: &HostConfig, net: Namespace) -> Result<Namespaces> {
+        let choose = |mode: &str, name: &str| match mode.strip_prefix("container:") {
+            Some(other) => self.join(other, name),
+            None if mode == "host" => Ok(Namespace::Host),
+            None => Ok(Namespace::New),
+        };
+        Ok(Namespaces {
+            net,
+            pid: choose(&host.pid_mode, "pid")?,
+            ipc: choose(&host.ipc_mode, "ipc")?,
+            uts: choose(&host.uts_mode, "uts")?,
+            cgroup: choose(if host.cgroupns_mode == "host" { "host" } else { "" }, "cgroup")?,
+            user: None,
+        })
+    }
+
+    fn join(&self, other: &str, name: &str) -> Result<Namespace> {
+        let other = self.containers.find(other)?;
+        match other.program() {
+            Some(program) => Ok(Namespace::Join(program.namespace(name))),
+            _ if name == "ipc" => Err(Error::conflict(format!(
+                "can't join IPC of container {0}: container {0} is not running",
+                other.id
+            ))),
+            _ => Err(Error::conflict(format!("container {} is not running", other.id))),
+        }
+    }
+
+    /// The mount namespace of a container whose `/dev/shm` is shared.
+    fn mounts_of(&self, donor: &str) -> Result<PathBuf> {
+        let other = self.containers.find(donor)?;
+        let program = other.program();
+        let program =
+            program.ok_or_else(|| Error::conflict(format!("container {} is not running", other.id)))?;
+        if other.record().host.ipc_mode != "shareable" {
+            return Err(Error::bad(format!(
+                "can't join IPC of container {}: non-shareable IPC (hint: use IpcMode:shareable for the donor container)",
+                other.id
+            )));
+        }
+        Ok(program.namespace("mnt"))
+    }
+
+    pub(crate) fn user_mount(&self, mount: &Mounted) -> Result<Mount> {
+        if mount.create_source && !mount.source.exists() {
+            std::fs::create_dir_all(&mount.source).map_err(|e| {
+                Error::internal(format!(
+                    "error while creating mount source path '{}': {e}",
+                    mount.source.display()
+                ))
+            })?;
+        }
+        if mount.kind == "bind" && !mount.source.exists() {
+            return Err(Error::bad(format!(
+                "invalid mount config for type \"bind\": bind source path does not exist: {}",
+                mount.source.display()
+            )));
+        }
+        let mut out = spec::mount(mount);
+        if mount.kind == "volume" {
+            self.back_volume(mount, &mut out)?;
+        }
+        Ok(out)
+    }
+
+    fn back_volume(&self, mount: &Mounted, out: &mut Mount) -> Result<()> {
+        use super::volumes::Backing;
+        let volume = self.volumes.get(&mount.name);
+        let volume = volume.ok_or_else(|| Error::missing(format!("get {}: no such volume", mount.name)))?;
+        match volume.backing() {
+            Backing::Folder => {}
+            Backing::Bind(path) if !path.exists() => {
+                let at = self.volumes.data_dir(&mount.name);
+                return Err(Error::internal(format!(
+                    "error while mounting volume '{}': failed to mount local volume: mount {}:{}, flags: 0x1000: no such file or directory",
+                    at.display(),
+                    path.display(),
+                    at.display()
+                )));
+            }
+            Backing::Bind(path) => out.source = path,
+            Backing::Tmpfs(data) => {
+                out.kind = MountKind::Tmpfs;
+                out.data = data;
+            }
+            Backing::Other(kind) => {
+                return Err(Error::bad(format!(
+                    "volume {}: file systems of type {kind} are not mounted by the engine; mount it on the host and use type=none,o=bind,device=PATH",
+                    mount.name
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The root file system over a writable layer; a volatile one is never synced.
+pub(super) fn overlay(layer: &engine_image::Writable, volatile: bool) -> Rootfs {
+    Rootfs::Overlay {
+        lower: layer.lowers.clone(),
+        upper: layer.upper.clone(),
+        work: layer.work.clone(),
+        volatile,
+    }
+}
