@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn how_a_process_ended_is_told() {
+    fn how_a_process_ended_is_reported() {
         assert_eq!(
             reason("exit-code", Some(MainEnd::Exited(125)), &[]),
             "its process exited with status 125"

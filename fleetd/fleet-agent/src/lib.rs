@@ -1,6 +1,6 @@
 //! What a machine does to run the units it is to run: the plan (pure), the ledger of what it has
-//! loaded, and the unit manager that does the work. It reads no store: whoever calls it says what is
-//! wished.
+//! loaded, and the unit manager that does the work. It reads no store: the caller says what is
+//! desired.
 
 mod detail;
 mod hostos;
@@ -13,5 +13,9 @@ pub use detail::Detail;
 pub use hostos::HostosManager;
 pub use ledger::{Ledger, LedgerError};
 pub use manager::{ManagerError, UnitManager, UnitStatus};
-pub use plan::{Loaded, Task, Wished, plan};
+pub use plan::{Desired, Loaded, Task, plan};
 pub use systemd::SystemdManager;
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use Desired as Wished;

@@ -1,4 +1,4 @@
-//! From what is wished and what is loaded to what is to be done, in the order to do it.
+//! From what is desired and what is loaded to what is to be done, in the order to do it.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use fleet_unit::{TargetState, UnitName};
 
 /// A unit that the machine is to have.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wished {
+pub struct Desired {
     /// Hash of its content.
     pub hash: String,
     /// `Loaded` or `Launched`.
@@ -38,26 +38,30 @@ pub enum Task {
 
 /// What to do. A unit whose content changed is unloaded and loaded anew.
 #[must_use]
-pub fn plan(wished: &BTreeMap<UnitName, Wished>, loaded: &BTreeMap<UnitName, Loaded>) -> Vec<Task> {
+pub fn plan(desired: &BTreeMap<UnitName, Desired>, loaded: &BTreeMap<UnitName, Loaded>) -> Vec<Task> {
     let mut tasks = Vec::new();
     for (name, has) in loaded {
-        match wished.get(name).filter(|wish| wish.hash == has.hash && wish.target != TargetState::Inactive) {
+        match desired.get(name).filter(|desired_unit| {
+            desired_unit.hash == has.hash && desired_unit.target != TargetState::Inactive
+        }) {
             None => tasks.push(Task::Unload(name.clone())),
-            Some(wish) if has.launched && wish.target == TargetState::Loaded => {
+            Some(desired_unit) if has.launched && desired_unit.target == TargetState::Loaded => {
                 tasks.push(Task::Stop(name.clone()))
             }
-            Some(wish) if !has.launched && wish.target == TargetState::Launched => {
+            Some(desired_unit) if !has.launched && desired_unit.target == TargetState::Launched => {
                 tasks.push(Task::Start(name.clone()));
             }
             Some(_) => {}
         }
     }
-    for (name, wish) in wished.iter().filter(|(_, wish)| wish.target != TargetState::Inactive) {
-        if loaded.get(name).is_some_and(|has| has.hash == wish.hash) {
+    for (name, desired_unit) in
+        desired.iter().filter(|(_, desired_unit)| desired_unit.target != TargetState::Inactive)
+    {
+        if loaded.get(name).is_some_and(|has| has.hash == desired_unit.hash) {
             continue;
         }
         tasks.push(Task::Load(name.clone()));
-        if wish.target == TargetState::Launched {
+        if desired_unit.target == TargetState::Launched {
             tasks.push(Task::Start(name.clone()));
         }
     }
@@ -75,8 +79,8 @@ mod tests {
         text.parse().expect("a valid name")
     }
 
-    fn wish(hash: &str, target: TargetState) -> Wished {
-        Wished { hash: hash.into(), target }
+    fn desired_unit(hash: &str, target: TargetState) -> Desired {
+        Desired { hash: hash.into(), target }
     }
 
     fn has(hash: &str, launched: bool) -> Loaded {
@@ -85,11 +89,11 @@ mod tests {
 
     #[test]
     fn everything_is_written_before_anything_starts() {
-        let wished = [
-            (name("a.service"), wish("1", TargetState::Launched)),
-            (name("b.service"), wish("1", TargetState::Loaded)),
-            (name("c.service"), wish("2", TargetState::Launched)),
-            (name("d.service"), wish("1", TargetState::Loaded)),
+        let desired = [
+            (name("a.service"), desired_unit("1", TargetState::Launched)),
+            (name("b.service"), desired_unit("1", TargetState::Loaded)),
+            (name("c.service"), desired_unit("2", TargetState::Launched)),
+            (name("d.service"), desired_unit("1", TargetState::Loaded)),
         ]
         .into();
         let loaded = [
@@ -99,7 +103,7 @@ mod tests {
         ]
         .into();
         assert_eq!(
-            plan(&wished, &loaded),
+            plan(&desired, &loaded),
             [
                 Task::Unload(name("c.service")),
                 Task::Unload(name("e.service")),
@@ -113,10 +117,10 @@ mod tests {
         );
     }
 
-    fn apply(loaded: &mut BTreeMap<UnitName, Loaded>, wished: &BTreeMap<UnitName, Wished>, task: &Task) {
+    fn apply(loaded: &mut BTreeMap<UnitName, Loaded>, desired: &BTreeMap<UnitName, Desired>, task: &Task) {
         match task {
             Task::Unload(unit) => drop(loaded.remove(unit)),
-            Task::Load(unit) => drop(loaded.insert(unit.clone(), has(&wished[unit].hash, false))),
+            Task::Load(unit) => drop(loaded.insert(unit.clone(), has(&desired[unit].hash, false))),
             Task::Stop(unit) => loaded.get_mut(unit).expect("it is loaded").launched = false,
             Task::Start(unit) => loaded.get_mut(unit).expect("it is loaded").launched = true,
         }
@@ -130,18 +134,18 @@ mod tests {
         ) {
             let unit = |n: u8| name(&format!("u{n}.service"));
             let target = |n: u8| [TargetState::Inactive, TargetState::Loaded, TargetState::Launched][usize::from(n)];
-            let wished: BTreeMap<_, _> =
-                wishes.iter().map(|(n, (h, t))| (unit(*n), wish(&h.to_string(), target(*t)))).collect();
+            let desired: BTreeMap<_, _> =
+                wishes.iter().map(|(n, (h, t))| (unit(*n), desired_unit(&h.to_string(), target(*t)))).collect();
             let mut loaded: BTreeMap<_, _> =
                 have.iter().map(|(n, (h, l))| (unit(*n), has(&h.to_string(), *l))).collect();
-            for task in plan(&wished, &loaded) {
-                apply(&mut loaded, &wished, &task);
+            for task in plan(&desired, &loaded) {
+                apply(&mut loaded, &desired, &task);
             }
-            prop_assert_eq!(plan(&wished, &loaded), vec![]);
-            for (unit, wish) in &wished {
+            prop_assert_eq!(plan(&desired, &loaded), vec![]);
+            for (unit, desired_unit) in &desired {
                 let is = loaded.get(unit).map(|has| (has.hash.clone(), has.launched));
-                let should = (wish.target != TargetState::Inactive)
-                    .then(|| (wish.hash.clone(), wish.target == TargetState::Launched));
+                let should = (desired_unit.target != TargetState::Inactive)
+                    .then(|| (desired_unit.hash.clone(), desired_unit.target == TargetState::Launched));
                 prop_assert_eq!(is, should);
             }
         }

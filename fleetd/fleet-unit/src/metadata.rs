@@ -51,7 +51,7 @@ pub enum MetadataError {
     )]
     NotAPair(String),
     /// An order between words.
-    #[error("MachineMetadata `{0}` compares with what is no whole number")]
+    #[error("MachineMetadata `{0}` compares with what is not a whole number")]
     NotANumber(String),
     /// A quote without its end.
     #[error("MachineMetadata `{0}` has a quote that does not end")]

@@ -18,7 +18,7 @@ pub struct Resources {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ResourcesError {
     /// `Memory=` or `MemoryMax=`.
-    #[error("{key} `{value}` is no amount of memory; use for example 512M or 2G")]
+    #[error("{key} `{value}` is not a valid amount of memory; use for example 512M or 2G")]
     Memory {
         /// The option.
         key: &'static str,
@@ -26,10 +26,10 @@ pub enum ResourcesError {
         value: String,
     },
     /// `CPU=`.
-    #[error("CPU `{0}` is no number of CPUs; use for example 0.5 or 2")]
+    #[error("CPU `{0}` is not a valid number of CPUs; use for example 0.5 or 2")]
     Cpu(String),
     /// `CPUQuota=`.
-    #[error("CPUQuota `{0}` is no percentage; use for example 50%")]
+    #[error("CPUQuota `{0}` is not a valid percentage; use for example 50%")]
     CpuQuota(String),
 }
 

@@ -1,4 +1,4 @@
-//! The state that a user wishes a unit to be in.
+//! The state that a user wants a unit to be in.
 
 use std::fmt;
 use std::str::FromStr;

@@ -12,7 +12,7 @@ pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) global: Global,
     #[command(subcommand)]
-    pub(crate) verb: Verb,
+    pub(crate) verb: Action,
 }
 
 /// Flags of every command, below its own. They are short, so that each stands in one line.
@@ -93,7 +93,7 @@ pub(crate) enum Format {
 }
 
 #[derive(Subcommand)]
-pub(crate) enum Verb {
+pub(crate) enum Action {
     /// Print the content of a submitted unit
     Cat(OneUnit),
     /// Remove units from the cluster, stopping them

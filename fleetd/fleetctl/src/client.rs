@@ -19,21 +19,21 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 
 use crate::cli::Global;
-use crate::failure::Failure;
+use crate::error::CliError;
 use crate::tunnel::{SshStream, through_ssh};
 
 const BASE: &str = "/fleet/v1";
 
 /// A way to one fleetd.
 pub(crate) struct Client {
-    way: Way,
+    transport: Transport,
     shown: String,
     limit: Duration,
     debug: bool,
 }
 
 /// How a daemon is reached.
-pub(crate) enum Way {
+pub(crate) enum Transport {
     Unix(String),
     Tls {
         host: String,
@@ -55,35 +55,35 @@ trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
 impl Client {
-    pub(crate) fn new(global: &Global) -> Result<Self, Failure> {
+    pub(crate) fn new(global: &Global) -> Result<Self, CliError> {
         let limit = Duration::try_from_secs_f64(global.request_timeout).map_err(|_| {
-            Failure::Usage(format!("--request-timeout {} is no time", global.request_timeout))
+            CliError::Usage(format!("--request-timeout {} is not a valid duration", global.request_timeout))
         })?;
         refuse_etcd(global)?;
         // An ssh connection is part of each request.
         let more = if global.tunnel.is_some() { global.ssh_timeout } else { 0.0 };
         let limit = limit + Duration::try_from_secs_f64(more).unwrap_or_default();
-        let (way, shown) = match &global.tunnel {
+        let (transport, shown) = match &global.tunnel {
             Some(tunnel) => (
                 through_ssh(global, tunnel, way_of(global)?)?,
                 format!("{} (through ssh on {tunnel})", global.endpoint),
             ),
             None => (way_of(global)?, global.endpoint.clone()),
         };
-        Ok(Self { way, shown, limit, debug: global.debug })
+        Ok(Self { transport, shown, limit, debug: global.debug })
     }
 
     async fn connect(&self) -> io::Result<Box<dyn Stream>> {
-        Ok(match &self.way {
-            Way::Unix(path) => Box::new(UnixStream::connect(path).await?),
-            Way::Plain { host, port } => Box::new(tcp(host, *port).await?),
-            Way::Tls { host, port, config } => {
+        Ok(match &self.transport {
+            Transport::Unix(path) => Box::new(UnixStream::connect(path).await?),
+            Transport::Plain { host, port } => Box::new(tcp(host, *port).await?),
+            Transport::Tls { host, port, config } => {
                 let name = ServerName::try_from(host.clone()).map_err(io::Error::other)?;
                 let stream = tcp(host, *port).await?;
                 Box::new(TlsConnector::from(Arc::clone(config)).connect(name, stream).await?)
             }
-            Way::Ssh { words, tls: None } => Box::new(SshStream::open(words)?),
-            Way::Ssh { words, tls: Some((host, config)) } => {
+            Transport::Ssh { words, tls: None } => Box::new(SshStream::open(words)?),
+            Transport::Ssh { words, tls: Some((host, config)) } => {
                 let name = ServerName::try_from(host.clone()).map_err(io::Error::other)?;
                 Box::new(TlsConnector::from(Arc::clone(config)).connect(name, SshStream::open(words)?).await?)
             }
@@ -96,15 +96,15 @@ impl Client {
         method: Method,
         path: &str,
         body: Option<Vec<u8>>,
-    ) -> Result<Response<Incoming>, Failure> {
+    ) -> Result<Response<Incoming>, CliError> {
         if self.debug {
             eprintln!("{method} {path}");
         }
         let asked = tokio::time::timeout(self.limit, self.ask_now(method, path, body)).await;
         let at = || self.shown.clone();
         asked
-            .map_err(|_| Failure::Timeout { at: at(), seconds: self.limit.as_secs_f64() })?
-            .map_err(|error| Failure::Unreachable { at: at(), reason: error.to_string() })
+            .map_err(|_| CliError::Timeout { at: at(), seconds: self.limit.as_secs_f64() })?
+            .map_err(|error| CliError::Unreachable { at: at(), reason: error.to_string() })
     }
 
     async fn ask_now(
@@ -134,12 +134,12 @@ impl Client {
         Ok(answer)
     }
 
-    async fn whole(&self, answer: Response<Incoming>) -> Result<Vec<u8>, Failure> {
+    async fn whole(&self, answer: Response<Incoming>) -> Result<Vec<u8>, CliError> {
         let status = answer.status();
         let collected = tokio::time::timeout(self.limit, answer.into_body().collect()).await;
         let body = collected
-            .map_err(|_| Failure::Timeout { at: self.shown.clone(), seconds: self.limit.as_secs_f64() })?
-            .map_err(|error| Failure::Protocol(error.to_string()))?
+            .map_err(|_| CliError::Timeout { at: self.shown.clone(), seconds: self.limit.as_secs_f64() })?
+            .map_err(|error| CliError::Protocol(error.to_string()))?
             .to_bytes();
         if status.is_success() {
             return Ok(body.to_vec());
@@ -147,16 +147,16 @@ impl Client {
         let message =
             serde_json::from_slice::<ErrorReply>(&body).map(|reply| reply.error.message).unwrap_or_default();
         let message = if message.is_empty() { status.to_string() } else { message };
-        Err(Failure::Api { code: status.as_u16(), message })
+        Err(CliError::Api { code: status.as_u16(), message })
     }
 
-    async fn get<T: serde::de::DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
+    async fn get<T: serde::de::DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
         let body = self.whole(self.ask(Method::GET, path, None).await?).await?;
-        serde_json::from_slice(&body).map_err(|error| Failure::Protocol(error.to_string()))
+        serde_json::from_slice(&body).map_err(|error| CliError::Protocol(error.to_string()))
     }
 
     /// All units.
-    pub(crate) async fn units(&self) -> Result<Vec<Unit>, Failure> {
+    pub(crate) async fn units(&self) -> Result<Vec<Unit>, CliError> {
         let mut all = Vec::new();
         let mut path = "/units".to_owned();
         loop {
@@ -170,16 +170,16 @@ impl Client {
     }
 
     /// One unit, if it is there.
-    pub(crate) async fn unit(&self, name: &str) -> Result<Option<Unit>, Failure> {
+    pub(crate) async fn unit(&self, name: &str) -> Result<Option<Unit>, CliError> {
         match self.get(&format!("/units/{name}")).await {
             Ok(unit) => Ok(Some(unit)),
-            Err(Failure::Api { code: 404, .. }) => Ok(None),
+            Err(CliError::Api { code: 404, .. }) => Ok(None),
             Err(failure) => Err(failure),
         }
     }
 
     /// States, of all units or of one.
-    pub(crate) async fn states(&self, unit: Option<&str>) -> Result<Vec<UnitState>, Failure> {
+    pub(crate) async fn states(&self, unit: Option<&str>) -> Result<Vec<UnitState>, CliError> {
         let filter = unit.map(|unit| format!("unitName={unit}")).unwrap_or_default();
         let mut all = Vec::new();
         let mut path = format!("/state?{filter}");
@@ -194,7 +194,7 @@ impl Client {
     }
 
     /// All machines.
-    pub(crate) async fn machines(&self) -> Result<Vec<Machine>, Failure> {
+    pub(crate) async fn machines(&self) -> Result<Vec<Machine>, CliError> {
         let mut all = Vec::new();
         let mut path = "/machines".to_owned();
         loop {
@@ -208,64 +208,64 @@ impl Client {
     }
 
     /// Puts a unit, or only its desired state.
-    pub(crate) async fn put_unit(&self, unit: &Unit) -> Result<(), Failure> {
-        let body = serde_json::to_vec(unit).map_err(|error| Failure::Protocol(error.to_string()))?;
+    pub(crate) async fn put_unit(&self, unit: &Unit) -> Result<(), CliError> {
+        let body = serde_json::to_vec(unit).map_err(|error| CliError::Protocol(error.to_string()))?;
         self.whole(self.ask(Method::PUT, &format!("/units/{}", unit.name), Some(body)).await?).await.map(drop)
     }
 
     /// Destroys a unit.
-    pub(crate) async fn delete_unit(&self, name: &str) -> Result<(), Failure> {
+    pub(crate) async fn delete_unit(&self, name: &str) -> Result<(), CliError> {
         self.whole(self.ask(Method::DELETE, &format!("/units/{name}"), None).await?).await.map(drop)
     }
 
     /// Why a unit is where it is.
-    pub(crate) async fn why(&self, name: &str) -> Result<fleet_api::Why, Failure> {
+    pub(crate) async fn why(&self, name: &str) -> Result<fleet_api::Why, CliError> {
         self.get(&format!("/why/{name}")).await
     }
 
     /// The content that a unit had before it was replaced.
-    pub(crate) async fn previous(&self, name: &str) -> Result<UnitOptions, Failure> {
+    pub(crate) async fn previous(&self, name: &str) -> Result<UnitOptions, CliError> {
         let unit: Unit = self.get(&format!("/previous/{name}")).await?;
         Ok(UnitOptions(unit.options))
     }
 
     /// Drains a machine, or ends that.
-    pub(crate) async fn set_draining(&self, machine: &str, draining: bool) -> Result<(), Failure> {
+    pub(crate) async fn set_draining(&self, machine: &str, draining: bool) -> Result<(), CliError> {
         let method = if draining { Method::PUT } else { Method::DELETE };
         self.whole(self.ask(method, &format!("/drain/{machine}"), None).await?).await.map(drop)
     }
 
     /// The join tokens.
-    pub(crate) async fn tokens(&self) -> Result<fleet_join::TokenReply, Failure> {
+    pub(crate) async fn tokens(&self) -> Result<fleet_join::TokenReply, CliError> {
         self.get("/join/tokens").await
     }
 
-    /// Puts a new token in the place of a role's, and tells both.
+    /// Puts a new token in the place of a role's, and reports both.
     pub(crate) async fn rotate_token(
         &self,
         role: fleet_join::MemberRole,
         valid_seconds: Option<u32>,
-    ) -> Result<fleet_join::TokenReply, Failure> {
-        let wish = fleet_join::RotateRequest { valid_seconds };
-        let body = serde_json::to_vec(&wish).map_err(|error| Failure::Protocol(error.to_string()))?;
+    ) -> Result<fleet_join::TokenReply, CliError> {
+        let set_target = fleet_join::RotateRequest { valid_seconds };
+        let body = serde_json::to_vec(&set_target).map_err(|error| CliError::Protocol(error.to_string()))?;
         let asked = self.ask(Method::POST, &format!("/join/tokens/{role}/rotate"), Some(body)).await?;
         serde_json::from_slice(&self.whole(asked).await?)
-            .map_err(|error| Failure::Protocol(error.to_string()))
+            .map_err(|error| CliError::Protocol(error.to_string()))
     }
 
     /// The machines that were let in.
-    pub(crate) async fn members(&self) -> Result<fleet_join::MemberPage, Failure> {
+    pub(crate) async fn members(&self) -> Result<fleet_join::MemberPage, CliError> {
         self.get("/join/members").await
     }
 
     /// Takes a machine out of the cluster.
-    pub(crate) async fn remove_machine(&self, id: &str, force: bool) -> Result<(), Failure> {
+    pub(crate) async fn remove_machine(&self, id: &str, force: bool) -> Result<(), CliError> {
         let path = format!("/machines/{id}{}", if force { "?force=true" } else { "" });
         self.whole(self.ask(Method::DELETE, &path, None).await?).await.map(drop)
     }
 
-    /// Hands on what comes, until it ends; tells how the program ended that said it, where there was one.
-    pub(crate) async fn stream(&self, path: &str, mut each: impl FnMut(&[u8])) -> Result<u8, Failure> {
+    /// Hands on what comes, until it ends; reports how the program ended that said it, where there was one.
+    pub(crate) async fn stream(&self, path: &str, mut each: impl FnMut(&[u8])) -> Result<u8, CliError> {
         let answer = self.ask(Method::GET, path, None).await?;
         if answer.status() != StatusCode::OK {
             return self.whole(answer).await.map(|_| 0);
@@ -273,7 +273,7 @@ impl Client {
         let mut code = 0;
         let mut body = answer.into_body();
         while let Some(frame) = body.frame().await {
-            let frame = frame.map_err(|error| Failure::Protocol(error.to_string()))?;
+            let frame = frame.map_err(|error| CliError::Protocol(error.to_string()))?;
             if let Some(data) = frame.data_ref() {
                 each(data);
             } else if let Ok(trailers) = frame.into_trailers() {
@@ -287,10 +287,10 @@ impl Client {
 }
 
 /// What was for a fleetctl that spoke to etcd itself.
-fn refuse_etcd(global: &Global) -> Result<(), Failure> {
+fn refuse_etcd(global: &Global) -> Result<(), CliError> {
     if !global.driver.eq_ignore_ascii_case("api") {
         let driver = &global.driver;
-        return Err(Failure::Usage(format!(
+        return Err(CliError::Usage(format!(
             "--driver {driver} is not supported: fleetctl asks fleetd, not its store; name one with --endpoint"
         )));
     }
@@ -320,7 +320,7 @@ async fn tcp(host: &str, port: u16) -> io::Result<TcpStream> {
     Err(failure)
 }
 
-fn way_of(global: &Global) -> Result<Way, Failure> {
+fn way_of(global: &Global) -> Result<Transport, CliError> {
     let mut endpoints = global.endpoint.split(',');
     let endpoint = endpoints.next().unwrap_or_default();
     if endpoints.next().is_some() {
@@ -336,12 +336,12 @@ fn way_of(global: &Global) -> Result<Way, Failure> {
             let message = format!(
                 "unable to connect to host \"{host}\" with scheme \"{scheme}\"; write {scheme}:///{path}"
             );
-            return Err(Failure::Usage(message));
+            return Err(CliError::Usage(message));
         }
-        return Ok(Way::Unix(path.to_owned()));
+        return Ok(Transport::Unix(path.to_owned()));
     }
     if endpoint.starts_with('/') {
-        return Ok(Way::Unix(endpoint.to_owned()));
+        return Ok(Transport::Unix(endpoint.to_owned()));
     }
     let (is_tls, rest) = match endpoint.split_once("://") {
         Some(("https", rest)) => (true, rest),
@@ -349,7 +349,7 @@ fn way_of(global: &Global) -> Result<Way, Failure> {
         _ => {
             let message =
                 format!("--endpoint {endpoint} is not unix:///path, https://host:port or http://host:port");
-            return Err(Failure::Usage(message));
+            return Err(CliError::Usage(message));
         }
     };
     let address = rest.trim_end_matches('/');
@@ -357,28 +357,33 @@ fn way_of(global: &Global) -> Result<Way, Failure> {
     let (host, port) = match address.rsplit_once(':') {
         Some((host, port)) if !host.ends_with(':') => (
             host,
-            port.parse()
-                .map_err(|_| Failure::Usage(format!("--endpoint {endpoint}: `{port}` is no port")))?,
+            port.parse().map_err(|_| {
+                CliError::Usage(format!("--endpoint {endpoint}: `{port}` is not a valid port"))
+            })?,
         ),
         _ => (address, default),
     };
     if [2379, 4001].contains(&port) {
-        return Err(Failure::Usage(format!(
+        return Err(CliError::Usage(format!(
             "--endpoint {endpoint} appears to be etcd: fleetctl asks fleetd, not its store"
         )));
     }
     let host = host.trim_matches(['[', ']']).to_owned();
-    Ok(if is_tls { Way::Tls { host, port, config: tls(global)? } } else { Way::Plain { host, port } })
+    Ok(if is_tls {
+        Transport::Tls { host, port, config: tls(global)? }
+    } else {
+        Transport::Plain { host, port }
+    })
 }
 
-fn tls(global: &Global) -> Result<Arc<rustls::ClientConfig>, Failure> {
-    let read = |path: &str, reason: String| Failure::Read { path: path.to_owned(), reason };
+fn tls(global: &Global) -> Result<Arc<rustls::ClientConfig>, CliError> {
+    let read = |path: &str, reason: String| CliError::Read { path: path.to_owned(), reason };
     let Some(ca) = global.ca_file.as_deref() else {
         let message =
             "an https endpoint needs --ca-file, --cert-file and --key-file (`rmachine env --fleet NAME`)";
-        return Err(Failure::Usage(message.into()));
+        return Err(CliError::Usage(message.into()));
     };
-    let certificates = |path: &str| -> Result<Vec<CertificateDer<'static>>, Failure> {
+    let certificates = |path: &str| -> Result<Vec<CertificateDer<'static>>, CliError> {
         CertificateDer::pem_file_iter(Path::new(path))
             .and_then(Iterator::collect)
             .map_err(|error: rustls::pki_types::pem::Error| read(path, error.to_string()))
@@ -390,7 +395,7 @@ fn tls(global: &Global) -> Result<Arc<rustls::ClientConfig>, Failure> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
-        .map_err(|error| Failure::Usage(error.to_string()))?
+        .map_err(|error| CliError::Usage(error.to_string()))?
         .with_root_certificates(roots);
     let config = match (&global.cert_file, &global.key_file) {
         (Some(cert), Some(key)) => {

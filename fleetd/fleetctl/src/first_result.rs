@@ -6,7 +6,7 @@ use fleet_api::{Outcome, Unit};
 use fleet_unit::{TargetState, UnitOptions};
 
 use crate::client::Client;
-use crate::failure::Failure;
+use crate::error::CliError;
 
 /// A unit whose first result is awaited.
 pub(crate) struct Awaited {
@@ -42,7 +42,7 @@ impl Awaited {
     }
 
     /// Looks once at a unit that its machine was told to start.
-    pub(crate) async fn look(&mut self, client: &Client) -> Result<Verdict, Failure> {
+    pub(crate) async fn look(&mut self, client: &Client) -> Result<Verdict, CliError> {
         let why = client.why(&self.name).await?;
         // An older fleetd does not report; then, as in fleet, there is no more to know.
         let Some(reports) = why.reports else { return Ok(Verdict::Well) };

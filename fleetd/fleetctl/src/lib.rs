@@ -10,7 +10,7 @@ mod cli;
 mod client;
 mod commands;
 mod completion;
-mod failure;
+mod error;
 mod first_result;
 mod go_flags;
 mod guide;
@@ -24,9 +24,9 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _};
 
-use cli::{Cli, Verb};
+use cli::{Action, Cli};
 use client::Client;
-use failure::Failure;
+use error::CliError;
 
 /// The definition of the command line, for help, man pages and completions.
 #[must_use]
@@ -91,41 +91,41 @@ fn asking_for_help(mut args: Vec<OsString>) -> Vec<OsString> {
     args
 }
 
-async fn dispatch(cli: Cli) -> Result<u8, Failure> {
+async fn dispatch(cli: Cli) -> Result<u8, CliError> {
     let client = Client::new(&cli.global)?;
     let json = cli.global.format == cli::Format::Json;
     match cli.verb {
-        Verb::Cat(args) => commands::cat::run(&client, &args).await,
-        Verb::Destroy(args) => commands::change::destroy(&client, &args).await,
-        Verb::Drain(args) => commands::drain::run(&client, &args.machine, true).await,
-        Verb::Undrain(args) => commands::drain::run(&client, &args.machine, false).await,
-        Verb::Events(args) => commands::events::run(&client, &args, json).await,
-        Verb::FdForward(args) => commands::fd_forward::run(&args).await,
-        Verb::Init(args) => commands::membership::init(&args),
-        Verb::Join(args) => commands::membership::join(&args).await,
-        Verb::Leave(args) => commands::membership::leave(&client, &args).await,
-        Verb::ListMembers => commands::membership::list(&client, json).await,
-        Verb::Remove(args) => commands::membership::remove(&client, &args).await,
-        Verb::Token(args) => commands::membership::token(&client, &args).await,
-        Verb::Journal(args) => commands::journal::journal(&client, &args).await,
-        Verb::Status(args) => commands::journal::status(&client, &args).await,
-        Verb::ListMachines(args) => commands::list::machines(&client, &args, json).await,
-        Verb::ListUnitFiles(args) => commands::list::unit_files(&client, &args, json).await,
-        Verb::ListUnits(args) => commands::list::units(&client, &args, json).await,
-        Verb::Submit(args) => commands::change::submit(&client, &args).await,
-        Verb::Load(args) => commands::change::load(&client, &args).await,
-        Verb::Start(args) => commands::change::start(&client, &args).await,
-        Verb::Stop(args) => commands::change::stop(&client, &args).await,
-        Verb::Unload(args) => commands::change::unload(&client, &args).await,
-        Verb::Restart(args) => commands::change::restart(&client, &args).await,
-        Verb::Scale(args) => commands::scale::run(&client, &args).await,
-        Verb::Ssh(args) => commands::ssh::run(&client, &cli.global, &args).await,
-        Verb::Update(args) => commands::update::run(&client, &args).await,
-        Verb::Verify(args) => commands::verify::run(&args),
-        Verb::Version => {
+        Action::Cat(args) => commands::cat::run(&client, &args).await,
+        Action::Destroy(args) => commands::change::destroy(&client, &args).await,
+        Action::Drain(args) => commands::drain::run(&client, &args.machine, true).await,
+        Action::Undrain(args) => commands::drain::run(&client, &args.machine, false).await,
+        Action::Events(args) => commands::events::run(&client, &args, json).await,
+        Action::FdForward(args) => commands::fd_forward::run(&args).await,
+        Action::Init(args) => commands::membership::init(&args),
+        Action::Join(args) => commands::membership::join(&args).await,
+        Action::Leave(args) => commands::membership::leave(&client, &args).await,
+        Action::ListMembers => commands::membership::list(&client, json).await,
+        Action::Remove(args) => commands::membership::remove(&client, &args).await,
+        Action::Token(args) => commands::membership::token(&client, &args).await,
+        Action::Journal(args) => commands::journal::journal(&client, &args).await,
+        Action::Status(args) => commands::journal::status(&client, &args).await,
+        Action::ListMachines(args) => commands::list::machines(&client, &args, json).await,
+        Action::ListUnitFiles(args) => commands::list::unit_files(&client, &args, json).await,
+        Action::ListUnits(args) => commands::list::units(&client, &args, json).await,
+        Action::Submit(args) => commands::change::submit(&client, &args).await,
+        Action::Load(args) => commands::change::load(&client, &args).await,
+        Action::Start(args) => commands::change::start(&client, &args).await,
+        Action::Stop(args) => commands::change::stop(&client, &args).await,
+        Action::Unload(args) => commands::change::unload(&client, &args).await,
+        Action::Restart(args) => commands::change::restart(&client, &args).await,
+        Action::Scale(args) => commands::scale::run(&client, &args).await,
+        Action::Ssh(args) => commands::ssh::run(&client, &cli.global, &args).await,
+        Action::Update(args) => commands::update::run(&client, &args).await,
+        Action::Verify(args) => commands::verify::run(&args),
+        Action::Version => {
             say!("fleetctl version {}", env!("CARGO_PKG_VERSION"));
             Ok(0)
         }
-        Verb::Why(args) => commands::why::run(&client, &args, json).await,
+        Action::Why(args) => commands::why::run(&client, &args, json).await,
     }
 }

@@ -3,7 +3,7 @@
 use fleet_api::Machine;
 
 use crate::client::Client;
-use crate::failure::Failure;
+use crate::error::CliError;
 
 /// Fewer digits of an id are too easily another word: `c` is a name and the beginning of ids.
 const FEWEST_DIGITS: usize = 8;
@@ -12,12 +12,12 @@ const FEWEST_DIGITS: usize = 8;
 pub(crate) struct Machines(Vec<Machine>);
 
 impl Machines {
-    pub(crate) async fn of(client: &Client) -> Result<Self, Failure> {
+    pub(crate) async fn of(client: &Client) -> Result<Self, CliError> {
         Ok(Self(client.machines().await?))
     }
 
     /// The machine with this name, or else this address, or else an id that is or begins so.
-    pub(crate) fn find(&self, word: &str) -> Result<&Machine, Failure> {
+    pub(crate) fn find(&self, word: &str) -> Result<&Machine, CliError> {
         let digits = word.trim_end_matches("...");
         let matches: [&dyn Fn(&Machine) -> bool; 5] = [
             &|it| it.hostname == word,
@@ -36,11 +36,11 @@ impl Machines {
                     let count = many.len();
                     let message =
                         format!("{word} means {count} machines: name one by its id: {}", ids.join(", "));
-                    return Err(Failure::Usage(message));
+                    return Err(CliError::Usage(message));
                 }
             }
         }
-        Err(Failure::NoMachine(word.to_owned()))
+        Err(CliError::NoMachine(word.to_owned()))
     }
 
     pub(crate) fn all(&self) -> &[Machine] {

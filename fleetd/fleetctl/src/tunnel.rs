@@ -10,11 +10,15 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 use crate::cli::Global;
-use crate::client::Way;
-use crate::failure::Failure;
+use crate::client::Transport;
+use crate::error::CliError;
 
 /// The same way, begun on another host: a socket is that host's, an address is dialled from there.
-pub(crate) fn through_ssh(global: &Global, tunnel: &str, way: Way) -> Result<Way, Failure> {
+pub(crate) fn through_ssh(
+    global: &Global,
+    tunnel: &str,
+    transport: Transport,
+) -> Result<Transport, CliError> {
     let mut words = ssh_options(global);
     let (host, port) = match tunnel.rsplit_once(':') {
         Some((host, port)) if port.parse::<u16>().is_ok() && !host.ends_with(':') => (host, port),
@@ -22,22 +26,24 @@ pub(crate) fn through_ssh(global: &Global, tunnel: &str, way: Way) -> Result<Way
     };
     words.extend(["-p".into(), port.into()]);
     let user = format!("{}@{}", global.ssh_username, host.trim_matches(['[', ']']));
-    let tls = match way {
-        Way::Unix(path) => {
+    let tls = match transport {
+        Transport::Unix(path) => {
             words.extend([user, "fleetctl".into(), "fd-forward".into(), path]);
             None
         }
-        Way::Plain { host, port } => {
+        Transport::Plain { host, port } => {
             words.extend(["-W".into(), format!("{host}:{port}"), user]);
             None
         }
-        Way::Tls { host, port, config } => {
+        Transport::Tls { host, port, config } => {
             words.extend(["-W".into(), format!("{host}:{port}"), user]);
             Some((host, config))
         }
-        Way::Ssh { .. } => return Err(Failure::Usage("one tunnel does not go through another".into())),
+        Transport::Ssh { .. } => {
+            return Err(CliError::Usage("one tunnel does not go through another".into()));
+        }
     };
-    Ok(Way::Ssh { words, tls })
+    Ok(Transport::Ssh { words, tls })
 }
 
 /// Options for every call of `ssh`.

@@ -6,13 +6,13 @@ use fleet_api::Unit;
 use fleet_unit::{NameError, Placement, TargetState, UnitName, UnitOptions};
 
 use crate::client::Client;
-use crate::failure::Failure;
+use crate::error::CliError;
 
 /// The unit that an argument means: its last part, with `.service` where no type is named.
-pub(crate) fn unit_name(arg: &str) -> Result<UnitName, Failure> {
+pub(crate) fn unit_name(arg: &str) -> Result<UnitName, CliError> {
     let file = with_type(arg);
     let base = file.file_name().map_or_else(|| arg.to_owned(), |name| name.to_string_lossy().into_owned());
-    base.parse().map_err(|error| Failure::Usage(format!("{arg}: {error}")))
+    base.parse().map_err(|error| CliError::Usage(format!("{arg}: {error}")))
 }
 
 /// What an argument means as a path: `dir/web` is `dir/web.service`.
@@ -27,12 +27,12 @@ fn with_type(arg: &str) -> PathBuf {
 }
 
 /// Reads and checks a unit file.
-pub(crate) fn read_unit(path: &Path, name: &UnitName) -> Result<UnitOptions, Failure> {
+pub(crate) fn read_unit(path: &Path, name: &UnitName) -> Result<UnitOptions, CliError> {
     Ok(read_with_warnings(path, name)?.0)
 }
 
 /// Reads and checks a unit file that is to be submitted, and says on standard error what is odd about it.
-fn read_new_unit(path: &Path, name: &UnitName) -> Result<UnitOptions, Failure> {
+fn read_new_unit(path: &Path, name: &UnitName) -> Result<UnitOptions, CliError> {
     let (options, warnings) = read_with_warnings(path, name)?;
     warnings.iter().for_each(|warning| eprintln!("WARNING: {}: {warning}", path.display()));
     Ok(options)
@@ -42,11 +42,11 @@ fn read_new_unit(path: &Path, name: &UnitName) -> Result<UnitOptions, Failure> {
 pub(crate) fn read_with_warnings(
     path: &Path,
     name: &UnitName,
-) -> Result<(UnitOptions, Vec<String>), Failure> {
+) -> Result<(UnitOptions, Vec<String>), CliError> {
     let shown = path.display().to_string();
     let text = text_input::read(path)
-        .map_err(|error| Failure::Read { path: shown.clone(), reason: error.to_string() })?;
-    let refused = |reason: String| Failure::UnitFile { path: shown.clone(), reason };
+        .map_err(|error| CliError::Read { path: shown.clone(), reason: error.to_string() })?;
+    let refused = |reason: String| CliError::UnitFile { path: shown.clone(), reason };
     let options = UnitOptions::parse(&text).map_err(|error| refused(error.to_string()))?;
     if options.0.is_empty() {
         return Err(refused("the unit file is empty".into()));
@@ -56,7 +56,7 @@ pub(crate) fn read_with_warnings(
 }
 
 /// The content of the file that an argument means, if there is one.
-pub(crate) fn file_content(arg: &str, name: &UnitName) -> Result<Option<UnitOptions>, Failure> {
+pub(crate) fn file_content(arg: &str, name: &UnitName) -> Result<Option<UnitOptions>, CliError> {
     let file = with_type(arg);
     if file.exists() { read_new_unit(&file, name).map(Some) } else { Ok(None) }
 }
@@ -69,7 +69,7 @@ pub(crate) async fn submitted(
     client: &Client,
     arg: &str,
     replace: Option<&[TargetState]>,
-) -> Result<Option<Unit>, Failure> {
+) -> Result<Option<Unit>, CliError> {
     let name = unit_name(arg)?;
     let file = with_type(arg);
     if let Some(unit) = client.unit(name.as_str()).await? {
@@ -93,15 +93,15 @@ async fn keep_or_replace(
     name: &UnitName,
     unit: Unit,
     replace: Option<&[TargetState]>,
-) -> Result<Option<Unit>, Failure> {
+) -> Result<Option<Unit>, CliError> {
     let local = local_content(file, name)?;
     let differs = local.as_ref().is_some_and(|(local, _)| !local.same_as(&UnitOptions(unit.options.clone())));
     match (local, replace) {
-        (None, Some(_)) => Err(Failure::Usage(match name.template() {
+        (None, Some(_)) => Err(CliError::Usage(match name.template() {
             Some(template) => {
                 format!("neither {} nor {template} is a file: nothing to replace with", file.display())
             }
-            None => format!("{} is no file: nothing to replace with", file.display()),
+            None => format!("{} is not a file: nothing to replace with", file.display()),
         })),
         (Some((options, _)), Some(allowed)) if differs => {
             let state = unit.desired_state.parse().unwrap_or(TargetState::Inactive);
@@ -134,7 +134,7 @@ async fn keep_or_replace(
 }
 
 /// What a unit that exists is compared with: its own file, else its template's.
-fn local_content(file: &Path, name: &UnitName) -> Result<Option<(UnitOptions, &'static str)>, Failure> {
+fn local_content(file: &Path, name: &UnitName) -> Result<Option<(UnitOptions, &'static str)>, CliError> {
     if file.exists() {
         return Ok(Some((read_unit(file, name)?, "unit file")));
     }
@@ -146,12 +146,12 @@ fn local_content(file: &Path, name: &UnitName) -> Result<Option<(UnitOptions, &'
 }
 
 /// What a unit that does not exist yet is made of.
-async fn content(client: &Client, file: &Path, name: &UnitName) -> Result<UnitOptions, Failure> {
+async fn content(client: &Client, file: &Path, name: &UnitName) -> Result<UnitOptions, CliError> {
     if file.exists() {
         return read_new_unit(file, name);
     }
     let Some(template) = name.template() else {
-        return Err(Failure::Usage(format!("unable to find Unit({name}) in Registry or on filesystem")));
+        return Err(CliError::Usage(format!("unable to find Unit({name}) in Registry or on filesystem")));
     };
     let beside = file.with_file_name(template.as_str());
     if let Some(unit) = client.unit(template.as_str()).await? {
@@ -170,7 +170,7 @@ async fn content(client: &Client, file: &Path, name: &UnitName) -> Result<UnitOp
     }
     let message =
         format!("unable to find Unit({name}) or template Unit({template}) in Registry or on filesystem");
-    Err(Failure::Usage(message))
+    Err(CliError::Usage(message))
 }
 
 /// Is it a global unit?

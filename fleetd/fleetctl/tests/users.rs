@@ -2,7 +2,7 @@
 //! fleetd, the host's own supervisor and a real etcd, on two machines, one of which joined the other.
 //!
 //! Only `docker` and `etcdctl` are small programs of this test: what they run and keep lies in the
-//! machine's folder. Each supervisor has a mount namespace in which these are at their classic paths.
+//! machine's directory. Each supervisor has a mount namespace in which these are at their classic paths.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -146,8 +146,8 @@ impl Machine {
         let dir = parent.join(&id[..1]);
         let cgroup = cgroups.join(format!("fleet-users-{}-{}", std::process::id(), &id[..1]));
         std::fs::create_dir(&cgroup).expect("a cgroup");
-        for folder in ["usr", "usr.work", "etc", "etc.work", "bin", "units"] {
-            std::fs::create_dir_all(dir.join(folder)).expect("a directory");
+        for directory in ["usr", "usr.work", "etc", "etc.work", "bin", "units"] {
+            std::fs::create_dir_all(dir.join(directory)).expect("a directory");
         }
         let program = |name: &str, text: &str| {
             let path = dir.join("usr").join(name);
@@ -398,7 +398,7 @@ fn units_as_users_write_them_live_and_die() {
         assert!(why.contains(&format!("{unit}: ")), "{why}");
     }
     assert!(world.ok(0, &["status", "web@1"]).contains("web@1.service"));
-    // As systemctl's own: a unit that is not active is told by the code, whichever machine says it.
+    // As systemctl's own: a unit that is not active is reported by the code, whichever machine says it.
     let (code, out, err) = world.run(0, &["status", "failing", "web@1"]);
     assert_eq!(code, Some(3), "{out}{err}");
     assert!(out.contains("failing.service") && !out.contains("web@1"), "{out}");

@@ -1,4 +1,4 @@
-//! Ours and the elder on the same work, alternating in one run, on one node and on three. Figures are medians of the
+//! Ours and etcd on the same work, alternating in one run, on one node and on three. Figures are medians of the
 //! rounds; a ratio is ours to theirs.
 
 use std::{

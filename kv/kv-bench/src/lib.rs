@@ -8,7 +8,7 @@ mod compare;
 mod figures;
 mod load;
 mod servers;
-mod siege;
+mod soak;
 
 use std::{ffi::OsString, process::ExitCode, time::Duration};
 
@@ -18,7 +18,11 @@ pub use compare::{CompareError, Plan, Row, compare};
 pub use figures::Figures;
 pub use load::{Load, LoadError, drive};
 pub use servers::ServersError;
-pub use siege::{Outcome, Siege, SiegeError, siege};
+pub use soak::{Outcome, Soak, SoakError, soak};
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use soak::{Soak as Siege, SoakError as SiegeError, soak as siege};
 
 /// Load an etcd or kvd and print one line of figures
 #[derive(Parser)]
@@ -42,7 +46,7 @@ struct Args {
     /// Keys of the comparison's test of memory and restart; 0 leaves it out
     #[arg(long, default_value_t = 1_000_000)]
     keys: usize,
-    /// The elder's program
+    /// etcd's program
     #[arg(long, default_value = "etcd")]
     elder: String,
     /// Our program [default: kvd beside this one]
@@ -90,7 +94,8 @@ enum Kind {
         keys: usize,
     },
     /// Three members of ours under steady writes of 1 KiB; fails when one falls or they differ afterwards
-    Siege {
+    #[command(alias = "siege")]
+    Soak {
         #[arg(long, default_value_t = 600)]
         secs: u64,
         /// Writes a second at most
@@ -115,9 +120,9 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
     };
     let endpoints: Vec<String> = args.endpoints.split(',').map(str::to_owned).collect();
     let Some(load) = args.load else { return run_compare(args) };
-    if let Kind::Siege { secs, rate, clients } = load {
+    if let Kind::Soak { secs, rate, clients } = load {
         let program = args.ours.unwrap_or_else(beside);
-        return run_siege(&Siege { program, secs, rate, clients, dir: scratch() });
+        return run_soak(&Soak { program, secs, rate, clients, dir: scratch() });
     }
     let (load, clients, secs) = match load {
         Kind::Put { clients, secs } => (Load::Put, clients, secs),
@@ -125,7 +130,7 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
         Kind::Lease { clients, secs } => (Load::KeepAlive, clients, secs),
         Kind::Watch { clients, secs } => (Load::Watch, clients, secs),
         Kind::Fill { keys } => (Load::Fill { keys }, 32, 3600.0),
-        Kind::Siege { .. } => unreachable!("run above"),
+        Kind::Soak { .. } => unreachable!("run above"),
     };
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -156,7 +161,7 @@ fn scratch() -> std::path::PathBuf {
     std::env::temp_dir().join(format!("kv-bench-{}", std::process::id()))
 }
 
-fn run_siege(plan: &Siege) -> ExitCode {
+fn run_soak(plan: &Soak) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -164,7 +169,7 @@ fn run_siege(plan: &Siege) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    match runtime.block_on(siege(plan)) {
+    match runtime.block_on(soak(plan)) {
         Ok(outcome) => {
             let Outcome { done, errors, per_second, longest_gap_ms, stored_mib } = outcome;
             let figures = serde_json::json!({

@@ -29,7 +29,7 @@ use crate::{
     connect::{self, Channel},
 };
 
-const LARGEST_MESSAGE: usize = 512 << 20;
+const MAX_MESSAGE: usize = 512 << 20;
 
 /// How long to wait when every endpoint has failed so many times: long enough that clients of a store
 /// in trouble leave it the processor it needs to recover, short enough that a new leader is found at once.
@@ -186,9 +186,7 @@ impl Client {
     }
 
     pub(crate) fn kv(channel: Channel) -> KvClient<Channel> {
-        KvClient::new(channel)
-            .max_decoding_message_size(LARGEST_MESSAGE)
-            .max_encoding_message_size(LARGEST_MESSAGE)
+        KvClient::new(channel).max_decoding_message_size(MAX_MESSAGE).max_encoding_message_size(MAX_MESSAGE)
     }
 
     pub(crate) fn leases(channel: Channel) -> LeaseClient<Channel> {

@@ -30,7 +30,7 @@ pub enum FetchError {
     Timeout { url: String },
 }
 
-const LARGEST_ANSWER: usize = 16 << 20;
+const MAX_ANSWER: usize = 16 << 20;
 
 /// Asks, and reads the whole answer as text: status, headers, body. A body is sent as a form.
 ///
@@ -92,8 +92,7 @@ async fn ask(
     request.headers_mut().insert(HOST, authority.parse().map_err(|_| bad())?);
     let response = sender.send_request(request).await.map_err(|error| broken(error.to_string()))?;
     let (parts, body) = response.into_parts();
-    let body =
-        Limited::new(body, LARGEST_ANSWER).collect().await.map_err(|error| broken(error.to_string()))?;
+    let body = Limited::new(body, MAX_ANSWER).collect().await.map_err(|error| broken(error.to_string()))?;
     driver.abort();
     let text = String::from_utf8_lossy(&body.to_bytes()).into_owned();
     Ok((parts.status.as_u16(), parts.headers, text))

@@ -124,7 +124,7 @@ pub async fn client_urls(domain: &str, suffix: &str, insecure: bool) -> io::Resu
 const A: u16 = 1;
 const AAAA: u16 = 28;
 const SRV: u16 = 33;
-const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The data of the records of this kind, names in it written out.
 async fn query(server: IpAddr, host: &str, kind: u16) -> io::Result<Vec<Vec<u8>>> {
@@ -133,7 +133,7 @@ async fn query(server: IpAddr, host: &str, kind: u16) -> io::Result<Vec<Vec<u8>>
         let packet = if is_cut(&packet) { by_tcp(server, &question(id, host, kind)).await? } else { packet };
         answers(&packet, id, kind).ok_or_else(|| io::Error::from(io::ErrorKind::InvalidData))
     };
-    timeout(ANSWERS_WITHIN, asked).await?
+    timeout(RESPONSE_TIMEOUT, asked).await?
 }
 
 async fn by_udp(server: IpAddr, host: &str, kind: u16) -> io::Result<(u16, Vec<u8>)> {

@@ -85,7 +85,7 @@ impl Tls {
 }
 
 /// A certificate and its key, to be presented by a client or a server. One of X.509 version 1, as `openssl x509 -req`
-/// makes it without an extension file, is taken too: the other side judges it.
+/// makes it without an extension file, is taken too: the other side checks it.
 ///
 /// # Errors
 /// When a file cannot be read, the key is of a kind that is not supported, or not the certificate's.

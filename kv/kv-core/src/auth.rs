@@ -16,7 +16,7 @@ use kv_api::{
 use prost::Message;
 
 use crate::{
-    Failure, State, View,
+    OpError, State, View,
     layout::{self, ROLE, TOKEN, USER},
 };
 
@@ -49,7 +49,7 @@ impl Auth {
 }
 
 impl State {
-    pub(crate) fn auth_change(&mut self, change: &AuthChange, time_ms: i64) -> Result<(), Failure> {
+    pub(crate) fn auth_change(&mut self, change: &AuthChange, time_ms: i64) -> Result<(), OpError> {
         match &change.change {
             Some(Change::Enable(_)) => self.auth_enable(),
             Some(Change::Disable(_)) => self.auth_disable(),
@@ -87,7 +87,7 @@ impl State {
         self.set_auth(Auth { revision: auth.revision + 1, ..auth });
     }
 
-    fn auth_enable(&mut self) -> Result<(), Failure> {
+    fn auth_enable(&mut self) -> Result<(), OpError> {
         let root = self.view.user(ROOT)?.ok_or(ErrorKind::RootUserNotExist)?;
         if !root.roles.iter().any(|role| role == ROOT) {
             return Err(ErrorKind::RootRoleNotExist.into());
@@ -96,7 +96,7 @@ impl State {
         Ok(())
     }
 
-    fn auth_disable(&mut self) -> Result<(), Failure> {
+    fn auth_disable(&mut self) -> Result<(), OpError> {
         if self.view.auth.enabled {
             self.forget_tokens(|_| true)?;
             self.set_auth(Auth { enabled: false, revision: self.view.auth.revision + 1 });
@@ -109,7 +109,7 @@ impl State {
         self.auth_changed();
     }
 
-    fn user_add(&mut self, request: &AuthUserAddRequest) -> Result<(), Failure> {
+    fn user_add(&mut self, request: &AuthUserAddRequest) -> Result<(), OpError> {
         if request.name.is_empty() {
             return Err(ErrorKind::UserEmpty.into());
         }
@@ -125,7 +125,7 @@ impl State {
         Ok(())
     }
 
-    fn user_delete(&mut self, name: &str) -> Result<(), Failure> {
+    fn user_delete(&mut self, name: &str) -> Result<(), OpError> {
         if self.view.auth.enabled && name == ROOT {
             return Err(ErrorKind::InvalidAuthMgmt.into());
         }
@@ -136,14 +136,14 @@ impl State {
         Ok(())
     }
 
-    fn user_change_password(&mut self, request: &AuthUserChangePasswordRequest) -> Result<(), Failure> {
+    fn user_change_password(&mut self, request: &AuthUserChangePasswordRequest) -> Result<(), OpError> {
         let user = self.view.user(&request.name)?.ok_or(ErrorKind::UserNotFound)?;
         self.forget_tokens(|name| name == request.name)?;
         self.set_user(&User { password: request.hashed_password.clone().into(), ..user });
         Ok(())
     }
 
-    fn user_grant_role(&mut self, request: &AuthUserGrantRoleRequest) -> Result<(), Failure> {
+    fn user_grant_role(&mut self, request: &AuthUserGrantRoleRequest) -> Result<(), OpError> {
         let mut user = self.view.user(&request.user)?.ok_or(ErrorKind::UserNotFound)?;
         if request.role != ROOT {
             self.view.role(&request.role)?.ok_or(ErrorKind::RoleNotFound)?;
@@ -155,7 +155,7 @@ impl State {
         Ok(())
     }
 
-    fn user_revoke_role(&mut self, request: &AuthUserRevokeRoleRequest) -> Result<(), Failure> {
+    fn user_revoke_role(&mut self, request: &AuthUserRevokeRoleRequest) -> Result<(), OpError> {
         if self.view.auth.enabled && request.name == ROOT && request.role == ROOT {
             return Err(ErrorKind::InvalidAuthMgmt.into());
         }
@@ -171,7 +171,7 @@ impl State {
         self.auth_changed();
     }
 
-    fn role_add(&mut self, name: &str) -> Result<(), Failure> {
+    fn role_add(&mut self, name: &str) -> Result<(), OpError> {
         if name.is_empty() {
             return Err(ErrorKind::RoleEmpty.into());
         }
@@ -182,7 +182,7 @@ impl State {
         Ok(())
     }
 
-    fn role_delete(&mut self, name: &str) -> Result<(), Failure> {
+    fn role_delete(&mut self, name: &str) -> Result<(), OpError> {
         if self.view.auth.enabled && name == ROOT {
             return Err(ErrorKind::InvalidAuthMgmt.into());
         }
@@ -198,7 +198,7 @@ impl State {
         Ok(())
     }
 
-    fn role_grant_permission(&mut self, request: &AuthRoleGrantPermissionRequest) -> Result<(), Failure> {
+    fn role_grant_permission(&mut self, request: &AuthRoleGrantPermissionRequest) -> Result<(), OpError> {
         let permission = request.perm.as_ref().ok_or(ErrorKind::PermissionNotGiven)?;
         let Permission { key, range_end, .. } = permission;
         if key.is_empty() || !range_end.is_empty() && range_end.as_ref() != [0] && range_end <= key {
@@ -212,7 +212,7 @@ impl State {
         Ok(())
     }
 
-    fn role_revoke_permission(&mut self, request: &AuthRoleRevokePermissionRequest) -> Result<(), Failure> {
+    fn role_revoke_permission(&mut self, request: &AuthRoleRevokePermissionRequest) -> Result<(), OpError> {
         let mut role = self.view.role(&request.role)?.ok_or(ErrorKind::RoleNotFound)?;
         let before = role.key_permission.len();
         role.key_permission.retain(|other| other.key != request.key || other.range_end != request.range_end);
@@ -223,7 +223,7 @@ impl State {
         Ok(())
     }
 
-    fn log_in(&mut self, token: &Token, time_ms: i64) -> Result<(), Failure> {
+    fn log_in(&mut self, token: &Token, time_ms: i64) -> Result<(), OpError> {
         if !self.view.auth.enabled {
             return Err(ErrorKind::AuthNotEnabled.into());
         }

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use kv_api::{ErrorKind, etcdserverpb::CompactionResponse};
 
 use crate::{
-    Failure, State,
+    OpError, State,
     layout::{self, At, Obsolete, Record},
 };
 
 impl State {
-    pub(crate) fn compact(&mut self, revision: i64) -> Result<CompactionResponse, Failure> {
+    pub(crate) fn compact(&mut self, revision: i64) -> Result<CompactionResponse, OpError> {
         // Nothing is forgotten by compacting at 0, as long as nothing was.
         if revision == 0 && self.view.compacted == 0 {
             return Ok(CompactionResponse { header: self.header() });

@@ -1,10 +1,10 @@
-//! Why an operation was not done. Does not decide how that is told on a wire.
+//! Why an operation was not done. Does not decide how that is reported on a wire.
 
 use kv_api::ErrorKind;
 
 /// Either the cluster refuses, as etcd would, or this member cannot read its own state.
 #[derive(Debug, thiserror::Error)]
-pub enum Failure {
+pub enum OpError {
     #[error("{0}")]
     Refused(ErrorKind),
     /// The caller is restricted (`Restriction`); the sentence says by what.
@@ -15,13 +15,13 @@ pub enum Failure {
     Storage(#[source] std::io::Error),
 }
 
-impl From<ErrorKind> for Failure {
+impl From<ErrorKind> for OpError {
     fn from(kind: ErrorKind) -> Self {
         Self::Refused(kind)
     }
 }
 
-impl From<std::io::Error> for Failure {
+impl From<std::io::Error> for OpError {
     fn from(error: std::io::Error) -> Self {
         Self::Storage(error)
     }

@@ -34,7 +34,7 @@ const V2: &str = "v2";
 const TOMBSTONE: u8 = b't';
 
 impl View {
-    /// The pairs of one of [`TABLES`] in key order. Who the members are, and their alarms, is not told: a snapshot is of
+    /// The pairs of one of [`TABLES`] in key order. Who the members are, and their alarms, is not reported: a snapshot is of
     /// data.
     ///
     /// # Errors
@@ -156,7 +156,7 @@ impl State {
             self.delete(Space::V3, written.key, before);
         }
         self.view.revision = self.view.revision.max(main);
-        // Nobody watches yet.
+        // No client watches yet.
         self.take_changes();
         Ok(())
     }

@@ -4,7 +4,7 @@
 use std::io;
 
 use crate::{
-    Failure, View,
+    OpError, View,
     layout::{self, At, Record},
 };
 
@@ -13,7 +13,7 @@ impl View {
     ///
     /// # Errors
     /// When the revision is compacted or not there yet, or the storage fails.
-    pub fn hash(&self, revision: i64) -> Result<(u32, i64), Failure> {
+    pub fn hash(&self, revision: i64) -> Result<(u32, i64), OpError> {
         let revision = self.readable(revision)?;
         let mut hasher = crc32fast::Hasher::new();
         hasher.update(&self.compacted.to_be_bytes());

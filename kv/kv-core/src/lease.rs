@@ -11,7 +11,7 @@ use kv_api::{
 };
 
 use crate::{
-    Failure, State, View,
+    OpError, State, View,
     layout::{self, Space},
 };
 
@@ -29,7 +29,7 @@ pub struct LeaseRecord {
 }
 
 impl State {
-    pub(crate) fn lease_grant(&mut self, request: &LeaseGrantRequest) -> Result<LeaseGrantResponse, Failure> {
+    pub(crate) fn lease_grant(&mut self, request: &LeaseGrantRequest) -> Result<LeaseGrantResponse, OpError> {
         self.refuse_when_full()?;
         if request.ttl > MAX_TTL {
             return Err(ErrorKind::LeaseTtlTooLarge.into());
@@ -42,7 +42,7 @@ impl State {
     }
 
     /// Deletes the lease and its keys, all in one revision.
-    pub(crate) fn lease_revoke(&mut self, id: i64) -> Result<LeaseRevokeResponse, Failure> {
+    pub(crate) fn lease_revoke(&mut self, id: i64) -> Result<LeaseRevokeResponse, OpError> {
         if self.view.lease(id)?.is_none() {
             return Err(ErrorKind::LeaseNotFound.into());
         }
@@ -55,7 +55,7 @@ impl State {
         Ok(LeaseRevokeResponse { header: None })
     }
 
-    pub(crate) fn lease_checkpoint(&mut self, checkpoint: &LeaseCheckpoint) -> Result<(), Failure> {
+    pub(crate) fn lease_checkpoint(&mut self, checkpoint: &LeaseCheckpoint) -> Result<(), OpError> {
         let Some(lease) = self.view.lease(checkpoint.id)? else { return Ok(()) };
         self.set_lease(LeaseRecord { remaining: checkpoint.remaining_ttl, ..lease });
         Ok(())

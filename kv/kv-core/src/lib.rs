@@ -35,7 +35,7 @@ mod view;
 
 pub use auth::Auth;
 pub use check::{MAX_TXN_OPS, check_delete, check_put, check_range, check_txn};
-pub use error::Failure;
+pub use error::OpError;
 pub use etcd::TABLES;
 pub use history::Change;
 pub use layout::Space;
@@ -45,3 +45,7 @@ pub use restriction::{ClosedKeys, NamedRange, Restriction};
 pub use rights::{Caller, Rights};
 pub use state::State;
 pub use view::View;
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use OpError as Failure;

@@ -9,10 +9,10 @@ use kv_api::{
 };
 use prost::Message as _;
 
-use crate::{Failure, State, View, layout};
+use crate::{OpError, State, View, layout};
 
 impl State {
-    pub(crate) fn member_add(&mut self, member: &Member) -> Result<(), Failure> {
+    pub(crate) fn member_add(&mut self, member: &Member) -> Result<(), OpError> {
         if self.view.was_removed(member.id)? {
             return Err(ErrorKind::MemberNotFound.into());
         }
@@ -25,27 +25,27 @@ impl State {
         Ok(())
     }
 
-    pub(crate) fn member_remove(&mut self, id: u64) -> Result<(), Failure> {
+    pub(crate) fn member_remove(&mut self, id: u64) -> Result<(), OpError> {
         self.view.member(id)?.ok_or(ErrorKind::MemberNotFound)?;
         self.unset(layout::numbered(layout::MEMBER, id as i64));
         self.set(layout::numbered(layout::REMOVED, id as i64), Bytes::new());
         Ok(())
     }
 
-    /// Removes all others. `told` is this member as it knows itself, should the cluster have removed it.
-    pub(crate) fn member_only(&mut self, told: &Member) -> Result<(), Failure> {
+    /// Removes all others. `reported` is this member as it knows itself, should the cluster have removed it.
+    pub(crate) fn member_only(&mut self, reported: &Member) -> Result<(), OpError> {
         let (ours, others): (Vec<_>, Vec<_>) =
-            self.view.members()?.into_iter().partition(|member| member.id == told.id);
+            self.view.members()?.into_iter().partition(|member| member.id == reported.id);
         for other in others {
             self.member_remove(other.id)?;
         }
-        self.unset(layout::numbered(layout::REMOVED, told.id as i64));
-        let ours = ours.into_iter().next().unwrap_or_else(|| told.clone());
+        self.unset(layout::numbered(layout::REMOVED, reported.id as i64));
+        let ours = ours.into_iter().next().unwrap_or_else(|| reported.clone());
         self.set_member(&Member { is_learner: false, ..ours });
         Ok(())
     }
 
-    pub(crate) fn member_update(&mut self, request: &MemberUpdateRequest) -> Result<(), Failure> {
+    pub(crate) fn member_update(&mut self, request: &MemberUpdateRequest) -> Result<(), OpError> {
         let mut member = self.view.member(request.id)?.ok_or(ErrorKind::MemberNotFound)?;
         refuse_known_urls(&self.view.members()?, request.id, &request.peer_ur_ls)?;
         member.peer_ur_ls.clone_from(&request.peer_ur_ls);
@@ -53,7 +53,7 @@ impl State {
         Ok(())
     }
 
-    pub(crate) fn member_promote(&mut self, id: u64) -> Result<(), Failure> {
+    pub(crate) fn member_promote(&mut self, id: u64) -> Result<(), OpError> {
         let mut member = self.view.member(id)?.ok_or(ErrorKind::MemberNotFound)?;
         if !member.is_learner {
             return Err(ErrorKind::MemberNotLearner.into());
@@ -63,16 +63,16 @@ impl State {
         Ok(())
     }
 
-    /// A member tells its name and where clients reach it.
-    pub(crate) fn member_attributes(&mut self, told: &Member) -> Result<(), Failure> {
-        let mut member = self.view.member(told.id)?.ok_or(ErrorKind::MemberNotFound)?;
-        member.name.clone_from(&told.name);
-        member.client_ur_ls.clone_from(&told.client_ur_ls);
+    /// A member reports its name and where clients reach it.
+    pub(crate) fn member_attributes(&mut self, reported: &Member) -> Result<(), OpError> {
+        let mut member = self.view.member(reported.id)?.ok_or(ErrorKind::MemberNotFound)?;
+        member.name.clone_from(&reported.name);
+        member.client_ur_ls.clone_from(&reported.client_ur_ls);
         self.set_member(&member);
         Ok(())
     }
 
-    /// The founding members, when the first membership of the log is applied. Removed ones stay removed.
+    /// The initial members, when the first membership of the log is applied. Removed ones stay removed.
     ///
     /// # Errors
     /// When the storage fails.
@@ -117,7 +117,7 @@ impl View {
     }
 }
 
-fn refuse_known_urls(members: &[Member], id: u64, urls: &[String]) -> Result<(), Failure> {
+fn refuse_known_urls(members: &[Member], id: u64, urls: &[String]) -> Result<(), OpError> {
     let known = members.iter().filter(|other| other.id != id).flat_map(|other| &other.peer_ur_ls);
     if known.into_iter().any(|url| urls.contains(url)) { Err(ErrorKind::PeerUrlExist.into()) } else { Ok(()) }
 }

@@ -13,7 +13,7 @@ use kv_api::{
 };
 
 use crate::{
-    Failure, View,
+    OpError, View,
     layout::{self, Generation, Space},
     view::pair,
 };
@@ -23,7 +23,7 @@ impl View {
     ///
     /// # Errors
     /// When the revision is compacted or not there yet, or the storage fails.
-    pub fn range(&self, request: &RangeRequest) -> Result<RangeResponse, Failure> {
+    pub fn range(&self, request: &RangeRequest) -> Result<RangeResponse, OpError> {
         let revision = self.readable(request.revision)?;
         let keys = KeyRange::new(&request.key, &request.range_end);
         if request.count_only && !filters(request) {

@@ -3,7 +3,7 @@
 
 use kv_api::{KeyRange, authpb::permission::Type};
 
-use crate::{Failure, Rights, View, rights::covers};
+use crate::{OpError, Rights, View, rights::covers};
 
 /// A range, and the text by which messages name it.
 pub type NamedRange = (String, KeyRange);
@@ -41,21 +41,21 @@ pub struct Restriction {
 }
 
 impl Restriction {
-    pub(crate) fn check(&self, wanted: Type, range: &KeyRange) -> Result<(), Failure> {
+    pub(crate) fn check(&self, wanted: Type, range: &KeyRange) -> Result<(), OpError> {
         let (keys, verb) = match wanted {
             Type::Read => (&self.read, "read"),
             Type::Write | Type::Readwrite => (&self.write, "write"),
         };
         match keys.closes(range) {
-            Some(rule) => Err(Failure::Restricted(format!("{} may not {verb} `{rule}`", self.who))),
+            Some(rule) => Err(OpError::Restricted(format!("{} may not {verb} `{rule}`", self.who))),
             None => Ok(()),
         }
     }
 
     /// The refusal of everything that is not about keys alone.
     #[must_use]
-    pub fn no_administration(&self) -> Failure {
-        Failure::Restricted(format!("{} may not administer the cluster", self.who))
+    pub fn no_administration(&self) -> OpError {
+        OpError::Restricted(format!("{} may not administer the cluster", self.who))
     }
 }
 

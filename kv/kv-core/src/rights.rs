@@ -1,4 +1,4 @@
-//! What a user may do. Judged on the same state as the operation itself, so that nobody slips through between.
+//! What a user may do. Checked on the same state as the operation itself, so that nobody slips through between.
 
 use bytes::Bytes;
 use kv_api::{
@@ -8,7 +8,7 @@ use kv_api::{
     internal::{auth_change::Change, op::Op as Kind},
 };
 
-use crate::{Failure, Restriction, View, auth::ROOT};
+use crate::{OpError, Restriction, View, auth::ROOT};
 
 /// Who asks: a user, and the revision of users and roles at which that was found out. By default, nobody.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,7 +30,7 @@ impl View {
     ///
     /// # Errors
     /// When it is nobody, or somebody who must be looked at again.
-    pub fn rights(&self, caller: &Caller) -> Result<Rights<'_>, Failure> {
+    pub fn rights(&self, caller: &Caller) -> Result<Rights<'_>, OpError> {
         let all = Rights { view: self, granted: None, restriction: None };
         if !self.auth.enabled {
             return Ok(all);
@@ -56,9 +56,9 @@ impl View {
         Ok(Rights { view: self, granted: Some(granted), restriction: None })
     }
 
-    /// Judges an operation of the log. What members do by themselves is not asked for by anybody, and changes of the
-    /// cluster are judged where they are asked for.
-    pub(crate) fn permit(&self, caller: &Caller, op: &Kind) -> Result<(), Failure> {
+    /// Checks an operation of the log. What members do by themselves is not asked for by anybody, and changes of the
+    /// cluster are checked where they are asked for.
+    pub(crate) fn permit(&self, caller: &Caller, op: &Kind) -> Result<(), OpError> {
         let is_asked_for = match op {
             Kind::Put(_) | Kind::DeleteRange(_) | Kind::Txn(_) | Kind::Range(_) | Kind::LeaseRevoke(_) => {
                 true
@@ -80,7 +80,7 @@ impl<'v> Rights<'v> {
 impl Rights<'_> {
     /// # Errors
     /// When something that the operation does is not allowed.
-    pub fn operation(&self, op: &Kind) -> Result<(), Failure> {
+    pub fn operation(&self, op: &Kind) -> Result<(), OpError> {
         match op {
             Kind::Put(request) => self.put(request),
             Kind::DeleteRange(request) => self.delete(&request.key, &request.range_end, request.prev_kv),
@@ -93,7 +93,7 @@ impl Rights<'_> {
 
     /// # Errors
     /// When not everything is allowed.
-    pub fn everything(&self) -> Result<(), Failure> {
+    pub fn everything(&self) -> Result<(), OpError> {
         if let Some(restriction) = self.restriction {
             return Err(restriction.no_administration());
         }
@@ -102,13 +102,13 @@ impl Rights<'_> {
 
     /// # Errors
     /// When not all of the range may be read.
-    pub fn read(&self, key: &Bytes, range_end: &Bytes) -> Result<(), Failure> {
+    pub fn read(&self, key: &Bytes, range_end: &Bytes) -> Result<(), OpError> {
         self.check(Type::Read, key, range_end)
     }
 
     /// # Errors
     /// When not all of the range may be read.
-    pub fn range(&self, request: &RangeRequest) -> Result<(), Failure> {
+    pub fn range(&self, request: &RangeRequest) -> Result<(), OpError> {
         self.read(&request.key, &request.range_end)
     }
 
@@ -116,7 +116,7 @@ impl Rights<'_> {
     ///
     /// # Errors
     /// When a key of the lease may not be written.
-    pub fn lease(&self, id: i64) -> Result<(), Failure> {
+    pub fn lease(&self, id: i64) -> Result<(), OpError> {
         if id == 0 || self.granted.is_none() && self.restriction.is_none() {
             return Ok(());
         }
@@ -126,20 +126,20 @@ impl Rights<'_> {
 
     /// # Errors
     /// When a key of the lease may not be read.
-    pub fn lease_keys(&self, id: i64) -> Result<(), Failure> {
+    pub fn lease_keys(&self, id: i64) -> Result<(), OpError> {
         self.view.lease_keys(id)?.iter().try_for_each(|key| self.read(key, &Bytes::new()))
     }
 
     /// # Errors
     /// When something in it is not allowed, whichever way it goes.
-    pub fn txn(&self, request: &TxnRequest) -> Result<(), Failure> {
+    pub fn txn(&self, request: &TxnRequest) -> Result<(), OpError> {
         for compare in &request.compare {
             self.read(&compare.key, &compare.range_end)?;
         }
         request.success.iter().chain(&request.failure).try_for_each(|op| self.op(op))
     }
 
-    fn op(&self, op: &RequestOp) -> Result<(), Failure> {
+    fn op(&self, op: &RequestOp) -> Result<(), OpError> {
         match &op.request {
             Some(Request::RequestRange(range)) => self.range(range),
             Some(Request::RequestPut(put)) => self.put(put),
@@ -151,18 +151,18 @@ impl Rights<'_> {
         }
     }
 
-    fn put(&self, request: &PutRequest) -> Result<(), Failure> {
+    fn put(&self, request: &PutRequest) -> Result<(), OpError> {
         self.check(Type::Write, &request.key, &Bytes::new())?;
         self.lease(request.lease)?;
         if request.prev_kv { self.read(&request.key, &Bytes::new()) } else { Ok(()) }
     }
 
-    fn delete(&self, key: &Bytes, range_end: &Bytes, prev_kv: bool) -> Result<(), Failure> {
+    fn delete(&self, key: &Bytes, range_end: &Bytes, prev_kv: bool) -> Result<(), OpError> {
         self.check(Type::Write, key, range_end)?;
         if prev_kv { self.read(key, range_end) } else { Ok(()) }
     }
 
-    fn check(&self, wanted: Type, key: &Bytes, range_end: &Bytes) -> Result<(), Failure> {
+    fn check(&self, wanted: Type, key: &Bytes, range_end: &Bytes) -> Result<(), OpError> {
         if let Some(restriction) = self.restriction {
             restriction.check(wanted, &KeyRange::new(key, range_end))?;
         }

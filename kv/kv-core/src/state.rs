@@ -13,7 +13,7 @@ use kv_api::{
 };
 
 use crate::{
-    Auth, Backend, Caller, Change, Failure, Overlay, View,
+    Auth, Backend, Caller, Change, OpError, Overlay, View,
     layout::{self, At, Generation, Obsolete, Record, Space},
     v2,
     view::pair,
@@ -76,10 +76,10 @@ impl State {
         };
         let answer = match self.perform(&caller, op, time_ms) {
             Ok(answer) => answer,
-            Err(Failure::Refused(kind)) => Answer::Error(kind.name().to_owned()),
-            // The log knows users only: restrictions are judged where a call comes in.
-            Err(Failure::Restricted(_)) => Answer::Error(ErrorKind::PermissionDenied.name().to_owned()),
-            Err(Failure::Storage(error)) => return Err(error),
+            Err(OpError::Refused(kind)) => Answer::Error(kind.name().to_owned()),
+            // The log knows users only: restrictions are checked where a call comes in.
+            Err(OpError::Restricted(_)) => Answer::Error(ErrorKind::PermissionDenied.name().to_owned()),
+            Err(OpError::Storage(error)) => return Err(error),
         };
         if self.next.sub > 0 {
             self.view.revision = self.next.main;
@@ -87,7 +87,7 @@ impl State {
         Ok(Reply { reply: Some(answer) })
     }
 
-    fn perform(&mut self, caller: &Caller, op: Option<Kind>, time_ms: i64) -> Result<Answer, Failure> {
+    fn perform(&mut self, caller: &Caller, op: Option<Kind>, time_ms: i64) -> Result<Answer, OpError> {
         let Some(op) = op else { return Ok(Answer::Done(true)) };
         self.view.permit(caller, &op)?;
         match op {
@@ -212,7 +212,7 @@ impl State {
         Some(ResponseHeader { revision: self.revision_within(), ..Default::default() })
     }
 
-    pub(crate) fn put(&mut self, request: &PutRequest) -> Result<PutResponse, Failure> {
+    pub(crate) fn put(&mut self, request: &PutRequest) -> Result<PutResponse, OpError> {
         self.refuse_when_full()?;
         let before = self.view.current(Space::V3, &request.key)?;
         let mut lease = request.lease;
@@ -240,7 +240,7 @@ impl State {
     pub(crate) fn delete_range(
         &mut self,
         request: &DeleteRangeRequest,
-    ) -> Result<DeleteRangeResponse, Failure> {
+    ) -> Result<DeleteRangeResponse, OpError> {
         let keys = KeyRange::new(&request.key, &request.range_end);
         let mut found = Vec::new();
         self.view.each_generation(Space::V3, &keys, i64::MAX, &mut |key, generation| {
@@ -342,11 +342,11 @@ impl State {
     }
 
     /// While the space alarm is raised nothing may grow.
-    pub(crate) fn refuse_when_full(&self) -> Result<(), Failure> {
+    pub(crate) fn refuse_when_full(&self) -> Result<(), OpError> {
         if self.full { Err(ErrorKind::NoSpace.into()) } else { Ok(()) }
     }
 
-    fn alarm(&mut self, request: &AlarmRequest) -> Result<AlarmResponse, Failure> {
+    fn alarm(&mut self, request: &AlarmRequest) -> Result<AlarmResponse, OpError> {
         let raised = self.view.alarms()?;
         let matches = |alarm: &AlarmMember| {
             (request.alarm() == AlarmType::None || alarm.alarm == request.alarm)

@@ -1,4 +1,4 @@
-//! Transactions: all conditions, of nested transactions too, are judged on the state before it, then the chosen
+//! Transactions: all conditions, of nested transactions too, are checked on the state before it, then the chosen
 //! operations run in order, in one revision, each seeing those before it.
 
 use std::collections::VecDeque;
@@ -15,12 +15,12 @@ use kv_api::{
 };
 
 use crate::{
-    Failure, State, View,
+    OpError, State, View,
     layout::{Generation, Space},
 };
 
 impl State {
-    pub(crate) fn txn(&mut self, request: &TxnRequest) -> Result<TxnResponse, Failure> {
+    pub(crate) fn txn(&mut self, request: &TxnRequest) -> Result<TxnResponse, OpError> {
         let mut path = VecDeque::new();
         choose(&self.view, request, &mut path)?;
         if writes(request, &mut path.clone()) {
@@ -29,7 +29,7 @@ impl State {
         self.all_or_nothing(|state| state.run(request, &mut path))
     }
 
-    fn run(&mut self, request: &TxnRequest, path: &mut VecDeque<bool>) -> Result<TxnResponse, Failure> {
+    fn run(&mut self, request: &TxnRequest, path: &mut VecDeque<bool>) -> Result<TxnResponse, OpError> {
         let succeeded = path.pop_front().expect("one choice per transaction");
         let mut responses = Vec::new();
         for op in branch(request, succeeded) {
@@ -70,13 +70,13 @@ impl View {
     ///
     /// # Errors
     /// As for a range; a write in it is refused as not capable.
-    pub fn read_txn(&self, request: &TxnRequest) -> Result<TxnResponse, Failure> {
+    pub fn read_txn(&self, request: &TxnRequest) -> Result<TxnResponse, OpError> {
         let mut path = VecDeque::new();
         choose(self, request, &mut path)?;
         self.read(request, &mut path)
     }
 
-    fn read(&self, request: &TxnRequest, path: &mut VecDeque<bool>) -> Result<TxnResponse, Failure> {
+    fn read(&self, request: &TxnRequest, path: &mut VecDeque<bool>) -> Result<TxnResponse, OpError> {
         let succeeded = path.pop_front().expect("one choice per transaction");
         let header = Some(ResponseHeader { revision: self.revision, ..Default::default() });
         let mut responses = Vec::new();
@@ -106,7 +106,7 @@ fn branch(request: &TxnRequest, succeeded: bool) -> &[RequestOp] {
 }
 
 /// Decides every transaction on the way, outermost first, in the order they will run.
-fn choose(view: &View, request: &TxnRequest, path: &mut VecDeque<bool>) -> Result<(), Failure> {
+fn choose(view: &View, request: &TxnRequest, path: &mut VecDeque<bool>) -> Result<(), OpError> {
     let mut succeeded = true;
     for compare in &request.compare {
         succeeded = succeeded && holds(view, compare)?;
@@ -133,7 +133,7 @@ fn writes(request: &TxnRequest, path: &mut VecDeque<bool>) -> bool {
     any
 }
 
-fn holds(view: &View, compare: &Compare) -> Result<bool, Failure> {
+fn holds(view: &View, compare: &Compare) -> Result<bool, OpError> {
     let keys = KeyRange::new(&compare.key, &compare.range_end);
     let mut found = Vec::new();
     view.each_generation(Space::V3, &keys, i64::MAX, &mut |_, generation| {

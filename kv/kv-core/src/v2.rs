@@ -2,11 +2,11 @@
 //!
 //! A node is a key of [`Space::V2`] whose name is its path (see `node` for what is stored with it). So v2 shares v3's
 //! revisions (they are its indices), log, snapshots and history. Expiry is proposed by the leader; the clock here is
-//! the proposal's. `refusal` is what may go wrong, `events` what a watcher is told.
+//! the proposal's. `error` is what may go wrong, `events` what a watcher receives.
 
+mod error;
 mod events;
 mod node;
-mod refusal;
 
 use std::io;
 
@@ -17,22 +17,26 @@ use kv_api::{
 };
 use serde::Serialize;
 
-use crate::{Failure, Space, State, View, layout::Generation};
-use node::{Did, Shown, Why};
+use crate::{OpError, Space, State, View, layout::Generation};
+use node::{Cause, NodeJson, Operation};
 
+pub use error::KeyError;
 pub use events::{Watching, watched};
 pub use node::Node;
-pub use refusal::Refusal;
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use KeyError as Refusal;
 
 /// Why a change of the tree was not made.
 #[derive(Debug)]
 pub enum Error {
-    Refused(Refusal),
-    Failed(Failure),
+    Refused(KeyError),
+    Failed(OpError),
 }
 
-impl From<Refusal> for Error {
-    fn from(refusal: Refusal) -> Self {
+impl From<KeyError> for Error {
+    fn from(refusal: KeyError) -> Self {
         Self::Refused(refusal)
     }
 }
@@ -78,7 +82,7 @@ pub fn apply(state: &mut State, request: &V2Request, now_ms: i64) -> Result<Stri
 }
 
 fn refuse_root(path: &str) -> Result<(), Error> {
-    if path == "/" { Err(Refusal::new(107, "/").into()) } else { Ok(()) }
+    if path == "/" { Err(KeyError::new(107, "/").into()) } else { Ok(()) }
 }
 
 fn expiry(request: &V2Request, now_ms: i64) -> i64 {
@@ -97,26 +101,27 @@ fn set(state: &mut State, path: &str, request: &V2Request, now_ms: i64) -> Resul
         Err(error) => return Err(error),
     };
     if before.as_ref().is_some_and(|(node, _)| node.dir) {
-        return Err(Refusal::new(102, path).into());
+        return Err(KeyError::new(102, path).into());
     }
     make_parents(state, path)?;
     let kept = before.as_ref().filter(|_| request.refresh).map(|(node, _)| node.value.clone());
     let new = New { dir: request.dir, value: kept.unwrap_or_else(|| value_of(request)) };
-    let did = if request.refresh { Did::Refresh } else { Did::Set };
-    let node = put_new(state, path, new, expiry(request, now_ms), before.as_ref().map(|(_, g)| *g), did);
+    let operation = if request.refresh { Operation::Refresh } else { Operation::Set };
+    let node =
+        put_new(state, path, new, expiry(request, now_ms), before.as_ref().map(|(_, g)| *g), operation);
     Ok(answer("set", node.shown(now_ms), before.map(|(node, _)| node), now_ms))
 }
 
 fn create(state: &mut State, path: &str, request: &V2Request, now_ms: i64) -> Result<String, Error> {
     refuse_root(path)?;
     match Node::find(&state.view, path) {
-        Ok(_) => return Err(Refusal::new(105, path).into()),
+        Ok(_) => return Err(KeyError::new(105, path).into()),
         Err(Error::Refused(missing)) if missing.code == 100 => {}
         Err(error) => return Err(error),
     }
     make_parents(state, path)?;
     let new = New { dir: request.dir, value: value_of(request) };
-    let node = put_new(state, path, new, expiry(request, now_ms), None, Did::Create);
+    let node = put_new(state, path, new, expiry(request, now_ms), None, Operation::Create);
     Ok(answer("create", node.shown(now_ms), None, now_ms))
 }
 
@@ -129,12 +134,12 @@ fn update(state: &mut State, path: &str, request: &V2Request, now_ms: i64) -> Re
     refuse_root(path)?;
     let (node, generation) = Node::find(&state.view, path)?;
     if node.dir && !request.value.is_empty() {
-        return Err(Refusal::new(102, path).into());
+        return Err(KeyError::new(102, path).into());
     }
     let value = if request.refresh || node.dir { node.value.clone() } else { value_of(request) };
-    let did = if request.refresh { Did::Refresh } else { Did::Update };
-    let told = rewrite(state, &node, generation, value, expiry(request, now_ms), did);
-    Ok(answer("update", told.shown(now_ms), Some(node), now_ms))
+    let operation = if request.refresh { Operation::Refresh } else { Operation::Update };
+    let reported = rewrite(state, &node, generation, value, expiry(request, now_ms), operation);
+    Ok(answer("update", reported.shown(now_ms), Some(node), now_ms))
 }
 
 fn compare_and_swap(
@@ -146,16 +151,16 @@ fn compare_and_swap(
     refuse_root(path)?;
     let (node, generation) = Node::find(&state.view, path)?;
     if node.dir {
-        return Err(Refusal::new(102, path).into());
+        return Err(KeyError::new(102, path).into());
     }
     compare(&node, request)?;
     let value = if request.refresh { node.value.clone() } else { value_of(request) };
-    let did = if request.refresh { Did::Refresh } else { Did::CompareAndSwap };
-    let told = rewrite(state, &node, generation, value, expiry(request, now_ms), did);
-    Ok(answer("compareAndSwap", told.shown(now_ms), Some(node), now_ms))
+    let operation = if request.refresh { Operation::Refresh } else { Operation::CompareAndSwap };
+    let reported = rewrite(state, &node, generation, value, expiry(request, now_ms), operation);
+    Ok(answer("compareAndSwap", reported.shown(now_ms), Some(node), now_ms))
 }
 
-fn compare(node: &Node, request: &V2Request) -> Result<(), Refusal> {
+fn compare(node: &Node, request: &V2Request) -> Result<(), KeyError> {
     let value = request.prev_value.as_ref().is_none_or(|value| value.as_bytes() == node.value);
     let index = request.prev_index == 0 || request.prev_index == node.modified as u64;
     let value_text = || {
@@ -165,9 +170,9 @@ fn compare(node: &Node, request: &V2Request) -> Result<(), Refusal> {
     let index_text = || format!("[{} != {}]", request.prev_index, node.modified);
     match (value, index) {
         (true, true) => Ok(()),
-        (false, true) => Err(Refusal::new(101, value_text())),
-        (true, false) => Err(Refusal::new(101, index_text())),
-        (false, false) => Err(Refusal::new(101, format!("{} {}", value_text(), index_text()))),
+        (false, true) => Err(KeyError::new(101, value_text())),
+        (true, false) => Err(KeyError::new(101, index_text())),
+        (false, false) => Err(KeyError::new(101, format!("{} {}", value_text(), index_text()))),
     }
 }
 
@@ -177,11 +182,11 @@ fn make_parents(state: &mut State, path: &str) -> Result<(), Error> {
         let parent = &path[..slash];
         match Node::read(&state.view, parent)? {
             Some((node, _)) if node.dir => {}
-            Some(_) => return Err(Refusal::new(104, parent).into()),
+            Some(_) => return Err(KeyError::new(104, parent).into()),
             None => {
                 let index = state.view.revision() + 1;
                 let node = Node { path: parent.into(), created: index, modified: index, ..Node::root() };
-                write(state, &node, None, Why { did: Did::Create, by_the_way: true });
+                write(state, &node, None, Cause { operation: Operation::Create, by_the_way: true });
             }
         }
     }
@@ -200,7 +205,7 @@ fn put_new(
     new: New,
     expires_ms: i64,
     before: Option<Generation>,
-    did: Did,
+    operation: Operation,
 ) -> Node {
     let index = state.view.revision() + 1;
     let New { dir, value } = new;
@@ -209,28 +214,28 @@ fn put_new(
         unschedule(state, path, before);
         Generation { created: index, ..before }
     });
-    write(state, &node, before, Why { did, by_the_way: false });
+    write(state, &node, before, Cause { operation, by_the_way: false });
     node
 }
 
-/// Writes a node anew; answers it as its change is told. A directory itself keeps its index.
+/// Writes a node anew; answers it as its change is reported. A directory itself keeps its index.
 fn rewrite(
     state: &mut State,
     node: &Node,
     generation: Generation,
     value: Bytes,
     expires_ms: i64,
-    did: Did,
+    operation: Operation,
 ) -> Node {
     let index = state.view.revision() + 1;
-    let told = Node { value, expires_ms, modified: index, ..node.clone() };
-    let stored = Node { modified: if node.dir { node.modified } else { index }, ..told.clone() };
+    let reported = Node { value, expires_ms, modified: index, ..node.clone() };
+    let stored = Node { modified: if node.dir { node.modified } else { index }, ..reported.clone() };
     unschedule(state, &node.path, generation);
-    write(state, &stored, Some(generation), Why { did, by_the_way: false });
-    told
+    write(state, &stored, Some(generation), Cause { operation, by_the_way: false });
+    reported
 }
 
-fn write(state: &mut State, node: &Node, before: Option<Generation>, why: Why) {
+fn write(state: &mut State, node: &Node, before: Option<Generation>, why: Cause) {
     let index = state.view.revision() + 1;
     state.write(Space::V2, Bytes::from(node.path.clone()), node.encode(why, index), 0, before);
     if node.expires_ms != 0 {
@@ -257,7 +262,7 @@ pub(crate) const EXPIRY: &str = "v2-expiry/";
 const AUTH: &str = "v2-auth";
 
 impl State {
-    pub(crate) fn v2_auth(&mut self, change: &V2AuthChange) -> Result<(), Failure> {
+    pub(crate) fn v2_auth(&mut self, change: &V2AuthChange) -> Result<(), OpError> {
         if self.view.v2_auth()? != change.before {
             return Err(ErrorKind::AuthOldRevision.into());
         }
@@ -293,35 +298,35 @@ fn delete(state: &mut State, path: &str, request: &V2Request, now_ms: i64) -> Re
     let compares = request.prev_value.is_some() || request.prev_index != 0;
     if node.dir {
         if !request.dir && !request.recursive || compares {
-            return Err(Refusal::new(102, path).into());
+            return Err(KeyError::new(102, path).into());
         }
         if !request.recursive && below(&state.view, path)?.next().is_some() {
-            return Err(Refusal::new(108, path).into());
+            return Err(KeyError::new(108, path).into());
         }
     }
     compare(&node, request)?;
-    let did = if compares { Did::CompareAndDelete } else { Did::Delete };
-    remove(state, path, did)?;
-    Ok(gone(did.name(), node, state.view.revision() + 1, now_ms))
+    let operation = if compares { Operation::CompareAndDelete } else { Operation::Delete };
+    remove(state, path, operation)?;
+    Ok(gone(operation.name(), node, state.view.revision() + 1, now_ms))
 }
 
 fn expire(state: &mut State, path: &str, now_ms: i64) -> Result<String, Error> {
     let (node, _) = Node::find(&state.view, path)?;
     if node.expires_ms == 0 || node.expires_ms > now_ms {
-        return Err(Refusal::new(101, path).into());
+        return Err(KeyError::new(101, path).into());
     }
-    remove(state, path, Did::Expire)?;
+    remove(state, path, Operation::Expire)?;
     Ok(gone("expire", node, state.view.revision() + 1, now_ms))
 }
 
 /// Removes a node and everything below, the node first: watchers learn of it as one change.
-fn remove(state: &mut State, path: &str, did: Did) -> Result<(), Error> {
+fn remove(state: &mut State, path: &str, operation: Operation) -> Result<(), Error> {
     let mut doomed = vec![Bytes::from(path.to_owned())];
     doomed.extend(below(&state.view, path)?.map(|(path, _)| path));
     for (at, path) in doomed.into_iter().enumerate() {
         if let Some(generation) = state.view.current(Space::V2, &path)? {
             unschedule(state, &String::from_utf8_lossy(&path), generation);
-            let why = Why { did, by_the_way: at > 0 };
+            let why = Cause { operation, by_the_way: at > 0 };
             state.delete_saying(Space::V2, path, why.deletion(), generation);
         }
     }
@@ -329,24 +334,24 @@ fn remove(state: &mut State, path: &str, did: Did) -> Result<(), Error> {
 }
 
 pub(crate) fn gone(action: &str, before: Node, index: i64, now_ms: i64) -> String {
-    let node = Shown {
+    let node = NodeJson {
         key: before.path.clone(),
         dir: before.dir,
         modified_index: Some(index),
         created_index: Some(before.created),
-        ..Shown::default()
+        ..NodeJson::default()
     };
     answer(action, node, Some(before), now_ms)
 }
 
-pub(crate) fn answer(action: &str, node: Shown, before: Option<Node>, now_ms: i64) -> String {
+pub(crate) fn answer(action: &str, node: NodeJson, before: Option<Node>, now_ms: i64) -> String {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct Event<'a> {
         action: &'a str,
-        node: Shown,
+        node: NodeJson,
         #[serde(skip_serializing_if = "Option::is_none")]
-        prev_node: Option<Shown>,
+        prev_node: Option<NodeJson>,
     }
     let event = Event { action, node, prev_node: before.map(|before| before.shown(now_ms)) };
     serde_json::to_string(&event).expect("names are text")
@@ -384,7 +389,7 @@ pub fn get(view: &View, path: &str, recursive: bool, now_ms: i64) -> Result<Stri
     Ok(answer("get", out, None, now_ms))
 }
 
-fn listing(dir: &str, all: &[Node], recursive: bool, now_ms: i64) -> Vec<Shown> {
+fn listing(dir: &str, all: &[Node], recursive: bool, now_ms: i64) -> Vec<NodeJson> {
     let prefix = if dir == "/" { dir.to_owned() } else { format!("{dir}/") };
     let direct = |node: &&Node| {
         node.path.strip_prefix(&prefix).is_some_and(|name| !name.contains('/') && !name.starts_with('_'))

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kv_api::{ErrorKind, mvccpb::KeyValue};
 
 use crate::{
-    Auth, Backend, Failure, Overlay,
+    Auth, Backend, OpError, Overlay,
     layout::{self, At, Generation, Record, Space},
     overlay::Merged,
 };
@@ -44,7 +44,7 @@ impl View {
         self.live
     }
 
-    /// A value of the state itself, kept by whoever drives it (the applied log position, for one).
+    /// A value of the state itself, kept by the caller (the applied log position, for one).
     ///
     /// # Errors
     /// When the storage fails.
@@ -118,7 +118,7 @@ impl View {
     }
 
     /// Checks a revision that a reader asks for; 0 stands for the newest.
-    pub(crate) fn readable(&self, revision: i64) -> Result<i64, Failure> {
+    pub(crate) fn readable(&self, revision: i64) -> Result<i64, OpError> {
         match revision {
             ..=0 => Ok(self.revision),
             future if future > self.revision => Err(ErrorKind::FutureRev.into()),

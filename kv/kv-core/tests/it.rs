@@ -15,7 +15,7 @@ use kv_api::{
     internal::{Op, op::Op as Kind, reply::Reply as Answer},
     mvccpb::KeyValue,
 };
-use kv_core::{Failure, Memory, State, View};
+use kv_core::{Memory, OpError, State, View};
 use proptest::prelude::*;
 
 type World = BTreeMap<Bytes, KeyValue>;
@@ -229,8 +229,8 @@ impl Pair {
                     assert_eq!(reply.kvs, wanted, "at revision {revision}");
                     assert_eq!(reply.count, wanted.len() as i64);
                 }
-                Err(Failure::Refused(ErrorKind::Compacted)) => assert!(revision < self.model.compacted),
-                Err(Failure::Refused(ErrorKind::FutureRev)) => {
+                Err(OpError::Refused(ErrorKind::Compacted)) => assert!(revision < self.model.compacted),
+                Err(OpError::Refused(ErrorKind::FutureRev)) => {
                     assert_eq!(revision, self.model.revision() + 1)
                 }
                 Err(other) => panic!("{other}"),

@@ -8,7 +8,7 @@
 //!
 //! [`Source::parse`] understands a URL, [`Source::entries`] looks, [`Source::register`] adds oneself. [`Service`] is a
 //! token service of one's own. How a kvd
-//! founds its own cluster over the v2 discovery protocol is in `kvd` itself. `consul://` and `zk://` are refused.
+//! bootstraps its own cluster over the v2 discovery protocol is in `kvd` itself. `consul://` and `zk://` are refused.
 
 mod pattern;
 mod registry;
@@ -16,6 +16,10 @@ mod service;
 mod source;
 
 pub use pattern::{PatternError, expand};
-pub use registry::{Founder, Refusal, Registry};
+pub use registry::{InitialMember, Registry, RegistryError};
 pub use service::Service;
 pub use source::{DiscoveryError, Source};
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use registry::{InitialMember as Founder, RegistryError as Refusal};

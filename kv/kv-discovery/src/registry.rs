@@ -13,10 +13,10 @@ use serde::{Deserialize, Serialize};
 const TOKEN_LIFE: u64 = 7 * 24 * 3600;
 /// Docker's agents come back every 60 seconds.
 pub(crate) const ENTRY_LIFE: u64 = 180;
-const MOST_TOKENS: usize = 10_000;
-const MOST_ENTRIES: usize = 1_000;
-/// Largest cluster that can be founded at once, as at etcd's own service.
-const MOST_MEMBERS: usize = 64;
+const MAX_TOKENS: usize = 10_000;
+const MAX_ENTRIES: usize = 1_000;
+/// Largest cluster that can be bootstrapped at once, as at etcd's own service.
+const MAX_MEMBERS: usize = 64;
 
 /// All tokens.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -29,14 +29,14 @@ pub struct Registry {
 struct Token {
     made: u64,
     size: Option<usize>,
-    members: BTreeMap<String, Founder>,
+    members: BTreeMap<String, InitialMember>,
     /// Entry to the second when it is forgotten; 0 is never.
     entries: BTreeMap<String, u64>,
 }
 
-/// One who founds a cluster.
+/// An initial member of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Founder {
+pub struct InitialMember {
     /// `NAME=URL,…`
     pub value: String,
     /// When it came, as a number that grows.
@@ -45,7 +45,7 @@ pub struct Founder {
 
 /// Why a registry does not do something.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum RegistryError {
     /// There is no such token or key.
     #[error("Key not found")]
     NotFound,
@@ -65,13 +65,13 @@ impl Registry {
     ///
     /// # Errors
     /// Too many tokens, or a size that no cluster has.
-    pub fn create(&mut self, token: String, size: Option<usize>, now: u64) -> Result<(), Refusal> {
+    pub fn create(&mut self, token: String, size: Option<usize>, now: u64) -> Result<(), RegistryError> {
         self.tokens.retain(|_, token| token.made + TOKEN_LIFE > now);
-        if self.tokens.len() >= MOST_TOKENS {
-            return Err(Refusal::Full);
+        if self.tokens.len() >= MAX_TOKENS {
+            return Err(RegistryError::Full);
         }
-        if size.is_some_and(|size| size == 0 || size > MOST_MEMBERS) {
-            return Err(Refusal::Value);
+        if size.is_some_and(|size| size == 0 || size > MAX_MEMBERS) {
+            return Err(RegistryError::Value);
         }
         self.tokens.insert(token, Token { made: now, size, ..Token::default() });
         Ok(())
@@ -81,19 +81,19 @@ impl Registry {
     ///
     /// # Errors
     /// No such token, or nobody said.
-    pub fn size(&self, token: &str) -> Result<usize, Refusal> {
-        self.tokens.get(token).and_then(|token| token.size).ok_or(Refusal::NotFound)
+    pub fn size(&self, token: &str) -> Result<usize, RegistryError> {
+        self.tokens.get(token).and_then(|token| token.size).ok_or(RegistryError::NotFound)
     }
 
     /// Says how many found a cluster, unless that was said before.
     ///
     /// # Errors
     /// It was, or there is no such token, or no such size.
-    pub fn set_size(&mut self, token: &str, size: usize) -> Result<(), Refusal> {
-        let token = self.tokens.get_mut(token).ok_or(Refusal::NotFound)?;
+    pub fn set_size(&mut self, token: &str, size: usize) -> Result<(), RegistryError> {
+        let token = self.tokens.get_mut(token).ok_or(RegistryError::NotFound)?;
         match token.size {
-            Some(_) => Err(Refusal::Exists),
-            None if size == 0 || size > MOST_MEMBERS => Err(Refusal::Value),
+            Some(_) => Err(RegistryError::Exists),
+            None if size == 0 || size > MAX_MEMBERS => Err(RegistryError::Value),
             None => {
                 token.size = Some(size);
                 Ok(())
@@ -101,36 +101,36 @@ impl Registry {
         }
     }
 
-    /// Registers a founder; the answer tells its place in the order.
+    /// Registers an initial member; the answer reports its place in the order.
     ///
     /// # Errors
-    /// It is registered already, or there is no such token, or it is no founder.
-    pub fn found(&mut self, token: &str, member: &str, value: &str) -> Result<Founder, Refusal> {
-        let kept = self.tokens.get_mut(token).ok_or(Refusal::NotFound)?;
+    /// It is registered already, or there is no such token, or it is not an initial member.
+    pub fn found(&mut self, token: &str, member: &str, value: &str) -> Result<InitialMember, RegistryError> {
+        let kept = self.tokens.get_mut(token).ok_or(RegistryError::NotFound)?;
         if kept.members.contains_key(member) {
-            return Err(Refusal::Exists);
+            return Err(RegistryError::Exists);
         }
         if value.is_empty() || value.len() > 4096 || member.len() > 64 {
-            return Err(Refusal::Value);
+            return Err(RegistryError::Value);
         }
-        if kept.members.len() >= MOST_ENTRIES {
-            return Err(Refusal::Full);
+        if kept.members.len() >= MAX_ENTRIES {
+            return Err(RegistryError::Full);
         }
         self.index += 1;
-        let founder = Founder { value: value.to_owned(), created: self.index };
-        kept.members.insert(member.to_owned(), founder.clone());
-        Ok(founder)
+        let initial_member = InitialMember { value: value.to_owned(), created: self.index };
+        kept.members.insert(member.to_owned(), initial_member.clone());
+        Ok(initial_member)
     }
 
-    /// Founders of a token by member id.
+    /// Initial members of a token by member id.
     ///
     /// # Errors
     /// No such token.
-    pub fn founders(&self, token: &str) -> Result<&BTreeMap<String, Founder>, Refusal> {
-        self.tokens.get(token).map(|token| &token.members).ok_or(Refusal::NotFound)
+    pub fn founders(&self, token: &str) -> Result<&BTreeMap<String, InitialMember>, RegistryError> {
+        self.tokens.get(token).map(|token| &token.members).ok_or(RegistryError::NotFound)
     }
 
-    /// A number that grows with every founder.
+    /// A number that grows with every initial member.
     #[must_use]
     pub fn index(&self) -> u64 {
         self.index
@@ -140,17 +140,17 @@ impl Registry {
     ///
     /// # Errors
     /// No such token, no entry, or too many.
-    pub fn list(&mut self, token: &str, entry: &str, life: u64, now: u64) -> Result<(), Refusal> {
-        let token = self.tokens.get_mut(token).ok_or(Refusal::NotFound)?;
+    pub fn list(&mut self, token: &str, entry: &str, life: u64, now: u64) -> Result<(), RegistryError> {
+        let token = self.tokens.get_mut(token).ok_or(RegistryError::NotFound)?;
         token.entries.retain(|_, until| *until == 0 || *until > now);
         let is_entry = entry
             .rsplit_once(':')
             .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
         if !is_entry || entry.len() > 256 || entry.contains(|c: char| c == '/' || c.is_whitespace()) {
-            return Err(Refusal::Value);
+            return Err(RegistryError::Value);
         }
-        if token.entries.len() >= MOST_ENTRIES && !token.entries.contains_key(entry) {
-            return Err(Refusal::Full);
+        if token.entries.len() >= MAX_ENTRIES && !token.entries.contains_key(entry) {
+            return Err(RegistryError::Full);
         }
         token.entries.insert(entry.to_owned(), if life == 0 { 0 } else { now + life });
         Ok(())
@@ -160,17 +160,17 @@ impl Registry {
     ///
     /// # Errors
     /// It is not there.
-    pub fn unlist(&mut self, token: &str, entry: &str) -> Result<(), Refusal> {
-        let token = self.tokens.get_mut(token).ok_or(Refusal::NotFound)?;
-        token.entries.remove(entry).map(drop).ok_or(Refusal::NotFound)
+    pub fn unlist(&mut self, token: &str, entry: &str) -> Result<(), RegistryError> {
+        let token = self.tokens.get_mut(token).ok_or(RegistryError::NotFound)?;
+        token.entries.remove(entry).map(drop).ok_or(RegistryError::NotFound)
     }
 
     /// Who is listed now.
     ///
     /// # Errors
     /// No such token.
-    pub fn listed(&self, token: &str, now: u64) -> Result<Vec<&str>, Refusal> {
-        let token = self.tokens.get(token).ok_or(Refusal::NotFound)?;
+    pub fn listed(&self, token: &str, now: u64) -> Result<Vec<&str>, RegistryError> {
+        let token = self.tokens.get(token).ok_or(RegistryError::NotFound)?;
         let live = token.entries.iter().filter(|(_, until)| **until == 0 || **until > now);
         Ok(live.map(|(entry, _)| entry.as_str()).collect())
     }
@@ -179,8 +179,8 @@ impl Registry {
     ///
     /// # Errors
     /// There is no such token.
-    pub fn remove(&mut self, token: &str) -> Result<(), Refusal> {
-        self.tokens.remove(token).map(drop).ok_or(Refusal::NotFound)
+    pub fn remove(&mut self, token: &str) -> Result<(), RegistryError> {
+        self.tokens.remove(token).map(drop).ok_or(RegistryError::NotFound)
     }
 }
 
@@ -189,16 +189,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn founders_keep_their_order_and_come_once() {
+    fn initial_members_keep_their_order_and_come_once() {
         let mut registry = Registry::default();
         registry.create("t".into(), Some(2), 0).expect("made");
         assert_eq!(registry.size("t"), Ok(2));
-        assert_eq!(registry.set_size("t", 3), Err(Refusal::Exists));
+        assert_eq!(registry.set_size("t", 3), Err(RegistryError::Exists));
         let first = registry.found("t", "b", "b=u").expect("first").created;
         let second = registry.found("t", "a", "a=u").expect("second").created;
         assert!(first < second);
-        assert_eq!(registry.found("t", "a", "a=u"), Err(Refusal::Exists));
-        assert_eq!(registry.found("x", "a", "a=u"), Err(Refusal::NotFound));
+        assert_eq!(registry.found("t", "a", "a=u"), Err(RegistryError::Exists));
+        assert_eq!(registry.found("x", "a", "a=u"), Err(RegistryError::NotFound));
     }
 
     #[test]
@@ -210,9 +210,9 @@ mod tests {
         assert_eq!(registry.listed("t", 1).expect("there").len(), 2);
         assert_eq!(registry.listed("t", ENTRY_LIFE), Ok(vec!["10.0.0.2:2375"]));
         for bad in ["", "x", "a/b:1", "a b:1", "a:b"] {
-            assert_eq!(registry.list("t", bad, 0, 0), Err(Refusal::Value), "{bad}");
+            assert_eq!(registry.list("t", bad, 0, 0), Err(RegistryError::Value), "{bad}");
         }
         registry.create("u".into(), None, TOKEN_LIFE).expect("made");
-        assert_eq!(registry.listed("t", TOKEN_LIFE), Err(Refusal::NotFound));
+        assert_eq!(registry.listed("t", TOKEN_LIFE), Err(RegistryError::NotFound));
     }
 }

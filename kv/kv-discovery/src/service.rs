@@ -3,7 +3,7 @@
 //!
 //! - `GET` or `PUT /new?size=N` answers the URL of a new token
 //! - `/TOKEN/_config/size`, `/TOKEN`, `/TOKEN/MEMBER` are keys, as also below `/v2/keys`; `wait=true`
-//!   waits for the next founder
+//!   waits for the next initial member
 //! - `POST /v1/clusters` answers a new token; `POST` an entry to `/v1/clusters/TOKEN`, `GET` them
 //!
 //! It holds no secrets, and knowing a token is the only right there is.
@@ -23,19 +23,19 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use crate::registry::{ENTRY_LIFE, Refusal, Registry};
+use crate::registry::{ENTRY_LIFE, Registry, RegistryError};
 
-const LARGEST_BODY: usize = 8 * 1024;
+const MAX_BODY: usize = 8 * 1024;
 const HEADER_LIMIT: Duration = Duration::from_secs(10);
 /// A client that waits asks again after this.
 const WAIT: Duration = Duration::from_secs(60);
 /// Connections at once; more wait in the kernel's queue.
-const MOST_CONNECTIONS: usize = 512;
+const MAX_CONNECTIONS: usize = 512;
 
 /// A token service.
 pub struct Service {
     registry: Mutex<Registry>,
-    /// Grows with every founder.
+    /// Grows with every initial member.
     index: watch::Sender<u64>,
     /// Where tokens outlive the service, if anywhere.
     kept: Option<PathBuf>,
@@ -55,7 +55,7 @@ impl Service {
 
     /// Serves until it is dropped.
     pub async fn serve(self: Arc<Self>, listener: TcpListener) {
-        let limit = Arc::new(tokio::sync::Semaphore::new(MOST_CONNECTIONS));
+        let limit = Arc::new(tokio::sync::Semaphore::new(MAX_CONNECTIONS));
         loop {
             let Ok(permit) = Arc::clone(&limit).acquire_owned().await else { return };
             let Ok((stream, _)) = listener.accept().await else {
@@ -80,8 +80,7 @@ impl Service {
 
     async fn answer(&self, request: Request<Incoming>) -> Answer {
         let (parts, body) = request.into_parts();
-        let body = match tokio::time::timeout(HEADER_LIMIT, Limited::new(body, LARGEST_BODY).collect()).await
-        {
+        let body = match tokio::time::timeout(HEADER_LIMIT, Limited::new(body, MAX_BODY).collect()).await {
             Ok(Ok(body)) => String::from_utf8_lossy(&body.to_bytes()).into_owned(),
             _ => return text(StatusCode::BAD_REQUEST, "the body is too long or too slow\n"),
         };
@@ -109,7 +108,7 @@ impl Service {
         self.keys(&parts.method, token, key, query, &body).await
     }
 
-    fn create(&self, size: Option<usize>) -> Result<String, Refusal> {
+    fn create(&self, size: Option<usize>) -> Result<String, RegistryError> {
         let token = format!("{:032x}", rand::random::<u128>());
         self.change(|registry| registry.create(token.clone(), size, now()))?;
         Ok(token)
@@ -153,12 +152,13 @@ impl Service {
             Method::PUT => {
                 let value = field(body, "value").or_else(|| field(query, "value")).unwrap_or_default();
                 let done = if is_size {
-                    let size = value.parse().map_err(|_| Refusal::Value);
+                    let size = value.parse().map_err(|_| RegistryError::Value);
                     size.and_then(|size| self.change(|registry| registry.set_size(token, size))).map(|()| 0)
                 } else if key.is_empty() || key.contains('/') || key.starts_with('_') {
-                    Err(Refusal::Value)
+                    Err(RegistryError::Value)
                 } else {
-                    self.change(|registry| registry.found(token, key, &value)).map(|founder| founder.created)
+                    self.change(|registry| registry.found(token, key, &value))
+                        .map(|initial_member| initial_member.created)
                 };
                 match done {
                     Ok(created) => {
@@ -178,14 +178,16 @@ impl Service {
             "" => registry.founders(token).map(|founders| {
                 let nodes: Vec<Value> = founders
                     .iter()
-                    .map(|(member, founder)| node(token, member, &founder.value, founder.created))
+                    .map(|(member, initial_member)| {
+                        node(token, member, &initial_member.value, initial_member.created)
+                    })
                     .collect();
                 json!({ "key": format!("/{token}"), "dir": true, "nodes": nodes })
             }),
             "_config/size" => registry.size(token).map(|size| node(token, key, &size.to_string(), 0)),
             member => registry.founders(token).and_then(|founders| {
-                let founder = founders.get(member).ok_or(Refusal::NotFound)?;
-                Ok(node(token, member, &founder.value, founder.created))
+                let initial_member = founders.get(member).ok_or(RegistryError::NotFound)?;
+                Ok(node(token, member, &initial_member.value, initial_member.created))
             }),
         };
         drop(registry);
@@ -195,7 +197,7 @@ impl Service {
         }
     }
 
-    /// The first founder after `waitIndex`, as soon as there is one.
+    /// The first initial member after `waitIndex`, as soon as there is one.
     async fn wait(&self, token: &str, query: &str) -> Answer {
         let after = field(query, "waitIndex").and_then(|index| index.parse().ok()).unwrap_or(self.now() + 1);
         let mut index = self.index.subscribe();
@@ -211,10 +213,12 @@ impl Service {
                         return self.failure(refusal, token, "");
                     }
                 };
-                let later = founders.iter().filter(|(_, founder)| founder.created >= after);
-                later
-                    .min_by_key(|(_, founder)| founder.created)
-                    .map(|(member, founder)| node(token, member, &founder.value, founder.created))
+                let later = founders.iter().filter(|(_, initial_member)| initial_member.created >= after);
+                later.min_by_key(|(_, initial_member)| initial_member.created).map(
+                    |(member, initial_member)| {
+                        node(token, member, &initial_member.value, initial_member.created)
+                    },
+                )
             };
             if let Some(node) = next {
                 return reply(StatusCode::OK, &json!({ "action": "create", "node": node }), self.now());
@@ -230,7 +234,10 @@ impl Service {
         *self.index.borrow()
     }
 
-    fn change<T>(&self, work: impl FnOnce(&mut Registry) -> Result<T, Refusal>) -> Result<T, Refusal> {
+    fn change<T>(
+        &self,
+        work: impl FnOnce(&mut Registry) -> Result<T, RegistryError>,
+    ) -> Result<T, RegistryError> {
         let mut registry = self.registry.lock().unwrap_or_else(PoisonError::into_inner);
         let done = work(&mut registry)?;
         if let Some(path) = &self.kept {
@@ -244,12 +251,12 @@ impl Service {
         Ok(done)
     }
 
-    fn failure(&self, refusal: Refusal, token: &str, key: &str) -> Answer {
+    fn failure(&self, refusal: RegistryError, token: &str, key: &str) -> Answer {
         let (status, code) = match refusal {
-            Refusal::NotFound => (StatusCode::NOT_FOUND, 100),
-            Refusal::Exists => (StatusCode::PRECONDITION_FAILED, 105),
-            Refusal::Full => (StatusCode::FORBIDDEN, 107),
-            Refusal::Value => (StatusCode::BAD_REQUEST, 209),
+            RegistryError::NotFound => (StatusCode::NOT_FOUND, 100),
+            RegistryError::Exists => (StatusCode::PRECONDITION_FAILED, 105),
+            RegistryError::Full => (StatusCode::FORBIDDEN, 107),
+            RegistryError::Value => (StatusCode::BAD_REQUEST, 209),
         };
         let cause = format!("/{token}/{key}").trim_end_matches('/').to_owned();
         let index = self.now();
@@ -266,10 +273,10 @@ fn node(token: &str, key: &str, value: &str, created: u64) -> Value {
     })
 }
 
-fn refused(refusal: Refusal) -> Answer {
+fn refused(refusal: RegistryError) -> Answer {
     match refusal {
-        Refusal::NotFound => text(StatusCode::NOT_FOUND, "no such token\n"),
-        Refusal::Value => text(StatusCode::BAD_REQUEST, "the body must be HOST:PORT\n"),
+        RegistryError::NotFound => text(StatusCode::NOT_FOUND, "no such token\n"),
+        RegistryError::Value => text(StatusCode::BAD_REQUEST, "the body must be HOST:PORT\n"),
         other => text(StatusCode::FORBIDDEN, &format!("{other}\n")),
     }
 }
@@ -330,7 +337,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn founders_find_each_other_and_a_late_one_is_woken() {
+    async fn initial_members_find_each_other_and_a_late_one_is_woken() {
         let (base, _served) = serve(None).await;
         let (_, url) = ask(Method::GET, &format!("{base}/new?size=2"), "").await;
         let (_, size) = ask(Method::GET, &format!("{url}/_config/size"), "").await;
@@ -353,7 +360,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_swarm_lists_its_nodes_and_tokens_outlive_the_service() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let kept = Some(dir.path().join("tokens.json"));
         let (base, served) = serve(kept.clone()).await;
         let id = Source::new_token(&base).await.expect("a token");

@@ -28,12 +28,12 @@ use crate::{Kind, Node, Proposal, TypeConfig, types::Callback};
 
 /// Entries on their way at a time: one being written while the next gathers.
 const IN_FLIGHT: usize = 2;
-const MOST_OPS: usize = 1024;
-const MOST_BYTES: usize = 1 << 20;
+const MAX_OPS: usize = 1024;
+const MAX_BYTES: usize = 1 << 20;
 /// Operations waiting at a time; more are refused.
-const MOST_WAITING: usize = 16 << 10;
+const MAX_WAITING: usize = 16 << 10;
 /// How often it is looked for what took too long.
-const LOOK_EACH: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// An operation and who waits for its reply.
 struct Waiting {
@@ -43,7 +43,7 @@ struct Waiting {
 }
 
 /// An entry on its way, and who waits for its replies.
-struct Flying {
+struct InFlight {
     number: u64,
     since: Instant,
     replies: Vec<oneshot::Sender<Result<Reply, ErrorKind>>>,
@@ -52,7 +52,7 @@ struct Flying {
 #[derive(Default)]
 struct Queue {
     waiting: VecDeque<Waiting>,
-    flying: Vec<Flying>,
+    in_flight: Vec<InFlight>,
     /// Entries that this member may not write, because it does not lead any more: they go to who does.
     refused: Vec<(u64, Batch)>,
     next: u64,
@@ -61,21 +61,21 @@ struct Queue {
 
 /// Where operations gather.
 #[derive(Default)]
-pub(crate) struct Gathering {
+pub(crate) struct Batcher {
     queue: Mutex<Queue>,
     more: Notify,
 }
 
-impl Gathering {
+impl Batcher {
     fn lock(&self) -> MutexGuard<'_, Queue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// An entry's outcome. What gathered meanwhile can go.
-    fn land(&self, number: u64, answers: Result<Vec<Reply>, ErrorKind>) {
+    fn complete(&self, number: u64, answers: Result<Vec<Reply>, ErrorKind>) {
         let mut queue = self.lock();
-        let at = queue.flying.iter().position(|flying| flying.number == number);
-        let landed = at.map(|at| queue.flying.swap_remove(at));
+        let at = queue.in_flight.iter().position(|in_flight| in_flight.number == number);
+        let landed = at.map(|at| queue.in_flight.swap_remove(at));
         let more = !queue.waiting.is_empty();
         drop(queue);
         if more {
@@ -102,8 +102,8 @@ impl Gathering {
     fn give_up_after(&self, limit: Duration) {
         let mut late = Vec::new();
         let mut queue = self.lock();
-        for flying in queue.flying.extract_if(.., |flying| flying.since.elapsed() >= limit) {
-            late.extend(flying.replies);
+        for in_flight in queue.in_flight.extract_if(.., |in_flight| in_flight.since.elapsed() >= limit) {
+            late.extend(in_flight.replies);
         }
         while queue.waiting.front().is_some_and(|waiting| waiting.since.elapsed() >= limit) {
             late.extend(queue.waiting.pop_front().map(|waiting| waiting.reply));
@@ -117,11 +117,11 @@ impl Gathering {
         let mut queue = self.lock();
         queue.closed = true;
         let waiting = std::mem::take(&mut queue.waiting);
-        let flying = std::mem::take(&mut queue.flying);
+        let in_flight = std::mem::take(&mut queue.in_flight);
         queue.refused.clear();
         drop(queue);
-        let flying = flying.into_iter().flat_map(|flying| flying.replies);
-        give_up(waiting.into_iter().map(|waiting| waiting.reply).chain(flying), ErrorKind::Stopped);
+        let in_flight = in_flight.into_iter().flat_map(|in_flight| in_flight.replies);
+        give_up(waiting.into_iter().map(|waiting| waiting.reply).chain(in_flight), ErrorKind::Stopped);
     }
 }
 
@@ -135,7 +135,7 @@ impl Queue {
     fn check_room(&self, ops: usize) -> Result<(), ErrorKind> {
         if self.closed {
             Err(ErrorKind::Stopped)
-        } else if self.waiting.len() + ops > MOST_WAITING {
+        } else if self.waiting.len() + ops > MAX_WAITING {
             Err(ErrorKind::TooManyRequests)
         } else {
             Ok(())
@@ -150,7 +150,7 @@ impl Queue {
 
     /// Whether an entry may go now. If none may, the next to land makes room.
     fn has_room(&self) -> bool {
-        self.flying.len() < IN_FLIGHT
+        self.in_flight.len() < IN_FLIGHT
     }
 
     /// The operations of the next entry, if there are any and it may go now.
@@ -159,8 +159,8 @@ impl Queue {
             return None;
         }
         let (mut ops, mut replies, mut bytes) = (Vec::new(), Vec::new(), 0);
-        while ops.len() < MOST_OPS
-            && bytes < MOST_BYTES
+        while ops.len() < MAX_OPS
+            && bytes < MAX_BYTES
             && let Some(Waiting { op, reply, .. }) = self.waiting.pop_front()
         {
             // Nobody asks for this any more.
@@ -175,21 +175,21 @@ impl Queue {
             return None;
         }
         self.next += 1;
-        self.flying.push(Flying { number: self.next, since: Instant::now(), replies });
+        self.in_flight.push(InFlight { number: self.next, since: Instant::now(), replies });
         Some((self.next, ops))
     }
 }
 
 /// Performs an operation on the whole cluster.
 pub(crate) async fn propose(node: &Node, op: Op) -> Result<Reply, ErrorKind> {
-    let gathering = &node.0.proposals;
+    let batcher = &node.0.proposals;
     let (reply, alone) = {
-        let mut queue = gathering.lock();
+        let mut queue = batcher.lock();
         queue.check_room(1)?;
         let reply = queue.add(op);
         let alone = if queue.waiting.len() == 1 { queue.take() } else { None };
         if alone.is_none() && queue.has_room() {
-            gathering.more.notify_one();
+            batcher.more.notify_one();
         }
         (reply, alone)
     };
@@ -217,22 +217,22 @@ pub(crate) async fn run(node: Node) {
         }
     }
     let close = Close(&node);
-    let gathering = &node.0.proposals;
+    let batcher = &node.0.proposals;
     let mut handed_over = JoinSet::new();
     let mut looked = Instant::now();
     loop {
-        let _ = tokio::time::timeout(LOOK_EACH, gathering.more.notified()).await;
-        if looked.elapsed() >= LOOK_EACH {
+        let _ = tokio::time::timeout(POLL_INTERVAL, batcher.more.notified()).await;
+        if looked.elapsed() >= POLL_INTERVAL {
             looked = Instant::now();
-            gathering.give_up_after(node.0.options.request_timeout);
+            batcher.give_up_after(node.0.options.request_timeout);
         }
         while handed_over.try_join_next().is_some() {}
-        let refused = std::mem::take(&mut gathering.lock().refused);
+        let refused = std::mem::take(&mut batcher.lock().refused);
         for (number, batch) in refused {
             handed_over.spawn(hand_over(close.0.clone(), number, batch));
         }
         loop {
-            let Some((number, ops)) = gathering.lock().take() else { break };
+            let Some((number, ops)) = batcher.lock().take() else { break };
             let batch = batch(&node, ops);
             if node.is_leader() {
                 send(&node, number, batch).await;
@@ -246,23 +246,23 @@ pub(crate) async fn run(node: Node) {
 /// Gives an entry to this member's log.
 async fn send(node: &Node, number: u64, batch: Batch) {
     let proposal = Proposal(batch.encode_to_vec().into());
-    let landing = Landing { node: node.clone(), number, done: false };
-    let callback = Callback::new(move |result| landing.take(result, batch));
+    let completion = Completion { node: node.clone(), number, done: false };
+    let callback = Callback::new(move |result| completion.take(result, batch));
     // Should the core be gone, it drops the callback.
     let _ = node.0.raft.client_write_ff(proposal, Some(callback)).await;
 }
 
 /// Makes sure that an entry ends, one way or another.
-struct Landing {
+struct Completion {
     node: Node,
     number: u64,
     done: bool,
 }
 
-impl Landing {
+impl Completion {
     fn with(mut self, answers: Result<Vec<Reply>, ErrorKind>) {
         self.done = true;
-        self.node.0.proposals.land(self.number, answers);
+        self.node.0.proposals.complete(self.number, answers);
     }
 
     fn take(mut self, result: ClientWriteResult<TypeConfig>, batch: Batch) {
@@ -278,19 +278,19 @@ impl Landing {
     }
 }
 
-impl Drop for Landing {
+impl Drop for Completion {
     fn drop(&mut self) {
         if !self.done {
-            self.node.0.proposals.land(self.number, Err(ErrorKind::Stopped));
+            self.node.0.proposals.complete(self.number, Err(ErrorKind::Stopped));
         }
     }
 }
 
 /// Gets an entry into the log through the leader, whoever that is.
 async fn hand_over(node: Node, number: u64, batch: Batch) {
-    let landing = Landing { node, number, done: false };
-    let answers = write(&landing.node, batch).await;
-    landing.with(answers);
+    let completion = Completion { node, number, done: false };
+    let answers = write(&completion.node, batch).await;
+    completion.with(answers);
 }
 
 async fn write(node: &Node, mut batch: Batch) -> Result<Vec<Reply>, ErrorKind> {

@@ -14,12 +14,12 @@ pub(crate) const PURGE_STEP: u64 = 5_000;
 /// A log of large entries is cut earlier: a small disk must not fill up with what is stored elsewhere.
 pub(crate) const KEPT_BYTES: u64 = 128 << 20;
 /// But never closer behind what is stored than this.
-const LEAST_KEPT: u64 = 100;
+const MIN_KEPT: u64 = 100;
 /// With less free space than this the state is not stored: a write that finds no room makes its file unusable, also for
 /// reads. Until there is room again the log keeps what memory has.
 pub(crate) const ROOM_TO_STORE: u64 = 2 << 20;
 /// More changes than this are stored at once.
-const MOST_UNSTORED: usize = 200_000;
+const MAX_UNSTORED: usize = 200_000;
 /// So many changes between two stores are a burst; after it, when there are a tenth, memory is given back.
 const BURST: usize = 20_000;
 /// Versions swept at a time.
@@ -49,13 +49,13 @@ pub(crate) async fn run(node: Node) {
         burst |= unstored >= BURST;
         if burst && rested && unstored < BURST / 10 {
             burst = false;
-            let _ = tokio::task::spawn_blocking(memory::give_back).await;
+            let _ = tokio::task::spawn_blocking(memory::release).await;
         }
         if stored > 0 && !starts_later(&node) && !purge(&node, 0).await {
             return;
         }
         let due = (rested || stored == 0 && applied > 1) && (applied != seen || swept);
-        if !due && unstored < MOST_UNSTORED {
+        if !due && unstored < MAX_UNSTORED {
             continue;
         }
         if node.0.machine.0.store.free() < ROOM_TO_STORE {
@@ -102,7 +102,7 @@ async fn purge(node: &Node, upto: u64) -> bool {
 fn cut(options: &Options, stored: u64, tail: (u64, u64), purged: u64) -> (u64, bool) {
     let (bytes, oldest) = tail;
     let by_count = stored.saturating_sub(options.kept_entries);
-    let by_size = oldest.saturating_sub(2).min(stored.saturating_sub(LEAST_KEPT));
+    let by_size = oldest.saturating_sub(2).min(stored.saturating_sub(MIN_KEPT));
     let safe = by_count.max(by_size);
     let due = safe >= purged + options.purge_step || safe > purged && bytes > options.kept_bytes * 2;
     (safe, due)

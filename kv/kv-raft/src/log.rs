@@ -153,7 +153,7 @@ impl LogStore {
         let shared = Arc::downgrade(&log.0);
         let writer = tokio::spawn(async move {
             while let Some(first) = jobs.recv().await {
-                let frame = Frame::gather(first, || jobs.try_recv().ok());
+                let frame = Frame::collect_jobs(first, || jobs.try_recv().ok());
                 tokio::time::sleep(takes()).await;
                 frame.write(&mut wal, &shared);
             }
@@ -231,7 +231,7 @@ impl LogStore {
 /// The writer's life: everything that waits goes into one frame.
 fn write_all(mut wal: Wal, jobs: &mpsc::Receiver<Job>, shared: &Weak<Shared>) {
     while let Ok(first) = jobs.recv() {
-        Frame::gather(first, || jobs.try_recv().ok()).write(&mut wal, shared);
+        Frame::collect_jobs(first, || jobs.try_recv().ok()).write(&mut wal, shared);
     }
 }
 
@@ -242,7 +242,7 @@ struct Frame {
 }
 
 impl Frame {
-    fn gather(first: Job, mut next: impl FnMut() -> Option<Job>) -> Self {
+    fn collect_jobs(first: Job, mut next: impl FnMut() -> Option<Job>) -> Self {
         let (mut records, mut done) = (first.records, vec![first.done]);
         while records.len() < FRAME_RECORDS
             && let Some(next) = next()

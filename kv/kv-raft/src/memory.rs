@@ -3,7 +3,7 @@
 
 /// Gives back every page on which nothing lies.
 #[allow(unsafe_code, reason = "std has no malloc_trim")]
-pub(crate) fn give_back() {
+pub(crate) fn release() {
     // SAFETY: no memory is passed, and the allocator takes its own locks.
     unsafe { libc::malloc_trim(0) };
 }

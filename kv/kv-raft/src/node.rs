@@ -28,7 +28,7 @@ use tokio::{
 
 use crate::{
     Applied, Image, Kind, LogStore, Machine, Peer, Transport, TypeConfig,
-    batch::{self, Gathering},
+    batch::{self, Batcher},
     contact::Contact,
     entry::{decode, encode},
     flush,
@@ -115,7 +115,7 @@ pub(crate) struct Inner {
     pub(crate) machine: Machine,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) options: Options,
-    pub(crate) proposals: Gathering,
+    pub(crate) proposals: Batcher,
     pub(crate) reads: mpsc::Sender<oneshot::Sender<Result<u64, ErrorKind>>>,
     pub(crate) log: kv_wal::Reader,
     pub(crate) contact: Contact,
@@ -155,7 +155,7 @@ impl Node {
             machine,
             transport,
             options,
-            proposals: Gathering::default(),
+            proposals: Batcher::default(),
             reads,
             log: on_disk,
             contact: Contact::default(),
@@ -190,7 +190,7 @@ impl Node {
         self.0.id
     }
 
-    /// Founds a cluster of these voters. All founders say the same; those that have a log already go on with it.
+    /// Bootstraps a cluster of these voters. All initial members say the same; those that have a log already go on with it.
     ///
     /// # Errors
     /// When the member stopped.
@@ -327,7 +327,7 @@ impl Node {
         self.0.raft.metrics().borrow_watched().membership_config.voter_ids().any(|id| id == self.0.id)
     }
 
-    /// Waits until somebody leads who is not `last`; none when the member stopped.
+    /// Waits until a member leads who is not `last`; none when the member stopped.
     pub async fn next_leader(&self, last: Option<u64>) -> Option<u64> {
         let mut metrics = self.0.raft.server_metrics();
         loop {

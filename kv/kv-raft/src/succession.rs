@@ -13,8 +13,8 @@ use tokio::time::{sleep, timeout};
 use crate::{Kind, Node};
 
 /// A process that ends closes one connection after the other, its port perhaps last.
-const LOOKS: u32 = 10;
-const BETWEEN_LOOKS: Duration = Duration::from_millis(10);
+const PROBES: u32 = 10;
+const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Node {
     /// A connection that another member had opened to this one is closed. If that member leads and its process is
@@ -33,7 +33,7 @@ impl Node {
 
     async fn is_gone(&self, id: u64) -> bool {
         let Some(peer) = self.peer(id) else { return false };
-        for _ in 0..LOOKS {
+        for _ in 0..PROBES {
             let limit = self.0.options.heartbeat;
             let asked = self.0.transport.call(id, &peer, Kind::ReadIndex, Bytes::new(), limit);
             match timeout(limit, asked).await {
@@ -42,7 +42,7 @@ impl Node {
                 Ok(Err(error)) if matches!(error.to_string().parse(), Ok(ErrorKind::NotLeader)) => {
                     return true;
                 }
-                Ok(Err(_)) => sleep(BETWEEN_LOOKS).await,
+                Ok(Err(_)) => sleep(PROBE_INTERVAL).await,
                 Ok(Ok(_)) | Err(_) => return false,
             }
         }
@@ -64,7 +64,7 @@ impl Node {
         }
         let turn = self.0.options.heartbeat / 2;
         let before = voters.iter().filter(|id| **id < self.0.id).count() as u32;
-        sleep(BETWEEN_LOOKS + turn * before).await;
+        sleep(PROBE_INTERVAL + turn * before).await;
         let rounds = self.0.options.election.as_millis() / turn.as_millis().max(1);
         for _ in 0..rounds as usize / voters.len().max(1) {
             if self.leader() != Some(gone) || self.0.raft.trigger().elect(true).await.is_err() {

@@ -15,7 +15,7 @@ pub(crate) const MAGIC: &[u8; 8] = b"RKVWAL1\n";
 /// How far zeros are written ahead of the frames. Larger frames pay for their own blocks.
 const ZEROS: u64 = 64 << 10;
 /// The smallest segment that is begun when the disk has no room for a usual one.
-const SMALLEST_SEGMENT: u64 = 256 << 10;
+const MIN_SEGMENT: u64 = 256 << 10;
 
 pub(crate) fn name(segment: u64) -> String {
     format!("{segment:016x}.wal")
@@ -260,15 +260,13 @@ fn allocate(file: &dyn DiskFile, usual: u64) -> std::io::Result<u64> {
     let mut length = usual;
     loop {
         match file.allocate(length) {
-            Ok(()) if length < usual && length / 2 >= SMALLEST_SEGMENT => {
+            Ok(()) if length < usual && length / 2 >= MIN_SEGMENT => {
                 file.truncate(0)?;
                 file.allocate(length / 2)?;
                 return Ok(length / 2);
             }
             Ok(()) => return Ok(length),
-            Err(error)
-                if error.kind() == std::io::ErrorKind::StorageFull && length / 2 >= SMALLEST_SEGMENT =>
-            {
+            Err(error) if error.kind() == std::io::ErrorKind::StorageFull && length / 2 >= MIN_SEGMENT => {
                 // What was reserved before the disk was full stays with the file.
                 file.truncate(0)?;
                 length /= 2;

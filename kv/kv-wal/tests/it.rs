@@ -193,7 +193,7 @@ fn a_full_disk_stops_the_log_and_loses_nothing() {
             model.apply(&records);
         }
         disk.crash(Unsynced::Kept);
-        // The write that failed may be there (only its padding had no room), or not: its fate was never told.
+        // The write that failed may be there (only its padding had no room), or not: its fate was never reported.
         let found = Model::of(&open(&disk).expect("torn tail at worst"));
         assert!(found == model || found == perhaps, "space {space}");
     }

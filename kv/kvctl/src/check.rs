@@ -20,7 +20,7 @@ use tokio::{
     time::{Instant, interval},
 };
 
-use crate::{Failure, cluster, flags::Session};
+use crate::{CliError, cluster, flags::Session};
 
 #[derive(Subcommand)]
 pub(crate) enum Check {
@@ -66,26 +66,26 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// Deleting millions of keys takes longer than other commands.
 const CLEAN_UP: Duration = Duration::from_secs(600);
 
-pub(crate) async fn check(session: &Session, command: Check) -> Result<ExitCode, Failure> {
+pub(crate) async fn check(session: &Session, command: Check) -> Result<ExitCode, CliError> {
     let (options, prefix) = match &command {
         Check::Perf { options, prefix } | Check::Datascale { options, prefix } => (options, prefix),
     };
     let load = LOADS.iter().find(|(names, ..)| names.contains(&options.load.as_str()));
     let Some((_, rate, keys, clients)) = load else {
-        return Err(Failure::feature(format!("unknown load option {}", options.load)));
+        return Err(CliError::feature(format!("unknown load option {}", options.load)));
     };
     let key = Bytes::from(prefix.clone());
     let any = RangeRequest { range_end: prefix_end(&key), key, limit: 1, ..Default::default() };
     if !session.client.range(any).await?.kvs.is_empty() {
         let text = format!("prefix {prefix:?} has keys. Delete with etcdctl del --prefix {prefix} first");
-        return Err(Failure::input(text));
+        return Err(CliError::input(text));
     }
     let good = match command {
         Check::Perf { .. } => {
             let writes = Writes { prefix, key: 256, value: 1024, clients: *clients };
             let report = writes.run(session, Pace::PerSecond(*rate, MINUTE)).await?;
             clean_up(session, options, prefix).await?;
-            report.judge(*rate)
+            report.evaluate(*rate)
         }
         Check::Datascale { .. } => {
             let before = memory(session, "before").await?;
@@ -107,7 +107,7 @@ pub(crate) async fn check(session: &Session, command: Check) -> Result<ExitCode,
     Ok(if good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-async fn clean_up(session: &Session, options: &Options, prefix: &str) -> Result<(), Failure> {
+async fn clean_up(session: &Session, options: &Options, prefix: &str) -> Result<(), CliError> {
     let client = Client::new(Config { request_timeout: CLEAN_UP, ..session.config.clone() })?;
     let key = Bytes::from(prefix.to_owned());
     let all = DeleteRangeRequest { range_end: prefix_end(&key), key, ..Default::default() };
@@ -124,7 +124,7 @@ async fn clean_up(session: &Session, options: &Options, prefix: &str) -> Result<
 }
 
 /// What the first endpoint's process takes, in bytes.
-async fn memory(session: &Session, when: &str) -> Result<f64, Failure> {
+async fn memory(session: &Session, when: &str) -> Result<f64, CliError> {
     let endpoint = &session.client.endpoints()[0];
     let scheme = if session.config.tls.is_some() { "https" } else { "http" };
     let base = if endpoint.contains("://") { endpoint.clone() } else { format!("{scheme}://{endpoint}") };
@@ -137,7 +137,7 @@ async fn memory(session: &Session, when: &str) -> Result<f64, Failure> {
     });
     found.ok_or_else(|| {
         let text = format!("could not read process_resident_memory_bytes {when} the put operations");
-        Failure { hint: Some(format!("it is looked for at {url}")), ..Failure::error(text) }
+        CliError { hint: Some(format!("it is looked for at {url}")), ..CliError::error(text) }
     })
 }
 
@@ -155,7 +155,7 @@ struct Writes<'p> {
 }
 
 impl Writes<'_> {
-    async fn run(&self, session: &Session, pace: Pace) -> Result<Report, Failure> {
+    async fn run(&self, session: &Session, pace: Pace) -> Result<Report, CliError> {
         let (work, todo) = mpsc::channel::<Bytes>(self.clients);
         let todo = Arc::new(Mutex::new(todo));
         let value = Bytes::from(vec![0; self.value]);
@@ -252,7 +252,7 @@ impl Report {
     }
 
     /// Prints what was measured against etcd's limits; answers whether all was good.
-    fn judge(&self, rate: u32) -> bool {
+    fn evaluate(&self, rate: u32) -> bool {
         let mut good = self.say_errors();
         let mut line = |passed: bool, well: String, badly: String| {
             say!("{}", if passed { well } else { badly });
@@ -295,10 +295,10 @@ mod tests {
             report
         };
         let quick = [0.01; 100];
-        assert!(report(&quick, None).judge(100));
-        assert!(!report(&quick, Some("no leader")).judge(100));
-        assert!(!report(&quick, None).judge(150), "too few");
-        assert!(!report(&[&quick[..], &[0.6]].concat(), None).judge(100), "one took too long");
+        assert!(report(&quick, None).evaluate(100));
+        assert!(!report(&quick, Some("no leader")).evaluate(100));
+        assert!(!report(&quick, None).evaluate(150), "too few");
+        assert!(!report(&[&quick[..], &[0.6]].concat(), None).evaluate(100), "one took too long");
         assert!((report(&[0.1, 0.3], None).deviation() - 0.1).abs() < 1e-9);
     }
 }

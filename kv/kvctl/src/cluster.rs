@@ -14,8 +14,8 @@ use kv_api::{
 use kv_client::{Client, ErrorKind};
 
 use crate::{
-    Failure,
-    failure::unsigned,
+    CliError,
+    error::unsigned,
     flags::{self, Session, only},
     json,
     output::{Format, Output, header_fields, quoted, table},
@@ -25,17 +25,17 @@ fn failed(status: tonic::Status) -> kv_client::Error {
     status.into()
 }
 
-fn id(args: &[String]) -> Result<u64, Failure> {
+fn id(args: &[String]) -> Result<u64, CliError> {
     unsigned(&only(args, "member ID is not provided")?, 16)
-        .map_err(|why| Failure::arguments(format!("bad member ID arg ({why}), expecting ID in Hex")))
+        .map_err(|why| CliError::arguments(format!("bad member ID arg ({why}), expecting ID in Hex")))
 }
 
-fn urls(text: &str) -> Result<Vec<String>, Failure> {
+fn urls(text: &str) -> Result<Vec<String>, CliError> {
     let urls: Vec<String> = text.split(',').filter(|url| !url.is_empty()).map(str::to_owned).collect();
     if urls.is_empty() {
-        return Err(Failure::arguments("member peer urls not provided"));
+        return Err(CliError::arguments("member peer urls not provided"));
     }
-    urls.iter().try_for_each(|url| check_url(url)).map_err(Failure::error)?;
+    urls.iter().try_for_each(|url| check_url(url)).map_err(CliError::error)?;
     Ok(urls)
 }
 
@@ -52,15 +52,15 @@ pub(crate) async fn member(
     session: &Session,
     out: Output,
     command: flags::Member,
-) -> Result<ExitCode, Failure> {
-    let connect = async || Ok::<_, Failure>(ClusterClient::new(session.client.reach().await?));
+) -> Result<ExitCode, CliError> {
+    let connect = async || Ok::<_, CliError>(ClusterClient::new(session.client.reach().await?));
     let cluster_id = |header: &Option<ResponseHeader>| header.unwrap_or_default().cluster_id;
     match command {
         flags::Member::Add { args, peer_urls, learner } => {
             let name = match &args[..] {
-                [] => return Err(Failure::arguments("member name not provided")),
+                [] => return Err(CliError::arguments("member name not provided")),
                 [name] => name,
-                _ => return Err(Failure::arguments("too many arguments")),
+                _ => return Err(CliError::arguments("too many arguments")),
             };
             let request = MemberAddRequest { peer_ur_ls: urls(&peer_urls)?, is_learner: learner };
             let reply = connect().await?.member_add(request).await.map_err(failed)?.into_inner();
@@ -132,7 +132,7 @@ fn member_fields(member: &Member) {
     say!("\"IsLearner\" : {}\n", member.is_learner);
 }
 
-fn list(out: Output, reply: &MemberListResponse) -> Result<(), Failure> {
+fn list(out: Output, reply: &MemberListResponse) -> Result<(), CliError> {
     let row = |member: &Member| {
         let state = if member.name.is_empty() { "unstarted" } else { "started" };
         vec![
@@ -181,7 +181,7 @@ fn hex_json(reply: &MemberListResponse) -> String {
 }
 
 /// Each endpoint by itself: as given, or all that the cluster knows.
-async fn endpoints(session: &Session, all: bool) -> Result<Vec<Client>, Failure> {
+async fn endpoints(session: &Session, all: bool) -> Result<Vec<Client>, CliError> {
     let mut config = session.config.clone();
     if all {
         let members = session.client.members().await?;
@@ -195,7 +195,7 @@ pub(crate) async fn endpoint(
     session: &Session,
     out: Output,
     command: flags::Endpoint,
-) -> Result<ExitCode, Failure> {
+) -> Result<ExitCode, CliError> {
     match command {
         flags::Endpoint::Health { args: _, cluster } => health(endpoints(session, cluster).await?, out).await,
         flags::Endpoint::Status { args: _, cluster } => status(endpoints(session, cluster).await?, out).await,
@@ -212,7 +212,7 @@ pub(crate) async fn endpoint(
     }
 }
 
-fn hashes(out: Output, found: &[(String, HashKvResponse)]) -> Result<ExitCode, Failure> {
+fn hashes(out: Output, found: &[(String, HashKvResponse)]) -> Result<ExitCode, CliError> {
     let rows: Vec<Vec<String>> =
         found.iter().map(|(endpoint, reply)| vec![endpoint.clone(), reply.hash.to_string()]).collect();
     match out.format {
@@ -247,14 +247,14 @@ struct Health {
     error: String,
 }
 
-async fn health(clients: Vec<Client>, out: Output) -> Result<ExitCode, Failure> {
+async fn health(clients: Vec<Client>, out: Output) -> Result<ExitCode, CliError> {
     let mut found = Vec::new();
     for client in clients {
         let started = Instant::now();
         let error = match client.get("health").await {
             Ok(_) => String::new(),
             Err(error) if error.kind() == Some(ErrorKind::PermissionDenied) => String::new(),
-            Err(error) => Failure::from(error).text,
+            Err(error) => CliError::from(error).text,
         };
         let took = format!("{:?}", started.elapsed());
         found.push(Health { endpoint: client.endpoints()[0].clone(), took, error });
@@ -303,11 +303,11 @@ async fn health(clients: Vec<Client>, out: Output) -> Result<ExitCode, Failure> 
     if found.iter().all(|one| one.error.is_empty()) {
         Ok(ExitCode::SUCCESS)
     } else {
-        Err(Failure::error("unhealthy cluster"))
+        Err(CliError::error("unhealthy cluster"))
     }
 }
 
-async fn status(clients: Vec<Client>, out: Output) -> Result<ExitCode, Failure> {
+async fn status(clients: Vec<Client>, out: Output) -> Result<ExitCode, CliError> {
     let mut found: Vec<(String, StatusResponse)> = Vec::new();
     let mut code = ExitCode::SUCCESS;
     for client in clients {
@@ -315,7 +315,7 @@ async fn status(clients: Vec<Client>, out: Output) -> Result<ExitCode, Failure> 
         match client.status().await {
             Ok(reply) => found.push((endpoint, reply)),
             Err(error) => {
-                let why = Failure::from(error).text;
+                let why = CliError::from(error).text;
                 eprintln!("Failed to get the status of endpoint {endpoint} ({why})");
                 code = ExitCode::FAILURE;
             }
@@ -325,7 +325,7 @@ async fn status(clients: Vec<Client>, out: Output) -> Result<ExitCode, Failure> 
     Ok(code)
 }
 
-fn print_status(out: Output, found: &[(String, StatusResponse)]) -> Result<(), Failure> {
+fn print_status(out: Output, found: &[(String, StatusResponse)]) -> Result<(), CliError> {
     let leads = |status: &StatusResponse| status.leader == status.header.unwrap_or_default().member_id;
     let row = |(endpoint, status): &(String, StatusResponse)| {
         vec![
@@ -409,13 +409,13 @@ pub(crate) async fn alarm(
     session: &Session,
     out: Output,
     command: flags::Alarm,
-) -> Result<ExitCode, Failure> {
+) -> Result<ExitCode, CliError> {
     let (action, extra) = match command {
         flags::Alarm::Disarm { args } => (AlarmAction::Deactivate, ("disarm", args)),
         flags::Alarm::List { args } => (AlarmAction::Get, ("list", args)),
     };
     if !extra.1.is_empty() {
-        return Err(Failure::arguments(format!("alarm {} command accepts no arguments", extra.0)));
+        return Err(CliError::arguments(format!("alarm {} command accepts no arguments", extra.0)));
     }
     let request = AlarmRequest { action: action.into(), ..Default::default() };
     let mut maintenance = MaintenanceClient::new(session.client.reach().await?);
@@ -449,7 +449,7 @@ pub(crate) async fn alarm(
     Ok(ExitCode::SUCCESS)
 }
 
-pub(crate) async fn defrag(session: &Session, cluster: bool) -> Result<ExitCode, Failure> {
+pub(crate) async fn defrag(session: &Session, cluster: bool) -> Result<ExitCode, CliError> {
     let mut code = ExitCode::SUCCESS;
     for client in endpoints(session, cluster).await? {
         let endpoint = &client.endpoints()[0];
@@ -457,7 +457,7 @@ pub(crate) async fn defrag(session: &Session, cluster: bool) -> Result<ExitCode,
         match maintenance.defragment(DefragmentRequest {}).await.map_err(failed) {
             Ok(_) => say!("Finished defragmenting etcd member[{endpoint}]"),
             Err(error) => {
-                let why = Failure::from(error).text;
+                let why = CliError::from(error).text;
                 eprintln!("Failed to defragment etcd member[{endpoint}] ({why})");
                 code = ExitCode::FAILURE;
             }
@@ -466,9 +466,9 @@ pub(crate) async fn defrag(session: &Session, cluster: bool) -> Result<ExitCode,
     Ok(code)
 }
 
-pub(crate) async fn move_leader(session: &Session, args: &[String]) -> Result<ExitCode, Failure> {
+pub(crate) async fn move_leader(session: &Session, args: &[String]) -> Result<ExitCode, CliError> {
     let target = only(args, "move-leader command needs 1 argument")?;
-    let target_id = unsigned(&target, 16).map_err(Failure::arguments)?;
+    let target_id = unsigned(&target, 16).map_err(CliError::arguments)?;
     for client in endpoints(session, false).await? {
         let status = client.status().await?;
         let member = status.header.unwrap_or_default().member_id;
@@ -480,5 +480,5 @@ pub(crate) async fn move_leader(session: &Session, args: &[String]) -> Result<Ex
         }
     }
     let given = session.client.endpoints().join(" ");
-    Err(Failure::arguments(format!("no leader endpoint given at [{given}]")))
+    Err(CliError::arguments(format!("no leader endpoint given at [{given}]")))
 }

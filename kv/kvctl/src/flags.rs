@@ -12,7 +12,7 @@ use std::{
 use clap::{ArgAction, Args as ClapArgs, FromArgMatches as _, Parser, Subcommand};
 use kv_client::{Client, Config, Error, ErrorKind, Tls, Trust, resolve};
 
-use crate::{Failure, check::Check, mirror::MakeMirror, password};
+use crate::{CliError, check::Check, mirror::MakeMirror, password};
 
 pub(crate) use errors::{GRANT, REVOKE, ended};
 
@@ -560,13 +560,13 @@ impl Args {
 
     /// # Errors
     /// With code 2 when the server does not let us in, as etcdctl.
-    pub(crate) async fn session(&self) -> Result<Session, Failure> {
+    pub(crate) async fn session(&self) -> Result<Session, CliError> {
         let endpoints = self.find_endpoints().await?;
         let mut config = Config::new(endpoints.iter().map(|endpoint| endpoint.trim()));
         config.connect_timeout = self.dial_timeout;
         config.request_timeout = self.command_timeout;
         config.tls = self.tls(&endpoints)?;
-        let refused = |failure: Failure| failure.with_code(2);
+        let refused = |failure: CliError| failure.with_code(2);
         let mut client = Client::new(config.clone()).map_err(|error| refused(error.into()))?;
         if let Some((user, password)) = self.credentials()? {
             match client.log_in(&user, &password).await {
@@ -582,14 +582,14 @@ impl Args {
         Ok(Session { client, config })
     }
 
-    async fn find_endpoints(&self) -> Result<Vec<String>, Failure> {
+    async fn find_endpoints(&self) -> Result<Vec<String>, CliError> {
         let Some(domain) = self.discovery_srv.as_ref().filter(|domain| !domain.is_empty()) else {
             return Ok(self.endpoints.clone());
         };
         Ok(resolve::client_urls(domain, &self.discovery_srv_name, self.insecure_discovery).await?)
     }
 
-    fn tls(&self, endpoints: &[String]) -> Result<Option<Tls>, Failure> {
+    fn tls(&self, endpoints: &[String]) -> Result<Option<Tls>, CliError> {
         let shown = |path: &Option<PathBuf>| path.as_deref().unwrap_or(Path::new("")).display().to_string();
         let own = match (&self.cert, &self.key) {
             (Some(cert), Some(key)) => Some((cert.as_path(), key.as_path())),
@@ -597,7 +597,7 @@ impl Args {
             _ => {
                 let (cert, key) = (shown(&self.cert), shown(&self.key));
                 let text = format!("KeyFile and CertFile must both be present[key: {key}, cert: {cert}]");
-                return Err(Failure::arguments(text));
+                return Err(CliError::arguments(text));
             }
         };
         let is_https = endpoints.iter().any(|endpoint| endpoint.trim().starts_with("https://"));
@@ -613,13 +613,13 @@ impl Args {
             kv_client::ConfigError::Read { path, source }
                 if source.kind() == std::io::ErrorKind::NotFound =>
             {
-                Failure::arguments(format!("open {}: no such file or directory", path.display()))
+                CliError::arguments(format!("open {}: no such file or directory", path.display()))
             }
-            error => Failure::from(error).with_code(128),
+            error => CliError::from(error).with_code(128),
         })
     }
 
-    fn credentials(&self) -> Result<Option<(String, String)>, Failure> {
+    fn credentials(&self) -> Result<Option<(String, String)>, CliError> {
         let Some(user) = &self.user else { return Ok(None) };
         let (name, password) = match (&self.password, user.split_once(':')) {
             (Some(password), _) => (user.as_str(), password.clone()),
@@ -646,10 +646,10 @@ fn with_values(command: clap::Command) -> clap::Command {
 }
 
 /// A command's only argument.
-pub(crate) fn only(args: &[String], wrong: &str) -> Result<String, Failure> {
+pub(crate) fn only(args: &[String], wrong: &str) -> Result<String, CliError> {
     match args {
         [one] => Ok(one.clone()),
-        _ => Err(Failure::arguments(wrong)),
+        _ => Err(CliError::arguments(wrong)),
     }
 }
 

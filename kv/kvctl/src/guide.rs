@@ -81,8 +81,8 @@ mod tests {
             let words = ["kvctl"].into_iter().chain(typed.split(' '));
             let mut error = crate::command().try_get_matches_from(words).expect_err("no such command");
             command_guide::explain(&mut error, crate::command(), SYNONYMS);
-            let told = error.render().to_string();
-            assert!(told.contains(&format!("`kvctl {right}`")), "{told}");
+            let reported = error.render().to_string();
+            assert!(reported.contains(&format!("`kvctl {right}`")), "{reported}");
         }
     }
 }

@@ -5,10 +5,10 @@ use std::{process::ExitCode, time::Duration};
 use kv_api::etcdserverpb::RangeRequest;
 use kv_client::WatchOptions;
 
-use crate::{Failure, flags::Session, keys::print_range, output::Output};
+use crate::{CliError, flags::Session, keys::print_range, output::Output};
 
 /// Prints what is stored under a key of ours.
-async fn print(session: &Session, out: Output, key: &bytes::Bytes) -> Result<(), Failure> {
+async fn print(session: &Session, out: Output, key: &bytes::Bytes) -> Result<(), CliError> {
     let request = RangeRequest { key: key.clone(), ..Default::default() };
     print_range(out, &session.client.range(request).await?)
 }
@@ -20,15 +20,15 @@ pub(crate) async fn lock(
     name: Option<&str>,
     ttl: u64,
     exec: &[String],
-) -> Result<ExitCode, Failure> {
-    let wrong = || Failure::arguments("lock takes a lock name argument and an optional command to execute");
+) -> Result<ExitCode, CliError> {
+    let wrong = || CliError::arguments("lock takes a lock name argument and an optional command to execute");
     let name = name.ok_or_else(wrong)?;
     let lease = session.client.lease(Duration::from_secs(ttl)).await?;
     let ours = tokio::select! {
         ours = session.client.lock(name, &lease) => ours?,
         _ = tokio::signal::ctrl_c() => {
             lease.revoke().await?;
-            return Err(Failure::error("context canceled"));
+            return Err(CliError::error("context canceled"));
         }
     };
     let Some((program, args)) = exec.split_first() else {
@@ -56,16 +56,16 @@ pub(crate) async fn elect(
     out: Output,
     args: &[String],
     listen: bool,
-) -> Result<ExitCode, Failure> {
+) -> Result<ExitCode, CliError> {
     let client = &session.client;
     let (name, proposal) = match args {
         [name] if listen => return observe(session, out, name).await,
-        [_] => return Err(Failure::arguments("no proposal argument but -l not set")),
-        [_, _] if listen => return Err(Failure::arguments("proposal given but -l is set")),
+        [_] => return Err(CliError::arguments("no proposal argument but -l not set")),
+        [_, _] if listen => return Err(CliError::arguments("proposal given but -l is set")),
         [name, proposal] => (name, proposal.clone()),
         _ => {
             let text = "elect takes one election name argument and an optional proposal argument";
-            return Err(Failure::arguments(text));
+            return Err(CliError::arguments(text));
         }
     };
     let lease = client.lease(Duration::from_secs(60)).await?;
@@ -73,7 +73,7 @@ pub(crate) async fn elect(
         ours = client.campaign(name, &lease, proposal) => ours?,
         _ = tokio::signal::ctrl_c() => {
             lease.revoke().await?;
-            return Err(Failure::error("context canceled"));
+            return Err(CliError::error("context canceled"));
         }
     };
     print(session, out, &ours.key).await?;
@@ -86,7 +86,7 @@ pub(crate) async fn elect(
     Ok(ExitCode::SUCCESS)
 }
 
-async fn observe(session: &Session, out: Output, name: &str) -> Result<ExitCode, Failure> {
+async fn observe(session: &Session, out: Output, name: &str) -> Result<ExitCode, CliError> {
     let mut watch = session.client.watch(WatchOptions::prefix(format!("{name}/"))).await?;
     let mut printed = 0;
     loop {

@@ -11,16 +11,16 @@ use kv_api::{
 };
 
 use crate::{
-    Failure,
-    failure::signed,
+    CliError,
+    error::signed,
     flags::{self, Session, only},
     json,
     output::{Format, Output, header_fields, quoted},
 };
 
-fn id(args: &[String], wrong: &str) -> Result<i64, Failure> {
+fn id(args: &[String], wrong: &str) -> Result<i64, CliError> {
     signed(&only(args, wrong)?, 16)
-        .map_err(|why| Failure::arguments(format!("bad lease ID arg ({why}), expecting ID in Hex")))
+        .map_err(|why| CliError::arguments(format!("bad lease ID arg ({why}), expecting ID in Hex")))
 }
 
 /// An object that begins with the header's own fields; these are never left out.
@@ -29,22 +29,22 @@ fn with_header(header: Option<&kv_api::etcdserverpb::ResponseHeader>, more: Vec<
 }
 
 /// A failure with what it kept from being done.
-fn within(what: &str, status: tonic::Status) -> Failure {
-    let failure = Failure::from(kv_client::Error::from(status));
-    Failure { text: format!("{what} ({})", failure.text), ..failure }
+fn within(what: &str, status: tonic::Status) -> CliError {
+    let failure = CliError::from(kv_client::Error::from(status));
+    CliError { text: format!("{what} ({})", failure.text), ..failure }
 }
 
 pub(crate) async fn lease(
     session: &Session,
     out: Output,
     command: flags::Lease,
-) -> Result<ExitCode, Failure> {
+) -> Result<ExitCode, CliError> {
     let client = &session.client;
     let failed = kv_client::Error::from;
     match command {
         flags::Lease::Grant { args } => {
             let ttl = only(&args, "lease grant command needs TTL argument")?;
-            let ttl = signed(&ttl, 10).map_err(|why| Failure::arguments(format!("bad TTL ({why})")))?;
+            let ttl = signed(&ttl, 10).map_err(|why| CliError::arguments(format!("bad TTL ({why})")))?;
             let request = LeaseGrantRequest { ttl, id: 0 };
             let reply = LeaseClient::new(client.reach().await?).lease_grant(request).await;
             let reply = reply.map_err(|status| within("failed to grant lease", status))?.into_inner();
@@ -96,7 +96,7 @@ pub(crate) async fn lease(
             loop {
                 let reply = renew(session, id).await?;
                 if reply.ttl <= 0 && once {
-                    return Err(Failure::from(kv_client::Error::Etcd(ErrorKind::LeaseNotFound)).with_code(2));
+                    return Err(CliError::from(kv_client::Error::Etcd(ErrorKind::LeaseNotFound)).with_code(2));
                 }
                 if reply.ttl <= 0 {
                     say!("lease {id:016x} expired or revoked.");
@@ -113,7 +113,7 @@ pub(crate) async fn lease(
     Ok(ExitCode::SUCCESS)
 }
 
-async fn renew(session: &Session, id: i64) -> Result<LeaseKeepAliveResponse, Failure> {
+async fn renew(session: &Session, id: i64) -> Result<LeaseKeepAliveResponse, CliError> {
     let limit = session.config.request_timeout;
     let renewing = async {
         let request = tokio_stream::once(LeaseKeepAliveRequest { id });
@@ -124,10 +124,10 @@ async fn renew(session: &Session, id: i64) -> Result<LeaseKeepAliveResponse, Fai
     };
     tokio::time::timeout(limit, renewing)
         .await
-        .map_err(|_| Failure::from(kv_client::Error::Timeout(limit)))?
+        .map_err(|_| CliError::from(kv_client::Error::Timeout(limit)))?
 }
 
-fn renewed(out: Output, reply: &LeaseKeepAliveResponse) -> Result<(), Failure> {
+fn renewed(out: Output, reply: &LeaseKeepAliveResponse) -> Result<(), CliError> {
     let (id, ttl) = (reply.id, reply.ttl);
     let json = || with_header(reply.header.as_ref(), vec![("ID", id.to_string()), ("TTL", ttl.to_string())]);
     let fields = || {
@@ -137,7 +137,7 @@ fn renewed(out: Output, reply: &LeaseKeepAliveResponse) -> Result<(), Failure> {
     out.reply(reply, json, || say!("lease {id:016x} keepalived with TTL({ttl})"), fields)
 }
 
-fn time_to_live(out: Output, reply: &LeaseTimeToLiveResponse, keys: bool) -> Result<(), Failure> {
+fn time_to_live(out: Output, reply: &LeaseTimeToLiveResponse, keys: bool) -> Result<(), CliError> {
     let LeaseTimeToLiveResponse { id, ttl, granted_ttl, .. } = *reply;
     if granted_ttl == 0 && ttl == -1 && out.format == Format::Simple {
         say!("lease {id:016x} already expired");

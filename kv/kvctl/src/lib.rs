@@ -2,14 +2,14 @@
 //!
 //! `ETCDCTL_API=2` chooses the commands for the first API (`v2`).
 //!
-//! One file per family of commands; `output` and `json` print replies, `failure` is how the program ends without one.
+//! One file per family of commands; `output` and `json` print replies, `error` is how the program ends without one.
 
 #[macro_use]
 extern crate quiet_stdout;
 
 mod check;
 mod cluster;
-mod failure;
+mod error;
 mod flags;
 mod guide;
 mod hold;
@@ -30,7 +30,7 @@ use std::{ffi::OsString, process::ExitCode};
 
 use clap::CommandFactory as _;
 
-pub(crate) use failure::Failure;
+pub(crate) use error::CliError;
 use flags::{Args, Command, Snapshot};
 use output::{Format, Output};
 
@@ -68,7 +68,7 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
     let plain = args.cacert.is_none();
     match runtime.block_on(perform(args)) {
         Ok(code) => code,
-        Err(Failure { code, text, hint }) => {
+        Err(CliError { code, text, hint }) => {
             eprintln!("Error: {text}");
             let hint = hint.unwrap_or_default();
             if !hint.is_empty() {
@@ -84,7 +84,7 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-async fn perform(args: Args) -> Result<ExitCode, Failure> {
+async fn perform(args: Args) -> Result<ExitCode, CliError> {
     if let Command::Version { args: _ } = args.command {
         say!("etcdctl version: {}\nAPI version: 3.5", kv_api::ETCD_VERSION);
         return Ok(ExitCode::SUCCESS);

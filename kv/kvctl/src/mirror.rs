@@ -16,7 +16,7 @@ use clap::{ArgAction, Args};
 use kv_api::etcdserverpb::{RangeRequest, RequestOp};
 use kv_client::{Client, Config, EventType, Tls, Trust, Txn, WatchError, WatchOptions, op, prefix_end};
 
-use crate::{Failure, flags::Session, password};
+use crate::{CliError, flags::Session, password};
 
 /// Keys read at a time.
 const PAGE: i64 = 1000;
@@ -64,13 +64,13 @@ pub(crate) struct MakeMirror {
     dest_password: Option<String>,
 }
 
-pub(crate) async fn make_mirror(session: &Session, command: MakeMirror) -> Result<ExitCode, Failure> {
+pub(crate) async fn make_mirror(session: &Session, command: MakeMirror) -> Result<ExitCode, CliError> {
     let [destination] = &command.args[..] else {
-        return Err(Failure::arguments("make-mirror takes one destination argument"));
+        return Err(CliError::arguments("make-mirror takes one destination argument"));
     };
     if command.no_dest_prefix && !command.dest_prefix.is_empty() {
         let text = "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one";
-        return Err(Failure::arguments(text));
+        return Err(CliError::arguments(text));
     }
     let to = destination_client(session, destination, &command).await?;
     let mirror = Mirror {
@@ -100,14 +100,14 @@ async fn destination_client(
     session: &Session,
     destination: &str,
     command: &MakeMirror,
-) -> Result<Client, Failure> {
+) -> Result<Client, CliError> {
     let mut config = Config::new([destination]);
     (config.connect_timeout, config.request_timeout) =
         (session.config.connect_timeout, session.config.request_timeout);
     let own = match (&command.dest_cert, &command.dest_key) {
         (Some(cert), Some(key)) => Some((cert.as_path(), key.as_path())),
         (None, None) => None,
-        _ => return Err(Failure::arguments("--dest-cert and --dest-key must both be given, or neither")),
+        _ => return Err(CliError::arguments("--dest-cert and --dest-key must both be given, or neither")),
     };
     let wants_tls = !command.dest_insecure_transport || destination.starts_with("https://");
     if wants_tls || own.is_some() || command.dest_cacert.is_some() {
@@ -161,7 +161,7 @@ struct Mirror {
 }
 
 impl Mirror {
-    async fn run(&self, from: i64) -> Result<Infallible, Failure> {
+    async fn run(&self, from: i64) -> Result<Infallible, CliError> {
         let next = if from > 0 { from } else { 1 + self.copy_all().await? };
         self.follow(next).await
     }
@@ -176,7 +176,7 @@ impl Mirror {
     }
 
     /// Copies what is there; answers of which revision it is.
-    async fn copy_all(&self) -> Result<i64, Failure> {
+    async fn copy_all(&self) -> Result<i64, CliError> {
         let (mut key, range_end) = self.range();
         let mut revision = 0;
         loop {
@@ -204,14 +204,14 @@ impl Mirror {
     }
 
     /// Copies changes from this revision on. Those of one transaction stay together as far as they fit into one.
-    async fn follow(&self, start_revision: i64) -> Result<Infallible, Failure> {
+    async fn follow(&self, start_revision: i64) -> Result<Infallible, CliError> {
         let (key, range_end) = self.range();
         let options = WatchOptions { key, range_end, start_revision, ..WatchOptions::default() };
         let ended = |error: WatchError| match error {
             WatchError::Compacted(_) => {
-                Failure::error("etcdserver: mvcc: required revision has been compacted")
+                CliError::error("etcdserver: mvcc: required revision has been compacted")
             }
-            error => Failure::from(error),
+            error => CliError::from(error),
         };
         let mut watch = match self.from.watch(options).await {
             Err(kv_client::Error::Watch(error)) => return Err(ended(error)),
@@ -236,7 +236,7 @@ impl Mirror {
         }
     }
 
-    async fn write(&self, ops: Vec<RequestOp>) -> Result<(), Failure> {
+    async fn write(&self, ops: Vec<RequestOp>) -> Result<(), CliError> {
         let count = ops.len() as u64;
         if count > 0 {
             self.to.txn(Txn::new().then(ops)).await?;

@@ -3,7 +3,7 @@
 use kv_api::{etcdserverpb::ResponseHeader, mvccpb::KeyValue};
 use prost::Message;
 
-use crate::{Failure, json};
+use crate::{CliError, json};
 
 /// How replies are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,14 +16,14 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    pub(crate) fn parse(text: &str) -> Result<Self, Failure> {
+    pub(crate) fn parse(text: &str) -> Result<Self, CliError> {
         match text {
             "simple" => Ok(Self::Simple),
             "json" => Ok(Self::Json),
             "fields" => Ok(Self::Fields),
             "table" => Ok(Self::Table),
             "protobuf" => Ok(Self::Protobuf),
-            _ => Err(Failure::feature("unsupported output format")),
+            _ => Err(CliError::feature("unsupported output format")),
         }
     }
 }
@@ -42,7 +42,7 @@ impl Output {
         json: impl FnOnce() -> String,
         simple: impl FnOnce(),
         fields: impl FnOnce(),
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CliError> {
         match self.format {
             Format::Simple => simple(),
             Format::Json => say!("{}", json()),
@@ -59,13 +59,13 @@ impl Output {
         reply: &impl Message,
         header: Option<&ResponseHeader>,
         text: &str,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CliError> {
         let json = || json::object(&[("header", json::header(header))]);
         self.reply(reply, json, || say!("{text}"), || header_fields(header))
     }
 
-    pub(crate) fn unsupported(self) -> Failure {
-        Failure::feature(format!(
+    pub(crate) fn unsupported(self) -> CliError {
+        CliError::feature(format!(
             "{} not supported as output format",
             format!("{:?}", self.format).to_lowercase()
         ))

@@ -7,10 +7,10 @@ use std::{
 
 use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 
-use crate::Failure;
+use crate::CliError;
 
 /// Asks for one. What is typed at a terminal is not shown.
-pub(crate) fn ask(prompt: &str) -> Result<String, Failure> {
+pub(crate) fn ask(prompt: &str) -> Result<String, CliError> {
     put!("{prompt}");
     let password = hidden();
     say!();
@@ -18,7 +18,7 @@ pub(crate) fn ask(prompt: &str) -> Result<String, Failure> {
 }
 
 /// A new one for a user: at a terminal asked for twice.
-pub(crate) fn new(user: &str, interactive: bool) -> Result<String, Failure> {
+pub(crate) fn new(user: &str, interactive: bool) -> Result<String, CliError> {
     if !interactive {
         return line();
     }
@@ -26,11 +26,11 @@ pub(crate) fn new(user: &str, interactive: bool) -> Result<String, Failure> {
     if ask(&format!("Type password of {user} again for confirmation: "))? == first {
         Ok(first)
     } else {
-        Err(Failure::error("given passwords are different"))
+        Err(CliError::error("given passwords are different"))
     }
 }
 
-fn hidden() -> Result<String, Failure> {
+fn hidden() -> Result<String, CliError> {
     let stdin = io::stdin();
     if !stdin.is_terminal() {
         return line();
@@ -44,7 +44,7 @@ fn hidden() -> Result<String, Failure> {
     password
 }
 
-fn line() -> Result<String, Failure> {
+fn line() -> Result<String, CliError> {
     let mut line = String::new();
     io::stdin().read_line(&mut line)?;
     Ok(line.trim_end_matches(['\r', '\n']).to_owned())

@@ -15,7 +15,7 @@ use kv_bolt::Reader;
 use sha2::{Digest as _, Sha256};
 
 use crate::{
-    Failure, cluster,
+    CliError, cluster,
     flags::{Session, Snapshot, only},
     json,
     output::{Format, Output, table},
@@ -26,12 +26,12 @@ const CHECKSUM: u64 = 32;
 /// What comes before it is made of these.
 const SECTOR: u64 = 512;
 
-pub(crate) async fn save(session: &Session, args: &[String]) -> Result<ExitCode, Failure> {
+pub(crate) async fn save(session: &Session, args: &[String]) -> Result<ExitCode, CliError> {
     let file = only(args, "snapshot save expects one argument")?;
     let (file, part) = (Path::new(&file), format!("{file}.part"));
-    let failed = |error: kv_client::Error| Failure::from(error).with_code(5);
+    let failed = |error: kv_client::Error| CliError::from(error).with_code(5);
     let io_failed =
-        |error: io::Error| Failure::error(format!("could not write {part}: {error}")).with_code(5);
+        |error: io::Error| CliError::error(format!("could not write {part}: {error}")).with_code(5);
     let mut client = MaintenanceClient::new(session.client.reach_any().await.map_err(failed)?)
         .max_decoding_message_size(64 << 20);
     let blobs = client.snapshot(SnapshotRequest {}).await.map_err(|status| failed(status.into()))?;
@@ -46,14 +46,14 @@ pub(crate) async fn save(session: &Session, args: &[String]) -> Result<ExitCode,
     Ok(ExitCode::SUCCESS)
 }
 
-fn open(file: &Path) -> Result<(File, u64), Failure> {
+fn open(file: &Path) -> Result<(File, u64), CliError> {
     let opened = File::open(file).and_then(|file| Ok((file.metadata()?.len(), file)));
     let (length, opened) = opened.map_err(|error| {
         let why = match error.kind() {
             io::ErrorKind::NotFound => "no such file or directory".to_owned(),
             _ => error.to_string(),
         };
-        Failure::error(format!("stat {}: {why}", file.display()))
+        CliError::error(format!("stat {}: {why}", file.display()))
     })?;
     Ok((opened, length))
 }
@@ -63,9 +63,9 @@ fn has_checksum(length: u64) -> bool {
     length % SECTOR == CHECKSUM
 }
 
-fn check(file: &Path) -> Result<(), Failure> {
+fn check(file: &Path) -> Result<(), CliError> {
     let (mut input, length) = open(file)?;
-    let body = length.checked_sub(CHECKSUM).ok_or_else(|| Failure::error("the snapshot is cut short"))?;
+    let body = length.checked_sub(CHECKSUM).ok_or_else(|| CliError::error("the snapshot is cut short"))?;
     let mut digest = Sha256::new();
     io::copy(&mut (&mut input).take(body), &mut digest)?;
     let mut expected = [0; CHECKSUM as usize];
@@ -76,21 +76,21 @@ fn check(file: &Path) -> Result<(), Failure> {
     }
     let text = format!("expected sha256 {expected:?}, got {:?}", got.as_slice()).replace(", ", " ");
     let hint = format!("`{}` is damaged or cut short: save it again", file.display());
-    Err(Failure { hint: Some(hint), ..Failure::error(text.replacen("] got", "], got", 1)) })
+    Err(CliError { hint: Some(hint), ..CliError::error(text.replacen("] got", "], got", 1)) })
 }
 
 /// What needs no cluster.
-pub(crate) fn offline(command: &Snapshot, out: Output) -> Result<ExitCode, Failure> {
+pub(crate) fn offline(command: &Snapshot, out: Output) -> Result<ExitCode, CliError> {
     match command {
         Snapshot::Restore(restore) => restore::restore(restore),
         Snapshot::Status { args } => {
             status(Path::new(&only(args, "snapshot status requires exactly one argument")?), out)
         }
-        Snapshot::Save { .. } => Err(Failure::error("this needs a cluster")),
+        Snapshot::Save { .. } => Err(CliError::error("this needs a cluster")),
     }
 }
 
-fn status(file: &Path, out: Output) -> Result<ExitCode, Failure> {
+fn status(file: &Path, out: Output) -> Result<ExitCode, CliError> {
     let (opened, length) = open(file)?;
     let length = if has_checksum(length) {
         check(file)?;

@@ -13,8 +13,8 @@ use kv_api::etcdserverpb::{
 use kv_client::Txn;
 
 use crate::{
-    Failure,
-    failure::signed,
+    CliError,
+    error::signed,
     flags::{self, Session},
     json,
     keys::{del_request, get_request, print_del, print_put, print_range, put_request},
@@ -27,9 +27,9 @@ pub(crate) async fn txn(
     out: Output,
     args: &[String],
     interactive: bool,
-) -> Result<ExitCode, Failure> {
+) -> Result<ExitCode, CliError> {
     if !args.is_empty() {
-        return Err(Failure::arguments("txn command does not accept argument"));
+        return Err(CliError::arguments("txn command does not accept argument"));
     }
     let mut input = std::io::stdin().lock();
     let mut part = |title: &str| {
@@ -48,20 +48,20 @@ pub(crate) async fn txn(
 }
 
 /// Lines up to a blank one. Input that ends before it was cut off: nothing is done then.
-fn read_part(input: &mut impl BufRead) -> Result<Vec<String>, Failure> {
+fn read_part(input: &mut impl BufRead) -> Result<Vec<String>, CliError> {
     let mut lines = Vec::new();
     loop {
         let mut line = String::new();
         input.read_line(&mut line)?;
         match line.strip_suffix('\n') {
-            None => return Err(Failure::input("EOF")),
+            None => return Err(CliError::input("EOF")),
             Some(line) if line.trim().is_empty() => return Ok(lines),
             Some(line) => lines.push(line.trim().to_owned()),
         }
     }
 }
 
-fn print(out: Output, reply: &TxnResponse) -> Result<(), Failure> {
+fn print(out: Output, reply: &TxnResponse) -> Result<(), CliError> {
     match out.format {
         Format::Simple => say!("{}", if reply.succeeded { "SUCCESS" } else { "FAILURE" }),
         Format::Fields => {
@@ -103,8 +103,8 @@ fn json_of(reply: &TxnResponse) -> String {
 }
 
 /// `value("key") = "value"`, `mod("key") > "0"` and so on.
-fn compare(line: &str) -> Result<Compare, Failure> {
-    let bad = |why: &str| Failure::input(format!("malformed comparison: {line}{why}"));
+fn compare(line: &str) -> Result<Compare, CliError> {
+    let bad = |why: &str| CliError::input(format!("malformed comparison: {line}{why}"));
     let (target, rest) = line.split_once('(').ok_or_else(|| bad(""))?;
     let (key, rest) = unquoted(rest.trim_start()).ok_or_else(|| bad(" (the key must be in quotes)"))?;
     let rest = rest.trim_start().strip_prefix(')').ok_or_else(|| bad(""))?.trim_start();
@@ -121,7 +121,7 @@ fn compare(line: &str) -> Result<Compare, Failure> {
     };
     let number = |base| {
         let text = String::from_utf8_lossy(&value);
-        signed(&text, base).map_err(|_| Failure::input(format!("invalid txn compare request: {line}")))
+        signed(&text, base).map_err(|_| CliError::input(format!("invalid txn compare request: {line}")))
     };
     let (target, to) = match target.trim() {
         "value" | "val" => (CompareTarget::Value, TargetUnion::Value(value.clone().into())),
@@ -141,12 +141,12 @@ fn compare(line: &str) -> Result<Compare, Failure> {
 }
 
 /// `put key value`, `get key [end]`, `del key [end]`, with the flags of these commands.
-fn request(line: &str) -> Result<RequestOp, Failure> {
+fn request(line: &str) -> Result<RequestOp, CliError> {
     let words = split(line);
     if words.len() < 2 {
-        return Err(Failure::input(format!("invalid txn compare request: {line}")));
+        return Err(CliError::input(format!("invalid txn compare request: {line}")));
     }
-    let bad = |why: String| Failure::input(format!("invalid txn request: {line}{why}"));
+    let bad = |why: String| CliError::input(format!("invalid txn request: {line}{why}"));
     let read = flags::Request::try_parse_from(words).map_err(|_| bad(String::new()))?;
     let request = match read {
         flags::Request::Put(put) => put_request(put, false).map(Request::RequestPut),

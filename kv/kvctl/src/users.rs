@@ -12,7 +12,7 @@ use kv_client::{Error, ErrorKind};
 use tonic::{Response, Status};
 
 use crate::{
-    Failure,
+    CliError,
     flags::{Auth, GRANT, Keys, REVOKE, Role, Session, User},
     json,
     keys::range_of,
@@ -27,7 +27,7 @@ async fn done<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Res
     Ok(call.await?.into_inner())
 }
 
-pub(crate) async fn auth(session: &Session, out: Output, command: Auth) -> Result<ExitCode, Failure> {
+pub(crate) async fn auth(session: &Session, out: Output, command: Auth) -> Result<ExitCode, CliError> {
     let mut client = AuthClient::new(session.client.reach().await?);
     match command {
         Auth::Enable => {
@@ -71,7 +71,7 @@ pub(crate) async fn auth(session: &Session, out: Output, command: Auth) -> Resul
     Ok(ExitCode::SUCCESS)
 }
 
-pub(crate) async fn user(session: &Session, out: Output, command: User) -> Result<ExitCode, Failure> {
+pub(crate) async fn user(session: &Session, out: Output, command: User) -> Result<ExitCode, CliError> {
     let mut client = AuthClient::new(session.client.reach().await?);
     match command {
         User::Add { name, no_password, new_user_password, new } => {
@@ -85,7 +85,7 @@ pub(crate) async fn user(session: &Session, out: Output, command: User) -> Resul
                 }
             };
             if name.is_empty() {
-                return Err(Failure::arguments("empty user name is not allowed"));
+                return Err(CliError::arguments("empty user name is not allowed"));
             }
             let text = format!("User {name} created");
             let options = Some(UserAddOptions { no_password });
@@ -146,7 +146,7 @@ pub(crate) async fn user(session: &Session, out: Output, command: User) -> Resul
     Ok(ExitCode::SUCCESS)
 }
 
-pub(crate) async fn role(session: &Session, out: Output, command: Role) -> Result<ExitCode, Failure> {
+pub(crate) async fn role(session: &Session, out: Output, command: Role) -> Result<ExitCode, CliError> {
     let mut client = AuthClient::new(session.client.reach().await?);
     match command {
         Role::Add { name } => {
@@ -180,7 +180,7 @@ pub(crate) async fn role(session: &Session, out: Output, command: Role) -> Resul
                 "read" => Type::Read,
                 "write" => Type::Write,
                 "readwrite" => Type::Readwrite,
-                _ => return Err(Failure::arguments(format!("invalid permission type: {kind}"))),
+                _ => return Err(CliError::arguments(format!("invalid permission type: {kind}"))),
             };
             let perm = Some(authpb::Permission { perm_type: kind as i32, key, range_end });
             let request = pb::AuthRoleGrantPermissionRequest { name, perm };
@@ -204,14 +204,14 @@ pub(crate) async fn role(session: &Session, out: Output, command: Role) -> Resul
 }
 
 /// The keys of a permission; `wrong` is what is said when none is given.
-fn keys_of(keys: &Keys, wrong: &str) -> Result<(Bytes, Bytes), Failure> {
+fn keys_of(keys: &Keys, wrong: &str) -> Result<(Bytes, Bytes), CliError> {
     match (&keys.args[..], keys.prefix || keys.from_key) {
         ([_, _], true) => {
             let flag = if keys.prefix { "--prefix" } else { "--from-key" };
-            Err(Failure::arguments(format!("unexpected endkey argument with {flag} flag")))
+            Err(CliError::arguments(format!("unexpected endkey argument with {flag} flag")))
         }
         ([_] | [_, _], _) => range_of(keys),
-        _ => Err(Failure::arguments(wrong)),
+        _ => Err(CliError::arguments(wrong)),
     }
 }
 
@@ -226,7 +226,7 @@ fn shown_range(out: Output, key: &[u8], end: &[u8]) -> String {
     }
 }
 
-fn say_role(out: Output, name: &str, reply: &pb::AuthRoleGetResponse) -> Result<(), Failure> {
+fn say_role(out: Output, name: &str, reply: &pb::AuthRoleGetResponse) -> Result<(), CliError> {
     let shown = |one: &authpb::Permission| {
         json::object(&[
             ("permType", one.perm_type.to_string()),

@@ -14,14 +14,14 @@ use clap::{ArgAction, Parser, Subcommand};
 use client::Client;
 
 /// Why a command failed, and the code that the program ends with.
-pub(crate) struct Failure {
+pub(crate) struct CliError {
     code: u8,
     text: String,
     /// The answer's own words, for those who read JSON.
     json: Option<String>,
 }
 
-impl Failure {
+impl CliError {
     const ARGUMENTS: u8 = 1;
     const CONNECTION: u8 = 2;
     const SERVER: u8 = 4;
@@ -36,7 +36,7 @@ impl Failure {
     }
 }
 
-type Outcome = Result<(), Failure>;
+type Outcome = Result<(), CliError>;
 
 /// How answers are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -134,11 +134,11 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let outcome = match runtime {
         Ok(runtime) => runtime.block_on(perform(args)),
-        Err(error) => Err(Failure::new(Failure::SERVER, error.to_string())),
+        Err(error) => Err(CliError::new(CliError::SERVER, error.to_string())),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
-        Err(Failure { code, text, json }) => {
+        Err(CliError { code, text, json }) => {
             match json.filter(|_| format == Format::Json) {
                 Some(json) => eprintln!("{json}"),
                 None if text.is_empty() => {}

@@ -7,7 +7,7 @@ use kv_api::mvccpb::{Event, event::EventType};
 use kv_client::{Client, WatchError, WatchOptions, Watched};
 
 use crate::{
-    Failure,
+    CliError,
     flags::{self, Session},
     json,
     keys::range_of,
@@ -22,7 +22,7 @@ pub(crate) async fn watch(
     session: &Session,
     out: Output,
     command: flags::Watch,
-) -> Result<ExitCode, Failure> {
+) -> Result<ExitCode, CliError> {
     if command.interactive {
         return interactive(session, out).await;
     }
@@ -34,8 +34,8 @@ pub(crate) async fn watch(
 }
 
 /// Each line of standard input begins another watch.
-async fn interactive(session: &Session, out: Output) -> Result<ExitCode, Failure> {
-    let (lines, mut told) = tokio::sync::mpsc::channel(8);
+async fn interactive(session: &Session, out: Output) -> Result<ExitCode, CliError> {
+    let (lines, mut reported) = tokio::sync::mpsc::channel(8);
     std::thread::spawn(move || {
         for line in std::io::stdin().lock().lines().map_while(Result::ok) {
             if lines.blocking_send(line).is_err() {
@@ -48,9 +48,9 @@ async fn interactive(session: &Session, out: Output) -> Result<ExitCode, Failure
         tokio::select! {
             Some(ended) = watches.join_next() => return Err(ended?),
             _ = tokio::signal::ctrl_c() => return Ok(ExitCode::SUCCESS),
-            line = told.recv() => {
+            line = reported.recv() => {
                 let Some(line) = line else {
-                    return Err(Failure::input("error reading watch request line: EOF"));
+                    return Err(CliError::input("error reading watch request line: EOF"));
                 };
                 let words = split(&line);
                 if words.first().is_some_and(|word| word != "watch") {
@@ -70,26 +70,26 @@ async fn interactive(session: &Session, out: Output) -> Result<ExitCode, Failure
 }
 
 /// A key that is not given may be in the environment.
-fn with_environment(mut command: flags::Watch) -> Result<flags::Watch, Failure> {
+fn with_environment(mut command: flags::Watch) -> Result<flags::Watch, CliError> {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
     let from_environment: Vec<OsString> =
         variable(KEY).into_iter().chain(variable(RANGE_END).filter(|_| variable(KEY).is_some())).collect();
     if command.args.is_empty() {
         command.args = from_environment;
     } else if !from_environment.is_empty() {
-        return Err(Failure::arguments("bad number of arguments (found conflicting environment key)"));
+        return Err(CliError::arguments("bad number of arguments (found conflicting environment key)"));
     }
     if command.args.len() == 2 && command.prefix {
-        return Err(Failure::arguments("`range_end` and `--prefix` are mutually exclusive"));
+        return Err(CliError::arguments("`range_end` and `--prefix` are mutually exclusive"));
     }
     match command.args.len() {
         1 | 2 => Ok(command),
-        _ => Err(Failure::arguments("bad number of arguments")),
+        _ => Err(CliError::arguments("bad number of arguments")),
     }
 }
 
 /// Prints events for as long as the server has them; answers why it has no more.
-async fn follow(client: Client, out: Output, command: flags::Watch) -> Failure {
+async fn follow(client: Client, out: Output, command: flags::Watch) -> CliError {
     match follow_on(client, out, command).await {
         Ok(never) => match never {},
         Err(failure) => failure,
@@ -100,7 +100,7 @@ async fn follow_on(
     client: Client,
     out: Output,
     command: flags::Watch,
-) -> Result<std::convert::Infallible, Failure> {
+) -> Result<std::convert::Infallible, CliError> {
     let keys = flags::Keys { args: command.args, prefix: command.prefix, from_key: false };
     let (key, range_end) = range_of(&keys)?;
     let options = WatchOptions {
@@ -112,7 +112,7 @@ async fn follow_on(
     };
     let cancelled = |error: WatchError| {
         let hint = Some(error.to_string());
-        Failure { hint, ..Failure::error("watch is canceled by the server") }
+        CliError { hint, ..CliError::error("watch is canceled by the server") }
     };
     let mut watch = match client.watch(options).await {
         Err(kv_client::Error::Watch(error)) => return Err(cancelled(error)),
@@ -139,7 +139,7 @@ fn name(event: &Event) -> &'static str {
     if event.r#type() == EventType::Put { "PUT" } else { "DELETE" }
 }
 
-fn print(out: Output, watched: &Watched) -> Result<(), Failure> {
+fn print(out: Output, watched: &Watched) -> Result<(), CliError> {
     match out.format {
         Format::Simple => {
             for event in &watched.events {
@@ -179,7 +179,7 @@ fn json_of(watched: &Watched) -> String {
 }
 
 /// Runs the command of `-- COMMAND…` and waits for it: events come one after the other.
-async fn run(exec: &[String], event: &Event, revision: i64) -> Result<(), Failure> {
+async fn run(exec: &[String], event: &Event, revision: i64) -> Result<(), CliError> {
     let Some((program, args)) = exec.split_first() else { return Ok(()) };
     let pair = event.kv.clone().unwrap_or_default();
     let status = tokio::process::Command::new(program)
@@ -195,5 +195,5 @@ async fn run(exec: &[String], event: &Event, revision: i64) -> Result<(), Failur
         Ok(status) => status.to_string(),
         Err(error) => error.to_string(),
     };
-    Err(Failure::error(format!("command {exec:?} error ({why})")))
+    Err(CliError::error(format!("command {exec:?} error ({why})")))
 }

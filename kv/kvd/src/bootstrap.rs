@@ -1,6 +1,6 @@
 //! Which cluster a member belongs to, and under which id.
 //!
-//! Founders derive all ids from the peer URLs and the token, as etcd does, so that they agree without talking. A
+//! Initial members derive all ids from the peer URLs and the token, as etcd does, so that they agree without talking. A
 //! member of an existing cluster asks the others, who were told of it by `member add`. What came out is written
 //! down, and from then on only that counts. Either way, a member without data takes part only if the others confirm
 //! that it never did before (`peers`).
@@ -68,7 +68,7 @@ pub enum BootstrapError {
 pub(crate) struct Identity {
     pub(crate) cluster_id: u64,
     pub(crate) member_id: u64,
-    /// Everybody who founds the cluster with it; nobody when it joins one.
+    /// The initial members of its cluster; empty if it joined an existing one.
     pub(crate) founders: BTreeMap<u64, Peer>,
     /// The others have just said that it was added and never took part.
     pub(crate) joined: bool,
@@ -103,7 +103,7 @@ pub(crate) async fn identify(config: &Config, dir: &Path, is_new: bool) -> Resul
         if config.existing {
             return join::ask(&Config { initial_cluster: cluster, ..config.clone() }, is_new).await;
         }
-        return Ok(found(&ours, &cluster, &config.token));
+        return Ok(initial_identity(&ours, &cluster, &config.token));
     }
     if config.existing {
         return join::ask(config, is_new).await;
@@ -117,7 +117,7 @@ pub(crate) async fn identify(config: &Config, dir: &Path, is_new: bool) -> Resul
         }
         None => (config.initial_cluster.clone(), config.token.clone()),
     };
-    Ok(found(&config.advertise_peer, &cluster, &token))
+    Ok(initial_identity(&config.advertise_peer, &cluster, &token))
 }
 
 /// Writes down who this member is. From then on it takes part.
@@ -141,7 +141,7 @@ fn file(dir: &Path) -> PathBuf {
     dir.join("identity.json")
 }
 
-fn found(ours: &[String], cluster: &BTreeMap<String, Vec<String>>, token: &str) -> Identity {
+fn initial_identity(ours: &[String], cluster: &BTreeMap<String, Vec<String>>, token: &str) -> Identity {
     let peers: Vec<Peer> =
         cluster.iter().map(|(name, urls)| Peer { name: name.clone(), urls: urls.clone() }).collect();
     let founders: BTreeMap<u64, Peer> =

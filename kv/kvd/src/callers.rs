@@ -1,6 +1,6 @@
 //! Who asks. A client shows a token that it got for its password, or its certificate names a user. What that user may do
-//! is judged on the state that the answer comes from (`kv_core::Rights`), for writes when they are applied. What a
-//! certificate forbids its holder (`cert_rules`) is judged before that, whoever the user is.
+//! is checked on the state that the answer comes from (`kv_core::Rights`), for writes when they are applied. What a
+//! certificate forbids its holder (`cert_rules`) is checked before that, whoever the user is.
 
 use std::{
     sync::Arc,
@@ -12,7 +12,7 @@ use kv_api::{
     ErrorKind,
     internal::{Asked, AuthChange, Op, Token, auth_change::Change, op, reply},
 };
-use kv_core::{Caller, Failure, Restriction, Rights, View};
+use kv_core::{Caller, OpError, Restriction, Rights, View};
 use rand::{Rng as _, distr::Alphanumeric};
 use sha2::{Digest as _, Sha256};
 use tonic::{Request, Status};
@@ -23,7 +23,7 @@ use crate::{cert_rules::Restrictions, grpc::refused, server::Core};
 const HEADERS: [&str; 2] = ["token", "authorization"];
 /// How often something is tried again because users or roles changed meanwhile.
 const TRIES: usize = 5;
-const AGAIN: Duration = Duration::from_millis(10);
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// Whom the certificate of a connection names. Goes along with its requests.
 #[derive(Debug, Clone)]
@@ -31,13 +31,13 @@ pub(crate) struct CommonName(pub(crate) Arc<str>);
 
 /// What a call shows to say who it is from.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Shown {
+pub(crate) struct Credentials {
     token: Option<String>,
     name: Option<CommonName>,
     restrictions: Option<Restrictions>,
 }
 
-impl Shown {
+impl Credentials {
     pub(crate) fn by<T>(request: &Request<T>) -> Self {
         let headers: &HeaderMap = request.metadata().as_ref();
         let token = HEADERS.iter().find_map(|name| headers.get(*name)?.to_str().ok());
@@ -58,7 +58,7 @@ impl Shown {
     }
 
     /// Refuses what one of the certificate's restrictions does not allow.
-    fn within(&self, allows: impl Fn(&Restriction) -> Result<(), Failure>) -> Result<(), Status> {
+    fn within(&self, allows: impl Fn(&Restriction) -> Result<(), OpError>) -> Result<(), Status> {
         let mut restrictions = self.restrictions.iter().flat_map(|all| all.0.iter());
         restrictions.try_for_each(allows).map_err(refused)
     }
@@ -92,10 +92,10 @@ impl Core {
         self.config.token_life.as_millis() as i64
     }
 
-    /// Who a call is from, as a state knows it; nobody while nobody needs to say so, or who shows nothing.
-    fn known(&self, view: &View, shown: &Shown) -> Result<Caller, Failure> {
+    /// Who a call is from, as a state knows it; nobody while no client needs to say so, or who shows nothing.
+    fn known(&self, view: &View, credentials: &Credentials) -> Result<Caller, OpError> {
         let auth = view.auth();
-        let token = match (&shown.token, &shown.name) {
+        let token = match (&credentials.token, &credentials.name) {
             _ if !auth.enabled => return Ok(Caller::default()),
             (Some(token), _) => token,
             (None, Some(name)) => return Ok(Caller { name: name.0.to_string(), revision: auth.revision }),
@@ -123,49 +123,49 @@ impl Core {
     }
 
     /// Who a call is from. This member may not have heard yet of who was let in just now.
-    pub(crate) async fn caller(&self, shown: &Shown) -> Result<Caller, Status> {
-        match self.known(&self.node.view(), shown) {
-            Err(Failure::Refused(ErrorKind::InvalidAuthToken)) => {
-                self.known(&self.node.linearizable().await?, shown).map_err(refused)
+    pub(crate) async fn caller(&self, credentials: &Credentials) -> Result<Caller, Status> {
+        match self.known(&self.node.view(), credentials) {
+            Err(OpError::Refused(ErrorKind::InvalidAuthToken)) => {
+                self.known(&self.node.linearizable().await?, credentials).map_err(refused)
             }
             known => known.map_err(refused),
         }
     }
 
-    /// Judges what a call wants to see of a state.
-    pub(crate) async fn judge(
+    /// Checks what a call wants to see of a state.
+    pub(crate) async fn authorize(
         &self,
         view: &View,
-        shown: &Shown,
-        judge: impl Fn(&Rights<'_>) -> Result<(), Failure>,
+        credentials: &Credentials,
+        authorize: impl Fn(&Rights<'_>) -> Result<(), OpError>,
     ) -> Result<(), Status> {
-        shown.within(|restriction| judge(&view.rights_within(restriction)))?;
+        credentials.within(|restriction| authorize(&view.rights_within(restriction)))?;
         if !view.auth().enabled {
             return Ok(());
         }
-        let caller = self.caller(shown).await?;
-        view.rights(&caller).and_then(|rights| judge(&rights)).map_err(refused)
+        let caller = self.caller(credentials).await?;
+        view.rights(&caller).and_then(|rights| authorize(&rights)).map_err(refused)
     }
 
     /// Refuses who does not say who it is, if that must be said.
-    pub(crate) async fn anybody(&self, shown: &Shown) -> Result<(), Status> {
-        self.judge(&self.node.view(), shown, |_| Ok(())).await
+    pub(crate) async fn require_authenticated(&self, credentials: &Credentials) -> Result<(), Status> {
+        self.authorize(&self.node.view(), credentials, |_| Ok(())).await
     }
 
     /// Refuses who may not do everything.
-    pub(crate) async fn root(&self, shown: &Shown) -> Result<(), Status> {
-        self.judge(&self.node.view(), shown, |rights| rights.everything()).await
+    pub(crate) async fn root(&self, credentials: &Credentials) -> Result<(), Status> {
+        self.authorize(&self.node.view(), credentials, |rights| rights.everything()).await
     }
 
     /// Performs an operation for who asks for it. Whether its user may do that is found out when it is applied.
-    pub(crate) async fn ask(&self, shown: &Shown, op: op::Op) -> Result<reply::Reply, Status> {
-        if shown.restrictions.is_some() {
+    pub(crate) async fn ask(&self, credentials: &Credentials, op: op::Op) -> Result<reply::Reply, Status> {
+        if credentials.restrictions.is_some() {
             // Which keys hang on a lease must not be old news.
             let view = self.view(!matches!(op, op::Op::LeaseRevoke(_))).await?;
-            shown.within(|restriction| view.rights_within(restriction).operation(&op))?;
+            credentials.within(|restriction| view.rights_within(restriction).operation(&op))?;
         }
-        // Mostly nobody needs to say who they are, and the state need not be looked at.
-        match (&shown.token, &shown.name) {
+        // Mostly no client needs to say who they are, and the state need not be looked at.
+        match (&credentials.token, &credentials.name) {
             (None, None) => return Ok(self.propose(op).await?),
             (None, Some(_)) => match self.propose(op.clone()).await {
                 Err(ErrorKind::UserEmpty) => {}
@@ -175,7 +175,7 @@ impl Core {
         }
         let mut refusal = ErrorKind::AuthOldRevision;
         for _ in 0..TRIES {
-            let Caller { name: user, revision: auth_revision } = self.caller(shown).await?;
+            let Caller { name: user, revision: auth_revision } = self.caller(credentials).await?;
             let asked = match auth_revision {
                 0 => op.clone(),
                 _ => {
@@ -186,14 +186,14 @@ impl Core {
             match self.propose(asked).await {
                 // A signed token stays as old as it is.
                 Err(kind @ ErrorKind::AuthOldRevision)
-                    if shown.token.is_some() && self.config.jwt.is_some() =>
+                    if credentials.token.is_some() && self.config.jwt.is_some() =>
                 {
                     return Err(kind.into());
                 }
                 // This member has not heard yet of what changed.
                 Err(kind @ (ErrorKind::AuthOldRevision | ErrorKind::UserEmpty)) => {
                     refusal = kind;
-                    tokio::time::sleep(AGAIN).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
                 answer => return Ok(answer?),
             }

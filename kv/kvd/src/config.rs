@@ -155,7 +155,7 @@ pub struct Config {
     pub listen_metrics: Vec<String>,
     pub advertise_peer: Vec<String>,
     pub advertise_client: Vec<String>,
-    /// Name to peer URLs of the founding members.
+    /// Name to peer URLs of the initial members.
     pub initial_cluster: BTreeMap<String, Vec<String>>,
     pub existing: bool,
     pub token: String,
@@ -165,7 +165,7 @@ pub struct Config {
     pub token_life: Duration,
     pub bcrypt_cost: u32,
     pub discovery: Option<String>,
-    /// The domain whose SRV records name the founding members, and what is added to the records' name.
+    /// The domain whose SRV records name the initial members, and what is added to the records' name.
     pub discovery_srv: Option<String>,
     pub discovery_srv_name: String,
     /// A saved snapshot whose data the new cluster begins with.

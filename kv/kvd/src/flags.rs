@@ -1,19 +1,19 @@
 //! etcd's flags and `ETCD_*` variables. Only parsing; see `config` for what they mean together.
 //!
 //! `ignored` lists etcd's other flags, which have no effect here or only some values; `environment` and `file` are the
-//! other places to set a flag; `words` reports mistakes as etcd does.
+//! other places to set a flag; `usage` reports mistakes as etcd does.
 
 mod environment;
 mod file;
 mod ignored;
-mod words;
+mod usage;
 
 use std::{collections::BTreeSet, ffi::OsString};
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 
 use environment::Environment;
-pub(crate) use words::Misuse;
+pub(crate) use usage::Misuse;
 
 /// Where clients are served and sent to by default.
 pub(crate) const CLIENT: &str = "http://localhost:2379";
@@ -55,7 +55,7 @@ pub(crate) struct Flags {
     /// This member's client URLs, as clients reach them [default: http://localhost:2379]
     #[arg(long, env = "ETCD_ADVERTISE_CLIENT_URLS")]
     pub(crate) advertise_client_urls: Option<String>,
-    /// The founding members: NAME=URL,NAME=URL,...
+    /// The initial members: NAME=URL,NAME=URL,...
     #[arg(long, env = "ETCD_INITIAL_CLUSTER")]
     pub(crate) initial_cluster: Option<String>,
     /// Whether the cluster is `new` or `existing`
@@ -64,16 +64,16 @@ pub(crate) struct Flags {
     /// Keeps clusters with the same members apart
     #[arg(long, env = "ETCD_INITIAL_CLUSTER_TOKEN", default_value = "etcd-cluster")]
     pub(crate) initial_cluster_token: String,
-    /// Where to find the other founding members: http://HOST/TOKEN, token://HOST/ID or file:///PATH
+    /// Where to find the other initial members: http://HOST/TOKEN, token://HOST/ID or file:///PATH
     #[arg(long, env = "ETCD_DISCOVERY")]
     pub(crate) discovery: Option<String>,
-    /// Domain whose SRV records name the founding members
+    /// Domain whose SRV records name the initial members
     #[arg(long, env = "ETCD_DISCOVERY_SRV", value_name = "DOMAIN")]
     pub(crate) discovery_srv: Option<String>,
     /// What is added to the name of these records: `_etcd-server-NAME._tcp`
     #[arg(long, env = "ETCD_DISCOVERY_SRV_NAME", value_name = "NAME", default_value = "")]
     pub(crate) discovery_srv_name: String,
-    /// Found the cluster with the data of a saved snapshot; all founders must be given the same
+    /// Bootstrap the cluster with the data of a saved snapshot; all initial members must be given the same
     #[arg(long, env = "ETCD_INITIAL_SNAPSHOT")]
     pub(crate) initial_snapshot: Option<String>,
     /// Go on as the only member, with all data: for when a quorum of the others is lost for good
@@ -275,7 +275,7 @@ impl Flags {
         let (from_environment, unknown) = environment.flags(&known(&command), &args)?;
         args.extend(from_environment.iter().cloned());
         let (args, ignored) = ignored::take(args)?;
-        // What the environment says was added above; only help tells of it.
+        // What the environment says was added above; only help reports it.
         let command = command.mut_args(|arg| {
             let is_switch = arg.get_num_args() == Some((0..=1).into());
             let arg = arg.env(None::<&'static str>);
@@ -283,7 +283,7 @@ impl Flags {
         });
         let in_words = |error: clap::Error| match error.kind() {
             clap::error::ErrorKind::DisplayHelp => Misuse::help(&mut Self::command()),
-            _ => words::of(error, &from_environment),
+            _ => usage::of(error, &from_environment),
         };
         let matches = command.try_get_matches_from(args).map_err(in_words)?;
         let mut flags = Self::from_arg_matches(&matches).map_err(in_words)?;

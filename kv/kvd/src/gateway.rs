@@ -19,7 +19,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::{
     grpc::Services,
-    http::{Whole, reply},
+    http::{BufferedRequest, reply},
     serve::Body,
 };
 
@@ -111,7 +111,7 @@ impl Gateway {
     }
 
     /// Answers a request to `/v3/...`.
-    pub(crate) async fn answer(&self, request: Whole) -> Response<Body> {
+    pub(crate) async fn answer(&self, request: BufferedRequest) -> Response<Body> {
         let Some(method) = self.method(&request.path) else {
             return reply(StatusCode::NOT_FOUND, PLAIN, "Not Found\n");
         };
@@ -202,11 +202,11 @@ async fn stream(
         _turn: turn,
     };
     let first = match status {
-        Some((code, message)) => Some(Line::Failure(code, message)),
+        Some((code, message)) => Some(Line::Error(code, message)),
         None => lines.next().await,
     };
     let mut response = Response::new(Body::default());
-    if let Some(Line::Failure(code, _)) = &first {
+    if let Some(Line::Error(code, _)) = &first {
         *response.status_mut() = http_status(*code);
     }
     let later = futures_util::stream::unfold(lines, async |mut lines| {
@@ -216,7 +216,7 @@ async fn stream(
     let pieces = futures_util::stream::iter(first).chain(later).map(|line| {
         let text = match line {
             Line::Message(text) => format!("{{\"result\":{text}}}\n"),
-            Line::Failure(code, message) => stream_failure(code, &message),
+            Line::Error(code, message) => stream_failure(code, &message),
         };
         Ok(http_body::Frame::data(Bytes::from(text)))
     });
@@ -230,7 +230,7 @@ async fn stream(
 enum Line {
     /// The JSON of a message.
     Message(String),
-    Failure(i32, String),
+    Error(i32, String),
 }
 
 /// The messages of a gRPC stream.
@@ -274,7 +274,7 @@ impl Lines {
 
     fn fail(&mut self, code: i32, message: String) -> Line {
         self.ended = true;
-        Line::Failure(code, message)
+        Line::Error(code, message)
     }
 }
 

@@ -22,7 +22,7 @@ use kv_api::{
     v3electionpb::election_server::ElectionServer,
     v3lockpb::lock_server::LockServer,
 };
-use kv_core::Failure;
+use kv_core::OpError;
 use tonic::{Status, service::Routes};
 
 use crate::{
@@ -58,11 +58,11 @@ impl Services {
         let response = match (checked, &counted) {
             (Err(kind), _) => Status::from(kind).into_http(),
             (Ok(_), None) => serve::grpc(self.routes.clone(), request).await,
-            (Ok(leash), Some(call)) => {
+            (Ok(bind_to_leader), Some(call)) => {
                 let request = request.map(|body| call.request(body));
                 let response = serve::grpc(self.routes.clone(), request).await;
-                if leash && call.streams() {
-                    response.map(|body| self.core.leaderless.leash(body).boxed_unsync())
+                if bind_to_leader && call.streams() {
+                    response.map(|body| self.core.leaderless.bind_to_leader(body).boxed_unsync())
                 } else {
                     response
                 }
@@ -91,13 +91,13 @@ fn routes(core: &Arc<Core>) -> Routes {
     .add_service(HealthServer::new(health::Health))
 }
 
-pub(crate) fn refused(failure: Failure) -> Status {
+pub(crate) fn refused(failure: OpError) -> Status {
     match failure {
-        Failure::Refused(kind) => kind.into(),
-        Failure::Restricted(rule) => {
+        OpError::Refused(kind) => kind.into(),
+        OpError::Restricted(rule) => {
             Status::permission_denied(format!("{}: {rule}", kv_api::ErrorKind::PermissionDenied.text()))
         }
-        Failure::Storage(error) => {
+        OpError::Storage(error) => {
             tracing::error!(%error, "could not read the state");
             kv_api::ErrorKind::Corrupt.into()
         }
@@ -105,5 +105,5 @@ pub(crate) fn refused(failure: Failure) -> Status {
 }
 
 pub(crate) fn storage(error: std::io::Error) -> Status {
-    refused(Failure::Storage(error))
+    refused(OpError::Storage(error))
 }

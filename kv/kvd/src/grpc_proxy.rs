@@ -34,7 +34,7 @@ use crate::{
     tls::{Protocol, SelfSigned, common_name_in},
 };
 
-const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const TEXT: &str = "text/plain; charset=utf-8";
 
 /// Make the calls of clients at members
@@ -146,9 +146,9 @@ pub(crate) fn run(args: &[OsString]) -> ExitCode {
     }
 }
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
+type ProxyError = Box<dyn std::error::Error + Send + Sync>;
 
-async fn serve(args: Args) -> Result<(), Failure> {
+async fn serve(args: Args) -> Result<(), ProxyError> {
     let mut terminate = tokio::signal::unix::signal(SignalKind::terminate())?;
     let proxy = Proxy {
         client: members(&args).await?,
@@ -173,7 +173,7 @@ async fn serve(args: Args) -> Result<(), Failure> {
 }
 
 /// A client of the members. Its certificate must not name a user: all who come through the proxy would be that user.
-async fn members(args: &Args) -> Result<Client, Failure> {
+async fn members(args: &Args) -> Result<Client, ProxyError> {
     let own = match (&args.cert, &args.key) {
         (Some(cert), Some(key)) => Some((cert.as_path(), key.as_path())),
         (None, None) => None,
@@ -203,7 +203,7 @@ async fn members(args: &Args) -> Result<Client, Failure> {
     Ok(Client::new(config)?)
 }
 
-fn clients_tls(args: &Args) -> Result<TlsFiles, Failure> {
+fn clients_tls(args: &Args) -> Result<TlsFiles, ProxyError> {
     let files = TlsFiles {
         cert: args.cert_file.clone(),
         key: args.key_file.clone(),
@@ -274,7 +274,7 @@ impl Proxy {
             let scheme = if tls.is_some() { "https" } else { "http" };
             let base =
                 if endpoint.contains("://") { endpoint.clone() } else { format!("{scheme}://{endpoint}") };
-            let page = fetch(Method::GET, &format!("{base}/metrics"), None, tls, ANSWERS_WITHIN).await;
+            let page = fetch(Method::GET, &format!("{base}/metrics"), None, tls, RESPONSE_TIMEOUT).await;
             if let Ok((200, _, text)) = page {
                 return Some(text);
             }

@@ -42,21 +42,21 @@ pub(crate) async fn answer(core: &Core, method: &Method, path: &str, query: &str
         Some(only) => **name == only,
         None => !excluded(name),
     });
-    let (mut told, mut good) = (String::new(), true);
+    let (mut reported, mut good) = (String::new(), true);
     for name in wanted {
         match check(core, name).await {
-            Ok(()) => told.push_str(&format!("[+]{name} ok\n")),
+            Ok(()) => reported.push_str(&format!("[+]{name} ok\n")),
             Err(why) => {
                 good = false;
-                told.push_str(&format!("[-]{name} failed: {why}\n"));
+                reported.push_str(&format!("[-]{name} failed: {why}\n"));
             }
         }
     }
-    core.metrics.asked_health(good);
+    core.metrics.count_health_check(good);
     Some(match good {
-        false => reply(StatusCode::SERVICE_UNAVAILABLE, PLAIN, told + "\n"),
+        false => reply(StatusCode::SERVICE_UNAVAILABLE, PLAIN, reported + "\n"),
         true if query.iter().any(|(field, _)| field == "verbose") => {
-            reply(StatusCode::OK, PLAIN, told + "ok\n")
+            reply(StatusCode::OK, PLAIN, reported + "ok\n")
         }
         true => reply(StatusCode::OK, PLAIN, "ok\n"),
     })
@@ -98,7 +98,7 @@ async fn health(core: &Core, method: &Method, query: &str) -> Response<Body> {
     } else {
         read(core, serializable).await.err().map(|kind| format!("QGET ERROR:{kind}"))
     };
-    core.metrics.asked_health(reason.is_none());
+    core.metrics.count_health_check(reason.is_none());
     let good = if reason.is_none() { "true" } else { "false" };
     let text = json!({"health": good, "reason": reason.clone().unwrap_or_default()}).to_string();
     match reason {

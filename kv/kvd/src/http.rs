@@ -25,7 +25,7 @@ use crate::{
     gateway::Gateway,
     grpc::Services,
     health, metrics,
-    peer::Answering,
+    peer::PeerService,
     serve::{self, Body, Handler, ListenError, full, grpc, is_grpc},
     server::Core,
     v2,
@@ -48,7 +48,7 @@ fn not_found() -> Response<Body> {
 }
 
 /// A request read whole.
-pub(crate) struct Whole {
+pub(crate) struct BufferedRequest {
     pub(crate) method: Method,
     pub(crate) path: String,
     pub(crate) query: String,
@@ -61,7 +61,11 @@ pub(crate) struct Whole {
     pub(crate) name: Option<CommonName>,
 }
 
-async fn whole(request: Request<Incoming>, most: usize, is_tls: bool) -> Result<Whole, Response<Body>> {
+async fn whole(
+    request: Request<Incoming>,
+    most: usize,
+    is_tls: bool,
+) -> Result<BufferedRequest, Response<Body>> {
     let (parts, body) = request.into_parts();
     let body = Limited::new(body, most).collect().await.map_err(|_| {
         reply(
@@ -70,7 +74,7 @@ async fn whole(request: Request<Incoming>, most: usize, is_tls: bool) -> Result<
             "the request is larger than --max-request-bytes allows\n",
         )
     })?;
-    Ok(Whole {
+    Ok(BufferedRequest {
         method: parts.method,
         path: parts.uri.path().to_owned(),
         query: parts.uri.query().unwrap_or_default().to_owned(),
@@ -227,13 +231,13 @@ impl Handler for MetricsPort {
 #[derive(Clone)]
 pub(crate) struct PeerPort {
     routes: Routes,
-    answering: Answering,
+    answering: PeerService,
     cert_rules: CertRules,
     core: Arc<OnceLock<Arc<Core>>>,
 }
 
 impl PeerPort {
-    pub(crate) fn new(answering: Answering, cert_rules: CertRules) -> Self {
+    pub(crate) fn new(answering: PeerService, cert_rules: CertRules) -> Self {
         let server = PeerServer::new(answering.clone());
         let server = server.max_decoding_message_size(256 << 20).max_encoding_message_size(256 << 20);
         Self { routes: Routes::new(server), answering, cert_rules, core: Arc::default() }
@@ -245,7 +249,7 @@ impl PeerPort {
 }
 
 impl Handler for PeerPort {
-    fn lines(&self) -> Option<&Answering> {
+    fn lines(&self) -> Option<&PeerService> {
         Some(&self.answering)
     }
 

@@ -42,19 +42,19 @@ const PIECE_BYTES: usize = 8 << 20;
 
 pub(crate) type Out = mpsc::Sender<Result<WatchResponse, Status>>;
 /// Room for one answer: however far behind a stream is, what it asks is answered.
-pub(crate) type Room = mpsc::OwnedPermit<Result<WatchResponse, Status>>;
+pub(crate) type ResponsePermit = mpsc::OwnedPermit<Result<WatchResponse, Status>>;
 
 /// What streams ask of the hub.
-pub(crate) enum Ask {
-    Create { stream: u64, request: WatchCreateRequest, room: Room },
-    Cancel { stream: u64, watch_id: i64, room: Room },
-    Progress { stream: u64, room: Room },
+pub(crate) enum HubRequest {
+    Create { stream: u64, request: WatchCreateRequest, room: ResponsePermit },
+    Cancel { stream: u64, watch_id: i64, room: ResponsePermit },
+    Progress { stream: u64, room: ResponsePermit },
     Close { stream: u64 },
 }
 
 /// The way to the hub.
 #[derive(Clone)]
-pub(crate) struct HubHandle(pub(crate) mpsc::Sender<Ask>);
+pub(crate) struct HubHandle(pub(crate) mpsc::Sender<HubRequest>);
 
 struct Watch {
     stream: u64,
@@ -66,7 +66,7 @@ struct Watch {
     progress: bool,
     /// Its responses come in fragments no larger than this.
     fragment: Option<usize>,
-    /// First revision not told yet.
+    /// First revision not reported yet.
     next: i64,
     out: Out,
     told_at: Instant,
@@ -74,7 +74,7 @@ struct Watch {
 
 impl Watch {
     /// Sends a response whole, or nothing of it.
-    fn tell(&self, response: WatchResponse) -> Result<(), TrySendError<()>> {
+    fn notify(&self, response: WatchResponse) -> Result<(), TrySendError<()>> {
         let pieces = match self.fragment {
             Some(most) => fragments(response, most),
             None => vec![response],
@@ -139,7 +139,7 @@ pub(crate) async fn run(
     progress_every: Duration,
     most_bytes: usize,
     metrics: Arc<Metrics>,
-    mut asks: mpsc::Receiver<Ask>,
+    mut asks: mpsc::Receiver<HubRequest>,
 ) {
     let mut applied = node.applied();
     let mut tick = interval(Duration::from_millis(20));
@@ -151,34 +151,34 @@ pub(crate) async fn run(
     loop {
         let next = tokio::select! {
             changed = applied.changed() => changed.map_or(Next::End, |()| Next::Applied),
-            ask = asks.recv() => ask.map_or(Next::End, Next::Ask),
+            ask = asks.recv() => ask.map_or(Next::End, Next::Request),
             _ = tick.tick(), if !hub.watches.is_empty() => Next::Tick,
         };
         hub.raft_term = node.term();
         match next {
-            // Nobody watches: a view would be made for nothing.
+            // No client watches: a view would be made for nothing.
             Next::Applied if hub.watches.is_empty() => hub.next = hub.next.max(node.revision() + 1),
             Next::Applied => hub.advance(&node.view()),
-            Next::Ask(ask) => hub.take(ask, &node.view()),
+            Next::Request(ask) => hub.take(ask, &node.view()),
             Next::Tick => {
                 if !hub.behind.is_empty() {
                     hub.feed_behind(&node.view());
                 }
                 if progressed.elapsed() >= progress_every.min(Duration::from_secs(1)) {
                     progressed = Instant::now();
-                    hub.tell_progress();
+                    hub.notify_progress();
                 }
             }
             Next::End => return,
         }
-        hub.tell_metrics(&metrics.watching);
+        hub.update_metrics(&metrics.watching);
     }
 }
 
 /// What the hub turns to.
 enum Next {
     Applied,
-    Ask(Ask),
+    Request(HubRequest),
     Tick,
     End,
 }
@@ -222,21 +222,21 @@ impl Hub {
     }
 
     fn hand_out(&mut self, changes: &[Change], next: i64, view: &View) {
-        let mut told: BTreeMap<u64, Vec<&Change>> = BTreeMap::new();
+        let mut reported: BTreeMap<u64, Vec<&Change>> = BTreeMap::new();
         for change in changes {
             for id in self.listed.concerned(change.key()) {
                 if self.watches.get(id).is_some_and(|watch| watch.wants(change)) {
-                    told.entry(*id).or_default().push(change);
+                    reported.entry(*id).or_default().push(change);
                 }
             }
         }
         let header = self.header(next - 1);
         let mut before = HashMap::new();
-        for (id, changes) in told {
+        for (id, changes) in reported {
             let Some(watch) = self.watches.get_mut(&id) else { continue };
             let events = events(&changes, watch.prev_kv, view, &mut before);
             let response = WatchResponse { header, watch_id: watch.watch_id, events, ..Default::default() };
-            match watch.tell(response) {
+            match watch.notify(response) {
                 Ok(()) => {
                     (watch.next, watch.told_at) = (next, Instant::now());
                     self.sent += changes.len() as u64;
@@ -251,16 +251,16 @@ impl Hub {
         }
     }
 
-    fn take(&mut self, ask: Ask, view: &View) {
+    fn take(&mut self, ask: HubRequest, view: &View) {
         match ask {
-            Ask::Create { stream, request, room } => self.create(stream, request, room, view),
-            Ask::Cancel { stream, watch_id, room } => {
+            HubRequest::Create { stream, request, room } => self.create(stream, request, room, view),
+            HubRequest::Cancel { stream, watch_id, room } => {
                 let Some(id) = self.by_id.get(&(stream, watch_id)).copied() else { return };
                 let header = self.header(self.next - 1);
                 room.send(Ok(WatchResponse { header, watch_id, canceled: true, ..Default::default() }));
                 self.remove(id);
             }
-            Ask::Progress { stream, room } => {
+            HubRequest::Progress { stream, room } => {
                 self.advance(view);
                 let synced = self.by_id.range((stream, i64::MIN)..=(stream, i64::MAX));
                 if synced.into_iter().all(|(_, id)| !self.behind.contains(id)) {
@@ -268,7 +268,7 @@ impl Hub {
                     room.send(Ok(WatchResponse { header, watch_id: -1, ..Default::default() }));
                 }
             }
-            Ask::Close { stream } => {
+            HubRequest::Close { stream } => {
                 self.next_ids.remove(&stream);
                 let all = self.by_id.range((stream, i64::MIN)..=(stream, i64::MAX));
                 for id in all.map(|(_, id)| *id).collect::<Vec<_>>() {
@@ -278,10 +278,10 @@ impl Hub {
         }
     }
 
-    fn create(&mut self, stream: u64, request: WatchCreateRequest, room: Room, view: &View) {
+    fn create(&mut self, stream: u64, request: WatchCreateRequest, room: ResponsePermit, view: &View) {
         self.advance(view);
         let header = self.header(view.revision());
-        let refuse = |room: Room, cancel_reason: &str| {
+        let refuse = |room: ResponsePermit, cancel_reason: &str| {
             room.send(Ok(WatchResponse {
                 header,
                 watch_id: -1,
@@ -402,7 +402,7 @@ impl Hub {
         if !concerned.is_empty() {
             let events = events(&concerned, watch.prev_kv, view, &mut HashMap::new());
             let response = WatchResponse { header, watch_id: watch.watch_id, events, ..Default::default() };
-            if watch.tell(response).is_err() {
+            if watch.notify(response).is_err() {
                 return;
             }
             watch.told_at = Instant::now();
@@ -415,14 +415,14 @@ impl Hub {
         }
     }
 
-    fn tell_metrics(&mut self, watching: &Watching) {
+    fn update_metrics(&mut self, watching: &Watching) {
         let store = |gauge: &AtomicU64, value: usize| gauge.store(value as u64, Ordering::Relaxed);
         store(&watching.watches, self.watches.len());
         store(&watching.behind, self.behind.len());
         watching.events.fetch_add(std::mem::take(&mut self.sent), Ordering::Relaxed);
     }
 
-    fn tell_progress(&mut self) {
+    fn notify_progress(&mut self) {
         let header = self.header(self.next - 1);
         for (id, watch) in &mut self.watches {
             if watch.progress && !self.behind.contains(id) && watch.told_at.elapsed() >= self.progress_every {

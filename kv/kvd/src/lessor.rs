@@ -24,8 +24,8 @@ use kv_raft::{Kind, Node};
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(300);
 
 /// A renewal waits this long for a leader to be found.
-const OUTLAST: Duration = Duration::from_secs(5);
-const AGAIN: Duration = Duration::from_millis(20);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// So many leases end at a time: their proposals share entries of the log.
 const ENDED_AT_ONCE: usize = 1000;
 
@@ -36,7 +36,7 @@ struct Running {
 }
 
 #[derive(Default)]
-struct Clockwork {
+struct Deadlines {
     /// The term this member leads; everything starts anew with another.
     term: Option<u64>,
     running: HashMap<i64, Running>,
@@ -45,21 +45,21 @@ struct Clockwork {
 /// The leader's clockwork, and the way to it for others.
 pub(crate) struct Lessor {
     node: Node,
-    clockwork: Mutex<Clockwork>,
+    deadlines: Mutex<Deadlines>,
 }
 
 impl Lessor {
     pub(crate) fn new(node: Node) -> Self {
-        Self { node, clockwork: Mutex::default() }
+        Self { node, deadlines: Mutex::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Clockwork> {
-        self.clockwork.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Deadlines> {
+        self.deadlines.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Renews a lease; answers its TTL in seconds, 0 when it is gone.
     pub(crate) async fn keep_alive(&self, id: i64) -> Result<i64, ErrorKind> {
-        let deadline = Instant::now() + OUTLAST;
+        let deadline = Instant::now() + LEADER_TIMEOUT;
         loop {
             let answer = if self.node.is_leader() {
                 self.renew(id).await
@@ -71,7 +71,7 @@ impl Lessor {
                 Err(ErrorKind::NoLeader | ErrorKind::NotLeader | ErrorKind::TimeoutDueToLeaderFail)
                     if Instant::now() < deadline =>
                 {
-                    tokio::time::sleep(AGAIN).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
                 answer => return answer,
             }
@@ -104,9 +104,9 @@ impl Lessor {
     /// The leases there are, those that end first before others as far as this member knows.
     pub(crate) fn by_end(&self, leases: &[LeaseRecord]) -> Vec<i64> {
         let now = Instant::now();
-        let clockwork = self.lock();
+        let deadlines = self.lock();
         let left = |lease: &LeaseRecord| {
-            let running = clockwork.running.get(&lease.id);
+            let running = deadlines.running.get(&lease.id);
             running.map_or(seconds(lease.ttl), |running| running.ends.saturating_duration_since(now))
         };
         let mut all: Vec<_> = leases.iter().map(|lease| (left(lease), lease.id)).collect();
@@ -147,7 +147,7 @@ impl Lessor {
 
     /// Waits until a lease that is over has ended, with its keys; 0 then.
     async fn gone(&self, id: i64) -> Result<i64, ErrorKind> {
-        let deadline = Instant::now() + OUTLAST;
+        let deadline = Instant::now() + LEADER_TIMEOUT;
         let mut applied = self.node.applied();
         while self.lease(id)?.is_some() {
             if !self.node.is_leader() {
@@ -167,8 +167,8 @@ impl Lessor {
         // A lease that was granted just now runs from when it is first seen.
         let now = Instant::now();
         let granted = if lease.remaining > 0 { lease.remaining } else { lease.ttl };
-        let mut clockwork = self.lock();
-        let running = clockwork.running.entry(id).or_insert_with(|| Running {
+        let mut deadlines = self.lock();
+        let running = deadlines.running.entry(id).or_insert_with(|| Running {
             ends: now + seconds(granted),
             ttl: lease.ttl,
             checkpointed: now,
@@ -201,7 +201,7 @@ impl Lessor {
             tokio::time::sleep(Duration::from_millis(200)).await;
             let status = self.node.status();
             if status.leader != Some(status.id) {
-                *self.lock() = Clockwork::default();
+                *self.lock() = Deadlines::default();
                 continue;
             }
             if self.catch_up().await.is_err() {
@@ -215,9 +215,9 @@ impl Lessor {
                     break;
                 }
                 // The next of this id begins anew.
-                let mut clockwork = self.lock();
+                let mut deadlines = self.lock();
                 for id in ids {
-                    clockwork.running.remove(id);
+                    deadlines.running.remove(id);
                 }
             }
             for checkpoint in checkpoints {
@@ -227,7 +227,7 @@ impl Lessor {
     }
 }
 
-impl Clockwork {
+impl Deadlines {
     /// Starts anew, unless it runs for this term already.
     fn begin(&mut self, term: u64) {
         if self.term != Some(term) {
@@ -288,46 +288,46 @@ mod tests {
 
     #[test]
     fn a_new_leader_gives_leases_their_time_again() {
-        let mut clockwork = Clockwork::default();
+        let mut deadlines = Deadlines::default();
         let lease = LeaseRecord { id: 7, ttl: 10, remaining: 0 };
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
-        assert!(clockwork.turn(1, &[lease], at(0)).0.is_empty());
-        assert!(clockwork.turn(1, &[lease], at(9)).0.is_empty());
-        assert!(clockwork.turn(2, &[lease], at(11)).0.is_empty(), "another term");
-        assert_eq!(clockwork.turn(2, &[lease], at(21)).0, [7]);
-        assert!(clockwork.turn(2, &[], at(22)).0.is_empty());
+        assert!(deadlines.turn(1, &[lease], at(0)).0.is_empty());
+        assert!(deadlines.turn(1, &[lease], at(9)).0.is_empty());
+        assert!(deadlines.turn(2, &[lease], at(11)).0.is_empty(), "another term");
+        assert_eq!(deadlines.turn(2, &[lease], at(21)).0, [7]);
+        assert!(deadlines.turn(2, &[], at(22)).0.is_empty());
     }
 
     #[test]
     fn a_lease_whose_time_is_over_is_not_renewed() {
-        let mut clockwork = Clockwork::default();
+        let mut deadlines = Deadlines::default();
         let lease = LeaseRecord { id: 7, ttl: 10, remaining: 0 };
         let start = Instant::now();
         let at = |millis| start + Duration::from_millis(millis);
-        clockwork.turn(1, &[lease], at(0));
-        assert!(clockwork.renew(&lease, at(5_000)));
-        assert!(clockwork.turn(1, &[lease], at(14_999)).0.is_empty());
+        deadlines.turn(1, &[lease], at(0));
+        assert!(deadlines.renew(&lease, at(5_000)));
+        assert!(deadlines.turn(1, &[lease], at(14_999)).0.is_empty());
         // Over, though nobody has looked yet; and it stays over while its end is on its way.
-        assert!(!clockwork.renew(&lease, at(15_000)));
-        assert_eq!(clockwork.turn(1, &[lease], at(15_100)).0, [7]);
-        assert!(!clockwork.renew(&lease, at(15_200)));
-        assert_eq!(clockwork.turn(1, &[lease], at(15_300)).0, [7], "should the proposal have failed");
+        assert!(!deadlines.renew(&lease, at(15_000)));
+        assert_eq!(deadlines.turn(1, &[lease], at(15_100)).0, [7]);
+        assert!(!deadlines.renew(&lease, at(15_200)));
+        assert_eq!(deadlines.turn(1, &[lease], at(15_300)).0, [7], "should the proposal have failed");
         // A new leader gives it its time again.
-        clockwork.begin(2);
-        assert!(clockwork.renew(&lease, at(15_400)));
+        deadlines.begin(2);
+        assert!(deadlines.renew(&lease, at(15_400)));
     }
 
     #[test]
     fn long_leases_are_written_down_and_go_on_from_there() {
-        let mut clockwork = Clockwork::default();
+        let mut deadlines = Deadlines::default();
         let lease = LeaseRecord { id: 7, ttl: 1000, remaining: 0 };
         let start = Instant::now();
-        clockwork.turn(1, &[lease], start);
-        let (_, checkpoints) = clockwork.turn(1, &[lease], start + Duration::from_secs(300));
+        deadlines.turn(1, &[lease], start);
+        let (_, checkpoints) = deadlines.turn(1, &[lease], start + Duration::from_secs(300));
         assert_eq!(checkpoints, [LeaseCheckpoint { id: 7, remaining_ttl: 700 }]);
         let lease = LeaseRecord { remaining: 700, ..lease };
-        let mut next = Clockwork::default();
+        let mut next = Deadlines::default();
         next.turn(2, &[lease], start);
         assert_eq!(next.turn(2, &[lease], start + Duration::from_secs(701)).0, [7]);
     }

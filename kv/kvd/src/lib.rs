@@ -1,7 +1,7 @@
 //! `kvd`: a replicated key-value store that speaks etcd's API, started with etcd's flags.
 //!
 //! [`run`] is the program. [`Server`] is one member: it owns the log, the state, the listeners and every task.
-//! - `flags`, `config`: what it was told, checked; `bootstrap`: which cluster it founds or joins
+//! - `flags`, `config`: its settings, checked; `bootstrap`: which cluster it bootstraps or joins
 //! - `cert_rules`: which keys are closed to holders of some certificates
 //! - `grpc`: etcd's services, one file each; `callers`: who asks; `jwt`: signed tokens; `hub`: feeding watches; `lessor`: when leases end
 //! - `peer`: the wire between members; `serve`: one port for gRPC and HTTP, with or without TLS

@@ -1,4 +1,4 @@
-//! What /metrics tells, under etcd's names where etcd has one.
+//! What /metrics exposes, under etcd's names where etcd has one.
 //!
 //! `calls` counts gRPC, `keys` the keys, `peers` what passes between members, `process` asks the kernel.
 
@@ -107,7 +107,7 @@ impl Metrics {
         self.reads[usize::from(why != ErrorKind::Timeout)].fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn asked_health(&self, good: bool) {
+    pub(crate) fn count_health_check(&self, good: bool) {
         self.health[usize::from(!good)].fetch_add(1, Ordering::Relaxed);
     }
 
@@ -161,9 +161,9 @@ pub(crate) fn text(core: &Core) -> String {
     let mut page = Page::default();
     server(core, &mut page);
     store(core, &mut page);
-    core.peers.tell(core.node.id(), &mut page);
-    core.metrics.calls.tell(&mut page);
-    process::tell(&mut page);
+    core.peers.render(core.node.id(), &mut page);
+    core.metrics.calls.render(&mut page);
+    process::render(&mut page);
     page.0
 }
 

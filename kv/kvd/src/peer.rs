@@ -27,7 +27,7 @@ use crate::{
 };
 use line::{Lines, Parties};
 
-const LARGEST_MESSAGE: usize = 256 << 20;
+const MAX_MESSAGE: usize = 256 << 20;
 /// A connection on which nothing was answered for so long, though it was asked, is given up: after a cut, TCP itself
 /// may wait much longer before it tries again.
 const SILENT: Duration = Duration::from_secs(2);
@@ -74,7 +74,7 @@ impl Wire {
         let client = PeerClient::new(self.channel(url)?);
         Ok((
             url.clone(),
-            client.max_decoding_message_size(LARGEST_MESSAGE).max_encoding_message_size(LARGEST_MESSAGE),
+            client.max_decoding_message_size(MAX_MESSAGE).max_encoding_message_size(MAX_MESSAGE),
         ))
     }
 
@@ -229,7 +229,7 @@ fn send_pieces(
 
 /// Answers other members.
 #[derive(Clone)]
-pub(crate) struct Answering {
+pub(crate) struct PeerService {
     pub(crate) cluster_id: u64,
     pub(crate) member_id: u64,
     /// Set when the member runs.
@@ -237,7 +237,7 @@ pub(crate) struct Answering {
     pub(crate) peers: Arc<Peers>,
 }
 
-impl Answering {
+impl PeerService {
     fn check(&self, cluster_id: u64, to: u64) -> Result<&(Node, Arc<Lessor>), Status> {
         if cluster_id != self.cluster_id {
             return Err(kv_api::ErrorKind::ClusterIdMismatch.into());
@@ -283,7 +283,7 @@ fn refuse_removed(node: &Node, from: u64) -> Result<(), Status> {
 }
 
 #[tonic::async_trait]
-impl peer_server::Peer for Answering {
+impl peer_server::Peer for PeerService {
     async fn call(&self, request: Request<PeerCall>) -> Result<Response<PeerReply>, Status> {
         let call = request.into_inner();
         let parties = Parties { cluster: call.cluster_id, to: call.to, from: call.from };

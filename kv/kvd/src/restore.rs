@@ -25,7 +25,7 @@ pub enum RestoreError {
         #[source]
         source: io::Error,
     },
-    #[error("`{}` is no saved snapshot, or is damaged or cut short; save it again with `etcdctl snapshot save`", .0.display())]
+    #[error("`{}` is not a saved snapshot, or is damaged or cut short; save it again with `etcdctl snapshot save`", .0.display())]
     Damaged(PathBuf),
     #[error("could not store the snapshot's data")]
     Store(#[source] io::Error),
@@ -75,7 +75,7 @@ fn verify(file: &Path) -> Result<(), RestoreError> {
     let body = length.checked_sub(32).ok_or_else(damaged)?;
     let mut hash = Sha256::new();
     io::copy(&mut (&mut input).take(body), &mut hash).map_err(read)?;
-    let mut told = [0; 32];
-    input.read_exact(&mut told).map_err(|_| damaged())?;
-    if hash.finalize().as_slice() == told { Ok(()) } else { Err(damaged()) }
+    let mut reported = [0; 32];
+    input.read_exact(&mut reported).map_err(|_| damaged())?;
+    if hash.finalize().as_slice() == reported { Ok(()) } else { Err(damaged()) }
 }

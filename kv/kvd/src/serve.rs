@@ -1,12 +1,11 @@
 //! Ports. Each takes gRPC and plain HTTP, over HTTP/1 and HTTP/2, with or without TLS, or a unix socket.
 
 mod authority;
-mod begun;
-mod patient;
+mod prefixed;
+mod yielding;
 
 use std::{convert::Infallible, future::Future, io, net::SocketAddr, pin::Pin, sync::Arc, time::Duration};
 
-use begun::Begun;
 use bytes::{Bytes, BytesMut};
 use http_body_util::{BodyExt as _, combinators::UnsyncBoxBody};
 use hyper::{Request, Response, body::Incoming};
@@ -14,31 +13,32 @@ use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::conn::auto,
 };
-use patient::Patient;
+use prefixed::Prefixed;
 use rustls::pki_types::CertificateDer;
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, BufWriter},
     net::{TcpListener, TcpStream, UnixListener},
     task::JoinSet,
 };
+use yielding::Yielding;
 
 use crate::{
     config::{Connections, TlsFiles},
     peer::{
-        Answering,
+        PeerService,
         line::{self, GREETING},
     },
     tls::{Acceptor, TlsError, common_name},
 };
 
 /// How often revocations are looked for.
-const LOOK_EACH: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long a client may take to open a TLS connection.
 const HANDSHAKE: Duration = Duration::from_secs(10);
 /// The type of the record that each TLS connection begins with.
 const HANDSHAKE_RECORD: u8 = 22;
-/// Calls that a client may cancel before they are begun, until its connection is closed for it. `Patient` begins them
+/// Calls that a client may cancel before they are begun, until its connection is closed for it. `Yielding` begins them
 /// late, and a client with hundreds of watches cancels them together.
 const CANCELLED_EARLY: usize = 1000;
 
@@ -53,7 +53,7 @@ pub(crate) trait Handler: Clone + Send + Sync + 'static {
     fn handle(&self, request: Request<Incoming>) -> Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
 
     /// Who answers on lines between members, where there are some.
-    fn lines(&self) -> Option<&Answering> {
+    fn lines(&self) -> Option<&PeerService> {
         None
     }
 
@@ -193,7 +193,7 @@ async fn accept<H: Handler>(listener: TcpListener, security: Security, handler: 
         let accepted = match security.acceptor() {
             // Somebody must notice that the list of revoked certificates grew, also when nobody connects.
             Some(acceptor) if acceptor.revokes() => {
-                match tokio::time::timeout(LOOK_EACH, listener.accept()).await {
+                match tokio::time::timeout(POLL_INTERVAL, listener.accept()).await {
                     Ok(accepted) => accepted,
                     Err(_) => {
                         acceptor.config();
@@ -264,20 +264,20 @@ async fn serve_tls<H: Handler>(stream: TcpStream, acceptor: &Acceptor, handler: 
 
 async fn serve<H: Handler>(mut stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, handler: H) {
     let Some(answering) = handler.lines() else { return serve_http(stream, handler).await };
-    let mut begun = BytesMut::with_capacity(GREETING.len());
+    let mut prefix = BytesMut::with_capacity(GREETING.len());
     // What is no greeting differs from it in its first letter.
-    while GREETING.starts_with(&begun) && begun.len() < GREETING.len() {
-        match (&mut stream).take((GREETING.len() - begun.len()) as u64).read_buf(&mut begun).await {
+    while GREETING.starts_with(&prefix) && prefix.len() < GREETING.len() {
+        match (&mut stream).take((GREETING.len() - prefix.len()) as u64).read_buf(&mut prefix).await {
             Ok(0) | Err(_) => return,
             Ok(_) => {}
         }
     }
-    if begun[..] == GREETING[..] {
+    if prefix[..] == GREETING[..] {
         if let Err(error) = line::serve(answering, stream).await {
             tracing::debug!(%error, "a line between members ended");
         }
     } else {
-        serve_http(Begun { begun: begun.freeze(), stream }, handler).await;
+        serve_http(Prefixed { prefix: prefix.freeze(), stream }, handler).await;
     }
 }
 
@@ -302,7 +302,7 @@ async fn serve_http<H: Handler>(stream: impl AsyncRead + AsyncWrite + Unpin + Se
     // What is written by slices goes out frame by frame; copied into a buffer, small ones go together.
     let stream = authority::Corrected::new(BufWriter::with_capacity(WRITE_BUFFER, stream));
     let connection = server.serve_connection(TokioIo::new(stream), service);
-    if let Err(error) = Patient::new(connection).await {
+    if let Err(error) = Yielding::new(connection).await {
         tracing::debug!(%error, "connection ended");
     }
 }

@@ -31,7 +31,7 @@ use crate::{
     hub::{self, HubHandle},
     lessor::Lessor,
     metrics::{Metrics, Peers},
-    peer::{Answering, Wire},
+    peer::{PeerService, Wire},
     restore::RestoreError,
     serve::{self, ListenError},
 };
@@ -84,7 +84,7 @@ pub enum ServerError {
     Wire(#[source] kv_client::ConfigError),
     #[error(transparent)]
     Listen(#[from] ListenError),
-    #[error("could not found the cluster")]
+    #[error("could not bootstrap the cluster")]
     Found(#[source] io::Error),
 }
 
@@ -102,7 +102,7 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    /// Whether this member only learns, as its cluster was told. One that is to vote may learn at first, too.
+    /// Whether this member only learns, according to the members table. One that is to vote may learn at first, too.
     pub(crate) fn is_learner(&self) -> bool {
         !self.node.votes() && {
             let known = self.node.view().member(self.node.id()).ok().flatten();
@@ -215,7 +215,7 @@ impl Server {
         }
         let peers = Arc::<Peers>::default();
         let answering_peers =
-            Answering { cluster_id, member_id, member: answering.clone(), peers: peers.clone() };
+            PeerService { cluster_id, member_id, member: answering.clone(), peers: peers.clone() };
         let peer_port = PeerPort::new(answering_peers, config.cert_rules.clone());
         serve::listen_all(&config.listen_peer, &config.peer_tls, &peer_port, &mut tasks).await?;
         let options =
@@ -248,8 +248,8 @@ impl Server {
         let (asks, hub_asks) = mpsc::channel(1024);
         let most_bytes = config.max_request_bytes + grpc::OVERHEAD;
         let metrics = Arc::<Metrics>::default();
-        let (every, told) = (config.progress_every, metrics.clone());
-        tasks.spawn(hub::run(node.clone(), cluster_id, every, most_bytes, told, hub_asks));
+        let (every, reported) = (config.progress_every, metrics.clone());
+        tasks.spawn(hub::run(node.clone(), cluster_id, every, most_bytes, reported, hub_asks));
         let core = Arc::new(Core {
             config,
             cluster_id,
@@ -334,26 +334,28 @@ impl Server {
 
 /// Tells the cluster this member's name and client URLs, until it knows them.
 async fn publish(core: Arc<Core>) {
-    let told = Member {
+    let reported = Member {
         id: core.node.id(),
         name: core.config.name.clone(),
         client_ur_ls: core.config.advertise_client.clone(),
         ..Default::default()
     };
     loop {
-        let known = core.node.view().member(told.id).ok().flatten();
-        if known.is_some_and(|known| known.name == told.name && known.client_ur_ls == told.client_ur_ls) {
-            let (member, cluster) = (format!("{:x}", told.id), format!("{:x}", core.cluster_id));
+        let known = core.node.view().member(reported.id).ok().flatten();
+        if known
+            .is_some_and(|known| known.name == reported.name && known.client_ur_ls == reported.client_ur_ls)
+        {
+            let (member, cluster) = (format!("{:x}", reported.id), format!("{:x}", core.cluster_id));
             tracing::info!(
                 member,
                 cluster,
-                name = told.name,
+                name = reported.name,
                 "published local member to cluster through raft"
             );
             return;
         }
         if core.node.leader().is_some() {
-            let _ = core.propose(op::Op::MemberAttributes(told.clone())).await;
+            let _ = core.propose(op::Op::MemberAttributes(reported.clone())).await;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }

@@ -18,7 +18,7 @@ use tokio::{
 };
 
 /// A member that does not accept a connection for so long counts as gone.
-const CONNECT_WITHIN: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Pass TCP connections of clients on to members
 #[derive(Parser)]
@@ -139,7 +139,7 @@ impl Members {
             if since.is_some_and(|since| since.elapsed() < self.retry_delay) {
                 continue;
             }
-            let opened = tokio::time::timeout(CONNECT_WITHIN, TcpStream::connect(address)).await;
+            let opened = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
             let opened = opened.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
             *failed.lock().unwrap_or_else(PoisonError::into_inner) = opened.is_err().then(Instant::now);
             match opened {

@@ -1,6 +1,6 @@
 //! TLS for listeners. Files are read again when they change, so that a renewed certificate needs no restart.
 //!
-//! `options` is what flags say about it; `verifier` judges clients' certificates; `self_signed` makes a certificate
+//! `options` is what flags say about it; `verifier` checks clients' certificates; `self_signed` makes a certificate
 //! where none is given.
 
 mod options;

@@ -19,7 +19,7 @@ use kv_api::{
 };
 use kv_core::{
     View,
-    v2::{self, Error, Refusal, Watching},
+    v2::{self, Error, KeyError, Watching},
 };
 use serde::Serialize;
 use serde_json::Value;
@@ -28,12 +28,12 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::{
     callers::now_ms,
-    http::{Whole, reply as http_reply},
+    http::{BufferedRequest, reply as http_reply},
     serve::Body,
     server::Core,
 };
 use form::{Form, decode};
-use stats::Doing;
+use stats::Operation;
 
 pub(crate) use stats::Stats;
 pub(crate) use tokens::is_token;
@@ -41,10 +41,10 @@ pub(crate) use tokens::is_token;
 /// A member that has not seen what was written through it after this is cut off: the answer goes out without it.
 const SEEN_WITHIN: Duration = Duration::from_secs(1);
 /// A poll without news ends after this; clients then ask again.
-const LONGEST_POLL: Duration = Duration::from_secs(300);
+const MAX_POLL: Duration = Duration::from_secs(300);
 
 /// Answers a request to `/v2/...`, `/new` or a token.
-pub(crate) async fn answer(core: Arc<Core>, request: Whole) -> Response<Body> {
+pub(crate) async fn answer(core: Arc<Core>, request: BufferedRequest) -> Response<Body> {
     let path = request.path.clone();
     if let Some(refusal) = refuse(&core, &request).await {
         return refusal;
@@ -77,7 +77,7 @@ pub(crate) async fn answer(core: Arc<Core>, request: Whole) -> Response<Body> {
 
 /// Refuses who may not do what is asked. The first API's own users decide if they are enabled; else its writes are guarded
 /// by v3's.
-async fn refuse(core: &Core, request: &Whole) -> Option<Response<Body>> {
+async fn refuse(core: &Core, request: &BufferedRequest) -> Option<Response<Body>> {
     let path = request.path.as_str();
     let reads = matches!(request.method, Method::GET | Method::HEAD) && path != "/new";
     let below = |dir: &str| path.strip_prefix(dir).filter(|rest| rest.is_empty() || rest.starts_with('/'));
@@ -103,11 +103,11 @@ async fn refuse(core: &Core, request: &Whole) -> Option<Response<Body>> {
 }
 
 fn no_access() -> Response<Body> {
-    let refusal = Refusal { code: 110, cause: "Insufficient credentials".to_owned() };
+    let refusal = KeyError { code: 110, cause: "Insufficient credentials".to_owned() };
     http_reply(StatusCode::UNAUTHORIZED, "application/json", format!("{}\n", refusal.to_json(0)))
 }
 
-async fn other(core: &Core, path: &str, request: &Whole) -> Response<Body> {
+async fn other(core: &Core, path: &str, request: &BufferedRequest) -> Response<Body> {
     match path {
         "/new" => tokens::new_token(core, request).await,
         "/v2/machines" => {
@@ -139,25 +139,25 @@ fn insert(headers: &mut HeaderMap, name: &'static str, value: &str) {
 }
 
 /// Why a request to the tree is not answered as asked.
-struct Refused {
-    refusal: Refusal,
+struct ApiError {
+    refusal: KeyError,
     /// The newest index; nothing is known of it when the request itself made no sense.
     index: i64,
 }
 
-impl From<Refusal> for Refused {
-    fn from(refusal: Refusal) -> Self {
+impl From<KeyError> for ApiError {
+    fn from(refusal: KeyError) -> Self {
         Self { refusal, index: 0 }
     }
 }
 
 /// An answer, and the index it is of.
-struct Told {
+struct KeysResponse {
     response: Response<Body>,
     index: i64,
 }
 
-async fn keys(core: &Arc<Core>, key: &str, request: Whole) -> Response<Body> {
+async fn keys(core: &Arc<Core>, key: &str, request: BufferedRequest) -> Response<Body> {
     let path = decode(&key.replace('+', "%2B"));
     let form = Form::of(&request);
     let result = match request.method {
@@ -175,11 +175,11 @@ async fn keys(core: &Arc<Core>, key: &str, request: Whole) -> Response<Body> {
             return response;
         }
     };
-    if let Some(doing) = doing(&request.method, &form) {
-        core.v2.count(doing, result.is_ok());
+    if let Some(operation) = operation(&request.method, &form) {
+        core.v2.count(operation, result.is_ok());
     }
     let mut response = match result {
-        Ok(Told { mut response, index }) => {
+        Ok(KeysResponse { mut response, index }) => {
             let status = core.node.status();
             let headers = response.headers_mut();
             insert(headers, "x-etcd-index", &index.to_string());
@@ -187,7 +187,7 @@ async fn keys(core: &Arc<Core>, key: &str, request: Whole) -> Response<Body> {
             insert(headers, "x-raft-term", &status.term.to_string());
             response
         }
-        Err(Refused { refusal, index }) => {
+        Err(ApiError { refusal, index }) => {
             let status = StatusCode::from_u16(refusal.status()).unwrap_or(StatusCode::BAD_REQUEST);
             let mut response =
                 http_reply(status, "application/json", format!("{}\n", refusal.to_json(index)));
@@ -200,29 +200,29 @@ async fn keys(core: &Arc<Core>, key: &str, request: Whole) -> Response<Body> {
 }
 
 /// What a request asks for, to be counted; waiting is counted elsewhere.
-fn doing(method: &Method, form: &Form) -> Option<Doing> {
+fn operation(method: &Method, form: &Form) -> Option<Operation> {
     let compares = form.get("prevValue").is_some() || form.get("prevIndex").is_some();
     Some(match *method {
         Method::GET | Method::HEAD if form.get("wait") == Some("true") => return None,
-        Method::GET | Method::HEAD => Doing::Get,
-        Method::POST => Doing::Create,
-        Method::DELETE if compares => Doing::CompareAndDelete,
-        Method::DELETE => Doing::Delete,
+        Method::GET | Method::HEAD => Operation::Get,
+        Method::POST => Operation::Create,
+        Method::DELETE if compares => Operation::CompareAndDelete,
+        Method::DELETE => Operation::Delete,
         _ => match form.get("prevExist") {
-            Some("false") => Doing::Create,
-            _ if compares => Doing::CompareAndSwap,
-            Some("true") => Doing::Update,
-            _ => Doing::Set,
+            Some("false") => Operation::Create,
+            _ if compares => Operation::CompareAndSwap,
+            Some("true") => Operation::Update,
+            _ => Operation::Set,
         },
     })
 }
 
-fn refused(core: &Core, kind: ErrorKind) -> Refused {
+fn refused(core: &Core, kind: ErrorKind) -> ApiError {
     let code = if kind == ErrorKind::NoLeader { 301 } else { 300 };
-    Refused { refusal: Refusal { code, cause: kind.text().to_owned() }, index: core.node.revision() }
+    ApiError { refusal: KeyError { code, cause: kind.text().to_owned() }, index: core.node.revision() }
 }
 
-async fn get(core: &Arc<Core>, path: &str, form: &Form) -> Result<Told, Refused> {
+async fn get(core: &Arc<Core>, path: &str, form: &Form) -> Result<KeysResponse, ApiError> {
     let recursive = form.flag("recursive")?.unwrap_or(false);
     form.flag("sorted")?;
     let wait = form.flag("wait")?.unwrap_or(false);
@@ -237,16 +237,16 @@ async fn get(core: &Arc<Core>, path: &str, form: &Form) -> Result<Told, Refused>
     match v2::get(&view, path, recursive, now_ms()) {
         Ok(text) => {
             let response = http_reply(StatusCode::OK, "application/json", format!("{text}\n"));
-            Ok(Told { response, index })
+            Ok(KeysResponse { response, index })
         }
-        Err(Error::Refused(refusal)) => Err(Refused { refusal, index }),
+        Err(Error::Refused(refusal)) => Err(ApiError { refusal, index }),
         Err(Error::Failed(failure)) => {
-            Err(Refused { refusal: Refusal { code: 300, cause: failure.to_string() }, index })
+            Err(ApiError { refusal: KeyError { code: 300, cause: failure.to_string() }, index })
         }
     }
 }
 
-/// Waits for the first change of a path at or after an index, or tells all of them; old indices are answered from
+/// Waits for the first change of a path at or after an index, or reports all of them; old indices are answered from
 /// history. The head of the answer goes out at once.
 fn watch(
     core: &Arc<Core>,
@@ -254,13 +254,13 @@ fn watch(
     recursive: bool,
     from: Option<u64>,
     stream: bool,
-) -> Result<Told, Refused> {
+) -> Result<KeysResponse, ApiError> {
     let view = core.node.view();
     let index = view.revision();
     let next = from.filter(|from| *from > 0).map_or(index + 1, |from| from as i64);
     if next < view.compacted() {
         let cause = format!("the requested history has been cleared [{}/{next}]", view.compacted());
-        return Err(Refused { refusal: Refusal { code: 401, cause }, index });
+        return Err(ApiError { refusal: KeyError { code: 401, cause }, index });
     }
     let watching = Watching::new(path, recursive, index);
     let (sender, receiver) = mpsc::channel(16);
@@ -273,7 +273,7 @@ fn watch(
     let body = StreamBody::new(ReceiverStream::new(receiver)).boxed_unsync();
     let mut response = Response::new(body);
     insert(response.headers_mut(), "content-type", "application/json");
-    Ok(Told { response, index })
+    Ok(KeysResponse { response, index })
 }
 
 type Piece = Result<http_body::Frame<bytes::Bytes>, Box<dyn std::error::Error + Send + Sync>>;
@@ -287,7 +287,7 @@ async fn tell(
 ) -> std::io::Result<()> {
     let _waits = core.v2.waits();
     let mut applied = core.node.applied();
-    let deadline = Instant::now() + LONGEST_POLL;
+    let deadline = Instant::now() + MAX_POLL;
     loop {
         let view: View = core.node.view();
         if next < view.compacted() {
@@ -314,7 +314,7 @@ async fn tell(
     }
 }
 
-async fn change(core: &Arc<Core>, path: &str, form: &Form, action: Action) -> Result<Told, Refused> {
+async fn change(core: &Arc<Core>, path: &str, form: &Form, action: Action) -> Result<KeysResponse, ApiError> {
     let request = request(path, form, action)?;
     if action != Action::Delete && !access::has_room(core, path.len() + request.value.len()) {
         return Err(refused(core, ErrorKind::NoSpace));
@@ -328,7 +328,7 @@ async fn change(core: &Arc<Core>, path: &str, form: &Form, action: Action) -> Re
     if let Some(code) = value.get("errorCode").and_then(Value::as_u64) {
         let cause = value.get("cause").and_then(Value::as_str).unwrap_or_default().to_owned();
         let index = number(&value, "index");
-        return Err(Refused { refusal: Refusal { code: code as u16, cause }, index });
+        return Err(ApiError { refusal: KeyError { code: code as u16, cause }, index });
     }
     let index = value.get("node").map_or(0, |node| number(node, "modifiedIndex"));
     // Who wrote here and reads here next must see it, also where the leader is another.
@@ -337,23 +337,23 @@ async fn change(core: &Arc<Core>, path: &str, form: &Form, action: Action) -> Re
     let _ = tokio::time::timeout(SEEN_WITHIN, seen).await;
     let created = value.get("prevNode").is_none() && action != Action::Delete;
     let status = if created { StatusCode::CREATED } else { StatusCode::OK };
-    Ok(Told { response: http_reply(status, "application/json", format!("{text}\n")), index })
+    Ok(KeysResponse { response: http_reply(status, "application/json", format!("{text}\n")), index })
 }
 
-fn request(path: &str, form: &Form, action: Action) -> Result<V2Request, Refusal> {
+fn request(path: &str, form: &Form, action: Action) -> Result<V2Request, KeyError> {
     let prev_value = form.get("prevValue").map(str::to_owned);
     if prev_value.as_deref() == Some("") {
-        return Err(Refusal { code: 201, cause: "\"prevValue\" cannot be empty".to_owned() });
+        return Err(KeyError { code: 201, cause: "\"prevValue\" cannot be empty".to_owned() });
     }
     let prev_exist = form.flag("prevExist")?;
     let refresh = form.flag("refresh")?.unwrap_or(false);
     let ttl_seconds = form.number("ttl", 202)?.map(|ttl| i64::try_from(ttl).unwrap_or(i64::MAX));
     let value = form.get("value").unwrap_or_default().to_owned();
     if refresh && !value.is_empty() {
-        return Err(Refusal { code: 211, cause: "A value was provided on a refresh".to_owned() });
+        return Err(KeyError { code: 211, cause: "A value was provided on a refresh".to_owned() });
     }
     if refresh && ttl_seconds.is_none() {
-        return Err(Refusal { code: 212, cause: "No TTL value set".to_owned() });
+        return Err(KeyError { code: 212, cause: "No TTL value set".to_owned() });
     }
     Ok(V2Request {
         action: action.into(),

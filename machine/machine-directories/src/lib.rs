@@ -31,7 +31,7 @@ use wire::{Reply, Request, opcode};
 pub struct Share {
     /// The directory here.
     pub source: PathBuf,
-    /// What the machine is told.
+    /// What the machine receives.
     pub mount: Mount,
     /// Directories that the machine cannot enter, wherever below `source` they are.
     pub hidden: Vec<PathBuf>,

@@ -25,16 +25,16 @@ pub(crate) struct Node {
     parent: u64,
     name: OsString,
     kind: FileType,
-    /// What it was when the kernel was told of it.
+    /// What it was when the kernel was notified of it.
     pub(crate) inode: u64,
-    /// The kernel was told that its name stands for another file.
+    /// The kernel was notified that its name stands for another file.
     pub(crate) is_replaced: bool,
-    /// How often the kernel was told of it, less how often it forgot it.
+    /// How often the kernel was notified of it, less how often it forgot it.
     lookups: u64,
     /// Its name was removed or given to another.
     is_removed: bool,
-    /// Time of change and size that the kernel was told last.
-    pub(crate) told: Option<(i64, i64, i64)>,
+    /// Time of change and size that the kernel last received.
+    pub(crate) reported: Option<(i64, i64, i64)>,
     /// When the machine changed it last.
     pub(crate) changed: Option<Instant>,
     /// What is changed in it here is noticed.
@@ -51,14 +51,14 @@ impl Nodes {
             is_replaced: false,
             lookups: 1,
             is_removed: false,
-            told: None,
+            reported: None,
             changed: None,
             is_watched: false,
         };
         Self { nodes: HashMap::from([(ROOT, root)]), by_name: HashMap::new(), next: ROOT + 1 }
     }
 
-    /// Counts that the kernel is told of a file, and says its number.
+    /// Counts that the kernel is notified of a file, and says its number.
     pub(crate) fn look_up(&mut self, parent: u64, name: &OsStr, kind: FileType, inode: u64) -> u64 {
         let key = (parent, name.to_owned());
         if let Some(id) = self.by_name.get(&key).copied()
@@ -83,7 +83,7 @@ impl Nodes {
             is_replaced: false,
             lookups: 1,
             is_removed: false,
-            told: None,
+            reported: None,
             changed: None,
             is_watched: false,
         };

@@ -21,7 +21,7 @@ use rustix::io::{Errno, pread, pwrite};
 use crate::handles::Handles;
 use crate::nodes::ROOT;
 use crate::owner::Owner;
-use crate::tree::{Place, Tree};
+use crate::tree::{DirEntry, Tree};
 use crate::watch::{Changes, Watch};
 use crate::wire::{
     Attributes, ENTRY_SIZE, FOPEN_KEEP_CACHE, Fields, REPLY_HEADER, Reply, Request, ability,
@@ -90,7 +90,7 @@ impl<W: Write + Send + 'static> Session<W> {
         }
     }
 
-    /// Tells the machine of changes that are not its own.
+    /// Notifies the machine of changes that are not its own.
     pub(crate) fn changed(&mut self, changes: &Changes) -> std::io::Result<()> {
         let is_own = |node: Option<u64>| {
             let changed = node.and_then(|node| self.tree.nodes.get(node)).and_then(|node| node.changed);
@@ -276,7 +276,7 @@ impl<W: Write + Send + 'static> Session<W> {
             }
             found => found?,
         };
-        self.tree.told(node, &attributes);
+        self.tree.reported(node, &attributes);
         Ok(attributes)
     }
 
@@ -354,7 +354,7 @@ impl<W: Write + Send + 'static> Session<W> {
     }
 
     /// Answers with a file that was just made.
-    fn made(&mut self, request: &Request<'_>, place: &Place, reply: &mut Reply) -> Outcome {
+    fn made(&mut self, request: &Request<'_>, place: &DirEntry, reply: &mut Reply) -> Outcome {
         let owner = Owner { uid: request.uid, gid: request.gid };
         if owner != Owner::ROOT {
             owner.write(place.dir.as_fd(), &place.name)?;
@@ -579,7 +579,7 @@ impl<W: Write + Send + 'static> Session<W> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let entries = self.handles.entries(handle, offset, || openat(&dir, ".", flags, Mode::empty()))?;
         let limit = REPLY_HEADER + size.min(LARGEST_TRANSFER) as usize;
-        let mut place = Place { dir, name: Default::default() };
+        let mut place = DirEntry { dir, name: Default::default() };
         let first = usize::try_from(offset).unwrap_or(usize::MAX).min(entries.len());
         for (next, listed) in (offset + 1..).zip(&entries[first..]) {
             let entry_size = directory_entry_size(&listed.name) + if plus { ENTRY_SIZE } else { 0 };
@@ -642,7 +642,7 @@ fn open_flags(flags: u32) -> OFlags {
 }
 
 /// The call that follows no symbolic link is newer than the kernels we run on, so the file is opened without rights.
-fn chmod(place: &Result<Place, Errno>, open: Option<&OwnedFd>, mode: Mode) -> Result<(), Errno> {
+fn chmod(place: &Result<DirEntry, Errno>, open: Option<&OwnedFd>, mode: Mode) -> Result<(), Errno> {
     let place = match (place, open) {
         (Ok(place), _) => place,
         (Err(_), Some(file)) => return rustix::fs::fchmod(file, mode),

@@ -17,7 +17,7 @@ use crate::owner::Owner;
 use crate::wire::Attributes;
 
 /// Bytes of a path that are given to the kernel at once; it takes 4096.
-const LONGEST_PATH: usize = 3500;
+const MAX_PATH: usize = 3500;
 
 /// The served directory.
 #[derive(Debug)]
@@ -30,12 +30,12 @@ pub(crate) struct Tree {
 }
 
 /// A name in a directory that is open.
-pub(crate) struct Place {
+pub(crate) struct DirEntry {
     pub(crate) dir: OwnedFd,
     pub(crate) name: OsString,
 }
 
-impl Place {
+impl DirEntry {
     pub(crate) fn stat(&self) -> Result<Stat, Errno> {
         statat(&self.dir, &self.name, AtFlags::SYMLINK_NOFOLLOW)
     }
@@ -74,7 +74,7 @@ impl Tree {
         let mut path = b".".to_vec();
         let mut dir: Option<OwnedFd> = None;
         for name in self.nodes.path(id)? {
-            if path.len() + name.len() > LONGEST_PATH {
+            if path.len() + name.len() > MAX_PATH {
                 let from = dir.as_ref().unwrap_or(&self.root).as_fd();
                 dir = Some(beneath(from, std::mem::replace(&mut path, b".".to_vec()))?);
             }
@@ -85,18 +85,18 @@ impl Tree {
     }
 
     /// Where a file is.
-    pub(crate) fn place(&self, id: u64) -> Result<Place, Errno> {
+    pub(crate) fn place(&self, id: u64) -> Result<DirEntry, Errno> {
         let (parent, name) = self.nodes.name(id)?;
-        Ok(Place { dir: self.dir(parent)?, name: name.to_owned() })
+        Ok(DirEntry { dir: self.dir(parent)?, name: name.to_owned() })
     }
 
     /// A name in a directory that the machine names.
-    pub(crate) fn child(&self, parent: u64, name: &OsStr) -> Result<Place, Errno> {
-        Ok(Place { dir: self.dir(parent)?, name: name.to_owned() })
+    pub(crate) fn child(&self, parent: u64, name: &OsStr) -> Result<DirEntry, Errno> {
+        Ok(DirEntry { dir: self.dir(parent)?, name: name.to_owned() })
     }
 
     /// What the machine is shown of a file.
-    pub(crate) fn attributes(&self, place: &Place, stat: Stat) -> Attributes {
+    pub(crate) fn attributes(&self, place: &DirEntry, stat: Stat) -> Attributes {
         let owner = || match FileType::from_raw_mode(stat.st_mode) {
             FileType::RegularFile | FileType::Directory => Owner::read(place.dir.as_fd(), &place.name),
             _ => None,
@@ -116,14 +116,14 @@ impl Tree {
     }
 
     /// Tells the machine's kernel of a file: its number and what it is.
-    pub(crate) fn enter(&mut self, parent: u64, place: &Place) -> Result<(u64, Attributes), Errno> {
+    pub(crate) fn enter(&mut self, parent: u64, place: &DirEntry) -> Result<(u64, Attributes), Errno> {
         let stat = place.stat()?;
         if self.is_hidden(&stat) {
             return Err(Errno::ACCESS);
         }
         let attributes = self.attributes(place, stat);
         let id = self.nodes.look_up(parent, &place.name, FileType::from_raw_mode(stat.st_mode), stat.st_ino);
-        self.told(id, &attributes);
+        self.reported(id, &attributes);
         Ok((id, attributes))
     }
 
@@ -132,7 +132,7 @@ impl Tree {
     }
 
     /// Whether the directory itself may be changed or moved.
-    pub(crate) fn guard(&self, place: &Place) -> Result<(), Errno> {
+    pub(crate) fn guard(&self, place: &DirEntry) -> Result<(), Errno> {
         if !self.hidden.is_empty() && place.stat().is_ok_and(|stat| self.is_hidden(&stat)) {
             return Err(Errno::ACCESS);
         }
@@ -140,15 +140,15 @@ impl Tree {
     }
 
     /// Remembers what the kernel knows now.
-    pub(crate) fn told(&mut self, id: u64, attributes: &Attributes) {
+    pub(crate) fn reported(&mut self, id: u64, attributes: &Attributes) {
         if let Some(node) = self.nodes.get_mut(id) {
-            node.told = Some(version(&attributes.stat));
+            node.reported = Some(version(&attributes.stat));
         }
     }
 
     /// Whether what the kernel has of a file's contents is still right.
     pub(crate) fn is_as_told(&mut self, id: u64, stat: &Stat) -> bool {
-        self.nodes.get_mut(id).is_some_and(|node| node.told == Some(version(stat)))
+        self.nodes.get_mut(id).is_some_and(|node| node.reported == Some(version(stat)))
     }
 
     /// Opens a regular file.

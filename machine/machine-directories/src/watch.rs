@@ -1,5 +1,5 @@
 //! Notices what is changed on the workstation in directories that the machine has looked into, so that programs which
-//! wait for changes there are told. What the machine changes itself, its kernel has told them already.
+//! wait for changes there are notified. What the machine changes itself, its kernel has told them already.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ffi::OsString;
@@ -20,7 +20,7 @@ const MOST: usize = 16 * 1024;
 /// An editor changes a file in several steps; they count as one.
 const PAUSE: Duration = Duration::from_millis(10);
 /// Milliseconds between two looks whether the session goes on.
-const LOOK: u16 = 2000;
+const POLL_INTERVAL: u16 = 2000;
 
 /// The watched directories of a session.
 #[derive(Debug)]
@@ -83,7 +83,7 @@ pub(crate) fn follow<W: Write + Send + 'static>(events: Arc<Inotify>, session: W
     let pass_on = move || {
         loop {
             let mut fds = [PollFd::new(events.as_fd(), PollFlags::POLLIN)];
-            let happened = poll(&mut fds, PollTimeout::from(LOOK)).unwrap_or(0) > 0;
+            let happened = poll(&mut fds, PollTimeout::from(POLL_INTERVAL)).unwrap_or(0) > 0;
             let Some(session) = session.upgrade() else { return };
             if happened {
                 thread::sleep(PAUSE);

@@ -252,7 +252,7 @@ mod tests {
 
     fn write(dir: &Path, path: &str, text: &str) {
         let path = dir.join(path);
-        fs::create_dir_all(path.parent().expect("a parent")).expect("a folder");
+        fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
         fs::write(path, text).expect("written");
     }
 
@@ -262,7 +262,7 @@ mod tests {
 
     #[test]
     fn the_group_with_most_selectors_wins_and_templates_are_filled() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         write(dir.path(), "groups/default.json", r#"{"id":"default","profile":"plain"}"#);
         write(
             dir.path(),
@@ -291,7 +291,7 @@ mod tests {
 
     #[test]
     fn one_bad_file_spoils_nothing_else() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         write(dir.path(), "groups/a.json", r#"{"profile":"gone","selector":{"mac":"52:54:00:00:00:01"}}"#);
         write(dir.path(), "groups/b.json", "{\"profile\":");
         write(dir.path(), "groups/c.json", r#"{"profile":"plain","selector":null,"metadata":null}"#);
@@ -313,7 +313,7 @@ mod tests {
 
     #[test]
     fn any_label_selects_and_the_last_of_equals_wins() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         write(dir.path(), "profiles/p.json", r#"{"id":"p"}"#);
         let group = |name: &str, selector: &str| {
             let text = format!(r#"{{"profile":"p","selector":{selector}}}"#);

@@ -1,32 +1,36 @@
 //! Boots bare machines over the network, into a cluster.
 //!
-//! A machine asks by DHCP. One that is not approved gets no answer, or a script that asks again ([`Site::holding`]). iPXE
+//! A machine asks by DHCP. One that is not approved gets no answer, or a script that asks again ([`BootServer::holding`]). iPXE
 //! is sent to a script, any other firmware to iPXE first, by TFTP. The script names kernel and initramfs of a release, both over HTTP,
 //! and the URL of an Ignition config that is given out once: with a one-time secret that is bound to
-//! the machine and lives for minutes. [`Book`] remembers how far each machine came.
+//! the machine and lives for minutes. [`Inventory`] remembers how far each machine came.
 //!
 //! Groups, profiles and [`templates`] are matchbox's, as are the paths `/boot.ipxe`, `/ipxe`, `/grub`, `/ignition`,
 //! `/generic`, `/metadata` and `/assets`.
 //!
-//! Decisions are values to values ([`dhcp`], [`tftp`], [`groups`], [`Book`], [`Site`]); bytes are moved by
+//! Decisions are values to values ([`dhcp`], [`tftp`], [`groups`], [`Inventory`], [`BootServer`]); bytes are moved by
 //! [`wire`], a port of a cluster's switch with a TCP of its own, so that nothing needs root, and by
 //! [`sockets`], for a network of this workstation.
 
 mod answer;
-mod book;
+mod boot_server;
 pub mod dhcp;
 mod ether;
 pub mod groups;
 mod hold;
+mod inventory;
 mod mac;
 mod script;
-mod site;
 pub mod sockets;
 pub mod templates;
 pub mod tftp;
 pub mod wire;
 
 pub use answer::Answer;
-pub use book::{Approval, Book, Known, Progress};
+pub use boot_server::{BootServer, Config, Host, Release};
+pub use inventory::{Approval, Inventory, Known, Progress};
 pub use mac::Mac;
-pub use site::{Config, Host, Release, Site};
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use {BootServer as Site, Inventory as Book};

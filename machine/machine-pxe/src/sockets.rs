@@ -20,13 +20,13 @@ use nix::sys::socket::{
     socket, sockopt,
 };
 
-use crate::Site;
-use crate::tftp::{self, Step, Transfer, Wish};
+use crate::BootServer;
+use crate::tftp::{self, ReadRequest, Step, Transfer};
 
 /// How often a thread looks whether it is to end.
 const TURN: Duration = Duration::from_millis(200);
 const LIMIT: Duration = Duration::from_secs(30);
-const LARGEST_HEAD: usize = 4096;
+const MAX_HEAD: usize = 4096;
 const CONNECTIONS: usize = 64;
 
 /// Sockets that are bound already, so that a port that is taken is told of at once.
@@ -72,7 +72,7 @@ impl Sockets {
     }
 
     /// Serves until `stop` is set.
-    pub fn serve(&self, site: &Site, stop: &AtomicBool) {
+    pub fn serve(&self, site: &BootServer, stop: &AtomicBool) {
         let open = AtomicUsize::new(0);
         let open = &open;
         thread::scope(|scope| {
@@ -126,7 +126,7 @@ fn broadcast_socket(interface: &OsString, port: u16) -> io::Result<UdpSocket> {
     Ok(socket)
 }
 
-fn serve_dhcp(site: &Site, socket: &UdpSocket, own: Ipv4Addr, stop: &AtomicBool) {
+fn serve_dhcp(site: &BootServer, socket: &UdpSocket, own: Ipv4Addr, stop: &AtomicBool) {
     let mut buffer = [0; 2048];
     while !stop.load(Ordering::SeqCst) {
         let Ok((length, SocketAddr::V4(from))) = socket.recv_from(&mut buffer) else { continue };
@@ -155,7 +155,7 @@ fn send_from(socket: &UdpSocket, own: Ipv4Addr, to: SocketAddrV4, reply: &[u8]) 
     )
 }
 
-fn serve_boot_server(site: &Site, socket: &UdpSocket, stop: &AtomicBool) {
+fn serve_boot_server(site: &BootServer, socket: &UdpSocket, stop: &AtomicBool) {
     let mut buffer = [0; 2048];
     while !stop.load(Ordering::SeqCst) {
         let Ok((length, from)) = socket.recv_from(&mut buffer) else { continue };
@@ -166,7 +166,7 @@ fn serve_boot_server(site: &Site, socket: &UdpSocket, stop: &AtomicBool) {
     }
 }
 
-fn serve_tftp(site: &Site, socket: &UdpSocket, stop: &AtomicBool) {
+fn serve_tftp(site: &BootServer, socket: &UdpSocket, stop: &AtomicBool) {
     let mut buffer = [0; 2048];
     // One socket serves all: a transfer is known by its client's address and port.
     let mut transfers: BTreeMap<SocketAddr, Transfer> = BTreeMap::new();
@@ -174,10 +174,10 @@ fn serve_tftp(site: &Site, socket: &UdpSocket, stop: &AtomicBool) {
         let now = Instant::now();
         if let Ok((length, from)) = socket.recv_from(&mut buffer) {
             let datagram = &buffer[..length];
-            let reply = match (Wish::parse(datagram), transfers.get_mut(&from)) {
-                (Some(wish), _) => match site.tftp(&wish) {
+            let reply = match (ReadRequest::parse(datagram), transfers.get_mut(&from)) {
+                (Some(read_request), _) => match site.tftp(&read_request) {
                     Ok(content) => {
-                        let (transfer, first) = Transfer::begin(&wish, content, now);
+                        let (transfer, first) = Transfer::begin(&read_request, content, now);
                         transfers.insert(from, transfer);
                         Step::Send(first)
                     }
@@ -206,13 +206,13 @@ fn act(socket: &UdpSocket, transfers: &mut BTreeMap<SocketAddr, Transfer>, clien
     }
 }
 
-fn answer(site: &Site, mut stream: TcpStream, peer: SocketAddr) -> io::Result<()> {
+fn answer(site: &BootServer, mut stream: TcpStream, peer: SocketAddr) -> io::Result<()> {
     stream.set_nonblocking(false)?;
     stream.set_read_timeout(Some(LIMIT))?;
     stream.set_write_timeout(Some(LIMIT))?;
     let mut head = Vec::new();
     let mut buffer = [0; 1024];
-    while !head.windows(4).any(|window| window == b"\r\n\r\n") && head.len() < LARGEST_HEAD {
+    while !head.windows(4).any(|window| window == b"\r\n\r\n") && head.len() < MAX_HEAD {
         match stream.read(&mut buffer)? {
             0 => return Ok(()),
             count => head.extend(&buffer[..count]),

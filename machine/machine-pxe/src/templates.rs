@@ -51,18 +51,18 @@ impl Groups {
         self.filled("generic", &profile.generic_id, group, request)
     }
 
-    /// A template of a folder, filled with a group's metadata and the machine's labels.
+    /// A template of a directory, filled with a group's metadata and the machine's labels.
     ///
     /// # Errors
     /// It is not there, does not parse, or asks for what the metadata do not have.
     pub fn fill(
         &self,
-        folder: &str,
+        directory: &str,
         id: &str,
         group: &Group,
         labels: &Labels,
     ) -> Result<String, GroupsError> {
-        self.filled(folder, id, group, &Request { labels: labels.clone(), query: String::new() })
+        self.filled(directory, id, group, &Request { labels: labels.clone(), query: String::new() })
     }
 
     fn filled(&self, dir: &str, id: &str, group: &Group, request: &Request) -> Result<String, GroupsError> {

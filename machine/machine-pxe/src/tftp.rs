@@ -4,6 +4,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+// Names of earlier releases.
+#[doc(hidden)]
+pub use ReadRequest as Wish;
+
 const READ: u16 = 1;
 const DATA: u16 = 3;
 const ACK: u16 = 4;
@@ -13,17 +17,17 @@ const RESEND: Duration = Duration::from_secs(1);
 const TRIES: u32 = 8;
 const BLOCK: usize = 512;
 /// What fits into an Ethernet frame.
-const LARGEST_BLOCK: usize = 1468;
+const MAX_BLOCK: usize = 1468;
 
 /// A request to read a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wish {
+pub struct ReadRequest {
     /// Its name, without leading slashes.
     pub file: String,
     options: Vec<(String, String)>,
 }
 
-impl Wish {
+impl ReadRequest {
     /// A request; nothing if it is no read request.
     #[must_use]
     pub fn parse(datagram: &[u8]) -> Option<Self> {
@@ -77,13 +81,13 @@ pub enum Step {
 impl Transfer {
     /// Begins one; the first datagram is to be sent.
     #[must_use]
-    pub fn begin(wish: &Wish, content: Arc<[u8]>, now: Instant) -> (Self, Vec<u8>) {
+    pub fn begin(read_request: &ReadRequest, content: Arc<[u8]>, now: Instant) -> (Self, Vec<u8>) {
         let mut granted = Vec::new();
         let mut block_size = BLOCK;
-        for (name, value) in &wish.options {
+        for (name, value) in &read_request.options {
             match (name.as_str(), value.parse::<usize>()) {
                 ("blksize", Ok(size)) if size >= 8 => {
-                    block_size = size.min(LARGEST_BLOCK);
+                    block_size = size.min(MAX_BLOCK);
                     granted.push(("blksize", block_size.to_string()));
                 }
                 ("tsize", Ok(_)) => granted.push(("tsize", content.len().to_string())),
@@ -163,9 +167,9 @@ fn word(datagram: &[u8], at: usize) -> Option<u16> {
 mod tests {
     use super::*;
 
-    fn wish(words: &[&str]) -> Wish {
+    fn read_request(words: &[&str]) -> ReadRequest {
         let text: String = words.iter().map(|word| format!("{word}\0")).collect();
-        Wish::parse(&[&READ.to_be_bytes()[..], text.as_bytes()].concat()).expect("a wish")
+        ReadRequest::parse(&[&READ.to_be_bytes()[..], text.as_bytes()].concat()).expect("a wish")
     }
 
     fn ack(number: u16) -> Vec<u8> {
@@ -173,9 +177,9 @@ mod tests {
     }
 
     /// Takes a whole file, acknowledging everything.
-    fn fetch(wish: &Wish, content: &[u8]) -> Vec<u8> {
+    fn fetch(read_request: &ReadRequest, content: &[u8]) -> Vec<u8> {
         let now = Instant::now();
-        let (mut transfer, mut datagram) = Transfer::begin(wish, content.into(), now);
+        let (mut transfer, mut datagram) = Transfer::begin(read_request, content.into(), now);
         let mut got = Vec::new();
         loop {
             let number = match word(&datagram, 0) {
@@ -197,9 +201,9 @@ mod tests {
     fn files_arrive_whole_whatever_their_size() {
         for size in [0, 1, 511, 512, 513, 1024, 512 * 70_000] {
             let content: Vec<u8> = (0..size).map(|n| (n % 251) as u8).collect();
-            assert!(fetch(&wish(&["f", "octet"]), &content) == content, "{size}");
+            assert!(fetch(&read_request(&["f", "octet"]), &content) == content, "{size}");
             assert!(
-                fetch(&wish(&["/f", "octet", "blksize", "1432", "tsize", "0"]), &content) == content,
+                fetch(&read_request(&["/f", "octet", "blksize", "1432", "tsize", "0"]), &content) == content,
                 "{size}"
             );
         }
@@ -208,7 +212,7 @@ mod tests {
     #[test]
     fn what_is_lost_is_sent_again_and_not_for_ever() {
         let now = Instant::now();
-        let (mut transfer, first) = Transfer::begin(&wish(&["f", "octet"]), vec![1; 600].into(), now);
+        let (mut transfer, first) = Transfer::begin(&read_request(&["f", "octet"]), vec![1; 600].into(), now);
         assert_eq!(transfer.tick(now), Step::Wait);
         assert_eq!(transfer.take(&ack(9), now), Step::Wait, "not what waits");
         let mut at = now;
@@ -223,6 +227,6 @@ mod tests {
             sent += 1;
         }
         assert_eq!(sent, TRIES);
-        assert_eq!(Wish::parse(&[0, 2, b'x', 0]), None, "nothing is written here");
+        assert_eq!(ReadRequest::parse(&[0, 2, b'x', 0]), None, "nothing is written here");
     }
 }

@@ -18,16 +18,16 @@ use smoltcp::time::Instant as Stamp;
 use smoltcp::wire::{EthernetAddress, IpAddress, IpCidr};
 
 use crate::ether::{Datagram, datagram, frame, is_router_solicitation, router_advertisement};
-use crate::tftp::{self, Step, Transfer, Wish};
-use crate::{Answer, Mac, Site};
+use crate::tftp::{self, ReadRequest, Step, Transfer};
+use crate::{Answer, BootServer, Mac};
 
 /// Our hardware address on every switch.
 const OWN: Mac = Mac([0x02, 0x72, 0x6d, 0x61, 0x63, 0x02]);
-const LARGEST_FRAME: usize = 68 * 1024;
+const MAX_FRAME: usize = 68 * 1024;
 const MTU: usize = 1514;
 const CONNECTIONS: usize = 16;
 const TRANSFERS: usize = 64;
-const LARGEST_HEAD: usize = 4096;
+const MAX_HEAD: usize = 4096;
 const SEND_BUFFER: usize = 256 * 1024;
 /// A connection that does nothing for so long is dropped.
 const IDLE: Duration = Duration::from_secs(30);
@@ -38,7 +38,7 @@ const QUEUE: usize = 4096;
 ///
 /// # Errors
 /// The switch ended or cannot be written to.
-pub fn serve(site: &Site, stream: UnixStream, stop: &AtomicBool) -> io::Result<()> {
+pub fn serve(site: &BootServer, stream: UnixStream, stop: &AtomicBool) -> io::Result<()> {
     let frames = receive(stream.try_clone()?);
     let mut server = Server::new(site, stream);
     while !stop.load(Ordering::SeqCst) {
@@ -68,7 +68,7 @@ fn receive(stream: UnixStream) -> Receiver<Vec<u8>> {
             let mut length = [0; 4];
             reader.read_exact(&mut length)?;
             let length = u32::from_be_bytes(length) as usize;
-            if length > LARGEST_FRAME {
+            if length > MAX_FRAME {
                 return Err(io::ErrorKind::InvalidData.into());
             }
             let mut frame = vec![0; length];
@@ -85,7 +85,7 @@ fn receive(stream: UnixStream) -> Receiver<Vec<u8>> {
 }
 
 struct Server<'a> {
-    site: &'a Site,
+    site: &'a BootServer,
     out: Out,
     port: Port,
     interface: Interface,
@@ -125,7 +125,7 @@ impl Connection {
 }
 
 impl<'a> Server<'a> {
-    fn new(site: &'a Site, stream: UnixStream) -> Self {
+    fn new(site: &'a BootServer, stream: UnixStream) -> Self {
         let began = Instant::now();
         let mut port = Port::default();
         let config = Config::new(EthernetAddress(OWN.0).into());
@@ -197,13 +197,13 @@ impl<'a> Server<'a> {
     }
 
     fn tftp(&mut self, asked: &Datagram<'_>) -> io::Result<()> {
-        let Some(wish) = Wish::parse(asked.payload) else { return Ok(()) };
+        let Some(read_request) = ReadRequest::parse(asked.payload) else { return Ok(()) };
         self.next_port = if self.next_port >= 60_000 { 50_000 } else { self.next_port + 1 };
         let own = (OWN, (self.site.server(), self.next_port));
         let to = (asked.from_mac, asked.from);
-        match self.site.tftp(&wish) {
+        match self.site.tftp(&read_request) {
             Ok(content) if self.transfers.len() < TRANSFERS => {
-                let (transfer, first) = Transfer::begin(&wish, content, Instant::now());
+                let (transfer, first) = Transfer::begin(&read_request, content, Instant::now());
                 self.transfers.insert(asked.from, (asked.from_mac, self.next_port, transfer));
                 self.out.send(&frame(own, to, &first))
             }
@@ -289,14 +289,14 @@ impl<'a> Server<'a> {
     }
 }
 
-fn read(site: &Site, socket: &mut tcp::Socket<'_>, connection: &mut Connection) {
+fn read(site: &BootServer, socket: &mut tcp::Socket<'_>, connection: &mut Connection) {
     while socket.can_recv() {
         let got = socket.recv(|bytes| (bytes.len(), bytes.to_vec())).unwrap_or_default();
         connection.head.extend(got);
         connection.since = Instant::now();
     }
     let is_whole = connection.head.windows(4).any(|window| window == b"\r\n\r\n");
-    if !is_whole && connection.head.len() <= LARGEST_HEAD {
+    if !is_whole && connection.head.len() <= MAX_HEAD {
         return;
     }
     let head = String::from_utf8_lossy(&connection.head).into_owned();

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use machine_pxe::groups::Groups;
 use machine_pxe::sockets::Sockets;
-use machine_pxe::{Config, Host, Known, Release, Site};
+use machine_pxe::{BootServer, Config, Host, Known, Release};
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn, bind, setsockopt, socket, sockopt};
 use serde_json::Value;
 
@@ -67,7 +67,7 @@ mod inside {
         }
     }
 
-    fn site(dir: &Path) -> Site {
+    fn site(dir: &Path) -> BootServer {
         let config = Config {
             server: SERVER,
             base: format!("http://{SERVER}"),
@@ -83,7 +83,7 @@ mod inside {
             initramfs: b"initramfs"[..].into(),
             cmdline: String::new(),
         };
-        Site::new(config, Groups::default(), release, Box::new(Fixed))
+        BootServer::new(config, Groups::default(), release, Box::new(Fixed))
     }
 
     /// As firmware: without an address, to everybody on one cable.

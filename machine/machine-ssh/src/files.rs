@@ -1,4 +1,4 @@
-//! Copying files over SFTP, alone or whole folders, with their permission bits.
+//! Copying files over SFTP, alone or whole directories, with their permission bits.
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use crate::{Session, SshError};
 
 const OPEN_LIMIT: Duration = Duration::from_secs(20);
-/// Deeper folders than this are taken for a loop.
+/// Deeper directories than this are taken for a loop.
 const DEPTH: usize = 64;
 
 /// The files of a machine.
@@ -51,8 +51,8 @@ pub enum CopyError {
         #[source]
         source: std::io::Error,
     },
-    /// A folder without leave to copy folders.
-    #[error("`{0}` is a folder: use -r to copy it")]
+    /// A directory without leave to copy directories.
+    #[error("`{0}` is a directory: use -r to copy it")]
     Folder(String),
     /// Nothing fits a pattern, or several files would become one.
     #[error("`{pattern}` on the machine: {why}")]
@@ -62,7 +62,7 @@ pub enum CopyError {
         /// Why.
         why: String,
     },
-    /// A name that would leave the folder it is copied into, or a loop.
+    /// A name that would leave the directory it is copied into, or a loop.
     #[error("`{0}` cannot be copied: its name or depth is not sane")]
     Insane(String),
 }
@@ -97,14 +97,14 @@ impl Files {
         Ok(())
     }
 
-    /// Copies a file or folder to the machine. Into `remote` if that is a folder there.
+    /// Copies a file or directory to the machine. Into `remote` if that is a directory there.
     pub async fn upload(&self, local: &Path, remote: &str, recursive: bool) -> Result<(), CopyError> {
         let name = local.file_name().unwrap_or_default().to_string_lossy();
         let target = self.inside(remote, &name).await;
         self.upload_to(local, &target, recursive, 0).await
     }
 
-    /// Copies a file or folder from the machine, or all that fit a pattern. Into `local` if that is a folder.
+    /// Copies a file or directory from the machine, or all that fit a pattern. Into `local` if that is a directory.
     pub async fn download(&self, remote: &str, local: &Path, recursive: bool) -> Result<(), CopyError> {
         let found = self.matching(in_home(remote)).await?;
         if found.len() > 1 && !local.is_dir() {
@@ -119,7 +119,7 @@ impl Files {
         Ok(())
     }
 
-    /// What a file or folder is called, also one that is named by `.`.
+    /// What a file or directory is called, also one that is named by `.`.
     async fn name_of(&self, path: &str) -> Result<String, CopyError> {
         let last = |path: &str| path.trim_end_matches('/').rsplit('/').next().unwrap_or_default().to_owned();
         let name = last(path);
@@ -290,7 +290,7 @@ impl Files {
     }
 }
 
-/// A path as the file transfer takes it, which begins in the home folder and knows no `~`.
+/// A path as the file transfer takes it, which begins in the home directory and knows no `~`.
 fn in_home(path: &str) -> &str {
     let path = match path.strip_prefix('~') {
         Some(rest) if rest.is_empty() || rest.starts_with('/') => rest.trim_start_matches('/'),
@@ -318,7 +318,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tilde_is_the_home_folder() {
+    fn a_tilde_is_the_home_directory() {
         for (path, same) in [
             ("", "."),
             ("~", "."),

@@ -12,7 +12,7 @@ use russh::keys::ssh_key::{Algorithm, HashAlg};
 use russh::keys::{self, PrivateKey, PrivateKeyWithHashAlg, PublicKey, decode_secret_key};
 
 use crate::SshError;
-use crate::session::Judge;
+use crate::session::HostKeyVerifier;
 
 /// Servers end a connection after six tries.
 const TRIES: usize = 5;
@@ -55,7 +55,7 @@ impl LoginKey {
     /// Logs in; answers whether the server accepted a key.
     pub(crate) async fn log_in(
         &self,
-        handle: &mut Handle<Judge>,
+        handle: &mut Handle<HostKeyVerifier>,
         user: &str,
         agent: Option<&Path>,
     ) -> Result<bool, SshError> {
@@ -72,7 +72,11 @@ impl LoginKey {
     }
 }
 
-async fn with_key(handle: &mut Handle<Judge>, user: &str, key: &PrivateKey) -> Result<bool, SshError> {
+async fn with_key(
+    handle: &mut Handle<HostKeyVerifier>,
+    user: &str,
+    key: &PrivateKey,
+) -> Result<bool, SshError> {
     for hash in hashes(handle, &key.algorithm()).await? {
         let key = PrivateKeyWithHashAlg::new(Arc::new(key.clone()), hash);
         if handle.authenticate_publickey(user, key).await?.success() {
@@ -84,7 +88,10 @@ async fn with_key(handle: &mut Handle<Judge>, user: &str, key: &PrivateKey) -> R
 
 /// The hashes to sign with. OpenSSH accepts RSA keys with SHA-2 only since 8.8; servers that do not say what they
 /// accept may be too old for it.
-async fn hashes(handle: &Handle<Judge>, algorithm: &Algorithm) -> Result<Vec<Option<HashAlg>>, SshError> {
+async fn hashes(
+    handle: &Handle<HostKeyVerifier>,
+    algorithm: &Algorithm,
+) -> Result<Vec<Option<HashAlg>>, SshError> {
     if !matches!(algorithm, Algorithm::Rsa { .. }) {
         return Ok(vec![None]);
     }
@@ -96,7 +103,7 @@ async fn hashes(handle: &Handle<Judge>, algorithm: &Algorithm) -> Result<Vec<Opt
 
 /// Nothing if there is no agent, or it has no such key.
 async fn with_agent(
-    handle: &mut Handle<Judge>,
+    handle: &mut Handle<HostKeyVerifier>,
     user: &str,
     agent: Option<&Path>,
     is_ours: impl Fn(&PublicKey) -> bool,

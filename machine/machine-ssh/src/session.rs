@@ -91,7 +91,7 @@ impl From<russh::Error> for SshError {
 
 /// A logged-in connection.
 pub struct Session {
-    pub(crate) handle: Handle<Judge>,
+    pub(crate) handle: Handle<HostKeyVerifier>,
     seen: Arc<Mutex<Option<HostKey>>>,
 }
 
@@ -128,17 +128,18 @@ impl Session {
         // Without it a keystroke may wait for the last one's acknowledgement.
         let _ = stream.set_nodelay(true);
         let seen = Arc::new(Mutex::new(None));
-        let judge = Judge { pinned: target.host_key.clone(), seen: Arc::clone(&seen) };
+        let verifier = HostKeyVerifier { pinned: target.host_key.clone(), seen: Arc::clone(&seen) };
         let config = client::Config {
             keepalive_interval: Some(Duration::from_secs(15)),
             nodelay: true,
             ..client::Config::default()
         };
-        let mut handle =
-            client::connect_stream(Arc::new(config), stream, judge).await.map_err(|error| match error {
+        let mut handle = client::connect_stream(Arc::new(config), stream, verifier).await.map_err(
+            |error| match error {
                 russh::Error::UnknownKey => SshError::HostKey(address),
                 other => SshError::Protocol(other),
-            })?;
+            },
+        )?;
         if !key.log_in(&mut handle, &target.user, agent).await? {
             return Err(SshError::Denied { address, user: target.user.clone() });
         }
@@ -147,12 +148,12 @@ impl Session {
 }
 
 /// Believes only the pinned key.
-pub(crate) struct Judge {
+pub(crate) struct HostKeyVerifier {
     pinned: Option<HostKey>,
     seen: Arc<Mutex<Option<HostKey>>>,
 }
 
-impl Handler for Judge {
+impl Handler for HostKeyVerifier {
     type Error = russh::Error;
 
     async fn check_server_key(&mut self, presented: &PublicKeyOrCertificate) -> Result<bool, russh::Error> {

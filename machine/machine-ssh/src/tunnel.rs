@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use crate::{Session, SshError};
 
 /// How often it is looked at whether the connection is still there.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A listener that cannot accept, for want of files, may again soon.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -59,7 +59,7 @@ impl Session {
     /// Returns once the connection to the machine is gone.
     pub async fn closed(&self) {
         while !self.handle.is_closed() {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -27,7 +27,7 @@ const MAX_PORTS: usize = 256;
 /// What to serve.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The socket; one that nobody listens on is replaced.
+    /// The socket; one that nothing listens on is replaced.
     pub socket: PathBuf,
     /// Where given addresses are kept.
     pub leases: PathBuf,
@@ -272,7 +272,7 @@ mod tests {
 
     #[tokio::test]
     async fn machines_hear_each_other_get_addresses_and_the_last_one_turns_off_the_light() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let options = options(dir.path());
         let server = tokio::spawn(serve(options.clone()));
         let (mut a, mut b, mut c) =

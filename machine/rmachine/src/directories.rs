@@ -26,7 +26,7 @@ use crate::machine::Machine;
 
 /// Time for a restarting machine to come back before a server ends.
 const IDLE: Duration = Duration::from_secs(15);
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// For a server to connect to its machine.
 const START_LIMIT: Duration = Duration::from_secs(10);
 /// Keys of this user that a machine cannot reach through a larger directory, below the home directory.
@@ -86,7 +86,7 @@ pub(crate) fn wait(
             return Ok(state);
         }
         context.cancel().check()?;
-        thread::sleep(LOOK);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -106,7 +106,7 @@ pub(crate) fn ensure_all(
     Ok(())
 }
 
-/// Tells of directories that a machine is ready without.
+/// Reports directories that a machine is ready without.
 pub(crate) fn report_missing(machine: &Machine, observer: &dyn Observer) {
     for directory in machine.driver.directories().iter().filter(|directory| directory.source.is_dir()) {
         let reason = match state(machine, directory.number) {
@@ -152,7 +152,7 @@ pub(crate) fn ensure(context: &Context, machine: &Machine, directory: &Directory
             command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
             child = Some(command.spawn().map_err(failed)?);
         }
-        thread::sleep(LOOK);
+        thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }
@@ -198,7 +198,7 @@ pub(crate) fn run(context: &Context, args: &Serve) -> Result<ExitCode, Failure> 
             note(&mut file, &State::Off).map_err(failed)?;
             alone_since = Instant::now();
         }
-        thread::sleep(LOOK);
+        thread::sleep(POLL_INTERVAL);
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -53,12 +53,12 @@ pub(crate) fn entries(source: &Source) -> Result<Vec<String>, Failure> {
 pub(crate) fn check(context: &Context, url: &str) -> Result<(), Failure> {
     let source = source(context, url)?;
     if matches!(source, Source::Token { .. } | Source::Etcd { .. }) {
-        entries(&source).map_err(|failure| failure.within(&format!("nobody can be listed at {url}")))?;
+        entries(&source).map_err(|failure| failure.within(&format!("no machine can be listed at {url}")))?;
     }
     Ok(())
 }
 
-/// Lists an engine at the elder's discovery URL, until it is taken off.
+/// Lists an engine at classic swarm's discovery URL, until it is taken off.
 pub(crate) fn register(context: &Context, url: &str, entry: &str) -> Result<(), Failure> {
     let source = source(context, url)?;
     if matches!(source, Source::Nodes(_) | Source::File(_)) {
@@ -111,7 +111,7 @@ pub(crate) fn addresses(entries: &[String]) -> Result<Vec<Ipv4Addr>, Failure> {
             .parse::<SocketAddrV4>()
             .map(|socket| *socket.ip())
             .or_else(|_| host.parse::<Ipv4Addr>())
-            .map_err(|_| bad(entry, "is no IPv4 address, with or without a port"))?;
+            .map_err(|_| bad(entry, "is not a valid IPv4 address, with or without a port"))?;
         let [.., last] = address.octets();
         if !machine_switch::Network::HOSTS.contains(&last) || !address.is_private() {
             return Err(bad(

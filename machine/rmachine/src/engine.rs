@@ -129,7 +129,7 @@ fn is_whole(answer: &[u8]) -> bool {
 }
 
 fn body(mut answer: Vec<u8>) -> io::Result<Vec<u8>> {
-    let end = find(&answer, b"\r\n\r\n").ok_or_else(|| io::Error::other("that is no HTTP answer"))?;
+    let end = find(&answer, b"\r\n\r\n").ok_or_else(|| io::Error::other("that is not an HTTP response"))?;
     let status = String::from_utf8_lossy(answer.split(|byte| *byte == b'\r').next().unwrap_or_default());
     if status.split(' ').nth(1) != Some("200") {
         return Err(io::Error::other(format!("it answers `{status}`")));

@@ -76,7 +76,7 @@ pub(crate) fn sync_store_keys(context: &Context) -> Result<(), Failure> {
     Ok(machine_store::sync_paths(&[ca, ca_key, client, client_key])?)
 }
 
-/// Gives a machine's folder the client anew when less than a third of the life of its copy is left.
+/// Gives a machine's directory the client anew when less than a third of the life of its copy is left.
 /// Old or not, the copy may still work: what hinders this is not told of.
 pub(crate) fn keep_client_young(context: &Context, dir: &Path) {
     let copy = (text(&dir.join("cert.pem")), text(&dir.join("ca.pem")));
@@ -97,11 +97,11 @@ pub(crate) fn keep_client_young(context: &Context, dir: &Path) {
     }
 }
 
-/// A machine's own keys in its folder, and copies of what a client of it needs. The caller sees to it
+/// A machine's own keys in its directory, and copies of what a client of it needs. The caller sees to it
 /// that they reach the disk before the machine counts as made.
 ///
 /// With `own_ssh` the machine had an ssh server before us: there is no host key to make, and the key
-/// to log in with is in the folder already.
+/// to log in with is in the directory already.
 pub(crate) fn machine_keys(
     context: &Context,
     place: &Place,
@@ -134,7 +134,7 @@ pub(crate) struct LoginKeys {
     pub(crate) ssh_authorized_key: String,
 }
 
-/// Makes them in the machine's folder.
+/// Makes them in the machine's directory.
 pub(crate) fn login_keys(context: &Context, dir: &Path, name: &MachineName) -> Result<LoginKeys, Failure> {
     let (ca, _) = store_keys(context)?;
     context.store.make_dir(dir)?;

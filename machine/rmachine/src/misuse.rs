@@ -16,7 +16,7 @@ pub(crate) fn tell(mut error: clap::Error) -> ExitCode {
     match (error.kind(), sentence(error)) {
         (ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand, _) => {
             let help = error.render().to_string();
-            // The program's name alone: its help is the answer. A verb is missing: it is a reminder.
+            // The program's name alone: its help is the answer. A subcommand is missing: it is a reminder.
             if is_of_the_program(&help) {
                 put!("{help}");
                 return ExitCode::SUCCESS;
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn help_of_the_program_is_told_from_that_of_a_command() {
+    fn help_of_the_program_is_distinguished_from_that_of_a_command() {
         for (usage, is) in [
             ("Usage: rmachine [OPTIONS] <COMMAND>", true),
             ("Usage: docker-machine [OPTIONS] <COMMAND>", true),

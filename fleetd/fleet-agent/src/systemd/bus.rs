@@ -70,12 +70,12 @@ impl From<Malformed> for CallError {
 
 /// Where a systemd can be reached.
 #[derive(Clone, Debug)]
-pub(super) struct Ways {
+pub(super) struct Sockets {
     private: Option<PathBuf>,
     bus: Option<PathBuf>,
 }
 
-impl Ways {
+impl Sockets {
     /// To the machine's systemd.
     pub(super) fn of_system() -> Self {
         let bus = bus_socket("DBUS_SYSTEM_BUS_ADDRESS").unwrap_or("/run/dbus/system_bus_socket".into());
@@ -255,7 +255,7 @@ impl Connection {
         let answer = tokio::time::timeout(ANSWER_LIMIT, answered).await;
         let answer = answer
             .unwrap_or_else(|_| Err(CallError::Other(ManagerError::Timeout { what: method.to_owned() })))?;
-        if answer.kind == ANSWER { Ok(answer) } else { Err(refusal(method, &answer)) }
+        if answer.kind == ANSWER { Ok(answer) } else { Err(call_error(method, &answer)) }
     }
 
     async fn message(&mut self) -> Result<Message, CallError> {
@@ -281,8 +281,8 @@ impl Connection {
 }
 
 /// What an error says to whom it may concern.
-fn refusal(method: &str, error: &Message) -> CallError {
-    let text = error.said("s").and_then(|mut said| said.text()).unwrap_or_else(|_| error.error.clone());
+fn call_error(method: &str, error: &Message) -> CallError {
+    let text = error.reader("s").and_then(|mut reader| reader.text()).unwrap_or_else(|_| error.error.clone());
     let reason = format!("{method}: {}", text.trim_end_matches('.'));
     match error.error.strip_prefix("org.freedesktop.").unwrap_or_default() {
         "systemd1.NoSuchUnit" => CallError::NoSuchUnit(reason),

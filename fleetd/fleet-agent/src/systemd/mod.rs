@@ -16,8 +16,8 @@ use fleet_unit::UnitName;
 use crate::detail::{End, MainEnd, program_exists};
 use crate::{Detail, ManagerError, UnitManager, UnitStatus};
 
-use bus::{CallError, Connection, Ways};
-use signals::{Told, job_ended, told};
+use bus::{CallError, Connection, Sockets};
+use signals::{Signal, job_ended, parse_signal};
 use wire::Argument::{Flag, Text, Texts};
 
 /// A unit may take its `TimeoutStopSec` to stop; 90 s is its default.
@@ -37,7 +37,7 @@ const MODE: wire::Argument<'_> = Text("replace");
 /// systemd of the machine or of a user.
 pub struct SystemdManager {
     directory: PathBuf,
-    ways: Ways,
+    ways: Sockets,
     heard: Option<Connection>,
 }
 
@@ -45,16 +45,16 @@ impl SystemdManager {
     /// With unit files in this directory; `user`: the instance of the user that this program runs as.
     #[must_use]
     pub fn new(directory: &Path, user: bool) -> Self {
-        Self::reached(directory, if user { Ways::of_user() } else { Ways::of_system() })
+        Self::reached(directory, if user { Sockets::of_user() } else { Sockets::of_system() })
     }
 
     /// The systemd that is on the message bus of this socket, and no other.
     #[must_use]
     pub fn on_bus(directory: &Path, socket: &Path) -> Self {
-        Self::reached(directory, Ways::bus(socket))
+        Self::reached(directory, Sockets::bus(socket))
     }
 
-    fn reached(directory: &Path, ways: Ways) -> Self {
+    fn reached(directory: &Path, ways: Sockets) -> Self {
         Self { directory: directory.to_owned(), ways, heard: None }
     }
 
@@ -131,14 +131,14 @@ impl UnitManager for SystemdManager {
     async fn detail(&mut self, name: &UnitName) -> Result<Detail, ManagerError> {
         let mut systemd = self.ways.open().await?;
         let unit =
-            systemd.call("GetUnit", &[Text(name.as_str())]).await?.said("o").and_then(|mut it| it.text());
+            systemd.call("GetUnit", &[Text(name.as_str())]).await?.reader("o").and_then(|mut it| it.text());
         let unit = unit.map_err(CallError::from)?;
         let since = systemd.property(&unit, UNIT, "StateChangeTimestamp").await?;
-        let since = since.said("v").and_then(|mut it| it.variant("t")?.long()).map_err(CallError::from)?;
+        let since = since.reader("v").and_then(|mut it| it.variant("t")?.long()).map_err(CallError::from)?;
         let error = systemd.property(&unit, UNIT, "LoadError").await?;
-        let error = error.said("v").and_then(|mut it| {
-            let said = it.variant("(ss)")?;
-            said.structure(|said| Ok((said.text()?, said.text()?)))
+        let error = error.reader("v").and_then(|mut it| {
+            let reader = it.variant("(ss)")?;
+            reader.structure(|reader| Ok((reader.text()?, reader.text()?)))
         });
         let (_, error) = error.map_err(CallError::from)?;
         if !error.is_empty() {
@@ -151,12 +151,13 @@ impl UnitManager for SystemdManager {
             return Ok(Detail { since, reason: String::new() });
         }
         let result = systemd.property(&unit, SERVICE, "Result").await?;
-        let result = result.said("v").and_then(|mut it| it.variant("s")?.text()).map_err(CallError::from)?;
+        let result =
+            result.reader("v").and_then(|mut it| it.variant("s")?.text()).map_err(CallError::from)?;
         let mut numbers = [0; 2];
         for (number, property) in numbers.iter_mut().zip(["ExecMainCode", "ExecMainStatus"]) {
             let value = systemd.property(&unit, SERVICE, property).await?;
             *number = value
-                .said("v")
+                .reader("v")
                 .and_then(|mut it| it.variant("i")?.number())
                 .map_err(CallError::from)?
                 .cast_signed();
@@ -177,11 +178,11 @@ impl UnitManager for SystemdManager {
             return Ok(());
         };
         loop {
-            match heard.signal().await.map(|signal| told(&signal)) {
-                Ok(Told::All) => return Ok(()),
-                Ok(Told::Unit(unit)) if self.directory.join(&unit).exists() => return Ok(()),
-                // systemd tells of its other units too.
-                Ok(Told::Unit(_) | Told::Nothing) => {}
+            match heard.signal().await.map(|signal| parse_signal(&signal)) {
+                Ok(Signal::All) => return Ok(()),
+                Ok(Signal::Unit(unit)) if self.directory.join(&unit).exists() => return Ok(()),
+                // systemd reports its other units too.
+                Ok(Signal::Unit(_) | Signal::Nothing) => {}
                 Err(error) => {
                     self.heard = None;
                     return Err(error.into());
@@ -194,14 +195,14 @@ impl UnitManager for SystemdManager {
 /// Asks for a stop on a connection that listens; returns when the unit has stopped.
 async fn stopped(systemd: &mut Connection, name: &UnitName) -> Result<(), CallError> {
     let answer = systemd.call("StopUnit", &[Text(name.as_str()), MODE]).await?;
-    let job = answer.said("o")?.text()?;
+    let job = answer.reader("o")?.text()?;
     loop {
         match job_ended(&systemd.signal().await?).filter(|ended| ended.job == job) {
             None => {}
             Some(ended) if ended.result == "done" => return Ok(()),
             Some(ended) => {
                 let how = format!("StopUnit {name}: its job ended as `{}`", ended.result);
-                let next = format!("`systemctl status {name}` on this machine tells more");
+                let next = format!("`systemctl status {name}` on this machine shows more");
                 return Err(CallError::Refused(format!("{how}; {next}")));
             }
         }
@@ -211,7 +212,7 @@ async fn stopped(systemd: &mut Connection, name: &UnitName) -> Result<(), CallEr
 /// The states in an answer that lists units: after its name and description come three states, and
 /// then what it follows, its object, and its job's number, type and object.
 fn listed(answer: &wire::Message) -> Result<Vec<UnitStatus>, wire::Malformed> {
-    answer.said("a(ssssssouso)")?.structures(|unit| {
+    answer.reader("a(ssssssouso)")?.structures(|unit| {
         let (_name, _description) = (unit.text()?, unit.text()?);
         let [load, active, sub] = [unit.text()?, unit.text()?, unit.text()?];
         let (_followed, _object) = (unit.text()?, unit.text()?);

@@ -4,9 +4,9 @@ use super::wire::Message;
 
 const UNITS: &str = "/org/freedesktop/systemd1/unit/";
 
-/// What a signal tells of.
+/// What a signal reports.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Told {
+pub(super) enum Signal {
     /// This unit.
     Unit(String),
     /// Any unit: the unit files were read again.
@@ -15,22 +15,22 @@ pub(super) enum Told {
     Nothing,
 }
 
-/// What a signal tells of.
-pub(super) fn told(signal: &Message) -> Told {
+/// What a signal reports.
+pub(super) fn parse_signal(signal: &Message) -> Signal {
     if let Some(escaped) = signal.path.strip_prefix(UNITS) {
-        return Told::Unit(unescape(escaped));
+        return Signal::Unit(unescape(escaped));
     }
     let unit = match signal.member.as_str() {
-        "JobNew" => signal.said("uos").and_then(|mut said| {
-            let (_job, _object) = (said.number()?, said.text()?);
-            said.text()
+        "JobNew" => signal.reader("uos").and_then(|mut reader| {
+            let (_job, _object) = (reader.number()?, reader.text()?);
+            reader.text()
         }),
         "JobRemoved" => ended(signal).map(|job| job.unit),
-        "UnitNew" | "UnitRemoved" => signal.said("so").and_then(|mut said| said.text()),
-        "Reloading" => return Told::All,
-        _ => return Told::Nothing,
+        "UnitNew" | "UnitRemoved" => signal.reader("so").and_then(|mut reader| reader.text()),
+        "Reloading" => return Signal::All,
+        _ => return Signal::Nothing,
     };
-    unit.map_or(Told::All, Told::Unit)
+    unit.map_or(Signal::All, Signal::Unit)
 }
 
 /// A job that is over.
@@ -47,9 +47,9 @@ pub(super) fn job_ended(signal: &Message) -> Option<Ended> {
 }
 
 fn ended(signal: &Message) -> Result<Ended, super::wire::Malformed> {
-    let mut said = signal.said("uoss")?;
-    said.number()?;
-    Ok(Ended { job: said.text()?, unit: said.text()?, result: said.text()? })
+    let mut reader = signal.reader("uoss")?;
+    reader.number()?;
+    Ok(Ended { job: reader.text()?, unit: reader.text()?, result: reader.text()? })
 }
 
 /// A unit's name from the last part of its object's path: `_` and two digits stand for other bytes.
@@ -87,7 +87,7 @@ mod tests {
             ("s_c3_a9_2eservice", "sé.service"),
         ] {
             let signal = Message { path: format!("{UNITS}{path}"), ..Message::default() };
-            assert_eq!(told(&signal), Told::Unit(unit.to_owned()));
+            assert_eq!(parse_signal(&signal), Signal::Unit(unit.to_owned()));
         }
     }
 }

@@ -154,7 +154,7 @@ impl Message {
     }
 
     /// Reads what it says, which must be of these types.
-    pub(super) fn said(&self, signature: &str) -> Result<Reader<'_>, Malformed> {
+    pub(super) fn reader(&self, signature: &str) -> Result<Reader<'_>, Malformed> {
         if self.signature == signature {
             return Ok(Reader { bytes: &self.body, at: 0 });
         }
@@ -311,20 +311,20 @@ mod tests {
         let (message, length) = Message::parse(&two).expect("parses").expect("is whole");
         assert_eq!((length, message.kind, message.path.as_str()), (bytes.len(), CALL, "/a/b"));
         assert_eq!(message.member, "Do");
-        let mut said = message.said("asbs").expect("as asked");
-        assert_eq!(said.number(), Ok(25), "the bytes of the list");
+        let mut reader = message.reader("asbs").expect("as asked");
+        assert_eq!(reader.number(), Ok(25), "the bytes of the list");
         for text in ["one", "", "drei"] {
-            assert_eq!(said.text().as_deref(), Ok(text));
+            assert_eq!(reader.text().as_deref(), Ok(text));
         }
-        assert_eq!((said.number(), said.text().as_deref()), (Ok(1), Ok("é")));
-        assert_eq!(said.byte(), Err(Malformed("it ends too early")));
+        assert_eq!((reader.number(), reader.text().as_deref()), (Ok(1), Ok("é")));
+        assert_eq!(reader.byte(), Err(Malformed("it ends too early")));
         let (other, length) = Message::parse(&two[length..]).expect("parses").expect("is whole");
         assert_eq!((other.member.as_str(), length), ("Other", two.len() - bytes.len()));
     }
 
     /// No bytes make it panic, and a changed byte is never read beyond the message.
     #[test]
-    fn damage_is_told() {
+    fn damage_is_reported() {
         let bytes = call(7, TO, "Do", &[Argument::Texts(&["one", "two"])]);
         for at in 0..bytes.len() {
             for value in [0, 1, 0x7f, 0xff] {
@@ -332,7 +332,7 @@ mod tests {
                 bytes[at] = value;
                 if let Ok(Some((message, length))) = Message::parse(&bytes) {
                     assert!(length <= bytes.len());
-                    let texts = message.said("as").and_then(|mut said| said.structures(Reader::text));
+                    let texts = message.reader("as").and_then(|mut reader| reader.structures(Reader::text));
                     drop(texts);
                 }
             }

@@ -1,4 +1,4 @@
-//! `submit`, `load`, `start`, `stop`, `unload`, `destroy`, `restart`: wishes, and waiting for them.
+//! `submit`, `load`, `start`, `stop`, `unload`, `destroy`, `restart`: requests, and waiting for them.
 
 use std::time::{Duration, Instant};
 
@@ -7,25 +7,25 @@ use fleet_unit::{TargetState, UnitOptions};
 
 use crate::cli::{Blocking, SubmittingUnits, Units};
 use crate::client::Client;
-use crate::commands::update::tell_outdated;
-use crate::failure::Failure;
+use crate::commands::update::report_outdated;
+use crate::error::CliError;
 use crate::first_result::{Awaited, Verdict};
 use crate::machines::Machines;
 use crate::table::short;
 use crate::unit_args::{is_global, submitted, unit_name};
 
-const LOOK_EACH: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// What one of fleet's attempts lasts; here it is looked oftener.
 const ATTEMPT: Duration = Duration::from_millis(500);
-/// A start that waits longer tells why.
-const TELL_AFTER: Duration = Duration::from_secs(2);
+/// A start that waits longer reports why.
+const REPORT_AFTER: Duration = Duration::from_secs(2);
 /// A service that ends within this time did not start.
 const STEADY: Duration = Duration::from_millis(500);
 /// As long as systemd's own limit for a start. A unit without one may take for ever; it is launched, as fleet
 /// understands that.
 const RESULT_LIMIT: Duration = Duration::from_secs(90);
 
-pub(crate) async fn submit(client: &Client, args: &SubmittingUnits) -> Result<u8, Failure> {
+pub(crate) async fn submit(client: &Client, args: &SubmittingUnits) -> Result<u8, CliError> {
     refuse_signing(args)?;
     for arg in given(&args.units) {
         let unit = created(submitted(client, arg, replaceable(args, TargetState::Inactive)).await)?;
@@ -33,41 +33,41 @@ pub(crate) async fn submit(client: &Client, args: &SubmittingUnits) -> Result<u8
             && let Ok(name) = unit_name(&unit.name)
             && name.is_template()
         {
-            tell_outdated(client, &name, &UnitOptions(unit.options)).await?;
+            report_outdated(client, &name, &UnitOptions(unit.options)).await?;
         }
     }
     Ok(0)
 }
 
-pub(crate) async fn load(client: &Client, args: &SubmittingUnits) -> Result<u8, Failure> {
-    submit_and_wish(client, args, TargetState::Loaded).await
+pub(crate) async fn load(client: &Client, args: &SubmittingUnits) -> Result<u8, CliError> {
+    submit_with_target(client, args, TargetState::Loaded).await
 }
 
-pub(crate) async fn start(client: &Client, args: &SubmittingUnits) -> Result<u8, Failure> {
-    submit_and_wish(client, args, TargetState::Launched).await
+pub(crate) async fn start(client: &Client, args: &SubmittingUnits) -> Result<u8, CliError> {
+    submit_with_target(client, args, TargetState::Launched).await
 }
 
 /// In fleet's words, which scripts look for.
-fn created<T>(done: Result<T, Failure>) -> Result<T, Failure> {
+fn created<T>(done: Result<T, CliError>) -> Result<T, CliError> {
     done.map_err(|failure| match failure {
-        Failure::Usage(reason) => Failure::Plain(format!("Error creating units: {reason}")),
-        Failure::UnitFile { .. } | Failure::Read { .. } => {
-            Failure::Plain(format!("Error creating units: {failure}"))
+        CliError::Usage(reason) => CliError::Plain(format!("Error creating units: {reason}")),
+        CliError::UnitFile { .. } | CliError::Read { .. } => {
+            CliError::Plain(format!("Error creating units: {failure}"))
         }
         other => other,
     })
 }
 
-async fn submit_and_wish(
+async fn submit_with_target(
     client: &Client,
     args: &SubmittingUnits,
     target: TargetState,
-) -> Result<u8, Failure> {
+) -> Result<u8, CliError> {
     refuse_signing(args)?;
     let mut units = Vec::new();
     for arg in given(&args.units) {
         let Some(unit) = created(submitted(client, arg, replaceable(args, target)).await)? else { continue };
-        wish(client, &unit, target).await?;
+        set_target(client, &unit, target).await?;
         units.push(unit);
     }
     let verb = if target == TargetState::Launched { "start" } else { "load" };
@@ -75,9 +75,9 @@ async fn submit_and_wish(
 }
 
 /// As fleet refuses it, since it stopped to sign.
-fn refuse_signing(args: &SubmittingUnits) -> Result<(), Failure> {
+fn refuse_signing(args: &SubmittingUnits) -> Result<(), CliError> {
     if args.sign {
-        return Err(Failure::Misused(
+        return Err(CliError::Misused(
             "WARNING: The signed/verified units feature is DEPRECATED and cannot be used.".into(),
         ));
     }
@@ -94,7 +94,7 @@ fn replaceable(args: &SubmittingUnits, target: TargetState) -> Option<&'static [
     args.replace.then_some(states)
 }
 
-pub(crate) async fn stop(client: &Client, args: &Units) -> Result<u8, Failure> {
+pub(crate) async fn stop(client: &Client, args: &Units) -> Result<u8, CliError> {
     let mut units = Vec::new();
     let Some(found) = found(client, &args.units).await? else { return Ok(0) };
     for unit in found {
@@ -104,7 +104,7 @@ pub(crate) async fn stop(client: &Client, args: &Units) -> Result<u8, Failure> {
         }
         // What is not launched need not be stopped, and must not be loaded by that.
         if unit.desired_state == TargetState::Launched.as_str() {
-            wish(client, &unit, TargetState::Loaded).await?;
+            set_target(client, &unit, TargetState::Loaded).await?;
             units.push(unit);
         }
     }
@@ -119,18 +119,18 @@ pub(crate) async fn stop(client: &Client, args: &Units) -> Result<u8, Failure> {
     Ok(code)
 }
 
-pub(crate) async fn unload(client: &Client, args: &Units) -> Result<u8, Failure> {
+pub(crate) async fn unload(client: &Client, args: &Units) -> Result<u8, CliError> {
     let mut units = Vec::new();
     let Some(found) = found(client, &args.units).await? else { return Ok(0) };
     for unit in found {
-        wish(client, &unit, TargetState::Inactive).await?;
+        set_target(client, &unit, TargetState::Inactive).await?;
         units.push(unit);
     }
     wait_for_all(client, &units, TargetState::Inactive, "unload", &args.blocking).await
 }
 
 /// As in fleet, a unit that the cluster does not know is submitted if there is a file of it, and refused if not.
-pub(crate) async fn restart(client: &Client, args: &Units) -> Result<u8, Failure> {
+pub(crate) async fn restart(client: &Client, args: &Units) -> Result<u8, CliError> {
     let mut units = Vec::new();
     for arg in given(&args.units) {
         units.extend(created(submitted(client, arg, None).await)?);
@@ -146,7 +146,7 @@ pub(crate) async fn restart(client: &Client, args: &Units) -> Result<u8, Failure
             if target == TargetState::Loaded && unit.desired_state == target.as_str() {
                 continue;
             }
-            wish(client, &unit, target).await?;
+            set_target(client, &unit, target).await?;
             // Whatever the flags say: without this wait, the stop would never happen.
             if target == TargetState::Loaded && !is_global(&unit) {
                 let patient = Blocking { no_block: false, ..args.blocking };
@@ -164,7 +164,7 @@ pub(crate) async fn restart(client: &Client, args: &Units) -> Result<u8, Failure
     Ok(0)
 }
 
-pub(crate) async fn destroy(client: &Client, args: &Units) -> Result<u8, Failure> {
+pub(crate) async fn destroy(client: &Client, args: &Units) -> Result<u8, CliError> {
     let Some(found) = found(client, &args.units).await? else { return Ok(0) };
     let mut code = 0;
     for unit in found {
@@ -177,9 +177,9 @@ pub(crate) async fn destroy(client: &Client, args: &Units) -> Result<u8, Failure
                     code = 1;
                 }
             }
-            // Somebody else was faster; it is gone, as was wished.
-            Err(Failure::Api { code: 404, .. }) => {}
-            Err(failure @ Failure::Api { .. }) => {
+            // Somebody else was faster; it is gone, as was desired.
+            Err(CliError::Api { code: 404, .. }) => {}
+            Err(failure @ CliError::Api { .. }) => {
                 eprintln!("Error destroying units: {failure}");
                 code = 1;
             }
@@ -190,8 +190,8 @@ pub(crate) async fn destroy(client: &Client, args: &Units) -> Result<u8, Failure
 }
 
 /// Those of the named units that there are; nothing when there is nothing to do. As in fleet, a name that
-/// the cluster does not know is no failure: what was wished of it is so already.
-async fn found(client: &Client, args: &[String]) -> Result<Option<Vec<Unit>>, Failure> {
+/// the cluster does not know is no failure: what was desired of it is so already.
+async fn found(client: &Client, args: &[String]) -> Result<Option<Vec<Unit>>, CliError> {
     let mut units = Vec::new();
     for arg in given(args) {
         let name = unit_name(arg)?;
@@ -217,16 +217,16 @@ fn given(units: &[String]) -> &[String] {
     units
 }
 
-async fn wish(client: &Client, unit: &Unit, target: TargetState) -> Result<(), Failure> {
-    let wish = Unit { name: unit.name.clone(), desired_state: target.to_string(), ..Unit::default() };
-    client.put_unit(&wish).await
+async fn set_target(client: &Client, unit: &Unit, target: TargetState) -> Result<(), CliError> {
+    let set_target = Unit { name: unit.name.clone(), desired_state: target.to_string(), ..Unit::default() };
+    client.put_unit(&set_target).await
 }
 
 /// A unit that is waited for, and what was said of it meanwhile.
 struct Waiting {
     unit: Awaited,
     reached: Option<Instant>,
-    told: bool,
+    reported: bool,
 }
 
 /// Waits for all at once; one that does not get there keeps nobody from hearing of the others. Of units that are
@@ -237,7 +237,7 @@ async fn wait_for_all(
     target: TargetState,
     verb: &str,
     blocking: &Blocking,
-) -> Result<u8, Failure> {
+) -> Result<u8, CliError> {
     let mut awaited = Vec::new();
     for unit in units {
         if is_global(unit) {
@@ -245,7 +245,7 @@ async fn wait_for_all(
         } else if blocking.no_block {
             say!("Triggered unit {} {verb}", unit.name);
         } else {
-            awaited.push(Waiting { unit: Awaited::new(unit, STEADY), reached: None, told: false });
+            awaited.push(Waiting { unit: Awaited::new(unit, STEADY), reached: None, reported: false });
         }
     }
     let (began, mut code) = (Instant::now(), 0);
@@ -254,7 +254,7 @@ async fn wait_for_all(
         let mut still = Vec::new();
         for mut waiting in awaited {
             let name = waiting.unit.name.clone();
-            let unit = client.unit(&name).await?.ok_or_else(|| Failure::NoUnit(name.clone()))?;
+            let unit = client.unit(&name).await?.ok_or_else(|| CliError::NoUnit(name.clone()))?;
             if unit.current_state == target.as_str() {
                 let reached = *waiting.reached.get_or_insert_with(Instant::now);
                 let is_start = target == TargetState::Launched;
@@ -272,10 +272,10 @@ async fn wait_for_all(
                     Verdict::NotYet(meanwhile) => {
                         let is_over = is_over || reached.elapsed() >= RESULT_LIMIT;
                         if let Some(sentence) = meanwhile
-                            && (is_over || (reached.elapsed() > TELL_AFTER && !waiting.told))
+                            && (is_over || (reached.elapsed() > REPORT_AFTER && !waiting.reported))
                         {
                             eprintln!("{sentence}");
-                            waiting.told = true;
+                            waiting.reported = true;
                         }
                         if is_over {
                             report(client, &unit, target).await?;
@@ -285,12 +285,12 @@ async fn wait_for_all(
                 }
             } else if target != TargetState::Inactive
                 && unit.machine_id.is_empty()
-                && began.elapsed() > TELL_AFTER
-                && !waiting.told
+                && began.elapsed() > REPORT_AFTER
+                && !waiting.reported
                 && let Ok(why) = client.why(&name).await
             {
                 eprintln!("{name} waits: {}", why.explanation);
-                waiting.told = true;
+                waiting.reported = true;
             }
             still.push(waiting);
         }
@@ -302,19 +302,19 @@ async fn wait_for_all(
             let names: Vec<&str> = awaited.iter().map(|waiting| waiting.unit.name.as_str()).collect();
             return gave_up(client, &names, target).await;
         }
-        tokio::time::sleep(LOOK_EACH).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// In fleet's words, and then why it is so.
-async fn gave_up(client: &Client, names: &[&str], target: TargetState) -> Result<u8, Failure> {
+async fn gave_up(client: &Client, names: &[&str], target: TargetState) -> Result<u8, CliError> {
     for name in names {
         eprintln!("Error waiting for units: timed out waiting for unit {name} to report state {target}");
         if let Ok(why) = client.why(name).await {
             eprintln!("{name}: {}", why.explanation);
         }
     }
-    eprintln!("{}", crate::typed("hint: `fleetctl why UNIT` and `fleetctl journal UNIT` tell more"));
+    eprintln!("{}", crate::typed("hint: `fleetctl why UNIT` and `fleetctl journal UNIT` show more"));
     Ok(1)
 }
 
@@ -323,7 +323,7 @@ fn is_over(blocking: &Blocking, began: Instant) -> bool {
         || (blocking.wait > 0 && began.elapsed() > Duration::from_secs(blocking.wait))
 }
 
-async fn report(client: &Client, unit: &Unit, target: TargetState) -> Result<(), Failure> {
+async fn report(client: &Client, unit: &Unit, target: TargetState) -> Result<(), CliError> {
     if unit.machine_id.is_empty() {
         say!("Unit {} {target}", unit.name);
         return Ok(());
@@ -344,14 +344,14 @@ async fn report(client: &Client, unit: &Unit, target: TargetState) -> Result<(),
     Ok(())
 }
 
-/// Whether no machine tells of the unit any more, before patience is over.
-async fn is_gone(client: &Client, name: &str, blocking: &Blocking) -> Result<bool, Failure> {
+/// Whether no machine reports the unit any more, before patience is over.
+async fn is_gone(client: &Client, name: &str, blocking: &Blocking) -> Result<bool, CliError> {
     let began = Instant::now();
     while !client.states(Some(name)).await?.is_empty() {
         if is_over(blocking, began) {
             return Ok(false);
         }
-        tokio::time::sleep(LOOK_EACH).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(true)
 }

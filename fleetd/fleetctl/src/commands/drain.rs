@@ -1,10 +1,10 @@
 //! `drain` and `undrain`.
 
 use crate::client::Client;
-use crate::failure::Failure;
+use crate::error::CliError;
 use crate::machines::Machines;
 
-pub(crate) async fn run(client: &Client, machine: &str, draining: bool) -> Result<u8, Failure> {
+pub(crate) async fn run(client: &Client, machine: &str, draining: bool) -> Result<u8, CliError> {
     let machines = Machines::of(client).await?;
     let id = &machines.find(machine)?.id;
     let called = machines.called(id);

@@ -6,12 +6,12 @@ use fleet_api::ClusterEvent;
 
 use crate::cli::EventsArgs;
 use crate::client::Client;
-use crate::failure::Failure;
+use crate::error::CliError;
 use crate::machines::Machines;
 
-pub(crate) async fn run(client: &Client, args: &EventsArgs, json: bool) -> Result<u8, Failure> {
+pub(crate) async fn run(client: &Client, args: &EventsArgs, json: bool) -> Result<u8, CliError> {
     if !args.follow {
-        return Err(Failure::Usage("events are told as they happen: add --follow".into()));
+        return Err(CliError::Usage("events are printed as they happen: add --follow".into()));
     }
     let machines = Machines::of(client).await?;
     let mut partial = Vec::new();

@@ -6,11 +6,11 @@ use fleet_unit::{TargetState, UnitName};
 
 use crate::cli::{JournalArgs, StatusArgs};
 use crate::client::Client;
-use crate::failure::Failure;
+use crate::error::CliError;
 use crate::machines::Machines;
 use crate::unit_args::{is_global, unit_name};
 
-pub(crate) async fn journal(client: &Client, args: &JournalArgs) -> Result<u8, Failure> {
+pub(crate) async fn journal(client: &Client, args: &JournalArgs) -> Result<u8, CliError> {
     let name = placed(client, &args.unit, "running").await?;
     let mut path = format!("/journal/{name}?lines={}&output={}", args.lines, args.output);
     if args.follow {
@@ -23,7 +23,7 @@ pub(crate) async fn journal(client: &Client, args: &JournalArgs) -> Result<u8, F
 }
 
 /// The status of each, until one is not well: then its code is ours, as if `systemctl` had been called.
-pub(crate) async fn status(client: &Client, args: &StatusArgs) -> Result<u8, Failure> {
+pub(crate) async fn status(client: &Client, args: &StatusArgs) -> Result<u8, CliError> {
     for (index, unit) in args.units.iter().enumerate() {
         let name = placed(client, unit, "loaded").await?;
         if index > 0 {
@@ -38,12 +38,12 @@ pub(crate) async fn status(client: &Client, args: &StatusArgs) -> Result<u8, Fai
 }
 
 /// The name of a unit that some machine can speak for; else the refusal is in fleet's words.
-async fn placed(client: &Client, arg: &str, wanted: &str) -> Result<UnitName, Failure> {
+async fn placed(client: &Client, arg: &str, wanted: &str) -> Result<UnitName, CliError> {
     let name = unit_name(arg)?;
     let unit = client.unit(name.as_str()).await?;
-    let unit = unit.ok_or_else(|| Failure::Plain(format!("Unit {name} does not exist.")))?;
+    let unit = unit.ok_or_else(|| CliError::Plain(format!("Unit {name} does not exist.")))?;
     if !is_global(&unit) && unit.current_state == TargetState::Inactive.as_str() {
-        return Err(Failure::Plain(format!("Unit {name} does not appear to be {wanted}.")));
+        return Err(CliError::Plain(format!("Unit {name} does not appear to be {wanted}.")));
     }
     Ok(name)
 }

@@ -5,7 +5,7 @@ use fleet_unit::UnitOptions;
 
 use crate::cli::ListArgs;
 use crate::client::Client;
-use crate::failure::Failure;
+use crate::error::CliError;
 use crate::machines::Machines;
 use crate::table::{or_dash, print, short};
 use crate::unit_args::is_global;
@@ -41,7 +41,7 @@ impl Context {
     }
 }
 
-async fn context(client: &Client, args: &ListArgs) -> Result<Context, Failure> {
+async fn context(client: &Client, args: &ListArgs) -> Result<Context, CliError> {
     Ok(Context { full: args.full, machines: Machines::of(client).await? })
 }
 
@@ -51,16 +51,16 @@ fn show<T>(
     default: &str,
     args: &ListArgs,
     context: &Context,
-) -> Result<u8, Failure> {
+) -> Result<u8, CliError> {
     let fields = args.fields.as_deref().unwrap_or(default);
     if fields.is_empty() {
-        return Err(Failure::Plain("Must define output format".into()));
+        return Err(CliError::Plain("Must define output format".into()));
     }
     let mut chosen = Vec::new();
     for field in fields.split(',').map(str::trim) {
         let column = known.iter().find(|(name, _)| *name == field).ok_or_else(|| {
             let names: Vec<_> = known.iter().map(|(name, _)| *name).collect();
-            Failure::Usage(format!(
+            CliError::Usage(format!(
                 "Invalid key in output format: \"{field}\"; valid are {}",
                 names.join(",")
             ))
@@ -79,12 +79,12 @@ fn show<T>(
     Ok(0)
 }
 
-fn print_json<T: serde::Serialize>(items: &[T]) -> Result<u8, Failure> {
-    say!("{}", serde_json::to_string(items).map_err(|error| Failure::Protocol(error.to_string()))?);
+fn print_json<T: serde::Serialize>(items: &[T]) -> Result<u8, CliError> {
+    say!("{}", serde_json::to_string(items).map_err(|error| CliError::Protocol(error.to_string()))?);
     Ok(0)
 }
 
-pub(crate) async fn machines(client: &Client, args: &ListArgs, json: bool) -> Result<u8, Failure> {
+pub(crate) async fn machines(client: &Client, args: &ListArgs, json: bool) -> Result<u8, CliError> {
     let context = context(client, args).await?;
     let mut machines: Vec<Machine> = context.machines.all().to_vec();
     machines.sort_by(|a, b| a.id.cmp(&b.id));
@@ -109,7 +109,7 @@ pub(crate) async fn machines(client: &Client, args: &ListArgs, json: bool) -> Re
     show(&machines, &columns, &default, args, &context)
 }
 
-pub(crate) async fn unit_files(client: &Client, args: &ListArgs, json: bool) -> Result<u8, Failure> {
+pub(crate) async fn unit_files(client: &Client, args: &ListArgs, json: bool) -> Result<u8, CliError> {
     let mut units = client.units().await?;
     units.sort_by(|a, b| a.name.cmp(&b.name));
     if json {
@@ -142,7 +142,7 @@ pub(crate) async fn unit_files(client: &Client, args: &ListArgs, json: bool) -> 
     show(&units, &columns, &default, args, &context)
 }
 
-pub(crate) async fn units(client: &Client, args: &ListArgs, json: bool) -> Result<u8, Failure> {
+pub(crate) async fn units(client: &Client, args: &ListArgs, json: bool) -> Result<u8, CliError> {
     let mut states = client.states(None).await?;
     states.sort_by(|a, b| (&a.name, &a.machine_id).cmp(&(&b.name, &b.machine_id)));
     if json {

@@ -11,15 +11,15 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::cli::{InitArgs, JoinArgs, LeaveArgs, RemoveArgs, TokenArgs};
 use crate::client::Client;
-use crate::failure::Failure;
+use crate::error::CliError;
 use crate::machines::Machines;
 use crate::table;
 
-const LOOK_EACH: Duration = Duration::from_millis(300);
-const ASK_AGAIN: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Makes the authority of a new cluster, and the certificate of its first manager.
-pub(crate) fn init(args: &InitArgs) -> Result<u8, Failure> {
+pub(crate) fn init(args: &InitArgs) -> Result<u8, CliError> {
     let identity = Identity::at(&args.dir);
     refuse_second(&identity)?;
     let id = machine_id(args.id.as_deref())?;
@@ -35,18 +35,18 @@ pub(crate) fn init(args: &InitArgs) -> Result<u8, Failure> {
         let (role, authority_key) = (MemberRole::Manager, Some(pair.key));
         Ok(Joined { authority: pair.cert, certificate, key: request.key, role, authority_key })
     };
-    let joined = joined().map_err(|error| Failure::Join(Box::new(error.into())))?;
-    identity.save(&joined).map_err(|error| Failure::Join(Box::new(error.into())))?;
+    let joined = joined().map_err(|error| CliError::Join(Box::new(error.into())))?;
+    identity.save(&joined).map_err(|error| CliError::Join(Box::new(error.into())))?;
     say!("Cluster {} begins with manager {id}", args.cluster);
-    tell_settings(&identity);
+    print_settings(&identity);
     Ok(0)
 }
 
 /// Prints a token, or puts a new one in its place first.
-pub(crate) async fn token(client: &Client, args: &TokenArgs) -> Result<u8, Failure> {
-    let role: MemberRole = args.role.parse().map_err(Failure::Usage)?;
+pub(crate) async fn token(client: &Client, args: &TokenArgs) -> Result<u8, CliError> {
+    let role: MemberRole = args.role.parse().map_err(CliError::Usage)?;
     if args.expires.is_some() && !args.rotate {
-        return Err(Failure::Usage("--expires is for a new token: add --rotate".into()));
+        return Err(CliError::Usage("--expires is for a new token: add --rotate".into()));
     }
     let seconds = args.expires.as_deref().map(seconds).transpose()?;
     let tokens =
@@ -56,8 +56,9 @@ pub(crate) async fn token(client: &Client, args: &TokenArgs) -> Result<u8, Failu
 }
 
 /// `90`, `90s`, `15m`, `24h`, `7d`.
-fn seconds(text: &str) -> Result<u32, Failure> {
-    let refused = || Failure::Usage(format!("--expires {text} is no time: use for example 24h"));
+fn seconds(text: &str) -> Result<u32, CliError> {
+    let refused =
+        || CliError::Usage(format!("--expires {text} is not a valid duration: use for example 24h"));
     let (number, factor) = match text.char_indices().next_back() {
         Some((at, 's')) => (&text[..at], 1),
         Some((at, 'm')) => (&text[..at], 60),
@@ -68,10 +69,11 @@ fn seconds(text: &str) -> Result<u32, Failure> {
     number.parse::<u32>().ok().and_then(|number| number.checked_mul(factor)).ok_or_else(refused)
 }
 
-pub(crate) async fn join(args: &JoinArgs) -> Result<u8, Failure> {
+pub(crate) async fn join(args: &JoinArgs) -> Result<u8, CliError> {
     let identity = Identity::at(&args.dir);
     refuse_second(&identity)?;
-    let token: JoinToken = args.token.parse().map_err(|error| Failure::Usage(format!("--token: {error}")))?;
+    let token: JoinToken =
+        args.token.parse().map_err(|error| CliError::Usage(format!("--token: {error}")))?;
     let id = machine_id(args.id.as_deref())?;
     let (began, limit) = (Instant::now(), Duration::from_secs(args.timeout));
     let joined = loop {
@@ -81,24 +83,24 @@ pub(crate) async fn join(args: &JoinArgs) -> Result<u8, Failure> {
         match fleet_join::join(&order).await {
             Ok(joined) => break joined,
             Err(error @ fleet_join::JoinError::Unreachable(_))
-                if args.keep_asking && began.elapsed() + ASK_AGAIN < limit =>
+                if args.keep_asking && began.elapsed() + RETRY_DELAY < limit =>
             {
                 eprintln!("{error}; asking again");
-                tokio::time::sleep(ASK_AGAIN).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
-            Err(error) => return Err(Failure::Join(Box::new(error))),
+            Err(error) => return Err(CliError::Join(Box::new(error))),
         }
     };
-    identity.save(&joined).map_err(|error| Failure::Join(Box::new(error.into())))?;
+    identity.save(&joined).map_err(|error| CliError::Join(Box::new(error.into())))?;
     say!("Machine {id} joined as {}", joined.role);
-    tell_settings(&identity);
+    print_settings(&identity);
     Ok(0)
 }
 
-fn refuse_second(identity: &Identity) -> Result<(), Failure> {
+fn refuse_second(identity: &Identity) -> Result<(), CliError> {
     if identity.exists() {
         let path = identity.path("identity.pem");
-        return Err(Failure::Usage(format!(
+        return Err(CliError::Usage(format!(
             "this machine is a member already: {} is there; `fleetctl leave` first",
             path.display()
         )));
@@ -106,7 +108,7 @@ fn refuse_second(identity: &Identity) -> Result<(), Failure> {
     Ok(())
 }
 
-fn tell_settings(identity: &Identity) {
+fn print_settings(identity: &Identity) {
     let path = |name: &str| identity.path(name).display().to_string();
     eprintln!(
         "hint: fleetd goes on by itself when its settings name these files; else set tls_ca_file={}, \
@@ -118,18 +120,18 @@ fn tell_settings(identity: &Identity) {
     );
 }
 
-fn machine_id(given: Option<&str>) -> Result<String, Failure> {
+fn machine_id(given: Option<&str>) -> Result<String, CliError> {
     if let Some(id) = given {
         return Ok(id.to_owned());
     }
     let path = "/etc/machine-id";
     let text = std::fs::read_to_string(path)
-        .map_err(|error| Failure::Read { path: path.into(), reason: error.to_string() })?;
+        .map_err(|error| CliError::Read { path: path.into(), reason: error.to_string() })?;
     Ok(text.trim().to_owned())
 }
 
 /// Moves this machine's units away, takes it out of the cluster, forgets its certificate.
-pub(crate) async fn leave(client: &Client, args: &LeaveArgs) -> Result<u8, Failure> {
+pub(crate) async fn leave(client: &Client, args: &LeaveArgs) -> Result<u8, CliError> {
     let identity = Identity::at(&args.dir);
     let id = match &args.id {
         Some(id) => id.clone(),
@@ -141,13 +143,13 @@ pub(crate) async fn leave(client: &Client, args: &LeaveArgs) -> Result<u8, Failu
     while client.units().await?.iter().any(|unit| unit.machine_id == id) {
         if began.elapsed() > Duration::from_secs(args.timeout) {
             client.set_draining(&id, false).await?;
-            return Err(Failure::Usage(format!(
+            return Err(CliError::Usage(format!(
                 "units are still on machine {id} after {} s and cannot move: it stays a member; \
                  `fleetctl why UNIT` tells the reason, `fleetctl remove --force {id}` does not wait",
                 args.timeout
             )));
         }
-        tokio::time::sleep(LOOK_EACH).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     client.remove_machine(&id, true).await?;
     if identity.exists() {
@@ -159,20 +161,20 @@ pub(crate) async fn leave(client: &Client, args: &LeaveArgs) -> Result<u8, Failu
     Ok(0)
 }
 
-fn id_of(identity: &Identity) -> Result<String, Failure> {
-    let (chain, _) = identity.load().map_err(|error| Failure::Join(Box::new(error.into())))?;
+fn id_of(identity: &Identity) -> Result<String, CliError> {
+    let (chain, _) = identity.load().map_err(|error| CliError::Join(Box::new(error.into())))?;
     match CertificateRole::of(&chain[0]) {
         Some(CertificateRole::Machine { id, .. }) => Ok(id),
-        _ => Err(Failure::Usage("the certificate is no machine's: name the machine with --id".into())),
+        _ => Err(CliError::Usage("the certificate is not a machine's: name the machine with --id".into())),
     }
 }
 
-pub(crate) async fn remove(client: &Client, args: &RemoveArgs) -> Result<u8, Failure> {
+pub(crate) async fn remove(client: &Client, args: &RemoveArgs) -> Result<u8, CliError> {
     // One that is lost is in no list of machines; then its whole id is needed.
     let machines = Machines::of(client).await?;
     let id = match machines.find(&args.machine) {
         Ok(machine) => &machine.id,
-        Err(Failure::NoMachine(_)) => &args.machine,
+        Err(CliError::NoMachine(_)) => &args.machine,
         Err(failure) => return Err(failure),
     };
     client.remove_machine(id, args.force).await?;
@@ -180,11 +182,11 @@ pub(crate) async fn remove(client: &Client, args: &RemoveArgs) -> Result<u8, Fai
     Ok(0)
 }
 
-pub(crate) async fn list(client: &Client, json: bool) -> Result<u8, Failure> {
+pub(crate) async fn list(client: &Client, json: bool) -> Result<u8, CliError> {
     let page = client.members().await?;
     if json {
         let text =
-            serde_json::to_string(&page.members).map_err(|error| Failure::Protocol(error.to_string()))?;
+            serde_json::to_string(&page.members).map_err(|error| CliError::Protocol(error.to_string()))?;
         say!("{text}");
         return Ok(0);
     }

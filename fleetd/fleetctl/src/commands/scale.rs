@@ -7,17 +7,19 @@ use fleet_unit::{TargetState, UnitName, UnitOptions};
 
 use crate::cli::ScaleArgs;
 use crate::client::Client;
-use crate::commands::update::tell_outdated;
-use crate::failure::Failure;
+use crate::commands::update::report_outdated;
+use crate::error::CliError;
 use crate::unit_args::{submitted, unit_name};
 
-pub(crate) async fn run(client: &Client, args: &ScaleArgs) -> Result<u8, Failure> {
+pub(crate) async fn run(client: &Client, args: &ScaleArgs) -> Result<u8, CliError> {
     let template = unit_name(&args.template)?;
     if !template.is_template() {
-        return Err(Failure::Usage(format!("{template} is no template; name it like web@ or web@.service")));
+        return Err(CliError::Usage(format!(
+            "{template} is not a template; name it like web@ or web@.service"
+        )));
     }
     let source = submitted(client, &args.template_file(&template), None).await?;
-    let source = source.ok_or_else(|| Failure::NoUnit(template.to_string()))?;
+    let source = source.ok_or_else(|| CliError::NoUnit(template.to_string()))?;
     let all = client.units().await?;
     let numbered: BTreeSet<u32> = all.iter().filter_map(|unit| number_of(&template, &unit.name)).collect();
     for number in 1..=args.instances {
@@ -31,7 +33,7 @@ pub(crate) async fn run(client: &Client, args: &ScaleArgs) -> Result<u8, Failure
         client.delete_unit(instance(&template, *number)?.as_str()).await?;
     }
     say!("{template}: {} requested, {} destroyed", args.instances, surplus.len());
-    tell_outdated(client, &template, &UnitOptions(source.options)).await?;
+    report_outdated(client, &template, &UnitOptions(source.options)).await?;
     Ok(0)
 }
 
@@ -46,8 +48,8 @@ impl ScaleArgs {
     }
 }
 
-fn instance(template: &UnitName, number: u32) -> Result<UnitName, Failure> {
-    template.with_instance(&number.to_string()).map_err(|error| Failure::Usage(error.to_string()))
+fn instance(template: &UnitName, number: u32) -> Result<UnitName, CliError> {
+    template.with_instance(&number.to_string()).map_err(|error| CliError::Usage(error.to_string()))
 }
 
 fn number_of(template: &UnitName, name: &str) -> Option<u32> {

@@ -4,16 +4,16 @@ use std::process::Command;
 
 use crate::cli::{Global, SshArgs};
 use crate::client::Client;
-use crate::failure::Failure;
+use crate::error::CliError;
 use crate::machines::Machines;
 use crate::tunnel::{asking, ssh_options};
 use crate::unit_args::{is_global, unit_name};
 
-pub(crate) async fn run(client: &Client, global: &Global, args: &SshArgs) -> Result<u8, Failure> {
+pub(crate) async fn run(client: &Client, global: &Global, args: &SshArgs) -> Result<u8, CliError> {
     let machines = Machines::of(client).await?;
     let (machine, command) = target(client, &machines, args).await?;
     let address = machines.by_id(&machine).map(|it| it.primary_ip.as_str()).filter(|ip| !ip.is_empty());
-    let address = address.ok_or_else(|| Failure::Plain("Could not determine address of machine.".into()))?;
+    let address = address.ok_or_else(|| CliError::Plain("Could not determine address of machine.".into()))?;
     let mut ssh = Command::new("ssh");
     ssh.args(ssh_options(global)).args(["-p", &args.ssh_port.to_string()]).envs(asking());
     if args.forward_agent {
@@ -25,7 +25,7 @@ pub(crate) async fn run(client: &Client, global: &Global, args: &SshArgs) -> Res
     }
     ssh.arg(format!("{}@{address}", global.ssh_username)).args(command);
     let program =
-        |error: std::io::Error| Failure::Program { program: "ssh".into(), reason: error.to_string() };
+        |error: std::io::Error| CliError::Program { program: "ssh".into(), reason: error.to_string() };
     let status = ssh.status().map_err(program)?;
     Ok(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(255))
 }
@@ -35,12 +35,12 @@ async fn target<'a>(
     client: &Client,
     machines: &Machines,
     args: &'a SshArgs,
-) -> Result<(String, &'a [String]), Failure> {
+) -> Result<(String, &'a [String]), CliError> {
     let machine_named = |word: &str| machines.find(word).map(|machine| machine.id.clone());
-    let refused = |reason: &str| Failure::Plain(format!("Unable to proceed: {reason}"));
+    let refused = |reason: &str| CliError::Plain(format!("Unable to proceed: {reason}"));
     match (&args.machine, &args.unit) {
         (Some(_), Some(_)) => {
-            Err(Failure::Plain("Both machine and unit flags provided, please specify only one.".into()))
+            Err(CliError::Plain("Both machine and unit flags provided, please specify only one.".into()))
         }
         (Some(machine), None) => Ok((machine_named(machine)?, without_dashes(&args.target))),
         (None, Some(unit)) => Ok((machine_of(client, unit).await?, without_dashes(&args.target))),
@@ -56,8 +56,8 @@ async fn target<'a>(
                     return Err(refused(&reason));
                 }
                 (Ok(machine), _) | (_, Ok(machine)) => machine,
-                (Err(_), Err(Failure::Plain(reason))) => return Err(Failure::Plain(reason)),
-                (Err(Failure::NoMachine(_)), Err(Failure::NoUnit(_))) => {
+                (Err(_), Err(CliError::Plain(reason))) => return Err(CliError::Plain(reason)),
+                (Err(CliError::NoMachine(_)), Err(CliError::NoUnit(_))) => {
                     return Err(refused("could not find matching unit or machine"));
                 }
                 (Err(failure), Err(_)) => return Err(failure),
@@ -72,14 +72,14 @@ fn without_dashes(words: &[String]) -> &[String] {
     words.strip_prefix(&["--".to_owned()]).unwrap_or(words)
 }
 
-async fn machine_of(client: &Client, unit: &str) -> Result<String, Failure> {
+async fn machine_of(client: &Client, unit: &str) -> Result<String, CliError> {
     let name = unit_name(unit)?;
-    let unit = client.unit(name.as_str()).await?.ok_or_else(|| Failure::NoUnit(name.to_string()))?;
+    let unit = client.unit(name.as_str()).await?.ok_or_else(|| CliError::NoUnit(name.to_string()))?;
     if is_global(&unit) {
-        return Err(Failure::Plain("Unable to proceed: global units unsupported".into()));
+        return Err(CliError::Plain("Unable to proceed: global units unsupported".into()));
     }
     if unit.machine_id.is_empty() {
-        return Err(Failure::Plain(format!("{name} is on no machine; `fleetctl why {name}` tells why")));
+        return Err(CliError::Plain(format!("{name} is on no machine; `fleetctl why {name}` explains why")));
     }
     Ok(unit.machine_id)
 }

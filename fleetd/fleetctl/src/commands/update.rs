@@ -7,24 +7,24 @@ use fleet_unit::{TargetState, UnitName, UnitOptions};
 
 use crate::cli::UpdateArgs;
 use crate::client::Client;
-use crate::failure::Failure;
+use crate::error::CliError;
 use crate::first_result::{Awaited, Verdict};
 use crate::unit_args::{file_content, is_global, unit_name};
 
-const LOOK_EACH: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The next instance is only touched when this one has run for so long.
 const STEADY: Duration = Duration::from_secs(2);
 
-pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, Failure> {
+pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, CliError> {
     let name = unit_name(&args.unit)?;
     if let Some(template) = name.template() {
         let message = format!(
             "{name} is an instance of {template}: update that, or replace this one with \
              `fleetctl start --replace {name}`"
         );
-        return Err(Failure::Usage(message));
+        return Err(CliError::Usage(message));
     }
-    let stored = client.unit(name.as_str()).await?.ok_or_else(|| Failure::NoUnit(name.to_string()))?;
+    let stored = client.unit(name.as_str()).await?.ok_or_else(|| CliError::NoUnit(name.to_string()))?;
     let new = if args.rollback {
         client.previous(name.as_str()).await?
     } else {
@@ -49,7 +49,7 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, Failur
         replace(client, unit, &new).await?;
         if let Err(reason) = settled(client, unit, &new, limit).await? {
             eprintln!("error: {}", crate::typed(&reason));
-            tell_rest(&name, &units[index + 1..]);
+            report_rest(&name, &units[index + 1..]);
             return Ok(1);
         }
         say!("Unit {} updated ({} of {})", unit.name, index + 1, units.len());
@@ -57,7 +57,7 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, Failur
     Ok(0)
 }
 
-async fn replace(client: &Client, unit: &Unit, new: &UnitOptions) -> Result<(), Failure> {
+async fn replace(client: &Client, unit: &Unit, new: &UnitOptions) -> Result<(), CliError> {
     let (name, desired_state) = (unit.name.clone(), unit.desired_state.clone());
     client.put_unit(&Unit { name, desired_state, options: new.0.clone(), ..Unit::default() }).await
 }
@@ -68,7 +68,7 @@ async fn settled(
     unit: &Unit,
     new: &UnitOptions,
     limit: Duration,
-) -> Result<Result<(), String>, Failure> {
+) -> Result<Result<(), String>, CliError> {
     let now = Unit { options: new.0.clone(), current_state: String::new(), ..unit.clone() };
     // A global unit changes on all machines at once; one that is not to run has nothing to prove.
     if unit.desired_state != TargetState::Launched.as_str() || is_global(&now) {
@@ -89,11 +89,11 @@ async fn settled(
             };
             return Ok(Err(format!("{name} did not start within {} s: {why}", limit.as_secs())));
         }
-        tokio::time::sleep(LOOK_EACH).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-fn tell_rest(name: &UnitName, rest: &[Unit]) {
+fn report_rest(name: &UnitName, rest: &[Unit]) {
     if !rest.is_empty() {
         eprintln!("{}", still_old(rest));
     }
@@ -104,11 +104,11 @@ fn tell_rest(name: &UnitName, rest: &[Unit]) {
 }
 
 /// Says on standard error which instances do not run what their template says, if there are any.
-pub(crate) async fn tell_outdated(
+pub(crate) async fn report_outdated(
     client: &Client,
     template: &UnitName,
     new: &UnitOptions,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let units = outdated(client, template, new).await?;
     if !units.is_empty() {
         eprintln!("{}", still_old(&units));
@@ -131,7 +131,7 @@ fn still_old(units: &[Unit]) -> String {
 }
 
 /// The instances of a template with another content, in the order of their numbers.
-async fn outdated(client: &Client, template: &UnitName, new: &UnitOptions) -> Result<Vec<Unit>, Failure> {
+async fn outdated(client: &Client, template: &UnitName, new: &UnitOptions) -> Result<Vec<Unit>, CliError> {
     let parsed = |unit: &Unit| unit.name.parse::<UnitName>().ok();
     let is_instance = |unit: &Unit| parsed(unit).and_then(|name| name.template()).as_ref() == Some(template);
     let mut units = client.units().await?;

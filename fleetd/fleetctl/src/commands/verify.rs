@@ -1,12 +1,12 @@
-//! `verify`: unit files as a cluster would judge them.
+//! `verify`: unit files as a cluster would check them.
 
 use std::path::Path;
 
 use crate::cli::Files;
-use crate::failure::Failure;
+use crate::error::CliError;
 use crate::unit_args::{read_with_warnings, unit_name};
 
-pub(crate) fn run(args: &Files) -> Result<u8, Failure> {
+pub(crate) fn run(args: &Files) -> Result<u8, CliError> {
     let mut code = 0;
     for file in &args.files {
         match unit_name(file).and_then(|name| read_with_warnings(Path::new(file), &name)) {

@@ -4,13 +4,13 @@ use fleet_api::Outcome;
 
 use crate::cli::OneUnit;
 use crate::client::Client;
-use crate::failure::Failure;
+use crate::error::CliError;
 use crate::unit_args::unit_name;
 
-pub(crate) async fn run(client: &Client, args: &OneUnit, json: bool) -> Result<u8, Failure> {
+pub(crate) async fn run(client: &Client, args: &OneUnit, json: bool) -> Result<u8, CliError> {
     let why = client.why(unit_name(&args.unit)?.as_str()).await?;
     if json {
-        say!("{}", serde_json::to_string(&why).map_err(|error| Failure::Protocol(error.to_string()))?);
+        say!("{}", serde_json::to_string(&why).map_err(|error| CliError::Protocol(error.to_string()))?);
     } else {
         // Of a unit that is well, its place is all there is to explain.
         let is_well = |outcome| matches!(outcome, Outcome::Running | Outcome::Loaded);

@@ -40,7 +40,7 @@ fn every_way_to_ask_for_help_gives_the_same() {
 }
 
 #[test]
-fn nobody_there_is_told_with_what_to_do() {
+fn nobody_there_is_reported_with_what_to_do() {
     let printed = alone(&["--endpoint", "unix:///nonexistent/fleet.sock", "list-units"]);
     assert_eq!((printed.code, printed.out.as_str()), (Some(1), ""));
     assert!(printed.err.starts_with("error: fleetd at unix:///nonexistent/fleet.sock does not answer: "));
@@ -171,7 +171,7 @@ fn lists_have_fleets_columns() {
 }
 
 #[test]
-fn mistakes_are_told_in_a_sentence() {
+fn mistakes_are_reported_in_a_sentence() {
     let Some(world) = World::start() else { return };
     for verb in ["submit", "load", "start", "stop", "unload", "restart", "destroy"] {
         let printed = world.run(&[verb]);
@@ -221,7 +221,7 @@ fn mistakes_are_told_in_a_sentence() {
             assert!(refused.err.starts_with(begins) && refused.err.contains(part), "{refused:?}");
         }
     }
-    // What cannot be placed is told, and why, instead of waiting without a word.
+    // What cannot be placed is reported, and why, instead of waiting without a word.
     world.write("far.service", &format!("{PLAIN}\n[X-Fleet]\nMachineMetadata=zone=moon\n"));
     let waits = world.run(&["start", "--wait", "3", "far.service"]);
     assert_eq!(waits.code, Some(1), "{waits:?}");
@@ -335,7 +335,7 @@ impl Sshd {
         std::fs::copy(dir.join("key.pub"), home.join(".ssh/authorized_keys")).expect("copies");
         let shell = dir.join("shell");
         let fleetctl =
-            std::path::Path::new(env!("CARGO_BIN_EXE_fleetctl")).parent().expect("a folder").display();
+            std::path::Path::new(env!("CARGO_BIN_EXE_fleetctl")).parent().expect("a directory").display();
         std::fs::write(&shell, format!("#!/bin/sh\nPATH={fleetctl}:$PATH exec /bin/sh \"$@\"\n"))
             .expect("writes");
         use std::os::unix::fs::PermissionsExt as _;

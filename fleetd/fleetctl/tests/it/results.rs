@@ -1,4 +1,4 @@
-//! What becomes of units: failures are told by the command that caused them, and a new text reaches instances one
+//! What becomes of units: failures are reported by the command that caused them, and a new text reaches instances one
 //! after another.
 
 use fleet_testbed::eventually;
@@ -89,8 +89,8 @@ fn a_new_text_reaches_instances_one_after_another() {
     world.write("w@.service", &second);
     let outdated = "3 instances still have the old text: w@1.service, w@2.service, w@3.service\n";
     for args in [&["submit", "--replace", "w@.service"][..], &["scale", "w@", "3"]] {
-        let told = world.run(args);
-        assert!(told.code == Some(0) && told.err.contains(outdated), "{told:?}");
+        let reported = world.run(args);
+        assert!(reported.code == Some(0) && reported.err.contains(outdated), "{reported:?}");
     }
     let updated = world.ok(&["update", "w@.service"]);
     assert!(updated.ends_with("Unit w@3.service updated (3 of 3)\n"), "{updated}");

@@ -62,7 +62,7 @@ impl World {
         printed(&mut self.command(args))
     }
 
-    /// Runs what must succeed, and tells what it printed.
+    /// Runs what must succeed, and reports what it printed.
     pub(crate) fn ok(&self, args: &[&str]) -> String {
         let printed = self.run(args);
         assert_eq!(printed.code, Some(0), "{args:?}: {printed:?}");

@@ -1,10 +1,10 @@
-//! What watchers of the tree are told: one event for each change that was asked for.
+//! What watchers of the tree receive: one event for each change that was asked for.
 
 use std::io;
 
 use super::{
     Node, answer, clean, gone,
-    node::{Did, Why},
+    node::{Cause, Operation},
 };
 use crate::{Change, Space, View};
 
@@ -43,13 +43,13 @@ impl Watching {
     }
 }
 
-/// What a watcher is told of a change, if it concerns it.
+/// What a watcher receives of a change, if it concerns it.
 ///
 /// # Errors
 /// When the storage fails.
 pub fn watched(view: &View, change: &Change, watching: &Watching, now_ms: i64) -> io::Result<Option<String>> {
-    let why = Why::of(change.recorded());
-    if change.space != Space::V2 || why.by_the_way || why.did == Did::Refresh {
+    let why = Cause::of(change.recorded());
+    if change.space != Space::V2 || why.by_the_way || why.operation == Operation::Refresh {
         return Ok(None);
     }
     let key = String::from_utf8_lossy(change.key()).into_owned();
@@ -61,10 +61,10 @@ pub fn watched(view: &View, change: &Change, watching: &Watching, now_ms: i64) -
         .map(|before| Node::decode(&key, &before.value, before.create_revision, before.mod_revision));
     if change.is_deletion() {
         let Some(before) = before else { return Ok(None) };
-        return Ok(Some(gone(why.did.name(), before, change.revision(), now_ms)));
+        return Ok(Some(gone(why.operation.name(), before, change.revision(), now_ms)));
     }
     let pair = change.event.kv.clone().unwrap_or_default();
     let node = Node::decode(&key, &pair.value, pair.create_revision, pair.mod_revision);
     let node = Node { modified: pair.mod_revision, ..node };
-    Ok(Some(answer(why.did.name(), node.shown(now_ms), before, now_ms)))
+    Ok(Some(answer(why.operation.name(), node.shown(now_ms), before, now_ms)))
 }

@@ -1,4 +1,4 @@
-//! A node of the tree: how it is stored, and how it is told.
+//! A node of the tree: how it is stored, and how it is reported.
 //!
 //! ```text
 //! flags u8 | expiry i64 (milliseconds since 1970, 0: none) | modified i64, if flagged | value
@@ -13,16 +13,16 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::Error;
-use crate::{Space, View, layout::Generation, v2::Refusal};
+use crate::{Space, View, layout::Generation, v2::KeyError};
 
 const DIR: u8 = 1;
-const BY_THE_WAY: u8 = 2;
+const IMPLICIT: u8 = 2;
 const KEEPS_MODIFIED: u8 = 4;
 
 /// What a change is called.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[repr(u8)]
-pub(crate) enum Did {
+pub(crate) enum Operation {
     #[default]
     Set = 0,
     Create = 1,
@@ -31,11 +31,11 @@ pub(crate) enum Did {
     Delete = 4,
     CompareAndDelete = 5,
     Expire = 6,
-    /// An update of nothing but the time to live: watchers are not told.
+    /// An update of nothing but the time to live: watchers are not notified.
     Refresh = 7,
 }
 
-impl Did {
+impl Operation {
     fn of(flags: u8) -> Self {
         match flags >> 4 {
             1 => Self::Create,
@@ -65,20 +65,20 @@ impl Did {
 /// Why a record was written: its action, and whether it was only by the way (a directory above what was set, a node
 /// below what was deleted).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Why {
-    pub(crate) did: Did,
+pub(crate) struct Cause {
+    pub(crate) operation: Operation,
     pub(crate) by_the_way: bool,
 }
 
-impl Why {
+impl Cause {
     fn flags(self) -> u8 {
-        (self.did as u8) << 4 | if self.by_the_way { BY_THE_WAY } else { 0 }
+        (self.operation as u8) << 4 | if self.by_the_way { IMPLICIT } else { 0 }
     }
 
     /// Of a record's value.
     pub(crate) fn of(value: &[u8]) -> Self {
         let flags = value.first().copied().unwrap_or(0);
-        Self { did: Did::of(flags), by_the_way: flags & BY_THE_WAY != 0 }
+        Self { operation: Operation::of(flags), by_the_way: flags & IMPLICIT != 0 }
     }
 
     /// What a deletion is recorded with.
@@ -105,11 +105,11 @@ impl Node {
         for (slash, _) in path.match_indices('/').skip(1) {
             match Self::read(view, &path[..slash])? {
                 Some((node, _)) if node.dir => {}
-                Some(_) => return Err(Refusal::new(104, &path[..slash]).into()),
-                None => return Err(Refusal::new(100, &path[..slash]).into()),
+                Some(_) => return Err(KeyError::new(104, &path[..slash]).into()),
+                None => return Err(KeyError::new(100, &path[..slash]).into()),
             }
         }
-        Self::read(view, path)?.ok_or_else(|| Refusal::new(100, path).into())
+        Self::read(view, path)?.ok_or_else(|| KeyError::new(100, path).into())
     }
 
     pub(crate) fn read(view: &View, path: &str) -> io::Result<Option<(Self, Generation)>> {
@@ -129,7 +129,7 @@ impl Node {
     }
 
     /// As it is stored by a write at revision `now`.
-    pub(crate) fn encode(&self, why: Why, now: i64) -> Bytes {
+    pub(crate) fn encode(&self, why: Cause, now: i64) -> Bytes {
         let mut flags = why.flags();
         if self.dir {
             flags |= DIR;
@@ -161,13 +161,13 @@ impl Node {
         }
     }
 
-    /// The node as it is told, without children.
-    pub(crate) fn shown(&self, now_ms: i64) -> Shown {
+    /// The node as it is reported, without children.
+    pub(crate) fn shown(&self, now_ms: i64) -> NodeJson {
         let is_root = self.path == "/";
         let expires = self.expires_ms != 0;
-        // Seconds begun count whole; none left is not told.
+        // Seconds begun count whole; none left is not reported.
         let left = (self.expires_ms - now_ms + 999).div_euclid(1000);
-        Shown {
+        NodeJson {
             key: if is_root { String::new() } else { self.path.clone() },
             value: (!self.dir).then(|| String::from_utf8_lossy(&self.value).into_owned()),
             dir: self.dir,
@@ -183,7 +183,7 @@ impl Node {
 /// A node as v2's JSON has it, with its fields in etcd's order.
 #[derive(Debug, Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Shown {
+pub(crate) struct NodeJson {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) key: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -195,7 +195,7 @@ pub(crate) struct Shown {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) ttl: Option<i64>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) nodes: Vec<Shown>,
+    pub(crate) nodes: Vec<NodeJson>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) modified_index: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -218,15 +218,15 @@ mod tests {
     fn nodes_come_back_as_they_were_stored() {
         let node =
             Node { path: "/a".into(), dir: true, value: "v".into(), expires_ms: 9, created: 3, modified: 4 };
-        let why = Why { did: Did::CompareAndSwap, by_the_way: true };
+        let why = Cause { operation: Operation::CompareAndSwap, by_the_way: true };
         let stored = node.encode(why, 7);
-        assert_eq!(Why::of(&stored), why);
+        assert_eq!(Cause::of(&stored), why);
         let back = Node::decode("/a", &stored, 3, 7);
         assert_eq!((back.dir, back.modified, back.expires_ms, back.value), (true, 4, 9, node.value));
     }
 
     #[test]
-    fn a_second_begun_is_told_whole() {
+    fn a_second_begun_is_reported_whole() {
         let node = |expires_ms| Node { expires_ms, path: "/a".into(), ..Node::root() }.to_json(1000);
         assert_eq!(node(101_000)["ttl"], 100);
         assert_eq!(node(100_001)["ttl"], 100);

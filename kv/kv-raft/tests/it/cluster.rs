@@ -26,9 +26,9 @@ use crate::history::Writes;
 
 /// A small generator of its own, so that a seed means the same everywhere.
 #[derive(Clone)]
-pub(crate) struct Dice(u64);
+pub(crate) struct Rng(u64);
 
-impl Dice {
+impl Rng {
     pub(crate) fn new(seed: u64) -> Self {
         Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
     }
@@ -42,7 +42,7 @@ impl Dice {
 }
 
 struct Network {
-    dice: Dice,
+    rng: Rng,
     nodes: BTreeMap<u64, Node>,
     /// Pairs (from, to) between which nothing passes.
     cut: BTreeSet<(u64, u64)>,
@@ -90,10 +90,10 @@ impl Wire {
     fn pass(&self, from: u64, to: u64) -> Option<Duration> {
         let mut network = self.network.lock().expect("no panics inside");
         let lost = network.loss;
-        if network.cut.contains(&(from, to)) || network.dice.roll(1000) < lost {
+        if network.cut.contains(&(from, to)) || network.rng.roll(1000) < lost {
             return None;
         }
-        Some(Duration::from_micros(200 + network.dice.roll(3000)))
+        Some(Duration::from_micros(200 + network.rng.roll(3000)))
     }
 
     async fn travel(&self, from: u64, to: u64, limit: Duration) -> io::Result<()> {
@@ -180,7 +180,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     pub(crate) async fn start(size: u64, seed: u64, options: Options) -> Self {
         let network = Network {
-            dice: Dice::new(seed),
+            rng: Rng::new(seed),
             nodes: BTreeMap::new(),
             cut: BTreeSet::new(),
             loss: 0,

@@ -2,12 +2,12 @@
 //!
 //! Every reply carries a revision, so checking is exact and cheap: the writes of the final history, in order, are
 //! the store; each acknowledged write must be in it, each read must see it as it was at its revision, and whatever
-//! began after something ended must not have an earlier revision. Simulations and real processes are judged alike.
+//! began after something ended must not have an earlier revision. Simulations and real processes are checked alike.
 
 use std::{collections::BTreeMap, time::Duration};
 
 #[derive(Debug, Clone)]
-pub(crate) enum Saw {
+pub(crate) enum Observation {
     Wrote { key: String, value: String },
     Read { key: String, value: Option<String> },
 }
@@ -18,7 +18,7 @@ pub(crate) struct Record {
     pub(crate) began: Duration,
     pub(crate) ended: Duration,
     pub(crate) revision: i64,
-    pub(crate) saw: Saw,
+    pub(crate) saw: Observation,
 }
 
 /// Values by key and revision.
@@ -29,13 +29,13 @@ pub(crate) fn check(records: &[Record], writes: &Writes) -> Result<(), String> {
     let nothing = BTreeMap::new();
     for record in records {
         match &record.saw {
-            Saw::Wrote { key, value } => {
+            Observation::Wrote { key, value } => {
                 let found = writes.get(key).unwrap_or(&nothing).get(&record.revision);
                 if found != Some(value) {
                     return Err(format!("an acknowledged write is lost: {record:?}, there is {found:?}"));
                 }
             }
-            Saw::Read { key, value } => {
+            Observation::Read { key, value } => {
                 let then = writes.get(key).unwrap_or(&nothing).range(..=record.revision).next_back();
                 if then.map(|(_, value)| value) != value.as_ref() {
                     return Err(format!("a read saw what never was: {record:?}, there was {then:?}"));

@@ -1,7 +1,7 @@
 //! Tests of the replicated log: openraft's own suite, simulated clusters by seed, and planted bugs that they notice.
 
+mod chaos;
 mod cluster;
 mod history;
 mod simulation;
-mod storm;
 mod suite;

@@ -1,5 +1,5 @@
 //! Clusters that lose messages, members and power, by seed; and planted bugs, to prove that we would notice. Without
-//! a network; see `storm` for the same on one.
+//! a network; see `chaos` for the same on one.
 //!
 //! `KV_SEED=n` runs one seed, `KV_SEEDS=n` that many. A failure prints its seed.
 
@@ -19,8 +19,8 @@ use openraft::raft::{VoteRequest, VoteResponse};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
-    cluster::{Cluster, Dice, Votes, written},
-    history::{Record, Saw, check},
+    cluster::{Cluster, Rng, Votes, written},
+    history::{Observation, Record, check},
 };
 
 /// What clients saw, on one clock.
@@ -37,7 +37,7 @@ impl Default for History {
 }
 
 impl History {
-    fn add(&self, began: Duration, revision: i64, saw: Saw) {
+    fn add(&self, began: Duration, revision: i64, saw: Observation) {
         let record = Record { began, ended: self.epoch.elapsed(), revision, saw };
         self.records.lock().expect("no panics inside").push(record);
     }
@@ -70,7 +70,7 @@ async fn put(node: &Node, history: &History, key: String, value: String) {
         && let Some(reply::Reply::Put(reply)) = reply.reply
     {
         let revision = reply.header.unwrap_or_default().revision;
-        history.add(began, revision, Saw::Wrote { key, value });
+        history.add(began, revision, Observation::Wrote { key, value });
     }
 }
 
@@ -80,7 +80,7 @@ async fn get(node: &Node, history: &History, key: String) {
         let found =
             view.range(&RangeRequest { key: key.clone().into(), ..Default::default() }).expect("memory");
         let value = found.kvs.first().map(|pair| String::from_utf8_lossy(&pair.value).into_owned());
-        history.add(began, view.revision(), Saw::Read { key, value });
+        history.add(began, view.revision(), Observation::Read { key, value });
     }
 }
 
@@ -93,18 +93,18 @@ fn clients(
     let mut clients = tokio::task::JoinSet::new();
     for client in 0..4 {
         let (cluster, history) = (cluster.clone(), history.clone());
-        let mut dice = Dice::new(seed * 31 + client + 1);
+        let mut rng = Rng::new(seed * 31 + client + 1);
         clients.spawn(async move {
             for number in 0.. {
-                sleep(Duration::from_millis(5 + dice.roll(60))).await;
+                sleep(Duration::from_millis(5 + rng.roll(60))).await;
                 let nodes = cluster.lock().await.nodes();
                 if nodes.is_empty() {
                     continue;
                 }
-                let node = nodes[dice.roll(nodes.len() as u64) as usize].clone();
-                let key = format!("k{}", dice.roll(4));
+                let node = nodes[rng.roll(nodes.len() as u64) as usize].clone();
+                let key = format!("k{}", rng.roll(4));
                 let work = async {
-                    match dice.roll(2) {
+                    match rng.roll(2) {
                         0 => put(&node, &history, key, format!("{client}/{number}")).await,
                         _ => get(&node, &history, key).await,
                     }
@@ -148,13 +148,13 @@ async fn settle(cluster: &mut Cluster, size: u64) -> Result<View, String> {
     }
 }
 
-async fn trouble(cluster: &Arc<tokio::sync::Mutex<Cluster>>, dice: &mut Dice, size: u64) {
-    let victim = 1 + dice.roll(size);
+async fn trouble(cluster: &Arc<tokio::sync::Mutex<Cluster>>, rng: &mut Rng, size: u64) {
+    let victim = 1 + rng.roll(size);
     let mut cluster = cluster.lock().await;
-    match dice.roll(9) {
+    match rng.roll(9) {
         0 => cluster.isolate(&[victim], false),
         1 => cluster.isolate(&[victim], true),
-        2 => cluster.lose(50 + dice.roll(200)),
+        2 => cluster.lose(50 + rng.roll(200)),
         3 if cluster.is_up(victim) => cluster.crash(victim).await,
         4 if cluster.is_up(victim) => cluster.kill(victim).await,
         3 | 4 => cluster.boot(victim).await,
@@ -163,13 +163,13 @@ async fn trouble(cluster: &Arc<tokio::sync::Mutex<Cluster>>, dice: &mut Dice, si
                 tokio::spawn(async move { leader.move_leader(victim).await });
             }
         }
-        6 => cluster.slow_down(victim, Duration::from_millis(dice.roll(400))),
+        6 => cluster.slow_down(victim, Duration::from_millis(rng.roll(400))),
         7 => {
             let all: Vec<u64> = (1..=size).collect();
             cluster.crash_all(&all).await;
             for at in 0..size {
                 cluster.boot(1 + (victim + at) % size).await;
-                sleep(Duration::from_millis(dice.roll(300))).await;
+                sleep(Duration::from_millis(rng.roll(300))).await;
             }
         }
         _ => cluster.heal(),
@@ -180,10 +180,10 @@ async fn one_seed(seed: u64, size: u64) -> Result<usize, String> {
     let cluster = Arc::new(tokio::sync::Mutex::new(Cluster::start(size, seed, options()).await));
     let history = History::default();
     let mut clients = clients(&cluster, &history, seed);
-    let mut dice = Dice::new(seed + 7);
+    let mut rng = Rng::new(seed + 7);
     for _ in 0..10 {
-        sleep(Duration::from_millis(100 + dice.roll(500))).await;
-        trouble(&cluster, &mut dice, size).await;
+        sleep(Duration::from_millis(100 + rng.roll(500))).await;
+        trouble(&cluster, &mut rng, size).await;
     }
     clients.shutdown().await;
     let mut cluster = cluster.lock().await;
@@ -362,7 +362,7 @@ async fn gives_vote(cluster: &Cluster, member: u64, term: u64, candidate: u64) -
         let answer = node.answer(Kind::Vote, payload.into()).await.expect("answers");
         postcard::from_bytes::<VoteResponse<TypeConfig>>(&answer).expect("decodes")
     };
-    // A vote for nobody tells how far the member's log goes.
+    // A vote for nobody reports how far the member's log goes.
     let newest = ask(0, None).await.last_log_id;
     ask(term, newest).await.vote_granted
 }

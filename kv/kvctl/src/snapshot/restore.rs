@@ -14,31 +14,31 @@ use sha2::{Digest as _, Sha256};
 
 use super::{CHECKSUM, check, has_checksum, open};
 use crate::{
-    Failure,
+    CliError,
     flags::{self, only},
 };
 
-pub(super) fn restore(command: &flags::Restore) -> Result<ExitCode, Failure> {
+pub(super) fn restore(command: &flags::Restore) -> Result<ExitCode, CliError> {
     let file = only(&command.args, "snapshot restore requires exactly one argument")?;
     let file = Path::new(&file);
     let restored = cluster(command)?;
     let dir = command.data_dir.clone().unwrap_or_else(|| PathBuf::from(format!("{}.etcd", command.name)));
     if !is_free(&dir) {
         let text = format!("data-dir {:?} not empty or could not be read", dir.display().to_string());
-        return Err(Failure::error(text));
+        return Err(CliError::error(text));
     }
     let (input, length) = open(file)?;
     let has_checksum = has_checksum(length);
     if !command.skip_hash_check {
         if !has_checksum {
-            return Err(Failure::error("snapshot missing hash but --skip-hash-check=false"));
+            return Err(CliError::error("snapshot missing hash but --skip-hash-check=false"));
         }
         check(file)?;
     }
     eprintln!("restoring snapshot\tpath={} data-dir={}", file.display(), dir.display());
     let body = if has_checksum { length - CHECKSUM } else { length };
     write(&dir, input.take(body), &restored)
-        .map_err(|error| Failure::error(format!("could not write below {}: {error}", dir.display())))?;
+        .map_err(|error| CliError::error(format!("could not write below {}: {error}", dir.display())))?;
     for member in restored.cluster.split(',') {
         eprintln!("added member\t{member}");
     }
@@ -47,7 +47,7 @@ pub(super) fn restore(command: &flags::Restore) -> Result<ExitCode, Failure> {
 }
 
 /// The new cluster, which must have this member at these URLs.
-fn cluster(command: &flags::Restore) -> Result<Restored, Failure> {
+fn cluster(command: &flags::Restore) -> Result<Restored, CliError> {
     let members: Vec<(&str, &str)> = command
         .initial_cluster
         .split(',')
@@ -55,7 +55,7 @@ fn cluster(command: &flags::Restore) -> Result<Restored, Failure> {
         .collect::<Option<_>>()
         .ok_or_else(|| {
             let text = "is not NAME=URL,NAME=URL,...";
-            Failure::arguments(format!("--initial-cluster `{}` {text}", command.initial_cluster))
+            CliError::arguments(format!("--initial-cluster `{}` {text}", command.initial_cluster))
         })?;
     let urls = |text: &str| {
         let mut urls: Vec<String> =
@@ -68,7 +68,7 @@ fn cluster(command: &flags::Restore) -> Result<Restored, Failure> {
     if ours.is_empty() {
         let text =
             format!("couldn't find local name {:?} in the initial cluster configuration", command.name);
-        return Err(Failure::error(text));
+        return Err(CliError::error(text));
     }
     if urls(&ours.join(",")) != urls(&command.initial_advertise_peer_urls) {
         let text = format!(
@@ -77,7 +77,7 @@ fn cluster(command: &flags::Restore) -> Result<Restored, Failure> {
             ours.join(","),
             command.initial_advertise_peer_urls
         );
-        return Err(Failure::error(text));
+        return Err(CliError::error(text));
     }
     Ok(Restored {
         cluster: members.iter().map(|(name, url)| format!("{name}={url}")).collect::<Vec<_>>().join(","),

@@ -13,12 +13,12 @@ use kv_client::{
 };
 use serde_json::Value;
 
-use super::{Args, Failure};
+use super::{Args, CliError};
 use crate::password;
 
 const DEFAULT: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
 /// Polls end by themselves after some minutes.
-const LONGEST_POLL: Duration = Duration::from_secs(3600);
+const MAX_POLL: Duration = Duration::from_secs(3600);
 
 /// What is sent along.
 pub(super) enum Body {
@@ -40,7 +40,7 @@ impl Answer {
     }
 
     /// The answer's JSON, if the status is one of success; else what went wrong.
-    pub(super) fn good(&self) -> Result<Value, Failure> {
+    pub(super) fn good(&self) -> Result<Value, CliError> {
         let json = self.json();
         if (200..300).contains(&self.status) {
             return Ok(json);
@@ -55,7 +55,7 @@ impl Answer {
             (None, Some(message)) => message.to_owned(),
             (None, None) => format!("the server answers {}: {}", self.status, self.text.trim()),
         };
-        Err(Failure { json: Some(self.text.trim().to_owned()), ..Failure::new(Failure::SERVER, text) })
+        Err(CliError { json: Some(self.text.trim().to_owned()), ..CliError::new(CliError::SERVER, text) })
     }
 }
 
@@ -69,7 +69,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) fn new(args: &Args) -> Result<Self, Failure> {
+    pub(super) fn new(args: &Args) -> Result<Self, CliError> {
         let given = [&args.endpoints, &args.endpoint, &args.peers];
         let given = given.into_iter().flatten().find(|text| !text.is_empty());
         let endpoints = given.map_or(DEFAULT, String::as_str).split(',').map(|endpoint| {
@@ -77,11 +77,13 @@ impl Client {
             if endpoint.contains("://") { endpoint.to_owned() } else { format!("http://{endpoint}") }
         });
         let endpoints: Vec<String> = endpoints.collect();
-        let failed = |error: kv_client::ConfigError| Failure::arguments(error.to_string());
+        let failed = |error: kv_client::ConfigError| CliError::arguments(error.to_string());
         let own = match (&args.cert_file, &args.key_file) {
             (Some(cert), Some(key)) => Some((cert.as_path(), key.as_path())),
             (None, None) => None,
-            _ => return Err(Failure::arguments("--cert-file and --key-file must both be given, or neither")),
+            _ => {
+                return Err(CliError::arguments("--cert-file and --key-file must both be given, or neither"));
+            }
         };
         let tls = match endpoints.iter().any(|endpoint| endpoint.starts_with("https://")) {
             true => Some(
@@ -95,7 +97,8 @@ impl Client {
                 let shown = if user.contains(':') {
                     user.clone()
                 } else {
-                    let password = password::ask("Password: ").map_err(|why| Failure::arguments(why.text))?;
+                    let password =
+                        password::ask("Password: ").map_err(|why| CliError::arguments(why.text))?;
                     format!("{user}:{password}")
                 };
                 HeaderValue::from_str(&format!("Basic {}", STANDARD.encode(shown))).ok()
@@ -105,31 +108,31 @@ impl Client {
     }
 
     /// A client of the URLs that the members publish.
-    pub(super) async fn synced(self) -> Result<Self, Failure> {
+    pub(super) async fn synced(self) -> Result<Self, CliError> {
         let members = self.call(Method::GET, "/v2/members", Body::Nothing).await;
-        let members = members.map_err(|failure| Failure { code: Failure::CONNECTION, ..failure })?.json();
+        let members = members.map_err(|failure| CliError { code: CliError::CONNECTION, ..failure })?.json();
         let published = members["members"].as_array().into_iter().flatten();
         let urls = published.flat_map(|member| member["clientURLs"].as_array().into_iter().flatten());
         let endpoints: Vec<String> = urls.filter_map(|url| url.as_str().map(str::to_owned)).collect();
         if endpoints.is_empty() {
             let text = "no endpoints available: no member publishes client URLs; try --no-sync";
-            return Err(Failure::new(Failure::SERVER, text));
+            return Err(CliError::new(CliError::SERVER, text));
         }
         Ok(Self { endpoints, ..self })
     }
 
     /// Asks one member after the other until one answers.
-    pub(super) async fn call(&self, method: Method, path: &str, body: Body) -> Result<Answer, Failure> {
+    pub(super) async fn call(&self, method: Method, path: &str, body: Body) -> Result<Answer, CliError> {
         let asked = self.ask_all(&method, path, &body, self.timeout);
         match tokio::time::timeout(self.total, asked).await {
             Ok(answer) => answer,
-            Err(_) => Err(Failure::new(Failure::SERVER, "context deadline exceeded")),
+            Err(_) => Err(CliError::new(CliError::SERVER, "context deadline exceeded")),
         }
     }
 
     /// The same for an answer that may take long.
-    pub(super) async fn wait(&self, path: &str) -> Result<Answer, Failure> {
-        self.ask_all(&Method::GET, path, &Body::Nothing, LONGEST_POLL).await
+    pub(super) async fn wait(&self, path: &str) -> Result<Answer, CliError> {
+        self.ask_all(&Method::GET, path, &Body::Nothing, MAX_POLL).await
     }
 
     async fn ask_all(
@@ -138,7 +141,7 @@ impl Client {
         path: &str,
         body: &Body,
         limit: Duration,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<Answer, CliError> {
         let mut errors = Vec::new();
         for endpoint in &self.endpoints {
             match self.ask(method, &format!("{endpoint}{path}"), body, limit).await {
@@ -150,7 +153,7 @@ impl Client {
         }
         let errors = errors.iter().enumerate().map(|(at, error)| format!("; error #{at}: {error}"));
         let text = "client: etcd cluster is unavailable or misconfigured";
-        Err(Failure::new(Failure::SERVER, format!("{text}{}", errors.collect::<String>())))
+        Err(CliError::new(CliError::SERVER, format!("{text}{}", errors.collect::<String>())))
     }
 
     /// Asks at one URL.

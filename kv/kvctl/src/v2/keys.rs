@@ -7,7 +7,7 @@ use http::Method;
 use serde_json::Value;
 
 use super::{
-    Failure, Format, Outcome,
+    CliError, Format, Outcome,
     client::{Answer, Body, Client, escaped, form},
 };
 
@@ -138,12 +138,12 @@ pub(super) enum Command {
     },
 }
 
-fn needed(key: Option<String>) -> Result<String, Failure> {
-    key.ok_or_else(|| Failure::arguments("key required"))
+fn needed(key: Option<String>) -> Result<String, CliError> {
+    key.ok_or_else(|| CliError::arguments("key required"))
 }
 
 /// Key and value; a value that is missing is read from standard input.
-fn pair(args: Vec<String>) -> Result<(String, String), Failure> {
+fn pair(args: Vec<String>) -> Result<(String, String), CliError> {
     let mut args = args.into_iter();
     let key = needed(args.next())?;
     if let Some(value) = args.next() {
@@ -152,7 +152,7 @@ fn pair(args: Vec<String>) -> Result<(String, String), Failure> {
     let mut value = String::new();
     match std::io::stdin().read_to_string(&mut value) {
         Ok(read) if read > 0 => Ok((key, value)),
-        _ => Err(Failure::arguments("value required")),
+        _ => Err(CliError::arguments("value required")),
     }
 }
 
@@ -202,7 +202,7 @@ pub(super) async fn perform(client: &Client, format: Format, command: Command) -
             if json["node"]["dir"] == true {
                 let text = format!("{}: is a directory", text(&json["node"]["key"]));
                 eprintln!("{text}");
-                return Err(Failure::arguments(""));
+                return Err(CliError::arguments(""));
             }
             print(format, &answer, &json);
             Ok(())
@@ -267,7 +267,7 @@ pub(super) async fn perform(client: &Client, format: Format, command: Command) -
             }
         }
         Command::ExecWatch { key, after_index, recursive, exec } => {
-            let wrong = || Failure::arguments("key and command to exec required");
+            let wrong = || CliError::arguments("key and command to exec required");
             let (key, (program, args)) = (key.ok_or_else(wrong)?, exec.split_first().ok_or_else(wrong)?);
             let mut watch = Watch::new(client, &key, after_index, recursive);
             loop {
@@ -281,14 +281,14 @@ pub(super) async fn perform(client: &Client, format: Format, command: Command) -
                     .env("ETCD_WATCH_VALUE", text(&node["value"]))
                     .status();
                 if let Err(error) = status.await {
-                    return Err(Failure::arguments(format!("could not run {program}: {error}")));
+                    return Err(CliError::arguments(format!("could not run {program}: {error}")));
                 }
             }
         }
     }
 }
 
-async fn read(client: &Client, key: &str, fields: Fields) -> Result<Answer, Failure> {
+async fn read(client: &Client, key: &str, fields: Fields) -> Result<Answer, CliError> {
     client.call(Method::GET, &format!("{}?{}", path(key), form(&fields.0)), Body::Nothing).await
 }
 
@@ -313,7 +313,7 @@ impl<'c> Watch<'c> {
         Self { client, path: path(key), recursive, next }
     }
 
-    async fn next(&mut self) -> Result<(Answer, Value), Failure> {
+    async fn next(&mut self) -> Result<(Answer, Value), CliError> {
         loop {
             let fields = Fields::default().with("wait", true).flag("recursive", self.recursive);
             let fields = form(&fields.number("waitIndex", self.next).0);

@@ -7,11 +7,11 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::{
-    Failure, Outcome,
+    CliError, Outcome,
     client::{Body, Client},
 };
 
-const AGAIN: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 #[derive(Subcommand)]
 pub(super) enum Command {
@@ -34,7 +34,7 @@ pub(super) enum Command {
     },
 }
 
-async fn all(client: &Client) -> Result<Vec<Value>, Failure> {
+async fn all(client: &Client) -> Result<Vec<Value>, CliError> {
     let answer = client.call(Method::GET, "/v2/members", Body::Nothing).await?;
     Ok(answer.good()?["members"].as_array().cloned().unwrap_or_default())
 }
@@ -67,7 +67,7 @@ pub(super) async fn perform(client: &Client, command: Command) -> Outcome {
         }
         Command::Add { args } => {
             let [name, url] = &args[..] else {
-                return Err(Failure::arguments("Provide a name and a single member peerURL"));
+                return Err(CliError::arguments("Provide a name and a single member peerURL"));
             };
             let body = Body::Json(json!({"peerURLs": [url]}));
             let added = client.call(Method::POST, "/v2/members", body).await?.good()?;
@@ -84,10 +84,10 @@ pub(super) async fn perform(client: &Client, command: Command) -> Outcome {
             Ok(())
         }
         Command::Remove { args } => {
-            let [id] = &args[..] else { return Err(Failure::arguments("Provide a single member ID")) };
+            let [id] = &args[..] else { return Err(CliError::arguments("Provide a single member ID")) };
             if !all(client).await?.iter().any(|member| member["id"] == id.as_str()) {
                 let text = format!("Couldn't find a member in the cluster with an ID of {id}.");
-                return Err(Failure::arguments(text));
+                return Err(CliError::arguments(text));
             }
             client.call(Method::DELETE, &format!("/v2/members/{id}"), Body::Nothing).await?.good()?;
             say!("Removed member {id} from cluster");
@@ -95,7 +95,7 @@ pub(super) async fn perform(client: &Client, command: Command) -> Outcome {
         }
         Command::Update { args } => {
             let [id, urls] = &args[..] else {
-                return Err(Failure::arguments("Provide an ID and a list of comma separated peerURLs"));
+                return Err(CliError::arguments("Provide an ID and a list of comma separated peerURLs"));
             };
             let body = Body::Json(json!({"peerURLs": urls.split(',').collect::<Vec<_>>()}));
             client.call(Method::PUT, &format!("/v2/members/{id}"), body).await?.good()?;
@@ -129,11 +129,11 @@ pub(super) async fn health(client: &Client, forever: bool) -> Outcome {
         );
         if !forever {
             let good = healthy == members.len();
-            return if good { Ok(()) } else { Err(Failure::new(Failure::UNHEALTHY, "")) };
+            return if good { Ok(()) } else { Err(CliError::new(CliError::UNHEALTHY, "")) };
         }
         say!("\nnext check after 10 second...\n");
         let _ = std::io::stdout().flush();
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 

@@ -5,7 +5,7 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::{
-    Failure, Outcome,
+    CliError, Outcome,
     client::{Body, Client, escaped},
 };
 use crate::password;
@@ -100,16 +100,16 @@ pub(super) enum Auth {
     Disable,
 }
 
-fn one(args: Vec<String>, what: &str) -> Result<String, Failure> {
+fn one(args: Vec<String>, what: &str) -> Result<String, CliError> {
     match <[String; 1]>::try_from(args) {
         Ok([name]) => Ok(name),
-        Err(_) => Err(Failure::arguments(format!("Please provide a {what}"))),
+        Err(_) => Err(CliError::arguments(format!("Please provide a {what}"))),
     }
 }
 
-async fn ask(client: &Client, method: Method, below: &str, body: Body) -> Result<Value, Failure> {
+async fn ask(client: &Client, method: Method, below: &str, body: Body) -> Result<Value, CliError> {
     let answer = client.call(method, &format!("/v2/auth/{below}"), body).await?;
-    answer.good().map_err(|failure| Failure { code: Failure::ARGUMENTS, ..failure })
+    answer.good().map_err(|failure| CliError { code: CliError::ARGUMENTS, ..failure })
 }
 
 fn text(value: &Value) -> &str {
@@ -120,8 +120,8 @@ fn list<'v>(value: &'v Value, field: &str) -> Vec<&'v str> {
     value.as_array().into_iter().flatten().map(|one| text(&one[field])).collect()
 }
 
-fn new_password() -> Result<String, Failure> {
-    password::ask("New password: ").map_err(|why| Failure::arguments(why.text))
+fn new_password() -> Result<String, CliError> {
+    password::ask("New password: ").map_err(|why| CliError::arguments(why.text))
 }
 
 pub(super) async fn user(client: &Client, command: User) -> Outcome {
@@ -151,7 +151,7 @@ pub(super) async fn user(client: &Client, command: User) -> Outcome {
             say!("User {name} removed");
         }
         User::Grant { roles, .. } | User::Revoke { roles, .. } if roles.is_empty() => {
-            return Err(Failure::arguments("No roles specified; please use `--roles`"));
+            return Err(CliError::arguments("No roles specified; please use `--roles`"));
         }
         User::Grant { args, roles } => {
             let name = one(args, "username")?;
@@ -208,10 +208,10 @@ pub(super) async fn role(client: &Client, command: Role) -> Outcome {
 async fn permit(client: &Client, verb: &str, permission: Permission) -> Outcome {
     let Permission { args, path, read, write, readwrite } = permission;
     if path.is_empty() {
-        return Err(Failure::arguments("No path specified; please use `--path`"));
+        return Err(CliError::arguments("No path specified; please use `--path`"));
     }
     if [read, write, readwrite].into_iter().filter(|kind| *kind).count() != 1 {
-        return Err(Failure::arguments("Please specify exactly one of --read, --write or --readwrite"));
+        return Err(CliError::arguments("Please specify exactly one of --read, --write or --readwrite"));
     }
     let name = one(args, "role name")?;
     let keys = |wanted: bool| if wanted || readwrite { vec![path.clone()] } else { Vec::new() };

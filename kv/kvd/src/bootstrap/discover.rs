@@ -1,4 +1,4 @@
-//! Founding a cluster with members found through a discovery service (etcd's protocol on v2 keys) or a file.
+//! Bootstrapping a cluster with members found through a discovery service (etcd's protocol on v2 keys) or a file.
 //!
 //! Over HTTP: read how many members there will be, register, then watch until they are all there. The first so many
 //! by creation are the cluster; who comes later is told that it is full.
@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{BootstrapError, fetch};
 
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Deserialize)]
 struct Answer {
@@ -30,7 +30,7 @@ struct Node {
     created: u64,
 }
 
-/// The founding members as `NAME=URL,…`; `own` is this member's part of it.
+/// The initial members as `NAME=URL,…`; `own` is this member's part of it.
 pub(super) async fn cluster(
     url: &str,
     own: &str,
@@ -62,7 +62,7 @@ pub(super) async fn cluster(
         let reason = "found duplicate id: a member with these peer URLs began this cluster; use a new token";
         return Err(failed(reason.into()));
     }
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let members = members(&base).await.map_err(failed)?;
         if members.len() >= size {

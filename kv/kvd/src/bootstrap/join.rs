@@ -13,8 +13,8 @@ use crate::config::Config;
 /// How long it takes at most until all members have heard of a change.
 const SETTLED: Duration = Duration::from_secs(2);
 /// For members that are starting themselves.
-const PATIENCE: Duration = Duration::from_secs(30);
-const AGAIN: Duration = Duration::from_millis(200);
+const TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Asks the other members who this one is. `is_new`: it has no data, so it must not have taken part before.
 pub(super) async fn ask(config: &Config, is_new: bool) -> Result<Identity, BootstrapError> {
@@ -46,11 +46,11 @@ pub(super) async fn ask(config: &Config, is_new: bool) -> Result<Identity, Boots
                 Ok(None) | Err(_) => {}
             }
         }
-        if began.elapsed() > PATIENCE {
+        if began.elapsed() > TIMEOUT {
             let asked = others.into_iter().flatten().collect::<Vec<_>>().join(", ");
             return Err(BootstrapError::NobodyAnswers(asked));
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 

@@ -15,9 +15,9 @@ use super::{BootstrapError, Identity, fetch};
 use crate::config::Config;
 
 const LIMIT: Duration = Duration::from_secs(1);
-const AGAIN: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// All others are waited for this long; then a quorum will do, since one of them may be gone for good.
-const ALL_FOR: Duration = Duration::from_secs(3);
+const WAIT_FOR_ALL: Duration = Duration::from_secs(3);
 /// How often it is said who does not answer.
 const REMIND: Duration = Duration::from_secs(30);
 
@@ -95,7 +95,7 @@ pub(crate) async fn is_new(
     let mut answered = 0;
     for listing in listings(others, tls.as_ref()).await {
         if listing.cluster_id == identity.cluster_id {
-            judge(identity, &config.advertise_peer, &listing)?;
+            check_listing(identity, &config.advertise_peer, &listing)?;
             answered += 1;
         } else {
             let theirs = format!("{:x}", listing.cluster_id);
@@ -103,7 +103,7 @@ pub(crate) async fn is_new(
         }
     }
     let is_quorum = answered + 1 > others.len().div_ceil(2);
-    Ok(answered == others.len() || is_quorum && waited >= ALL_FOR)
+    Ok(answered == others.len() || is_quorum && waited >= WAIT_FOR_ALL)
 }
 
 /// Waits until enough of the others have confirmed that this member is new.
@@ -119,13 +119,13 @@ pub(crate) async fn confirm(
             said = Instant::now();
             tracing::warn!("waiting for the other members of --initial-cluster: too few of them answer");
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_DELAY).await;
     }
     Ok(())
 }
 
 /// Whether a list of a cluster's members leaves room for this one to begin.
-fn judge(identity: &Identity, urls: &[String], listing: &Listing) -> Result<(), BootstrapError> {
+fn check_listing(identity: &Identity, urls: &[String], listing: &Listing) -> Result<(), BootstrapError> {
     let id = identity.member_id;
     if listing.members.is_empty() {
         return Ok(());
@@ -189,16 +189,21 @@ mod tests {
         let founders = [(1, "http://a:1"), (2, "http://b:1")];
         let founders = founders.map(|(id, url)| (id, Peer { name: String::new(), urls: urls(url) })).into();
         let identity = Identity { cluster_id: 9, member_id: 1, founders, joined: false, kept: false };
-        let judge = |members: &[(u64, &str, bool)]| judge(&identity, &urls("http://a:1"), &listing(members));
-        assert!(judge(&[]).is_ok(), "no cluster yet");
+        let check_listing =
+            |members: &[(u64, &str, bool)]| check_listing(&identity, &urls("http://a:1"), &listing(members));
+        assert!(check_listing(&[]).is_ok(), "no cluster yet");
         assert!(
-            judge(&[(1, "http://a:1", false), (2, "http://b:1", true)]).is_ok(),
+            check_listing(&[(1, "http://a:1", false), (2, "http://b:1", true)]).is_ok(),
             "the others were faster"
         );
-        let wiped = judge(&[(1, "http://a:1", true), (2, "http://b:1", true)]).expect_err("it lost its disk");
+        let wiped =
+            check_listing(&[(1, "http://a:1", true), (2, "http://b:1", true)]).expect_err("it lost its disk");
         assert!(wiped.to_string().starts_with("member 1 has already been bootstrapped"), "{wiped}");
-        assert!(matches!(judge(&[(2, "http://b:1", true)]), Err(BootstrapError::Removed { id: 1, .. })));
-        let added = judge(&[(7, "http://a:1", false), (2, "http://b:1", true)]);
+        assert!(matches!(
+            check_listing(&[(2, "http://b:1", true)]),
+            Err(BootstrapError::Removed { id: 1, .. })
+        ));
+        let added = check_listing(&[(7, "http://a:1", false), (2, "http://b:1", true)]);
         assert!(matches!(added, Err(BootstrapError::AddedLater(_))));
     }
 

@@ -1,4 +1,4 @@
-//! Founding a cluster whose members DNS knows (`--discovery-srv`): by the records `_etcd-server-ssl._tcp` of the domain for
+//! Bootstrapping a cluster whose members DNS knows (`--discovery-srv`): by the records `_etcd-server-ssl._tcp` of the domain for
 //! members with TLS, and `_etcd-server._tcp` for those without.
 
 use std::{collections::BTreeMap, net::IpAddr};
@@ -8,7 +8,7 @@ use kv_client::resolve;
 use super::BootstrapError;
 use crate::config::Config;
 
-/// The founding members, and the URLs of this one as DNS has them. Members do not know each other's names here, so they
+/// The initial members, and the URLs of this one as DNS has them. Members do not know each other's names here, so they
 /// call all by their addresses until each has published its own.
 pub(super) async fn cluster(
     config: &Config,

@@ -5,18 +5,18 @@ use std::ffi::OsString;
 
 use super::Misuse;
 
-enum Ours {
+enum Handling {
     /// Without effect, and without harm.
     Accepted,
     /// Only these values, the sentence otherwise.
     Only(&'static [&'static str], &'static str),
 }
-use Ours::{Accepted, Only};
+use Handling::{Accepted, Only};
 
 const V3_DISCOVERY: &str = "discovery uses the v2 protocol: give --discovery with the URL of a token";
 
 /// Name, whether it takes a value of its own, and what becomes of it.
-const FLAGS: &[(&str, bool, Ours)] = &[
+const FLAGS: &[(&str, bool, Handling)] = &[
     ("backend-batch-interval", true, Accepted),
     ("backend-batch-limit", true, Accepted),
     ("backend-bbolt-freelist-type", true, Accepted),
@@ -143,7 +143,7 @@ pub(super) fn take(args: Vec<OsString>) -> Result<(Vec<OsString>, Vec<&'static s
     Ok((left, ignored))
 }
 
-fn check(name: &str, ours: &Ours, value: &str) -> Result<(), Misuse> {
+fn check(name: &str, ours: &Handling, value: &str) -> Result<(), Misuse> {
     match ours {
         Only(allowed, why) if !allowed.contains(&value) => {
             Err(Misuse::refused(format!("--{name}={value} is not supported: {why}")))

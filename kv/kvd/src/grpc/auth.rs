@@ -24,7 +24,7 @@ use tonic::{Request, Response, Status};
 
 use super::storage;
 use crate::{
-    callers::{Shown, now_ms},
+    callers::{Credentials, now_ms},
     server::Core,
 };
 
@@ -35,15 +35,19 @@ pub(crate) struct Users(pub(crate) Arc<Core>);
 
 impl Users {
     /// Makes a change for who asks for it; answers the header of the reply.
-    async fn change(&self, shown: &Shown, change: Change) -> Result<Option<ResponseHeader>, Status> {
-        self.0.ask(shown, op::Op::Auth(AuthChange { change: Some(change) })).await?;
+    async fn change(
+        &self,
+        credentials: &Credentials,
+        change: Change,
+    ) -> Result<Option<ResponseHeader>, Status> {
+        self.0.ask(credentials, op::Op::Auth(AuthChange { change: Some(change) })).await?;
         Ok(self.0.header_now())
     }
 
     /// The state, for who may do everything.
-    async fn view(&self, shown: &Shown) -> Result<View, Status> {
+    async fn view(&self, credentials: &Credentials) -> Result<View, Status> {
         let view = self.0.view(false).await?;
-        self.0.judge(&view, shown, |rights| rights.everything()).await?;
+        self.0.authorize(&view, credentials, |rights| rights.everything()).await?;
         Ok(view)
     }
 
@@ -64,7 +68,7 @@ impl auth_server::Auth for Users {
         &self,
         request: Request<AuthEnableRequest>,
     ) -> Result<Response<AuthEnableResponse>, Status> {
-        let header = self.change(&Shown::by(&request), Change::Enable(request.into_inner())).await?;
+        let header = self.change(&Credentials::by(&request), Change::Enable(request.into_inner())).await?;
         Ok(Response::new(AuthEnableResponse { header }))
     }
 
@@ -72,7 +76,7 @@ impl auth_server::Auth for Users {
         &self,
         request: Request<AuthDisableRequest>,
     ) -> Result<Response<AuthDisableResponse>, Status> {
-        let header = self.change(&Shown::by(&request), Change::Disable(request.into_inner())).await?;
+        let header = self.change(&Credentials::by(&request), Change::Disable(request.into_inner())).await?;
         Ok(Response::new(AuthDisableResponse { header }))
     }
 
@@ -80,7 +84,7 @@ impl auth_server::Auth for Users {
         &self,
         request: Request<AuthStatusRequest>,
     ) -> Result<Response<AuthStatusResponse>, Status> {
-        let auth = self.view(&Shown::by(&request)).await?.auth();
+        let auth = self.view(&Credentials::by(&request)).await?.auth();
         let header = self.0.header_now();
         Ok(Response::new(AuthStatusResponse { header, enabled: auth.enabled, auth_revision: auth.revision }))
     }
@@ -124,7 +128,7 @@ impl auth_server::Auth for Users {
         &self,
         request: Request<AuthUserListRequest>,
     ) -> Result<Response<AuthUserListResponse>, Status> {
-        let users = self.view(&Shown::by(&request)).await?.users().map_err(storage)?;
+        let users = self.view(&Credentials::by(&request)).await?.users().map_err(storage)?;
         let users = users.iter().map(|user| String::from_utf8_lossy(&user.name).into_owned()).collect();
         Ok(Response::new(AuthUserListResponse { header: self.0.header_now(), users }))
     }
@@ -133,7 +137,7 @@ impl auth_server::Auth for Users {
         &self,
         request: Request<AuthRoleListRequest>,
     ) -> Result<Response<AuthRoleListResponse>, Status> {
-        let roles = self.view(&Shown::by(&request)).await?.roles().map_err(storage)?;
+        let roles = self.view(&Credentials::by(&request)).await?.roles().map_err(storage)?;
         let roles = roles.iter().map(|role| String::from_utf8_lossy(&role.name).into_owned()).collect();
         Ok(Response::new(AuthRoleListResponse { header: self.0.header_now(), roles }))
     }
@@ -142,14 +146,14 @@ impl auth_server::Auth for Users {
         &self,
         request: Request<AuthUserAddRequest>,
     ) -> Result<Response<AuthUserAddResponse>, Status> {
-        let shown = Shown::by(&request);
+        let credentials = Credentials::by(&request);
         let mut request = request.into_inner();
         let password = std::mem::take(&mut request.password);
         request.hashed_password = match has_no_password(request.options.as_ref()) {
             true => String::new(),
             false => self.hash(password).await?,
         };
-        let header = self.change(&shown, Change::UserAdd(request)).await?;
+        let header = self.change(&credentials, Change::UserAdd(request)).await?;
         Ok(Response::new(AuthUserAddResponse { header }))
     }
 
@@ -157,11 +161,11 @@ impl auth_server::Auth for Users {
         &self,
         request: Request<AuthUserGetRequest>,
     ) -> Result<Response<AuthUserGetResponse>, Status> {
-        let (shown, view) = (Shown::by(&request), self.0.view(false).await?);
+        let (credentials, view) = (Credentials::by(&request), self.0.view(false).await?);
         let name = request.into_inner().name;
         // Everybody may know of themselves.
-        if self.0.caller(&shown).await?.name != name {
-            self.0.judge(&view, &shown, |rights| rights.everything()).await?;
+        if self.0.caller(&credentials).await?.name != name {
+            self.0.authorize(&view, &credentials, |rights| rights.everything()).await?;
         }
         let roles = view.user(&name).map_err(storage)?.ok_or(ErrorKind::UserNotFound)?.roles;
         Ok(Response::new(AuthUserGetResponse { header: self.0.header_now(), roles }))
@@ -171,7 +175,8 @@ impl auth_server::Auth for Users {
         &self,
         request: Request<AuthUserDeleteRequest>,
     ) -> Result<Response<AuthUserDeleteResponse>, Status> {
-        let header = self.change(&Shown::by(&request), Change::UserDelete(request.into_inner())).await?;
+        let header =
+            self.change(&Credentials::by(&request), Change::UserDelete(request.into_inner())).await?;
         Ok(Response::new(AuthUserDeleteResponse { header }))
     }
 
@@ -179,10 +184,10 @@ impl auth_server::Auth for Users {
         &self,
         request: Request<AuthUserChangePasswordRequest>,
     ) -> Result<Response<AuthUserChangePasswordResponse>, Status> {
-        let shown = Shown::by(&request);
+        let credentials = Credentials::by(&request);
         let mut request = request.into_inner();
         request.hashed_password = self.hash(std::mem::take(&mut request.password)).await?;
-        let header = self.change(&shown, Change::UserChangePassword(request)).await?;
+        let header = self.change(&credentials, Change::UserChangePassword(request)).await?;
         Ok(Response::new(AuthUserChangePasswordResponse { header }))
     }
 
@@ -190,7 +195,8 @@ impl auth_server::Auth for Users {
         &self,
         request: Request<AuthUserGrantRoleRequest>,
     ) -> Result<Response<AuthUserGrantRoleResponse>, Status> {
-        let header = self.change(&Shown::by(&request), Change::UserGrantRole(request.into_inner())).await?;
+        let header =
+            self.change(&Credentials::by(&request), Change::UserGrantRole(request.into_inner())).await?;
         Ok(Response::new(AuthUserGrantRoleResponse { header }))
     }
 
@@ -198,7 +204,8 @@ impl auth_server::Auth for Users {
         &self,
         request: Request<AuthUserRevokeRoleRequest>,
     ) -> Result<Response<AuthUserRevokeRoleResponse>, Status> {
-        let header = self.change(&Shown::by(&request), Change::UserRevokeRole(request.into_inner())).await?;
+        let header =
+            self.change(&Credentials::by(&request), Change::UserRevokeRole(request.into_inner())).await?;
         Ok(Response::new(AuthUserRevokeRoleResponse { header }))
     }
 
@@ -206,7 +213,7 @@ impl auth_server::Auth for Users {
         &self,
         request: Request<AuthRoleAddRequest>,
     ) -> Result<Response<AuthRoleAddResponse>, Status> {
-        let header = self.change(&Shown::by(&request), Change::RoleAdd(request.into_inner())).await?;
+        let header = self.change(&Credentials::by(&request), Change::RoleAdd(request.into_inner())).await?;
         Ok(Response::new(AuthRoleAddResponse { header }))
     }
 
@@ -214,12 +221,12 @@ impl auth_server::Auth for Users {
         &self,
         request: Request<AuthRoleGetRequest>,
     ) -> Result<Response<AuthRoleGetResponse>, Status> {
-        let (shown, view) = (Shown::by(&request), self.0.view(false).await?);
+        let (credentials, view) = (Credentials::by(&request), self.0.view(false).await?);
         let name = request.into_inner().role;
         // Everybody may know of the roles they have.
-        let caller = view.user(&self.0.caller(&shown).await?.name).map_err(storage)?;
+        let caller = view.user(&self.0.caller(&credentials).await?.name).map_err(storage)?;
         if !caller.is_some_and(|user| user.roles.contains(&name)) {
-            self.0.judge(&view, &shown, |rights| rights.everything()).await?;
+            self.0.authorize(&view, &credentials, |rights| rights.everything()).await?;
         }
         let perm = view.role(&name).map_err(storage)?.ok_or(ErrorKind::RoleNotFound)?.key_permission;
         Ok(Response::new(AuthRoleGetResponse { header: self.0.header_now(), perm }))
@@ -229,7 +236,8 @@ impl auth_server::Auth for Users {
         &self,
         request: Request<AuthRoleDeleteRequest>,
     ) -> Result<Response<AuthRoleDeleteResponse>, Status> {
-        let header = self.change(&Shown::by(&request), Change::RoleDelete(request.into_inner())).await?;
+        let header =
+            self.change(&Credentials::by(&request), Change::RoleDelete(request.into_inner())).await?;
         Ok(Response::new(AuthRoleDeleteResponse { header }))
     }
 
@@ -237,8 +245,9 @@ impl auth_server::Auth for Users {
         &self,
         request: Request<AuthRoleGrantPermissionRequest>,
     ) -> Result<Response<AuthRoleGrantPermissionResponse>, Status> {
-        let header =
-            self.change(&Shown::by(&request), Change::RoleGrantPermission(request.into_inner())).await?;
+        let header = self
+            .change(&Credentials::by(&request), Change::RoleGrantPermission(request.into_inner()))
+            .await?;
         Ok(Response::new(AuthRoleGrantPermissionResponse { header }))
     }
 
@@ -246,8 +255,9 @@ impl auth_server::Auth for Users {
         &self,
         request: Request<AuthRoleRevokePermissionRequest>,
     ) -> Result<Response<AuthRoleRevokePermissionResponse>, Status> {
-        let header =
-            self.change(&Shown::by(&request), Change::RoleRevokePermission(request.into_inner())).await?;
+        let header = self
+            .change(&Credentials::by(&request), Change::RoleRevokePermission(request.into_inner()))
+            .await?;
         Ok(Response::new(AuthRoleRevokePermissionResponse { header }))
     }
 }

@@ -17,10 +17,10 @@ use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status};
 
 use super::storage;
-use crate::{bootstrap, callers::Shown, metrics::Peers, server::Core};
+use crate::{bootstrap, callers::Credentials, metrics::Peers, server::Core};
 
 /// How often it is checked whether members that were silent answer.
-const AGAIN: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How long a member may take to hear of a change that was made through it.
 const HEARD_WITHIN: Duration = Duration::from_secs(1);
 
@@ -82,7 +82,7 @@ impl Members {
             if missing.iter().any(|member| member.name.is_empty()) || Instant::now() >= deadline {
                 return Err(ErrorKind::Unhealthy.into());
             }
-            sleep(AGAIN).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
@@ -92,8 +92,8 @@ impl Members {
         if node.is_leader() {
             return Ok(away(node, &self.0.peers));
         }
-        let told = node.ask(None, Kind::Membership, Bytes::new()).await?;
-        let ids = told.chunks_exact(8).filter_map(|id| id.try_into().ok());
+        let reported = node.ask(None, Kind::Membership, Bytes::new()).await?;
+        let ids = reported.chunks_exact(8).filter_map(|id| id.try_into().ok());
         Ok(ids.map(u64::from_be_bytes).collect())
     }
 
@@ -162,7 +162,7 @@ impl cluster_server::Cluster for Members {
         &self,
         request: Request<MemberAddRequest>,
     ) -> Result<Response<MemberAddResponse>, Status> {
-        self.0.root(&Shown::by(&request)).await?;
+        self.0.root(&Credentials::by(&request)).await?;
         let MemberAddRequest { peer_ur_ls, is_learner } = request.into_inner();
         check_urls(&peer_ur_ls)?;
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
@@ -191,7 +191,7 @@ impl cluster_server::Cluster for Members {
         &self,
         request: Request<MemberRemoveRequest>,
     ) -> Result<Response<MemberRemoveResponse>, Status> {
-        self.0.root(&Shown::by(&request)).await?;
+        self.0.root(&Credentials::by(&request)).await?;
         let id = request.into_inner().id;
         let before = self.list()?;
         let gone = before.iter().find(|member| member.id == id).cloned().ok_or(ErrorKind::MemberNotFound)?;
@@ -209,7 +209,7 @@ impl cluster_server::Cluster for Members {
         &self,
         request: Request<MemberUpdateRequest>,
     ) -> Result<Response<MemberUpdateResponse>, Status> {
-        self.0.root(&Shown::by(&request)).await?;
+        self.0.root(&Credentials::by(&request)).await?;
         let request = request.into_inner();
         self.0.node.view().member(request.id).map_err(storage)?.ok_or(ErrorKind::MemberNotFound)?;
         check_urls(&request.peer_ur_ls)?;
@@ -221,11 +221,11 @@ impl cluster_server::Cluster for Members {
         &self,
         request: Request<MemberListRequest>,
     ) -> Result<Response<MemberListResponse>, Status> {
-        let shown = Shown::by(&request);
+        let credentials = Credentials::by(&request);
         if request.into_inner().linearizable {
             self.0.view(false).await?;
         }
-        self.0.anybody(&shown).await?;
+        self.0.require_authenticated(&credentials).await?;
         Ok(Response::new(MemberListResponse { header: self.header(), members: self.list()? }))
     }
 
@@ -233,7 +233,7 @@ impl cluster_server::Cluster for Members {
         &self,
         request: Request<MemberPromoteRequest>,
     ) -> Result<Response<MemberPromoteResponse>, Status> {
-        self.0.root(&Shown::by(&request)).await?;
+        self.0.root(&Credentials::by(&request)).await?;
         let id = request.into_inner().id;
         let member = self.0.node.view().member(id).map_err(storage)?.ok_or(ErrorKind::MemberNotFound)?;
         if !member.is_learner {

@@ -30,7 +30,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::refused;
-use crate::{callers::Shown, server::Core};
+use crate::{callers::Credentials, server::Core};
 
 /// A lease for who brings none, in seconds.
 const OWN_LEASE: i64 = 60;
@@ -39,7 +39,7 @@ const OWN_LEASE: i64 = 60;
 const WITHDRAWALS: usize = 10;
 
 /// A key that waits for its turn.
-struct Place {
+struct QueueEntry {
     key: Bytes,
     lease: i64,
     /// When it was created.
@@ -62,19 +62,19 @@ struct Acquired {
 pub(crate) struct Concurrency(pub(crate) Arc<Core>);
 
 impl Concurrency {
-    async fn txn(&self, shown: &Shown, request: TxnRequest) -> Result<TxnResponse, Status> {
-        match self.0.ask(shown, op::Op::Txn(request)).await {
+    async fn txn(&self, credentials: &Credentials, request: TxnRequest) -> Result<TxnResponse, Status> {
+        match self.0.ask(credentials, op::Op::Txn(request)).await {
             Ok(reply::Reply::Txn(reply)) => Ok(reply),
             Ok(_) => Err(ErrorKind::Corrupt.into()),
             Err(status) => Err(client_error(status)),
         }
     }
 
-    async fn lease(&self, shown: &Shown, lease: i64) -> Result<i64, Status> {
+    async fn lease(&self, credentials: &Credentials, lease: i64) -> Result<i64, Status> {
         if lease != 0 {
             return Ok(lease);
         }
-        self.0.anybody(shown).await?;
+        self.0.require_authenticated(credentials).await?;
         let id = i64::from(rand::random::<u32>() >> 1) << 32 | i64::from(rand::random::<u32>()) | 1;
         self.0.propose(op::Op::LeaseGrant(LeaseGrantRequest { id, ttl: OWN_LEASE })).await?;
         Ok(id)
@@ -82,21 +82,27 @@ impl Concurrency {
 
     /// Puts the client's key unless it is there, and waits until no older one is. A client that gives up meanwhile gives up
     /// its place in the queue too: this future is dropped then, and the task that it started withdraws.
-    async fn acquire(&self, shown: Shown, name: Bytes, lease: i64, value: Bytes) -> Result<Acquired, Status> {
+    async fn acquire(
+        &self,
+        credentials: Credentials,
+        name: Bytes,
+        lease: i64,
+        value: Bytes,
+    ) -> Result<Acquired, Status> {
         let (report, outcome) = oneshot::channel();
-        tokio::spawn(self.clone().compete(shown, name, lease, value, report));
+        tokio::spawn(self.clone().compete(credentials, name, lease, value, report));
         outcome.await.unwrap_or_else(|_| Err(ErrorKind::Stopped.into()))
     }
 
     async fn compete(
         self,
-        shown: Shown,
+        credentials: Credentials,
         name: Bytes,
         lease: i64,
         value: Bytes,
         mut report: oneshot::Sender<Result<Acquired, Status>>,
     ) {
-        let place = match self.queue(&shown, &name, lease, value).await {
+        let place = match self.queue(&credentials, &name, lease, value).await {
             Ok(place) => place,
             Err(refusal) => return drop(report.send(Err(refusal))),
         };
@@ -112,9 +118,15 @@ impl Concurrency {
     }
 
     /// Puts the key that stands for the client in the queue.
-    async fn queue(&self, shown: &Shown, name: &Bytes, lease: i64, value: Bytes) -> Result<Place, Status> {
-        let user = self.0.caller(shown).await?.name;
-        let lease = self.lease(shown, lease).await?;
+    async fn queue(
+        &self,
+        credentials: &Credentials,
+        name: &Bytes,
+        lease: i64,
+        value: Bytes,
+    ) -> Result<QueueEntry, Status> {
+        let user = self.0.caller(credentials).await?.name;
+        let lease = self.lease(credentials, lease).await?;
         let key = Bytes::from([name, format!("/{lease:x}").as_bytes()].concat());
         let put = PutRequest { key: key.clone(), value: value.clone(), lease, ..Default::default() };
         let get = RangeRequest { key: key.clone(), ..Default::default() };
@@ -123,7 +135,7 @@ impl Concurrency {
             success: vec![RequestOp { request: Some(OpRequest::RequestPut(put)) }],
             failure: vec![RequestOp { request: Some(OpRequest::RequestRange(get)) }],
         };
-        let reply = self.txn(shown, request).await?;
+        let reply = self.txn(credentials, request).await?;
         let standing = reply.responses.into_iter().find_map(|op| match op.response {
             Some(OpResponse::ResponseRange(mut range)) => range.kvs.pop(),
             _ => None,
@@ -131,17 +143,17 @@ impl Concurrency {
         if let Some(pair) = &standing
             && pair.value != value
         {
-            self.proclaim_value(shown, &key, pair.create_revision, lease, value).await?;
+            self.proclaim_value(credentials, &key, pair.create_revision, lease, value).await?;
         }
         let asked = reply.header.unwrap_or_default().revision;
         let is_new = standing.is_none();
         let rev = standing.map_or(asked, |pair| pair.create_revision);
-        Ok(Place { key, lease, rev, asked, is_new, user })
+        Ok(QueueEntry { key, lease, rev, asked, is_new, user })
     }
 
     /// Waits until the key is the oldest below its name.
-    async fn wait_turn(&self, name: &Bytes, place: &Place) -> Result<Acquired, Status> {
-        let Place { key, lease, rev, asked, .. } = place;
+    async fn wait_turn(&self, name: &Bytes, place: &QueueEntry) -> Result<Acquired, Status> {
+        let QueueEntry { key, lease, rev, asked, .. } = place;
         let is_there = |view: &View| {
             let found = view.range(&RangeRequest { key: key.clone(), ..Default::default() });
             Ok::<_, Status>(
@@ -171,7 +183,7 @@ impl Concurrency {
     }
 
     /// Deletes the key, if it is still the one that was put.
-    async fn withdraw(&self, place: &Place) {
+    async fn withdraw(&self, place: &QueueEntry) {
         let delete = DeleteRangeRequest { key: place.key.clone(), ..Default::default() };
         let request = TxnRequest {
             compare: vec![created(&place.key, place.rev)],
@@ -179,7 +191,7 @@ impl Concurrency {
             failure: Vec::new(),
         };
         // The token of a client that waited for long may have ended.
-        let user = Shown::user(&place.user);
+        let user = Credentials::user(&place.user);
         for _ in 0..WITHDRAWALS {
             match self.txn(&user, request.clone()).await {
                 Ok(_) => return,
@@ -194,7 +206,7 @@ impl Concurrency {
     /// Writes a new value to a key that is still the one created then.
     async fn proclaim_value(
         &self,
-        shown: &Shown,
+        credentials: &Credentials,
         key: &Bytes,
         rev: i64,
         lease: i64,
@@ -206,7 +218,7 @@ impl Concurrency {
             success: vec![RequestOp { request: Some(OpRequest::RequestPut(put)) }],
             failure: Vec::new(),
         };
-        if self.txn(shown, request).await?.succeeded {
+        if self.txn(credentials, request).await?.succeeded {
             Ok(())
         } else {
             Err(ErrorKind::ElectionNotLeader.into())
@@ -214,7 +226,7 @@ impl Concurrency {
     }
 }
 
-/// etcd's service calls as a client does, and passes on what it is told without a code.
+/// etcd's service calls as a client does, and passes on errors without a code.
 fn client_error(status: Status) -> Status {
     match ErrorKind::of(&status) {
         Some(kind @ ErrorKind::LeaseNotFound) => Status::unknown(kind.text()),
@@ -252,16 +264,18 @@ fn first(name: &Bytes) -> RangeRequest {
 #[tonic::async_trait]
 impl lock_server::Lock for Concurrency {
     async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
-        let shown = Shown::by(&request);
+        let credentials = Credentials::by(&request);
         let LockRequest { name, lease } = request.into_inner();
-        let Acquired { leader, got, .. } = self.acquire(shown, name, lease, Bytes::new()).await?;
+        let Acquired { leader, got, .. } = self.acquire(credentials, name, lease, Bytes::new()).await?;
         Ok(Response::new(LockResponse { header: Some(got), key: leader.key }))
     }
 
     async fn unlock(&self, request: Request<UnlockRequest>) -> Result<Response<UnlockResponse>, Status> {
-        let shown = Shown::by(&request);
+        let credentials = Credentials::by(&request);
         let key = request.into_inner().key;
-        self.0.ask(&shown, op::Op::DeleteRange(DeleteRangeRequest { key, ..Default::default() })).await?;
+        self.0
+            .ask(&credentials, op::Op::DeleteRange(DeleteRangeRequest { key, ..Default::default() }))
+            .await?;
         Ok(Response::new(UnlockResponse { header: self.0.header_now() }))
     }
 }
@@ -272,9 +286,9 @@ impl election_server::Election for Concurrency {
         &self,
         request: Request<CampaignRequest>,
     ) -> Result<Response<CampaignResponse>, Status> {
-        let shown = Shown::by(&request);
+        let credentials = Credentials::by(&request);
         let CampaignRequest { name, lease, value } = request.into_inner();
-        let Acquired { leader, asked, .. } = self.acquire(shown, name, lease, value).await?;
+        let Acquired { leader, asked, .. } = self.acquire(credentials, name, lease, value).await?;
         Ok(Response::new(CampaignResponse { header: Some(asked), leader: Some(leader) }))
     }
 
@@ -282,18 +296,18 @@ impl election_server::Election for Concurrency {
         &self,
         request: Request<ProclaimRequest>,
     ) -> Result<Response<ProclaimResponse>, Status> {
-        let shown = Shown::by(&request);
+        let credentials = Credentials::by(&request);
         let ProclaimRequest { leader, value } = request.into_inner();
         let leader = leader.ok_or_else(|| Status::unknown("\"leader\" field must be provided"))?;
-        self.proclaim_value(&shown, &leader.key, leader.rev, leader.lease, value).await?;
+        self.proclaim_value(&credentials, &leader.key, leader.rev, leader.lease, value).await?;
         Ok(Response::new(ProclaimResponse { header: self.0.header_now() }))
     }
 
     async fn leader(&self, request: Request<LeaderRequest>) -> Result<Response<LeaderResponse>, Status> {
-        let shown = Shown::by(&request);
+        let credentials = Credentials::by(&request);
         let name = request.into_inner().name;
         let view = self.0.view(false).await?;
-        self.0.judge(&view, &shown, |rights| rights.range(&first(&name))).await?;
+        self.0.authorize(&view, &credentials, |rights| rights.range(&first(&name))).await?;
         let pair = oldest(&view, &name)?.ok_or(ErrorKind::ElectionNoLeader)?;
         Ok(Response::new(LeaderResponse { header: Some(self.0.header(view.revision())), kv: Some(pair) }))
     }
@@ -304,20 +318,20 @@ impl election_server::Election for Concurrency {
         &self,
         request: Request<LeaderRequest>,
     ) -> Result<Response<Self::ObserveStream>, Status> {
-        let shown = Shown::by(&request);
+        let credentials = Credentials::by(&request);
         let name = request.into_inner().name;
-        self.0.judge(&self.0.node.view(), &shown, |rights| rights.range(&first(&name))).await?;
+        self.0.authorize(&self.0.node.view(), &credentials, |rights| rights.range(&first(&name))).await?;
         let (sender, receiver) = mpsc::channel(16);
         let this = self.clone();
         tokio::spawn(async move {
             let mut applied = this.0.node.applied();
-            let mut told = 0;
+            let mut reported = 0;
             while !sender.is_closed() {
                 let view = this.0.node.view();
                 if let Ok(Some(pair)) = oldest(&view, &name)
-                    && pair.mod_revision != told
+                    && pair.mod_revision != reported
                 {
-                    told = pair.mod_revision;
+                    reported = pair.mod_revision;
                     let response =
                         LeaderResponse { header: Some(this.0.header(view.revision())), kv: Some(pair) };
                     if sender.send(Ok(response)).await.is_err() {
@@ -331,7 +345,7 @@ impl election_server::Election for Concurrency {
     }
 
     async fn resign(&self, request: Request<ResignRequest>) -> Result<Response<ResignResponse>, Status> {
-        let shown = Shown::by(&request);
+        let credentials = Credentials::by(&request);
         let leader = request
             .into_inner()
             .leader
@@ -342,7 +356,7 @@ impl election_server::Election for Concurrency {
             success: vec![RequestOp { request: Some(OpRequest::RequestDeleteRange(delete)) }],
             failure: Vec::new(),
         };
-        self.txn(&shown, request).await?;
+        self.txn(&credentials, request).await?;
         Ok(Response::new(ResignResponse { header: self.0.header_now() }))
     }
 }

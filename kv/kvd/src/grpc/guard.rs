@@ -25,9 +25,9 @@ const REQUIRES: &str = "hasleader";
 const FOR_LEARNERS: [&str; 3] =
     ["/etcdserverpb.Maintenance/Status", "/etcdserverpb.Maintenance/Snapshot", "/etcdserverpb.KV/Range"];
 /// Elections without a leader after which streams end: they are dear to begin anew.
-const PATIENCE: u32 = 3;
+const TIMEOUT: u32 = 3;
 
-/// Tells when there was no leader for long.
+/// Reports when there was no leader for long.
 pub(crate) struct Leaderless(watch::Sender<u64>);
 
 impl Default for Leaderless {
@@ -38,10 +38,10 @@ impl Default for Leaderless {
 
 impl Leaderless {
     /// A body that ends when there is no leader for long.
-    pub(super) fn leash<B>(&self, body: B) -> Leashed<B> {
+    pub(super) fn bind_to_leader<B>(&self, body: B) -> LeaderBound<B> {
         let mut lost = self.0.subscribe();
         let lost = async move { drop(lost.changed().await) };
-        Leashed { body, lost: Box::pin(lost), ended: false }
+        LeaderBound { body, lost: Box::pin(lost), ended: false }
     }
 }
 
@@ -60,20 +60,20 @@ pub(crate) async fn look(core: Arc<Core>) {
     loop {
         tokio::time::sleep(core.config.election.max(Duration::from_millis(10))).await;
         without = if core.node.has_leader() { 0 } else { without + 1 };
-        if without >= PATIENCE {
+        if without >= TIMEOUT {
             core.leaderless.0.send_modify(|times| *times += 1);
         }
     }
 }
 
 /// A response that ends with `no leader` when there is none for long.
-pub(super) struct Leashed<B> {
+pub(super) struct LeaderBound<B> {
     body: B,
     lost: Pin<Box<dyn Future<Output = ()> + Send>>,
     ended: bool,
 }
 
-impl<B: Body<Data = Bytes> + Unpin> Body for Leashed<B> {
+impl<B: Body<Data = Bytes> + Unpin> Body for LeaderBound<B> {
     type Data = Bytes;
     type Error = B::Error;
 
@@ -116,7 +116,7 @@ mod tests {
     async fn a_leashed_stream_ends_when_the_leader_is_gone_for_long() {
         let silent = futures_util::stream::pending::<Result<Frame<Bytes>, std::convert::Infallible>>();
         let leaderless = Leaderless::default();
-        let mut body = leaderless.leash(StreamBody::new(silent));
+        let mut body = leaderless.bind_to_leader(StreamBody::new(silent));
         assert!(futures_util::FutureExt::now_or_never(body.frame()).is_none(), "it goes on");
         leaderless.0.send_modify(|times| *times += 1);
         let frame = body.frame().await.expect("an end").expect("no error");

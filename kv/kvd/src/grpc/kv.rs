@@ -16,10 +16,10 @@ use prost::Message;
 use tonic::{Request, Response, Status};
 
 use super::refused;
-use crate::{callers::Shown, server::Core};
+use crate::{callers::Credentials, server::Core};
 
 /// Nothing is written for clients that would leave less of the disk free.
-const LEAST_FREE: u64 = 4 << 20;
+const MIN_FREE: u64 = 4 << 20;
 
 pub(crate) struct Kv(pub(crate) Arc<Core>);
 
@@ -40,14 +40,14 @@ impl Kv {
             return Err(ErrorKind::NoSpace.into());
         }
         // What is left is for what members write by themselves, so that reads go on.
-        if self.0.node.free_bytes() < LEAST_FREE + size as u64 {
+        if self.0.node.free_bytes() < MIN_FREE + size as u64 {
             return Err(ErrorKind::NoSpace.into());
         }
         Ok(())
     }
 }
 
-/// Tells the cluster that the quota is used up.
+/// Notifies the cluster that the quota is used up.
 async fn raise_alarm(core: &Core) {
     let raised = core.node.view().alarms().is_ok_and(|alarms| !alarms.is_empty());
     if !raised {
@@ -71,25 +71,25 @@ fn range(view: &View, request: &RangeRequest) -> Result<RangeResponse, Status> {
 #[tonic::async_trait]
 impl kv_server::Kv for Kv {
     async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
-        let shown = Shown::by(&request);
+        let credentials = Credentials::by(&request);
         let request = request.into_inner();
         if !request.serializable && self.0.is_learner() {
             return Err(ErrorKind::NotSupportedForLearner.into());
         }
         check_range(&request)?;
         let view = self.0.view(request.serializable).await?;
-        self.0.judge(&view, &shown, |rights| rights.range(&request)).await?;
+        self.0.authorize(&view, &credentials, |rights| rights.range(&request)).await?;
         let mut reply = range(&view, &request)?;
         reply.header = Some(self.0.header(view.revision()));
         Ok(Response::new(reply))
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
-        let shown = Shown::by(&request);
+        let credentials = Credentials::by(&request);
         let request = request.into_inner();
         check_put(&request)?;
         self.room(&request).await?;
-        match self.0.ask(&shown, op::Op::Put(request)).await? {
+        match self.0.ask(&credentials, op::Op::Put(request)).await? {
             reply::Reply::Put(mut reply) => {
                 reply.header = self.header(reply.header);
                 Ok(Response::new(reply))
@@ -102,10 +102,10 @@ impl kv_server::Kv for Kv {
         &self,
         request: Request<DeleteRangeRequest>,
     ) -> Result<Response<DeleteRangeResponse>, Status> {
-        let shown = Shown::by(&request);
+        let credentials = Credentials::by(&request);
         let request = request.into_inner();
         check_delete(&request)?;
-        match self.0.ask(&shown, op::Op::DeleteRange(request)).await? {
+        match self.0.ask(&credentials, op::Op::DeleteRange(request)).await? {
             reply::Reply::DeleteRange(mut reply) => {
                 reply.header = self.header(reply.header);
                 Ok(Response::new(reply))
@@ -115,18 +115,18 @@ impl kv_server::Kv for Kv {
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
-        let shown = Shown::by(&request);
+        let credentials = Credentials::by(&request);
         let request = request.into_inner();
         check_txn(&request, self.0.config.max_txn_ops)?;
         if View::only_reads(&request) {
             let view = self.0.view(all_serializable(&request)).await?;
-            self.0.judge(&view, &shown, |rights| rights.txn(&request)).await?;
+            self.0.authorize(&view, &credentials, |rights| rights.txn(&request)).await?;
             let mut reply = tokio::task::block_in_place(|| view.read_txn(&request)).map_err(refused)?;
             reply.header = self.header(reply.header);
             return Ok(Response::new(reply));
         }
         self.room(&request).await?;
-        match self.0.ask(&shown, op::Op::Txn(request)).await? {
+        match self.0.ask(&credentials, op::Op::Txn(request)).await? {
             reply::Reply::Txn(mut reply) => {
                 reply.header = self.header(reply.header);
                 Ok(Response::new(reply))
@@ -139,10 +139,10 @@ impl kv_server::Kv for Kv {
         &self,
         request: Request<CompactionRequest>,
     ) -> Result<Response<CompactionResponse>, Status> {
-        let shown = Shown::by(&request);
+        let credentials = Credentials::by(&request);
         // What is forgotten is so for everybody.
-        shown.unrestricted()?;
-        self.0.anybody(&shown).await?;
+        credentials.unrestricted()?;
+        self.0.require_authenticated(&credentials).await?;
         let request = request.into_inner();
         match self.0.propose(op::Op::Compact(request)).await? {
             reply::Reply::Compact(mut reply) => {

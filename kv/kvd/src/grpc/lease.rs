@@ -19,7 +19,7 @@ use kv_core::Rights;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::storage;
-use crate::{callers::Shown, server::Core};
+use crate::{callers::Credentials, server::Core};
 
 pub(crate) struct Leases(pub(crate) Arc<Core>);
 
@@ -29,7 +29,7 @@ impl lease_server::Lease for Leases {
         &self,
         request: Request<LeaseGrantRequest>,
     ) -> Result<Response<LeaseGrantResponse>, Status> {
-        self.0.anybody(&Shown::by(&request)).await?;
+        self.0.require_authenticated(&Credentials::by(&request)).await?;
         let mut request = request.into_inner();
         if request.id == 0 {
             request.id = i64::from(rand::random::<u32>() >> 1) << 32 | i64::from(rand::random::<u32>()) | 1;
@@ -52,7 +52,7 @@ impl lease_server::Lease for Leases {
         &self,
         request: Request<LeaseRevokeRequest>,
     ) -> Result<Response<LeaseRevokeResponse>, Status> {
-        self.0.ask(&Shown::by(&request), op::Op::LeaseRevoke(request.into_inner())).await?;
+        self.0.ask(&Credentials::by(&request), op::Op::LeaseRevoke(request.into_inner())).await?;
         self.0.metrics.leases.revoked.fetch_add(1, Ordering::Relaxed);
         Ok(Response::new(LeaseRevokeResponse { header: self.0.header_now() }))
     }
@@ -63,12 +63,12 @@ impl lease_server::Lease for Leases {
         &self,
         request: Request<Streaming<LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
-        let (core, shown) = (self.0.clone(), Shown::by(&request));
+        let (core, credentials) = (self.0.clone(), Credentials::by(&request));
         let replies = request.into_inner().then(move |request| {
-            let (core, shown) = (core.clone(), shown.clone());
+            let (core, credentials) = (core.clone(), credentials.clone());
             async move {
                 let id = request?.id;
-                core.judge(&core.node.view(), &shown, |rights| rights.lease(id)).await?;
+                core.authorize(&core.node.view(), &credentials, |rights| rights.lease(id)).await?;
                 // Were it from afterwards, it could be of a revision by which the lease had ended.
                 let header = core.header_now();
                 let ttl = core.lessor.keep_alive(id).await?;
@@ -83,7 +83,7 @@ impl lease_server::Lease for Leases {
         &self,
         request: Request<LeaseTimeToLiveRequest>,
     ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
-        let shown = Shown::by(&request);
+        let credentials = Credentials::by(&request);
         let LeaseTimeToLiveRequest { id, keys } = request.into_inner();
         let view = self.0.view(false).await?;
         let header = Some(self.0.header(view.revision()));
@@ -92,7 +92,7 @@ impl lease_server::Lease for Leases {
         };
         // How long a lease lasts may be asked by anybody, as with etcd.
         if keys {
-            self.0.judge(&view, &shown, |rights| rights.lease_keys(id)).await?;
+            self.0.authorize(&view, &credentials, |rights| rights.lease_keys(id)).await?;
         }
         let ttl = self.0.lessor.time_to_live(id).await?;
         let keys = if keys { view.lease_keys(id).map_err(storage)? } else { Vec::new() };
@@ -106,7 +106,7 @@ impl lease_server::Lease for Leases {
         let view = self.0.view(false).await?;
         let leases = view.leases().map_err(storage)?;
         let see = |rights: &Rights<'_>| leases.iter().try_for_each(|lease| rights.lease_keys(lease.id));
-        self.0.judge(&view, &Shown::by(&request), see).await?;
+        self.0.authorize(&view, &Credentials::by(&request), see).await?;
         let leases = self.0.lessor.by_end(&leases);
         let leases = leases.into_iter().map(|id| LeaseStatus { id }).collect();
         Ok(Response::new(LeaseLeasesResponse { header: Some(self.0.header(view.revision())), leases }))

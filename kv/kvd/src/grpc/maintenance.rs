@@ -22,7 +22,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::{refused, storage};
-use crate::{callers::Shown, server::Core};
+use crate::{callers::Credentials, server::Core};
 
 /// Bytes of the checksum after a snapshot.
 const CHECKSUM: u64 = 32;
@@ -34,16 +34,16 @@ pub(crate) struct Maintenance(pub(crate) Arc<Core>);
 #[tonic::async_trait]
 impl maintenance_server::Maintenance for Maintenance {
     async fn alarm(&self, request: Request<AlarmRequest>) -> Result<Response<AlarmResponse>, Status> {
-        let shown = Shown::by(&request);
+        let credentials = Credentials::by(&request);
         let request = request.into_inner();
         if request.action() == AlarmAction::Get {
-            self.0.anybody(&shown).await?;
+            self.0.require_authenticated(&credentials).await?;
             let view = self.0.view(false).await?;
             let mut alarms = view.alarms().map_err(storage)?;
             alarms.retain(|raised| request.alarm() == AlarmType::None || raised.alarm == request.alarm);
             return Ok(Response::new(AlarmResponse { header: Some(self.0.header(view.revision())), alarms }));
         }
-        self.0.root(&shown).await?;
+        self.0.root(&credentials).await?;
         match self.0.propose(op::Op::Alarm(request)).await? {
             reply::Reply::Alarm(mut reply) => {
                 reply.header = self.0.header_now();
@@ -84,21 +84,21 @@ impl maintenance_server::Maintenance for Maintenance {
         &self,
         request: Request<DefragmentRequest>,
     ) -> Result<Response<DefragmentResponse>, Status> {
-        self.0.root(&Shown::by(&request)).await?;
+        self.0.root(&Credentials::by(&request)).await?;
         // Freed pages are used again by themselves: there is nothing to do, and it is done at once.
         self.0.metrics.defrags.add(Duration::ZERO);
         Ok(Response::new(DefragmentResponse { header: None }))
     }
 
     async fn hash(&self, request: Request<HashRequest>) -> Result<Response<HashResponse>, Status> {
-        self.0.root(&Shown::by(&request)).await?;
+        self.0.root(&Credentials::by(&request)).await?;
         let view = self.0.node.view();
         let (hash, _) = tokio::task::block_in_place(|| view.hash(0)).map_err(refused)?;
         Ok(Response::new(HashResponse { header: Some(self.0.header(view.revision())), hash }))
     }
 
     async fn hash_kv(&self, request: Request<HashKvRequest>) -> Result<Response<HashKvResponse>, Status> {
-        self.0.root(&Shown::by(&request)).await?;
+        self.0.root(&Credentials::by(&request)).await?;
         let view = self.0.node.view();
         let asked = request.into_inner().revision;
         let (hash, hash_revision) = tokio::task::block_in_place(|| view.hash(asked)).map_err(refused)?;
@@ -112,7 +112,7 @@ impl maintenance_server::Maintenance for Maintenance {
         &self,
         request: Request<SnapshotRequest>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
-        self.0.root(&Shown::by(&request)).await?;
+        self.0.root(&Credentials::by(&request)).await?;
         let view = self.0.node.view();
         let header = Some(self.0.header(view.revision()));
         let (sender, receiver) = mpsc::channel(4);
@@ -132,7 +132,7 @@ impl maintenance_server::Maintenance for Maintenance {
         &self,
         request: Request<MoveLeaderRequest>,
     ) -> Result<Response<MoveLeaderResponse>, Status> {
-        self.0.root(&Shown::by(&request)).await?;
+        self.0.root(&Credentials::by(&request)).await?;
         self.0.node.move_leader(request.into_inner().target_id).await?;
         Ok(Response::new(MoveLeaderResponse { header: None }))
     }
@@ -141,7 +141,7 @@ impl maintenance_server::Maintenance for Maintenance {
         &self,
         request: Request<DowngradeRequest>,
     ) -> Result<Response<DowngradeResponse>, Status> {
-        Shown::by(&request).unrestricted()?;
+        Credentials::by(&request).unrestricted()?;
         Err(Status::unimplemented("there is no older data format to go back to"))
     }
 }

@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::{callers::Shown, hub::Ask, server::Core};
+use crate::{callers::Credentials, hub::HubRequest, server::Core};
 
 /// Responses a slow client may be behind before it is fed from history.
 const QUEUE: usize = 256;
@@ -43,7 +43,7 @@ impl watch_server::Watch for Watches {
         &self,
         request: Request<Streaming<WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let shown = Shown::by(&request);
+        let credentials = Credentials::by(&request);
         let mut requests = request.into_inner();
         let stream = self.streams.fetch_add(1, Ordering::Relaxed);
         let (out, responses) = mpsc::channel(QUEUE);
@@ -75,8 +75,8 @@ impl watch_server::Watch for Watches {
                             request.key = Bytes::from_static(&[0]);
                         }
                         let wants = |rights: &Rights<'_>| rights.read(&request.key, &request.range_end);
-                        match core.judge(&core.node.view(), &shown, wants).await {
-                            Ok(()) => Ask::Create { stream, request, room },
+                        match core.authorize(&core.node.view(), &credentials, wants).await {
+                            Ok(()) => HubRequest::Create { stream, request, room },
                             Err(status) => {
                                 room.send(Ok(forbidden(core.header_now(), &status)));
                                 continue;
@@ -84,9 +84,9 @@ impl watch_server::Watch for Watches {
                         }
                     }
                     RequestUnion::CancelRequest(request) => {
-                        Ask::Cancel { stream, watch_id: request.watch_id, room }
+                        HubRequest::Cancel { stream, watch_id: request.watch_id, room }
                     }
-                    RequestUnion::ProgressRequest(_) => Ask::Progress { stream, room },
+                    RequestUnion::ProgressRequest(_) => HubRequest::Progress { stream, room },
                 };
                 if hub.send(ask).await.is_err() {
                     // The member stops. An end without an error would tell clients that there is nothing more to watch.
@@ -95,7 +95,7 @@ impl watch_server::Watch for Watches {
                 }
             }
             metrics.watching.streams.fetch_sub(1, Ordering::Relaxed);
-            let _ = hub.send(Ask::Close { stream }).await;
+            let _ = hub.send(HubRequest::Close { stream }).await;
         });
         Ok(Response::new(Box::pin(ReceiverStream::new(responses))))
     }

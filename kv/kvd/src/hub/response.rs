@@ -1,4 +1,4 @@
-//! What a watch is told: events made of changes, and large responses cut into fragments for who asked for that.
+//! What a watch receives: events made of changes, and large responses cut into fragments for who asked for that.
 
 use std::{collections::HashMap, sync::Arc};
 

@@ -43,7 +43,7 @@ const WITHOUT_ROUTE: [(&str, &str); 2] =
     [("grpc.health.v1.Health", "Check"), ("grpc.health.v1.Health", "Watch")];
 const CANCELED: usize = 1;
 /// Versions of the API that are told apart; clients may say what they like.
-const MOST_VERSIONS: usize = 16;
+const MAX_VERSIONS: usize = 16;
 const UNKNOWN: &str = "unknown";
 
 /// One method's calls.
@@ -108,24 +108,25 @@ impl Calls {
     }
 
     fn count_version(&self, headers: &HeaderMap, streams: bool) {
-        let told = headers.get("client-api-version").and_then(|version| version.to_str().ok());
-        let told = told.unwrap_or(UNKNOWN);
+        let reported = headers.get("client-api-version").and_then(|version| version.to_str().ok());
+        let reported = reported.unwrap_or(UNKNOWN);
         {
             let versions = self.versions.read().unwrap_or_else(PoisonError::into_inner);
-            let known =
-                |told| versions.iter().find(|known| known.version == told && known.streams == streams);
-            let full = versions.len() >= MOST_VERSIONS;
-            if let Some(known) = known(told).or_else(|| full.then(|| known(UNKNOWN)).flatten()) {
+            let known = |reported| {
+                versions.iter().find(|known| known.version == reported && known.streams == streams)
+            };
+            let full = versions.len() >= MAX_VERSIONS;
+            if let Some(known) = known(reported).or_else(|| full.then(|| known(UNKNOWN)).flatten()) {
                 known.calls.fetch_add(1, Ordering::Relaxed);
                 return;
             }
         }
         let mut versions = self.versions.write().unwrap_or_else(PoisonError::into_inner);
-        let told = if versions.len() < MOST_VERSIONS { told } else { UNKNOWN };
-        versions.push(Version { version: told.to_owned(), streams, calls: AtomicU64::new(1) });
+        let reported = if versions.len() < MAX_VERSIONS { reported } else { UNKNOWN };
+        versions.push(Version { version: reported.to_owned(), streams, calls: AtomicU64::new(1) });
     }
 
-    pub(super) fn tell(&self, page: &mut Page) {
+    pub(super) fn render(&self, page: &mut Page) {
         let load = |count: &AtomicU64| count.load(Ordering::Relaxed);
         let mut each = |name: &str, help: &str, of: fn(&Method) -> &AtomicU64| {
             page.family(name, "counter", help);
@@ -182,13 +183,13 @@ impl Call {
 
     /// What the client sends, counted as it is read.
     pub(crate) fn request<B>(&self, body: B) -> Counted<B> {
-        Counted { body, call: self.clone(), messages: Messages::default(), way: Way::In }
+        Counted { body, call: self.clone(), messages: Messages::default(), way: Direction::In }
     }
 
     /// What is answered, counted as it is sent. The call has ended when its status was sent, or when nobody takes the
     /// rest any more.
     pub(crate) fn response<B>(&self, headers: &HeaderMap, body: B) -> Counted<B> {
-        let way = Way::Out { ended: self.end(headers) };
+        let way = Direction::Out { ended: self.end(headers) };
         Counted { body, call: self.clone(), messages: Messages::default(), way }
     }
 
@@ -202,7 +203,7 @@ impl Call {
     }
 }
 
-enum Way {
+enum Direction {
     In,
     Out { ended: bool },
 }
@@ -212,7 +213,7 @@ pub(crate) struct Counted<B> {
     body: B,
     call: Call,
     messages: Messages,
-    way: Way,
+    way: Direction,
 }
 
 impl<B: Body<Data = Bytes> + Unpin> Body for Counted<B> {
@@ -230,13 +231,14 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Counted<B> {
                 let messages = this.messages.feed(data);
                 let (method, bytes) = (&this.call.0, &this.call.0.bytes);
                 let (seen, all) = match this.way {
-                    Way::In => (&method.received, &bytes.received),
-                    Way::Out { .. } => (&method.sent, &bytes.sent),
+                    Direction::In => (&method.received, &bytes.received),
+                    Direction::Out { .. } => (&method.sent, &bytes.sent),
                 };
                 seen.fetch_add(messages, Ordering::Relaxed);
                 all.fetch_add(data.len() as u64, Ordering::Relaxed);
             }
-            if let (Some(trailers), Way::Out { ended: ended @ false }) = (frame.trailers_ref(), &mut this.way)
+            if let (Some(trailers), Direction::Out { ended: ended @ false }) =
+                (frame.trailers_ref(), &mut this.way)
             {
                 *ended = this.call.end(trailers);
             }
@@ -255,7 +257,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Counted<B> {
 
 impl<B> Drop for Counted<B> {
     fn drop(&mut self) {
-        if let Way::Out { ended: false } = self.way {
+        if let Direction::Out { ended: false } = self.way {
             self.call.0.handled[CANCELED].fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -272,7 +274,7 @@ struct Messages {
 impl Messages {
     /// How many begin here.
     fn feed(&mut self, mut data: &[u8]) -> u64 {
-        let mut begun = 0;
+        let mut prefixed = 0;
         while !data.is_empty() {
             let taken = if self.left > 0 {
                 let taken = self.left.min(data.len());
@@ -288,10 +290,10 @@ impl Messages {
             if self.have == self.prefix.len() {
                 let [_, length @ ..] = self.prefix;
                 (self.have, self.left) = (0, u32::from_be_bytes(length) as usize);
-                begun += 1;
+                prefixed += 1;
             }
         }
-        begun
+        prefixed
     }
 }
 
@@ -304,8 +306,8 @@ mod tests {
         let stream: Vec<u8> = [3_u32, 0, 300].iter().flat_map(|length| message(*length)).collect();
         for piece in [1, 2, 5, 7, stream.len()] {
             let mut messages = Messages::default();
-            let begun: u64 = stream.chunks(piece).map(|chunk| messages.feed(chunk)).sum();
-            assert_eq!((begun, messages.left, messages.have), (3, 0, 0), "in pieces of {piece}");
+            let prefixed: u64 = stream.chunks(piece).map(|chunk| messages.feed(chunk)).sum();
+            assert_eq!((prefixed, messages.left, messages.have), (3, 0, 0), "in pieces of {piece}");
         }
     }
 
@@ -326,15 +328,15 @@ mod tests {
             http::HeaderValue::from_static("11"),
         )]);
         drop(call.response(&failed, ()));
-        let told = HeaderMap::from_iter([(
+        let reported = HeaderMap::from_iter([(
             http::HeaderName::from_static("client-api-version"),
             http::HeaderValue::from_static("3.5.1"),
         )]);
-        drop(calls.begin("/etcdserverpb.KV/Put", &told));
-        drop(calls.begin("/etcdserverpb.KV/Put", &told));
+        drop(calls.begin("/etcdserverpb.KV/Put", &reported));
+        drop(calls.begin("/etcdserverpb.KV/Put", &reported));
         assert!(calls.begin("/etcdserverpb.Watch/Bogus", &HeaderMap::new()).is_none());
         let mut page = Page::default();
-        calls.tell(&mut page);
+        calls.render(&mut page);
         let watch = "grpc_method=\"Watch\",grpc_service=\"etcdserverpb.Watch\",grpc_type=\"bidi_stream\"";
         for (code, count) in [("Canceled", 1), ("OutOfRange", 1), ("OK", 0)] {
             let line = format!("grpc_server_handled_total{{grpc_code=\"{code}\",{watch}}} {count}\n");

@@ -67,7 +67,7 @@ impl Latency {
         self.squares += millis * millis;
     }
 
-    fn told(&self) -> Value {
+    fn reported(&self) -> Value {
         let count = self.count.max(1) as f64;
         let average = self.sum / count;
         let deviation = (self.squares / count - average * average).max(0.0).sqrt();
@@ -169,16 +169,16 @@ impl Peers {
 
     /// Those that were given entries, as v2's statistics of a leader tell them.
     pub(crate) fn followers(&self) -> Value {
-        let told = self.all().into_iter().map(|(id, traffic)| {
+        let reported = self.all().into_iter().map(|(id, traffic)| {
             let latency = traffic.latency();
             let failed = traffic.appends.failed.load(Ordering::Relaxed);
             let counts = json!({"fail": failed, "success": latency.count});
-            (format!("{id:x}"), json!({"latency": latency.told(), "counts": counts}))
+            (format!("{id:x}"), json!({"latency": latency.reported(), "counts": counts}))
         });
-        Value::Object(told.collect())
+        Value::Object(reported.collect())
     }
 
-    pub(super) fn tell(&self, own: u64, page: &mut Page) {
+    pub(super) fn render(&self, own: u64, page: &mut Page) {
         let all = self.all();
         if all.is_empty() {
             return;
@@ -231,7 +231,7 @@ mod tests {
         peers.with(0xab).not_sent();
         peers.with(0xcd).received(100);
         let mut page = Page::default();
-        peers.tell(1, &mut page);
+        peers.render(1, &mut page);
         for line in [
             "etcd_network_active_peers{Local=\"1\",Remote=\"ab\"} 0\n",
             "etcd_network_active_peers{Local=\"1\",Remote=\"cd\"} 1\n",
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn followers_are_told_with_their_latency() {
+    fn followers_are_reported_with_their_latency() {
         let peers = Peers::default();
         for millis in [1, 3] {
             peers.with(0xab).appended(Some(Duration::from_millis(millis)));
@@ -252,9 +252,9 @@ mod tests {
         assert_eq!(peers.lost(), [0xab]);
         peers.with(0xcd).was_appended();
         assert_eq!(peers.appends(), (1, 2));
-        let told = &peers.followers()["ab"];
-        assert_eq!(told["counts"], json!({"fail": 1, "success": 2}));
-        let latency = |name: &str| told["latency"][name].as_f64().expect("a number");
+        let reported = &peers.followers()["ab"];
+        assert_eq!(reported["counts"], json!({"fail": 1, "success": 2}));
+        let latency = |name: &str| reported["latency"][name].as_f64().expect("a number");
         assert_eq!((latency("minimum"), latency("average"), latency("standardDeviation")), (1.0, 2.0, 1.0));
     }
 }

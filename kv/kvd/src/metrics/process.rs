@@ -7,7 +7,7 @@ use super::Page;
 /// Ticks of the kernel's clock in a second, as user space sees it on every architecture of Linux.
 const TICKS: f64 = 100.0;
 
-pub(super) fn tell(page: &mut Page) {
+pub(super) fn render(page: &mut Page) {
     let Ok(stat) = fs::read_to_string("/proc/self/stat") else { return };
     // The name, in parentheses, may hold anything.
     let Some((_, after)) = stat.rsplit_once(") ") else { return };
@@ -58,7 +58,7 @@ mod tests {
     #[test]
     fn a_process_knows_itself() {
         let mut page = Page::default();
-        tell(&mut page);
+        render(&mut page);
         let value = |name: &str| -> f64 {
             let line = page.text().lines().find_map(|line| line.strip_prefix(&format!("{name} ")));
             line.unwrap_or_else(|| panic!("no {name}")).parse().expect("a number")

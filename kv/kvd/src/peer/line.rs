@@ -25,13 +25,13 @@ use tokio::{
     sync::oneshot,
 };
 
-use super::{Answering, LARGEST_MESSAGE};
+use super::{MAX_MESSAGE, PeerService};
 
 pub(crate) const GREETING: &[u8; 8] = b"RKVLINE1";
 /// Lines kept to one member.
-const MOST_IDLE: usize = 8;
+const MAX_IDLE: usize = 8;
 /// Lines being opened to one member; who wants more is told that there is none.
-const MOST_OPENING: usize = 4;
+const MAX_OPENING: usize = 4;
 /// A line that was not used for so long is not used again.
 const IDLE: Duration = Duration::from_secs(30);
 /// The other side waits longer, so that it does not close what is about to be used.
@@ -128,7 +128,7 @@ impl Lines {
         line.used = Instant::now();
         let mut pools = self.lock();
         let pool = pools.entry((url.to_owned(), to)).or_default();
-        if pool.idle.len() < MOST_IDLE {
+        if pool.idle.len() < MAX_IDLE {
             pool.idle.push(line);
         }
     }
@@ -138,7 +138,7 @@ impl Lines {
         {
             let mut pools = self.lock();
             let pool = pools.entry((url.to_owned(), parties.to)).or_default();
-            if pool.opening >= MOST_OPENING {
+            if pool.opening >= MAX_OPENING {
                 return Err(io::ErrorKind::WouldBlock.into());
             }
             pool.opening += 1;
@@ -202,7 +202,7 @@ async fn read(wire: &mut (impl AsyncRead + Unpin), buffer: &mut BytesMut) -> io:
     }
     let length = buffer.get_u32() as usize;
     let mark = buffer.get_u8();
-    if length > LARGEST_MESSAGE {
+    if length > MAX_MESSAGE {
         return Err(io::Error::new(io::ErrorKind::InvalidData, format!("a frame of {length} bytes")));
     }
     buffer.reserve(length.saturating_sub(buffer.len()));
@@ -216,7 +216,7 @@ async fn read(wire: &mut (impl AsyncRead + Unpin), buffer: &mut BytesMut) -> io:
 
 /// Answers on a line whose greeting's first word was read, until the other side closes it.
 pub(crate) async fn serve(
-    answering: &Answering,
+    answering: &PeerService,
     mut wire: impl AsyncRead + AsyncWrite + Unpin,
 ) -> io::Result<()> {
     let mut ids = [0; 3];
@@ -232,7 +232,7 @@ pub(crate) async fn serve(
 }
 
 async fn answer_all(
-    answering: &Answering,
+    answering: &PeerService,
     parties: Parties,
     mut wire: impl AsyncRead + AsyncWrite + Unpin,
 ) -> io::Result<()> {

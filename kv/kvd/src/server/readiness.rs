@@ -8,12 +8,12 @@ use sd_notify::NotifyState;
 
 use super::Core;
 
-const AGAIN: Duration = Duration::from_millis(10);
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// Waits until the cluster has a leader, and reports that this member is ready.
 pub(super) async fn report(core: Arc<Core>) {
     while core.node.leader().is_none() {
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
     let (member, cluster) = (format!("{:x}", core.node.id()), format!("{:x}", core.cluster_id));
     tracing::info!(version = ETCD_CLUSTER_VERSION, "enabled capabilities for version");

@@ -73,7 +73,7 @@ async fn meet(
 
 #[tokio::test]
 async fn a_revoked_certificate_is_let_in_no_more_and_its_connections_end() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).expect("writes");
     let path = |name: &str| Some(Path::new(dir.path()).join(name));
     let (ca, issuer) = authority();
@@ -98,13 +98,13 @@ async fn a_revoked_certificate_is_let_in_no_more_and_its_connections_end() {
     write("crl.pem", &list(&issuer, &[3]));
     tokio::time::sleep(Duration::from_millis(1100)).await;
     let limit = Duration::from_millis(200);
-    let told = tokio::join!(
+    let reported = tokio::join!(
         tokio::time::timeout(limit, acceptor.distrusts(open)),
         tokio::time::timeout(limit, acceptor.distrusts(other)),
         async { acceptor.config() }
     );
-    assert!(told.0.is_ok(), "the open connection ends");
-    assert!(told.1.is_err(), "another goes on");
+    assert!(reported.0.is_ok(), "the open connection ends");
+    assert!(reported.1.is_err(), "another goes on");
     let refused = meet(&acceptor, goes).await.expect_err("it is revoked");
     assert!(refused.to_string().to_lowercase().contains("revoked"), "{refused}");
     meet(&acceptor, stays).await.expect("the other is not");
@@ -116,7 +116,7 @@ async fn a_revoked_certificate_is_let_in_no_more_and_its_connections_end() {
 
 #[tokio::test]
 async fn a_ca_may_be_its_own_client_unless_its_time_is_over() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let path = |name: &str| Some(Path::new(dir.path()).join(name));
     let (ca, issuer) = authority();
     let (server, own_key) = issue(&issuer, 1);

@@ -1,4 +1,4 @@
-//! Judges clients' certificates: by the CA, then by the names that flags allow.
+//! Checks clients' certificates: by the CA, then by the names that flags allow.
 
 use std::sync::Arc;
 

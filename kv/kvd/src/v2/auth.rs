@@ -12,12 +12,12 @@ use serde::de::DeserializeOwned;
 
 use super::{
     access::credentials,
-    auth_store::{AuthStore, Refusal, RoleChange, User, UserChange},
+    auth_store::{AuthError, AuthStore, RoleChange, User, UserChange},
     form::decode,
     json_reply,
 };
 use crate::{
-    http::{Whole, reply as http_reply},
+    http::{BufferedRequest, reply as http_reply},
     serve::Body,
     server::Core,
 };
@@ -35,8 +35,8 @@ pub(super) struct Visitor {
 }
 
 impl Visitor {
-    /// Finds out who a request is from; nobody needs to say so while this is not enabled.
-    pub(super) async fn of(core: &Core, request: &Whole) -> Option<Self> {
+    /// Finds out who a request is from; no client needs to say so while this is not enabled.
+    pub(super) async fn of(core: &Core, request: &BufferedRequest) -> Option<Self> {
         let store = stored(&core.node.view()).0;
         if !store.enabled {
             return None;
@@ -75,7 +75,7 @@ fn stored(view: &View) -> (AuthStore, Vec<u8>) {
 }
 
 /// Answers a request to `/v2/auth` and below, of who may ask that.
-pub(super) async fn answer(core: &Arc<Core>, below: &str, request: &Whole) -> Response<Body> {
+pub(super) async fn answer(core: &Arc<Core>, below: &str, request: &BufferedRequest) -> Response<Body> {
     let parts: Vec<&str> = below.trim_matches('/').split('/').collect();
     let answered = match (&parts[..], &request.method) {
         (["enable"], method) => enable(core, method).await,
@@ -90,12 +90,12 @@ pub(super) async fn answer(core: &Arc<Core>, below: &str, request: &Whole) -> Re
         (["users", name], method) => user(core, &named(name), method, &request.body).await,
         (["roles", name], method) => role(core, &named(name), method, &request.body).await,
         (["users" | "roles", ..], _) if parts.len() > 2 => {
-            Err(Refusal(StatusCode::BAD_REQUEST, "Invalid path".to_owned()))
+            Err(AuthError(StatusCode::BAD_REQUEST, "Invalid path".to_owned()))
         }
         (["users" | "roles"], _) => Ok(no_such_method()),
         _ => Ok(super::no_page()),
     };
-    answered.unwrap_or_else(|Refusal(status, message)| {
+    answered.unwrap_or_else(|AuthError(status, message)| {
         json_reply(status, &BTreeMap::from([("message", message)]))
     })
 }
@@ -113,7 +113,7 @@ fn nothing() -> Response<Body> {
     http_reply(StatusCode::OK, JSON, "")
 }
 
-async fn enable(core: &Core, method: &Method) -> Result<Response<Body>, Refusal> {
+async fn enable(core: &Core, method: &Method) -> Result<Response<Body>, AuthError> {
     match *method {
         Method::GET => {
             let enabled = stored(&core.node.view()).0.enabled;
@@ -125,7 +125,7 @@ async fn enable(core: &Core, method: &Method) -> Result<Response<Body>, Refusal>
     }
 }
 
-async fn user(core: &Core, name: &str, method: &Method, body: &str) -> Result<Response<Body>, Refusal> {
+async fn user(core: &Core, name: &str, method: &Method, body: &str) -> Result<Response<Body>, AuthError> {
     match *method {
         Method::GET => {
             let store = stored(&core.node.view()).0;
@@ -136,7 +136,7 @@ async fn user(core: &Core, name: &str, method: &Method, body: &str) -> Result<Re
             let mut wanted: UserChange = read(body)?;
             if wanted.user != name {
                 let text = "User JSON name does not match the name in the URL".to_owned();
-                return Err(Refusal(StatusCode::BAD_REQUEST, text));
+                return Err(AuthError(StatusCode::BAD_REQUEST, text));
             }
             if !wanted.password.is_empty() {
                 let (password, cost) = (std::mem::take(&mut wanted.password), core.config.bcrypt_cost);
@@ -151,14 +151,14 @@ async fn user(core: &Core, name: &str, method: &Method, body: &str) -> Result<Re
     }
 }
 
-async fn role(core: &Core, name: &str, method: &Method, body: &str) -> Result<Response<Body>, Refusal> {
+async fn role(core: &Core, name: &str, method: &Method, body: &str) -> Result<Response<Body>, AuthError> {
     match *method {
         Method::GET => Ok(json_reply(StatusCode::OK, &stored(&core.node.view()).0.role(name)?)),
         Method::PUT => {
             let wanted: RoleChange = read(body)?;
             if wanted.role != name {
                 let text = "Role JSON name does not match the name in the URL".to_owned();
-                return Err(Refusal(StatusCode::BAD_REQUEST, text));
+                return Err(AuthError(StatusCode::BAD_REQUEST, text));
             }
             let (role, new) = change(core, |store| store.put_role(wanted.clone())).await?;
             Ok(json_reply(created(new), &role))
@@ -172,17 +172,20 @@ fn created(new: bool) -> StatusCode {
     if new { StatusCode::CREATED } else { StatusCode::OK }
 }
 
-fn read<T: DeserializeOwned>(body: &str) -> Result<T, Refusal> {
-    let wrong = |_| Refusal(StatusCode::BAD_REQUEST, "Invalid JSON in request body.".to_owned());
+fn read<T: DeserializeOwned>(body: &str) -> Result<T, AuthError> {
+    let wrong = |_| AuthError(StatusCode::BAD_REQUEST, "Invalid JSON in request body.".to_owned());
     serde_json::from_str(body).map_err(wrong)
 }
 
-fn failed() -> Refusal {
-    Refusal(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error".to_owned())
+fn failed() -> AuthError {
+    AuthError(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error".to_owned())
 }
 
 /// Changes the record as it is when the change arrives, or makes the change anew.
-async fn change<T>(core: &Core, change: impl Fn(&mut AuthStore) -> Result<T, Refusal>) -> Result<T, Refusal> {
+async fn change<T>(
+    core: &Core,
+    change: impl Fn(&mut AuthStore) -> Result<T, AuthError>,
+) -> Result<T, AuthError> {
     for _ in 0..TRIES {
         let view = core.view(false).await.map_err(|_| failed())?;
         let (mut store, before) = stored(&view);
@@ -202,7 +205,7 @@ async fn change<T>(core: &Core, change: impl Fn(&mut AuthStore) -> Result<T, Ref
     Err(failed())
 }
 
-/// What who may not do something is told, as an object of `/v2/auth` and `/v2/members`.
+/// The error for a client without permission, as an object of `/v2/auth` and `/v2/members`.
 pub(super) fn unauthorized() -> Response<Body> {
     json_reply(StatusCode::UNAUTHORIZED, &BTreeMap::from([("message", "Insufficient credentials")]))
 }

@@ -13,10 +13,10 @@ const GUEST: &str = "guest";
 
 /// Why a change is refused: etcd's status and sentence.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Refusal(pub(super) StatusCode, pub(super) String);
+pub(super) struct AuthError(pub(super) StatusCode, pub(super) String);
 
-fn refuse<T>(status: StatusCode, text: String) -> Result<T, Refusal> {
-    Err(Refusal(status, format!("auth: {text}")))
+fn refuse<T>(status: StatusCode, text: String) -> Result<T, AuthError> {
+    Err(AuthError(status, format!("auth: {text}")))
 }
 
 /// Everybody the first API knows.
@@ -31,7 +31,7 @@ pub(super) struct AuthStore {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct User {
     pub(super) user: String,
-    /// Hashed, and never told.
+    /// Hashed, and never reported.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) password: String,
     #[serde(default)]
@@ -115,7 +115,7 @@ fn grant(
     list: Option<&Vec<String>>,
     more: &[String],
     twice: impl Fn(&str) -> String,
-) -> Result<Vec<String>, Refusal> {
+) -> Result<Vec<String>, AuthError> {
     let mut list = list.cloned().unwrap_or_default();
     for one in more {
         if list.contains(one) {
@@ -128,14 +128,14 @@ fn grant(
 }
 
 impl AuthStore {
-    pub(super) fn user(&self, name: &str) -> Result<&User, Refusal> {
+    pub(super) fn user(&self, name: &str) -> Result<&User, AuthError> {
         match self.users.get(name) {
             Some(user) => Ok(user),
             None => refuse(StatusCode::NOT_FOUND, format!("User {name} does not exist.")),
         }
     }
 
-    pub(super) fn role(&self, name: &str) -> Result<Role, Refusal> {
+    pub(super) fn role(&self, name: &str) -> Result<Role, AuthError> {
         if name == ROOT {
             return Ok(Role { role: ROOT.to_owned(), permissions: Permissions { kv: everything() } });
         }
@@ -161,13 +161,13 @@ impl AuthStore {
     }
 
     /// Makes or changes a user, whose new password comes hashed. Answers the user, and whether it is new.
-    pub(super) fn put_user(&mut self, change: UserChange) -> Result<(User, bool), Refusal> {
+    pub(super) fn put_user(&mut self, change: UserChange) -> Result<(User, bool), AuthError> {
         let UserChange { user: name, password, roles, grant: granted, revoke } = change;
         let has_roles = roles.as_ref().is_some_and(|roles| !roles.is_empty());
         let changes_roles = !granted.is_empty() || !revoke.is_empty();
         if has_roles && changes_roles {
             let text = "User JSON contains both roles and grant/revoke".to_owned();
-            return Err(Refusal(StatusCode::BAD_REQUEST, text));
+            return Err(AuthError(StatusCode::BAD_REQUEST, text));
         }
         let Some(before) = self.users.get(&name).cloned() else {
             if changes_roles {
@@ -206,7 +206,7 @@ impl AuthStore {
         Ok((user, false))
     }
 
-    pub(super) fn delete_user(&mut self, name: &str) -> Result<(), Refusal> {
+    pub(super) fn delete_user(&mut self, name: &str) -> Result<(), AuthError> {
         if self.enabled && name == ROOT {
             let text = "Cannot delete root user while auth is enabled.".to_owned();
             return refuse(StatusCode::FORBIDDEN, text);
@@ -218,7 +218,7 @@ impl AuthStore {
     }
 
     /// Makes or changes a role. Answers the role, and whether it is new.
-    pub(super) fn put_role(&mut self, change: RoleChange) -> Result<(Role, bool), Refusal> {
+    pub(super) fn put_role(&mut self, change: RoleChange) -> Result<(Role, bool), AuthError> {
         let RoleChange { role: name, permissions, grant: granted, revoke } = change;
         if name == ROOT {
             return refuse(StatusCode::FORBIDDEN, format!("Cannot modify role {name}: is root role."));
@@ -235,7 +235,7 @@ impl AuthStore {
         }
         if !permissions.kv.is_empty() {
             let text = "Role JSON contains both permissions and grant/revoke".to_owned();
-            return Err(Refusal(StatusCode::BAD_REQUEST, text));
+            return Err(AuthError(StatusCode::BAD_REQUEST, text));
         }
         let Some(before) = self.roles.get(&name).cloned() else {
             return refuse(StatusCode::NOT_FOUND, format!("Role {name} doesn't exist."));
@@ -245,7 +245,7 @@ impl AuthStore {
                 let twice = |pattern: &str| format!("Granting duplicate {kind} permission {pattern}");
                 let mut list = grant(list.as_ref(), &more.unwrap_or_default(), twice)?;
                 list.retain(|pattern| !less.iter().flatten().any(|gone| gone == pattern));
-                Ok::<_, Refusal>(Some(list))
+                Ok::<_, AuthError>(Some(list))
             };
         let kv = Patterns {
             read: merge("read", &before.permissions.kv.read, granted.read, revoked.read)?,
@@ -260,7 +260,7 @@ impl AuthStore {
         Ok((role, false))
     }
 
-    pub(super) fn delete_role(&mut self, name: &str) -> Result<(), Refusal> {
+    pub(super) fn delete_role(&mut self, name: &str) -> Result<(), AuthError> {
         if name == ROOT {
             return refuse(StatusCode::FORBIDDEN, format!("Cannot modify role {name}: is root role."));
         }
@@ -270,7 +270,7 @@ impl AuthStore {
         }
     }
 
-    pub(super) fn enable(&mut self) -> Result<(), Refusal> {
+    pub(super) fn enable(&mut self) -> Result<(), AuthError> {
         if self.enabled {
             return refuse(StatusCode::CONFLICT, "already enabled".to_owned());
         }
@@ -285,7 +285,7 @@ impl AuthStore {
         Ok(())
     }
 
-    pub(super) fn disable(&mut self) -> Result<(), Refusal> {
+    pub(super) fn disable(&mut self) -> Result<(), AuthError> {
         if !self.enabled {
             return refuse(StatusCode::CONFLICT, "already disabled".to_owned());
         }

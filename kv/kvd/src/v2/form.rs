@@ -1,8 +1,8 @@
 //! A request's fields: of its query, and of a form in its body.
 
-use kv_core::v2::Refusal;
+use kv_core::v2::KeyError;
 
-use crate::http::Whole;
+use crate::http::BufferedRequest;
 
 /// etcd's sentence; it quotes all names but one.
 fn invalid(name: &str) -> String {
@@ -16,7 +16,7 @@ fn invalid(name: &str) -> String {
 pub(super) struct Form(Vec<(String, String)>);
 
 impl Form {
-    pub(super) fn of(request: &Whole) -> Self {
+    pub(super) fn of(request: &BufferedRequest) -> Self {
         let is_form = request
             .headers
             .get(http::header::CONTENT_TYPE)
@@ -32,20 +32,20 @@ impl Form {
         self.0.iter().rev().find(|(field, _)| field == name).map(|(_, value)| value.as_str())
     }
 
-    pub(super) fn flag(&self, name: &str) -> Result<Option<bool>, Refusal> {
+    pub(super) fn flag(&self, name: &str) -> Result<Option<bool>, KeyError> {
         match self.get(name) {
             None => Ok(None),
             Some("true" | "1" | "t" | "True" | "TRUE") => Ok(Some(true)),
             Some("false" | "0" | "f" | "False" | "FALSE") => Ok(Some(false)),
-            Some(_) => Err(Refusal { code: 209, cause: invalid(name) }),
+            Some(_) => Err(KeyError { code: 209, cause: invalid(name) }),
         }
     }
 
-    pub(super) fn number(&self, name: &str, code: u16) -> Result<Option<u64>, Refusal> {
+    pub(super) fn number(&self, name: &str, code: u16) -> Result<Option<u64>, KeyError> {
         match self.get(name) {
             None | Some("") => Ok(None),
             Some(text) => {
-                let bad = |_| Refusal { code, cause: invalid(name) };
+                let bad = |_| KeyError { code, cause: invalid(name) };
                 text.parse().map(Some).map_err(bad)
             }
         }

@@ -13,7 +13,7 @@ use tonic::{Code, Request, Status};
 use super::json_reply;
 use crate::{
     grpc::cluster::Members,
-    http::{Whole, reply as http_reply},
+    http::{BufferedRequest, reply as http_reply},
     serve::Body,
     server::Core,
 };
@@ -39,7 +39,11 @@ fn member(member: &Member) -> Listed<'_> {
 }
 
 /// Answers a request to `/v2/members` and below.
-pub(super) async fn answer(core: &std::sync::Arc<Core>, below: &str, request: &Whole) -> Response<Body> {
+pub(super) async fn answer(
+    core: &std::sync::Arc<Core>,
+    below: &str,
+    request: &BufferedRequest,
+) -> Response<Body> {
     let listed = || core.node.view().members().unwrap_or_default();
     if request.method != Method::GET
         && let Some(restrictions) = &request.restrictions
@@ -81,7 +85,7 @@ fn no_such(id: &str) -> Response<Body> {
     refuse(StatusCode::NOT_FOUND, &format!("No such member: {id}"))
 }
 
-fn peer_urls(request: &Whole) -> Result<Vec<String>, (StatusCode, String)> {
+fn peer_urls(request: &BufferedRequest) -> Result<Vec<String>, (StatusCode, String)> {
     let kind =
         request.headers.get(http::header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or("");
     if kind != "application/json" {

@@ -15,7 +15,7 @@ use crate::{http::reply, serve::Body, server::Core};
 
 /// What may be done with keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Doing {
+pub(crate) enum Operation {
     Get,
     Set,
     Create,
@@ -25,14 +25,14 @@ pub(crate) enum Doing {
     CompareAndDelete,
 }
 
-const NAMES: [(Doing, &str); 7] = [
-    (Doing::Get, "gets"),
-    (Doing::Set, "sets"),
-    (Doing::Delete, "delete"),
-    (Doing::Update, "update"),
-    (Doing::Create, "create"),
-    (Doing::CompareAndSwap, "compareAndSwap"),
-    (Doing::CompareAndDelete, "compareAndDelete"),
+const NAMES: [(Operation, &str); 7] = [
+    (Operation::Get, "gets"),
+    (Operation::Set, "sets"),
+    (Operation::Delete, "delete"),
+    (Operation::Update, "update"),
+    (Operation::Create, "create"),
+    (Operation::CompareAndSwap, "compareAndSwap"),
+    (Operation::CompareAndDelete, "compareAndDelete"),
 ];
 
 /// Counts of one member since it started.
@@ -69,8 +69,8 @@ impl Drop for Waits<'_> {
 }
 
 impl Stats {
-    pub(super) fn count(&self, doing: Doing, good: bool) {
-        if let Some(at) = NAMES.iter().position(|(known, _)| *known == doing) {
+    pub(super) fn count(&self, operation: Operation, good: bool) {
+        if let Some(at) = NAMES.iter().position(|(known, _)| *known == operation) {
             self.done[at][usize::from(!good)].fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -119,11 +119,11 @@ impl Stats {
             "name": core.config.name,
             "id": format!("{:x}", status.id),
             "state": if leads { "StateLeader" } else { "StateFollower" },
-            "startTime": told(self.began),
+            "startTime": timestamp(self.began),
             "leaderInfo": {
                 "leader": format!("{:x}", status.leader.unwrap_or(0)),
                 "uptime": format!("{:?}", at.elapsed()),
-                "startTime": told(since),
+                "startTime": timestamp(since),
             },
             "recvAppendRequestCnt": received,
             "sendAppendRequestCnt": sent,
@@ -131,7 +131,7 @@ impl Stats {
     }
 }
 
-fn told(moment: SystemTime) -> String {
+fn timestamp(moment: SystemTime) -> String {
     OffsetDateTime::from(moment).format(&Rfc3339).unwrap_or_default()
 }
 
@@ -158,17 +158,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_done_is_told_by_etcds_names() {
+    fn what_was_done_is_reported_by_etcds_names() {
         let stats = Stats::default();
-        stats.count(Doing::CompareAndSwap, false);
-        stats.count(Doing::Get, true);
-        stats.count(Doing::Get, true);
+        stats.count(Operation::CompareAndSwap, false);
+        stats.count(Operation::Get, true);
+        stats.count(Operation::Get, true);
         let _waits = stats.waits();
         drop(stats.waits());
-        let told = stats.store();
-        assert_eq!(told["compareAndSwapFail"], 1);
-        assert_eq!(told["getsSuccess"], 2);
-        assert_eq!(told["watchers"], 1);
-        assert_eq!(told.as_object().map(Map::len), Some(16));
+        let reported = stats.store();
+        assert_eq!(reported["compareAndSwapFail"], 1);
+        assert_eq!(reported["getsSuccess"], 2);
+        assert_eq!(reported["watchers"], 1);
+        assert_eq!(reported.as_object().map(Map::len), Some(16));
     }
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{form::Form, json_reply, now_ms};
 use crate::{
-    http::{Whole, reply as http_reply},
+    http::{BufferedRequest, reply as http_reply},
     serve::Body,
     server::Core,
 };
@@ -24,7 +24,7 @@ pub(crate) fn is_token(path: &str) -> bool {
 }
 
 /// Makes a discovery token for a cluster of `size` members and answers its URL.
-pub(super) async fn new_token(core: &Core, request: &Whole) -> Response<Body> {
+pub(super) async fn new_token(core: &Core, request: &BufferedRequest) -> Response<Body> {
     let form = Form::of(request);
     let size = form.get("size").unwrap_or("3");
     if size.parse::<u32>().map_or(true, |size| size == 0 || size > 1000) {
@@ -62,8 +62,8 @@ pub(super) async fn new_token(core: &Core, request: &Whole) -> Response<Body> {
     http_reply(StatusCode::OK, "text/plain; charset=utf-8", format!("{base}/{token}"))
 }
 
-/// The swarm token protocol: POST makes a token, POST to it lists a member for a while, GET tells who is listed.
-pub(super) async fn swarm(core: &Core, request: &Whole) -> Response<Body> {
+/// The swarm token protocol: POST makes a token, POST to it lists a member for a while, GET reports who is listed.
+pub(super) async fn swarm(core: &Core, request: &BufferedRequest) -> Response<Body> {
     let text = |status, text: String| http_reply(status, "text/plain; charset=utf-8", text);
     let token = request.path.trim_start_matches("/v1/clusters").trim_matches('/').to_owned();
     let set = |path: String, value: &str, ttl| V2Request {

@@ -10,11 +10,11 @@ use kv_client::{Client, Config};
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    process::{KVD, Member, Place},
+    process::{KVD, Layout, Member},
     sandbox::block_on,
 };
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn queue(client: &Client, name: &str) -> usize {
     client.get_prefix(format!("{name}/")).await.expect("read").kvs.len()
@@ -26,7 +26,7 @@ async fn becomes(client: &Client, name: &str, length: usize) {
             sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(PATIENCE, there).await.unwrap_or_else(|_| panic!("never {length} in the queue for {name}"));
+    timeout(TIMEOUT, there).await.unwrap_or_else(|_| panic!("never {length} in the queue for {name}"));
 }
 
 async fn story(client: Client) {
@@ -58,7 +58,7 @@ async fn story(client: Client) {
     let next = tokio::spawn(lock(leases[2]));
     becomes(&client, "lock", 2).await;
     client.delete(format!("lock/{:x}", leases[0])).await.expect("unlocked");
-    timeout(PATIENCE, next).await.expect("in time").expect("no panic").expect("locked");
+    timeout(TIMEOUT, next).await.expect("in time").expect("no panic").expect("locked");
     // Who holds a lock and asks again keeps it, whatever becomes of the question.
     timeout(Duration::from_millis(1), lock(leases[2])).await.ok();
     lock(leases[2]).await.expect("still its own");
@@ -68,18 +68,18 @@ async fn story(client: Client) {
 #[test]
 fn who_gives_up_waiting_gives_up_its_place() {
     let dir = tempfile::tempdir().expect("temporary directory");
-    let place = Place::new("one", dir.path());
-    let member = Member::start(KVD, &place, &["--initial-cluster", &format!("one={}", place.peer)]);
+    let layout = Layout::new("one", dir.path());
+    let member = Member::start(KVD, &layout, &["--initial-cluster", &format!("one={}", layout.peer)]);
     block_on(async {
         let mut config = Config::new([member.client.clone()]);
-        config.request_timeout = PATIENCE;
+        config.request_timeout = TIMEOUT;
         let client = Client::new(config).expect("a plain URL");
         let up = async {
             while client.get("up?").await.is_err() {
                 sleep(Duration::from_millis(20)).await;
             }
         };
-        timeout(PATIENCE, up).await.expect("it serves");
+        timeout(TIMEOUT, up).await.expect("it serves");
         story(client).await;
     });
 }

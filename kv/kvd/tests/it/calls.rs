@@ -21,8 +21,8 @@ use tonic::{
 };
 
 use crate::{
-    golden::{Block, command, judge, lines},
-    process::{Member, Place, has, serves},
+    golden::{Block, check_script, command, lines},
+    process::{Layout, Member, has, serves},
 };
 
 const CALLS: &str = include_str!("calls.txt");
@@ -74,7 +74,7 @@ struct Stream {
 struct Caller {
     channel: Channel,
     pool: DescriptorPool,
-    place: Place,
+    layout: Layout,
     streams: HashMap<String, Stream>,
 }
 
@@ -132,7 +132,7 @@ impl Caller {
         let codec = Dynamic(method.output());
         let answer = tokio::time::timeout(Duration::from_secs(20), grpc.unary(request, path(&method), codec));
         match answer.await {
-            Ok(Ok(reply)) => show(&reply.into_inner(), &self.place),
+            Ok(Ok(reply)) => show(&reply.into_inner(), &self.layout),
             Ok(Err(status)) => failed(&status),
             Err(_) => "no answer".to_owned(),
         }
@@ -151,7 +151,7 @@ impl Caller {
         requests.send(message(&method.input(), text)).await.expect("room");
         let (out, shown) = mpsc::channel(256);
         let (codec, path) = (Dynamic(method.output()), path(&method));
-        let place = self.place.clone();
+        let layout = self.layout.clone();
         // A method that takes one message is told that there is no other.
         let requests = Some(requests).filter(|_| method.is_client_streaming());
         tokio::spawn(async move {
@@ -162,7 +162,7 @@ impl Caller {
             };
             loop {
                 let line = match replies.message().await {
-                    Ok(Some(reply)) => show(&reply, &place),
+                    Ok(Some(reply)) => show(&reply, &layout),
                     Ok(None) => return drop(out.send("end".to_owned()).await),
                     Err(status) => return drop(out.send(failed(&status)).await),
                 };
@@ -198,7 +198,7 @@ fn message(descriptor: &MessageDescriptor, text: &str) -> DynamicMessage {
 }
 
 /// A reply as JSON, without what is of this cluster alone.
-fn show(message: &DynamicMessage, place: &Place) -> String {
+fn show(message: &DynamicMessage, layout: &Layout) -> String {
     let options = SerializeOptions::new().use_proto_field_name(true);
     let mut value = message.serialize_with_options(serde_json::value::Serializer, &options).expect("JSON");
     bytes(&mut value, &message.descriptor(), &|text| {
@@ -206,7 +206,7 @@ fn show(message: &DynamicMessage, place: &Place) -> String {
         bytes.into_iter().map(char::from).collect()
     });
     let text = sorted(value).to_string();
-    let text = text.replace(&place.client, "CLIENT").replace(&place.peer, "PEER");
+    let text = text.replace(&layout.client, "CLIENT").replace(&layout.peer, "PEER");
     let mut out = String::new();
     for word in text.split_inclusive(|letter: char| !letter.is_ascii_digit()) {
         let digits = word.trim_end_matches(|letter: char| !letter.is_ascii_digit());
@@ -252,15 +252,15 @@ fn bytes(value: &mut Value, descriptor: &MessageDescriptor, rewrite: &dyn Fn(&st
 
 fn run_all(program: &str) -> Vec<Block> {
     let dir = tempfile::tempdir().expect("temporary directory");
-    let place = Place::new("one", dir.path());
-    let member = Member::start(program, &place, &["--initial-cluster", &format!("one={}", place.peer)]);
+    let layout = Layout::new("one", dir.path());
+    let member = Member::start(program, &layout, &["--initial-cluster", &format!("one={}", layout.peer)]);
     serves(&member.client);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {
         let endpoint = Channel::from_shared(member.client.clone()).expect("a URL");
         let channel = endpoint.connect().await.expect("it listens");
         let pool = DescriptorPool::decode(kv_api::DESCRIPTORS).expect("compiled in");
-        let mut caller = Caller { channel, pool, place, streams: HashMap::new() };
+        let mut caller = Caller { channel, pool, layout, streams: HashMap::new() };
         let mut blocks = Vec::new();
         for line in lines(CALLS) {
             blocks.push(Block { line: line.to_owned(), answer: caller.one(command(line)).await });
@@ -272,6 +272,6 @@ fn run_all(program: &str) -> Vec<Block> {
 #[test]
 fn grpc_clients_see_no_difference() {
     if has("etcdctl") {
-        judge("calls-answers.txt", "etcd-3.5", 250, run_all);
+        check_script("calls-answers.txt", "etcd-3.5", 250, run_all);
     }
 }

@@ -12,7 +12,7 @@ use http::Method;
 use kv_client::{Tls, fetch};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
-use crate::process::{KVD, Member, Place, eventually, has};
+use crate::process::{KVD, Layout, Member, eventually, has};
 
 const RULES: &str = include_str!("../../../../machine/machine-core/src/store-rules.json");
 const LIMIT: Duration = Duration::from_secs(20);
@@ -74,7 +74,7 @@ impl Identity {
 }
 
 /// A member with TLS everywhere and these rules; a worker, and a manager.
-fn start(dir: &Path) -> (Member, Place, Identity, Identity) {
+fn start(dir: &Path) -> (Member, Layout, Identity, Identity) {
     let mut params = CertificateParams::new(Vec::new()).expect("no names");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let key = KeyPair::generate().expect("a key");
@@ -84,8 +84,8 @@ fn start(dir: &Path) -> (Member, Place, Identity, Identity) {
     let manager = Identity::issue(dir, &issuer, "m2", "swarm-manager");
     let rules = dir.join("rules.json");
     std::fs::write(&rules, RULES).expect("written");
-    let mut place = Place::new("a", dir);
-    for url in [&mut place.client, &mut place.peer] {
+    let mut layout = Layout::new("a", dir);
+    for url in [&mut layout.client, &mut layout.peer] {
         *url = url.replace("http://", "https://");
     }
     let text = |path: &Path| path.to_string_lossy().into_owned();
@@ -95,11 +95,11 @@ fn start(dir: &Path) -> (Member, Place, Identity, Identity) {
         flags.push(format!("--{side}key-file={}", text(&manager.key)));
         flags.push(format!("--{side}trusted-ca-file={}", text(&manager.ca)));
     }
-    let member = Member::start(KVD, &place, &flags.iter().map(String::as_str).collect::<Vec<_>>());
+    let member = Member::start(KVD, &layout, &flags.iter().map(String::as_str).collect::<Vec<_>>());
     eventually("it serves", Duration::from_secs(30), || {
-        manager.etcdctl(&place.client, "get up?", "").is_ok()
+        manager.etcdctl(&layout.client, "get up?", "").is_ok()
     });
-    (member, place, worker, manager)
+    (member, layout, worker, manager)
 }
 
 const FLEET: &str = "may not write `/_coreos.com/fleet/*`";
@@ -170,11 +170,11 @@ fn a_workers_certificate_opens_its_own_part_and_what_is_everybodys() {
         return;
     }
     let dir = tempfile::tempdir().expect("a directory");
-    let (_member, place, worker, manager) = start(dir.path());
+    let (_member, layout, worker, manager) = start(dir.path());
     let mut wrong = Vec::new();
     for (command, input, rule) in TABLE {
         let command = command.replace("SNAPSHOT", &dir.path().join("snapshot").to_string_lossy());
-        let outcome = worker.etcdctl(&place.client, &command, input);
+        let outcome = worker.etcdctl(&layout.client, &command, input);
         let is_so = match &outcome {
             Ok(_) => rule.is_empty(),
             Err(why) => !rule.is_empty() && why.contains("permission denied") && why.contains(rule),
@@ -187,23 +187,23 @@ fn a_workers_certificate_opens_its_own_part_and_what_is_everybodys() {
 
     // A lease is whose keys hang on it.
     let lease = |who: &Identity, key: &str| {
-        let granted = who.etcdctl(&place.client, "lease grant 600", "").expect("granted");
+        let granted = who.etcdctl(&layout.client, "lease grant 600", "").expect("granted");
         let id = granted.split(' ').nth(1).expect("lease ID granted").to_owned();
-        who.etcdctl(&place.client, &format!("put {key} x --lease={id}"), "").expect("written");
+        who.etcdctl(&layout.client, &format!("put {key} x --lease={id}"), "").expect("written");
         id
     };
     let own = lease(&worker, "/_coreos.com/fleet/machine/m1");
     let others = lease(&manager, "/_coreos.com/fleet/machine/m2");
     for (id, allowed) in [(&own, true), (&others, false)] {
         for command in [format!("lease keep-alive --once {id}"), format!("lease revoke {id}")] {
-            let outcome = worker.etcdctl(&place.client, &command, "");
+            let outcome = worker.etcdctl(&layout.client, &command, "");
             let refused = outcome.as_ref().is_err_and(|why| why.contains(FLEET));
             assert_eq!((outcome.is_ok(), refused), (allowed, !allowed), "{command}: {outcome:?}");
         }
     }
     // A manager is restricted by none of this.
     for command in ["get '' --from-key", "put /_coreos.com/fleet/schedule/m1/a.service x", "compaction 2"] {
-        manager.etcdctl(&place.client, command, "").unwrap_or_else(|why| panic!("{command}: {why}"));
+        manager.etcdctl(&layout.client, command, "").unwrap_or_else(|why| panic!("{command}: {why}"));
     }
 }
 
@@ -213,7 +213,7 @@ fn json_and_the_members_port_are_no_way_around_the_rules() {
         return;
     }
     let dir = tempfile::tempdir().expect("a directory");
-    let (_member, place, worker, manager) = start(dir.path());
+    let (_member, layout, worker, manager) = start(dir.path());
     let key = |name: &str| STANDARD.encode(name);
     let (token, scheduler) =
         (key("/_coreos.com/fleet/join/token/manager"), key("/_coreos.com/fleet/scheduler"));
@@ -230,15 +230,15 @@ fn json_and_the_members_port_are_no_way_around_the_rules() {
         ("/v2/members", r#"{"peerURLs": ["http://127.0.0.1:1"]}"#.to_owned(), CLUSTER),
     ] {
         let (status, text) =
-            worker.fetch(Method::POST, &format!("{}{path}", place.client), &body).expect("answered");
+            worker.fetch(Method::POST, &format!("{}{path}", layout.client), &body).expect("answered");
         assert!(status == 403 && text.contains(rule), "{path} {body}: {status} {text}");
     }
     let range = format!(r#"{{"key": "{}"}}"#, key("/services/web"));
     let (status, text) =
-        worker.fetch(Method::POST, &format!("{}/v3/kv/range", place.client), &range).expect("answered");
+        worker.fetch(Method::POST, &format!("{}/v3/kv/range", layout.client), &range).expect("answered");
     assert_eq!(status, 200, "{text}");
 
-    let members = format!("{}/members", place.peer);
+    let members = format!("{}/members", layout.peer);
     assert_eq!(manager.fetch(Method::GET, &members, "").map(|(status, _)| status), Ok(200));
     assert!(worker.fetch(Method::GET, &members, "").is_err(), "a worker passes for a member");
 }

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use crate::process::{KVD, Member, Place, etcdctl, eventually, has, serves};
+use crate::process::{KVD, Layout, Member, etcdctl, eventually, has, serves};
 
 pub(crate) fn text(endpoint: &str, args: &[&str]) -> String {
     let output = etcdctl(endpoint, args, "");
     String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
 }
 
-pub(crate) fn three(dir: &std::path::Path, more: &[&str]) -> (Vec<Place>, Vec<Member>) {
-    let places: Vec<Place> = ["a", "b", "c"].iter().map(|name| Place::new(name, dir)).collect();
+pub(crate) fn three(dir: &std::path::Path, more: &[&str]) -> (Vec<Layout>, Vec<Member>) {
+    let places: Vec<Layout> = ["a", "b", "c"].iter().map(|name| Layout::new(name, dir)).collect();
     let cluster = places.iter().map(|p| format!("{}={}", p.name, p.peer)).collect::<Vec<_>>().join(",");
     let args = [&["--initial-cluster", &cluster][..], more].concat();
     let members = places.iter().map(|p| Member::start(KVD, p, &args)).collect();
@@ -75,8 +75,8 @@ fn a_member_joins_learns_and_votes_and_another_leaves() {
         return;
     }
     let dir = tempfile::tempdir().expect("temporary directory");
-    let first = Place::new("first", dir.path());
-    let second = Place::new("second", dir.path());
+    let first = Layout::new("first", dir.path());
+    let second = Layout::new("second", dir.path());
     let founding = format!("first={}", first.peer);
     let one = Member::start(KVD, &first, &["--initial-cluster", &founding]);
     serves(&one.client);
@@ -108,7 +108,7 @@ fn a_saved_snapshot_begins_a_new_cluster() {
         return;
     }
     let dir = tempfile::tempdir().expect("temporary directory");
-    let (old, new) = (Place::new("old", dir.path()), Place::new("new", dir.path()));
+    let (old, new) = (Layout::new("old", dir.path()), Layout::new("new", dir.path()));
     let file = dir.path().join("saved").to_string_lossy().into_owned();
     let one = Member::start(KVD, &old, &["--initial-cluster", &format!("old={}", old.peer)]);
     serves(&one.client);
@@ -126,8 +126,8 @@ fn a_saved_snapshot_begins_a_new_cluster() {
 
 fn form_through_discovery(program: &str) {
     let dir = tempfile::tempdir().expect("temporary directory");
-    let place = Place::new("registry", dir.path());
-    let registry = Member::start(KVD, &place, &["--initial-cluster", &format!("registry={}", place.peer)]);
+    let layout = Layout::new("registry", dir.path());
+    let registry = Member::start(KVD, &layout, &["--initial-cluster", &format!("registry={}", layout.peer)]);
     serves(&registry.client);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let asked = format!("{}/new?size=3", registry.client);
@@ -135,7 +135,7 @@ fn form_through_discovery(program: &str) {
     let answer = runtime.block_on(kv_client::fetch::fetch(http::Method::GET, &asked, None, None, limit));
     let (status, _, url) = answer.expect("answers");
     assert_eq!(status, 200, "{url}");
-    let places: Vec<Place> = ["x", "y", "z"].iter().map(|name| Place::new(name, dir.path())).collect();
+    let places: Vec<Layout> = ["x", "y", "z"].iter().map(|name| Layout::new(name, dir.path())).collect();
     let members: Vec<Member> =
         places.iter().map(|p| Member::start(program, p, &["--discovery", &url])).collect();
     serves(&members[0].client);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::{
     cluster::{text, three},
-    process::{KVD, Member, Place, eventually, has, serves},
+    process::{KVD, Layout, Member, eventually, has, serves},
 };
 
 fn ids(endpoint: &str) -> Vec<String> {
@@ -23,7 +23,7 @@ fn the_last_member_goes_on_without_the_others_and_takes_new_ones() {
     assert_eq!(text(&members[0].client, &["put", "k", "v"]), "OK\n");
     let known = text(&members[2].client, &["endpoint", "status", "-w", "fields"]);
     let cluster = known.lines().find(|line| line.starts_with("\"ClusterID\"")).expect("told").to_owned();
-    members.iter_mut().for_each(Member::strike);
+    members.iter_mut().for_each(Member::send_kill);
     members.iter_mut().for_each(Member::kill);
 
     let mut last = Member::start(KVD, &places[2], &["--force-new-cluster"]);
@@ -49,7 +49,7 @@ fn the_last_member_goes_on_without_the_others_and_takes_new_ones() {
     assert_eq!(text(&last.client, &["get", "after"]), "after\ndisaster\n");
     members.iter_mut().for_each(Member::kill);
 
-    let new = Place::new("new", dir.path());
+    let new = Layout::new("new", dir.path());
     let added = text(&last.client, &["member", "add", "new", &format!("--peer-urls={}", new.peer)]);
     assert!(added.contains("added to cluster"), "{added}");
     let both = format!("c={},new={}", places[2].peer, new.peer);
@@ -64,9 +64,9 @@ fn a_member_that_joins_a_restored_cluster_gets_what_the_snapshot_held() {
         return;
     }
     let dir = tempfile::tempdir().expect("temporary directory");
-    let places = ["old", "first", "second"].map(|name| Place::new(name, dir.path()));
+    let places = ["old", "first", "second"].map(|name| Layout::new(name, dir.path()));
     let file = dir.path().join("saved").to_string_lossy().into_owned();
-    let named = |place: &Place| format!("{}={}", place.name, place.peer);
+    let named = |layout: &Layout| format!("{}={}", layout.name, layout.peer);
     let old = Member::start(KVD, &places[0], &["--initial-cluster", &named(&places[0])]);
     serves(&old.client);
     assert_eq!(text(&old.client, &["put", "k", "v"]), "OK\n");

@@ -6,7 +6,7 @@ use kv_client::{Client, Config, ErrorKind};
 
 use crate::{
     disk::Disk,
-    process::{KVD, Member, Place, eventually},
+    process::{KVD, Layout, Member, eventually},
     sandbox::{alone, block_on, run},
 };
 
@@ -34,9 +34,9 @@ fn a_full_disk_stops_writes_and_not_reads() {
             must_run::skip("no loop device can be mounted here");
             return;
         };
-        let mut place = Place::new("one", dir.path());
-        place.data = disk.at.join("data");
-        let mut member = Member::start(KVD, &place, &["--initial-cluster", &format!("one={}", place.peer)]);
+        let mut layout = Layout::new("one", dir.path());
+        layout.data = disk.at.join("data");
+        let mut member = Member::start(KVD, &layout, &["--initial-cluster", &format!("one={}", layout.peer)]);
         eventually("it serves", Duration::from_secs(30), || put(&member).is_ok());
 
         let rest = disk.at.join("rest").to_string_lossy().into_owned();

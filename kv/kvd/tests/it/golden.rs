@@ -1,4 +1,4 @@
-//! Golden transcripts: scripts, and what the elder answered to each line. Ours must answer the same.
+//! Golden transcripts: scripts, and what etcd answered to each line. Ours must answer the same.
 //!
 //! `KV_RECORD=1` writes the answers anew from the installed elder. A script's line that begins with `~ ` is run but
 //! not compared; the comment above it says why the answers differ. What names one particular cluster (ids, times,
@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::process::{KVD, Place, has};
+use crate::process::{KVD, Layout, has};
 
 /// What a script answered, line by line.
 pub(crate) struct Block {
@@ -28,12 +28,12 @@ fn recorded(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it").join(name)
 }
 
-/// Runs a script on ours and compares, or records the elder's answers.
-pub(crate) fn judge(name: &str, elder: &str, least: usize, run: impl Fn(&str) -> Vec<Block>) {
+/// Runs a script on ours and compares, or records etcd's answers.
+pub(crate) fn check_script(name: &str, reference: &str, least: usize, run: impl Fn(&str) -> Vec<Block>) {
     let path = recorded(name);
     if std::env::var_os("KV_RECORD").is_some() {
-        if has(elder) {
-            std::fs::write(&path, text(&run(elder))).expect("written");
+        if has(reference) {
+            std::fs::write(&path, text(&run(reference))).expect("written");
         }
         return;
     }
@@ -48,12 +48,14 @@ pub(crate) fn compare(name: &str, least: usize, wanted: impl Fn(&str) -> bool, o
     let ours = blocks(&text(ours));
     assert!(expected.len() >= least, "only {} lines: too few", expected.len());
     assert_eq!(expected.len(), ours.len(), "the script has changed: record it again");
-    let differs = |(elders, ours): &(&String, &String)| elders != ours && !elders.starts_with("~ ");
+    let differs = |(recorded_answer, ours): &(&String, &String)| {
+        recorded_answer != ours && !recorded_answer.starts_with("~ ")
+    };
     let different: Vec<String> = expected
         .iter()
         .zip(&ours)
         .filter(differs)
-        .map(|(elders, ours)| format!("elder: {elders}\nours:  {ours}\n"))
+        .map(|(recorded_answer, ours)| format!("etcd:  {recorded_answer}\nours:  {ours}\n"))
         .collect();
     assert!(different.is_empty(), "{} of {} differ:\n{}", different.len(), ours.len(), different.join("\n"));
 }
@@ -83,9 +85,9 @@ fn shape(line: &str) -> String {
 }
 
 /// Replaces what differs between two clusters by what it is.
-pub(crate) fn normalise(text: &str, place: &Place) -> String {
-    let text = text.replace(&place.client, "CLIENT").replace(&place.peer, "PEER");
-    let text = text.replace(place.client.trim_start_matches("http://"), "CLIENT");
+pub(crate) fn normalise(text: &str, layout: &Layout) -> String {
+    let text = text.replace(&layout.client, "CLIENT").replace(&layout.peer, "PEER");
+    let text = text.replace(layout.client.trim_start_matches("http://"), "CLIENT");
     // How many elections there were is nobody's business.
     let text = (1..9).fold(text, |text, term| {
         let text = text.replace(&format!("\"raft_term\":{term}}}"), "\"raft_term\":TERM}");

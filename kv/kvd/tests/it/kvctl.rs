@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use crate::process::{KVD, Member, Place, eventually, has, serves};
+use crate::process::{KVD, Layout, Member, eventually, has, serves};
 
 /// Nothing where it is not built.
 fn program() -> Option<PathBuf> {
@@ -46,9 +46,9 @@ fn shown(command: &mut Command) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
 }
 
-fn alone(place: &Place, more: &[&str]) -> Member {
-    let cluster = format!("{}={}", place.name, place.peer);
-    let member = Member::start(KVD, place, &[&["--initial-cluster", &cluster][..], more].concat());
+fn alone(layout: &Layout, more: &[&str]) -> Member {
+    let cluster = format!("{}={}", layout.name, layout.peer);
+    let member = Member::start(KVD, layout, &[&["--initial-cluster", &cluster][..], more].concat());
     serves(&member.client);
     member
 }
@@ -65,7 +65,7 @@ impl Drop for Running {
 fn commands_may_be_cut_short_and_keys_may_be_any_bytes() {
     let Some(program) = program() else { return };
     let dir = tempfile::tempdir().expect("temporary directory");
-    let member = alone(&Place::new("one", dir.path()), &[]);
+    let member = alone(&Layout::new("one", dir.path()), &[]);
     let kvctl = Kvctl { program, endpoint: member.client.clone(), version: "3" };
     let put =
         shown(kvctl.command(&["put"]).args([b"k\xff\x01", b"\xfe\x02v"].map(|it| OsStr::from_bytes(it))));
@@ -82,7 +82,7 @@ fn commands_may_be_cut_short_and_keys_may_be_any_bytes() {
 fn a_mirror_has_what_was_there_and_what_comes() {
     let Some(program) = program() else { return };
     let dir = tempfile::tempdir().expect("temporary directory");
-    let [from, to] = ["from", "to"].map(|name| alone(&Place::new(name, dir.path()), &[]));
+    let [from, to] = ["from", "to"].map(|name| alone(&Layout::new(name, dir.path()), &[]));
     let [from, to] = [&from, &to].map(|member| Kvctl {
         program: program.clone(),
         endpoint: member.client.clone(),
@@ -110,7 +110,7 @@ fn signed_tokens_let_users_in_until_users_change() {
     let secret = dir.path().join("secret");
     std::fs::write(&secret, "only the members know").expect("written");
     let token = format!("jwt,sign-method=HS256,priv-key={},ttl=1h", secret.display());
-    let member = alone(&Place::new("one", dir.path()), &["--auth-token", &token, "--bcrypt-cost=4"]);
+    let member = alone(&Layout::new("one", dir.path()), &["--auth-token", &token, "--bcrypt-cost=4"]);
     let kvctl = Kvctl { program, endpoint: member.client.clone(), version: "3" };
     for command in [&["user", "add", "root:r"][..], &["user", "add", "ann:a"], &["auth", "enable"]] {
         let said = kvctl.text(command);
@@ -155,7 +155,7 @@ fn signed_tokens_let_users_in_until_users_change() {
 fn the_first_api_has_its_commands_and_its_users() {
     let Some(program) = program() else { return };
     let dir = tempfile::tempdir().expect("temporary directory");
-    let member = alone(&Place::new("one", dir.path()), &["--bcrypt-cost=4"]);
+    let member = alone(&Layout::new("one", dir.path()), &["--bcrypt-cost=4"]);
     let kvctl = Kvctl { program, endpoint: member.client.clone(), version: "2" };
     let says = |line: &str, expected: &str| {
         let said = kvctl.text(&line.split(' ').collect::<Vec<_>>());

@@ -3,7 +3,7 @@
 use std::process::{Command, Stdio};
 
 use crate::{
-    golden::{Block, command, judge, lines},
+    golden::{Block, check_script, command, lines},
     process::has,
 };
 
@@ -40,8 +40,8 @@ fn run_all(program: &str) -> Vec<Block> {
 }
 
 #[test]
-fn mistakes_are_told_in_etcds_words() {
+fn mistakes_are_reported_in_etcds_words() {
     if has("etcdctl") {
-        judge("options-answers.txt", "etcd", 20, run_all);
+        check_script("options-answers.txt", "etcd", 20, run_all);
     }
 }

@@ -11,12 +11,12 @@ use std::{
 use serde_json::Value;
 
 use crate::{
-    golden::{Block, command, judge, lines},
-    process::{Member, Place, has, serves},
+    golden::{Block, check_script, command, lines},
+    process::{Layout, Member, has, serves},
 };
 
 struct Session {
-    place: Place,
+    layout: Layout,
     /// The index the script began at.
     base: Option<i64>,
     later: HashMap<String, JoinHandle<Answer>>,
@@ -45,8 +45,8 @@ impl Session {
                 String::new()
             }
             "later" => {
-                let (place, line) = (self.place.clone(), self.absolute(rest));
-                self.later.insert(name.to_owned(), spawn(move || ask(&place, &line)));
+                let (layout, line) = (self.layout.clone(), self.absolute(rest));
+                self.later.insert(name.to_owned(), spawn(move || ask(&layout, &line)));
                 sleep(Duration::from_millis(400));
                 String::new()
             }
@@ -55,7 +55,7 @@ impl Session {
                 self.show(&answer)
             }
             _ => {
-                let answer = ask(&self.place, &self.absolute(line));
+                let answer = ask(&self.layout, &self.absolute(line));
                 self.show(&answer)
             }
         }
@@ -97,8 +97,8 @@ impl Session {
             };
             out.push_str(&format!("\n{shown}"));
         }
-        let client = self.place.client.trim_start_matches("http://");
-        out.replace(client, "CLIENT").replace(&self.place.peer, "PEER")
+        let client = self.layout.client.trim_start_matches("http://");
+        out.replace(client, "CLIENT").replace(&self.layout.peer, "PEER")
     }
 }
 
@@ -152,12 +152,12 @@ fn field(name: &str, value: Value, base: i64) -> Value {
 }
 
 /// One request on a connection of its own, read to its end or until a stream falls silent.
-fn ask(place: &Place, line: &str) -> Answer {
+fn ask(layout: &Layout, line: &str) -> Answer {
     let mut words = line.splitn(3, ' ');
     let (method, path) = (words.next().unwrap_or(""), words.next().unwrap_or("/"));
     let body = words.next().unwrap_or("");
     let kind = if body.starts_with('{') { "application/json" } else { "application/x-www-form-urlencoded" };
-    let host = place.client.trim_start_matches("http://");
+    let host = layout.client.trim_start_matches("http://");
     let mut request = format!("{method} {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n");
     if !body.is_empty() {
         request.push_str(&format!("Content-Type: {kind}\r\n"));
@@ -204,25 +204,27 @@ fn parse(text: &str) -> Answer {
 
 fn run_all(program: &str, script: &str) -> Vec<Block> {
     let dir = tempfile::tempdir().expect("temporary directory");
-    let place = Place::new("one", dir.path());
-    let founding = format!("one={}", place.peer);
-    let member = Member::start(program, &place, &["--initial-cluster", &founding, "--enable-v2=true"]);
+    let layout = Layout::new("one", dir.path());
+    let founding = format!("one={}", layout.peer);
+    let member = Member::start(program, &layout, &["--initial-cluster", &founding, "--enable-v2=true"]);
     serves(&member.client);
-    let mut session = Session { place, base: None, later: HashMap::new() };
+    let mut session = Session { layout, base: None, later: HashMap::new() };
     lines(script).map(|line| Block { line: line.to_owned(), answer: session.one(command(line)) }).collect()
 }
 
 #[test]
 fn clients_of_v2_see_no_difference() {
     if has("etcdctl") {
-        judge("plain-v2-answers.txt", "etcd", 150, |program| run_all(program, include_str!("plain-v2.txt")));
+        check_script("plain-v2-answers.txt", "etcd", 150, |program| {
+            run_all(program, include_str!("plain-v2.txt"))
+        });
     }
 }
 
 #[test]
 fn clients_of_the_gateway_see_no_difference() {
     if has("etcdctl") {
-        judge("plain-v3-answers.txt", "etcd-3.5", 50, |program| {
+        check_script("plain-v3-answers.txt", "etcd-3.5", 50, |program| {
             run_all(program, include_str!("plain-v3.txt"))
         });
     }

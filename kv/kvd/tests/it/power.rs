@@ -14,14 +14,14 @@ use tokio::{task::JoinSet, time::sleep};
 
 use crate::{
     disk::Disk,
-    history::{Record, Saw, Writes, check},
-    process::{KVD, Member, Place},
+    history::{Observation, Record, Writes, check},
+    process::{KVD, Layout, Member},
     sandbox::{alone, block_on},
 };
 
 const MEMBERS: usize = 3;
 const DISK_BYTES: u64 = 192 << 20;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// So many writes at least are acknowledged between two cuts.
 const UNDER_LOAD: usize = 20;
 
@@ -38,8 +38,12 @@ async fn write(client: Client, number: usize, epoch: Instant, records: Arc<Mutex
         let began = epoch.elapsed();
         match client.put(key.clone(), value.clone()).await {
             Ok(revision) => {
-                let record =
-                    Record { began, ended: epoch.elapsed(), revision, saw: Saw::Wrote { key, value } };
+                let record = Record {
+                    began,
+                    ended: epoch.elapsed(),
+                    revision,
+                    saw: Observation::Wrote { key, value },
+                };
                 records.lock().expect("no panics inside").push(record);
             }
             Err(_) => sleep(Duration::from_millis(20)).await,
@@ -50,7 +54,7 @@ async fn write(client: Client, number: usize, epoch: Instant, records: Arc<Mutex
 /// The history that a member has, up to a revision, and its hash there.
 async fn history(url: &str, end: i64) -> (Writes, u32) {
     let client = client([url.to_owned()], Duration::from_secs(10));
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     // It has everything up to the end when it answers a read.
     while let Err(error) = client.get("healthy?").await {
         assert!(Instant::now() < deadline, "{url} does not come back: {error}");
@@ -60,7 +64,7 @@ async fn history(url: &str, end: i64) -> (Writes, u32) {
     let mut writes = Writes::new();
     let mut last = 0;
     while last < end {
-        let watched = tokio::time::timeout(PATIENCE, watch.next()).await.expect("goes on").expect("no end");
+        let watched = tokio::time::timeout(TIMEOUT, watch.next()).await.expect("goes on").expect("no end");
         for pair in watched.events.into_iter().filter_map(|event| event.kv) {
             last = last.max(pair.mod_revision);
             let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -75,9 +79,9 @@ async fn history(url: &str, end: i64) -> (Writes, u32) {
 }
 
 /// A small generator: which order, which pause.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn roll(&mut self, below: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % below
@@ -89,12 +93,12 @@ async fn under_load(records: &Mutex<Vec<Record>>, more: usize) {
     let acknowledged = || records.lock().expect("no panics inside").len();
     let (before, began) = (acknowledged(), Instant::now());
     while acknowledged() < before + more {
-        assert!(began.elapsed() < PATIENCE, "clients write no more");
+        assert!(began.elapsed() < TIMEOUT, "clients write no more");
         sleep(Duration::from_millis(1)).await;
     }
 }
 
-async fn cut_again_and_again(places: &[Place], disks: &mut [Disk]) {
+async fn cut_again_and_again(places: &[Layout], disks: &mut [Disk]) {
     let cluster = places.iter().map(|at| format!("{}={}", at.name, at.peer)).collect::<Vec<_>>().join(",");
     let more = ["--initial-cluster", &cluster];
     let mut members: Vec<Member> = places.iter().map(|at| Member::start(KVD, at, &more)).collect();
@@ -102,7 +106,7 @@ async fn cut_again_and_again(places: &[Place], disks: &mut [Disk]) {
     let all = client(urls.clone(), Duration::from_secs(5));
     let epoch = Instant::now();
     while all.put("k0", "begins").await.is_err() {
-        assert!(epoch.elapsed() < PATIENCE, "the cluster does not form");
+        assert!(epoch.elapsed() < TIMEOUT, "the cluster does not form");
         sleep(Duration::from_millis(50)).await;
     }
     let records: Arc<Mutex<Vec<Record>>> = Arc::default();
@@ -112,25 +116,25 @@ async fn cut_again_and_again(places: &[Place], disks: &mut [Disk]) {
         writers.spawn(write(one, number, epoch, records.clone()));
     }
     let wanted: Option<usize> = std::env::var("KV_POWER_CUTS").ok().and_then(|cuts| cuts.parse().ok());
-    let mut dice = Dice(u64::from(std::process::id()));
+    let mut rng = Rng(u64::from(std::process::id()));
     let (mut cuts, began) = (0, Instant::now());
     while wanted.map_or(began.elapsed() < Duration::from_secs(20), |wanted| cuts < wanted) {
-        under_load(&records, UNDER_LOAD + dice.roll(30) as usize).await;
-        members.iter_mut().for_each(Member::strike);
+        under_load(&records, UNDER_LOAD + rng.roll(30) as usize).await;
+        members.iter_mut().for_each(Member::send_kill);
         disks.iter_mut().for_each(Disk::copy);
         members.iter_mut().for_each(Member::kill);
         disks.iter().for_each(Disk::replace);
-        let first = dice.roll(MEMBERS as u64) as usize;
+        let first = rng.roll(MEMBERS as u64) as usize;
         for at in 0..MEMBERS {
             members[(first + at) % MEMBERS].restart();
-            sleep(Duration::from_millis(dice.roll(2) * dice.roll(600))).await;
+            sleep(Duration::from_millis(rng.roll(2) * rng.roll(600))).await;
         }
         cuts += 1;
         let back = Instant::now();
         let end = loop {
             match all.put("end", cuts.to_string()).await {
                 Ok(revision) => break revision,
-                Err(error) => assert!(back.elapsed() < PATIENCE, "cut {cuts}: no writes any more: {error}"),
+                Err(error) => assert!(back.elapsed() < TIMEOUT, "cut {cuts}: no writes any more: {error}"),
             }
         };
         let seen = records.lock().expect("no panics inside").clone();
@@ -159,12 +163,12 @@ fn acknowledged_writes_outlive_power_cuts() {
             must_run::skip("no loop device can be mounted here");
             return;
         };
-        let place = |name: &&str| {
-            let mut place = Place::new(name, dir.path());
-            place.data.push("data");
-            place
+        let layout = |name: &&str| {
+            let mut layout = Layout::new(name, dir.path());
+            layout.data.push("data");
+            layout
         };
-        let places: Vec<Place> = names.iter().map(place).collect();
+        let places: Vec<Layout> = names.iter().map(layout).collect();
         block_on(cut_again_and_again(&places, &mut disks));
     });
 }

@@ -25,14 +25,14 @@ pub(crate) fn free_port() -> u16 {
 
 /// Where a member of a cluster will be.
 #[derive(Clone)]
-pub(crate) struct Place {
+pub(crate) struct Layout {
     pub(crate) name: String,
     pub(crate) client: String,
     pub(crate) peer: String,
     pub(crate) data: PathBuf,
 }
 
-impl Place {
+impl Layout {
     pub(crate) fn new(name: &str, dir: &Path) -> Self {
         Self {
             name: name.to_owned(),
@@ -44,22 +44,22 @@ impl Place {
 }
 
 impl Member {
-    /// Starts `program` (kvd or etcd) there, with what more it is told.
-    pub(crate) fn start(program: &str, place: &Place, more: &[&str]) -> Self {
-        let data = place.data.to_string_lossy().into_owned();
+    /// Starts `program` (kvd or etcd) there, with further flags.
+    pub(crate) fn start(program: &str, layout: &Layout, more: &[&str]) -> Self {
+        let data = layout.data.to_string_lossy().into_owned();
         let pairs = [
-            ("--name", &place.name),
+            ("--name", &layout.name),
             ("--data-dir", &data),
-            ("--listen-client-urls", &place.client),
-            ("--advertise-client-urls", &place.client),
-            ("--listen-peer-urls", &place.peer),
-            ("--initial-advertise-peer-urls", &place.peer),
+            ("--listen-client-urls", &layout.client),
+            ("--advertise-client-urls", &layout.client),
+            ("--listen-peer-urls", &layout.peer),
+            ("--initial-advertise-peer-urls", &layout.peer),
         ];
         let mut args: Vec<String> =
             pairs.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value.clone()]).collect();
         args.extend(more.iter().map(|arg| (*arg).to_owned()));
         let mut member =
-            Self { program: program.to_owned(), args, client: place.client.clone(), child: None };
+            Self { program: program.to_owned(), args, client: layout.client.clone(), child: None };
         member.restart();
         member
     }
@@ -90,7 +90,7 @@ impl Member {
     }
 
     /// Sends SIGKILL and does not wait for the end: for several at the same moment.
-    pub(crate) fn strike(&mut self) {
+    pub(crate) fn send_kill(&mut self) {
         if let Some(child) = &mut self.child {
             let _ = child.kill();
         }

@@ -1,8 +1,8 @@
-//! What a service manager is told.
+//! What a service manager receives.
 
 use std::{os::unix::net::UnixDatagram, process::Command, time::Duration};
 
-use crate::process::{KVD, Place};
+use crate::process::{KVD, Layout};
 
 #[test]
 fn the_service_manager_is_notified_once_the_member_serves() {
@@ -10,19 +10,19 @@ fn the_service_manager_is_notified_once_the_member_serves() {
     let path = dir.path().join("notify");
     let socket = UnixDatagram::bind(&path).expect("bound");
     socket.set_read_timeout(Some(Duration::from_secs(30))).expect("set");
-    let place = Place::new("one", dir.path());
+    let layout = Layout::new("one", dir.path());
     let mut child = Command::new(KVD)
         .env("NOTIFY_SOCKET", &path)
-        .args(["--name", "one", "--initial-cluster", &format!("one={}", place.peer), "--data-dir"])
-        .arg(&place.data)
-        .args(["--listen-client-urls", &place.client, "--advertise-client-urls", &place.client])
-        .args(["--listen-peer-urls", &place.peer, "--initial-advertise-peer-urls", &place.peer])
+        .args(["--name", "one", "--initial-cluster", &format!("one={}", layout.peer), "--data-dir"])
+        .arg(&layout.data)
+        .args(["--listen-client-urls", &layout.client, "--advertise-client-urls", &layout.client])
+        .args(["--listen-peer-urls", &layout.peer, "--initial-advertise-peer-urls", &layout.peer])
         .stderr(std::process::Stdio::null())
         .spawn()
         .expect("it starts");
     let mut message = [0; 100];
     let received = socket.recv(&mut message);
-    let port = place.client.trim_start_matches("http://").to_owned();
+    let port = layout.client.trim_start_matches("http://").to_owned();
     let connected = std::net::TcpStream::connect(port);
     let _ = child.kill();
     let _ = child.wait();

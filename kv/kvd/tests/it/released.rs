@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 
 use crate::{
-    process::{KVD, Member, Place, eventually},
+    process::{KVD, Layout, Member, eventually},
     sandbox::{alone, block_on, run},
 };
 
@@ -32,13 +32,13 @@ fn unpack(name: &str) -> tempfile::TempDir {
 }
 
 /// Where the members were: on ports that a network namespace has for this test alone.
-fn place(name: &str, ports: [u16; 2], data: PathBuf) -> Place {
+fn layout(name: &str, ports: [u16; 2], data: PathBuf) -> Layout {
     let [client, peer] = ports.map(|port| format!("http://127.0.0.1:{port}"));
-    Place { name: name.to_owned(), client, peer, data }
+    Layout { name: name.to_owned(), client, peer, data }
 }
 
-fn first(data: PathBuf) -> Place {
-    place("n1", [2379, 2380], data)
+fn first(data: PathBuf) -> Layout {
+    layout("n1", [2379, 2380], data)
 }
 
 const ALONE: [&str; 5] = [
@@ -210,9 +210,9 @@ fn serves(member: &Member) {
     });
 }
 
-fn opens_whole(archive: &str, place: &Place, more: &[&str]) {
+fn opens_whole(archive: &str, layout: &Layout, more: &[&str]) {
     let all = expected(archive);
-    let mut member = Member::start(KVD, place, &[&ALONE[..], more].concat());
+    let mut member = Member::start(KVD, layout, &[&ALONE[..], more].concat());
     serves(&member);
     let found = block_on(look(&member.client, &all["look"], &all["seen"]));
     compare(archive, &found, &all["seen"]);
@@ -277,12 +277,12 @@ fn a_cluster_opens_whole() {
         let dir = unpack("kv-cluster");
         let all = expected("kv-cluster");
         let ports = [("n1", [2379, 2380]), ("n2", [22379, 22380]), ("n3", [32379, 32380])];
-        let places = ports.map(|(name, ports)| place(name, ports, dir.path().join(name)));
+        let places = ports.map(|(name, ports)| layout(name, ports, dir.path().join(name)));
         let cluster: Vec<String> =
-            places.iter().map(|place| format!("{}={}", place.name, place.peer)).collect();
+            places.iter().map(|layout| format!("{}={}", layout.name, layout.peer)).collect();
         let cluster = format!("--initial-cluster={}", cluster.join(","));
         let more = [&[cluster.as_str()][..], &ALONE[1..]].concat();
-        let members: Vec<Member> = places.iter().map(|place| Member::start(KVD, place, &more)).collect();
+        let members: Vec<Member> = places.iter().map(|layout| Member::start(KVD, layout, &more)).collect();
         for member in &members {
             serves(member);
             let found = block_on(look(&member.client, &all["look"], &all["seen"]));

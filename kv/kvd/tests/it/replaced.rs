@@ -5,11 +5,11 @@ use std::{fs, time::Duration};
 
 use crate::{
     cluster::{text, three},
-    process::{KVD, Member, Place, etcdctl, eventually, has, serves},
+    process::{KVD, Layout, Member, etcdctl, eventually, has, serves},
 };
 
-fn empty(place: &Place) {
-    fs::remove_dir_all(&place.data).expect("it had data");
+fn empty(layout: &Layout) {
+    fs::remove_dir_all(&layout.data).expect("it had data");
 }
 
 fn is_refused(member: &mut Member) {
@@ -35,7 +35,7 @@ fn a_member_without_its_data_is_refused_until_it_is_replaced() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (places, mut members) = three(dir.path(), &[]);
     members.iter().for_each(|member| serves(&member.client));
-    places.iter().for_each(|place| is_published(&members[0].client, &place.name));
+    places.iter().for_each(|layout| is_published(&members[0].client, &layout.name));
     assert_eq!(text(&members[0].client, &["put", "k", "v"]), "OK\n");
 
     members[2].kill();
@@ -83,7 +83,7 @@ fn a_member_that_lost_only_its_log_is_refused_too() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (places, mut members) = three(dir.path(), &[]);
     members.iter().for_each(|member| serves(&member.client));
-    places.iter().for_each(|place| is_published(&members[0].client, &place.name));
+    places.iter().for_each(|layout| is_published(&members[0].client, &layout.name));
     members[1].kill();
     fs::remove_dir_all(places[1].data.join("member/wal")).expect("it had a log");
     is_refused(&mut members[1]);
@@ -95,8 +95,8 @@ fn a_known_member_of_a_discovered_cluster_is_refused_without_its_data() {
         return;
     }
     let dir = tempfile::tempdir().expect("temporary directory");
-    let place = Place::new("registry", dir.path());
-    let registry = Member::start(KVD, &place, &["--initial-cluster", &format!("registry={}", place.peer)]);
+    let layout = Layout::new("registry", dir.path());
+    let registry = Member::start(KVD, &layout, &["--initial-cluster", &format!("registry={}", layout.peer)]);
     serves(&registry.client);
     let url = format!("{}/v2/keys/_etcd/registry/made-by-hand", registry.client);
     let size = format!("{url}/_config/size");
@@ -104,10 +104,10 @@ fn a_known_member_of_a_discovered_cluster_is_refused_without_its_data() {
     let limit = Duration::from_secs(5);
     let put = kv_client::fetch::fetch(http::Method::PUT, &size, Some("value=2".into()), None, limit);
     assert_eq!(runtime.block_on(put).expect("answers").0, 201);
-    let places = ["x", "y"].map(|name| Place::new(name, dir.path()));
-    let mut members = places.each_ref().map(|place| Member::start(KVD, place, &["--discovery", &url]));
+    let places = ["x", "y"].map(|name| Layout::new(name, dir.path()));
+    let mut members = places.each_ref().map(|layout| Member::start(KVD, layout, &["--discovery", &url]));
     members.iter().for_each(|member| serves(&member.client));
-    places.iter().for_each(|place| is_published(&members[0].client, &place.name));
+    places.iter().for_each(|layout| is_published(&members[0].client, &layout.name));
     members[1].kill();
     empty(&places[1]);
     is_refused(&mut members[1]);

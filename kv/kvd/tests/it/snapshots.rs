@@ -1,6 +1,6 @@
 //! Snapshots as etcd's: its tools read them, and a new cluster of either kind begins with them.
 
-use crate::process::{KVD, Member, Place, etcdctl, has, serves};
+use crate::process::{KVD, Layout, Member, etcdctl, has, serves};
 
 fn text(endpoint: &str, args: &[&str]) -> String {
     let output = etcdctl(endpoint, args, "");
@@ -20,8 +20,8 @@ fn snapshots_move_a_cluster_from_etcd_to_ours_and_back() {
         return;
     }
     let dir = tempfile::tempdir().expect("temporary directory");
-    let places = ["one", "two", "three"].map(|name| Place::new(name, dir.path()));
-    let cluster = |place: &Place| format!("{}={}", place.name, place.peer);
+    let places = ["one", "two", "three"].map(|name| Layout::new(name, dir.path()));
+    let cluster = |layout: &Layout| format!("{}={}", layout.name, layout.peer);
     let file = |name: &str| dir.path().join(name).to_string_lossy().into_owned();
 
     let one = Member::start("etcd", &places[0], &["--initial-cluster", &cluster(&places[0])]);
@@ -44,11 +44,11 @@ fn snapshots_move_a_cluster_from_etcd_to_ours_and_back() {
     assert_eq!(text(&two.client, &["user", "list"]), "root\n");
     save(&two, &file("ours"));
 
-    let Place { name, peer, data, .. } = &places[2];
+    let Layout { name, peer, data, .. } = &places[2];
     let (data, founders) = (data.to_string_lossy(), cluster(&places[2]));
-    let place = ["--data-dir", &data, "--name", name, "--initial-cluster", &founders];
+    let layout = ["--data-dir", &data, "--name", name, "--initial-cluster", &founders];
     let restore = ["snapshot", "restore", &file("ours"), "--initial-advertise-peer-urls", peer];
-    text(&two.client, &[&restore[..], &place].concat());
+    text(&two.client, &[&restore[..], &layout].concat());
     let three = Member::start("etcd", &places[2], &["--initial-cluster", &founders]);
     serves(&three.client);
     assert_eq!(text(&three.client, &["get", "k"]), "k\nv2\n");

@@ -7,7 +7,7 @@ use nix::mount::{MsFlags, mount};
 
 use crate::{
     cluster::text,
-    process::{KVD, Member, Place, eventually, has, serves},
+    process::{KVD, Layout, Member, eventually, has, serves},
     sandbox::alone,
 };
 
@@ -45,9 +45,9 @@ fn members_and_clients_find_the_cluster_by_dns() {
         std::fs::write(&conf, "nameserver 127.0.0.1\n").expect("written");
         mount(Some(&conf), "/etc/resolv.conf", None::<&str>, MsFlags::MS_BIND, None::<&str>)
             .expect("mounted");
-        let places = ["a", "b", "c"].map(|name| Place::new(name, dir.path()));
-        let peers = places.each_ref().map(|place| port(&place.peer));
-        let clients = places.each_ref().map(|place| port(&place.client));
+        let places = ["a", "b", "c"].map(|name| Layout::new(name, dir.path()));
+        let peers = places.each_ref().map(|layout| port(&layout.peer));
+        let clients = places.each_ref().map(|layout| port(&layout.client));
         let server = UdpSocket::bind("127.0.0.1:53").expect("a port of our own");
         spawn(move || {
             let mut question = [0; 512];
@@ -60,7 +60,7 @@ fn members_and_clients_find_the_cluster_by_dns() {
             }
         });
         let by_dns = ["--discovery-srv=kv.test", "--discovery-srv-name=x"];
-        let members = places.each_ref().map(|place| Member::start(KVD, place, &by_dns));
+        let members = places.each_ref().map(|layout| Member::start(KVD, layout, &by_dns));
         members.iter().for_each(|member| serves(&member.client));
         assert_eq!(text(&members[0].client, &["put", "found", "each other"]), "OK\n");
         eventually("they know each other's names", Duration::from_secs(20), || {
@@ -81,7 +81,7 @@ fn members_and_clients_find_the_cluster_by_dns() {
             let said = String::from_utf8(output.expect("it runs").stderr).expect("text");
             assert!(said.contains("give --insecure-discovery"), "{proxy}: {said}");
         }
-        let mut stranger = Member::start(KVD, &Place::new("d", dir.path()), &by_dns);
+        let mut stranger = Member::start(KVD, &Layout::new("d", dir.path()), &by_dns);
         assert!(stranger.refusal().contains("cannot find local etcd member"));
     });
 }

@@ -1,4 +1,4 @@
-//! Clients that ask much before they read, and what /metrics tells of clients.
+//! Clients that ask much before they read, and what /metrics reports clients.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -7,22 +7,22 @@ use pb::{WatchCreateRequest, WatchRequest, watch_client::WatchClient, watch_requ
 use tokio::time::{sleep, timeout};
 use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
 
-use crate::process::{KVD, Member, Place};
+use crate::process::{KVD, Layout, Member};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn alone(dir: &std::path::Path) -> (Member, Client) {
-    let place = Place::new("one", dir);
-    let member = Member::start(KVD, &place, &["--initial-cluster", &format!("one={}", place.peer)]);
+    let layout = Layout::new("one", dir);
+    let member = Member::start(KVD, &layout, &["--initial-cluster", &format!("one={}", layout.peer)]);
     let mut config = Config::new([member.client.clone()]);
-    config.request_timeout = PATIENCE;
+    config.request_timeout = TIMEOUT;
     let client = Client::new(config).expect("a URL");
     let serves = async {
         while client.get("up?").await.is_err() {
             sleep(Duration::from_millis(50)).await;
         }
     };
-    timeout(PATIENCE, serves).await.expect("it serves");
+    timeout(TIMEOUT, serves).await.expect("it serves");
     (member, client)
 }
 
@@ -42,25 +42,25 @@ async fn whoever_asks_before_reading_gets_every_answer() {
         watch.watch(ReceiverStream::new(receiver)).await.expect("a stream of watches").into_inner();
     // Answers pile up, as far as there is room for them.
     sleep(Duration::from_secs(1)).await;
-    let mut told = BTreeMap::<i64, usize>::new();
+    let mut reported = BTreeMap::<i64, usize>::new();
     let mut created = 0;
     while created < WATCHES {
-        let response = timeout(PATIENCE, responses.message()).await.expect("no answer is lost");
+        let response = timeout(TIMEOUT, responses.message()).await.expect("no answer is lost");
         let response = response.expect("the stream holds").expect("and goes on");
         assert!(response.created && !response.canceled, "{response:?}");
         assert_eq!(response.watch_id, created, "ids in order");
         created += 1;
     }
     let revision = client.put("k", "v").await.expect("put");
-    while told.len() < WATCHES as usize {
-        let response = timeout(PATIENCE, responses.message()).await.expect("every watch is told");
+    while reported.len() < WATCHES as usize {
+        let response = timeout(TIMEOUT, responses.message()).await.expect("every watch is told");
         let response = response.expect("the stream holds").expect("and goes on");
         for event in &response.events {
             assert_eq!(event.kv.as_ref().map(|pair| pair.mod_revision), Some(revision));
         }
-        *told.entry(response.watch_id).or_default() += response.events.len();
+        *reported.entry(response.watch_id).or_default() += response.events.len();
     }
-    assert!(told.values().all(|events| *events == 1), "each is told once");
+    assert!(reported.values().all(|events| *events == 1), "each is told once");
 }
 
 #[tokio::test]
@@ -82,7 +82,7 @@ async fn the_id_of_a_canceled_watch_does_not_come_back() {
         watch.watch(ReceiverStream::new(receiver)).await.expect("a stream of watches").into_inner();
     let mut seen = Vec::new();
     for _ in 0..3 {
-        let response = timeout(PATIENCE, responses.message()).await.expect("an answer");
+        let response = timeout(TIMEOUT, responses.message()).await.expect("an answer");
         let response = response.expect("the stream holds").expect("and goes on");
         seen.push((response.watch_id, response.created, response.canceled));
     }
@@ -116,13 +116,13 @@ async fn watches_end_with_an_error_when_the_member_stops() {
         sleep(Duration::from_millis(100)).await;
         member.terminate();
     };
-    timeout(PATIENCE, async { tokio::join!(watching, stopping) }).await.expect("it stops");
+    timeout(TIMEOUT, async { tokio::join!(watching, stopping) }).await.expect("it stops");
 }
 
 async fn metrics(member: &Member) -> String {
     let url = format!("{}/metrics", member.client);
     let (status, _, text) =
-        kv_client::fetch::fetch(http::Method::GET, &url, None, None, PATIENCE).await.expect("metrics");
+        kv_client::fetch::fetch(http::Method::GET, &url, None, None, TIMEOUT).await.expect("metrics");
     assert_eq!(status, 200);
     text
 }

@@ -12,8 +12,8 @@ use std::{
 };
 
 use crate::{
-    golden::{Block, command, compare, judge, lines, normalise},
-    process::{KVD, Member, Place, etcdctl, has, serves},
+    golden::{Block, check_script, command, compare, lines, normalise},
+    process::{KVD, Layout, Member, etcdctl, has, serves},
 };
 
 const COMMANDS: &str = include_str!("commands.txt");
@@ -21,7 +21,7 @@ const COMMANDS: &str = include_str!("commands.txt");
 struct Session<'s> {
     program: &'s str,
     member: Member,
-    place: Place,
+    layout: Layout,
     dir: tempfile::TempDir,
     lease: String,
 }
@@ -71,7 +71,7 @@ impl Session<'_> {
         let errors = String::from_utf8_lossy(&output.stderr).into_owned();
         let errors: Vec<&str> = errors.lines().filter(|line| line.starts_with("Error")).collect();
         let text = text.replace(&*self.dir.path().to_string_lossy(), "SCRATCH");
-        let shown = normalise(&format!("{text}{}", errors.join("\n")), &self.place);
+        let shown = normalise(&format!("{text}{}", errors.join("\n")), &self.layout);
         let code = output.status.code().map_or("interrupted".to_owned(), |code| format!("exit {code}"));
         format!("{shown}\n[{code}]")
     }
@@ -108,10 +108,10 @@ fn run_all(program: &str, server: &str) -> Vec<Block> {
 
 fn run_some(program: &str, server: &str, wanted: impl Fn(&str) -> bool) -> Vec<Block> {
     let dir = tempfile::tempdir().expect("temporary directory");
-    let place = Place::new("one", dir.path());
-    let member = Member::start(server, &place, &["--initial-cluster", &format!("one={}", place.peer)]);
+    let layout = Layout::new("one", dir.path());
+    let member = Member::start(server, &layout, &["--initial-cluster", &format!("one={}", layout.peer)]);
     serves(&member.client);
-    let mut session = Session { program, member, place, dir, lease: "0".to_owned() };
+    let mut session = Session { program, member, layout, dir, lease: "0".to_owned() };
     let wanted = lines(COMMANDS).filter(|line| wanted(line));
     wanted.map(|line| Block { line: line.to_owned(), answer: session.one(command(line)) }).collect()
 }
@@ -144,7 +144,7 @@ fn split(line: &str) -> Vec<String> {
 #[test]
 fn etcdctl_sees_no_difference() {
     if has("etcdctl") {
-        judge("transcript.txt", "etcd", 150, |server| run_all("etcdctl", server));
+        check_script("transcript.txt", "etcd", 150, |server| run_all("etcdctl", server));
     }
 }
 
@@ -152,7 +152,7 @@ fn etcdctl_sees_no_difference() {
 #[test]
 fn etcdctl_of_3_5_sees_no_difference() {
     if has("etcdctl-3.5") && has("etcdctl") {
-        judge("transcript-3.5.txt", "etcd-3.5", 150, |server| run_all("etcdctl-3.5", server));
+        check_script("transcript-3.5.txt", "etcd-3.5", 150, |server| run_all("etcdctl-3.5", server));
     }
 }
 

@@ -115,7 +115,7 @@ fn what_changes_on_the_workstation_is_seen_soon() {
 }
 
 #[test]
-fn the_machine_is_told_of_changes_that_are_not_its_own() {
+fn the_machine_is_notified_of_changes_that_are_not_its_own() {
     let Some(dir) = Mounted::new(true) else { return };
     fs::create_dir(dir.here("src")).expect("made");
     fs::write(dir.here("src/a.js"), "1").expect("written");
@@ -128,7 +128,7 @@ fn the_machine_is_told_of_changes_that_are_not_its_own() {
     assert_eq!(next(), "src/b.js");
     fs::remove_file(dir.here("src/a.js")).expect("removed");
     assert_eq!(next(), "src", "only the directory can tell");
-    // How a machine tells its programs changes nothing here, not even through a read-only mount.
+    // How a machine reports its programs changes nothing here, not even through a read-only mount.
     let before = fs::metadata(dir.here("src/b.js")).expect("there").modified().expect("a time");
     let (seconds, nanoseconds) = NOTICE_TIME;
     let time = UNIX_EPOCH + Duration::new(seconds.unsigned_abs(), nanoseconds);

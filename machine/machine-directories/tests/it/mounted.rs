@@ -20,7 +20,7 @@ pub(crate) struct Mounted {
     pub(crate) here: PathBuf,
     /// The same as a container sees it.
     pub(crate) there: PathBuf,
-    /// What the machine is told of, below the directory.
+    /// What the machine is notified of, below the directory.
     pub(crate) changes: Receiver<String>,
     _dir: TempDir,
 }
@@ -97,7 +97,7 @@ fn carry(fuse: File, mut port: UnixStream) -> Receiver<String> {
                 let _ = change.send(String::from_utf8_lossy(&bytes[16..length]).into_owned());
                 continue;
             }
-            // Whoever asked may have been interrupted.
+            // The client may have been interrupted.
             let _ = (&fuse).write(&bytes[..length]);
         }
     });

@@ -11,10 +11,10 @@ use crate::mounted::Mounted;
 fn twenty_thousand_small_files() {
     let Some(dir) = Mounted::new(false) else { return };
     for outer in 0..200 {
-        let folder = dir.here(&format!("d{outer}/src"));
-        fs::create_dir_all(&folder).expect("made");
+        let directory = dir.here(&format!("d{outer}/src"));
+        fs::create_dir_all(&directory).expect("made");
         for inner in 0..100 {
-            fs::write(folder.join(format!("file{inner}.rs")), "x".repeat(2000)).expect("written");
+            fs::write(directory.join(format!("file{inner}.rs")), "x".repeat(2000)).expect("written");
         }
     }
     for script in ["find . -type f -printf '%s\\n' | wc -l", "ls -lR | wc -l", "grep -r nothing . | wc -l"] {

@@ -17,11 +17,11 @@ use crate::failure::{Failure, chain};
 #[derive(Debug, Args)]
 pub(crate) struct Discovery {
     #[command(subcommand)]
-    verb: Verb,
+    action: Action,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum Action {
     /// Make a token, and print its id
     Create(Create),
     /// Be a token service, until Ctrl-C
@@ -56,10 +56,10 @@ struct List {
 }
 
 pub(crate) fn run(context: &Context, args: &Discovery) -> Result<ExitCode, Failure> {
-    match &args.verb {
-        Verb::Create(args) => create(context, args),
-        Verb::Serve(args) => serve(context, args),
-        Verb::List(args) => {
+    match &args.action {
+        Action::Create(args) => create(context, args),
+        Action::Serve(args) => serve(context, args),
+        Action::List(args) => {
             for entry in entries(&source(context, &args.url)?)? {
                 say!("{entry}");
             }
@@ -89,7 +89,7 @@ fn create(context: &Context, args: &Create) -> Result<ExitCode, Failure> {
 fn serve(context: &Context, args: &Serve) -> Result<ExitCode, Failure> {
     if !args.listen.ip().is_loopback() && !args.plain {
         return Err(Failure::new(format!(
-            "{} can be reached by others, and tokens are told in the open",
+            "{} can be reached by others, and tokens are sent unencrypted",
             args.listen
         ))
         .hint("listen on 127.0.0.1, or say `--plain` if that network is yours"));

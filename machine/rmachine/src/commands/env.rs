@@ -187,7 +187,7 @@ fn with_address(list: &str, address: &str) -> String {
     }
 }
 
-/// The words of this call, for the comment that tells how to use its output.
+/// The words of this call, for the comment that reports how to use its output.
 fn command_line() -> String {
     let quoted = |word: String| if word.contains([' ', '\\']) { format!("\"{word}\"") } else { word };
     std::env::args().map(quoted).collect::<Vec<_>>().join(" ")

@@ -39,7 +39,7 @@ pub(crate) struct Import {
 }
 
 /// A description has some lines; an Ignition config may carry files.
-const LARGEST_TEXT: u64 = 64 << 20;
+const MAX_TEXT: u64 = 64 << 20;
 
 pub(crate) fn run(context: &Context, args: &Import) -> Result<ExitCode, Failure> {
     let shown = args.file.display().to_string();
@@ -50,7 +50,7 @@ pub(crate) fn run(context: &Context, args: &Import) -> Result<ExitCode, Failure>
             .map_err(|error| Failure::because(format!("could not read {shown}"), &error));
         Box::new(file?)
     };
-    let mut arrival = Arrival { context, wanted: args.name.clone(), begun: None };
+    let mut arrival = PendingImport { context, wanted: args.name.clone(), begun: None };
     let read = read_archive(input, &|| context.cancel().is_cancelled(), |name, size, contents| {
         arrival.take(name, size, contents)
     });
@@ -71,7 +71,7 @@ pub(crate) fn run(context: &Context, args: &Import) -> Result<ExitCode, Failure>
 
 /// A machine that is on its way in. The first file says what it is; then it has a directory of its own, which is gone
 /// unless all goes well.
-struct Arrival<'a> {
+struct PendingImport<'a> {
     context: &'a Context,
     wanted: Option<MachineName>,
     begun: Option<Begun>,
@@ -85,11 +85,11 @@ struct Begun {
     _lock: machine_store::Lock,
 }
 
-impl Arrival<'_> {
+impl PendingImport<'_> {
     fn take(&mut self, name: &str, size: u64, contents: &mut dyn Read) -> Result<(), Failure> {
         let Some(begun) = &self.begun else {
             if name != DESCRIPTION {
-                return Err(Failure::new("it is no exported machine"));
+                return Err(Failure::new("it is not an exported machine"));
             }
             self.begun = Some(self.begin(&text(contents)?)?);
             return Ok(());
@@ -180,7 +180,7 @@ impl Begun {
 
 fn text(contents: &mut dyn Read) -> Result<Vec<u8>, Failure> {
     let mut text = Vec::new();
-    contents.take(LARGEST_TEXT).read_to_end(&mut text).map_err(|error| unpacking(&error))?;
+    contents.take(MAX_TEXT).read_to_end(&mut text).map_err(|error| unpacking(&error))?;
     Ok(text)
 }
 

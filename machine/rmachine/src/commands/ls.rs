@@ -193,7 +193,7 @@ fn look(context: &Context, name: &MachineName, limit: Duration, ask: Ask, docker
             if ask == Ask::Nothing {
                 return item;
             }
-            tell_state(&mut item, &machine, limit);
+            fill_state(&mut item, &machine, limit);
             if !machine.record.is_complete() && item.error.is_empty() {
                 let working = context.store.is_locked(name);
                 let told = if working {
@@ -221,7 +221,7 @@ fn look(context: &Context, name: &MachineName, limit: Duration, ask: Ask, docker
                 }
                 let left = limit.saturating_sub(start.elapsed()).min(Duration::from_secs(5));
                 if ask == Ask::StateAndVersion {
-                    tell_version(&mut item, &machine.place.dir, left);
+                    fill_version(&mut item, &machine.place.dir, left);
                 }
             }
         }
@@ -231,14 +231,14 @@ fn look(context: &Context, name: &MachineName, limit: Duration, ask: Ask, docker
     item
 }
 
-fn tell_state(item: &mut Item, machine: &Machine, limit: Duration) {
+fn fill_state(item: &mut Item, machine: &Machine, limit: Duration) {
     match machine.state(limit) {
         Ok(state) => item.state = state,
         Err(failure) => item.error = failure.message,
     }
 }
 
-fn tell_version(item: &mut Item, keys: &Path, limit: Duration) {
+fn fill_version(item: &mut Item, keys: &Path, limit: Duration) {
     match engine_version(&item.url, keys, limit) {
         Ok(version) => item.version = format!("v{version}"),
         // What is wrong with the machine itself matters more.

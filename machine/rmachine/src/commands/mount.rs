@@ -204,7 +204,7 @@ fn list(context: &Context, name: &str, format: &str) -> Result<(), Failure> {
             let rows: Vec<_> = std::iter::once(header).chain(all.iter().map(row)).collect();
             put!("{}", align(&rows));
         }
-        other => return Err(Failure::new(format!("`{other}` is no format: use table or json"))),
+        other => return Err(Failure::new(format!("`{other}` is not a valid format: use table or json"))),
     }
     Ok(())
 }
@@ -218,7 +218,7 @@ pub(crate) fn resolve(context: &Context, text: &str, user: &str) -> Result<Direc
             .hint("make the directory first: a machine sees only what is there")
     })?;
     if !source.is_dir() {
-        return Err(Failure::new(format!("{} is no directory", path.display()))
+        return Err(Failure::new(format!("{} is not a directory", path.display()))
             .hint("share the directory that it is in"));
     }
     let store = context.store.root().canonicalize().unwrap_or_else(|_| context.store.root().to_owned());

@@ -25,11 +25,11 @@ const OWN: [u16; 4] = [SSH_PORT, ENGINE_PORT, KV_PORT, FLEET_PORT];
 #[derive(Debug, Args)]
 pub(crate) struct Port {
     #[command(subcommand)]
-    verb: Verb,
+    action: Action,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum Action {
     /// Open a port of a machine on this workstation
     Add(Change),
     /// List the ports of a machine
@@ -57,10 +57,10 @@ struct List {
 }
 
 pub(crate) fn run(context: &Context, args: &Port) -> Result<ExitCode, Failure> {
-    match &args.verb {
-        Verb::Add(change) => add(context, change)?,
-        Verb::Ls(list) => ls(context, list)?,
-        Verb::Rm(change) => rm(context, change)?,
+    match &args.action {
+        Action::Add(change) => add(context, change)?,
+        Action::Ls(list) => ls(context, list)?,
+        Action::Rm(change) => rm(context, change)?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -146,7 +146,7 @@ fn open_inner(
     Ok(opened.forward)
 }
 
-/// Opens a port. Without a wish for the port here it is the machine's own number, and another if that is taken.
+/// Opens a port. Without a request for the port here it is the machine's own number, and another if that is taken.
 fn open(
     context: &Context,
     machine: &mut Machine,
@@ -257,7 +257,7 @@ fn ls(context: &Context, list: &List) -> Result<(), Failure> {
             let header = ["HERE", "THERE", "CONTAINER", "NOTE"].map(str::to_owned).to_vec();
             put!("{}", align(&[vec![header], lines.iter().map(Line::cells).collect()].concat()));
         }
-        other => return Err(Failure::new(format!("`{other}` is no format: use table or json"))),
+        other => return Err(Failure::new(format!("`{other}` is not a valid format: use table or json"))),
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
-use machine_pxe::{Book, Known, Mac};
+use machine_pxe::{Inventory, Known, Mac};
 use machine_types::MachineName;
 pub(crate) use progress::{sentence, state};
 
@@ -24,11 +24,11 @@ use crate::failure::Failure;
 #[derive(Debug, Args)]
 pub(crate) struct Pxe {
     #[command(subcommand)]
-    verb: Verb,
+    action: Action,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum Action {
     /// Answer machines that boot from the network, until Ctrl-C
     Serve(Serve),
     /// List machines that asked, and how far they came
@@ -63,10 +63,10 @@ struct Serve {
     /// Let every machine boot that asks
     #[arg(long)]
     any: bool,
-    /// Folder with matchbox's groups, profiles, ignition, generic and assets
+    /// Directory with matchbox's groups, profiles, ignition, generic and assets
     #[arg(long, value_name = "DIR")]
     matchbox: Option<PathBuf>,
-    /// Image to boot: a folder, or an id or version in the store
+    /// Image to boot: a directory, or an id or version in the store
     #[arg(long, value_name = "IMAGE")]
     image: Option<String>,
     /// Further words for the kernel command line
@@ -97,11 +97,11 @@ struct Forget {
 }
 
 pub(crate) fn run(context: &Context, args: &Pxe) -> Result<ExitCode, Failure> {
-    match &args.verb {
-        Verb::Serve(args) => serve::serve(context, args),
-        Verb::Ls(args) => progress::list(context, &only_cluster(context, args.cluster.as_ref())?),
-        Verb::Approve(args) => approve::approve(context, args),
-        Verb::Forget(args) => {
+    match &args.action {
+        Action::Serve(args) => serve::serve(context, args),
+        Action::Ls(args) => progress::list(context, &only_cluster(context, args.cluster.as_ref())?),
+        Action::Approve(args) => approve::approve(context, args),
+        Action::Forget(args) => {
             let name = only_cluster(context, args.cluster.cluster.as_ref())?;
             let _lock = cluster::lock(context, &name)?;
             let mut kept = cluster::load(context, &name)?;
@@ -116,7 +116,7 @@ pub(crate) fn run(context: &Context, args: &Pxe) -> Result<ExitCode, Failure> {
 
 /// Machines that asked to boot into a cluster.
 pub(crate) fn known(context: &Context, name: &MachineName) -> Vec<Known> {
-    let read = Book::read(&book(context, name)).unwrap_or_default();
+    let read = Inventory::read(&book(context, name)).unwrap_or_default();
     read.machines.into_values().collect()
 }
 
@@ -124,8 +124,8 @@ fn book(context: &Context, name: &MachineName) -> PathBuf {
     context.store.cluster(name).join("pxe.json")
 }
 
-fn update<T>(path: &Path, work: impl FnOnce(&mut Book) -> T) -> Result<T, Failure> {
-    Book::update(path, work)
+fn update<T>(path: &Path, work: impl FnOnce(&mut Inventory) -> T) -> Result<T, Failure> {
+    Inventory::update(path, work)
         .map_err(|error| Failure::because(format!("could not change {}", path.display()), &error))
 }
 

@@ -97,7 +97,7 @@ pub(crate) fn refuse_taken(context: &Context, name: &MachineName) -> Result<(), 
     Ok(())
 }
 
-/// Writes what depends on the name: the record, the certificate, and what the machine is told at its next start.
+/// Writes what depends on the name: the record, the certificate, and what the machine receives at its next start.
 fn take_name(context: &Context, name: &MachineName) -> Result<Machine, Failure> {
     let machine = Machine::load(context, name)?;
     let driver = machine.driver.renamed(name)?;

@@ -15,7 +15,7 @@ use crate::machine::Machine;
 /// Flags of `scp`.
 #[derive(Debug, Args)]
 pub(crate) struct Scp {
-    /// Copy folders with all that is in them
+    /// Copy directories with all that is in them
     #[arg(long, short)]
     recursive: bool,
     /// Taken for docker-machine's sake: files are copied whole
@@ -97,7 +97,7 @@ async fn copy(from: End, to: End, recursive: bool) -> Result<(), Failure> {
     }
 }
 
-/// Between machines, by way of a folder here: they need not know each other.
+/// Between machines, by way of a directory here: they need not know each other.
 async fn relay(
     from: &Target,
     source: &str,
@@ -105,25 +105,25 @@ async fn relay(
     target: &str,
     recursive: bool,
 ) -> Result<(), Failure> {
-    let folder = Folder::new()?;
+    let directory = TempDir::new()?;
     let session = connect(from).await?;
-    session.files().await.map_err(failed)?.download(source, &folder.0, recursive).await.map_err(failed)?;
+    session.files().await.map_err(failed)?.download(source, &directory.0, recursive).await.map_err(failed)?;
     session.close().await;
     let session = connect(to).await?;
     let files = session.files().await.map_err(failed)?;
     let read =
-        |error: std::io::Error| Failure::because(format!("could not read {}", folder.0.display()), &error);
-    for entry in std::fs::read_dir(&folder.0).map_err(read)? {
+        |error: std::io::Error| Failure::because(format!("could not read {}", directory.0.display()), &error);
+    for entry in std::fs::read_dir(&directory.0).map_err(read)? {
         files.upload(&entry.map_err(read)?.path(), target, recursive).await.map_err(failed)?;
     }
     session.close().await;
     Ok(())
 }
 
-/// A folder that only we can read, gone with this value.
-struct Folder(PathBuf);
+/// A directory that only we can read, gone with this value.
+struct TempDir(PathBuf);
 
-impl Folder {
+impl TempDir {
     fn new() -> Result<Self, Failure> {
         use std::os::unix::fs::DirBuilderExt;
         let path = std::env::temp_dir().join(format!("rmachine-scp-{}", uuid::Uuid::new_v4()));
@@ -135,11 +135,11 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for TempDir {
     fn drop(&mut self) {
         let path: &Path = &self.0;
         if let Err(error) = std::fs::remove_dir_all(path) {
-            tracing::warn!(path = %path.display(), %error, "a temporary folder stays");
+            tracing::warn!(path = %path.display(), %error, "a temporary directory stays");
         }
     }
 }

@@ -33,13 +33,13 @@ const SYNC_LIMIT: Duration = Duration::from_secs(20);
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct SnapshotArgs {
     #[command(subcommand)]
-    verb: Option<Verb>,
+    action: Option<Action>,
     #[command(flatten)]
     make: Make,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum Action {
     /// Keep what is on a machine's disk now; the word may be left out
     Create(Make),
     /// List snapshots
@@ -98,12 +98,12 @@ pub(crate) struct Restore {
 }
 
 pub(crate) fn run(context: &Context, args: &SnapshotArgs) -> Result<ExitCode, Failure> {
-    match &args.verb {
+    match &args.action {
         None => make(context, &args.make),
-        Some(Verb::Create(args)) => make(context, args),
-        Some(Verb::Ls(args)) => list(context, args),
-        Some(Verb::Rm(args)) => remove(context, args),
-        Some(Verb::Restore(args)) => restore(context, args),
+        Some(Action::Create(args)) => make(context, args),
+        Some(Action::Ls(args)) => list(context, args),
+        Some(Action::Rm(args)) => remove(context, args),
+        Some(Action::Restore(args)) => restore(context, args),
     }
 }
 
@@ -175,7 +175,7 @@ pub(crate) fn list(context: &Context, args: &List) -> Result<ExitCode, Failure> 
             }));
             put!("{}", align(&lines));
         }
-        other => return Err(Failure::new(format!("`{other}` is no format: use table or json"))),
+        other => return Err(Failure::new(format!("`{other}` is not a valid format: use table or json"))),
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -48,7 +48,9 @@ pub(crate) fn run(context: &Context, args: &Status) -> Result<ExitCode, Failure>
     match args.format.as_deref() {
         None => print(&seen),
         Some("json") => say!("{seen:#}"),
-        Some(other) => return Err(Failure::new(format!("`{other}` is no format of status")).hint("use json")),
+        Some(other) => {
+            return Err(Failure::new(format!("`{other}` is not a valid format of status")).hint("use json"));
+        }
     }
     Ok(if seen["Healthy"] == true { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -32,7 +32,7 @@ use crate::machine::Machine;
 
 const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 /// For a command to say what it wants, and to take the answer.
-const TALK: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// For an engine to tell for the first time what is published.
 const SETTLE: Duration = Duration::from_secs(3);
 pub(super) const CLOSED: &str = "closed by `rmachine port rm` until the container starts again";
@@ -155,7 +155,7 @@ impl State {
 
     async fn answer(&mut self, mut stream: UnixStream) -> io::Result<()> {
         let mut words = Vec::new();
-        timeout(TALK, stream.read_to_end(&mut words)).await??;
+        timeout(REQUEST_TIMEOUT, stream.read_to_end(&mut words)).await??;
         let request: Request = serde_json::from_slice(&words)?;
         match request {
             Request::Known => {}
@@ -167,7 +167,7 @@ impl State {
             self.update().await;
         }
         let ports: Vec<ContainerPort> = self.open.iter().map(|(port, opened)| opened.shown(*port)).collect();
-        timeout(TALK, stream.write_all(&serde_json::to_vec(&ports)?)).await?
+        timeout(REQUEST_TIMEOUT, stream.write_all(&serde_json::to_vec(&ports)?)).await?
     }
 
     async fn take(&mut self, change: Change) {
@@ -197,7 +197,7 @@ impl State {
         let Some(engine) = &self.engine else { return };
         match engine.published().await {
             Ok(ports) => (self.running, self.is_known) = (ports, true),
-            Err(error) => tracing::debug!(error = chain(&error), "the engine does not tell its containers"),
+            Err(error) => tracing::debug!(error = chain(&error), "the engine does not list its containers"),
         }
     }
 

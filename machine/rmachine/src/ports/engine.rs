@@ -17,12 +17,12 @@ use crate::failure::Failure;
 const LIMIT: Duration = Duration::from_secs(10);
 /// Between tries to reach an engine that is gone.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const MAX_PAUSE: Duration = Duration::from_secs(5);
 /// A container that starts has its network before its program runs: time to open its ports.
 const EVENTS: &str =
     r#"{"type":["container","network"],"event":["start","die","rename","connect","disconnect"]}"#;
 /// An event is some hundred bytes.
-const LONGEST_EVENT: usize = 1 << 20;
+const MAX_EVENT: usize = 1 << 20;
 
 /// Something that may have changed which ports are published.
 #[derive(Debug)]
@@ -87,7 +87,7 @@ pub(super) async fn follow(url: String, keys: &Path, mut starts: Receiver<usize>
     loop {
         let again = tokio::select! {
             was_there = listen(&url, keys, &changes) => {
-                pause = if was_there { FIRST_PAUSE } else { (pause * 2).min(LONGEST_PAUSE) };
+                pause = if was_there { FIRST_PAUSE } else { (pause * 2).min(MAX_PAUSE) };
                 timeout(pause, starts.changed()).await.unwrap_or(Ok(()))
             }
             again = starts.changed() => again,
@@ -122,7 +122,7 @@ async fn listen(url: &str, keys: &Path, changes: &Sender<Change>) -> bool {
                 return true;
             }
         }
-        if buffer.len() > LONGEST_EVENT {
+        if buffer.len() > MAX_EVENT {
             return true;
         }
     }

@@ -37,7 +37,7 @@ const START_LIMIT: Duration = Duration::from_secs(5);
 /// For an answer, which may need one of the engine.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 /// For one that only adds to what a command says anyway.
-const GLANCE: Duration = Duration::from_millis(500);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What a companion can be asked. Each answer lists all ports.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -127,7 +127,7 @@ pub(crate) fn warnings(machine: &Machine) -> Vec<String> {
     if !is_wanted(machine) {
         return Vec::new();
     }
-    let ports = request_from(&machine.place.dir, Request::Known, GLANCE).unwrap_or_default();
+    let ports = request_from(&machine.place.dir, Request::Known, SHORT_TIMEOUT).unwrap_or_default();
     // Who closed a port knows it.
     let unexpected = ports.iter().filter(|port| !port.note.is_empty() && port.note != CLOSED);
     unexpected.map(|port| warning(&machine.record.name, port)).collect()

@@ -66,7 +66,7 @@ impl Demo {
         let number = u64::from(kept.address.octets()[3]);
         let member = Member { name: text.into(), url: kept.peer_url(), serves };
         self.members.lock().expect("whole").insert(number, member);
-        // Where nobody serves, nobody listens.
+        // Where nobody serves, nothing listens.
         let port = if serves { self.serve(number) } else { 1 };
         let mut config = QemuConfig::new(text, id, "none");
         config.network = Network::Cluster;
@@ -117,7 +117,7 @@ impl Demo {
 
 fn answer(members: &Members, own: u64, request: &Request) -> (u16, String) {
     let mut members = members.lock().unwrap_or_else(PoisonError::into_inner);
-    let wish: Value = serde_json::from_str(&request.body).unwrap_or_default();
+    let requested: Value = serde_json::from_str(&request.body).unwrap_or_default();
     let majority = members.values().filter(|it| it.serves).count() > members.len() / 2;
     let leader = members.iter().find(|(_, it)| it.serves).map_or(0, |(id, _)| *id);
     let refused = || (503, json!({ "message": "etcdserver: no leader" }).to_string());
@@ -129,7 +129,7 @@ fn answer(members: &Members, own: u64, request: &Request) -> (u16, String) {
             });
             (200, status.to_string())
         }
-        "/v3/cluster/member/list" if majority || wish["linearizable"] == false => {
+        "/v3/cluster/member/list" if majority || requested["linearizable"] == false => {
             let list: Vec<Value> = members
                 .iter()
                 .map(|(id, it)| json!({ "ID": id.to_string(), "name": it.name, "peerURLs": [it.url] }))
@@ -137,7 +137,7 @@ fn answer(members: &Members, own: u64, request: &Request) -> (u16, String) {
             (200, json!({ "members": list }).to_string())
         }
         "/v3/cluster/member/remove" if majority => {
-            let id = wish["ID"].as_str().and_then(|id| id.parse().ok()).unwrap_or_default();
+            let id = requested["ID"].as_str().and_then(|id| id.parse().ok()).unwrap_or_default();
             members.remove(&id);
             (200, "{}".into())
         }
@@ -191,8 +191,8 @@ fn without_a_majority_every_command_says_how_many_run_and_what_to_type() {
 #[test]
 fn a_majority_is_not_taken_away_without_a_yes() {
     let demo = Demo::new(&["a", "b", "c!"]);
-    for verb in ["stop", "restart", "kill"] {
-        demo.refused(&[verb, "a"], &["has no majority", &format!("`rmachine {verb} -f a`")]);
+    for action in ["stop", "restart", "kill"] {
+        demo.refused(&[action, "a"], &["has no majority", &format!("`rmachine {action} -f a`")]);
     }
     demo.refused(&["rm", "a"], &["has no majority", "`rmachine rm -f a`"]);
     demo.refused(&["cluster", "recover", "demo", "--from", "a"], &["nothing to recover"]);

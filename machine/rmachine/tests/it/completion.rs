@@ -9,7 +9,7 @@ use crate::{Workstation, ran};
 /// What bash would offer for this unfinished line.
 fn offered(here: &Workstation, line: &str) -> String {
     let program = Path::new(env!("CARGO_BIN_EXE_rmachine"));
-    let path = format!("{}:/usr/bin:/bin", program.parent().expect("its folder").display());
+    let path = format!("{}:/usr/bin:/bin", program.parent().expect("its directory").display());
     // bash hands over the part of the word behind its own word breaks.
     let current = line.rsplit([' ', ':', '=']).next().unwrap_or_default();
     let script = "source <(rmachine completion bash); COMP_LINE=$1 COMP_POINT=${#1}; compopt() { :; }

@@ -3,7 +3,7 @@
 //! A script in `golden/` is a line `$ VARIABLE=… rmachine …` (a whole shell line, so pipes work) and
 //! below it what that prints. Lines from stderr begin with `! `, an exit code other than 0 stands last
 //! as `[N]`. `$ENGINE` is the address of an engine that answers, and shows as ENGINE; nothing answers at
-//! 127.0.0.N:1. The store's folder shows as STORE, a time as TIME, an empty line as `~`; `## ` begins a comment. `UPDATE_GOLDEN=1` writes down what comes out; read the
+//! 127.0.0.N:1. The store's directory shows as STORE, a time as TIME, an empty line as `~`; `## ` begins a comment. `UPDATE_GOLDEN=1` writes down what comes out; read the
 //! difference before you commit it.
 
 use std::fmt::Write as _;
@@ -33,7 +33,7 @@ fn commands_print_what_the_scripts_say() {
 
 /// The script with what its commands really print.
 fn play(script: &str) -> String {
-    let store = tempfile::tempdir().expect("a folder");
+    let store = tempfile::tempdir().expect("a directory");
     let engine = Engine::start(store.path()).address.to_string();
     let mut out = String::new();
     for line in script.lines() {
@@ -56,7 +56,7 @@ fn run(store: &Path, engine: &str, line: &str, out: &mut String) {
     let program = Path::new(env!("CARGO_BIN_EXE_rmachine"));
     let path = format!(
         "{}:{}",
-        program.parent().expect("its folder").display(),
+        program.parent().expect("its directory").display(),
         std::env::var("PATH").unwrap_or_default()
     );
     let output = Command::new("sh")

@@ -18,7 +18,7 @@ const SILENT: &str = "tcp://127.0.0.1:1";
 
 struct Workstation(tempfile::TempDir);
 
-struct Ran {
+struct RunOutput {
     code: i32,
     out: String,
     err: String,
@@ -26,7 +26,7 @@ struct Ran {
 
 impl Workstation {
     fn new() -> Self {
-        Self(tempfile::tempdir().expect("a folder"))
+        Self(tempfile::tempdir().expect("a directory"))
     }
 
     fn store(&self) -> &Path {
@@ -42,7 +42,7 @@ impl Workstation {
         command
     }
 
-    fn run(&self, words: &[&str]) -> Ran {
+    fn run(&self, words: &[&str]) -> RunOutput {
         ran(self.command(words).output().expect("rmachine runs"))
     }
 
@@ -65,8 +65,8 @@ impl Workstation {
     }
 }
 
-fn ran(output: Output) -> Ran {
-    Ran {
+fn ran(output: Output) -> RunOutput {
+    RunOutput {
         code: output.status.code().unwrap_or(-1),
         out: String::from_utf8_lossy(&output.stdout).into_owned(),
         err: String::from_utf8_lossy(&output.stderr).into_owned(),
@@ -122,7 +122,7 @@ fn an_engine_that_does_not_answer_gives_eval_nothing_to_run() {
 }
 
 #[test]
-fn bad_input_ends_with_a_sentence_a_hint_and_the_elders_code() {
+fn bad_input_ends_with_a_sentence_a_hint_and_docker_machines_code() {
     let here = Workstation::new();
     here.create_none("m1");
     for (words, code, part) in [
@@ -192,7 +192,7 @@ fn fifty_creates_at_once_share_one_authority() {
 fn whatever_is_left_of_a_machine_is_listed_and_can_be_removed() {
     let here = Workstation::new();
     for name in ["empty", "broken", "foreign"] {
-        std::fs::create_dir_all(here.store().join("machines").join(name)).expect("a folder");
+        std::fs::create_dir_all(here.store().join("machines").join(name)).expect("a directory");
     }
     let config = |name: &str| here.store().join("machines").join(name).join("config.json");
     std::fs::write(config("broken"), "{").expect("written");
@@ -230,8 +230,8 @@ fn a_client_with_less_than_a_third_of_its_life_left_is_renewed_before_it_is_hand
     let old = machine_pki::client(&ca, "ada", long_ago).expect("a client");
     let dir = here.store().join("machines/m1");
     for (file, text) in [("cert.pem", &old.cert), ("key.pem", &old.key)] {
-        for folder in [&certs, &dir] {
-            std::fs::write(folder.join(file), text).expect("written");
+        for directory in [&certs, &dir] {
+            std::fs::write(directory.join(file), text).expect("written");
         }
     }
     here.ok(&["env", "m1"]);

@@ -12,7 +12,7 @@ use crate::{SILENT, Workstation, ran, read};
 fn docker_machines(here: &Workstation, name: &str, driver_name: &str, driver: &str) {
     let root = here.store().display().to_string();
     let dir = here.store().join("machines").join(name);
-    std::fs::create_dir_all(&dir).expect("a folder");
+    std::fs::create_dir_all(&dir).expect("a directory");
     let record = format!(
         r#"{{
     "ConfigVersion": 3,
@@ -65,7 +65,7 @@ fn the_authority_may_be_docker_machines_own() {
     let here = Workstation::new();
     let keys = Path::new(env!("CARGO_MANIFEST_DIR")).join("../machine-pki/tests/docker-machine");
     let certs = here.store().join("certs");
-    std::fs::create_dir_all(&certs).expect("a folder");
+    std::fs::create_dir_all(&certs).expect("a directory");
     for file in ["ca.pem", "ca-key.pem"] {
         std::fs::copy(keys.join(file), certs.join(file)).expect("copied");
     }
@@ -82,7 +82,7 @@ fn the_authority_may_be_docker_machines_own() {
 
 #[test]
 fn under_docker_machines_name_the_store_is_where_others_look_for_it() {
-    let home = tempfile::tempdir().expect("a folder");
+    let home = tempfile::tempdir().expect("a directory");
     let program = home.path().join("docker-machine");
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_rmachine"), &program).expect("a link");
     let run = |words: &[&str]| {
@@ -139,12 +139,12 @@ fn a_command_that_waits_for_another_says_so() {
 fn a_typing_error_in_the_last_name_leaves_the_first_alone() {
     let here = Workstation::new();
     here.create_none("m1");
-    for verb in ["start", "stop", "restart", "kill", "provision", "upgrade"] {
-        let ran = here.run(&[verb, "m1", "m2"]);
+    for action in ["start", "stop", "restart", "kill", "provision", "upgrade"] {
+        let ran = here.run(&[action, "m1", "m2"]);
         // Nothing but this: no word of the first one.
         assert!(
             ran.code == 1 && ran.err.starts_with("Docker machine \"m2\" does not exist"),
-            "{verb}: {}",
+            "{action}: {}",
             ran.err
         );
     }

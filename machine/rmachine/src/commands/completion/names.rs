@@ -12,7 +12,7 @@ use crate::commands::ls::{self, Ask};
 use crate::commands::tools;
 use crate::context::Context;
 
-/// A machine that has not told its state by then is offered for whatever it may be.
+/// A machine that has not reported its state by then is offered for whatever it may be.
 const STATE_LIMIT: Duration = Duration::from_millis(50);
 
 /// What may stand at this place; nothing if it is no name of ours.

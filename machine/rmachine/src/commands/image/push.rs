@@ -37,7 +37,7 @@ pub(super) fn run(context: &Context, args: &Push) -> Result<std::process::ExitCo
     }
     names.sort();
     names.dedup();
-    // A name that is not there is told once, before anything is sent.
+    // A name that is not there is reported once, before anything is sent.
     let ids = ids(&mut Command::new("docker"), &args.images)?;
     each(&names, |name| push(context, name, &args.images, &ids))
 }

@@ -27,11 +27,9 @@ impl Filters {
                 "driver" => parsed.driver.push(value.to_owned()),
                 "state" => parsed.state.push(value.to_owned()),
                 "label" => parsed.label.push(value.to_owned()),
-                "name" => parsed
-                    .name
-                    .push(Regex::new(value).map_err(|error| {
-                        Failure::new(format!("`{value}` is no pattern: {}", why(&error)))
-                    })?),
+                "name" => parsed.name.push(Regex::new(value).map_err(|error| {
+                    Failure::new(format!("`{value}` is not a valid pattern: {}", why(&error)))
+                })?),
                 other => {
                     return Err(Failure::elder(format!("Unsupported filter key '{other}'"))
                         .hint("the keys are driver, state, name, label and swarm"));

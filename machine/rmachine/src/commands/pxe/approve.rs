@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use machine_pxe::{Approval, Book, Known, Mac, Progress};
+use machine_pxe::{Approval, Inventory, Known, Mac, Progress};
 use machine_types::MachineName;
 
 use super::progress::silent_for;
@@ -47,7 +47,7 @@ fn is_free(context: &Context, cluster: &MachineName, name: &MachineName, mac: Ma
 }
 
 /// Machines that wait for an approval now.
-fn waiting(book: &Book, now: u64) -> Vec<Mac> {
+fn waiting(book: &Inventory, now: u64) -> Vec<Mac> {
     let waits = |known: &&Known| {
         known.approval == Approval::No
             && known.progress == Progress::Discovered
@@ -86,7 +86,7 @@ mod tests {
     #[test]
     fn the_answer_says_what_happens_next() {
         let [mac, typo] = [1, 2].map(|last| Mac([0x52, 0x54, 0, 0, 0, last]));
-        let mut book = Book::default();
+        let mut book = Inventory::default();
         book.hear(mac, None, 1000).held = true;
         let others = waiting(&book, 1010);
         assert_eq!(others, [mac]);

@@ -99,7 +99,7 @@ impl ClusterHost {
                 .map_err(|rejected| Failure::new(rejected.to_string()))
         };
         let whole = hostos_config::merge(&parse(&identity)?, &parse(&worker)?).to_json();
-        serde_json::from_str(&whole).map_err(|error| Failure::because("the config is no JSON", &error))
+        serde_json::from_str(&whole).map_err(|error| Failure::because("the config is not valid JSON", &error))
     }
 }
 

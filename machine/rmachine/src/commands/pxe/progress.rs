@@ -88,16 +88,16 @@ fn span(seconds: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use machine_pxe::{Book, Mac};
+    use machine_pxe::{Inventory, Mac};
 
     use super::*;
 
     #[test]
-    fn a_silent_machine_is_told_from_one_that_waits() {
+    fn a_silent_machine_is_distinguished_from_one_that_waits() {
         let mac = Mac([0x52, 0x54, 0, 0, 0, 1]);
-        let mut book = Book::default();
+        let mut book = Inventory::default();
         book.hear(mac, None, 1000);
-        let said = |book: &Book, now: u64| describe(&book.machines[&mac], now);
+        let said = |book: &Inventory, now: u64| describe(&book.machines[&mac], now);
         assert_eq!(said(&book, 1005), format!("waits; approve it with `rmachine pxe approve {mac}`"));
         assert!(said(&book, 1078).starts_with("asked, and is silent for 78 s;"), "{}", said(&book, 1078));
         book.approve(mac, None, Approval::Always);
@@ -111,7 +111,7 @@ mod tests {
     #[test]
     fn a_machine_that_never_asked_is_not_starting() {
         let mac = Mac([0x52, 0x54, 0, 0, 0, 1]);
-        let mut book = Book::default();
+        let mut book = Inventory::default();
         book.approve(mac, None, Approval::Always);
         assert_eq!(describe(&book.machines[&mac], 5), "approved; it has never asked");
         assert_eq!(state(&book.machines[&mac]), State::Stopped);

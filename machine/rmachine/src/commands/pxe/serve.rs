@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use machine_core::cluster::Cluster;
 use machine_pxe::groups::Groups;
-use machine_pxe::{Book, Config, Progress, Release, Site, sockets, wire};
+use machine_pxe::{BootServer, Config, Inventory, Progress, Release, sockets, wire};
 use machine_types::MachineName;
 
 use super::host::ClusterHost;
@@ -70,7 +70,7 @@ pub(super) fn serve(context: &Context, args: &Serve) -> Result<ExitCode, Failure
         eprintln!("warning: {problem}");
     }
     let host = ClusterHost::new(context.again()?, name.clone());
-    let mut site = Site::new(config, groups, release, Box::new(host));
+    let mut site = BootServer::new(config, groups, release, Box::new(host));
     if args.listen.is_none() {
         site = site.holding(WAITING.into_iter().flatten().map(|last| in_network(&kept, last)).collect());
     }
@@ -115,7 +115,7 @@ fn reaches_clients(kept: &Cluster, address: Ipv4Addr) -> Result<(), Failure> {
 }
 
 fn serve_sockets(
-    site: &Site,
+    site: &BootServer,
     address: Ipv4Addr,
     args: &Serve,
     stop: &AtomicBool,
@@ -132,7 +132,7 @@ fn serve_sockets(
 
 fn serve_switch(
     context: &Context,
-    site: &Site,
+    site: &BootServer,
     stop: &AtomicBool,
     name: &MachineName,
 ) -> Result<(), Failure> {
@@ -159,7 +159,7 @@ fn empty_machine(context: &Context, name: &MachineName) -> String {
     )
 }
 
-/// Tells how far machines come, and notes which the cluster sees; throws the switch at Ctrl-C.
+/// Reports how far machines come, and notes which the cluster sees; throws the switch at Ctrl-C.
 fn accompany(context: &Context, name: &MachineName, stop: &AtomicBool) {
     let path = book(context, name);
     let mut told = std::collections::BTreeMap::new();
@@ -171,7 +171,7 @@ fn accompany(context: &Context, name: &MachineName, stop: &AtomicBool) {
         }
         thread::sleep(Duration::from_millis(100));
         turn += 1;
-        let Ok(seen) = Book::read(&path) else { continue };
+        let Ok(seen) = Inventory::read(&path) else { continue };
         for known in seen.machines.values() {
             let state = (known.progress, known.approval, known.trouble.is_some());
             if told.insert(known.mac, state) != Some(state) {
@@ -189,7 +189,7 @@ fn note_joined(context: &Context, name: &MachineName, path: &Path) {
     let Ok(machines) = Kv::of(context, name).and_then(|kv| kv.fleet("/fleet/v1/machines")) else { return };
     let ids: Vec<&str> =
         machines["machines"].as_array().into_iter().flatten().filter_map(|it| it["id"].as_str()).collect();
-    let noted = Book::update(path, |book| {
+    let noted = Inventory::update(path, |book| {
         for known in book.machines.values_mut().filter(|known| known.progress == Progress::Configured) {
             if ids.contains(&known.machine_id().simple().to_string().as_str()) {
                 known.did(Progress::Joined, "joined the cluster", now());

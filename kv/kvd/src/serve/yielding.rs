@@ -10,18 +10,18 @@ use std::{
 ///
 /// Each answer of its streams wakes it, and tokio runs first what was woken last: without this it writes every event
 /// to every watcher by a call of its own.
-pub(super) struct Patient<F> {
+pub(super) struct Yielding<F> {
     connection: Pin<Box<F>>,
     waited: bool,
 }
 
-impl<F: Future> Patient<F> {
+impl<F: Future> Yielding<F> {
     pub(super) fn new(connection: F) -> Self {
         Self { connection: Box::pin(connection), waited: false }
     }
 }
 
-impl<F: Future> Future for Patient<F> {
+impl<F: Future> Future for Yielding<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {

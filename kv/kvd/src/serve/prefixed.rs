@@ -9,28 +9,28 @@ use std::{
 use bytes::{Buf as _, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-pub(super) struct Begun<S> {
-    pub(super) begun: Bytes,
+pub(super) struct Prefixed<S> {
+    pub(super) prefix: Bytes,
     pub(super) stream: S,
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Begun<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for Prefixed<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.begun.is_empty() {
+        if self.prefix.is_empty() {
             return Pin::new(&mut self.stream).poll_read(cx, buffer);
         }
-        let length = self.begun.len().min(buffer.remaining());
-        buffer.put_slice(&self.begun[..length]);
-        self.begun.advance(length);
+        let length = self.prefix.len().min(buffer.remaining());
+        buffer.put_slice(&self.prefix[..length]);
+        self.prefix.advance(length);
         Poll::Ready(Ok(()))
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Begun<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for Prefixed<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, data)
     }
@@ -65,7 +65,7 @@ mod tests {
     #[tokio::test]
     async fn what_was_read_before_comes_first() {
         let mut whole = Vec::new();
-        let mut stream = Begun { begun: Bytes::from_static(b"PRI "), stream: &b"* HTTP"[..] };
+        let mut stream = Prefixed { prefix: Bytes::from_static(b"PRI "), stream: &b"* HTTP"[..] };
         stream.read_to_end(&mut whole).await.expect("memory");
         assert_eq!(whole, b"PRI * HTTP");
     }

@@ -4,12 +4,12 @@ use serde::Serialize;
 
 /// A refusal, in v2's own numbers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal {
+pub struct KeyError {
     pub code: u16,
     pub cause: String,
 }
 
-impl Refusal {
+impl KeyError {
     pub(crate) fn new(code: u16, cause: impl Into<String>) -> Self {
         Self { code, cause: cause.into() }
     }

@@ -2,7 +2,7 @@
 
 /// Every way in which a command fails.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
+pub(crate) enum CliError {
     #[error("fleetd at {at} does not answer: {reason}")]
     Unreachable { at: String, reason: String },
     #[error("fleetd at {at} did not answer within {seconds} s")]
@@ -33,7 +33,7 @@ pub(crate) enum Failure {
     Program { program: String, reason: String },
 }
 
-impl Failure {
+impl CliError {
     /// What goes before the sentence.
     pub(crate) fn label(&self) -> &'static str {
         if matches!(self, Self::Plain(_) | Self::Misused(_)) { "" } else { "error: " }

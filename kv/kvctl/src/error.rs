@@ -4,14 +4,14 @@ use std::error::Error;
 
 /// Shown after `Error: `.
 #[derive(Debug)]
-pub(crate) struct Failure {
+pub(crate) struct CliError {
     pub(crate) code: u8,
     pub(crate) text: String,
     /// What the text does not say.
     pub(crate) hint: Option<String>,
 }
 
-impl Failure {
+impl CliError {
     fn new(code: u8, text: impl Into<String>) -> Self {
         Self { code, text: text.into(), hint: None }
     }
@@ -40,7 +40,7 @@ impl Failure {
     }
 }
 
-impl<E: Error + 'static> From<E> for Failure {
+impl<E: Error + 'static> From<E> for CliError {
     fn from(error: E) -> Self {
         let known = (&error as &dyn Error).downcast_ref::<kv_client::Error>();
         if let Some(kv_client::Error::NoEndpoint { .. } | kv_client::Error::Timeout(_)) = known {

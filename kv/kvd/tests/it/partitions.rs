@@ -9,9 +9,9 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request};
 
-use crate::process::{KVD, Member, Place, etcdctl, eventually, has, serves};
+use crate::process::{KVD, Layout, Member, etcdctl, eventually, has, serves};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn text(endpoint: &str, args: &[&str]) -> String {
     let output = etcdctl(endpoint, args, "");
@@ -19,7 +19,7 @@ fn text(endpoint: &str, args: &[&str]) -> String {
 }
 
 fn three(program: &str, dir: &std::path::Path) -> Vec<Member> {
-    let places: Vec<Place> = ["a", "b", "c"].iter().map(|name| Place::new(name, dir)).collect();
+    let places: Vec<Layout> = ["a", "b", "c"].iter().map(|name| Layout::new(name, dir)).collect();
     let cluster = places.iter().map(|p| format!("{}={}", p.name, p.peer)).collect::<Vec<_>>().join(",");
     let members: Vec<Member> =
         places.iter().map(|p| Member::start(program, p, &["--initial-cluster", &cluster])).collect();
@@ -36,7 +36,7 @@ fn id(endpoint: &str, name: &str) -> String {
 
 fn learns(program: &str) {
     let dir = tempfile::tempdir().expect("temporary directory");
-    let (first, second) = (Place::new("first", dir.path()), Place::new("second", dir.path()));
+    let (first, second) = (Layout::new("first", dir.path()), Layout::new("second", dir.path()));
     let founding = format!("first={}", first.peer);
     let one = Member::start(program, &first, &["--initial-cluster", &founding]);
     serves(&one.client);
@@ -47,7 +47,7 @@ fn learns(program: &str) {
     let both = format!("{founding},second={}", second.peer);
     let two =
         Member::start(program, &second, &["--initial-cluster", &both, "--initial-cluster-state", "existing"]);
-    eventually("what may be stale is read from a learner", PATIENCE, || {
+    eventually("what may be stale is read from a learner", TIMEOUT, || {
         text(&two.client, &["get", "k", "--consistency=s"]) == "k\nv\n"
     });
     let status = text(&two.client, &["endpoint", "status", "-w", "fields"]);
@@ -66,10 +66,10 @@ fn learns(program: &str) {
         let refused = text(&two.client, command);
         assert!(refused.contains("etcdserver: rpc not supported for learner"), "{command:?}: {refused}");
     }
-    eventually("it is promoted", PATIENCE, || {
+    eventually("it is promoted", TIMEOUT, || {
         text(&one.client, &["member", "promote", &id(&one.client, "second")]).contains("promoted in cluster")
     });
-    eventually("it serves everything then", PATIENCE, || text(&two.client, &["get", "k"]) == "k\nv\n");
+    eventually("it serves everything then", TIMEOUT, || text(&two.client, &["get", "k"]) == "k\nv\n");
 }
 
 fn keeps_its_quorum(program: &str) {
@@ -79,7 +79,7 @@ fn keeps_its_quorum(program: &str) {
     std::thread::sleep(Duration::from_secs(6));
     let ids: Vec<String> = ["a", "b", "c"].iter().map(|name| id(&members[0].client, name)).collect();
     members[2].kill();
-    eventually("writes go on", PATIENCE, || text(&members[0].client, &["put", "k", "v"]) == "OK\n");
+    eventually("writes go on", TIMEOUT, || text(&members[0].client, &["put", "k", "v"]) == "OK\n");
     std::thread::sleep(Duration::from_secs(1));
     let refused = text(&members[0].client, &["member", "remove", &ids[1]]);
     assert!(refused.contains("etcdserver: unhealthy cluster"), "{refused}");
@@ -111,15 +111,15 @@ async fn is_left_alone(program: &str) {
     let mut watches = WatchClient::new(client.channel());
     let (_open, request) = needing("k");
     let mut watch = watches.watch(request).await.expect("there is a leader").into_inner();
-    let created = timeout(PATIENCE, watch.message()).await.expect("soon").expect("no error");
+    let created = timeout(TIMEOUT, watch.message()).await.expect("soon").expect("no error");
     assert!(created.is_some_and(|created| created.created));
     members[1].kill();
     members[2].kill();
-    let ended = timeout(PATIENCE, watch.message()).await.expect("the stream ends");
+    let ended = timeout(TIMEOUT, watch.message()).await.expect("the stream ends");
     let status = ended.expect_err("with an error");
     assert_eq!((status.code(), status.message()), (Code::Unavailable, "etcdserver: no leader"));
-    let (status, told) = health(&members[0]).await;
-    assert_eq!((status, told.contains("RAFT NO LEADER")), (503, true), "{told}");
+    let (status, reported) = health(&members[0]).await;
+    assert_eq!((status, reported.contains("RAFT NO LEADER")), (503, true), "{reported}");
     let (_open, request) = needing("k");
     let refused = watches.watch(request).await.map(tonic::Response::into_inner);
     let status = match refused {
@@ -140,7 +140,7 @@ async fn is_left_alone(program: &str) {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    timeout(PATIENCE, back).await.expect("two are a quorum");
+    timeout(TIMEOUT, back).await.expect("two are a quorum");
 }
 
 /// Which of them leads.
@@ -173,7 +173,7 @@ async fn renews_nothing_alone(program: &str) {
     ask();
     let mut answers =
         leases.lease_keep_alive(ReceiverStream::new(receiver)).await.expect("a stream").into_inner();
-    let renewed = timeout(PATIENCE, answers.message()).await.expect("soon").expect("no error");
+    let renewed = timeout(TIMEOUT, answers.message()).await.expect("soon").expect("no error");
     assert_eq!(renewed.map(|answer| answer.ttl), Some(600));
     kill_all_but(leader, &mut members);
     tokio::time::sleep(Duration::from_secs(3)).await;
@@ -187,8 +187,8 @@ async fn renews_nothing_alone(program: &str) {
 async fn is_left_for_another(program: &str) {
     let dir = tempfile::tempdir().expect("temporary directory");
     let mut members = tokio::task::block_in_place(|| three(program, dir.path()));
-    let place = Place::new("other", dir.path());
-    let other = Member::start(program, &place, &["--initial-cluster", &format!("other={}", place.peer)]);
+    let layout = Layout::new("other", dir.path());
+    let other = Member::start(program, &layout, &["--initial-cluster", &format!("other={}", layout.peer)]);
     tokio::task::block_in_place(|| serves(&other.client));
     let leader = leader_of(&members).await;
     kill_all_but(leader, &mut members);
@@ -206,12 +206,12 @@ async fn is_left_for_another(program: &str) {
     timeout(quick, alone.reach_any()).await.expect("soon").expect("found");
 }
 
-/// Values so large that what a watch is told of them does not fit into one message.
+/// Values so large that what a watch receives of them does not fit into one message.
 async fn cuts_what_is_large(program: &str) {
     const LIMIT: usize = 2 << 20;
     let dir = tempfile::tempdir().expect("temporary directory");
-    let place = Place::new("one", dir.path());
-    let member = Member::start(program, &place, &["--initial-cluster", &format!("one={}", place.peer)]);
+    let layout = Layout::new("one", dir.path());
+    let member = Member::start(program, &layout, &["--initial-cluster", &format!("one={}", layout.peer)]);
     tokio::task::block_in_place(|| serves(&member.client));
     let client = Client::new(Config::new([member.client.clone()])).expect("a URL");
     for number in 0..20 {
@@ -235,7 +235,7 @@ async fn cuts_what_is_large(program: &str) {
         let mut watch = watches.watch(ReceiverStream::new(receiver)).await.expect("a stream").into_inner();
         let (mut keys, mut pieces) = (Vec::new(), 0);
         while keys.len() < 20 {
-            let response = timeout(PATIENCE, watch.message()).await.expect("soon").expect("no error");
+            let response = timeout(TIMEOUT, watch.message()).await.expect("soon").expect("no error");
             let response = response.expect("it goes on");
             let size: usize =
                 response.events.iter().map(|e| e.kv.as_ref().map_or(0, |p| p.value.len())).sum();

@@ -1,4 +1,4 @@
-//! What machines are told: DHCP answers, scripts, configs, files. It decides; who moves the bytes is
+//! What machines receive: DHCP answers, scripts, configs, files. It decides; who moves the bytes is
 //! somebody else.
 
 use std::net::{IpAddr, Ipv4Addr};
@@ -9,10 +9,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::book::{Approval, Book, Known, Progress, Refused};
 use crate::dhcp::{BIOS_LOADER, EFI_LOADER, Kind, Question};
 use crate::groups::{Groups, Labels};
 use crate::hold::Hold;
+use crate::inventory::{Approval, Inventory, Known, Progress, Refused};
 use crate::script::{self, Boot, Initrd};
 use crate::templates::{self, Request};
 use crate::{Answer, Mac, tftp};
@@ -54,18 +54,18 @@ pub struct Config {
     pub proxy: bool,
     /// Whether everybody may boot.
     pub any: bool,
-    /// The file of the [`Book`].
+    /// The file of the [`Inventory`].
     pub book: PathBuf,
-    /// matchbox's folders, if there are any.
+    /// matchbox's directories, if there are any.
     pub matchbox: Option<PathBuf>,
-    /// Folders where iPXE's files are looked for.
+    /// Directories where iPXE's files are looked for.
     pub loaders: Vec<PathBuf>,
     /// Further words for the kernel command line.
     pub cmdline: String,
 }
 
 /// A place that machines boot from.
-pub struct Site {
+pub struct BootServer {
     config: Config,
     groups: Groups,
     release: Release,
@@ -73,7 +73,7 @@ pub struct Site {
     hold: Option<Mutex<Hold>>,
 }
 
-impl Site {
+impl BootServer {
     /// A site of this configuration.
     #[must_use]
     pub fn new(config: Config, groups: Groups, release: Release, host: Box<dyn Host>) -> Self {
@@ -191,12 +191,13 @@ impl Site {
     ///
     /// # Errors
     /// What to tell the client.
-    pub fn tftp(&self, wish: &tftp::Wish) -> Result<Arc<[u8]>, String> {
-        if [BIOS_LOADER, EFI_LOADER].contains(&wish.file.as_str()) {
-            self.loader(&wish.file)
-                .ok_or_else(|| format!("{} is not installed; it is in the Debian package `ipxe`", wish.file))
+    pub fn tftp(&self, read_request: &tftp::ReadRequest) -> Result<Arc<[u8]>, String> {
+        if [BIOS_LOADER, EFI_LOADER].contains(&read_request.file.as_str()) {
+            self.loader(&read_request.file).ok_or_else(|| {
+                format!("{} is not installed; it is in the Debian package `ipxe`", read_request.file)
+            })
         } else {
-            Err(format!("there is no file {}", wish.file))
+            Err(format!("there is no file {}", read_request.file))
         }
     }
 
@@ -410,8 +411,8 @@ impl Site {
         }
     }
 
-    fn book<T>(&self, work: impl FnOnce(&mut Book) -> T) -> Option<T> {
-        let done = Book::update(&self.config.book, work);
+    fn book<T>(&self, work: impl FnOnce(&mut Inventory) -> T) -> Option<T> {
+        let done = Inventory::update(&self.config.book, work);
         done.inspect_err(|error| tracing::warn!(%error, "the book of machines cannot be used")).ok()
     }
 }
@@ -478,11 +479,11 @@ mod tests {
         }
     }
 
-    fn site(dir: &Path, any: bool) -> Site {
+    fn site(dir: &Path, any: bool) -> BootServer {
         site_of(dir, any, Box::new(Fixed))
     }
 
-    fn site_of(dir: &Path, any: bool, host: Box<dyn Host>) -> Site {
+    fn site_of(dir: &Path, any: bool, host: Box<dyn Host>) -> BootServer {
         let config = Config {
             server: Ipv4Addr::new(10, 0, 0, 2),
             base: "http://10.0.0.2".into(),
@@ -498,7 +499,7 @@ mod tests {
             initramfs: b"initramfs"[..].into(),
             cmdline: "quiet".into(),
         };
-        Site::new(config, Groups::load(dir).expect("no groups"), release, host)
+        BootServer::new(config, Groups::load(dir).expect("no groups"), release, host)
     }
 
     fn body(answer: &Answer) -> String {
@@ -507,13 +508,13 @@ mod tests {
 
     #[test]
     fn an_unknown_machine_is_refused_until_it_is_approved() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let site = site(dir.path(), false);
         let discover = ask(MAC, 1, &[(60, b"PXEClient"), (77, b"iPXE")]);
         assert!(site.dhcp(&discover).is_none());
         let target = format!("/ipxe?mac={MAC}");
         assert_eq!(site.http(&target, MINE.into()).status, 403);
-        Book::update(&dir.path().join("pxe.json"), |book| book.approve(MAC, None, Approval::Always))
+        Inventory::update(&dir.path().join("pxe.json"), |book| book.approve(MAC, None, Approval::Always))
             .expect("approved");
         assert!(site.dhcp(&discover).is_some());
         assert_eq!(site.http(&target, MINE.into()).status, 200);
@@ -521,18 +522,18 @@ mod tests {
 
     #[test]
     fn a_held_machine_asks_again_until_it_is_approved() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let waiting = Ipv4Addr::new(10, 0, 0, 3);
         let site = site(dir.path(), false).holding(vec![waiting]);
         let discover = ask(MAC, 1, &[(60, b"PXEClient"), (77, b"iPXE")]);
-        let offered = |site: &Site| site.dhcp(&discover).map(|offer| offer[16..20].to_vec());
+        let offered = |site: &BootServer| site.dhcp(&discover).map(|offer| offer[16..20].to_vec());
         assert_eq!(offered(&site), Some(waiting.octets().to_vec()));
         let target = format!("/ipxe?mac={MAC}");
         let script = body(&site.http(&target, waiting.into()));
         assert!(script.contains(&format!("pxe approve {MAC}")) && script.contains("sleep 5"), "{script}");
-        let known = || Book::read(&dir.path().join("pxe.json")).expect("a book").machines[&MAC].clone();
+        let known = || Inventory::read(&dir.path().join("pxe.json")).expect("a book").machines[&MAC].clone();
         assert!(known().held && known().name.is_none() && known().address.is_none());
-        Book::update(&dir.path().join("pxe.json"), |book| book.approve(MAC, None, Approval::Always))
+        Inventory::update(&dir.path().join("pxe.json"), |book| book.approve(MAC, None, Approval::Always))
             .expect("approved");
         assert_eq!(offered(&site), Some(MINE.octets().to_vec()));
         assert!(body(&site.http(&target, MINE.into())).contains("kernel http://10.0.0.2/assets/vmlinuz"));
@@ -541,7 +542,7 @@ mod tests {
 
     #[test]
     fn a_proxy_answers_discovers_on_67_and_requests_on_4011() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let mut site = site(dir.path(), true);
         site.config.proxy = true;
         let firmware: [(u8, &[u8]); 2] = [(60, b"PXEClient:Arch:00007"), (93, &[0, 7])];
@@ -555,11 +556,11 @@ mod tests {
 
     #[test]
     fn firmware_of_another_architecture_gets_nothing_and_the_book_says_why() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let site = site(dir.path(), true);
         assert!(site.dhcp(&ask(MAC, 1, &[(60, b"PXEClient"), (93, &[0, 11])])).is_none());
         let trouble =
-            || Book::read(&dir.path().join("pxe.json")).expect("a book").machines[&MAC].trouble.clone();
+            || Inventory::read(&dir.path().join("pxe.json")).expect("a book").machines[&MAC].trouble.clone();
         assert!(trouble().is_some_and(|trouble| trouble.contains("64-bit ARM")));
         assert!(site.dhcp(&ask(MAC, 1, &[(60, b"PXEClient"), (93, &[0, 7])])).is_some());
         assert_eq!(trouble(), None);
@@ -567,10 +568,10 @@ mod tests {
 
     #[test]
     fn a_profile_that_names_its_config_gets_that_and_no_other() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let write = |path: &str, text: &str| {
             let path = dir.path().join(path);
-            std::fs::create_dir_all(path.parent().expect("a parent")).expect("a folder");
+            std::fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
             std::fs::write(path, text).expect("written");
         };
         let args =
@@ -608,7 +609,7 @@ mod tests {
 
     #[test]
     fn the_way_from_script_to_secret_is_gone_once() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let site = site(dir.path(), true);
         let target = format!("/ipxe?uuid=&mac={}", MAC.to_string().replace(':', "-"));
         let other = IpAddr::from([10, 0, 0, 99]);
@@ -629,7 +630,7 @@ mod tests {
 
     #[test]
     fn a_secret_stays_good_while_the_cluster_cannot_be_asked() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let site = site_of(dir.path(), true, Box::new(Away(true.into())));
         let script = body(&site.http(&format!("/ipxe?mac={MAC}"), MINE.into()));
         let (_, secret) = script.split_once("ignition?secret=").expect("a secret");
@@ -640,8 +641,8 @@ mod tests {
 
     #[test]
     fn only_assets_are_files() {
-        let dir = tempfile::tempdir().expect("a folder");
-        std::fs::create_dir(dir.path().join("assets")).expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
+        std::fs::create_dir(dir.path().join("assets")).expect("a directory");
         std::fs::write(dir.path().join("assets/a"), "asset").expect("written");
         std::fs::write(dir.path().join("outside"), "secret").expect("written");
         let site = site(dir.path(), true);

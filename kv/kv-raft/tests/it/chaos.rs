@@ -1,4 +1,4 @@
-//! Clusters in a storm: real members on turmoil's network, under its clock, on simulated disks. All that goes wrong is
+//! Clusters in fault injection: real members on turmoil's network, under its clock, on simulated disks. All that goes wrong is
 //! drawn from one seed: partitions, one way or both, lost messages, power cuts with what was not synced, members that
 //! come and go, snapshots for those that were away too long, leadership that moves. Then all is repaired, and the
 //! members must agree, and nobody may have been lied to.
@@ -31,8 +31,8 @@ use tokio::{
 use turmoil::net::{TcpListener, TcpStream};
 
 use crate::{
-    cluster::{Dice, written},
-    history::{Record, Saw, check},
+    cluster::{Rng, written},
+    history::{Observation, Record, check},
 };
 
 const PORT: u16 = 2380;
@@ -202,7 +202,7 @@ impl World {
         self.nodes.lock().expect("no panics inside").clone()
     }
 
-    fn record(&self, began: Duration, revision: i64, saw: Saw) {
+    fn record(&self, began: Duration, revision: i64, saw: Observation) {
         let record = Record { began, ended: now(), revision, saw };
         self.records.lock().expect("no panics inside").push(record);
     }
@@ -243,7 +243,7 @@ async fn live(world: Arc<World>, id: u64) -> Result<(), Box<dyn std::error::Erro
         tokio::spawn(client_of(
             world.clone(),
             node.clone(),
-            Dice::new(world.seed * 1000 + boot * 10 + client),
+            Rng::new(world.seed * 1000 + boot * 10 + client),
         ));
     }
     if id <= world.founders {
@@ -256,24 +256,24 @@ async fn live(world: Arc<World>, id: u64) -> Result<(), Box<dyn std::error::Erro
     }
 }
 
-/// Writes and reads a few keys through one member, and passes on wishes.
-async fn client_of(world: Arc<World>, node: Node, mut dice: Dice) {
+/// Writes and reads a few keys through one member, and passes on requests.
+async fn client_of(world: Arc<World>, node: Node, mut rng: Rng) {
     for number in 0.. {
-        sleep(Duration::from_millis(10 + dice.roll(60))).await;
+        sleep(Duration::from_millis(10 + rng.roll(60))).await;
         if world.is_calm() {
             return;
         }
-        let wish = world.wishes.lock().expect("no panics inside").pop_front();
-        if let Some(wish) = wish
-            && node.propose(wish.clone()).await.is_err()
+        let submit = world.wishes.lock().expect("no panics inside").pop_front();
+        if let Some(submit) = submit
+            && node.propose(submit.clone()).await.is_err()
         {
-            world.wishes.lock().expect("no panics inside").push_back(wish);
+            world.wishes.lock().expect("no panics inside").push_back(submit);
         }
-        let key = format!("k{}", dice.roll(4));
+        let key = format!("k{}", rng.roll(4));
         let work = async {
-            match dice.roll(5) {
+            match rng.roll(5) {
                 0..3 => {
-                    put(&world, &node, key, format!("{}/{number}/{}", node.id(), dice.roll(1 << 30))).await
+                    put(&world, &node, key, format!("{}/{number}/{}", node.id(), rng.roll(1 << 30))).await
                 }
                 _ => get(&world, &node, key).await,
             }
@@ -289,7 +289,7 @@ async fn put(world: &World, node: &Node, key: String, value: String) {
     if let Ok(reply) = node.propose(Op { op: Some(op::Op::Put(request)) }).await
         && let Some(reply::Reply::Put(reply)) = reply.reply
     {
-        world.record(began, reply.header.unwrap_or_default().revision, Saw::Wrote { key, value });
+        world.record(began, reply.header.unwrap_or_default().revision, Observation::Wrote { key, value });
     }
 }
 
@@ -299,22 +299,22 @@ async fn get(world: &World, node: &Node, key: String) {
         let request = RangeRequest { key: key.clone().into(), ..Default::default() };
         let found = view.range(&request).expect("memory");
         let value = found.kvs.first().map(|pair| String::from_utf8_lossy(&pair.value).into_owned());
-        world.record(began, view.revision(), Saw::Read { key, value });
+        world.record(began, view.revision(), Observation::Read { key, value });
     }
 }
 
 /// The simulation, and the hand that breaks it.
-struct Storm<'s> {
+struct Chaos<'s> {
     sim: turmoil::Sim<'s>,
     world: Arc<World>,
-    dice: Dice,
+    rng: Rng,
     down: BTreeSet<u64>,
     /// Who may be asked to join, and to leave.
     spares: Vec<u64>,
     members: BTreeSet<u64>,
 }
 
-impl Storm<'_> {
+impl Chaos<'_> {
     fn new(seed: u64) -> Self {
         let founders = if seed % 4 == 3 { 5 } else { 3 };
         let all = founders + 2;
@@ -332,7 +332,7 @@ impl Storm<'_> {
             sim.host(host(id), move || live(world.clone(), id));
         }
         let (spares, members) = ((founders + 1..=all).collect(), (1..=founders).collect());
-        Self { sim, world, dice: Dice::new(seed + 7), down: BTreeSet::new(), spares, members }
+        Self { sim, world, rng: Rng::new(seed + 7), down: BTreeSet::new(), spares, members }
     }
 
     fn pass(&mut self, time: Duration) -> Result<(), String> {
@@ -380,22 +380,22 @@ impl Storm<'_> {
         self.sim.set_fail_rate(0.0);
     }
 
-    fn wish(&self, op: op::Op) {
+    fn submit(&self, op: op::Op) {
         self.world.wishes.lock().expect("no panics inside").push_back(Op { op: Some(op) });
     }
 
     fn trouble(&mut self) {
         let all = self.all();
-        let victim = all[self.dice.roll(all.len() as u64) as usize];
-        match self.dice.roll(12) {
+        let victim = all[self.rng.roll(all.len() as u64) as usize];
+        match self.rng.roll(12) {
             0 => self.between(&[victim], false),
             1 => self.between(&[victim], true),
             2 => {
-                let other = all[self.dice.roll(all.len() as u64) as usize];
+                let other = all[self.rng.roll(all.len() as u64) as usize];
                 self.between(&[victim, other], false);
             }
             3 => {
-                let rate = 0.02 + self.dice.roll(8) as f64 / 100.0;
+                let rate = 0.02 + self.rng.roll(8) as f64 / 100.0;
                 self.sim.set_fail_rate(rate);
             }
             4..=6 if self.down.contains(&victim) => self.boot(victim),
@@ -404,17 +404,17 @@ impl Storm<'_> {
                 if let Some(id) = self.spares.pop() {
                     let Peer { name, urls } = peer(id);
                     let member = Member { id, name, peer_ur_ls: urls, ..Default::default() };
-                    self.wish(op::Op::MemberSet(member));
+                    self.submit(op::Op::MemberSet(member));
                     self.members.insert(id);
                     self.world.count(|counts| counts.joined += 1);
                 } else if self.members.len() > 3 && self.members.contains(&victim) {
-                    self.wish(op::Op::MemberRemove(victim));
+                    self.submit(op::Op::MemberRemove(victim));
                     self.members.remove(&victim);
                     self.world.count(|counts| counts.left += 1);
                 }
             }
             8 => {
-                let takes = Duration::from_millis(self.dice.roll(300));
+                let takes = Duration::from_millis(self.rng.roll(300));
                 self.world.syncs.lock().expect("no panics inside").insert(victim, takes);
             }
             9 => self.cut_all(victim),
@@ -483,23 +483,23 @@ impl Storm<'_> {
 }
 
 /// Runs one seed; how many answers were checked, and what happened.
-fn weather(seed: u64) -> Result<(usize, Counts), String> {
-    let mut storm = Storm::new(seed);
-    storm.pass(Duration::from_millis(1500))?;
+fn run_seed(seed: u64) -> Result<(usize, Counts), String> {
+    let mut chaos = Chaos::new(seed);
+    chaos.pass(Duration::from_millis(1500))?;
     for _ in 0..12 {
-        let pause = 150 + storm.dice.roll(600);
-        storm.pass(Duration::from_millis(pause))?;
-        storm.trouble();
+        let pause = 150 + chaos.rng.roll(600);
+        chaos.pass(Duration::from_millis(pause))?;
+        chaos.trouble();
     }
-    let last = storm.settle()?;
-    let records = storm.world.records.lock().expect("no panics inside").clone();
+    let last = chaos.settle()?;
+    let records = chaos.world.records.lock().expect("no panics inside").clone();
     check(&records, &written(&last)?)?;
-    let counts = *storm.world.counts.lock().expect("no panics inside");
+    let counts = *chaos.world.counts.lock().expect("no panics inside");
     Ok((records.len(), counts))
 }
 
 /// Every fourth seed, so that four tests share the machine.
-fn season(first: u64) {
+fn run_seeds(first: u64) {
     let from_env = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let all = 0..from_env("KV_SEEDS").unwrap_or(60);
     let seeds: Vec<u64> = match from_env("KV_SEED") {
@@ -509,7 +509,7 @@ fn season(first: u64) {
     let few = seeds.len() < 10;
     let (mut checked, mut total) = (0, Counts::default());
     for seed in seeds {
-        match weather(seed) {
+        match run_seed(seed) {
             Ok((records, counts)) => {
                 checked += records;
                 total.crashes += counts.crashes;
@@ -521,26 +521,26 @@ fn season(first: u64) {
         }
     }
     println!("{checked} answers checked, {total:?}");
-    // A storm that never sends a snapshot or changes the members proves less than it says.
+    // Fault injection that never sends a snapshot or changes the members proves less than it says.
     assert!(few || checked > 1000 && total.images > 0 && total.left > 0 && total.crashes > 0, "{total:?}");
 }
 
 #[test]
-fn members_in_a_storm_never_lie_and_agree_afterwards() {
-    season(0);
+fn members_under_faults_never_lie_and_agree_afterwards() {
+    run_seeds(0);
 }
 
 #[test]
-fn members_in_a_second_storm_never_lie_and_agree_afterwards() {
-    season(1);
+fn members_under_other_faults_never_lie_and_agree_afterwards() {
+    run_seeds(1);
 }
 
 #[test]
-fn members_in_a_third_storm_never_lie_and_agree_afterwards() {
-    season(2);
+fn members_under_further_faults_never_lie_and_agree_afterwards() {
+    run_seeds(2);
 }
 
 #[test]
-fn five_members_in_a_storm_never_lie_and_agree_afterwards() {
-    season(3);
+fn five_members_under_faults_never_lie_and_agree_afterwards() {
+    run_seeds(3);
 }

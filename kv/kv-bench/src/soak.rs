@@ -1,4 +1,4 @@
-//! A siege: three members, writes of 1 KiB at a steady rate for a long time, and nobody may fall. This is the load
+//! A soak test: three members, writes of 1 KiB at a steady rate for a long time, and nobody may fall. This is the load
 //! under which openraft#2116 was reported to panic within minutes, on machines of two cores.
 
 use std::{
@@ -18,9 +18,9 @@ use crate::servers::{Servers, ServersError};
 const KEYS: u64 = 100_000;
 const VALUE: usize = 1024;
 
-/// What to besiege, and how hard.
+/// What to load, and how hard.
 #[derive(Debug, Clone)]
-pub struct Siege {
+pub struct Soak {
     pub program: String,
     pub secs: u64,
     /// Writes a second at most.
@@ -29,7 +29,7 @@ pub struct Siege {
     pub dir: PathBuf,
 }
 
-/// How a siege went.
+/// How a soak test went.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Outcome {
     pub done: u64,
@@ -41,9 +41,9 @@ pub struct Outcome {
     pub stored_mib: u64,
 }
 
-/// Why a siege was lost.
+/// Why a soak test was lost.
 #[derive(Debug, thiserror::Error)]
-pub enum SiegeError {
+pub enum SoakError {
     #[error(transparent)]
     Servers(#[from] ServersError),
     #[error(transparent)]
@@ -72,11 +72,11 @@ struct Tally {
     longest_gap: AtomicU64,
 }
 
-/// Lays siege.
+/// Lays soak test.
 ///
 /// # Errors
 /// When a member falls, writes stop for half a minute, or the members differ afterwards.
-pub async fn siege(plan: &Siege) -> Result<Outcome, SiegeError> {
+pub async fn soak(plan: &Soak) -> Result<Outcome, SoakError> {
     let mut servers = Servers::start(&plan.program, 3, &plan.dir)?;
     let tally = Arc::<Tally>::default();
     let begin = Instant::now();
@@ -86,21 +86,21 @@ pub async fn siege(plan: &Siege) -> Result<Outcome, SiegeError> {
         let endpoints = servers.endpoints();
         let at = number as usize % endpoints.len();
         let client = Client::new(Config::new([endpoints[at].clone()]))?;
-        running.spawn(attack(client, plan.clone(), number, begin, end, tally.clone()));
+        running.spawn(write_steadily(client, plan.clone(), number, begin, end, tally.clone()));
     }
     let silent = Duration::from_secs(30);
-    let mut told = Instant::now();
+    let mut reported = Instant::now();
     while Instant::now() < end {
         tokio::time::sleep(Duration::from_millis(500)).await;
         if let Some((at, log)) = servers.ended() {
-            return Err(SiegeError::Fell { at, after: begin.elapsed(), log });
+            return Err(SoakError::Fell { at, after: begin.elapsed(), log });
         }
         let last = begin + Duration::from_millis(tally.last.load(Ordering::Relaxed));
         if last.elapsed() > silent {
-            return Err(SiegeError::Silent(silent));
+            return Err(SoakError::Silent(silent));
         }
-        if told.elapsed() > Duration::from_secs(10) {
-            told = Instant::now();
+        if reported.elapsed() > Duration::from_secs(10) {
+            reported = Instant::now();
             let (done, errors) = (tally.done.load(Ordering::Relaxed), tally.errors.load(Ordering::Relaxed));
             eprintln!("{:>4} s: {done} writes, {errors} errors", begin.elapsed().as_secs());
         }
@@ -118,7 +118,14 @@ pub async fn siege(plan: &Siege) -> Result<Outcome, SiegeError> {
     })
 }
 
-async fn attack(client: Client, plan: Siege, number: u64, begin: Instant, end: Instant, tally: Arc<Tally>) {
+async fn write_steadily(
+    client: Client,
+    plan: Soak,
+    number: u64,
+    begin: Instant,
+    end: Instant,
+    tally: Arc<Tally>,
+) {
     let between = Duration::from_secs_f64(plan.clients as f64 / plan.rate.max(1) as f64);
     let mut due = begin + between.mul_f64(number as f64 / plan.clients as f64);
     for step in 0_u64.. {
@@ -128,7 +135,7 @@ async fn attack(client: Client, plan: Siege, number: u64, begin: Instant, end: I
         }
         // What could not be done in time is not made up for.
         due = (due + between).max(Instant::now());
-        let key = format!("siege/{:08}", (step * plan.clients + number) % KEYS);
+        let key = format!("soak/{:08}", (step * plan.clients + number) % KEYS);
         if client.put(key, vec![b'v'; VALUE]).await.is_err() {
             tally.errors.fetch_add(1, Ordering::Relaxed);
             continue;
@@ -141,15 +148,15 @@ async fn attack(client: Client, plan: Siege, number: u64, begin: Instant, end: I
 }
 
 /// Every member answers a read of its own, and they have the same data.
-async fn agree(servers: &Servers) -> Result<(), SiegeError> {
+async fn agree(servers: &Servers) -> Result<(), SoakError> {
     let mut revision = 0;
     let mut members = Vec::new();
     for (at, endpoint) in servers.endpoints().into_iter().enumerate() {
         let mut config = Config::new([endpoint]);
         config.request_timeout = Duration::from_secs(30);
         let member = Client::new(config)?;
-        let request = pb::RangeRequest { key: "siege/".into(), ..Default::default() };
-        let reply = member.range(request).await.map_err(|source| SiegeError::Mute { at, source })?;
+        let request = pb::RangeRequest { key: "soak/".into(), ..Default::default() };
+        let reply = member.range(request).await.map_err(|source| SoakError::Mute { at, source })?;
         revision = reply.header.unwrap_or_default().revision;
         members.push(member);
     }
@@ -157,12 +164,12 @@ async fn agree(servers: &Servers) -> Result<(), SiegeError> {
     for (at, member) in members.iter().enumerate() {
         let mut maintenance = pb::maintenance_client::MaintenanceClient::new(member.channel());
         let reply = maintenance.hash_kv(pb::HashKvRequest { revision }).await;
-        let reply = reply.map_err(|status| SiegeError::Mute { at, source: status.into() })?;
+        let reply = reply.map_err(|status| SoakError::Mute { at, source: status.into() })?;
         hashes.push(reply.into_inner().hash);
     }
     if hashes.windows(2).all(|pair| pair[0] == pair[1]) {
         Ok(())
     } else {
-        Err(SiegeError::Differ { revision, hashes })
+        Err(SoakError::Differ { revision, hashes })
     }
 }

@@ -1,5 +1,5 @@
 //! Real processes in real networks, in trouble: kill -9, SIGSTOP, partitions both ways and one way, a member replaced, a
-//! rolling restart. Clients record what they see; afterwards the whole history is judged.
+//! rolling restart. Clients record what they see; afterwards the whole history is checked.
 //!
 //! `KV_STORM_SECS=n` goes on making random trouble for that long after the fixed story.
 
@@ -17,14 +17,14 @@ use kv_client::{Client, Config, Event, EventType, WatchOptions, pb};
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    history::{Record, Saw, Writes, check},
+    history::{Observation, Record, Writes, check},
     network::Network,
     process::KVD,
 };
 
-const KEYS: &str = "storm/";
+const KEYS: &str = "chaos/";
 /// For what takes a second or two on a machine with nothing else to do.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Process {
     args: Vec<String>,
@@ -66,7 +66,7 @@ impl Drop for Process {
 }
 
 /// The cluster, and what was seen of it.
-struct Storm {
+struct Chaos {
     network: Network,
     dir: tempfile::TempDir,
     members: BTreeMap<usize, Process>,
@@ -75,7 +75,7 @@ struct Storm {
     stop: Arc<AtomicBool>,
 }
 
-impl Storm {
+impl Chaos {
     fn url(&self, at: usize) -> String {
         format!("http://{}:2379", self.network.address(at))
     }
@@ -131,14 +131,14 @@ impl Storm {
                         0 | 1 => {
                             let value = format!("{number}/{step}");
                             let put = client.put(key.clone(), value.clone()).await;
-                            put.ok().map(|revision| (revision, Saw::Wrote { key, value }))
+                            put.ok().map(|revision| (revision, Observation::Wrote { key, value }))
                         }
                         _ => {
                             let request = pb::RangeRequest { key: key.clone().into(), ..Default::default() };
                             client.range(request).await.ok().map(|reply| {
                                 let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
                                 let value = reply.kvs.first().map(|pair| text(&pair.value));
-                                (reply.header.unwrap_or_default().revision, Saw::Read { key, value })
+                                (reply.header.unwrap_or_default().revision, Observation::Read { key, value })
                             })
                         }
                     };
@@ -153,7 +153,7 @@ impl Storm {
     }
 
     async fn leader(&self) -> usize {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             assert!(Instant::now() < deadline, "nobody leads");
             for at in self.all() {
@@ -173,7 +173,7 @@ impl Storm {
     async fn healthy(&self) {
         for at in self.all() {
             let client = self.client(&[at], Duration::from_secs(3));
-            let deadline = Instant::now() + PATIENCE;
+            let deadline = Instant::now() + TIMEOUT;
             while let Err(error) = client.get("healthy?").await {
                 assert!(Instant::now() < deadline, "member {at} does not come back: {error}");
                 sleep(Duration::from_millis(100)).await;
@@ -240,13 +240,13 @@ impl Storm {
 
     async fn at_random(&mut self, secs: u64) {
         let until = Instant::now() + Duration::from_secs(secs);
-        let mut dice = u64::from(std::process::id());
+        let mut rng = u64::from(std::process::id());
         while Instant::now() < until {
-            dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            rng = rng.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             let all = self.all();
-            let at = all[(dice >> 40) as usize % all.len()];
-            let millis = 200 + (dice >> 20) % 3000;
-            match (dice >> 33) % 4 {
+            let at = all[(rng >> 40) as usize % all.len()];
+            let millis = 200 + (rng >> 20) % 3000;
+            match (rng >> 33) % 4 {
                 0 => {
                     self.members.get_mut(&at).expect("there").end("-KILL");
                     sleep(Duration::from_millis(millis)).await;
@@ -292,10 +292,10 @@ fn revision(event: &Event) -> i64 {
     event.kv.as_ref().map_or(0, |pair| pair.mod_revision)
 }
 
-/// What a watcher was told all along must be the history: all of it, in order, once, each with what was before.
-fn check_watch(told: &[Event], history: &[Event]) -> Result<(), String> {
+/// What a watcher received all along must be the history: all of it, in order, once, each with what was before.
+fn check_watch(reported: &[Event], history: &[Event]) -> Result<(), String> {
     let mut before: BTreeMap<Vec<u8>, (i64, Vec<u8>)> = BTreeMap::new();
-    for event in told {
+    for event in reported {
         let pair = event.kv.clone().unwrap_or_default();
         let last = before.get(pair.key.as_ref());
         let previous = event.prev_kv.as_ref().map(|pair| (pair.mod_revision, pair.value.to_vec()));
@@ -311,29 +311,29 @@ fn check_watch(told: &[Event], history: &[Event]) -> Result<(), String> {
             EventType::Delete => before.remove(pair.key.as_ref()),
         };
     }
-    if !told.is_sorted_by_key(revision) {
+    if !reported.is_sorted_by_key(revision) {
         return Err("the watch went back in time".to_owned());
     }
     let revisions = |events: &[Event]| events.iter().map(revision).collect::<Vec<_>>();
-    if revisions(told) != revisions(history) {
-        let (told, history): (BTreeSet<i64>, BTreeSet<i64>) =
-            (revisions(told).into_iter().collect(), revisions(history).into_iter().collect());
-        let missing: Vec<&i64> = history.difference(&told).take(5).collect();
-        let extra: Vec<&i64> = told.difference(&history).take(5).collect();
+    if revisions(reported) != revisions(history) {
+        let (reported, history): (BTreeSet<i64>, BTreeSet<i64>) =
+            (revisions(reported).into_iter().collect(), revisions(history).into_iter().collect());
+        let missing: Vec<&i64> = history.difference(&reported).take(5).collect();
+        let extra: Vec<&i64> = reported.difference(&history).take(5).collect();
         return Err(format!("the watch missed {missing:?} and made up {extra:?}"));
     }
     Ok(())
 }
 
-async fn tell(mut storm: Storm) {
-    let all = storm.all();
-    storm.healthy().await;
+async fn tell(mut chaos: Chaos) {
+    let all = chaos.all();
+    chaos.healthy().await;
     let mut running = tokio::task::JoinSet::new();
-    storm.clients(&mut running);
+    chaos.clients(&mut running);
 
-    let watching = storm.client(&all, Duration::from_secs(5));
-    let told: Arc<Mutex<Vec<Event>>> = Arc::default();
-    let seen = told.clone();
+    let watching = chaos.client(&all, Duration::from_secs(5));
+    let reported: Arc<Mutex<Vec<Event>>> = Arc::default();
+    let seen = reported.clone();
     let mut watch =
         watching.watch(WatchOptions::prefix(KEYS).from_revision(1).with_prev_kv()).await.expect("watched");
     let watcher = tokio::spawn(async move {
@@ -343,13 +343,13 @@ async fn tell(mut storm: Storm) {
     });
 
     // A lease that nobody renews, and one that somebody does.
-    let leases = storm.client(&all, Duration::from_secs(5));
+    let leases = chaos.client(&all, Duration::from_secs(5));
     let short = leases.lease_grant(Duration::from_secs(6), 0).await.expect("granted");
     let granted = Instant::now();
     leases.put_leased("lease/short", "v", short.id).await.expect("put");
     let kept = leases.lease(Duration::from_secs(6)).await.expect("granted");
     leases.put_leased("lease/kept", "v", kept.id()).await.expect("put");
-    let expiry = storm.client(&all, Duration::from_secs(2));
+    let expiry = chaos.client(&all, Duration::from_secs(2));
     let expired = tokio::spawn(async move {
         while !matches!(expiry.get("lease/short").await, Ok(None)) {
             sleep(Duration::from_millis(50)).await;
@@ -357,24 +357,24 @@ async fn tell(mut storm: Storm) {
         granted.elapsed()
     });
 
-    storm.story().await;
+    chaos.story().await;
     let spare = all.len();
-    storm.replace(all[0], spare).await;
-    storm.roll().await;
+    chaos.replace(all[0], spare).await;
+    chaos.roll().await;
     let more = std::env::var("KV_STORM_SECS").ok().and_then(|secs| secs.parse().ok()).unwrap_or(0);
-    storm.at_random(more).await;
+    chaos.at_random(more).await;
 
-    let answers = || storm.records.lock().expect("no panics inside").len();
+    let answers = || chaos.records.lock().expect("no panics inside").len();
     assert!(answers() > 50, "only {} answers in trouble", answers());
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while answers() < 200 {
         assert!(Instant::now() < deadline, "only {} answers", answers());
         sleep(Duration::from_millis(100)).await;
     }
-    storm.stop.store(true, Ordering::Relaxed);
+    chaos.stop.store(true, Ordering::Relaxed);
     while running.join_next().await.is_some() {}
-    let members = storm.all();
-    let client = storm.client(&members, Duration::from_secs(10));
+    let members = chaos.all();
+    let client = chaos.client(&members, Duration::from_secs(10));
     let end = client.put(format!("{KEYS}end"), "end").await.expect("writes go on");
     let history = history(&client, end).await;
     let mut writes = Writes::new();
@@ -383,20 +383,20 @@ async fn tell(mut storm: Storm) {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         writes.entry(text(&pair.key)).or_default().insert(pair.mod_revision, text(&pair.value));
     }
-    let records = storm.records.lock().expect("no panics inside").clone();
+    let records = chaos.records.lock().expect("no panics inside").clone();
     println!("{} answers, {} writes", records.len(), history.len());
     check(&records, &writes).unwrap_or_else(|wrong| panic!("{wrong}"));
 
     let deadline = Instant::now() + Duration::from_secs(20);
     let told_end =
-        || told.lock().expect("no panics inside").last().is_some_and(|event| revision(event) >= end);
+        || reported.lock().expect("no panics inside").last().is_some_and(|event| revision(event) >= end);
     while !told_end() {
         assert!(Instant::now() < deadline, "the watch does not get to the end");
         sleep(Duration::from_millis(50)).await;
     }
     watcher.abort();
-    let told = told.lock().expect("no panics inside").clone();
-    check_watch(&told, &history).unwrap_or_else(|wrong| panic!("{wrong}"));
+    let reported = reported.lock().expect("no panics inside").clone();
+    check_watch(&reported, &history).unwrap_or_else(|wrong| panic!("{wrong}"));
 
     assert!(client.get("lease/kept").await.expect("reads").is_some(), "a lease that is kept alive ended");
     let lived = timeout(Duration::from_secs(30), expired).await.expect("a lease ends").expect("no panic");
@@ -404,7 +404,7 @@ async fn tell(mut storm: Storm) {
 
     let mut hashes = BTreeSet::new();
     for at in members {
-        let one = storm.client(&[at], Duration::from_secs(10));
+        let one = chaos.client(&[at], Duration::from_secs(10));
         // It has everything up to the end when it answers a read.
         one.get("healthy?").await.expect("reads");
         let mut maintenance = pb::maintenance_client::MaintenanceClient::new(one.channel());
@@ -418,7 +418,7 @@ async fn tell(mut storm: Storm) {
 fn members_in_trouble_never_lie() {
     const MEMBERS: usize = 3;
     let Some(network) = Network::new(MEMBERS + 1) else { return };
-    let mut storm = Storm {
+    let mut chaos = Chaos {
         network,
         dir: tempfile::tempdir().expect("temporary directory"),
         members: BTreeMap::new(),
@@ -426,15 +426,15 @@ fn members_in_trouble_never_lie() {
         epoch: Instant::now(),
         stop: Arc::default(),
     };
-    let names: Vec<String> = (0..MEMBERS).map(|at| format!("m{at}={}", storm.peer(at))).collect();
+    let names: Vec<String> = (0..MEMBERS).map(|at| format!("m{at}={}", chaos.peer(at))).collect();
     for at in 0..MEMBERS {
-        storm.add(at, &names.join(","), "new");
+        chaos.add(at, &names.join(","), "new");
     }
     // Namespaces belong to threads: one thread, and a runtime that stays on it.
     let story = std::thread::spawn(move || {
-        storm.network.enter();
+        chaos.network.enter();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        runtime.block_on(tell(storm));
+        runtime.block_on(tell(chaos));
     });
     if let Err(panic) = story.join() {
         std::panic::resume_unwind(panic);

@@ -21,7 +21,7 @@ const MOST: usize = 4096;
 
 /// Everybody who asked.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Book {
+pub struct Inventory {
     /// By hardware address.
     pub machines: BTreeMap<Mac, Known>,
 }
@@ -106,7 +106,7 @@ pub enum Refused {
     Spent,
 }
 
-impl Book {
+impl Inventory {
     /// Reads the book, lets `work` change it, and writes it, while nobody else does.
     ///
     /// # Errors
@@ -275,14 +275,14 @@ mod tests {
 
     #[test]
     fn an_unknown_machine_is_noted_and_not_served() {
-        let mut book = Book::default();
+        let mut book = Inventory::default();
         assert_eq!(book.hear(MAC, None, 5).progress, Progress::Discovered);
         assert_eq!(book.give_secret(MAC, None, [1; 16], 6), Err(Refused::Unapproved));
     }
 
     #[test]
     fn a_secret_works_once_and_not_for_long() {
-        let mut book = Book::default();
+        let mut book = Inventory::default();
         let uuid = Some(Uuid::from_u128(7));
         book.hear(MAC, uuid, 0);
         book.approve(MAC, Some("metal1".into()), Approval::Always);
@@ -298,7 +298,7 @@ mod tests {
 
     #[test]
     fn an_approval_for_once_is_used_up() {
-        let mut book = Book::default();
+        let mut book = Inventory::default();
         book.approve(MAC, None, Approval::Once);
         let secret = book.give_secret(MAC, None, [1; 16], 0).expect("approved");
         book.spend(&secret, 1).expect("good");
@@ -307,10 +307,10 @@ mod tests {
 
     #[test]
     fn the_book_is_kept() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("pxe.json");
-        Book::update(&path, |book| book.approve(MAC, None, Approval::Once)).expect("written");
-        let read = Book::read(&path).expect("read");
+        Inventory::update(&path, |book| book.approve(MAC, None, Approval::Once)).expect("written");
+        let read = Inventory::read(&path).expect("read");
         assert_eq!(read.machines[&MAC].approval, Approval::Once);
     }
 }
