@@ -77,7 +77,7 @@ impl Systemd {
         let Some(cgroup) =
             cgroup.filter(|path| usable(path) && PathBuf::from("/lib/systemd/systemd").exists())
         else {
-            println!("skipped: needs root, systemd and a cgroup v2 that can be written");
+            must_run::skip("needs root, systemd and a cgroup v2 that can be written");
             return None;
         };
         let dir = tempfile::tempdir().expect("a directory");

@@ -43,7 +43,7 @@ fn built(name: &str) -> Option<PathBuf> {
     if program.exists() {
         return Some(program);
     }
-    println!("skipped: {} is not built; test the whole workspace", program.display());
+    must_run::skip(format_args!("{} is not built; test the whole workspace", program.display()));
     None
 }
 
@@ -73,7 +73,7 @@ impl World {
             return None;
         }
         let Some(cgroups) = cgroups() else {
-            println!("skipped: needs a cgroup v2 that can be written");
+            must_run::skip("needs a cgroup v2 that can be written");
             return None;
         };
         let etcd = Etcd::start()?;

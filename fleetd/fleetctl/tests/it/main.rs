@@ -327,7 +327,7 @@ impl Sshd {
         let made =
             Command::new("ssh-keygen").args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(&key).status();
         if !program.exists() || !made.is_ok_and(|it| it.success()) {
-            println!("skipped: needs ssh, and {} to be built", program.display());
+            must_run::skip(format_args!("needs ssh, and {} to be built", program.display()));
             return None;
         }
         let home = dir.join("home");

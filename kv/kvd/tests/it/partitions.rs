@@ -261,6 +261,7 @@ fn a_learner_serves_what_may_be_stale() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.5, which Debian 12 lacks"]
 fn a_learner_of_etcd_serves_the_same() {
     if has("etcdctl") && has("etcd-3.5") {
         learns("etcd-3.5");
@@ -275,6 +276,7 @@ fn nobody_is_removed_whom_a_quorum_needs() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.5, which Debian 12 lacks"]
 fn nobody_is_removed_whom_a_quorum_of_etcd_needs() {
     if has("etcdctl") && has("etcd-3.5") {
         keeps_its_quorum("etcd-3.5");
@@ -289,6 +291,7 @@ async fn a_member_without_a_leader_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs etcd 3.5, which Debian 12 lacks"]
 async fn an_etcd_without_a_leader_says_the_same() {
     if has("etcdctl") && has("etcd-3.5") {
         is_left_alone("etcd-3.5").await;
@@ -327,6 +330,7 @@ async fn large_events_come_in_fragments() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs etcd 3.5, which Debian 12 lacks"]
 async fn large_events_of_etcd_come_in_fragments() {
     if has("etcdctl") && has("etcd-3.5") {
         cuts_what_is_large("etcd-3.5").await;

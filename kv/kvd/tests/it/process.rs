@@ -125,9 +125,7 @@ pub(crate) const KVD: &str = env!("CARGO_BIN_EXE_kvd");
 pub(crate) fn has(program: &str) -> bool {
     let found =
         Command::new(program).arg("--help").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok();
-    if !found && program.ends_with("-3.5") {
-        println!("skipped: `{program}` is not installed");
-    } else if !found {
+    if !found {
         must_run::skip(format_args!("`{program}` is not installed"));
     }
     found

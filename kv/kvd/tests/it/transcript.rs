@@ -150,6 +150,7 @@ fn etcdctl_sees_no_difference() {
 
 /// The 3.5 programs are not Debian's: they are looked for as `etcd-3.5` and `etcdctl-3.5`.
 #[test]
+#[ignore = "needs etcd 3.5, which Debian 12 lacks"]
 fn etcdctl_of_3_5_sees_no_difference() {
     if has("etcdctl-3.5") && has("etcdctl") {
         check_script("transcript-3.5.txt", "etcd-3.5", 150, |server| run_all("etcdctl-3.5", server));
