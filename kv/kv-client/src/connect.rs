@@ -12,7 +12,7 @@ use std::{
 
 use http::HeaderValue;
 use hyper_util::rt::TokioIo;
-use rustls::{ClientConfig, pki_types::ServerName};
+use rustls::pki_types::ServerName;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpStream, UnixStream},
@@ -23,7 +23,7 @@ use tonic::{
 };
 use tower_service::Service;
 
-use crate::{Config, ConfigError, resolve};
+use crate::{Config, ConfigError, Tls, resolve};
 
 /// The connection was never made, so nothing of a request has left.
 #[derive(Debug, thiserror::Error)]
@@ -97,7 +97,7 @@ impl std::fmt::Debug for Dialer {
 
 #[derive(Clone)]
 enum Target {
-    Tcp { host: String, port: u16, tls: Option<(Arc<ClientConfig>, ServerName<'static>)> },
+    Tcp { host: String, port: u16, tls: Option<(Tls, ServerName<'static>)> },
     Dialed { host: String, port: u16, dialer: Dialer },
     Unix(String),
 }
@@ -127,11 +127,8 @@ pub fn channel(endpoint: &str, config: &Config) -> Result<Channel, ConfigError> 
 /// # Errors
 /// Outer: the endpoint cannot be parsed. Inner: it cannot be reached within the connect timeout.
 pub async fn stream(endpoint: &str, config: &Config) -> Result<io::Result<Box<dyn Wire>>, ConfigError> {
-    let mut target = parse(endpoint, config)?;
-    if let Target::Tcp { tls: Some((tls, _)), .. } = &mut target {
-        Arc::make_mut(tls).alpn_protocols = vec![b"http/1.1".to_vec()];
-    }
-    let opened = tokio::time::timeout(config.connect_timeout, open(&target)).await;
+    let target = parse(endpoint, config)?;
+    let opened = tokio::time::timeout(config.connect_timeout, open(&target, b"http/1.1")).await;
     Ok(opened.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())))
 }
 
@@ -157,10 +154,8 @@ fn parse(endpoint: &str, config: &Config) -> Result<Target, ConfigError> {
         (false, _) => None,
         (true, None) => return Err(ConfigError::TlsMissing(endpoint.into())),
         (true, Some(tls)) => {
-            let mut rustls = (*tls.config).clone();
-            rustls.alpn_protocols = vec![b"h2".to_vec()];
             let name = tls.server_name.clone().unwrap_or_else(|| host.clone());
-            Some((Arc::new(rustls), ServerName::try_from(name).map_err(|_| bad())?))
+            Some((tls.clone(), ServerName::try_from(name).map_err(|_| bad())?))
         }
     };
     Ok(Target::Tcp { host, port, tls })
@@ -185,7 +180,7 @@ impl Service<Uri> for Connector {
     fn call(&mut self, _: Uri) -> Self::Future {
         let Self { name, target, deadline } = self.clone();
         Box::pin(async move {
-            let opened = tokio::time::timeout(deadline, open(&target)).await;
+            let opened = tokio::time::timeout(deadline, open(&target, b"h2")).await;
             opened
                 .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
                 .map(TokioIo::new)
@@ -194,7 +189,7 @@ impl Service<Uri> for Connector {
     }
 }
 
-async fn open(target: &Target) -> io::Result<Box<dyn Wire>> {
+async fn open(target: &Target, protocol: &[u8]) -> io::Result<Box<dyn Wire>> {
     match target {
         Target::Unix(path) => Ok(Box::new(UnixStream::connect(path).await?)),
         Target::Dialed { host, port, dialer } => (dialer.0)(host.clone(), *port).await,
@@ -204,7 +199,7 @@ async fn open(target: &Target) -> io::Result<Box<dyn Wire>> {
             match tls {
                 None => Ok(Box::new(tcp)),
                 Some((config, name)) => {
-                    let connector = tokio_rustls::TlsConnector::from(config.clone());
+                    let connector = tokio_rustls::TlsConnector::from(config.for_protocol(protocol));
                     Ok(Box::new(connector.connect(name.clone(), tcp).await?))
                 }
             }

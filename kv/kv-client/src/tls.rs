@@ -1,6 +1,9 @@
 //! TLS of the client side: whom it trusts, and the certificate that it presents. Reads PEM files.
 
-use std::{path::Path, sync::Arc};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use rustls::{
     ClientConfig, DigitallySignedStruct, InconsistentKeys, RootCertStore, SignatureScheme,
@@ -18,12 +21,18 @@ use x509_parser::{public_key::PublicKey, time::ASN1Time};
 
 use crate::ConfigError;
 
+/// Members offer this protocol to each other beside HTTP, so that one port can tell them from clients.
+pub const PEER_PROTOCOL: &[u8] = b"kv-peer";
+
 /// A rustls configuration for the client side.
 #[derive(Debug, Clone)]
 pub struct Tls {
     pub(crate) config: Arc<ClientConfig>,
     /// Checked against the server's certificate instead of the endpoint's host, when given.
     pub server_name: Option<String>,
+    /// CA, certificate and key, where each connection reads them anew.
+    files: Option<Arc<[PathBuf; 3]>>,
+    is_peer: bool,
 }
 
 /// What a server's certificate is checked against.
@@ -74,13 +83,44 @@ impl Tls {
             Some((cert, key)) => builder.with_client_cert_resolver(identity(cert, key)?),
             None => builder.with_no_client_auth(),
         };
-        Ok(Self { config: Arc::new(config), server_name: None })
+        Ok(Self::from_rustls(Arc::new(config)))
+    }
+
+    /// As [`Tls::new`]; with a CA and a certificate, each connection uses the files as they are then.
+    ///
+    /// # Errors
+    /// As [`Tls::new`].
+    pub fn reloading(trust: Trust<'_>, own: Option<(&Path, &Path)>) -> Result<Self, ConfigError> {
+        let mut tls = Self::new(trust, own)?;
+        if let (Trust::Ca(ca), Some((cert, key))) = (trust, own) {
+            tls.files = Some(Arc::new([ca, cert, key].map(Path::to_owned)));
+        }
+        Ok(tls)
+    }
+
+    /// The same, offering [`PEER_PROTOCOL`] too.
+    #[must_use]
+    pub fn for_peers(self) -> Self {
+        Self { is_peer: true, ..self }
+    }
+
+    /// The configuration of one new connection. While the files are unusable, it is the first one.
+    #[must_use]
+    pub fn for_protocol(&self, protocol: &[u8]) -> Arc<ClientConfig> {
+        let fresh = self
+            .files
+            .as_deref()
+            .and_then(|[ca, cert, key]| Self::new(Trust::Ca(ca), Some((cert, key))).ok());
+        let mut config = ClientConfig::clone(&fresh.as_ref().unwrap_or(self).config);
+        config.alpn_protocols = vec![protocol.to_vec()];
+        config.alpn_protocols.extend(self.is_peer.then(|| PEER_PROTOCOL.to_vec()));
+        Arc::new(config)
     }
 
     /// A configuration made elsewhere. It must offer the ALPN protocol `h2`.
     #[must_use]
     pub fn from_rustls(config: Arc<ClientConfig>) -> Self {
-        Self { config, server_name: None }
+        Self { config, server_name: None, files: None, is_peer: false }
     }
 }
 

@@ -141,7 +141,7 @@ pub(crate) fn client_tls(tls: &TlsFiles) -> Result<Option<Tls>, kv_client::Confi
     };
     let own = tls.cert.as_deref().zip(tls.key.as_deref()).filter(|_| tls.self_signed.is_none());
     let identity = tls.client.as_ref().map(|(cert, key)| (cert.as_path(), key.as_path())).or(own);
-    Tls::new(trust, identity).map(Some)
+    Ok(Some(Tls::reloading(trust, identity)?.for_peers()))
 }
 
 impl Transport for Wire {
