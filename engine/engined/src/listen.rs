@@ -72,6 +72,11 @@ pub(crate) fn open(config: &Config) -> anyhow::Result<Vec<Listener>> {
         let plain = matches!(&socket, Socket::Tcp(l) if l.local_addr().is_ok_and(|a| a.port() == PLAIN_PORT));
         open.push(listener(socket, acceptor.clone().filter(|_| !plain))?);
     }
+    let for_agent = engine_swarm::Swarm::engine_socket(&config.exec_root).map_err(anyhow::Error::from);
+    match for_agent.and_then(|path| Ok(Listener::Unix(open_unix(&path, Some(""))?, Some(path)))) {
+        Ok(listener) => open.push(listener),
+        Err(error) => tracing::warn!("this engine cannot run the tasks of a swarm: {error:#}"),
+    }
     if let Some(address) = config.metrics {
         let socket = std::net::TcpListener::bind(address)
             .with_context(|| format!("could not listen on {address} for metrics"))?;

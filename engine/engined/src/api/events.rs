@@ -68,11 +68,11 @@ fn matches(event: &Event, filters: &Filters) -> bool {
     let action = event.action.split(':').next().unwrap_or_default();
     filters.any("event", |v| event.action == v || action == v)
         && filters.any("type", |v| event.kind == v)
-        && filters.any("scope", |v| v == "local")
+        && filters.any("scope", |v| v == event.scope)
         && filters.any("daemon", |v| of("daemon", v))
         && filters.any("container", |v| of("container", v))
         && filters.any("volume", |v| of("volume", v))
-        && filters.any("network", |v| of("network", v))
+        && crate::swarm::EVENT_TYPES.iter().all(|kind| filters.any(kind, |v| of(kind, v)))
         && filters.any("plugin", |v| of("plugin", v))
         && filters.any("image", |v| image_matches(event, v))
         && filters.labels("label", &event.attributes)

@@ -1,22 +1,71 @@
-//! The endpoints of swarm mode.
+//! The endpoints of swarm mode, all served by fleetd.
 
 use std::sync::Arc;
 
-use http::StatusCode;
+use bytes::Bytes;
+use engine_swarm::{Body, Error};
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use http::{Request, Response, StatusCode};
 
-use super::call::{ApiError, ApiResult, Call};
+use super::call::{ApiError, ApiResult, Call, encode_path};
 use crate::daemon::Daemon;
 
-/// Docker's words on an engine that is in no swarm. Making or joining one is not served.
-pub(super) async fn forward(_: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
-    let text = match (call.ex.head.method.as_str(), call.path) {
-        ("POST", "/swarm/leave") => "This node is not part of a swarm",
-        ("POST", "/swarm/init" | "/swarm/join") => {
-            "This engine does not serve swarm mode. Use fleet units to run containers across machines."
+const NO_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect \
+                        this node to swarm and try again.";
+
+/// Passes the call on, and the response back.
+pub(super) async fn forward(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
+    let request = request_of(call).await?;
+    if request.method() == "POST" && ["/swarm/init", "/swarm/join", "/swarm/leave"].contains(&call.path) {
+        let response = d.swarm.change_membership(request).await.map_err(unavailable)?;
+        return Ok(call.ex.reply(response.status(), &content_type(&response), response.body()).await?);
+    }
+    match d.swarm.send(request).await {
+        Ok(response) => relay(call, response).await,
+        Err(Error::Inactive) => Err(unavailable(NO_SWARM)),
+        Err(error) => Err(unavailable(error)),
+    }
+}
+
+async fn request_of(call: &mut Call<'_>) -> Result<Request<Bytes>, ApiError> {
+    let head = &call.ex.head;
+    // People leave the quotes of a filter unescaped, which no URI may.
+    let escape = |it: char| if it == '%' { it.to_string() } else { encode_path(&it.to_string()) };
+    let target = format!("{}?{}", encode_path(call.path), head.query.chars().map(escape).collect::<String>());
+    let mut request =
+        Request::builder().method(&head.method).uri(target).header("api-minor", call.version.minor);
+    if let Some(credentials) = head.header("x-registry-auth") {
+        request = request.header("x-registry-auth", credentials);
+    }
+    // Docker's client declares an empty body as text.
+    let is_empty = call.ex.body_length().unwrap_or(0) == 0 && head.header("transfer-encoding").is_none();
+    let body = if is_empty { Vec::new() } else { call.json_bytes().await? };
+    request.body(body.into()).map_err(|error| ApiError::bad(error.to_string()))
+}
+
+async fn relay(call: &mut Call<'_>, response: Response<Body>) -> ApiResult {
+    let (status, content_type) = (response.status(), content_type(&response));
+    let is_whole = response.headers().contains_key(CONTENT_LENGTH) || status == StatusCode::NO_CONTENT;
+    let mut body = response.into_body();
+    if is_whole {
+        return Ok(call.ex.reply(status, &content_type, &body.whole().await.map_err(unavailable)?).await?);
+    }
+    let mut reply = call.ex.stream(status, &content_type).await?;
+    loop {
+        tokio::select! {
+            piece = body.next() => match piece.map_err(unavailable)? {
+                Some(piece) => reply.send(&piece).await?,
+                None => return Ok(reply.end().await?),
+            },
+            () = reply.closed() => return Ok(()),
         }
-        _ => {
-            "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect this node to swarm and try again."
-        }
-    };
-    Err(ApiError::Status(StatusCode::SERVICE_UNAVAILABLE, text.into()))
+    }
+}
+
+fn content_type<B>(response: &Response<B>) -> String {
+    response.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned()
+}
+
+fn unavailable(reason: impl ToString) -> ApiError {
+    ApiError::Status(StatusCode::SERVICE_UNAVAILABLE, reason.to_string())
 }

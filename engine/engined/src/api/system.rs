@@ -8,9 +8,9 @@ use super::call::{ApiError, ApiResult, Call};
 use crate::daemon::Daemon;
 use crate::version;
 
-pub(super) async fn ping(_: &Daemon, call: &mut Call<'_>) -> ApiResult {
+pub(super) async fn ping(daemon: &Daemon, call: &mut Call<'_>) -> ApiResult {
     call.ex.set_header("builder-version", "1");
-    call.ex.set_header("swarm", "inactive");
+    call.ex.set_header("swarm", &crate::swarm::state(daemon).await);
     call.ex.set_header("cache-control", "no-cache, no-store, must-revalidate");
     call.ex.set_header("pragma", "no-cache");
     let body: &[u8] = if call.ex.head.method == Method::HEAD { b"" } else { b"OK" };
@@ -55,6 +55,9 @@ pub(super) async fn version(daemon: &Daemon, call: &mut Call<'_>) -> ApiResult {
 
 pub(super) async fn info(daemon: &Daemon, call: &mut Call<'_>) -> ApiResult {
     let mut body = daemon.info(call.version);
+    if let Some(swarm) = crate::swarm::info(daemon).await {
+        extend(&mut body["Swarm"], swarm);
+    }
     if !call.at_least(42) {
         // Clients of those days read them.
         let old = json!({ "KernelMemory": false, "KernelMemoryTCP": false, "ClusterStore": "", "ClusterAdvertise": "" });

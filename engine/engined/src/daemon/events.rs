@@ -22,6 +22,8 @@ const LAG: usize = 1024;
 /// One event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Event {
+    /// `local` or `swarm`.
+    pub(crate) scope: &'static str,
     pub(crate) kind: &'static str,
     pub(crate) action: String,
     pub(crate) id: String,
@@ -36,7 +38,7 @@ impl Event {
             "Type": self.kind,
             "Action": self.action,
             "Actor": { "ID": self.id, "Attributes": self.attributes },
-            "scope": "local",
+            "scope": self.scope,
             "time": self.at.div_euclid(1_000_000_000),
             "timeNano": self.at,
         });
@@ -72,10 +74,21 @@ impl Events {
         id: impl Into<String>,
         attributes: BTreeMap<String, String>,
     ) {
+        self.emit_in("local", kind, action.into(), id.into(), attributes);
+    }
+
+    pub(crate) fn emit_in(
+        &self,
+        scope: &'static str,
+        kind: &'static str,
+        action: String,
+        id: String,
+        attributes: BTreeMap<String, String>,
+    ) {
         self.told.fetch_add(1, Ordering::Relaxed);
         let mut past = self.past.lock().expect("no code panics holding it");
         // The clock is read under the lock, so that events are in the order of their times.
-        let event = Event { kind, action: action.into(), id: id.into(), attributes, at: clock::now() };
+        let event = Event { scope, kind, action, id, attributes, at: clock::now() };
         past.push_back(event.clone());
         if past.len() > KEPT {
             past.pop_front();
@@ -166,6 +179,7 @@ mod tests {
     #[test]
     fn old_fields_are_for_containers_and_images() {
         let e = Event {
+            scope: "local",
             kind: "container",
             action: "die".into(),
             id: "x".into(),

@@ -73,6 +73,7 @@ pub(crate) struct Daemon {
     /// Stable over restarts; clients only show it.
     id: String,
     pub(crate) events: events::Events,
+    pub(crate) swarm: engine_swarm::Swarm,
     pub(crate) containers: containers::Containers,
     pub(crate) volumes: volumes::Volumes,
     pub(crate) store: Store,
@@ -110,6 +111,7 @@ impl Daemon {
         let daemon = Arc::new(Daemon {
             id,
             events: events::Events::default(),
+            swarm: engine_swarm::Swarm::new(&config.data_root, &config.exec_root),
             containers: containers::Containers::default(),
             volumes,
             store,

@@ -1,0 +1,186 @@
+//! The engine's side of swarm mode. The swarm itself is fleetd's business: this crate finds or starts that daemon,
+//! and passes requests to it.
+//!
+//! The two meet in `EXEC_ROOT/swarm`:
+//!
+//! | socket | served by |
+//! | --- | --- |
+//! | `engine.sock` | the engine, for the agent that runs tasks |
+//! | `node.sock` | a fleetd that the engine started for `docker swarm init` or `join`; state in `DATA_ROOT/swarm` |
+//! | `cluster.sock` | the host's own fleetd, on a machine of an rmachine cluster |
+//!
+//! Outside a swarm nothing runs and nothing is polled.
+
+mod process;
+mod supervise;
+
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Request, Response};
+use http_body_util::{BodyExt as _, Full};
+use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
+use tokio::net::UnixStream;
+use tokio::sync::{Mutex, Notify};
+
+/// Until the head of a response has come; leaving a swarm stops its containers first.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// Why a request did not reach the swarm.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The node is in no swarm.
+    #[error("This node is not part of a swarm")]
+    Inactive,
+    /// One of the daemons is not installed.
+    #[error(
+        "swarm mode needs the program `{program}`, which is neither in {} nor in the engine's PATH: install the \
+         package rmachine-daemons, or put fleetd and kvd beside engined (`cargo build -p fleetd -p kvd`)",
+        directory.display()
+    )]
+    NotInstalled {
+        /// Its name.
+        program: &'static str,
+        /// The engine's directory.
+        directory: PathBuf,
+    },
+    /// fleetd did not come up.
+    #[error("could not start fleetd, which serves swarm mode: {0}; see the engine's log")]
+    Start(io::Error),
+    /// The connection to fleetd broke.
+    #[error("fleetd, which serves swarm mode, did not answer: {0}; try again")]
+    Connection(#[from] hyper::Error),
+    /// fleetd hangs.
+    #[error("fleetd, which serves swarm mode, did not answer in time; see the engine's log")]
+    Timeout,
+}
+
+/// The connection between an engine and its swarm.
+#[derive(Debug)]
+pub struct Swarm {
+    state_dir: PathBuf,
+    run_dir: PathBuf,
+    /// Held while fleetd is started or stopped, and while the membership changes.
+    lifecycle: Mutex<()>,
+    /// Wakes the supervisor when a fleetd has answered.
+    found: Notify,
+}
+
+impl Swarm {
+    /// For the engine with these directories. Touches nothing.
+    #[must_use]
+    pub fn new(data_root: &Path, exec_root: &Path) -> Self {
+        let (state_dir, run_dir) = (data_root.join("swarm"), exec_root.join("swarm"));
+        Self { state_dir, run_dir, lifecycle: Mutex::default(), found: Notify::new() }
+    }
+
+    /// Prepares the path at which the engine must serve its API to the agent.
+    ///
+    /// # Errors
+    /// The directory cannot be created.
+    pub fn engine_socket(exec_root: &Path) -> io::Result<PathBuf> {
+        let directory = exec_root.join("swarm");
+        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
+        Ok(directory.join("engine.sock"))
+    }
+
+    /// Passes a request on.
+    ///
+    /// # Errors
+    /// The node is in no swarm, or fleetd does not answer.
+    pub async fn send(&self, request: Request<Bytes>) -> Result<Response<Body>, Error> {
+        let stream = match self.connect().await {
+            Some(stream) => stream,
+            None if self.is_member() => self.restart().await?,
+            None => return Err(Error::Inactive),
+        };
+        self.found.notify_one();
+        exchange(stream, request).await
+    }
+
+    /// Passes on `init`, `join` or `leave`. fleetd runs afterwards only if the node is in a swarm.
+    ///
+    /// # Errors
+    /// fleetd cannot be started or does not answer.
+    pub async fn change_membership(&self, request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
+        let _lifecycle = self.lifecycle.lock().await;
+        let stream = match self.connect().await {
+            Some(stream) => stream,
+            None if request.uri().path() == "/swarm/leave" && !self.is_member() => {
+                return Err(Error::Inactive);
+            }
+            None => self.start().await?,
+        };
+        let response = async {
+            let (head, body) = exchange(stream, request).await?.into_parts();
+            Ok(Response::from_parts(head, body.whole().await?))
+        };
+        let response = response.await;
+        if self.is_member() {
+            self.found.notify_one();
+        } else {
+            self.stop().await;
+        }
+        response
+    }
+
+    async fn restart(&self) -> Result<UnixStream, Error> {
+        let _lifecycle = self.lifecycle.lock().await;
+        match self.connect().await {
+            Some(stream) => Ok(stream),
+            None if self.is_member() => self.start().await,
+            None => Err(Error::Inactive),
+        }
+    }
+
+    /// Whether `init` or `join` made this engine a node.
+    fn is_member(&self) -> bool {
+        self.state_dir.join("node.json").exists()
+    }
+
+    fn node_socket(&self) -> PathBuf {
+        self.run_dir.join("node.sock")
+    }
+
+    async fn connect(&self) -> Option<UnixStream> {
+        match UnixStream::connect(self.node_socket()).await {
+            Ok(stream) => Some(stream),
+            Err(_) if self.is_member() => None,
+            Err(_) => UnixStream::connect(self.run_dir.join("cluster.sock")).await.ok(),
+        }
+    }
+}
+
+async fn exchange(stream: UnixStream, request: Request<Bytes>) -> Result<Response<Body>, Error> {
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    // Ends when the response is read or dropped.
+    tokio::spawn(connection);
+    let response = tokio::time::timeout(RESPONSE_TIMEOUT, sender.send_request(request.map(Full::new))).await;
+    Ok(response.map_err(|_| Error::Timeout)??.map(Body))
+}
+
+/// The body of a response, which may be endless.
+#[derive(Debug)]
+pub struct Body(Incoming);
+
+impl Body {
+    /// The next piece; `None` at the end.
+    ///
+    /// # Errors
+    /// The connection broke.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
+        Ok(self.0.frame().await.transpose()?.and_then(|frame| frame.into_data().ok()))
+    }
+
+    /// All of it.
+    ///
+    /// # Errors
+    /// The connection broke.
+    pub async fn whole(self) -> Result<Bytes, Error> {
+        Ok(self.0.collect().await?.to_bytes())
+    }
+}

@@ -1,0 +1,43 @@
+//! Keeps fleetd running while the node is in a swarm. The stream of the swarm's events ends when fleetd does.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Request, Uri};
+
+use crate::{Error, Swarm};
+
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
+const RESTART_DELAY: Duration = Duration::from_secs(5);
+
+impl Swarm {
+    /// Runs until it is cancelled, and passes on each event of the swarm as a line of JSON.
+    pub async fn supervise(&self, on_event: impl Fn(&[u8])) {
+        loop {
+            match self.follow_events(&on_event).await {
+                Err(Error::Inactive) => self.found.notified().await,
+                Ok(()) | Err(Error::Connection(_) | Error::Timeout) => {
+                    tokio::time::sleep(RECONNECT_DELAY).await
+                }
+                Err(error @ (Error::NotInstalled { .. } | Error::Start(_))) => {
+                    tracing::error!(%error, "swarm mode is unavailable");
+                    tokio::time::sleep(RESTART_DELAY).await;
+                }
+            }
+        }
+    }
+
+    async fn follow_events(&self, on_event: &impl Fn(&[u8])) -> Result<(), Error> {
+        let mut request = Request::new(Bytes::new());
+        *request.uri_mut() = Uri::from_static("/events");
+        let mut body = self.send(request).await?.into_body();
+        let mut pending = Vec::new();
+        while let Some(piece) = body.next().await? {
+            pending.extend_from_slice(&piece);
+            while let Some(end) = pending.iter().position(|byte| *byte == b'\n') {
+                on_event(pending.drain(..=end).as_slice());
+            }
+        }
+        Ok(())
+    }
+}
