@@ -1,0 +1,99 @@
+//! The network that nodes share, and where their programs are.
+
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+
+use crate::Node;
+use crate::namespaces::Namespaces;
+
+/// A bridge with nodes: `node1` at 192.168.77.1, `node2` at 192.168.77.2, and so on.
+pub struct Lab {
+    switch: Arc<Namespaces>,
+    nodes: AtomicU8,
+}
+
+impl Lab {
+    /// An empty lab; `None`, and the test is skipped, where something that it needs is missing.
+    #[must_use]
+    pub fn new() -> Option<Self> {
+        if let Some(reason) = missing() {
+            must_run::skip(reason);
+            return None;
+        }
+        let switch = Arc::new(Namespaces::new("switch"));
+        switch.configure("ip link add name switch up type bridge");
+        Some(Self { switch, nodes: AtomicU8::new(0) })
+    }
+
+    /// A swarm of one manager, which comes first, and workers. All are ready.
+    #[must_use]
+    pub fn swarm<const N: usize>(&self) -> [Node; N] {
+        self.swarm_with_managers(1)
+    }
+
+    /// A swarm whose first nodes are managers.
+    #[must_use]
+    pub fn swarm_with_managers<const N: usize>(&self, managers: usize) -> [Node; N] {
+        let nodes: [Node; N] = std::array::from_fn(|_| self.node());
+        nodes[0].init();
+        for (index, node) in nodes.iter().enumerate().skip(1) {
+            node.join(&nodes[0], if index < managers { "manager" } else { "worker" });
+        }
+        nodes[0].wait_for("docker node ls --format '{{.Status}}'", &["Ready"; N].join("\n"));
+        nodes
+    }
+
+    /// Our engine outside a swarm, with the image `busybox`.
+    #[must_use]
+    pub fn node(&self) -> Node {
+        self.node_of(&built("engined"))
+    }
+
+    /// The same with Debian's dockerd.
+    ///
+    /// # Panics
+    /// It is not [`installed`].
+    #[must_use]
+    pub fn reference_node(&self) -> Node {
+        self.node_of(&installed("dockerd").expect("dockerd is in PATH"))
+    }
+
+    /// The same with any program that takes dockerd's flags.
+    #[must_use]
+    pub fn node_of(&self, engine: &Path) -> Node {
+        let number = self.nodes.fetch_add(1, Ordering::Relaxed) + 1;
+        let address = Ipv4Addr::new(192, 168, 77, number);
+        Node::start(format!("node{number}"), address, engine, Arc::clone(&self.switch))
+    }
+}
+
+fn missing() -> Option<String> {
+    if !nix::unistd::geteuid().is_root() {
+        return Some("not root".into());
+    }
+    let tool =
+        ["docker", "busybox", "unshare", "nsenter", "ip"].into_iter().find(|it| installed(it).is_none());
+    let daemon = ["engined", "fleetd", "kvd"].into_iter().find(|it| !built(it).exists());
+    tool.map(|name| format!("no {name} in PATH")).or(daemon.map(|name| format!("{name} is not built")))
+}
+
+/// A program of this workspace: in `SWARM_TESTS_PROGRAMS`, else in the target directory.
+///
+/// # Panics
+/// The test's own path is unknown.
+#[must_use]
+pub fn built(program: &str) -> PathBuf {
+    if let Some(directory) = std::env::var_os("SWARM_TESTS_PROGRAMS") {
+        return Path::new(&directory).join(program);
+    }
+    let test = std::env::current_exe().expect("the test has a path");
+    test.parent().expect("tests are in deps/").with_file_name(program)
+}
+
+/// A program in `PATH`.
+#[must_use]
+pub fn installed(program: &str) -> Option<PathBuf> {
+    std::env::split_paths(&std::env::var_os("PATH")?).map(|it| it.join(program)).find(|it| it.is_file())
+}

@@ -1,0 +1,200 @@
+//! One host with an engine, and the commands that a user types on it.
+
+use std::net::Ipv4Addr;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::namespaces::Namespaces;
+use crate::{TIMEOUT, eventually, poll};
+
+const IMPORT_BUSYBOX: &str = r#"set -e; mkdir image; cd image; mkdir bin etc tmp root
+cp "$(command -v busybox)" bin/; chroot . /bin/busybox --install -s /bin
+printf 'root:x:0:0::/root:/bin/sh\nnobody:x:65534:65534::/:/bin/false\n' > etc/passwd
+printf 'root:x:0:\nnogroup:x:65534:\n' > etc/group
+tar -c . | docker import -c 'CMD ["sh"]' -c 'ENV PATH=/bin' - busybox"#;
+/// Of the daemons' log, when a test fails.
+const LOG_LINES: usize = 60;
+
+/// A host. Its data root is `root` in [`Node::dir`], its exec root its own `/run/docker`.
+pub struct Node {
+    /// Its host name.
+    pub name: String,
+    /// The address of its `eth0`.
+    pub address: Ipv4Addr,
+    pub(crate) switch: Arc<Namespaces>,
+    namespaces: Mutex<Namespaces>,
+    engine: PathBuf,
+    dir: tempfile::TempDir,
+}
+
+impl Node {
+    pub(crate) fn start(name: String, address: Ipv4Addr, engine: &Path, switch: Arc<Namespaces>) -> Self {
+        let dir = tempfile::Builder::new().prefix("swarm-").tempdir().expect("a directory");
+        // dockerd would write its key to the host's /etc.
+        let key = format!(r#"{{"deprecated-key-path": "{}/key.json"}}"#, dir.path().display());
+        let settings = if engine.ends_with("dockerd") { &key } else { "{}" };
+        std::fs::write(dir.path().join("daemon.json"), settings).expect("written");
+        let namespaces = Mutex::new(Namespaces::new(&name));
+        let node = Self { name, address, switch, namespaces, engine: engine.to_owned(), dir };
+        node.plug_in();
+        node.start_engine();
+        node.must(IMPORT_BUSYBOX);
+        node
+    }
+
+    pub(crate) fn namespaces(&self) -> MutexGuard<'_, Namespaces> {
+        self.namespaces.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn plug_in(&self) {
+        let (name, address, namespaces) = (&self.name, self.address, self.namespaces());
+        let peer =
+            format!("eth0 address 02:00:00:00:00:{:02x} netns {}", address.octets()[3], namespaces.pid());
+        self.switch.configure(&format!("ip link add {name} up master switch type veth peer name {peer}"));
+        namespaces.configure(&format!("ip address add {address}/24 dev eth0; ip link set eth0 up"));
+    }
+
+    /// Starts the engine and waits until it answers.
+    pub fn start_engine(&self) {
+        self.must(&format!(
+            "DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1 setsid -f '{}' --data-root $PWD/root --exec-root /run/docker \
+             -p /run/docker.pid -H $DOCKER_HOST --config-file $PWD/daemon.json --cgroup-parent {} >>log 2>&1",
+            self.engine.display(),
+            self.cgroup(),
+        ));
+        eventually("the engine listens", || UnixStream::connect(self.socket()).is_ok());
+    }
+
+    fn cgroup(&self) -> String {
+        format!("rmtest-{}", self.dir().file_name().unwrap_or_default().display())
+    }
+
+    /// The working directory and home of its commands.
+    #[must_use]
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// The engine's socket.
+    #[must_use]
+    pub fn socket(&self) -> PathBuf {
+        self.dir().join("sock")
+    }
+
+    /// What its daemons have logged.
+    #[must_use]
+    pub fn log(&self) -> String {
+        std::fs::read_to_string(self.dir().join("log")).unwrap_or_default()
+    }
+
+    /// Its id in the swarm.
+    #[must_use]
+    pub fn id(&self) -> String {
+        self.must("docker info --format '{{.Swarm.NodeID}}'")
+    }
+
+    /// Makes it the first manager of a swarm.
+    pub fn init(&self) {
+        self.must(&format!("docker swarm init --advertise-addr {}", self.address));
+    }
+
+    /// Joins a manager's swarm as `worker` or `manager`.
+    pub fn join(&self, manager: &Node, role: &str) {
+        let token = manager.must(&format!("docker swarm join-token -q {role}"));
+        self.must(&format!("docker swarm join --token {token} {}:2377", manager.address));
+    }
+
+    /// A line of shell on this node, ready to be spawned.
+    #[must_use]
+    pub fn command(&self, line: &str) -> Command {
+        let mut command = self.namespaces().command();
+        command.args(["env", "-C"]).arg(self.dir());
+        command.args(["timeout", &TIMEOUT.as_secs().to_string(), "sh", "-c", line]);
+        command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
+        command.env("DOCKER_HOST", format!("unix://{}", self.socket().display()));
+        command.env("DOCKER_BUILDKIT", "0").env("HOME", self.dir());
+        command
+    }
+
+    /// Runs a line of shell on this node.
+    pub fn shell(&self, line: &str) -> Output {
+        self.command(line).output().expect("nsenter starts")
+    }
+
+    /// Runs a line that must succeed, and returns its standard output.
+    #[track_caller]
+    pub fn must(&self, line: &str) -> String {
+        let Output { status, stdout, stderr } = self.shell(line);
+        assert!(status.success(), "{}: {line}: {status}\n{}\n{}", self.name, text(&stdout), text(&stderr));
+        text(&stdout)
+    }
+
+    /// Runs a line that must fail, and returns its standard error.
+    #[track_caller]
+    pub fn fails(&self, line: &str) -> String {
+        let Output { status, stdout, stderr } = self.shell(line);
+        assert!(!status.success(), "{}: {line} succeeded: {}", self.name, text(&stdout));
+        text(&stderr)
+    }
+
+    /// Runs a line that must fail with this in its message.
+    #[track_caller]
+    pub fn refuses(&self, line: &str, message: &str) {
+        let error = self.fails(line);
+        assert!(error.contains(message), "{}: {line}: expected {message:?} in {error:?}", self.name);
+    }
+
+    /// Repeats a line until it succeeds and prints this.
+    #[track_caller]
+    pub fn wait_for(&self, line: &str, expected: &str) {
+        let mut last = None;
+        let printed = poll(|| {
+            let output = last.insert(self.shell(line));
+            // `grep -c` prints 0 and fails.
+            text(&output.stdout) == expected
+                && (output.status.success() || output.stderr.is_empty() && !expected.is_empty())
+        });
+        assert!(printed, "{}: {line}: expected {expected:?}, last {last:?}", self.name);
+    }
+
+    /// Runs a closure in the node's network.
+    pub fn inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+        let network = std::fs::File::open(self.namespaces().file("net")).expect("the node is on");
+        let entered = || {
+            nix::sched::setns(network, nix::sched::CloneFlags::CLONE_NEWNET).expect("root may enter");
+            work()
+        };
+        std::thread::scope(|scope| scope.spawn(entered).join())
+            .unwrap_or_else(|it| std::panic::resume_unwind(it))
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.namespaces().end();
+        if std::thread::panicking() {
+            let log = self.log();
+            let tail: Vec<_> = log.lines().skip(log.lines().count().saturating_sub(LOG_LINES)).collect();
+            eprintln!("--- {}\n{}", self.name, tail.join("\n"));
+        }
+        let root = Path::new("/sys/fs/cgroup");
+        for hierarchy in subdirectories(root).chain([root.to_owned()]) {
+            remove_cgroup(&hierarchy.join(self.cgroup()));
+        }
+    }
+}
+
+fn remove_cgroup(path: &Path) {
+    subdirectories(path).for_each(|child| remove_cgroup(&child));
+    let _ = std::fs::remove_dir(path);
+}
+
+fn subdirectories(path: &Path) -> impl Iterator<Item = PathBuf> {
+    path.read_dir().into_iter().flatten().flatten().map(|entry| entry.path()).filter(|it| it.is_dir())
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).trim_end().to_owned()
+}
