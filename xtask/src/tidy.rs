@@ -17,6 +17,8 @@ const EDGES: &[(&str, &[&str])] = &[
             "hostos-api",
             "hostos-config",
             "ext4-format",
+            "boot-disk",
+            "update-core",
             "kv-discovery",
             "kv-api",
             "kv-client",
@@ -24,12 +26,21 @@ const EDGES: &[(&str, &[&str])] = &[
             "fleet-join",
         ],
     ),
-    ("hostos", &["fleet-join"]),
+    ("hostos", &["fleet-join", "machine-release"]),
     ("engine", &[]),
     ("kv", &[]),
     (
         "fleetd",
-        &["engine-api", "engine-node-api", "kv-client", "kv-api", "kv-discovery", "unit-file", "units-api"],
+        &[
+            "engine-api",
+            "engine-node-api",
+            "hostos-api",
+            "kv-client",
+            "kv-api",
+            "kv-discovery",
+            "unit-file",
+            "units-api",
+        ],
     ),
     ("images", &["hostos-api"]),
     ("tests", &["hostos-api"]),
@@ -66,6 +77,7 @@ const PURE: &[&str] = &[
     "machine-core",
     "machine-types",
     "unit-file",
+    "update-core",
 ];
 const IMPURE: &[&str] =
     &["hyper", "nix", "redb", "reqwest", "rtnetlink", "rustix", "russh", "tokio", "tonic"];

@@ -6,6 +6,8 @@
 
 pub mod directories;
 pub mod manifest;
+pub mod state_format;
+pub mod update;
 
 use std::net::IpAddr;
 

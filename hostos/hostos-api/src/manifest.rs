@@ -17,14 +17,34 @@ pub const FORMAT: u32 = 1;
 /// Among [`Manifest::features`]: machines take a new identity from [`crate::FW_CFG_IDENTITY`].
 pub const NEW_IDENTITY: &str = "new-identity";
 
+/// GRUB for BIOS, compressed with zstd: its boot sector, then its core image.
+pub const BIOS_LOADER_FILE: &str = "grub-bios.zst";
+
+/// Debian's signed shim, which UEFI firmware starts; compressed with zstd.
+pub const SHIM_FILE: &str = "shim-efi.zst";
+
+/// Debian's signed GRUB, which the shim starts; compressed with zstd.
+pub const EFI_LOADER_FILE: &str = "grub-efi.zst";
+
 /// Which computers a release boots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Flavor {
-    /// Virtual machines: a small kernel with virtio only.
+    /// Virtual machines: a small kernel with the drivers of hypervisors and clouds.
     Vm,
     /// Real hardware: a kernel with drivers for it.
     Metal,
+}
+
+impl Flavor {
+    /// Its name in manifests and paths.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Vm => "vm",
+            Self::Metal => "metal",
+        }
+    }
 }
 
 /// One file of a release.

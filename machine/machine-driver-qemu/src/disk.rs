@@ -7,6 +7,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use boot_disk::MemoryDisk;
 use machine_core::driver::{DriverError, Event, Place, Session};
 use machine_store::{StoreError, copy_file, write_unsynced};
 use serde_json::{Value, json};
@@ -16,7 +17,6 @@ use crate::control::{ASK, connect};
 use crate::disk_header::DiskHeader;
 use crate::files;
 use crate::process::Process;
-use crate::qcow2::Disk;
 use crate::qmp::{Qmp, QmpError};
 
 /// The drive in QEMU's command line.
@@ -117,7 +117,7 @@ fn copy_running(session: &Session<'_>, qmp: &mut Qmp, to: &Path) -> Result<(), D
         DriverError::failed(format!("the disk of machine `{}` is not readable", place.name)).source(error)
     };
     let size = DiskHeader::read(&place.dir.join(files::DISK)).map_err(unreadable)?.size;
-    let empty = Disk::new(size).into_image().map_err(unreadable)?;
+    let empty = MemoryDisk::new(size).into_qcow2().map_err(unreadable)?;
     write_unsynced(to, &empty, 0o600).map_err(|error| written(place, error))?;
     abandon(qmp).map_err(failed)?;
     // A daemon has no directory of its own, so the name must be whole.

@@ -41,13 +41,13 @@ impl DiskHeader {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::qcow2::Disk;
+    use boot_disk::MemoryDisk;
 
     #[test]
     fn a_disk_that_names_other_files_does_not_stand_alone() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("disk.qcow2");
-        let mut image = Disk::new(20_000_000_000).into_image().expect("an image");
+        let mut image = MemoryDisk::new(20_000_000_000).into_qcow2().expect("an image");
         let mut read = |change: Option<(usize, u8)>| {
             if let Some((at, byte)) = change {
                 image[at] = byte;

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use boot_disk::MemoryDisk;
 use ext4_format::{FormatError, Options};
 use hostos_api::STATE_DISK;
 use machine_core::boot::{BootWatch, Phase, last_lines};
@@ -20,7 +21,6 @@ use crate::check::{check_room, check_shape, find_program};
 use crate::config::{ENGINE_PORT, QemuConfig, SSH_PORT};
 use crate::control::{ASK, AskError, POWER_DOWN, ask_identity, connect, end, foreign, power_down};
 use crate::process::Process;
-use crate::qcow2::Disk;
 use crate::qmp::{Qmp, QmpError};
 use crate::ready::{self, Outcome};
 use crate::{accel, command, directories, disk, files, forward, kernel_arguments, pause, resources, version};
@@ -436,9 +436,9 @@ fn state_disk(size: u64) -> Result<Vec<u8>, FormatError> {
         uuid: Uuid::new_v4().into_bytes(),
         time: UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs() as u32),
     };
-    let mut disk = Disk::new(size);
+    let mut disk = MemoryDisk::new(size);
     ext4_format::format(&mut disk, size, &options)?;
-    Ok(disk.into_image()?)
+    Ok(disk.into_qcow2()?)
 }
 
 /// What the machine is doing, from what QEMU knows and what the guest reported.

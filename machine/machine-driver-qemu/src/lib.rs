@@ -21,7 +21,6 @@ mod kernel_arguments;
 mod kind;
 mod pause;
 mod process;
-mod qcow2;
 mod qmp;
 mod ready;
 mod resources;

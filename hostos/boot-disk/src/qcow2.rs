@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use ext4_format::Device;
+use crate::medium::CLUSTER;
+use crate::{Medium as _, MemoryDisk};
 
-const CLUSTER_BITS: u32 = 16;
-const CLUSTER: usize = 1 << CLUSTER_BITS;
+const CLUSTER_BITS: u32 = CLUSTER.ilog2();
 /// Clusters that one second-level table knows.
 const PER_TABLE: usize = CLUSTER / 8;
 /// Clusters that the refcount block counts.
@@ -18,21 +18,10 @@ const HEADER_LENGTH: u32 = 104;
 /// In an entry of either table: nothing else refers to that cluster.
 const SOLE: u64 = 1 << 63;
 
-/// A disk in the making, in memory.
-pub(crate) struct Disk {
-    size: u64,
-    written: BTreeMap<usize, Vec<u8>>,
-}
-
-impl Disk {
-    /// An empty one of `size` bytes, rounded up to whole sectors.
-    pub(crate) fn new(size: u64) -> Self {
-        Self { size: size.next_multiple_of(512), written: BTreeMap::new() }
-    }
-
-    /// The bytes of the image. Fails if more than some 2 GiB were written.
-    pub(crate) fn into_image(self) -> io::Result<Vec<u8>> {
-        let entries = self.size.div_ceil((PER_TABLE * CLUSTER) as u64).max(1) as usize;
+impl MemoryDisk {
+    /// The disk as a qcow2 file. Fails if more than about 2 GiB were written.
+    pub fn into_qcow2(self) -> io::Result<Vec<u8>> {
+        let entries = self.size().div_ceil((PER_TABLE * CLUSTER) as u64).max(1) as usize;
         let tables: BTreeSet<usize> = self.written.keys().map(|cluster| cluster / PER_TABLE).collect();
         let first_table = 3 + (entries * 8).div_ceil(CLUSTER);
         let first_data = first_table + tables.len();
@@ -41,7 +30,7 @@ impl Disk {
             return Err(io::Error::other("too much is written to a disk that is to start almost empty"));
         }
         let mut image = Vec::with_capacity(clusters * CLUSTER);
-        image.extend(header(self.size, entries));
+        image.extend(header(self.size(), entries));
         image.resize(first_data * CLUSTER, 0);
         let mut put = |at: usize, cluster: usize, flags: u64| {
             let entry = (cluster * CLUSTER) as u64 | flags;
@@ -59,22 +48,8 @@ impl Disk {
         for count in image[2 * CLUSTER..][..2 * clusters].chunks_exact_mut(2) {
             count.copy_from_slice(&1u16.to_be_bytes());
         }
-        image.extend(self.written.into_values().flatten());
+        self.written.into_values().for_each(|cluster| image.extend_from_slice(&cluster));
         Ok(image)
-    }
-}
-
-impl Device for Disk {
-    fn write_at(&mut self, mut bytes: &[u8], mut offset: u64) -> io::Result<()> {
-        while !bytes.is_empty() {
-            let within = offset as usize % CLUSTER;
-            let (now, later) = bytes.split_at(bytes.len().min(CLUSTER - within));
-            let cluster = self.written.entry(offset as usize / CLUSTER).or_insert_with(|| vec![0; CLUSTER]);
-            cluster[within..within + now.len()].copy_from_slice(now);
-            offset += now.len() as u64;
-            bytes = later;
-        }
-        Ok(())
     }
 }
 
@@ -108,6 +83,8 @@ mod tests {
     use std::path::Path;
     use std::process::Command;
 
+    use ext4_format::Device as _;
+
     use super::*;
 
     /// What qemu-img says; nothing if it is not installed.
@@ -131,11 +108,11 @@ mod tests {
         let path = dir.path().join("disk.qcow2");
         for size in [1, 20_000_000_000, 9 << 40] {
             for offsets in [vec![], vec![0, size / 2, size - 1]] {
-                let mut disk = Disk::new(size);
+                let mut disk = MemoryDisk::new(size);
                 for offset in offsets {
                     disk.write_at(b"x", offset).expect("written");
                 }
-                std::fs::write(&path, disk.into_image().expect("an image")).expect("written");
+                std::fs::write(&path, disk.into_qcow2().expect("an image")).expect("written");
                 let Some(said) = qemu_img(&["check"], &path) else { return };
                 assert!(said.contains("No errors"), "{size}: {said}");
                 let info = qemu_img(&["info", "--output=json"], &path).expect("it ran before");
@@ -151,12 +128,12 @@ mod tests {
         let (path, raw) = (dir.path().join("disk.qcow2"), dir.path().join("disk.raw"));
         // Over the end of a cluster, over the end of a second-level table, and over what was written.
         let writes = [(CLUSTER as u64 - 3, b"abcdef"), ((PER_TABLE * CLUSTER) as u64 - 2, b"ghijkl")];
-        let mut disk = Disk::new(1 << 30);
+        let mut disk = MemoryDisk::new(1 << 30);
         for (offset, bytes) in writes {
             disk.write_at(b"......", offset).expect("written");
             disk.write_at(bytes, offset).expect("written");
         }
-        std::fs::write(&path, disk.into_image().expect("an image")).expect("written");
+        std::fs::write(&path, disk.into_qcow2().expect("an image")).expect("written");
         let from = path.to_str().expect("a plain path");
         if qemu_img(&["convert", "-O", "raw", from], &raw).is_none() {
             return;

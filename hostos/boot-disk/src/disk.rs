@@ -1,0 +1,148 @@
+//! An installed disk: its slots and the loader's state.
+
+use std::path::Path;
+
+use sha2::{Digest, Sha256};
+use update_core::{BootState, Slot, environment_block};
+
+use crate::fat::{Node, Plan, Volume};
+use crate::layout::{self, COMMAND_LINE, CONFIG, ENVIRONMENT, INITRAMFS, KERNEL, MANIFEST, MIB};
+use crate::release::CHUNK;
+use crate::{DiskError, Extent, MINIMUM_SIZE, Medium, Release, gpt};
+
+pub(crate) const BOOT_VOLUME: Volume = Volume { extent: layout::BOOT, label: layout::BOOT_LABEL };
+
+/// Unwritten pages cannot be reclaimed, so they are synced after this many bytes.
+const SYNC_INTERVAL: u64 = 8 * MIB;
+
+/// An installed disk.
+#[derive(Debug)]
+pub struct BootDisk<M> {
+    pub(crate) medium: M,
+}
+
+impl<M: Medium> BootDisk<M> {
+    /// Fails with [`DiskError::NotInstalled`] unless an installation on `medium` has finished.
+    pub fn open(medium: M) -> Result<Self, DiskError> {
+        if is_installed(&medium)? { Ok(Self { medium }) } else { Err(DiskError::NotInstalled) }
+    }
+
+    /// Returns the medium.
+    pub fn into_medium(self) -> M {
+        self.medium
+    }
+
+    /// What the loader will read. Like the loader, it takes a damaged block for one that boots slot A.
+    pub fn state(&self) -> Result<BootState, DiskError> {
+        let sector = self.medium.read_at(512, self.environment()?)?;
+        Ok(BootState::parse(&sector).unwrap_or_else(|| BootState::new(Slot::A)))
+    }
+
+    /// Changes what the loader will read, atomically and durably.
+    pub fn change_state(&mut self, change: impl FnOnce(&mut BootState)) -> Result<(), DiskError> {
+        let mut state = self.state()?;
+        change(&mut state);
+        let offset = self.environment()?;
+        Ok(self.medium.commit(&state.to_sector()?, offset)?)
+    }
+
+    fn environment(&self) -> Result<u64, DiskError> {
+        Ok(BOOT_VOLUME.find(&self.medium, ENVIRONMENT)?.ok_or(DiskError::NotInstalled)?.start)
+    }
+
+    /// The Ignition config that the disk was installed with.
+    pub fn config(&self) -> Result<Option<Vec<u8>>, DiskError> {
+        Ok(BOOT_VOLUME.read(&self.medium, CONFIG)?)
+    }
+
+    /// Makes a copy of an image a disk of its own: gives it an id, and extends the state partition to its end.
+    /// Returns whether the partition table changed.
+    pub fn adopt(&mut self) -> Result<bool, DiskError> {
+        if self.state()?.disk.is_empty() {
+            self.change_state(|state| state.disk = uuid::Uuid::new_v4().simple().to_string())?;
+        }
+        Ok(gpt::grow(&mut self.medium)?)
+    }
+
+    /// The release in a slot, by its manifest alone.
+    pub fn release(&self, slot: Slot) -> Result<Release, DiskError> {
+        let volume = slot_volume(slot);
+        let manifest = if volume.exists(&self.medium)? { volume.read(&self.medium, MANIFEST)? } else { None };
+        Release::new(Path::new(""), manifest.ok_or(DiskError::EmptySlot(slot))?)
+    }
+
+    /// The release in a slot, after comparing kernel and initramfs with its manifest.
+    pub fn verify(&self, slot: Slot) -> Result<Release, DiskError> {
+        let release = self.release(slot)?;
+        self.compare(slot, &release).map(|()| release)
+    }
+
+    /// Replaces a slot's content. The slot is empty until all of it has been read back and matches the manifest.
+    pub fn write_slot(&mut self, slot: Slot, release: &Release) -> Result<(), DiskError> {
+        plan_slot(slot, release)?.write(&mut self.medium)?;
+        for (name, source) in payload(release) {
+            let start = self.file(slot, name)?.start;
+            release.stream(source, |chunk, offset| {
+                if offset > 0 && offset.is_multiple_of(SYNC_INTERVAL) {
+                    self.medium.sync()?;
+                }
+                self.medium.write_at(chunk, start + offset)
+            })?;
+        }
+        self.medium.sync()?;
+        if let Err(error) = self.compare(slot, release) {
+            // The disk is to blame only if the source is intact.
+            verify_payload(release)?;
+            return Err(error);
+        }
+        Ok(slot_volume(slot).commit(&mut self.medium)?)
+    }
+
+    fn compare(&self, slot: Slot, release: &Release) -> Result<(), DiskError> {
+        for (name, source) in payload(release) {
+            let (file, mut digest) = (self.file(slot, name)?, Sha256::new());
+            for offset in (file.start..file.end()).step_by(CHUNK) {
+                digest.update(self.medium.read_at(CHUNK.min((file.end() - offset) as usize), offset)?);
+            }
+            if !release.matches(source, digest) {
+                return Err(DiskError::DamagedSlot(slot, name));
+            }
+        }
+        Ok(())
+    }
+
+    fn file(&self, slot: Slot, name: &'static str) -> Result<Extent, DiskError> {
+        slot_volume(slot).find(&self.medium, name)?.ok_or(DiskError::DamagedSlot(slot, name))
+    }
+}
+
+pub(crate) fn is_installed(medium: &impl Medium) -> std::io::Result<bool> {
+    Ok(medium.size() >= MINIMUM_SIZE
+        && medium.read_at(2, 510)? == [0x55, 0xaa]
+        && BOOT_VOLUME.exists(medium)?)
+}
+
+pub(crate) fn slot_volume(slot: Slot) -> Volume {
+    Volume { extent: Extent::of_slot(slot), label: layout::slot_label(slot) }
+}
+
+pub(crate) fn plan_slot(slot: Slot, release: &Release) -> Result<Plan, DiskError> {
+    release.check_bootable()?;
+    let manifest = release.manifest();
+    let command_line = environment_block(&[("cmdline", manifest.cmdline.clone())], 1024)?;
+    slot_volume(slot).plan(&[
+        Node::Reserved(KERNEL, release.size_of(&manifest.kernel)?),
+        Node::Reserved(INITRAMFS, release.size_of(&manifest.initramfs)?),
+        Node::File(COMMAND_LINE, &command_line),
+        Node::File(MANIFEST, release.manifest_bytes()),
+    ])
+}
+
+pub(crate) fn verify_payload(release: &Release) -> Result<(), DiskError> {
+    payload(release).into_iter().try_for_each(|(_, source)| release.verify(source))
+}
+
+/// The large files of a slot, each with its name in the release.
+fn payload(release: &Release) -> [(&'static str, &str); 2] {
+    [(KERNEL, &release.manifest().kernel), (INITRAMFS, &release.manifest().initramfs)]
+}

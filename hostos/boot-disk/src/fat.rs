@@ -1,0 +1,179 @@
+//! FAT16 volumes that are written once, with contiguous files and 8.3 names.
+//!
+//! A general FAT library decides the order of its writes itself. Here the boot sector is written apart from the rest, so
+//! that a volume does not exist until it is complete, and a file's place on the disk is known.
+
+use std::io;
+
+use crate::medium::put;
+use crate::{DiskError, Extent, Medium};
+
+/// Every volume is divided into this many clusters, which makes it FAT16 at any size.
+const CLUSTERS: u64 = 8192;
+/// Bytes of each of: the reserved sectors, both allocation tables, the root directory.
+const REGION: u64 = 2 * CLUSTERS;
+const FIRST_CLUSTER: u64 = 2;
+const ENTRY: usize = 32;
+const END_OF_CHAIN: u16 = 0xffff;
+const LABEL_OFFSET: usize = 43;
+
+const VOLUME_LABEL: u8 = 0x08;
+const DIRECTORY: u8 = 0x10;
+const FILE: u8 = 0x20;
+
+/// What a directory holds.
+pub(crate) enum Node<'a> {
+    File(&'a str, &'a [u8]),
+    /// A file of this size, which the caller fills.
+    Reserved(&'a str, u64),
+    Directory(&'a str, &'a [Node<'a>]),
+}
+
+/// A partition that holds a volume, or will.
+#[derive(Clone, Copy)]
+pub(crate) struct Volume {
+    pub(crate) extent: Extent,
+    pub(crate) label: &'static str,
+}
+
+/// A volume that is laid out and not yet written.
+pub(crate) struct Plan {
+    volume: Volume,
+    table: Vec<u16>,
+    writes: Vec<(u64, Vec<u8>)>,
+}
+
+impl Volume {
+    /// Lays out `nodes`; fails if they do not fit.
+    pub(crate) fn plan(self, nodes: &[Node<'_>]) -> Result<Plan, DiskError> {
+        let mut plan = Plan { volume: self, table: vec![0xfff8, END_OF_CHAIN], writes: Vec::new() };
+        let root = [entry(&self.padded_label(), VOLUME_LABEL, 0, 0), plan.add(nodes, 0)?].concat();
+        let table: Vec<u8> = plan.table.iter().flat_map(|next| next.to_le_bytes()).collect();
+        for (region, mut bytes) in [(1, table.clone()), (2, table), (3, root)] {
+            bytes.resize(REGION as usize, 0);
+            plan.writes.push((self.region(region), bytes));
+        }
+        Ok(plan)
+    }
+
+    /// Writes the boot sector, with which the volume exists.
+    pub(crate) fn commit(self, medium: &mut impl Medium) -> io::Result<()> {
+        let sector = medium.sector_size();
+        let region = ((REGION / sector) as u16).to_le_bytes();
+        let mut boot = [0; 512];
+        put(&mut boot, 0, b"\xeb\x3c\x90RMACHINE");
+        put(&mut boot, 11, &(sector as u16).to_le_bytes());
+        boot[13] = (self.cluster_size() / sector) as u8;
+        put(&mut boot, 14, &region); // reserved sectors
+        boot[16] = 2; // allocation tables
+        put(&mut boot, 17, &(REGION as u16 / ENTRY as u16).to_le_bytes());
+        boot[21] = 0xf8; // a fixed disk
+        put(&mut boot, 22, &region); // sectors of a table
+        put(&mut boot, 24, &[32, 0, 64, 0]); // sectors of a track, heads
+        put(&mut boot, 28, &((self.extent.start / sector) as u32).to_le_bytes());
+        put(&mut boot, 32, &((self.extent.size / sector) as u32).to_le_bytes());
+        put(&mut boot, 36, &[0x80, 0, 0x29]); // serial number, label and type follow
+        put(&mut boot, 39, &crc32fast::hash(self.label.as_bytes()).to_le_bytes());
+        put(&mut boot, LABEL_OFFSET, format!("{}FAT16   ", self.padded_label()).as_bytes());
+        put(&mut boot, 510, &[0x55, 0xaa]);
+        medium.commit(&boot, self.extent.start)
+    }
+
+    pub(crate) fn exists(self, medium: &impl Medium) -> io::Result<bool> {
+        let label = self.padded_label();
+        Ok(medium.read_at(label.len(), self.extent.start + LABEL_OFFSET as u64)? == label.as_bytes())
+    }
+
+    pub(crate) fn erase(self, medium: &mut impl Medium) -> io::Result<()> {
+        medium.commit(&[0; REGION as usize], self.extent.start)
+    }
+
+    /// Where a file of the root directory is.
+    pub(crate) fn find(self, medium: &impl Medium, name: &str) -> io::Result<Option<Extent>> {
+        let (root, name) = (medium.read_at(REGION as usize, self.region(3))?, short_name(name));
+        let found = root.chunks(ENTRY).find(|entry| entry.starts_with(name.as_bytes())).map(|entry| Extent {
+            start: self.offset_of(u16::from_le_bytes([entry[26], entry[27]]).into()),
+            size: u32::from_le_bytes([entry[28], entry[29], entry[30], entry[31]]).into(),
+        });
+        Ok(found.filter(|file| file.end() <= self.extent.end()))
+    }
+
+    /// The content of a small file of the root directory.
+    pub(crate) fn read(self, medium: &impl Medium, name: &str) -> io::Result<Option<Vec<u8>>> {
+        self.find(medium, name)?.map(|file| medium.read_at(file.size as usize, file.start)).transpose()
+    }
+
+    fn padded_label(self) -> String {
+        format!("{:11}", self.label)
+    }
+
+    fn cluster_size(self) -> u64 {
+        self.extent.size / CLUSTERS
+    }
+
+    fn region(self, number: u64) -> u64 {
+        self.extent.start + number * REGION
+    }
+
+    fn offset_of(self, cluster: u64) -> u64 {
+        self.region(4) + cluster.saturating_sub(FIRST_CLUSTER) * self.cluster_size()
+    }
+}
+
+impl Plan {
+    /// Replaces what the partition held with everything but the boot sector and the reserved files.
+    pub(crate) fn write(&self, medium: &mut impl Medium) -> io::Result<()> {
+        self.volume.erase(medium)?;
+        self.writes.iter().try_for_each(|(offset, bytes)| medium.write_at(bytes, *offset))
+    }
+
+    /// Places `nodes`, and returns their entries for the directory in the cluster `parent`.
+    fn add(&mut self, nodes: &[Node<'_>], parent: u16) -> Result<Vec<u8>, DiskError> {
+        let mut entries = Vec::new();
+        for node in nodes {
+            entries.extend(match *node {
+                Node::Reserved(name, size) => entry(&short_name(name), FILE, self.allocate(size)?, size),
+                Node::File(name, bytes) => {
+                    let cluster = self.allocate(bytes.len() as u64)?;
+                    self.writes.push((self.volume.offset_of(cluster.into()), bytes.to_vec()));
+                    entry(&short_name(name), FILE, cluster, bytes.len() as u64)
+                }
+                Node::Directory(name, children) => {
+                    let cluster = self.allocate(1)?;
+                    let (own, up) = (entry(".", DIRECTORY, cluster, 0), entry("..", DIRECTORY, parent, 0));
+                    let mut listing = [own, up, self.add(children, cluster)?].concat();
+                    listing.resize(self.volume.cluster_size() as usize, 0);
+                    self.writes.push((self.volume.offset_of(cluster.into()), listing));
+                    entry(&short_name(name), DIRECTORY, cluster, 0)
+                }
+            });
+        }
+        Ok(entries)
+    }
+
+    /// Chains clusters for `size` bytes and returns the first; an empty file has none.
+    fn allocate(&mut self, size: u64) -> Result<u16, DiskError> {
+        let first = self.table.len() as u64;
+        let end = first + size.div_ceil(self.volume.cluster_size());
+        if end > CLUSTERS || self.volume.offset_of(end) > self.volume.extent.end() {
+            return Err(DiskError::TooLarge(self.volume.extent.size));
+        }
+        self.table.extend((first + 1..=end).map(|next| if next == end { END_OF_CHAIN } else { next as u16 }));
+        Ok(if size == 0 { 0 } else { first as u16 })
+    }
+}
+
+fn short_name(name: &str) -> String {
+    let (stem, extension) = name.split_once('.').unwrap_or((name, ""));
+    format!("{stem:8}{extension:3}").to_ascii_uppercase()
+}
+
+fn entry(name: &str, attributes: u8, cluster: u16, size: u64) -> Vec<u8> {
+    let mut entry = vec![0; ENTRY];
+    put(&mut entry, 0, format!("{name:11}").as_bytes());
+    entry[11] = attributes;
+    entry[24] = 0x21; // 1980-01-01
+    put(&mut entry, 26, &cluster.to_le_bytes());
+    put(&mut entry, 28, &(size as u32).to_le_bytes());
+    entry
+}

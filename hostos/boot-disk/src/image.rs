@@ -1,0 +1,80 @@
+//! A boot disk as a file that hypervisors and clouds import.
+
+use std::fs::{File, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
+use std::path::Path;
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
+
+use crate::medium::CLUSTER;
+use crate::{DiskError, InstallOptions, Installation, MINIMUM_SIZE, Medium, MemoryDisk, Release};
+
+/// The file format of an image.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Format {
+    /// The disk's bytes, as a sparse file.
+    #[default]
+    Raw,
+    /// QEMU's format, version 3.
+    Qcow2,
+}
+
+/// What image to write.
+#[derive(Clone, Debug, Default)]
+pub struct ImageOptions {
+    /// Its format.
+    pub format: Format,
+    /// Compress the file with gzip.
+    pub gzip: bool,
+    /// Bytes of the disk, if more than [`MINIMUM_SIZE`]. A machine uses all of a larger disk that the image is copied to.
+    pub size: Option<u64>,
+    /// Added to the kernel arguments of every release.
+    pub kernel_arguments: Vec<String>,
+    /// An Ignition config for the first boot. It may hold secrets, so only the owner may read such an image.
+    pub config: Option<Vec<u8>>,
+}
+
+/// Writes a disk that boots `release` to the file `path`, whole or not at all.
+pub fn write_image(release: &Release, path: &Path, options: &ImageOptions) -> Result<(), DiskError> {
+    let ImageOptions { kernel_arguments, config, .. } = options.clone();
+    let mode = if config.is_some() { 0o600 } else { 0o666 };
+    let install = InstallOptions { kernel_arguments, config, format_state: false };
+    let blank = MemoryDisk::new(options.size.unwrap_or(MINIMUM_SIZE));
+    let disk = Installation::begin(blank, release, &install)?.finish()?.into_medium();
+    let directory = path.parent().unwrap_or(Path::new("."));
+    let mut file =
+        tempfile::Builder::new().permissions(Permissions::from_mode(mode)).tempfile_in(directory)?;
+    match (options.format, options.gzip) {
+        (Format::Raw, false) => disk.write_sparse(file.as_file())?,
+        (format, false) => stream(disk, format, &mut file)?,
+        (format, true) => {
+            let mut encoder = GzEncoder::new(&mut file, Compression::default());
+            stream(disk, format, &mut encoder)?;
+            encoder.finish()?;
+        }
+    }
+    file.as_file().sync_all()?;
+    file.persist(path).map_err(|failure| failure.error)?;
+    Ok(())
+}
+
+fn stream(disk: MemoryDisk, format: Format, out: &mut impl Write) -> io::Result<()> {
+    match format {
+        Format::Qcow2 => out.write_all(&disk.into_qcow2()?),
+        Format::Raw => (0..disk.size()).step_by(CLUSTER).try_for_each(|offset| {
+            out.write_all(&disk.read_at(CLUSTER.min((disk.size() - offset) as usize), offset)?)
+        }),
+    }
+}
+
+impl MemoryDisk {
+    /// Writes the disk's bytes to an empty file, with holes where nothing was written.
+    pub fn write_sparse(&self, file: &File) -> io::Result<()> {
+        for (number, cluster) in &self.written {
+            file.write_all_at(cluster, (number * CLUSTER) as u64)?;
+        }
+        file.set_len(self.size())
+    }
+}

@@ -1,0 +1,177 @@
+//! Turns a medium into a boot disk.
+
+use std::io;
+use std::time::UNIX_EPOCH;
+
+use hostos_api::manifest::{BIOS_LOADER_FILE, EFI_LOADER_FILE, SHIM_FILE};
+use hostos_api::{STATE_DISK, state_format};
+use update_core::{BootState, Slot};
+use uuid::Uuid;
+
+use crate::disk::{BOOT_VOLUME, is_installed, plan_slot, slot_volume, verify_payload};
+use crate::fat::{Node, Plan};
+use crate::layout::{BIOS, CONFIG, ENVIRONMENT, MIB};
+use crate::medium::put;
+use crate::{BootDisk, DiskError, Extent, MINIMUM_SIZE, Medium, Release, gpt};
+
+/// Sector 0 during an installation. No firmware boots such a disk, and the next installation may overwrite it.
+const UNFINISHED: &[u8] = b"rmachine: installation in progress\n";
+
+/// What a medium holds before an installation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Content {
+    /// Nothing, or an interrupted installation.
+    Blank,
+    /// A boot disk.
+    Installed,
+    /// Something else.
+    Data,
+}
+
+/// Examines the first and the last MiB, where partition tables, filesystems and RAID members have their signatures.
+pub fn inspect(medium: &impl Medium) -> Result<Content, DiskError> {
+    check_size(medium)?;
+    let [head, tail] = ends(medium).map(|offset| medium.read_at(MIB as usize, offset));
+    let (head, tail, zeros) = (head?, tail?, vec![0; MIB as usize]);
+    // A partition table that another program wrote later leaves the mark, but changes the rest of the sector.
+    Ok(if head.starts_with(&marked_sector(UNFINISHED)) || head == zeros && tail == zeros {
+        Content::Blank
+    } else if is_installed(medium)? {
+        Content::Installed
+    } else {
+        Content::Data
+    })
+}
+
+/// What distinguishes one installation from another.
+#[derive(Clone, Debug, Default)]
+pub struct InstallOptions {
+    /// Added to the kernel arguments of every release.
+    pub kernel_arguments: Vec<String>,
+    /// An Ignition config for the first boot.
+    pub config: Option<Vec<u8>>,
+    /// Make the state filesystem now. Otherwise the first boot makes it, when the disk's real size is known.
+    pub format_state: bool,
+}
+
+/// A disk that lacks only its first sector. The caller may fill the state partition before it finishes.
+#[must_use = "the disk does not boot until the installation is finished"]
+pub struct Installation<M> {
+    disk: BootDisk<M>,
+    boot_code: Vec<u8>,
+}
+
+impl<M: Medium> Installation<M> {
+    /// Overwrites `medium`, whatever it holds; see [`inspect`]. All input is checked before the first write.
+    pub fn begin(mut medium: M, release: &Release, options: &InstallOptions) -> Result<Self, DiskError> {
+        check_size(&medium)?;
+        let (boot_code, core) = bios_loader(release)?;
+        let boot_partition = plan_boot_partition(release, options)?;
+        plan_slot(Slot::A, release)?;
+        verify_payload(release)?;
+
+        medium.commit(&marked_sector(UNFINISHED), 0)?;
+        wipe_signatures(&mut medium)?;
+        medium.write_at(&core, BIOS.start)?;
+        boot_partition.write(&mut medium)?;
+        BOOT_VOLUME.commit(&mut medium)?;
+        slot_volume(Slot::B).erase(&mut medium)?;
+        prepare_state(&mut medium, options.format_state)?;
+        let mut disk = BootDisk { medium };
+        disk.write_slot(Slot::A, release)?;
+        gpt::write(&mut disk.medium, Uuid::new_v4())?;
+        Ok(Self { disk, boot_code })
+    }
+
+    /// The medium that is being installed.
+    pub fn medium(&self) -> &M {
+        &self.disk.medium
+    }
+
+    /// Makes the disk bootable.
+    pub fn finish(mut self) -> Result<BootDisk<M>, DiskError> {
+        let mbr = gpt::protective_mbr(&self.disk.medium, &self.boot_code);
+        self.disk.medium.commit(&mbr, 0)?;
+        Ok(self.disk)
+    }
+}
+
+fn check_size(medium: &impl Medium) -> Result<(), DiskError> {
+    if medium.size() < MINIMUM_SIZE { Err(DiskError::TooSmall(medium.size())) } else { Ok(()) }
+}
+
+fn ends(medium: &impl Medium) -> [u64; 2] {
+    [0, medium.size() - MIB]
+}
+
+fn marked_sector(mark: &[u8]) -> [u8; 512] {
+    let mut sector = [0; 512];
+    put(&mut sector, 0, mark);
+    sector
+}
+
+/// Clears both ends but for sector 0. Writing zeros over zeros would only make images larger.
+fn wipe_signatures(medium: &mut impl Medium) -> io::Result<()> {
+    for start in ends(medium) {
+        let offset = start.max(512);
+        let zeros = vec![0; (start + MIB - offset) as usize];
+        if medium.read_at(zeros.len(), offset)? != zeros {
+            medium.write_at(&zeros, offset)?;
+        }
+    }
+    Ok(())
+}
+
+/// GRUB's boot code and core, patched with the core's place as `grub-bios-setup` does.
+fn bios_loader(release: &Release) -> Result<(Vec<u8>, Vec<u8>), DiskError> {
+    let mut boot_code = release.loader(BIOS_LOADER_FILE)?;
+    if !(1024..BIOS.size as usize).contains(&boot_code.len()) {
+        return Err(DiskError::Manifest(format!("{BIOS_LOADER_FILE} is not a boot loader")));
+    }
+    let mut core = boot_code.split_off(512);
+    let first_sector = BIOS.start / 512;
+    boot_code.truncate(440);
+    put(&mut boot_code, 0x5c, &first_sector.to_le_bytes());
+    // Enables the check for a BIOS that passes the wrong drive number.
+    put(&mut boot_code, 0x66, &[0x90, 0x90]);
+    // The core's first sector loads the rest of it.
+    put(&mut core, 0x1f4, &(first_sector + 1).to_le_bytes());
+    Ok((boot_code, core))
+}
+
+fn plan_boot_partition(release: &Release, options: &InstallOptions) -> Result<Plan, DiskError> {
+    let state = BootState { append: options.kernel_arguments.clone(), ..BootState::new(Slot::A) };
+    let mut environment = state.to_sector()?;
+    environment.resize(1024, b'#');
+    let (shim, grub) = (release.loader(SHIM_FILE)?, release.loader(EFI_LOADER_FILE)?);
+    let programs = [Node::File("bootx64.efi", &shim), Node::File("grubx64.efi", &grub)];
+    // Debian's signed GRUB has this path built in.
+    let script = [Node::File("grub.cfg", include_bytes!("grub.cfg"))];
+    let efi = [Node::Directory("boot", &programs), Node::Directory("debian", &script)];
+    let mut root = vec![Node::File(ENVIRONMENT, &environment), Node::Directory("efi", &efi)];
+    root.extend(options.config.as_deref().map(|config| Node::File(CONFIG, config)));
+    BOOT_VOLUME.plan(&root)
+}
+
+fn prepare_state(medium: &mut impl Medium, format: bool) -> Result<(), DiskError> {
+    let Extent { start, size } = Extent::of_state(medium.size());
+    medium.write_at(&[0; ext4_format::BLOCK_SIZE as usize], start)?;
+    if !format {
+        return Ok(medium.write_at(state_format::UNFORMATTED, start)?);
+    }
+    let time = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs() as u32);
+    let options =
+        ext4_format::Options { label: STATE_DISK.to_owned(), uuid: Uuid::new_v4().into_bytes(), time };
+    Ok(ext4_format::format(&mut Partition { medium, start }, size, &options)?)
+}
+
+struct Partition<'a, M> {
+    medium: &'a mut M,
+    start: u64,
+}
+
+impl<M: Medium> ext4_format::Device for Partition<'_, M> {
+    fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.medium.write_at(bytes, self.start + offset)
+    }
+}

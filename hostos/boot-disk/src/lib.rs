@@ -1,0 +1,33 @@
+//! The disk that a machine boots from, by BIOS or UEFI. The same code writes block devices, files and memory; it mounts
+//! nothing and runs no program.
+//!
+//! | partition | MiB | content | written |
+//! | --- | --- | --- | --- |
+//! | 1 | 1 | GRUB's core for BIOS | at installation |
+//! | 2 | 32 | FAT: shim, GRUB, its script and environment block | at installation; later one sector of the block |
+//! | 3, 4 | 256 each | FAT: slots A and B with kernel, initramfs and manifest | whole, by an update |
+//! | 5 | the rest | ext4: the machine's state | by the machine |
+//!
+//! Every change takes effect with one last sector, written after all others are synced: sector 0 for an installation,
+//! the FAT boot sector for a slot, the environment block for the choice of slot.
+
+pub mod device;
+mod disk;
+mod error;
+mod fat;
+mod gpt;
+mod image;
+mod install;
+mod layout;
+mod medium;
+mod qcow2;
+mod release;
+pub mod testing;
+
+pub use disk::BootDisk;
+pub use error::DiskError;
+pub use image::{Format, ImageOptions, write_image};
+pub use install::{Content, InstallOptions, Installation, inspect};
+pub use layout::{Extent, MINIMUM_SIZE, STATE_PARTITION};
+pub use medium::{Medium, MemoryDisk};
+pub use release::Release;

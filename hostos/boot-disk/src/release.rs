@@ -1,0 +1,136 @@
+//! A release as the source of a disk's content. Whether its manifest is trusted is the caller's decision.
+
+use std::fs::{self, File};
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+
+use hostos_api::manifest::{BIOS_LOADER_FILE, FORMAT, MANIFEST_FILE, Manifest};
+use hostos_api::update::ReleaseId;
+use sha2::{Digest, Sha256};
+use update_core::Version;
+
+use crate::DiskError;
+
+/// Bytes that are copied or hashed at a time.
+pub(crate) const CHUNK: usize = 256 << 10;
+
+/// A valid manifest, and the directory with its files.
+#[derive(Clone, Debug)]
+pub struct Release {
+    dir: PathBuf,
+    text: Vec<u8>,
+    manifest: Manifest,
+    version: Version,
+}
+
+impl Release {
+    /// The release in `dir`.
+    pub fn open(dir: &Path) -> Result<Self, DiskError> {
+        let path = dir.join(MANIFEST_FILE);
+        Self::new(dir, fs::read(&path).map_err(|error| DiskError::Read(path, error))?)
+    }
+
+    /// The release with the manifest `text`, whose files are or will be in `dir`.
+    pub fn new(dir: &Path, text: Vec<u8>) -> Result<Self, DiskError> {
+        let invalid = DiskError::Manifest;
+        let manifest: Manifest = serde_json::from_slice(&text).map_err(|error| invalid(error.to_string()))?;
+        if manifest.format != FORMAT {
+            return Err(invalid(format!(
+                "it has format {}, and this program reads {FORMAT}",
+                manifest.format
+            )));
+        }
+        let is_wrong = |name: &&String| {
+            name.starts_with('.') || name.contains('/') || !manifest.files.contains_key(*name)
+        };
+        if let Some(name) =
+            manifest.files.keys().chain([&manifest.kernel, &manifest.initramfs]).find(is_wrong)
+        {
+            return Err(invalid(format!("`{name}` is not the name of a file in it")));
+        }
+        let version = manifest
+            .version
+            .parse()
+            .map_err(|_| invalid(format!("`{}` is not a version", manifest.version)))?;
+        Ok(Self { dir: dir.to_owned(), text, manifest, version })
+    }
+
+    /// The directory with its files.
+    #[must_use]
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// Its manifest. Kernel and initramfs are among the files that it lists.
+    #[must_use]
+    pub fn manifest(&self) -> &Manifest {
+        &self.manifest
+    }
+
+    /// The bytes of its manifest, which signatures and digests cover.
+    #[must_use]
+    pub fn manifest_bytes(&self) -> &[u8] {
+        &self.text
+    }
+
+    /// Its version, for comparisons.
+    #[must_use]
+    pub fn version(&self) -> &Version {
+        &self.version
+    }
+
+    /// Its version with the digest of its manifest.
+    #[must_use]
+    pub fn id(&self) -> ReleaseId {
+        ReleaseId { version: self.manifest.version.clone(), digest: hex::encode(Sha256::digest(&self.text)) }
+    }
+
+    /// Fails for a release that predates boot disks: it has no loader, and could not end its own trial.
+    pub fn check_bootable(&self) -> Result<(), DiskError> {
+        self.size_of(BIOS_LOADER_FILE).map(drop)
+    }
+
+    pub(crate) fn size_of(&self, name: &str) -> Result<u64, DiskError> {
+        let file = self.manifest.files.get(name);
+        Ok(file.ok_or_else(|| DiskError::NoLoader(self.manifest.version.clone()))?.size)
+    }
+
+    /// Passes a file to `take` in chunks, each with its offset.
+    pub(crate) fn stream(
+        &self,
+        name: &str,
+        mut take: impl FnMut(&[u8], u64) -> std::io::Result<()>,
+    ) -> Result<(), DiskError> {
+        let (path, size) = (self.dir.join(name), self.size_of(name)?);
+        let unreadable = |error| DiskError::Read(path.clone(), error);
+        let mut file = File::open(&path).map_err(unreadable)?;
+        if file.metadata().map_err(unreadable)?.len() != size {
+            return Err(DiskError::Damaged(path));
+        }
+        let mut buffer = vec![0; CHUNK];
+        for offset in (0..size).step_by(CHUNK) {
+            let chunk = &mut buffer[..CHUNK.min((size - offset) as usize)];
+            file.read_exact(chunk).map_err(unreadable)?;
+            take(chunk, offset)?;
+        }
+        Ok(())
+    }
+
+    /// Compares a file with the manifest.
+    pub(crate) fn verify(&self, name: &str) -> Result<(), DiskError> {
+        let mut digest = Sha256::new();
+        self.stream(name, |chunk, _| std::io::Write::write_all(&mut digest, chunk))?;
+        if self.matches(name, digest) { Ok(()) } else { Err(DiskError::Damaged(self.dir.join(name))) }
+    }
+
+    pub(crate) fn matches(&self, name: &str, digest: Sha256) -> bool {
+        self.manifest.files.get(name).is_some_and(|file| file.sha256 == hex::encode(digest.finalize()))
+    }
+
+    /// A file of the boot loader, verified and unpacked.
+    pub(crate) fn loader(&self, name: &str) -> Result<Vec<u8>, DiskError> {
+        self.verify(name)?;
+        let path = self.dir.join(name);
+        File::open(&path).and_then(zstd::decode_all).map_err(|error| DiskError::Read(path, error))
+    }
+}

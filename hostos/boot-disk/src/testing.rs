@@ -1,0 +1,44 @@
+//! For tests of this crate and its users: a release that has the right shape and boots nothing.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use hostos_api::manifest::{
+    BIOS_LOADER_FILE, EFI_LOADER_FILE, FORMAT, Flavor, MANIFEST_FILE, Manifest, ReleaseFile, SHIM_FILE,
+};
+use sha2::{Digest, Sha256};
+
+use crate::{DiskError, Release};
+
+/// Writes an unsigned release of a few hundred kilobytes to `dir`. Its content depends on `version`.
+pub fn release(dir: &Path, version: &str) -> Result<Release, DiskError> {
+    let content = |name: &str, count| format!("{name} {version}\n").repeat(count).into_bytes();
+    let mut contents =
+        vec![("vmlinuz", content("kernel", 3000)), ("initrd.zst", content("initramfs", 20_000))];
+    for name in [BIOS_LOADER_FILE, SHIM_FILE, EFI_LOADER_FILE] {
+        contents.push((name, zstd::bulk::compress(&content(name, 300), 1)?));
+    }
+    fs::create_dir_all(dir)?;
+    let mut files = BTreeMap::new();
+    for (name, bytes) in contents {
+        files.insert(
+            name.to_owned(),
+            ReleaseFile { sha256: hex::encode(Sha256::digest(&bytes)), size: bytes.len() as u64 },
+        );
+        fs::write(dir.join(name), bytes)?;
+    }
+    let manifest = Manifest {
+        format: FORMAT,
+        version: version.to_owned(),
+        flavor: Flavor::Vm,
+        kernel_version: "0".into(),
+        cmdline: "console=ttyS0 quiet".into(),
+        kernel: "vmlinuz".into(),
+        initramfs: "initrd.zst".into(),
+        files,
+        features: Vec::new(),
+    };
+    fs::write(dir.join(MANIFEST_FILE), serde_json::to_vec(&manifest).map_err(std::io::Error::from)?)?;
+    Release::open(dir)
+}

@@ -1,0 +1,110 @@
+//! A power cut at every write. What was not synced may be lost, torn between sectors, or overtaken by later writes.
+
+use std::io;
+
+use boot_disk::{BootDisk, Content, DiskError, MINIMUM_SIZE, Medium, MemoryDisk, inspect};
+use ext4_format::Device;
+use update_core::{Slot, Trial};
+
+use crate::{Fixture, install};
+
+/// Calls `check` with each disk that a power cut could leave.
+struct Cutting<F> {
+    current: MemoryDisk,
+    durable: MemoryDisk,
+    unsynced: Vec<(u64, Vec<u8>)>,
+    check: F,
+}
+
+fn cutting<F: FnMut(MemoryDisk)>(disk: MemoryDisk, check: F) -> Cutting<F> {
+    Cutting { current: disk.clone(), durable: disk, unsynced: Vec::new(), check }
+}
+
+impl<F: FnMut(MemoryDisk)> Device for Cutting<F> {
+    fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        let half = bytes.len() / 1024 * 512;
+        for (offset, part) in [(offset, &bytes[..half]), (offset + half as u64, &bytes[half..])] {
+            self.unsynced.push((offset, part.to_vec()));
+            self.current.write_at(part, offset)?;
+            (self.check)(self.current.clone());
+        }
+        Ok(())
+    }
+}
+
+impl<F: FnMut(MemoryDisk)> Medium for Cutting<F> {
+    fn size(&self) -> u64 {
+        self.current.size()
+    }
+
+    fn read_at(&self, length: usize, offset: u64) -> io::Result<Vec<u8>> {
+        self.current.read_at(length, offset)
+    }
+
+    fn sync(&mut self) -> io::Result<()> {
+        // Each write as the only one that arrived, and as the only one that was lost.
+        for (chosen, arrives) in (0..self.unsynced.len()).flat_map(|index| [(index, true), (index, false)]) {
+            let mut disk = self.durable.clone();
+            for (index, (offset, bytes)) in self.unsynced.iter().enumerate() {
+                if (index == chosen) == arrives {
+                    disk.write_at(bytes, *offset)?;
+                }
+            }
+            (self.check)(disk);
+        }
+        self.unsynced.clear();
+        self.durable = self.current.clone();
+        Ok(())
+    }
+}
+
+/// The version that the loader starts. Its last resort, the other slot, must be whole or absent.
+fn boots(disk: MemoryDisk) -> String {
+    let disk = BootDisk::open(disk).unwrap();
+    let slot = disk.state().unwrap().next_slot();
+    let other = disk.verify(slot.other());
+    assert!(matches!(other, Ok(_) | Err(DiskError::EmptySlot(_))), "{other:?}");
+    disk.verify(slot).unwrap().id().version
+}
+
+#[test]
+fn an_update_leaves_the_old_or_the_new_release() {
+    let fixture = Fixture::new();
+    let mut before = fixture.installed();
+    before.write_slot(Slot::B, &fixture.old).unwrap();
+    let mut booted = Vec::new();
+    let mut disk = BootDisk::open(cutting(before.into_medium(), |disk| booted.push(boots(disk)))).unwrap();
+    disk.write_slot(Slot::B, &fixture.new).unwrap();
+    disk.change_state(|state| state.trial = Some(Trial { tries: 3, watchdog: 60 })).unwrap();
+    disk.change_state(|state| (state.good, state.trial) = (Slot::B, None)).unwrap();
+    assert_eq!(boots(disk.into_medium().durable), "2.0.0");
+    assert!(booted.len() > 60 && booted[0] == "1.0.0", "{booted:?}");
+}
+
+#[test]
+fn an_installation_leaves_a_disk_that_boots_or_may_be_installed_again() {
+    let fixture = Fixture::new();
+    for before in [MemoryDisk::new(MINIMUM_SIZE), fixture.installed().into_medium()] {
+        let check = |disk: MemoryDisk| match inspect(&disk).unwrap() {
+            Content::Blank => assert_eq!(disk.read_at(2, 510).unwrap(), [0, 0], "firmware would boot it"),
+            Content::Installed => drop(boots(disk)),
+            Content::Data => panic!("the next installation would refuse this disk"),
+        };
+        assert_eq!(boots(install(cutting(before, check), &fixture.new).into_medium().durable), "2.0.0");
+    }
+}
+
+#[test]
+fn the_next_boot_finishes_growing() {
+    let larger = Fixture::new().installed().into_medium().enlarged(5 << 30);
+    let tables_after_boot = |disk: MemoryDisk| {
+        let mut disk = BootDisk::open(disk).unwrap();
+        disk.adopt().unwrap();
+        assert!(!disk.adopt().unwrap());
+        let disk = disk.into_medium();
+        [0, disk.size() - 32_768].map(|offset| disk.read_at(32_768, offset).unwrap())
+    };
+    let expected = tables_after_boot(larger.clone());
+    let medium = cutting(larger, |disk| assert!(tables_after_boot(disk) == expected));
+    assert!(BootDisk::open(medium).unwrap().adopt().unwrap());
+}

@@ -1,0 +1,28 @@
+//! The format version of a machine's state disk: the layout of `/var` and of the writable layer of `/etc`.
+//!
+//! It is stored in the sector before the ext4 superblock. So it can be read without mounting, which would already
+//! replay the journal of a disk that must stay untouched.
+
+/// The newest version that this release reads, and the one that it writes.
+pub const CURRENT: u32 = 1;
+
+/// Where the stamp is, in bytes from the start of the filesystem.
+pub const OFFSET: u64 = 512;
+
+/// At the very start of a state disk that has no complete filesystem yet. The next boot makes one.
+pub const UNFORMATTED: &[u8] = b"rmachine-state: being formatted\n";
+
+const PREFIX: &str = "rmachine-state-format ";
+
+/// The bytes that declare `version`.
+#[must_use]
+pub fn stamp(version: u32) -> Vec<u8> {
+    format!("{PREFIX}{version}\n").into_bytes()
+}
+
+/// The version in the sector at [`OFFSET`]. A disk without a stamp has version 1.
+#[must_use]
+pub fn parse(sector: &[u8]) -> Option<u32> {
+    let line = sector.strip_prefix(PREFIX.as_bytes())?.split(|byte| *byte == b'\n').next()?;
+    std::str::from_utf8(line).ok()?.parse().ok()
+}

@@ -1,0 +1,246 @@
+//! The signed index of a release source, and which of its releases a machine takes.
+//!
+//! ```text
+//! stable.json          a Channel
+//! stable.json.sig      its ed25519 signatures in base64, one a line
+//! VERSION/FLAVOR/      a release; the channel has the digest of its manifest
+//! ```
+
+use hostos_api::manifest::Flavor;
+use hostos_api::update::{Rejection, ReleaseId};
+use semver::Version;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+/// The layout of the index that this release reads and writes.
+pub const FORMAT: u32 = 1;
+const DAY: u64 = 86_400;
+
+/// What the machines that follow a channel should run. Times are seconds since 1970.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Channel {
+    /// See [`FORMAT`].
+    pub format: u32,
+    /// Signed with the rest, so that a server cannot pass one channel off as another.
+    pub name: String,
+    /// When it was published; grows with each change.
+    pub date: u64,
+    /// When machines stop trusting it.
+    pub expires: Option<u64>,
+    /// No machine installs an older release once it has seen this.
+    pub minimum_version: Option<Version>,
+    /// Its releases.
+    pub releases: Vec<Entry>,
+}
+
+/// A release in a channel.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    /// Its version.
+    pub version: Version,
+    /// The machines that it is for.
+    pub flavor: Flavor,
+    /// SHA-256 of its manifest, in hex.
+    pub digest: String,
+    /// When the first machine takes it.
+    pub rollout_start: u64,
+    /// Seconds from then until the last machine takes it.
+    pub rollout_seconds: u64,
+    /// Machines must run it before any later release, for example because it brings a new key.
+    pub barrier: bool,
+}
+
+impl Entry {
+    /// Its directory below the source.
+    #[must_use]
+    pub fn path(&self) -> String {
+        format!("{}/{}", self.version, self.flavor.name())
+    }
+
+    /// Its name.
+    #[must_use]
+    pub fn id(&self) -> ReleaseId {
+        ReleaseId { version: self.version.to_string(), digest: self.digest.clone() }
+    }
+
+    /// When the rollout reaches a machine. No server counts, and each release has other machines first.
+    fn due(&self, machine_id: &str) -> u64 {
+        let hash = Sha256::digest(format!("{machine_id}{}", self.digest));
+        let position = u64::from(u16::from_be_bytes([hash[0], hash[1]]));
+        self.rollout_start.saturating_add(self.rollout_seconds.saturating_mul(position) >> 16)
+    }
+}
+
+/// Why a correctly signed index is not used.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ChannelError {
+    /// A later layout.
+    #[error("it has format {0}, and this release reads format {FORMAT}; update with `rmachine upgrade`")]
+    Format(u32),
+    /// Another channel's index.
+    #[error("it is the index of the channel `{0}`; publish it under its own name")]
+    Name(String),
+    /// A stale mirror, or a replay.
+    #[error("it is older than an index that this machine has seen; refresh the mirror, or publish it again")]
+    Replayed,
+    /// By so many days.
+    #[error("this machine's clock is {0} days behind the index; set the clock")]
+    ClockBehind(u64),
+    /// A frozen mirror, or a clock that is ahead.
+    #[error("it has expired; publish it again, or correct this machine's clock")]
+    Expired,
+}
+
+/// The machine that chooses.
+#[derive(Clone, Debug)]
+pub struct Subscriber<'a> {
+    /// Decides its place in rollouts.
+    pub machine_id: &'a str,
+    /// The version that it runs.
+    pub version: &'a Version,
+    /// The flavour that it runs.
+    pub flavor: Flavor,
+    /// Releases that failed here or in its cluster.
+    pub rejected: &'a [Rejection],
+    /// Its clock; `None` for an update by hand, which waits for no rollout.
+    pub now: Option<u64>,
+}
+
+/// What a channel has for a machine.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Choice<'a> {
+    /// Nothing newer.
+    UpToDate,
+    /// This release.
+    Take(&'a Entry),
+    /// This release, once its rollout reaches the machine.
+    NotYet(&'a Entry),
+    /// Only a release that failed before.
+    Rejected(&'a Rejection),
+}
+
+impl Channel {
+    /// Checks that it is the current index of the channel `name`. `seen` is the latest date of it that the machine knows.
+    pub fn check(&self, name: &str, seen: u64, now: u64) -> Result<(), ChannelError> {
+        if self.format != FORMAT {
+            Err(ChannelError::Format(self.format))
+        } else if self.name != name {
+            Err(ChannelError::Name(self.name.clone()))
+        } else if self.date < seen {
+            Err(ChannelError::Replayed)
+        } else if self.date.saturating_sub(now) >= 2 * DAY {
+            Err(ChannelError::ClockBehind((self.date - now) / DAY))
+        } else if self.expires.is_some_and(|expires| expires < now) {
+            Err(ChannelError::Expired)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// The newest release that the machine may take; if there is none, what holds back the newest.
+    #[must_use]
+    pub fn choose<'a>(&'a self, machine: &Subscriber<'a>) -> Choice<'a> {
+        let mut newer: Vec<&Entry> = self
+            .releases
+            .iter()
+            .filter(|entry| entry.flavor == machine.flavor && entry.version > *machine.version)
+            .filter(|entry| Some(&entry.version) >= self.minimum_version.as_ref())
+            .collect();
+        newer.sort_by_key(|entry| &entry.version);
+        if let Some(barrier) = newer.iter().position(|entry| entry.barrier) {
+            newer.truncate(barrier + 1);
+        }
+        let mut choices = newer.into_iter().rev().map(|entry| machine.consider(entry));
+        let taken = choices.clone().find(|choice| matches!(choice, Choice::Take(_)));
+        taken.or_else(|| choices.next()).unwrap_or(Choice::UpToDate)
+    }
+}
+
+impl<'a> Subscriber<'a> {
+    fn consider(&self, entry: &'a Entry) -> Choice<'a> {
+        let is_early =
+            entry.rollout_seconds > 0 && self.now.is_some_and(|now| now < entry.due(self.machine_id));
+        match self.rejected.iter().find(|rejection| rejection.release.digest == entry.digest) {
+            Some(rejection) => Choice::Rejected(rejection),
+            None if is_early => Choice::NotYet(entry),
+            None => Choice::Take(entry),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: u64 = 20_000 * DAY;
+    static RUNNING: Version = Version::new(1, 2, 0);
+
+    fn channel(minors: &[u64]) -> Channel {
+        let entry = |minor: &u64| Entry {
+            version: Version::new(1, *minor, 0),
+            flavor: Flavor::Vm,
+            digest: minor.to_string(),
+            rollout_start: NOW,
+            rollout_seconds: 0,
+            barrier: false,
+        };
+        let releases = minors.iter().map(entry).collect();
+        Channel {
+            format: 1,
+            name: "stable".into(),
+            date: NOW,
+            expires: Some(NOW + DAY),
+            minimum_version: None,
+            releases,
+        }
+    }
+
+    fn machine<'a>() -> Subscriber<'a> {
+        Subscriber { machine_id: "m", version: &RUNNING, flavor: Flavor::Vm, rejected: &[], now: Some(NOW) }
+    }
+
+    #[test]
+    fn the_newest_release_up_to_the_next_barrier_is_taken() {
+        assert_eq!(channel(&[1, 2]).choose(&machine()), Choice::UpToDate);
+        let mut channel = channel(&[10, 3, 9]);
+        assert_eq!(channel.choose(&machine()), Choice::Take(&channel.releases[0]));
+        assert_eq!(channel.choose(&Subscriber { flavor: Flavor::Metal, ..machine() }), Choice::UpToDate);
+        channel.releases[2].barrier = true;
+        assert_eq!(channel.choose(&machine()), Choice::Take(&channel.releases[2]));
+    }
+
+    #[test]
+    fn a_rejected_release_is_skipped_but_not_for_one_below_the_minimum() {
+        let mut channel = channel(&[3, 4]);
+        let rejected =
+            [Rejection { release: channel.releases[1].id(), machine: "a".into(), reason: "x".into() }];
+        let machine = Subscriber { rejected: &rejected, ..machine() };
+        assert_eq!(channel.choose(&machine), Choice::Take(&channel.releases[0]));
+        channel.minimum_version = Some(Version::new(1, 4, 0));
+        assert_eq!(channel.choose(&machine), Choice::Rejected(&rejected[0]));
+    }
+
+    #[test]
+    fn a_rollout_reaches_machines_evenly() {
+        let mut channel = channel(&[3]);
+        channel.releases[0].rollout_seconds = DAY;
+        let reached = |now| {
+            let takes = |id: &String| {
+                matches!(channel.choose(&Subscriber { machine_id: id, now, ..machine() }), Choice::Take(_))
+            };
+            (0..1000).map(|id| id.to_string()).filter(takes).count()
+        };
+        assert_eq!([Some(NOW - 1), Some(NOW + DAY), None].map(reached), [0, 1000, 1000]);
+        assert!((200..300).contains(&reached(Some(NOW + DAY / 4))));
+    }
+
+    #[test]
+    fn stale_indexes_and_wrong_clocks_are_refused() {
+        let channel = channel(&[]);
+        assert_eq!(channel.check("stable", NOW, NOW - 60), Ok(()));
+        assert_eq!(channel.check("beta", 0, NOW), Err(ChannelError::Name("stable".into())));
+        assert_eq!(channel.check("stable", NOW + 1, NOW), Err(ChannelError::Replayed));
+        assert_eq!(channel.check("stable", 0, 0), Err(ChannelError::ClockBehind(20_000)));
+        assert_eq!(channel.check("stable", 0, NOW + 2 * DAY), Err(ChannelError::Expired));
+    }
+}

@@ -1,0 +1,24 @@
+//! The decisions of host updates as plain values. Nothing here reads a clock, a disk or a network.
+//!
+//! ```text
+//! steady ─ a channel offers a release ─▶ pending ─ window, lock, drain, restart ─▶ on trial
+//!   ▲                                                                                │
+//!   ├───────────────────────── healthy: its slot becomes the good one ───────────────┤
+//!   └─ release rejected ◀───── unhealthy, or the loader has no try left ─────────────┘
+//! ```
+//!
+//! `boot-disk` writes the slots; `hostos-update` observes the machine and acts.
+
+pub mod channel;
+pub mod health;
+pub mod paths;
+mod settings;
+mod slots;
+mod window;
+
+pub use semver::Version;
+pub use settings::{Settings, SettingsError};
+pub use slots::{
+    Boot, BootState, EnvironmentError, Outcome, Slot, Trial, environment_block, kernel_argument,
+};
+pub use window::Window;
