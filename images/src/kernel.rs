@@ -36,6 +36,8 @@ pub(crate) struct Kernel {
     pub(crate) image: Vec<u8>,
     /// For the initramfs, in load order.
     pub(crate) root: Vec<Module>,
+    /// For the initramfs too, loaded when an update is on trial.
+    pub(crate) trial: Vec<Module>,
     /// Before network and config, in load order.
     pub(crate) early: Vec<Module>,
     /// After those, in load order.
@@ -75,18 +77,26 @@ pub(crate) fn take(
     let built_in = fs::read_to_string(base.join("modules.builtin")).map_err(|_| shape("modules.builtin"))?;
     let wanted = read_list(list)?;
     let mut loaded = names(&built_in);
-    // A computer's firmware may have the kernel insist on signatures; QEMU is handed the kernel directly, and
-    // there the release's own signature vouches for all of it.
-    let fit = |module: Module| if flavor == Flavor::Vm { module.unsigned() } else { module };
-    let mut choose = |names: &[String]| -> Result<Vec<Module>, ModulesError> {
-        Ok(modules.ordered(names, &mut loaded)?.into_iter().map(fit).collect())
+    // Under Secure Boot the kernel insists on Debian's signatures, so metal's modules stay as they are.
+    let fit = |mut module: Module| {
+        if flavor == Flavor::Vm {
+            module = module.unsigned();
+            crate::modinfo::drop_type_information(&mut module.content);
+        }
+        module
     };
-    let root = choose(&wanted.root)?;
+    let ordered = |names: &[String], loaded: &mut BTreeSet<String>| -> Result<Vec<Module>, ModulesError> {
+        Ok(modules.ordered(names, loaded)?.into_iter().map(fit).collect())
+    };
+    let root = ordered(&wanted.root, &mut loaded)?;
+    // Most boots do not load these, so later lists cannot rely on them.
+    let trial = ordered(&wanted.trial, &mut loaded.clone())?;
+    let mut choose = |names| ordered(names, &mut loaded);
     let early = choose(&wanted.early)?;
     let late = choose(&wanted.late)?;
     let idle = choose(&wanted.idle)?;
     let spare = choose(&wanted.spare)?;
-    Ok(Kernel { release, image, root, early, late, idle, spare, built_in })
+    Ok(Kernel { release, image, root, trial, early, late, idle, spare, built_in })
 }
 
 /// Names of what other configurations have as modules and this kernel has inside.

@@ -1,12 +1,13 @@
 //! Assembles releases: kernel, initramfs, read-only root and manifest.
 //!
-//! A release is a directory of three files that any machine boots as they are. Building one needs no
-//! root rights, installs nothing and starts nothing but `apt-get`, `dpkg-deb` and `cargo`. The same
-//! inputs give the same bytes. Nothing is printed: progress goes to the caller.
+//! A release is a directory of files that any machine boots as they are. Building one needs no root rights, installs
+//! nothing and starts nothing but `apt-get`, `dpkg-deb`, `grub-mkimage` and `cargo`. The same inputs give the same
+//! bytes. Nothing is printed: progress goes to the caller.
 
 mod cpio;
 mod facts;
 pub mod kernel;
+mod loader;
 mod modinfo;
 mod modules;
 mod package;

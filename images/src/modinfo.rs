@@ -51,6 +51,23 @@ fn soft_before(value: &str) -> Vec<String> {
 
 /// The bytes of the section `wanted` of a 64-bit little-endian ELF file.
 fn section<'a>(elf: &'a [u8], wanted: &str) -> Option<&'a [u8]> {
+    elf.get(locate(elf, wanted)?.1)
+}
+
+/// Empties a module's type information, which only BPF programs that trace this very module use. A module that offers
+/// functions to BPF keeps it, since it does not load otherwise.
+pub(crate) fn drop_type_information(elf: &mut [u8]) {
+    let mut symbols = section(elf, ".strtab").unwrap_or_default().split(|byte| *byte == 0);
+    if !symbols.any(|name| name.starts_with(b"register_btf_"))
+        && let Some((header, content)) = locate(elf, ".BTF")
+    {
+        elf[content].fill(0);
+        elf[header + 0x20..header + 0x28].fill(0);
+    }
+}
+
+/// Where the header and the content of a section are.
+fn locate(elf: &[u8], wanted: &str) -> Option<(usize, std::ops::Range<usize>)> {
     if !elf.starts_with(b"\x7fELF\x02\x01") {
         return None;
     }
@@ -58,13 +75,13 @@ fn section<'a>(elf: &'a [u8], wanted: &str) -> Option<&'a [u8]> {
     let size = usize::from(u16_at(elf, 0x3a)?);
     let count = usize::from(u16_at(elf, 0x3c)?);
     let names = usize::from(u16_at(elf, 0x3e)?);
-    let body = |index: usize| -> Option<&'a [u8]> {
+    let body = |index: usize| {
         let header = table + index * size;
         let start = usize::try_from(u64_at(elf, header + 0x18)?).ok()?;
         let length = usize::try_from(u64_at(elf, header + 0x20)?).ok()?;
-        elf.get(start..start.checked_add(length)?)
+        Some((header, start..start.checked_add(length).filter(|end| *end <= elf.len())?))
     };
-    let strings = body(names)?;
+    let strings = &elf[body(names)?.1];
     (0..count).find_map(|index| {
         let at = usize::try_from(u32_at(elf, table + index * size)?).ok()?;
         let name = strings.get(at..)?.split(|byte| *byte == 0).next()?;

@@ -10,6 +10,7 @@ use crate::{modinfo, packed};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Wanted {
     pub(crate) root: Vec<String>,
+    pub(crate) trial: Vec<String>,
     pub(crate) early: Vec<String>,
     pub(crate) late: Vec<String>,
     pub(crate) idle: Vec<String>,
@@ -61,10 +62,13 @@ fn parse_list(text: &str) -> Result<Wanted, (usize, String)> {
         let word = line.split('#').next().unwrap_or_default().trim();
         match word {
             "" => {}
-            "[root]" | "[early]" | "[late]" | "[idle]" | "[spare]" => section = Some(word.to_owned()),
+            "[root]" | "[trial]" | "[early]" | "[late]" | "[idle]" | "[spare]" => {
+                section = Some(word.to_owned())
+            }
             _ if word.starts_with('[') => return Err((index + 1, format!("there is no section {word}"))),
             name => match section.as_deref() {
                 Some("[root]") => wanted.root.push(modinfo::normal(name)),
+                Some("[trial]") => wanted.trial.push(modinfo::normal(name)),
                 Some("[early]") => wanted.early.push(modinfo::normal(name)),
                 Some("[late]") => wanted.late.push(modinfo::normal(name)),
                 Some("[idle]") => wanted.idle.push(modinfo::normal(name)),

@@ -18,7 +18,7 @@ use crate::programs::Programs;
 use crate::rootfs::{self, Identity, RootError};
 use crate::sign::{self, SignError};
 use crate::tree::{Node, Tree};
-use crate::{cpio, squashfs};
+use crate::{cpio, loader, squashfs};
 
 /// What every boot needs: a console for the last words, an end instead of a hang after a panic, and
 /// no timer check, which fails at times under an emulated CPU.
@@ -64,7 +64,7 @@ impl Options {
             recipes: workspace.join("images"),
             programs,
             cache: image.join("cache"),
-            output: image.join(flavor_name(flavor)),
+            output: image.join(flavor.name()),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             date: commit_date(workspace).unwrap_or(FLOOR),
             signing_key: signing_key(target),
@@ -94,13 +94,6 @@ fn commit_date(workspace: &Path) -> Option<u32> {
     String::from_utf8(shown.stdout).ok()?.trim().parse().ok()
 }
 
-fn flavor_name(flavor: Flavor) -> &'static str {
-    match flavor {
-        Flavor::Vm => "vm",
-        Flavor::Metal => "metal",
-    }
-}
-
 /// A release that was built.
 #[derive(Clone, Debug)]
 pub struct Release {
@@ -115,13 +108,13 @@ pub struct Release {
 /// Why there is no release.
 #[derive(Debug, thiserror::Error)]
 pub enum BuildError {
-    /// The kernel.
+    /// The kernel, or another of Debian's packages.
     #[error(transparent)]
     Kernel(#[from] KernelError),
     /// The root.
     #[error(transparent)]
     Root(#[from] RootError),
-    /// The stage 1 program.
+    /// The stage 1 program, or a file of the boot loader.
     #[error("cannot read {}", path.display())]
     Read {
         /// What.
@@ -150,29 +143,38 @@ pub enum BuildError {
 
 /// Builds the release that `options` describe and replaces the one in `options.output`.
 pub fn build(options: &Options, progress: Progress<'_>) -> Result<Release, BuildError> {
-    let list = options.recipes.join("modules").join(format!("{}.list", flavor_name(options.flavor)));
+    let list = options.recipes.join("modules").join(format!("{}.list", options.flavor.name()));
     let kernel = kernel::take(options.flavor, &list, &options.cache, progress)?;
-    assemble(options, kernel, progress)
+    assemble(options, kernel, loader::take(&options.cache, progress)?, progress)
 }
 
 /// Everything of [`build`] that does not come from outside: the same kernel, programs, recipes, date
 /// and key give the same bytes.
-fn assemble(options: &Options, kernel: Kernel, progress: Progress<'_>) -> Result<Release, BuildError> {
+fn assemble(
+    options: &Options,
+    kernel: Kernel,
+    loader: Vec<(String, Vec<u8>)>,
+    progress: Progress<'_>,
+) -> Result<Release, BuildError> {
     progress("assembling the root");
     let identity = Identity { version: &options.version, date: options.date };
     let mut root = rootfs::assemble(&options.recipes.join("rootfs"), &kernel, &options.programs, &identity)?;
     let key = sign::load_or_make(&options.signing_key)?;
     root.file("usr/lib/rmachine/release.pub", 0o644, sign::public_pem(&key)?.into_bytes());
+    if let Some(spare) = sign::spare_public_pem(&options.signing_key)? {
+        root.file("usr/lib/rmachine/spare.pub", 0o644, spare.into_bytes());
+    }
     let components = components(&root);
     progress("compressing the root");
     let root = squashfs::write(&root, options.date).map_err(BuildError::Squashfs)?;
     progress("compressing the initramfs");
     let initramfs = initramfs(&kernel, &options.programs, root)?;
-    let contents = BTreeMap::from([
+    let mut contents = BTreeMap::from([
         (PXE_SCRIPT.to_owned(), pxe_script().into_bytes()),
         (KERNEL_FILE.to_owned(), kernel.image),
         (INITRAMFS_FILE.to_owned(), initramfs),
     ]);
+    contents.extend(loader);
     let manifest = Manifest {
         format: FORMAT,
         version: options.version.clone(),
@@ -200,7 +202,8 @@ fn initramfs(kernel: &Kernel, programs: &Programs, root: Vec<u8>) -> Result<Vec<
     tree.dir("sys", 0o755);
     tree.file("init", 0o755, stage1);
     tree.file("modules/load", 0o644, rootfs::load_list(&kernel.root).into_bytes());
-    for module in &kernel.root {
+    tree.file("modules/load.trial", 0o644, rootfs::load_list(&kernel.trial).into_bytes());
+    for module in kernel.root.iter().chain(&kernel.trial) {
         tree.file(&format!("modules/{}", module.path), 0o644, module.content.clone());
     }
     tree.file("root.squashfs", 0o644, root);
@@ -300,6 +303,7 @@ mod tests {
             release: "6.1.0-test".into(),
             image: vec![7; 100_000],
             root: vec![module("loop"), module("squashfs")],
+            trial: vec![module("softdog")],
             early: vec![module("virtio_net")],
             late: vec![module("bridge")],
             idle: vec![module("veth")],
@@ -341,8 +345,8 @@ mod tests {
         let key = one.path().join("key.pem");
         let first = options(one.path(), &key, &["etc/passwd", "etc/shadow", "usr/lib/a"]);
         let second = options(other.path(), &key, &["usr/lib/a", "etc/shadow", "etc/passwd"]);
-        let first = assemble(&first, kernel(), &|_| {}).unwrap();
-        let second = assemble(&second, kernel(), &|_| {}).unwrap();
+        let first = assemble(&first, kernel(), Vec::new(), &|_| {}).unwrap();
+        let second = assemble(&second, kernel(), Vec::new(), &|_| {}).unwrap();
         let mut names: Vec<_> = first.manifest.files.keys().map(String::as_str).collect();
         assert_eq!(names, [PXE_SCRIPT, INITRAMFS_FILE, KERNEL_FILE]);
         names.extend([MANIFEST_FILE, SIGNATURE_FILE]);

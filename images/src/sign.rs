@@ -13,6 +13,9 @@ use ed25519_dalek::{Signature, Signer as _, SigningKey, VerifyingKey};
 use hostos_api::manifest::{FORMAT, MANIFEST_FILE, Manifest, SIGNATURE_FILE};
 use sha2::{Digest, Sha256};
 
+/// Extension of the spare key's public half.
+const SPARE_PUBLIC: &str = "spare.pub";
+
 /// Why there is no key.
 #[derive(Debug, thiserror::Error)]
 pub enum SignError {
@@ -118,8 +121,34 @@ pub(crate) fn load_or_make(path: &Path) -> Result<SigningKey, SignError> {
         Ok(text) => {
             SigningKey::from_pkcs8_pem(&text).map_err(|_| SignError::Format { path: path.to_owned() })
         }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => make(path).map_err(file),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            let key = make(path).map_err(file)?;
+            make_spare(path).map_err(file)?;
+            Ok(key)
+        }
         Err(error) => Err(file(error)),
+    }
+}
+
+/// A new signing key comes with a spare that machines trust too, so that it can be replaced. Builds read only the
+/// spare's public half; the private half belongs offline.
+fn make_spare(signing_key: &Path) -> io::Result<()> {
+    let public = signing_key.with_extension(SPARE_PUBLIC);
+    if public.exists() {
+        return Ok(());
+    }
+    let spare = make(&signing_key.with_extension("spare.pem"))?;
+    fs::write(public, public_pem(&spare).map_err(io::Error::other)?)
+}
+
+/// The public half of the spare beside `signing_key`, if there is one.
+pub(crate) fn spare_public_pem(signing_key: &Path) -> Result<Option<String>, SignError> {
+    let path = signing_key.with_extension(SPARE_PUBLIC);
+    match fs::read_to_string(&path) {
+        Ok(text) if VerifyingKey::from_public_key_pem(&text).is_ok() => Ok(Some(text)),
+        Ok(_) => Err(SignError::Format { path }),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(source) => Err(SignError::File { path, source }),
     }
 }
 
