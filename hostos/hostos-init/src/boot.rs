@@ -27,8 +27,8 @@ use crate::state::State;
 use crate::state_disk::StateDisk;
 use crate::units::News;
 use crate::{
-    clock, config, early, identity, kernel_arguments, kernel_log, network, power, ready, root_image, space,
-    state, system, units,
+    clock, config, early, identity, kernel_arguments, kernel_log, network, own_disk, power, ready,
+    root_image, space, state, system, units,
 };
 
 /// A daemon that is silent for so long will not answer.
@@ -42,8 +42,6 @@ const FIRST_CALL: Duration = Duration::from_millis(500);
 const LOWEST_PRIORITY: i32 = 19;
 
 const DAMAGED: &str = "the release is damaged: build or fetch it again";
-
-const STATE_HINT: &str = "give the machine a blank disk, or one that rmachine made, and start it again";
 
 /// Boots the machine and keeps it running until it is to end.
 pub(crate) fn boot(reporter: &Reporter) -> ExitCode {
@@ -90,7 +88,7 @@ async fn prepare(reporter: &Reporter) -> Result<(Network, bool), Failure> {
     early::set_up_cgroups().map_err(|error| failure(Stage::Init, &error, ""))?;
     reporter.stage(Stage::Init, "");
     load_modules("early").map_err(|error| failure(Stage::Modules, &error, DAMAGED))?;
-    let state = state::mount_state().map_err(|error| failure(Stage::State, &error, STATE_HINT))?;
+    let state = state::mount_state().map_err(|error| failure(Stage::State, &error, error.hint()))?;
     match &state {
         State::Memory => reporter.stage(Stage::State, "no state disk: everything is kept in memory"),
         State::Disk(disk) => {
@@ -233,19 +231,9 @@ async fn accompany(
     };
     let ready = async {
         let address = known.get().unwrap_or(Ipv4Addr::LOCALHOST.into());
-        match wait_for_daemons(reporter, &expected, address, &mut news).await {
-            Ok(()) => reporter.send(Report::Ready {
-                uptime_ms: system::uptime_ms(),
-                version: system::VERSION.to_owned(),
-                addresses: known.get().filter(|address| !address.is_unspecified()).into_iter().collect(),
-            }),
-            // The machine stays up: whoever made it may want to look inside.
-            Err(failure) => {
-                println!("rmachine: failed: {}", failure.message);
-                reporter.send(Report::Failed(failure));
-            }
-        }
-        // Nobody listens from now on.
+        let result = wait_for_daemons(reporter, &expected, address, &mut news).await;
+        report_result(reporter, result, known.get());
+        // No further events are needed.
         news.close();
         tokio::time::sleep(FIRST_CALL).await;
         if let Ok(Err(error)) = task::spawn_blocking(load_idle_modules).await {
@@ -263,6 +251,24 @@ async fn accompany(
     }
     // The network is kept to the very end: units that stop may still need it.
     std::future::pending::<()>().await;
+}
+
+/// A machine whose daemons failed stays up, so that its owner can look inside.
+fn report_result(reporter: &Reporter, result: Result<(), Failure>, address: Option<IpAddr>) {
+    let report = result.map_or_else(Report::Failed, |()| Report::Ready {
+        uptime_ms: system::uptime_ms(),
+        version: system::VERSION.to_owned(),
+        addresses: address.filter(|address| !address.is_unspecified()).into_iter().collect(),
+    });
+    own_disk::record(&report);
+    if let Report::Failed(failure) = &report {
+        if own_disk::is_on_trial() {
+            // The machine will get ready, with its old release.
+            return reporter.warn(&failure.message);
+        }
+        println!("rmachine: failed: {}", failure.message);
+    }
+    reporter.send(report);
 }
 
 /// Once those who waited for the machine had their turn.

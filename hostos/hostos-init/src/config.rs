@@ -13,7 +13,7 @@ use hostos_config::Diagnostic;
 use hostos_metadata::{Firmware, MetadataError, Platform, Service};
 use hostos_provision::{ApplyError, LoadError, RESULT_FILE, Root, Source, SourceError};
 
-use crate::keep;
+use crate::{keep, own_disk};
 
 /// A cloud's metadata service may come up after the machine.
 const CLOUD_LIMIT: Duration = Duration::from_secs(60);
@@ -33,6 +33,8 @@ pub(crate) enum ConfigError {
     Cloud(#[from] MetadataError),
     #[error(transparent)]
     Load(#[from] LoadError),
+    #[error("cannot read the config on the boot disk")]
+    BootDisk(#[from] boot_disk::DiskError),
     #[error("cannot open the root")]
     Root(#[source] io::Error),
     #[error(transparent)]
@@ -51,6 +53,14 @@ pub(crate) enum Outcome {
     NewIdentity,
     /// It is applied; these things in it deserve a look.
     Applied { source: String, warnings: Vec<Diagnostic> },
+}
+
+/// A config for this one machine takes precedence over the one that its disk image was made with.
+fn find_source(command_line: &str) -> Result<Option<Source>, ConfigError> {
+    match hostos_provision::find_source(command_line)? {
+        None => Ok(own_disk::config()?),
+        found => Ok(found),
+    }
 }
 
 /// The user data of the cloud that the machine is in, if it is in one.
@@ -82,7 +92,7 @@ pub(crate) fn apply_without_network() -> Result<Early, ConfigError> {
     if hostos_provision::source_needs_network(&command_line) {
         return Ok(Early::Remote);
     }
-    match hostos_provision::find_source(&command_line)? {
+    match find_source(&command_line)? {
         Some(source) if !hostos_provision::needs_network(&source.bytes) => {
             apply_source(source).map(Early::Settled)
         }
@@ -96,7 +106,7 @@ pub(crate) fn apply_without_network() -> Result<Early, ConfigError> {
 /// Makes the machine what its config says. Blocks while it fetches.
 pub(crate) fn apply() -> Result<Outcome, ConfigError> {
     let command_line = std::fs::read_to_string("/proc/cmdline").unwrap_or_default();
-    let found = match hostos_provision::find_source(&command_line)? {
+    let found = match find_source(&command_line)? {
         Some(found) => Some(found),
         None => from_cloud(&command_line)?,
     };

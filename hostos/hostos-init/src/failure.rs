@@ -9,7 +9,7 @@ use hostos_api::{Failure, Report, Stage};
 use nix::sys::reboot::RebootMode;
 
 use crate::report::Reporter;
-use crate::{keep, recovery, system};
+use crate::{keep, own_disk, recovery, system};
 
 /// An error and its causes in one line.
 pub(crate) fn sentence(error: &dyn Error) -> String {
@@ -28,11 +28,15 @@ pub(crate) fn failure(stage: Stage, error: &dyn Error, hint: &str) -> Failure {
     Failure { stage, message: sentence(error), hint: hint.to_owned() }
 }
 
-/// Says why and powers the machine off.
+/// Says why and powers the machine off; an update on trial restarts into the old release instead.
 pub(crate) fn give_up(reporter: &Reporter, failure: Failure) -> ! {
     eprintln!("rmachine: failed: {}", failure.message);
     if !failure.hint.is_empty() {
         eprintln!("rmachine: hint: {}", failure.hint);
+    }
+    if own_disk::is_on_trial() {
+        own_disk::fail_trial(&failure.message);
+        system::end(RebootMode::RB_AUTOBOOT);
     }
     remember(&failure);
     reporter.send(Report::Failed(failure));

@@ -1,10 +1,9 @@
 //! Kernel arguments that the config wants and the kernel was not started with.
 //!
-//! Nothing in a machine can change its own kernel's arguments: whoever starts it gives them. So the
-//! machine asks, on the port that reports go to, and restarts once; rmachine starts it again with
-//! what it asked for. That it has asked is noted on the state disk, so that it never asks twice: where
-//! nobody listens (a PXE server, a boot loader), the second boot says in one sentence what to do, and
-//! a machine without a disk to remember by says so at once.
+//! The machine restarts once for them. On its own disk it stores them for the boot loader. Otherwise it requests them
+//! on the report port, and rmachine starts it again with them. The restart is noted on the state disk, so that it never
+//! repeats: where the request has no effect (PXE), the second boot says what to do, and a machine without a state disk
+//! says so at once.
 //!
 //! Starting the new kernel from the old one (kexec) would work without anyone's help, but a machine has
 //! no copy of its kernel: QEMU and PXE hand it over outside of any filesystem.
@@ -19,7 +18,7 @@ use nix::sys::reboot::RebootMode;
 
 use crate::report::Reporter;
 use crate::state::State;
-use crate::{failure, keep, system};
+use crate::{failure, keep, own_disk, system};
 
 const ASKED: &str = "/var/lib/hostos/kernel-arguments-asked";
 
@@ -45,15 +44,21 @@ pub(crate) fn ask(reporter: &Reporter, state: &State, arguments: &KernelArgument
                 .to_owned(),
         );
     }
+    let has_loader = own_disk::boot().is_some();
+    if has_loader && let Err(error) = own_disk::set_kernel_arguments(arguments) {
+        return failure::failure(Stage::Ignition, &error, "change the kernelArguments of the config");
+    }
     if let Err(error) = keep::replace(Path::new(ASKED), "asked\n") {
         return failure(format!("cannot note on the state disk that the machine restarts: {error}"));
     }
     println!("rmachine: restarting once, for the kernelArguments that the config wants");
-    reporter.send(Report::Restart {
-        should_exist: arguments.should_exist.clone(),
-        should_not_exist: arguments.should_not_exist.clone(),
-    });
-    reporter.flush(Duration::from_secs(2));
+    if !has_loader {
+        reporter.send(Report::Restart {
+            should_exist: arguments.should_exist.clone(),
+            should_not_exist: arguments.should_not_exist.clone(),
+        });
+        reporter.flush(Duration::from_secs(2));
+    }
     failure::forget();
     crate::state::unmount();
     system::end(RebootMode::RB_AUTOBOOT)

@@ -13,6 +13,7 @@ mod keep;
 mod kernel_arguments;
 mod kernel_log;
 mod network;
+mod own_disk;
 mod power;
 mod ready;
 mod recovery;

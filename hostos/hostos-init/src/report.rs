@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hostos_api::{PORT_NAME, Report, Stage};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -18,6 +18,9 @@ use crate::system::uptime_ms;
 
 /// More lines than a boot has; when nobody reads, further ones are dropped.
 const QUEUE: usize = 256;
+
+/// A port that exists appears within this time.
+const PORT_EXPECTED: Duration = Duration::from_secs(20);
 
 /// Hands reports to the thread that writes them.
 #[derive(Clone)]
@@ -95,9 +98,11 @@ fn write_reports(queue: &Receiver<Report>, waiting: &Waiting) {
 
 /// Writes all of `line`, waiting for the port to appear and for a reader to come.
 fn write_line(port: &mut Option<File>, mut line: &[u8]) {
+    let start = Instant::now();
     while !line.is_empty() {
         let Some(file) = port else {
-            thread::sleep(Duration::from_millis(10));
+            // Machines of clouds and real ones never get the port.
+            thread::sleep(Duration::from_millis(if start.elapsed() < PORT_EXPECTED { 10 } else { 5000 }));
             *port = find_port(Path::new("/sys/class/virtio-ports")).and_then(|path| open(&path));
             continue;
         };

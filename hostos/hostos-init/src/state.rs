@@ -23,6 +23,19 @@ pub(crate) enum StateError {
     Prepare(#[source] io::Error),
 }
 
+impl StateError {
+    /// What to do about it.
+    pub(crate) fn hint(&self) -> &'static str {
+        match self {
+            Self::Disk(DiskError::Newer { .. }) => {
+                "the disk is unchanged; boot a newer release with `rmachine upgrade`"
+            }
+            Self::Disk(DiskError::Own(_)) => "",
+            _ => "give the machine a blank disk, or one that rmachine made, and start it again",
+        }
+    }
+}
+
 /// Where state is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum State {

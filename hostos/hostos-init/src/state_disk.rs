@@ -2,7 +2,7 @@
 //! the size of the disk.
 //!
 //! A disk is ours if its ext4 label says so, or if it is blank and its serial number says so. Nothing
-//! else is ever written to.
+//! else is ever written to. A machine that booted from its own disk uses that disk's last partition.
 #![allow(unsafe_code, reason = "a mounted filesystem is grown by ioctl, which nix has no wrapper for")]
 
 use std::fs::{self, File, OpenOptions};
@@ -13,12 +13,11 @@ use std::path::{Path, PathBuf};
 
 use ext4_format::{BLOCK_SIZE, FormatError, Options};
 use hostos_api::STATE_DISK;
+use hostos_api::state_format::{self, UNFORMATTED as MARK};
 use hostos_stage1::mounts::{MountError, mount_at};
 use nix::mount::MsFlags;
 
-/// At the very start of a disk while its filesystem is being made, so that a power cut in between
-/// does not leave something that is neither blank nor a filesystem.
-const MARK: &[u8] = b"rmachine-state: being formatted\n";
+use crate::own_disk::{self, OwnDiskError};
 
 /// What is looked at to call a disk blank, at its start and at its end.
 const BLANK: usize = 128 * 1024;
@@ -37,6 +36,14 @@ pub(crate) enum DiskError {
     Format { device: PathBuf, source: FormatError },
     #[error("cannot write to the state disk {}", device.display())]
     Write { device: PathBuf, source: io::Error },
+    #[error(
+        "the state disk {} has format {found}, and this release reads formats up to {}",
+        device.display(),
+        state_format::CURRENT
+    )]
+    Newer { device: PathBuf, found: u32 },
+    #[error(transparent)]
+    Own(#[from] OwnDiskError),
     #[error(transparent)]
     Mount(#[from] MountError),
 }
@@ -53,7 +60,12 @@ pub(crate) struct StateDisk {
 
 /// Mounts the state disk on `at`; nothing if the machine has none.
 pub(crate) fn mount(at: &Path) -> Result<Option<StateDisk>, DiskError> {
-    let Some((device, fresh)) = find_or_make(Path::new("/sys/class/block"))? else { return Ok(None) };
+    let found = match own_disk::boot() {
+        Some(boot) => Some(use_or_make(own_disk::prepare(&boot)?)?),
+        None => find_or_make(Path::new("/sys/class/block"))?,
+    };
+    let Some((device, fresh)) = found else { return Ok(None) };
+    check_format(&device)?;
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOATIME;
     // What nobody uses need not be written with zeros: on a disk image that would take space.
     let data = Some("noinit_itable,errors=remount-ro");
@@ -65,6 +77,31 @@ pub(crate) fn mount(at: &Path) -> Result<Option<StateDisk>, DiskError> {
     Ok(Some(StateDisk { device, size, fresh }))
 }
 
+/// Refuses a disk of a newer release before anything is written to it, and stamps one that has no version yet.
+fn check_format(device: &Path) -> Result<(), DiskError> {
+    let read = |source| DiskError::Read { device: device.to_owned(), source };
+    let disk = OpenOptions::new().read(true).write(true).open(device).map_err(read)?;
+    let mut sector = [0; 512];
+    disk.read_exact_at(&mut sector, state_format::OFFSET).map_err(read)?;
+    match state_format::parse(&sector) {
+        Some(found) if found > state_format::CURRENT => {
+            Err(DiskError::Newer { device: device.to_owned(), found })
+        }
+        Some(_) => Ok(()),
+        None => disk
+            .write_all_at(&state_format::stamp(1), state_format::OFFSET)
+            .map_err(|source| DiskError::Write { device: device.to_owned(), source }),
+    }
+}
+
+fn use_or_make(device: PathBuf) -> Result<(PathBuf, bool), DiskError> {
+    let fresh = label(&device).as_deref() != Some(STATE_DISK);
+    if fresh {
+        make(&device)?;
+    }
+    Ok((device, fresh))
+}
+
 fn find_or_make(class: &Path) -> Result<Option<(PathBuf, bool)>, DiskError> {
     let names = disks(class);
     let device = |name: &String| Path::new("/dev").join(name);
@@ -74,13 +111,11 @@ fn find_or_make(class: &Path) -> Result<Option<(PathBuf, bool)>, DiskError> {
     let ours = names.iter().find(|name| {
         fs::read_to_string(class.join(name).join("serial")).is_ok_and(|serial| serial.trim() == STATE_DISK)
     });
-    let Some(name) = ours else { return Ok(None) };
-    make(&device(name))?;
-    Ok(Some((device(name), true)))
+    ours.map(device).map(use_or_make).transpose()
 }
 
 /// Disks and partitions in the order of their names; no loop devices, no memory disks.
-fn disks(class: &Path) -> Vec<String> {
+pub(crate) fn disks(class: &Path) -> Vec<String> {
     let Ok(entries) = fs::read_dir(class) else { return Vec::new() };
     let mut names: Vec<_> =
         entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
@@ -185,6 +220,20 @@ mod tests {
         let path = std::env::temp_dir().join(format!("hostos-init-{name}-{}", std::process::id()));
         File::create(&path).unwrap().set_len(SIZE).unwrap();
         path
+    }
+
+    #[test]
+    fn a_disk_of_a_newer_release_is_refused_untouched() {
+        let disk = tempfile::NamedTempFile::new().unwrap();
+        disk.as_file().set_len(4096).unwrap();
+        check_format(disk.path()).unwrap();
+        assert_eq!(state_format::parse(&fs::read(&disk).unwrap()[512..]), Some(1));
+        check_format(disk.path()).unwrap();
+
+        disk.as_file().write_all_at(&state_format::stamp(12), state_format::OFFSET).unwrap();
+        let before = fs::read(&disk).unwrap();
+        assert!(matches!(check_format(disk.path()), Err(DiskError::Newer { found: 12, .. })));
+        assert_eq!(fs::read(&disk).unwrap(), before);
     }
 
     #[test]

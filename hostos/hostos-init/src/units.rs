@@ -97,6 +97,11 @@ pub(crate) fn start(reporter: &Reporter) -> Result<(Units, mpsc::UnboundedReceiv
         _ => {}
     });
     supervisor.start(TARGET).map_err(|error| broken(&error))?;
+    if let Some(unit) = crate::own_disk::unit()
+        && let Err(error) = supervisor.start(unit)
+    {
+        reporter.warn(format!("{unit} does not start: {error}"));
+    }
     let expected = [ENGINE, SSH, KV, FLEET]
         .into_iter()
         .filter(|unit| supervisor.state(unit).is_some_and(|state| is_coming(&state)));

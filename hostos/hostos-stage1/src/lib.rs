@@ -4,10 +4,12 @@
 //! It knows no config and no network, and links next to nothing, because its binary lives in memory
 //! until the root is found.
 
+pub mod drivers;
 pub mod loopdev;
 pub mod modules;
 pub mod mounts;
 pub mod root;
+pub mod watchdog;
 
 /// Where the initramfs keeps the compressed read-only root.
 pub const ROOT_IMAGE: &str = "/root.squashfs";

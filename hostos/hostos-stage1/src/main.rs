@@ -7,7 +7,8 @@ use std::ffi::CString;
 use std::path::Path;
 use std::time::Duration;
 
-use hostos_stage1::{INIT, ROOT_IMAGE, loopdev, modules, mounts, root};
+use hostos_stage1::{INIT, ROOT_IMAGE, loopdev, modules, mounts, root, watchdog};
+use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
 use nix::sys::reboot::{RebootMode, reboot};
 use nix::unistd::execv;
@@ -20,12 +21,18 @@ fn main() {
     let Err(error) = boot();
     eprintln!("rmachine: cannot start: {}", sentence(error.as_ref()));
     std::thread::sleep(Duration::from_millis(200));
-    let _ = reboot(RebootMode::RB_POWER_OFF);
+    // After a failed trial the loader has another slot to offer.
+    let on_trial = watchdog::trial_seconds().is_some();
+    let _ = reboot(if on_trial { RebootMode::RB_AUTOBOOT } else { RebootMode::RB_POWER_OFF });
 }
 
 fn boot() -> Result<Infallible, Box<dyn Error>> {
     mounts::mount_basics()?;
-    modules::load_list(Path::new("/modules"), Path::new("/modules/load"))?;
+    if let Some(seconds) = watchdog::trial_seconds() {
+        watchdog::arm(Path::new("/modules"), seconds)
+            .map_err(|error| format!("cannot arm the watchdog: {error}"))?;
+    }
+    modules::load_list(Path::new("/modules"), Path::new("/modules/load")).map_err(explain_secure_boot)?;
     let device = loopdev::attach_read_only(Path::new(ROOT_IMAGE))
         .map_err(|error| format!("cannot bind {ROOT_IMAGE} to a loop device: {error}"))?;
     // Only slower without.
@@ -43,6 +50,17 @@ fn boot() -> Result<Infallible, Box<dyn Error>> {
     }
     execv(&program, &args).map_err(|errno| format!("cannot run {INIT}: {errno}"))?;
     unreachable!("execv returns only with an error")
+}
+
+fn explain_secure_boot(error: modules::LoadModulesError) -> Box<dyn Error> {
+    match &error {
+        modules::LoadModulesError::Load { source, .. }
+            if matches!(source.raw_os_error().map(Errno::from_raw), Some(Errno::EKEYREJECTED | Errno::EPERM)) =>
+        {
+            "Secure Boot refuses the unsigned kernel modules of the vm image; turn it off, or use the metal image".into()
+        }
+        _ => error.into(),
+    }
 }
 
 /// An error and its causes in one line.

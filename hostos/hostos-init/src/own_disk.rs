@@ -1,0 +1,132 @@
+//! What PID 1 does on a machine that booted from its own disk: finds and grows the disk, and informs the updater.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
+
+use boot_disk::device::{Device, state_partition};
+use boot_disk::{BootDisk, DiskError};
+use hostos_api::Report;
+use hostos_config::KernelArguments;
+use hostos_provision::Source;
+use hostos_stage1::drivers::Drivers;
+use update_core::{Boot, Outcome, kernel_argument, paths};
+
+use crate::{keep, state_disk};
+
+/// USB disks and RAID controllers take their time.
+const APPEAR_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+static COMMAND_LINE: LazyLock<String> =
+    LazyLock::new(|| fs::read_to_string("/proc/cmdline").unwrap_or_default());
+
+/// Why the boot disk cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum OwnDiskError {
+    #[error(
+        "the boot disk did not appear: attach it by virtio or NVMe, or use the metal image, which has more drivers"
+    )]
+    Missing,
+    #[error("cannot prepare the boot disk {}", .0.display())]
+    Prepare(PathBuf, #[source] DiskError),
+}
+
+/// What the loader passed on; `None` if the kernel came from outside.
+pub(crate) fn boot() -> Option<Boot> {
+    Boot::parse(&COMMAND_LINE)
+}
+
+/// The unit that the kernel command line calls for. Other machines do not spend time on loading it.
+pub(crate) fn unit() -> Option<&'static str> {
+    let install = || kernel_argument(&COMMAND_LINE, "rmachine.install").map(|_| "hostos-install.service");
+    boot().map(|_| "hostos-update.service").or_else(install)
+}
+
+/// Waits for the boot disk, and returns its state partition.
+pub(crate) fn prepare(boot: &Boot) -> Result<PathBuf, OwnDiskError> {
+    let mut drivers = Drivers::default();
+    let (path, disk) = wait_for(|| {
+        drivers.load_missing();
+        find(boot)
+    })?;
+    adopt(&path, disk).map_err(|error| OwnDiskError::Prepare(path.clone(), error))?;
+    // A config drive may sit behind the controller that has just got its driver.
+    drivers.load_missing();
+    wait_for(|| Some(state_partition(&path)).filter(|partition| partition.exists()))
+}
+
+fn wait_for<T>(mut attempt: impl FnMut() -> Option<T>) -> Result<T, OwnDiskError> {
+    let start = Instant::now();
+    while start.elapsed() < APPEAR_TIMEOUT {
+        if let Some(found) = attempt() {
+            return Ok(found);
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Err(OwnDiskError::Missing)
+}
+
+fn find(boot: &Boot) -> Option<(PathBuf, BootDisk<Device>)> {
+    state_disk::disks(Path::new("/sys/block")).into_iter().find_map(|name| {
+        let path = Path::new("/dev").join(name);
+        let disk = open(&path).ok()?;
+        (disk.state().ok()?.disk == boot.disk).then_some((path, disk))
+    })
+}
+
+fn adopt(path: &Path, mut disk: BootDisk<Device>) -> Result<(), DiskError> {
+    if disk.adopt()? {
+        disk.into_medium().reread_partitions()?;
+    }
+    let link = Path::new(paths::BOOT_DISK);
+    link.parent().map(fs::create_dir_all).transpose()?;
+    Ok(std::os::unix::fs::symlink(path, link)?)
+}
+
+fn open(path: impl AsRef<Path>) -> Result<BootDisk<Device>, DiskError> {
+    BootDisk::open(Device::open(path.as_ref())?)
+}
+
+/// The config that the boot disk was installed with.
+pub(crate) fn config() -> Result<Option<Source>, DiskError> {
+    let bytes = if boot().is_some() { open(paths::BOOT_DISK)?.config()? } else { None };
+    Ok(bytes.map(|bytes| Source { bytes, name: "config.ign on the boot disk".into() }))
+}
+
+/// Has the loader pass these arguments from the next boot on, to this release and later ones.
+pub(crate) fn set_kernel_arguments(arguments: &KernelArguments) -> Result<(), DiskError> {
+    let split = |line: &str| line.split_whitespace().map(str::to_owned).collect();
+    open(paths::BOOT_DISK)?.change_state(|state| {
+        if let Some(changed) = arguments.change(&state.append.join(" ")) {
+            state.append = split(&changed);
+        }
+        state.remove = split(&arguments.should_not_exist.join(" "));
+    })
+}
+
+/// Leaves the result of the boot for the updater's health check.
+pub(crate) fn record(report: &Report) {
+    if boot().is_some()
+        && let Err(error) = keep::replace(Path::new(paths::BOOT_REPORT), &report.to_line())
+    {
+        tracing::warn!(%error, "the result of the boot is not recorded");
+    }
+}
+
+/// Whether this release is an update that has not been kept yet.
+pub(crate) fn is_on_trial() -> bool {
+    boot().filter(|boot| boot.on_trial).is_some_and(|boot| {
+        let state = open(paths::BOOT_DISK).and_then(|disk| disk.state());
+        state.ok().is_none_or(|state| state.outcome(&boot) == Outcome::OnTrial)
+    })
+}
+
+/// Ends the trial: the next boot is the old release's, and finds `reason`.
+pub(crate) fn fail_trial(reason: &str) {
+    // Both need a disk that this boot may not have found. The loader's count then has the same effect.
+    let _ = keep::replace(&Path::new(paths::STATE_DIRECTORY).join(paths::TRIAL_FAILURE), reason);
+    let _ =
+        open(paths::BOOT_DISK).and_then(|mut disk| disk.change_state(update_core::BootState::give_up_trial));
+}

@@ -1,0 +1,43 @@
+//! The deadline of an update on trial.
+//!
+//! The first program arms the kernel's software watchdog, and nothing ever feeds it. Whatever hangs from then on, the
+//! machine is reset and the loader counts the try. The updater disarms it when it keeps the update.
+
+use std::error::Error;
+use std::ffi::CString;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::Path;
+
+use nix::kmod::{ModuleInitFlags, finit_module};
+
+use crate::modules;
+
+/// No other watchdog driver is loaded before ours.
+const DEVICE: &str = "watchdog0";
+
+/// The seconds that the loader grants this boot, if it is a trial.
+#[must_use]
+pub fn trial_seconds() -> Option<u16> {
+    let line = fs::read_to_string("/proc/cmdline").ok()?;
+    line.split_whitespace().rev().find_map(|word| word.strip_prefix("rmachine.trial=")?.parse().ok())
+}
+
+/// Loads the watchdog from the module directory `tree` and starts it.
+pub fn arm(tree: &Path, seconds: u16) -> Result<(), Box<dyn Error>> {
+    let list = fs::read_to_string(tree.join("load.trial"))?;
+    let mut files = list.lines().map(|name| tree.join(name));
+    let softdog = files.next_back().ok_or("the release has no watchdog module")?;
+    files.try_for_each(|dependency| modules::load(&dependency).map(drop))?;
+    // A panic leaves its reason on the console, and restarts as well.
+    let parameters = CString::new(format!("soft_margin={seconds} soft_panic=1"))?;
+    finit_module(File::open(softdog)?, &parameters, ModuleInitFlags::empty())?;
+    // Closed without the magic character, it keeps running; the kernel logs "watchdog did not stop!".
+    File::options().write(true).open(Path::new("/dev").join(DEVICE))?;
+    Ok(())
+}
+
+/// Stops the watchdog whose device is in the directory `devices`.
+pub fn disarm(devices: &Path) -> io::Result<()> {
+    File::options().write(true).open(devices.join(DEVICE))?.write_all(b"V")
+}
