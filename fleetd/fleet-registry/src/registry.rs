@@ -121,6 +121,12 @@ impl Registry {
         &self.keys
     }
 
+    /// The store's client, for keys that the registry does not manage.
+    #[must_use]
+    pub fn client(&self) -> &Client {
+        self.client.client()
+    }
+
     /// What was asked of the store so far.
     #[must_use]
     pub fn operations(&self) -> Vec<Operations> {

@@ -46,6 +46,10 @@ impl Store {
         Self { client, counters: Arc::default() }
     }
 
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
+    }
+
     pub(crate) fn operations(&self) -> Vec<Operations> {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let of = |(kind, it): (&'static str, &Counters)| Operations {

@@ -20,6 +20,7 @@ mod reply;
 mod states;
 mod tokens;
 mod units;
+mod updates;
 
 use std::sync::{Arc, RwLock};
 
@@ -187,8 +188,10 @@ impl Api {
                 }
                 let own = [format!("/machines/{id}"), format!("/drain/{id}")];
                 // Another machine may pass a wish to join on to this one: the token decides.
-                let may =
-                    reads || ["/join", "/join/renew"].contains(&inside) || own.iter().any(|it| it == inside);
+                let may = reads
+                    || inside.starts_with("/updates/")
+                    || ["/join", "/join/renew"].contains(&inside)
+                    || own.iter().any(|it| it == inside);
                 if may {
                     Ok(())
                 } else {
@@ -229,6 +232,7 @@ impl Api {
             ("journal", Some(name)) => self.journal(name, &request).await,
             ("status", Some(name)) => self.status(name, &request).await,
             ("events", None) => Ok(self.events()),
+            ("updates", path) => self.updates(path.unwrap_or_default(), role, request).await,
             ("drain", Some(machine)) => self.drain(machine, request.method()).await,
             _ => Err(refused(StatusCode::NOT_FOUND, "")),
         }

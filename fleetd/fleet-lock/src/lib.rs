@@ -1,0 +1,43 @@
+//! Lets the machines of a cluster restart one at a time: the server of the FleetLock protocol, and what machines share
+//! about updates. [`hostos_api::update`] lists the routes; fleetd listens and authenticates.
+//!
+//! A client repeats `pre-reboot` until it gets 200, restarts, and repeats `steady-state` until it gets 200. For a
+//! machine of the cluster the first also checks the store's quorum and drains the machine; the second ends the drain
+//! and waits for its units. A lock never expires: a machine that does not return must stop the others.
+//!
+//! | key | value |
+//! | --- | --- |
+//! | `com.coreos.airlock/groups/GROUP/v1/semaphore` | `{"total_slots":1,"holders":[ID]}`, shared with airlock |
+//! | `PREFIX/update/restarts` | what is known of each holder |
+//! | `PREFIX/update/status/MACHINE` | [`hostos_api::update::Status`] |
+//! | `PREFIX/update/rejected/DIGEST` | [`hostos_api::update::Rejection`] |
+
+mod error;
+mod lock;
+mod quorum;
+mod restart;
+mod routes;
+mod stored;
+
+use fleet_registry::Registry;
+
+pub use hostos_api::update::PROTOCOL_HEADER;
+pub use routes::Request;
+
+/// Answers requests from the store; it keeps nothing itself.
+pub struct Coordinator<'a> {
+    registry: &'a Registry,
+    now: u64,
+}
+
+impl<'a> Coordinator<'a> {
+    /// A coordinator for one request at `now`, in seconds since 1970.
+    #[must_use]
+    pub fn new(registry: &'a Registry, now: u64) -> Self {
+        Self { registry, now }
+    }
+
+    fn key(&self, name: &str) -> String {
+        format!("{}update/{name}", self.registry.keys().all())
+    }
+}

@@ -1,0 +1,155 @@
+//! Taking and releasing the restart lock. Each step can be repeated, on any server.
+
+use std::collections::BTreeSet;
+
+use hostos_api::update::LockClient;
+use kv_client::Txn;
+use serde::{Deserialize, Serialize};
+
+use crate::error::Error;
+use crate::restart::Restart;
+use crate::stored::Stored;
+use crate::{Coordinator, quorum};
+
+/// airlock's value.
+#[derive(Serialize, Deserialize)]
+struct Semaphore {
+    total_slots: usize,
+    #[serde(default)]
+    holders: BTreeSet<String>,
+}
+
+impl Default for Semaphore {
+    fn default() -> Self {
+        Self { total_slots: 1, holders: BTreeSet::new() }
+    }
+}
+
+/// The semaphore of one group, and the restarts of all groups. Both change in one transaction, so that two groups cannot
+/// each count on the other's member for the quorum.
+struct Lock {
+    semaphore: Stored<Semaphore>,
+    restarts: Stored<Vec<Restart>>,
+}
+
+impl Lock {
+    fn restart_of(&mut self, client: &LockClient) -> Option<&mut Restart> {
+        self.restarts.value.iter_mut().find(|restart| restart.holder.client == *client)
+    }
+
+    fn check_free(&self, id: &str) -> Result<(), Error> {
+        let Semaphore { total_slots, holders } = &self.semaphore.value;
+        let name = |id: &String| {
+            let known = self.restarts.value.iter().find(|restart| restart.holder.client.id == *id);
+            known.map_or(id, |restart| &restart.holder.name).clone()
+        };
+        match *total_slots {
+            slots if holders.contains(id) || holders.len() < slots => Ok(()),
+            0 => Err(Error::Paused),
+            _ => Err(Error::Held(holders.iter().map(name).collect::<Vec<_>>().join(", "))),
+        }
+    }
+}
+
+impl Coordinator<'_> {
+    /// Succeeds once the client may restart.
+    pub(crate) async fn pre_reboot(&self, client: &LockClient) -> Result<(), Error> {
+        self.release_removed().await?;
+        let mut lock = self.read(&client.group).await?;
+        lock.check_free(&client.id)?;
+        let cluster = self.registry.snapshot().await?;
+        let known = lock.restart_of(client).cloned();
+        let restart = known.clone().unwrap_or_else(|| Restart::new(client, &cluster, self.now));
+        // On every request: another member may fail while this machine drains.
+        if let Some(address) = &restart.address {
+            let restarting: Vec<&str> =
+                lock.restarts.value.iter().filter_map(|other| other.address.as_deref()).collect();
+            quorum::check(self.registry.client(), address, &restarting).await?;
+        }
+        if lock.semaphore.value.holders.insert(client.id.clone()) || known.is_none() {
+            lock.restarts.value.extend(known.is_none().then(|| restart.clone()));
+            self.write(&lock).await?;
+        }
+        if restart.drains && !cluster.draining.contains(&client.id) {
+            self.registry.set_draining(&client.id, true).await?;
+        }
+        restart.moving_unit(&cluster, self.now).map_or(Ok(()), |unit| Err(Error::Draining(unit.clone())))
+    }
+
+    /// Succeeds once the client holds no lock.
+    pub(crate) async fn steady_state(&self, client: &LockClient) -> Result<(), Error> {
+        let mut lock = self.read(&client.group).await?;
+        if let Some(restart) = lock.restart_of(client) {
+            self.end_drain(restart).await?;
+            if let Some(unit) = restart.missing_unit(&self.registry.snapshot().await?, self.now).cloned() {
+                if restart.returned.is_none() {
+                    restart.returned = Some(self.now);
+                    self.write(&lock).await?;
+                }
+                return Err(Error::Resuming(unit));
+            }
+        }
+        self.release(lock, client).await
+    }
+
+    /// Releases the locks of a client, by id or name, without waiting for it.
+    pub(crate) async fn unlock(&self, name: &str) -> Result<(), Error> {
+        let mut restarts = self.restarts().await?.value;
+        restarts.retain(|restart| restart.holder.name == name || restart.holder.client.id == name);
+        if restarts.is_empty() {
+            return Err(Error::NotHeld(name.to_owned()));
+        }
+        for restart in restarts {
+            self.abandon(&restart).await?;
+        }
+        Ok(())
+    }
+
+    /// A machine that was removed from the cluster will never release its lock itself.
+    pub(crate) async fn release_removed(&self) -> Result<(), Error> {
+        for restart in self.restarts().await?.value {
+            if restart.address.is_some() && self.registry.is_removed(&restart.holder.client.id).await? {
+                self.abandon(&restart).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn abandon(&self, restart: &Restart) -> Result<(), Error> {
+        let client = &restart.holder.client;
+        self.end_drain(restart).await?;
+        self.release(self.read(&client.group).await?, client).await
+    }
+
+    async fn end_drain(&self, restart: &Restart) -> Result<(), Error> {
+        if restart.drains {
+            self.registry.set_draining(&restart.holder.client.id, false).await?;
+        }
+        Ok(())
+    }
+
+    async fn release(&self, mut lock: Lock, client: &LockClient) -> Result<(), Error> {
+        if lock.semaphore.value.holders.remove(&client.id) || lock.restart_of(client).is_some() {
+            lock.restarts.value.retain(|restart| restart.holder.client != *client);
+            self.write(&lock).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn restarts(&self) -> Result<Stored<Vec<Restart>>, Error> {
+        Stored::read(self.registry.client(), self.key("restarts")).await
+    }
+
+    async fn read(&self, group: &str) -> Result<Lock, Error> {
+        let key = format!("com.coreos.airlock/groups/{group}/v1/semaphore");
+        Ok(Lock {
+            semaphore: Stored::read(self.registry.client(), key).await?,
+            restarts: self.restarts().await?,
+        })
+    }
+
+    async fn write(&self, lock: &Lock) -> Result<(), Error> {
+        let txn = lock.restarts.write_in(lock.semaphore.write_in(Txn::new()));
+        if self.registry.client().txn(txn).await?.succeeded { Ok(()) } else { Err(Error::Contended) }
+    }
+}

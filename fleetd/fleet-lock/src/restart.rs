@@ -1,0 +1,85 @@
+//! One restart in progress, and what it waits for. No input or output.
+
+use fleet_registry::Snapshot;
+use hostos_api::update::{Holder, LockClient};
+use serde::{Deserialize, Serialize};
+
+/// Seconds that units get to start elsewhere, and again to return. A broken unit must not stop all updates.
+const UNIT_TIMEOUT: u64 = 300;
+/// Seconds after which a unit without a place is taken to have none.
+const SCHEDULE_TIMEOUT: u64 = 10;
+
+/// What is known of a holder of the lock.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Restart {
+    pub(crate) holder: Holder,
+    /// Its address, if it is a machine of the cluster.
+    pub(crate) address: Option<String>,
+    /// The drain is ours to begin and end, and not an administrator's.
+    pub(crate) drains: bool,
+    /// The units that were active on it.
+    units: Vec<String>,
+    /// The global ones among them, which stay.
+    global_units: Vec<String>,
+    /// When it first reported that it is back.
+    pub(crate) returned: Option<u64>,
+}
+
+impl Restart {
+    pub(crate) fn new(client: &LockClient, cluster: &Snapshot, now: u64) -> Self {
+        let id = &client.id;
+        let machine = cluster.machines.get(id);
+        let name = machine.map(|machine| &machine.hostname).filter(|name| !name.is_empty()).unwrap_or(id);
+        let others_take_units =
+            cluster.machines.keys().any(|other| other != id && !cluster.draining.contains(other));
+        let active = cluster.states.iter().filter(|((_, on), state)| on == id && state.active == "active");
+        let active = active.map(|((unit, _), _)| unit);
+        Self {
+            holder: Holder { client: client.clone(), name: name.clone(), since: now },
+            address: machine.map(|machine| machine.public_ip.clone()),
+            drains: machine.is_some() && others_take_units && !cluster.draining.contains(id),
+            units: active.clone().map(ToString::to_string).collect(),
+            global_units: active
+                .filter(|unit| cluster.machine_of(unit).is_none())
+                .map(ToString::to_string)
+                .collect(),
+            returned: None,
+        }
+    }
+
+    /// A unit that is still on its way to another machine.
+    pub(crate) fn moving_unit(&self, cluster: &Snapshot, now: u64) -> Option<&String> {
+        let waited = now.saturating_sub(self.holder.since);
+        let is_moving = |unit: &&String| match place(cluster, unit) {
+            Some(machine) => machine == self.holder.client.id || !is_active(cluster, unit, machine),
+            None => waited < SCHEDULE_TIMEOUT && !self.global_units.contains(unit),
+        };
+        self.launched_units(cluster).find(is_moving).filter(|_| self.drains && waited < UNIT_TIMEOUT)
+    }
+
+    /// A unit that does not run again after the restart.
+    pub(crate) fn missing_unit(&self, cluster: &Snapshot, now: u64) -> Option<&String> {
+        let waited = self.returned.map_or(0, |returned| now.saturating_sub(returned));
+        let is_missing = |unit: &&String| {
+            !is_active(cluster, unit, place(cluster, unit).unwrap_or(&self.holder.client.id))
+        };
+        self.launched_units(cluster).find(is_missing).filter(|_| waited < UNIT_TIMEOUT)
+    }
+
+    /// Without those that a user has stopped or destroyed meanwhile.
+    fn launched_units<'a>(&'a self, cluster: &Snapshot) -> impl Iterator<Item = &'a String> {
+        self.units.iter().filter(|name| {
+            let unit = name.parse::<fleet_unit::UnitName>().ok().and_then(|name| cluster.units.get(&name));
+            unit.is_some_and(|unit| unit.target == fleet_unit::TargetState::Launched)
+        })
+    }
+}
+
+fn place<'a>(cluster: &'a Snapshot, unit: &str) -> Option<&'a str> {
+    cluster.machine_of(&unit.parse().ok()?)
+}
+
+fn is_active(cluster: &Snapshot, unit: &str, machine: &str) -> bool {
+    let state = unit.parse().ok().and_then(|unit| cluster.states.get(&(unit, machine.to_owned())));
+    state.is_some_and(|state| state.active == "active")
+}

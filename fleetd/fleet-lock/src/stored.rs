@@ -1,0 +1,47 @@
+//! JSON values in the store that change by compare-and-swap.
+
+use kv_client::{Client, Txn, compare, op};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::error::Error;
+
+/// A value with the revision at which it was read.
+pub(crate) struct Stored<T> {
+    key: String,
+    revision: i64,
+    pub(crate) value: T,
+}
+
+impl<T: Default + Serialize + DeserializeOwned> Stored<T> {
+    /// A missing key reads as the default.
+    pub(crate) async fn read(client: &Client, key: String) -> Result<Self, Error> {
+        let Some(found) = client.get(key.clone()).await? else {
+            return Ok(Self { key, revision: 0, value: T::default() });
+        };
+        let value = serde_json::from_slice(&found.value).map_err(|_| Error::Corrupt(key.clone()))?;
+        Ok(Self { key, revision: found.mod_revision, value })
+    }
+
+    /// Extends `txn` to write the value, provided that the key has not changed.
+    pub(crate) fn write_in(&self, txn: Txn) -> Txn {
+        txn.when([compare::modified_at(self.key.clone(), self.revision)])
+            .then([op::put(self.key.clone(), json(&self.value))])
+    }
+}
+
+/// The values below a prefix, each with the rest of its key. Values that cannot be read are skipped.
+pub(crate) async fn list<T: DeserializeOwned>(
+    client: &Client,
+    prefix: String,
+) -> Result<Vec<(String, T)>, Error> {
+    let found = client.get_prefix(prefix.clone()).await?.kvs.into_iter().filter_map(|entry| {
+        let name = std::str::from_utf8(&entry.key).ok()?.strip_prefix(&prefix)?;
+        Some((name.to_owned(), serde_json::from_slice(&entry.value).ok()?))
+    });
+    Ok(found.collect())
+}
+
+pub(crate) fn json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("these values are plain JSON")
+}

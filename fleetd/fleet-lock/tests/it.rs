@@ -1,0 +1,155 @@
+//! The restart lock against a real etcd. The tests play scheduler and agents by writing their keys.
+
+use fleet_lock::{Coordinator, Request};
+use fleet_registry::Registry;
+use fleet_testbed::Etcd;
+use http::{HeaderMap, Method};
+use kv_client::{Client, Config};
+use serde_json::{Value, json};
+
+const SEMAPHORE: &str = "com.coreos.airlock/groups/default/v1/semaphore";
+const UNIT: &str = r#"{"options":[],"target":"launched"}"#;
+const ACTIVE: &str = r#"{"active":"active"}"#;
+
+struct Cluster {
+    registry: Registry,
+    headers: HeaderMap,
+    caller: Option<&'static str>,
+    now: u64,
+    _etcd: Etcd,
+}
+
+impl Cluster {
+    fn start() -> Option<Self> {
+        let etcd = Etcd::start()?;
+        let registry = Registry::new(Client::new(Config::new([etcd.endpoint()])).unwrap(), "/f");
+        let mut headers = HeaderMap::new();
+        headers.insert("fleet-lock-protocol", "true".parse().unwrap());
+        Some(Self { registry, headers, caller: None, now: 0, _etcd: etcd })
+    }
+
+    /// `200`, or the status and the kind of an error.
+    async fn call(&self, method: Method, path: &str, body: &str) -> String {
+        let request = Request {
+            method: &method,
+            path,
+            headers: &self.headers,
+            body: body.as_bytes(),
+            machine: self.caller,
+        };
+        let (status, body) = Coordinator::new(&self.registry, self.now).answer(request).await;
+        let body: Value = serde_json::from_str(&body).unwrap();
+        format!("{} {}", status.as_u16(), body["kind"].as_str().unwrap_or_default()).trim().to_owned()
+    }
+
+    async fn lock(&self, id: &str) -> String {
+        self.call(Method::POST, "v1/pre-reboot", &body(id, "default")).await
+    }
+
+    async fn unlock(&self, id: &str) -> String {
+        self.call(Method::POST, "v1/steady-state", &body(id, "default")).await
+    }
+
+    async fn put(&self, key: &'static str, value: &'static str) {
+        self.registry.client().put(key, value).await.unwrap();
+    }
+
+    /// Machines a and b, with a unit on a.
+    async fn populate(&self) {
+        self.put("/f/machine/a", r#"{"public_ip":"127.0.0.1","hostname":"alpha"}"#).await;
+        self.put("/f/machine/b", r#"{"public_ip":"127.0.0.2"}"#).await;
+        self.put("/f/unit/web.service", UNIT).await;
+        self.put("/f/schedule/a/web.service", UNIT).await;
+        self.put("/f/state/a/web.service", ACTIVE).await;
+    }
+
+    async fn unschedule(&self) {
+        for key in ["/f/schedule/a/web.service", "/f/state/a/web.service"] {
+            self.registry.client().delete(key).await.unwrap();
+        }
+    }
+
+    async fn draining(&self) -> Vec<String> {
+        self.registry.snapshot().await.unwrap().draining.into_iter().collect()
+    }
+}
+
+fn body(id: &str, group: &str) -> String {
+    json!({ "client_params": { "id": id, "group": group } }).to_string()
+}
+
+#[tokio::test]
+async fn it_speaks_fleetlock_and_shares_airlocks_semaphore() {
+    let Some(mut cluster) = Cluster::start() else { return };
+    assert_eq!([cluster.lock("x").await, cluster.lock("x").await, cluster.unlock("y").await], ["200"; 3]);
+    cluster.now = 1 << 30;
+    assert_eq!(cluster.lock("y").await, "423 lock_held");
+    assert_eq!(cluster.call(Method::POST, "v1/pre-reboot", &body("y", "db")).await, "200");
+    let stored = cluster.registry.client().get(SEMAPHORE).await.unwrap().unwrap().value;
+    assert_eq!(stored, r#"{"total_slots":1,"holders":["x"]}"#);
+    cluster.put(SEMAPHORE, r#"{"total_slots":3,"holders":["of-airlock","x"]}"#).await;
+    assert_eq!([cluster.lock("y").await, cluster.lock("z").await], ["200", "423 lock_held"]);
+    assert_eq!([cluster.unlock("of-airlock").await, cluster.lock("z").await], ["200"; 2]);
+
+    for wrong in ["{".to_owned(), body("", "default"), body("x", "a/b")] {
+        assert_eq!(cluster.call(Method::POST, "v1/pre-reboot", &wrong).await, "400 decode_error");
+    }
+    assert_eq!(cluster.call(Method::GET, "v1/pre-reboot", "").await, "405 method_not_allowed");
+    cluster.caller = Some("y");
+    assert_eq!(
+        [cluster.unlock("x").await, cluster.call(Method::DELETE, "lock/x", "").await],
+        ["403 forbidden"; 2]
+    );
+    cluster.headers.clear();
+    assert_eq!(cluster.lock("y").await, "400 missing_header");
+}
+
+#[tokio::test]
+async fn one_of_many_concurrent_clients_gets_the_lock() {
+    let Some(cluster) = Cluster::start() else { return };
+    let ids: Vec<String> = (0..20).map(|id| id.to_string()).collect();
+    let answers = futures_util::future::join_all(ids.iter().map(|id| cluster.lock(id))).await;
+    assert_eq!(answers.iter().filter(|answer| *answer == "200").count(), 1, "{answers:?}");
+}
+
+#[tokio::test]
+async fn a_machine_restarts_once_its_units_run_elsewhere() {
+    let Some(cluster) = Cluster::start() else { return };
+    cluster.populate().await;
+    assert_eq!(cluster.lock("a").await, "423 draining");
+    assert_eq!(cluster.draining().await, ["a"]);
+    cluster.unschedule().await;
+    cluster.put("/f/schedule/b/web.service", UNIT).await;
+    assert_eq!(cluster.lock("a").await, "423 draining");
+    cluster.put("/f/state/b/web.service", ACTIVE).await;
+    assert_eq!([cluster.lock("a").await, cluster.unlock("a").await], ["200"; 2]);
+    assert!(cluster.draining().await.is_empty());
+
+    cluster.registry.set_draining("a", true).await.unwrap();
+    assert_eq!([cluster.lock("a").await, cluster.unlock("a").await], ["200"; 2]);
+    assert_eq!(cluster.draining().await, ["a"], "an administrator's drain stays");
+}
+
+#[tokio::test]
+async fn the_next_machine_waits_for_a_unit_that_could_not_move() {
+    let Some(mut cluster) = Cluster::start() else { return };
+    cluster.populate().await;
+    cluster.lock("a").await;
+    cluster.unschedule().await;
+    cluster.now = 10;
+    assert_eq!(cluster.lock("a").await, "200");
+    assert_eq!([cluster.unlock("a").await, cluster.lock("b").await], ["423 resuming", "423 lock_held"]);
+    cluster.populate().await;
+    assert_eq!([cluster.unlock("a").await, cluster.lock("b").await], ["200"; 2]);
+}
+
+#[tokio::test]
+async fn the_lock_of_a_lost_machine_ends_by_hand_or_with_its_removal() {
+    let Some(cluster) = Cluster::start() else { return };
+    cluster.populate().await;
+    cluster.lock("a").await;
+    assert_eq!([cluster.call(Method::DELETE, "lock/alpha", "").await, cluster.lock("b").await], ["200"; 2]);
+    assert_eq!(cluster.draining().await, ["b"]);
+    cluster.registry.remove_machine("b").await.unwrap();
+    assert_eq!(cluster.lock("x").await, "200");
+}

@@ -1,0 +1,45 @@
+//! `updates`: the restart lock and the update state of machines. `fleet-lock` has the logic.
+
+use std::time::UNIX_EPOCH;
+
+use bytes::Bytes;
+use fleet_join::CertificateRole;
+use fleet_lock::{Coordinator, PROTOCOL_HEADER};
+use http::{HeaderValue, Method, Request};
+use http_body_util::{BodyExt as _, Full};
+use hyper::body::Incoming;
+
+use super::peer::PASSED_ON;
+use super::refused::{Refused, body_of};
+use super::reply::{Reply, with_body};
+use super::{Api, Role};
+
+const LONGEST_BODY: usize = 16 * 1024;
+
+impl Api {
+    pub(super) async fn updates(
+        &self,
+        path: &str,
+        role: &Role,
+        request: Request<Incoming>,
+    ) -> Result<Reply, Refused> {
+        let (method, mut headers) = (request.method().clone(), request.headers().clone());
+        // Workers may not write these keys.
+        if self.signer().is_worker() && (method != Method::GET || path.is_empty()) {
+            return self.by_manager(request).await;
+        }
+        if headers.contains_key(PASSED_ON) {
+            // A worker passes on the body only.
+            headers.insert(PROTOCOL_HEADER, HeaderValue::from_static("true"));
+        }
+        let machine = match role {
+            Role::Known(CertificateRole::Machine { id, .. }) => Some(id.as_str()),
+            _ => None,
+        };
+        let body = body_of(request, LONGEST_BODY).await?;
+        let request = fleet_lock::Request { method: &method, path, headers: &headers, body: &body, machine };
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let (status, answer) = Coordinator::new(&self.registry, now).answer(request).await;
+        Ok(with_body(status, "application/json", Full::new(Bytes::from(answer)).boxed()))
+    }
+}
