@@ -25,7 +25,7 @@ const MAIN: &[Program] = &[
     program("fleetctl", fleetctl::run),
     program("fleetd", fleetd::run),
     program("halt", systemctl),
-    program("hostos", hostos_provision::run),
+    program("hostos", hostos),
     program("hostos-directories", hostos_directories::run),
     program("hostos-init", hostos_init::run),
     program("ip", hostos_ip::run),
@@ -45,6 +45,10 @@ const MAIN: &[Program] = &[
 /// Every name under which the image starts this executable.
 pub(crate) fn programs() -> impl Iterator<Item = &'static Program> {
     MAIN.iter().chain(hostos_userland::OWN).chain(hostos_userland::FOREIGN)
+}
+
+fn hostos(args: Vec<OsString>) -> ExitCode {
+    hostos_update::run(args, hostos_provision::command(), hostos_provision::run)
 }
 
 fn systemctl(args: Vec<OsString>) -> ExitCode {

@@ -24,8 +24,8 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(20);
 const STALL_LIMIT: Duration = Duration::from_secs(30);
 /// How often one file is taken up again after its connection broke.
 const TRIES: u32 = 5;
-/// Manifests have about 600 bytes.
-const MANIFEST_LIMIT: usize = 64 << 10;
+/// Manifests have about a kilobyte, and an index 250 bytes for each release.
+const MANIFEST_LIMIT: usize = 512 << 10;
 
 /// Fetches the release at `url` into `dir`, which keeps what it has of an earlier try, and returns its manifest.
 ///
@@ -40,8 +40,8 @@ pub async fn fetch(
 ) -> Result<Manifest, ReleaseError> {
     let base = url.trim_end_matches('/');
     let client = client()?;
-    let bytes = small(&client, &format!("{base}/{MANIFEST_FILE}")).await?;
-    let signature = small(&client, &format!("{base}/{SIGNATURE_FILE}")).await?;
+    let bytes = fetch_small(&client, &format!("{base}/{MANIFEST_FILE}")).await?;
+    let signature = fetch_small(&client, &format!("{base}/{SIGNATURE_FILE}")).await?;
     let not_a_release = |reason: String| ReleaseError::NotARelease { url: base.to_owned(), reason };
     if !key.signed(&bytes, &String::from_utf8_lossy(&signature)) {
         // A page of some proxy deserves a plainer word than a wrong signature.
@@ -64,7 +64,7 @@ pub async fn fetch(
             return Err(not_a_release(format!("it lists the file name `{name}`")));
         }
         let report = |bytes: u64| progress(done + bytes, total);
-        one(&client, &format!("{base}/{name}"), file, &dir.join(name), &report).await?;
+        fetch_file(&client, &format!("{base}/{name}"), file, &dir.join(name), &report).await?;
         done += file.size;
     }
     write(&dir.join(SIGNATURE_FILE), &signature).await?;
@@ -74,6 +74,11 @@ pub async fn fetch(
 
 fn client() -> Result<Client, ReleaseError> {
     let roots = rustls::RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() };
+    client_builder(roots).build().map_err(ReleaseError::Setup)
+}
+
+/// A client that trusts `roots`, has deadlines, and works in a static program.
+pub fn client_builder(roots: rustls::RootCertStore) -> reqwest::ClientBuilder {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let tls = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
@@ -86,8 +91,6 @@ fn client() -> Result<Client, ReleaseError> {
         .user_agent(concat!("rmachine/", env!("CARGO_PKG_VERSION")))
         .connect_timeout(CONNECT_LIMIT)
         .read_timeout(STALL_LIMIT)
-        .build()
-        .map_err(ReleaseError::Setup)
 }
 
 /// Names without getaddrinfo, which a static program cannot call.
@@ -102,8 +105,9 @@ impl Resolve for Names {
     }
 }
 
-async fn small(client: &Client, url: &str) -> Result<Vec<u8>, ReleaseError> {
-    let mut response = ask(client, url, 0).await?;
+/// Fetches a manifest, an index or a signature into memory.
+pub async fn fetch_small(client: &Client, url: &str) -> Result<Vec<u8>, ReleaseError> {
+    let mut response = request(client, url, 0).await?;
     let mut bytes = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(|source| unreachable(url, source))? {
         bytes.extend_from_slice(&chunk);
@@ -115,7 +119,7 @@ async fn small(client: &Client, url: &str) -> Result<Vec<u8>, ReleaseError> {
     Ok(bytes)
 }
 
-async fn ask(client: &Client, url: &str, from: u64) -> Result<Response, ReleaseError> {
+async fn request(client: &Client, url: &str, from: u64) -> Result<Response, ReleaseError> {
     let mut request = client.get(url);
     if from > 0 {
         request = request.header(RANGE, format!("bytes={from}-"));
@@ -132,7 +136,7 @@ fn unreachable(url: &str, source: reqwest::Error) -> ReleaseError {
 }
 
 /// Fetches one file, from where an earlier try ended: or from the start, if that was of another release.
-async fn one(
+pub async fn fetch_file(
     client: &Client,
     url: &str,
     file: &ReleaseFile,
@@ -186,7 +190,7 @@ async fn append(
     if there > file.size {
         there = 0;
     }
-    let mut response = ask(client, url, there).await?;
+    let mut response = request(client, url, there).await?;
     // A server that knows no ranges sends the whole file again.
     let resumed = response.status() == StatusCode::PARTIAL_CONTENT
         && response.headers().get(CONTENT_RANGE).and_then(|range| range.to_str().ok()).is_some_and(|range| {

@@ -5,7 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 use ring::signature::{ED25519, UnparsedPublicKey};
 
 /// What stands before the 32 bytes of an ed25519 key in its usual DER form (RFC 8410).
-const DER_HEAD: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
+pub(crate) const DER_HEAD: [u8; 12] =
+    [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
 
 /// The text is no key.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -22,10 +23,29 @@ impl PublicKey {
     /// # Errors
     /// It is something else: a private key, another kind of key, a damaged one.
     pub fn parse(text: &str) -> Result<Self, KeyError> {
-        let body: String = text.lines().map(str::trim).filter(|line| !line.starts_with("-----")).collect();
-        let der = STANDARD.decode(body).map_err(|_| KeyError)?;
+        let der = pem_content(text).ok_or(KeyError)?;
         let key = der.strip_prefix(&DER_HEAD[..]).ok_or(KeyError)?;
         Ok(Self(key.try_into().map_err(|_| KeyError)?))
+    }
+
+    /// Reads one or more public keys in PEM.
+    ///
+    /// # Errors
+    /// There is none, or one of them is not valid.
+    pub fn parse_all(text: &str) -> Result<Vec<Self>, KeyError> {
+        let keys: Vec<Self> = text
+            .trim()
+            .split_inclusive("-----END PUBLIC KEY-----")
+            .map(Self::parse)
+            .collect::<Result<_, _>>()?;
+        if keys.is_empty() { Err(KeyError) } else { Ok(keys) }
+    }
+
+    /// Whether any line of `signatures` is a signature of `message` by any of `keys`.
+    #[must_use]
+    pub fn any_signed(keys: &[Self], message: &[u8], signatures: &[u8]) -> bool {
+        let signatures = String::from_utf8_lossy(signatures);
+        signatures.lines().any(|signature| keys.iter().any(|key| key.signed(message, signature)))
     }
 
     /// Whether `signature`, in base64, was made over `message` with this key's other half.
@@ -35,6 +55,12 @@ impl PublicKey {
             UnparsedPublicKey::new(&ED25519, self.0).verify(message, &signature).is_ok()
         })
     }
+}
+
+/// The bytes of one PEM block, with or without its frame.
+pub(crate) fn pem_content(text: &str) -> Option<Vec<u8>> {
+    let body: String = text.lines().map(str::trim).filter(|line| !line.starts_with("-----")).collect();
+    STANDARD.decode(body).ok()
 }
 
 #[cfg(test)]

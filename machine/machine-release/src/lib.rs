@@ -2,13 +2,16 @@
 //! signature of its manifest and the digest of each file are right.
 //!
 //! A release on a server is the directory that `cargo xtask release` writes, as plain files. A download that was
-//! cut is continued where it ended.
+//! cut is continued where it ended. [`publish`] writes such directories, and the channels that machines follow.
 
 mod download;
 mod key;
+pub mod publish;
+mod signing;
 
-pub use download::{Progress, fetch};
+pub use download::{Progress, client_builder, fetch, fetch_file, fetch_small};
 pub use key::{KeyError, PublicKey};
+pub use signing::{SigningKey, SigningKeyError};
 
 /// Why a release could not be fetched.
 #[derive(Debug, thiserror::Error)]

@@ -10,7 +10,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hostos_api::manifest::{FORMAT, MANIFEST_FILE, Manifest};
+use hostos_api::manifest::{FORMAT, MANIFEST_FILE, Manifest, SIGNATURE_FILE};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -286,6 +286,10 @@ fn copy_release(source: &Path, target: &Path, manifest: &Manifest, bytes: &[u8])
         copy.sync_all().map_err(write_error(&to))?;
     }
     write_atomic(&target.join(MANIFEST_FILE), bytes, 0o600)?;
+    // Machines that install this release check it.
+    if let Ok(signature) = fs::read(source.join(SIGNATURE_FILE)) {
+        write_atomic(&target.join(SIGNATURE_FILE), &signature, 0o600)?;
+    }
     // The copy is what was hashed, so this look is the verdict.
     let image = Image { id: String::new(), dir: target.to_owned(), manifest: manifest.clone() };
     let stamp = serde_json::to_vec(&image.look()?).expect("a stamp is plain JSON");

@@ -1,0 +1,118 @@
+//! The command line.
+
+use std::ffi::OsString;
+use std::net::SocketAddr;
+use std::process::ExitCode;
+
+use anyhow::{Result, ensure};
+use clap::{FromArgMatches as _, Subcommand, ValueEnum};
+
+use crate::commands::{self, Apply};
+use crate::daemon::Daemon;
+use crate::host::Host;
+use crate::install::{self, Install};
+use crate::lock_server;
+
+const SETTINGS: &str = "\
+Settings, as KEY=value in /etc/rmachine/update.conf:
+  SOURCE                URL or directory of releases [default: update by hand]
+  CHANNEL               Channel to follow [default: stable]
+  INTERVAL              Time between checks [default: 1h]
+  REBOOT_STRATEGY       reboot, or off to wait for `apply` [default: reboot]
+  REBOOT_WINDOW_START   When restarts may begin, such as \"Thu 04:00\"
+  REBOOT_WINDOW_LENGTH  For how long, such as 1h30m
+  LOCK_GROUP            Machines that restart in turn [default: default]
+  LOCK_URL              A FleetLock server that must agree too
+  TRIES                 Boots that a new release gets, 1 to 3 [default: 3]
+  HEALTH_TIMEOUT        Time that it has to become healthy [default: 5min]
+  HEALTH_SETTLE         Time that it must stay healthy [default: 30s]
+  HEALTH_IGNORE         Units and containers that need not run again";
+
+#[derive(Subcommand)]
+enum Command {
+    /// Install the host on a disk
+    Install(Install),
+    /// Update the host, or return to its previous release
+    #[command(subcommand, after_help = SETTINGS)]
+    Update(Update),
+}
+
+#[derive(Subcommand)]
+enum Update {
+    /// Show the release, a pending update and the last rollback
+    Status {
+        /// How to print it
+        #[arg(long, default_value = "text")]
+        format: Format,
+    },
+    /// Show what the channel offers, without installing it
+    Check,
+    /// Install a release and restart, without waiting for the window
+    Apply(Apply),
+    /// Drop the pending update
+    Cancel,
+    /// Restart into the previous release, and reject the running one
+    Rollback,
+    /// Let this machine and its cluster try a rejected release again
+    Allow {
+        /// Its version, or its id as `status` shows it
+        release: String,
+    },
+    /// Release the restart lock of a machine that will not return
+    Unlock {
+        /// Its name or id
+        machine: String,
+    },
+    /// Offer the cluster's restart lock to other FleetLock clients
+    LockServer {
+        /// Where to listen; the protocol has no authentication
+        #[arg(value_name = "IP:PORT")]
+        address: SocketAddr,
+    },
+    /// What hostos-update.service runs
+    #[command(hide = true)]
+    Daemon,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Format {
+    Text,
+    Json,
+}
+
+/// Runs the program `hostos`. `base` defines its other subcommands, and `other` runs them.
+#[must_use]
+pub fn run(args: Vec<OsString>, base: clap::Command, other: fn(Vec<OsString>) -> ExitCode) -> ExitCode {
+    let matches = Command::augment_subcommands(base).get_matches_from(&args);
+    let Ok(command) = Command::from_arg_matches(&matches) else { return other(args) };
+    match dispatch(command) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn dispatch(command: Command) -> Result<()> {
+    let needs_root = !matches!(command, Command::Update(Update::Status { .. } | Update::LockServer { .. }));
+    ensure!(!needs_root || nix::unistd::geteuid().is_root(), "only root may do this; run it with sudo");
+    let host = &Host::at("/")?;
+    let message = match command {
+        Command::Install(args) => install::run(host, args)?,
+        Command::Update(update) => match update {
+            Update::Status { format: Format::Text } => host.status()?.to_string(),
+            Update::Status { format: Format::Json } => serde_json::to_string(&host.status()?)?,
+            Update::Check => commands::check(host)?,
+            Update::Apply(args) => commands::apply(host, &args)?,
+            Update::Cancel => commands::cancel(host)?,
+            Update::Rollback => commands::rollback(host)?,
+            Update::Allow { release } => commands::allow(host, &release)?,
+            Update::Unlock { machine } => commands::unlock(host, &machine)?,
+            Update::LockServer { address } => return lock_server::serve(host, address),
+            Update::Daemon => return Daemon::new(host).run(),
+        },
+    };
+    println!("{message}");
+    Ok(())
+}

@@ -1,0 +1,78 @@
+//! What a machine shares with others: restart locks, rejected releases, its status.
+
+use anyhow::{Context as _, Result};
+use hostos_api::update::{
+    BASE_PATH, LockClient, LockRequest, Overview, PRE_REBOOT, Rejection, STEADY_STATE, Status,
+};
+use reqwest::Method;
+use update_core::Settings;
+
+use crate::host::Host;
+use crate::http::Service;
+use crate::record::Locks;
+use crate::updater::Updater;
+
+const FLEET_SOCKET: &str = "/run/fleet.sock";
+/// A member has this while its fleetd is down too, and must not restart as if it were alone.
+const AUTHORITY: &str = "/var/lib/fleet/tls/ca.pem";
+
+/// The machine's fleetd, if it is in a cluster.
+pub(crate) fn fleet(host: &Host) -> Result<Option<Service<'_>>> {
+    let is_member = [FLEET_SOCKET, AUTHORITY].iter().any(|path| host.path(path).exists());
+    is_member.then(|| Service::at_socket(host, FLEET_SOCKET, BASE_PATH)).transpose()
+}
+
+/// The releases that failed here or on another machine.
+pub(crate) fn rejections(updater: &Updater<'_>) -> Result<Vec<Rejection>> {
+    let mut rejected = updater.record().rejected.clone();
+    if let Some(fleet) = fleet(updater.host)? {
+        rejected.extend(fleet.get::<Overview>("").context("cannot reach the cluster")?.rejected);
+    }
+    Ok(rejected)
+}
+
+/// Hands this machine's rejections to its cluster.
+pub(crate) fn share_rejections(updater: &mut Updater<'_>) -> Result<()> {
+    if !updater.record().rejected.is_empty()
+        && let Some(fleet) = fleet(updater.host)?
+    {
+        for rejection in &updater.record().rejected {
+            let path = format!("/rejected/{}", rejection.release.digest);
+            fleet.send(Method::PUT, &path, rejection).context("cannot reach the cluster")?;
+        }
+        updater.change(|record| record.rejected.clear())?;
+    }
+    Ok(())
+}
+
+/// Returns whether there is a cluster that now has the status.
+pub(crate) fn share_status(host: &Host, status: &Status) -> Result<bool> {
+    let Some(fleet) = fleet(host)? else { return Ok(false) };
+    fleet.send(Method::PUT, &format!("/status/{}", host.machine_id()), status).map(|()| true)
+}
+
+/// Requests all restart locks once. The error says what is still in the way.
+pub(crate) fn lock(updater: &mut Updater<'_>, settings: &Settings) -> Result<()> {
+    let locks = Locks { group: settings.lock_group.clone(), url: settings.lock_url.clone() };
+    if updater.record().locks.as_ref() != Some(&locks) {
+        unlock(updater)?;
+        updater.change(|record| record.locks = Some(locks.clone()))?;
+    }
+    request(updater.host, &locks, PRE_REBOOT).context("waiting to restart")
+}
+
+/// Releases the locks that were requested.
+pub(crate) fn unlock(updater: &mut Updater<'_>) -> Result<()> {
+    if let Some(locks) = &updater.record().locks {
+        request(updater.host, locks, STEADY_STATE).context("waiting to release the restart lock")?;
+    }
+    updater.change(|record| record.locks = None)
+}
+
+/// The cluster's lock comes last: it drains the machine.
+fn request(host: &Host, locks: &Locks, path: &str) -> Result<()> {
+    let body =
+        LockRequest { client_params: LockClient { id: host.machine_id(), group: locks.group.clone() } };
+    let external = locks.url.as_ref().map(|url| Service::at_url(host, url)).transpose()?;
+    external.into_iter().chain(fleet(host)?).try_for_each(|server| server.send(Method::POST, path, &body))
+}

@@ -1,0 +1,120 @@
+//! The subcommands of `hostos update`. Each returns the line to print.
+
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::Args;
+use hostos_api::update::{Rejection, ReleaseId};
+use reqwest::Method;
+
+use crate::cluster;
+use crate::host::Host;
+use crate::record::Urgency;
+use crate::source::{self, Lookup, Offer};
+use crate::updater::Updater;
+
+#[derive(Args, Default)]
+pub(crate) struct Apply {
+    /// URL or directory of a release [default: the newest of the channel]
+    pub(crate) release: Option<String>,
+    /// Trust the manifest with this digest, whoever signed it
+    #[arg(long, value_name = "SHA256", requires = "release")]
+    pub(crate) digest: Option<String>,
+    /// Accept a version older than the running one
+    #[arg(long, requires = "release")]
+    pub(crate) allow_downgrade: bool,
+    /// Restart at once: no lock, no drain, no regard for the quorum
+    #[arg(long)]
+    pub(crate) force: bool,
+}
+
+pub(crate) fn check(host: &Host) -> Result<String> {
+    let mut updater = Updater::open_steady(host)?;
+    let rejected = cluster::rejections(&updater)?;
+    Ok(match source::look_up(&mut updater, &host.settings()?, &rejected, Urgency::Automatic)? {
+        Lookup::UpToDate => up_to_date(&updater),
+        Lookup::Available(offer) => format!("{} is available", offer.release.id()),
+        Lookup::HeldBack(reason) => reason,
+    })
+}
+
+pub(crate) fn apply(host: &Host, args: &Apply) -> Result<String> {
+    let (mut updater, settings) = (Updater::open_steady(host)?, host.settings()?);
+    let urgency = if args.force { Urgency::Forced } else { Urgency::Requested };
+    let rejected = match cluster::rejections(&updater) {
+        Err(_) if args.force => updater.record().rejected.clone(),
+        result => result?,
+    };
+    let offer = match &args.release {
+        Some(address) => Offer::open(host, address, args.digest.as_deref())?,
+        None => match source::look_up(&mut updater, &settings, &rejected, urgency)? {
+            Lookup::UpToDate => return Ok(up_to_date(&updater)),
+            Lookup::Available(offer) => *offer,
+            Lookup::HeldBack(reason) => bail!(reason),
+        },
+    };
+    let (new, running) = (offer.release.id(), updater.running.id());
+    if new == running {
+        return Ok(format!("{running} is running already"));
+    }
+    refuse_rejected(&rejected, &new)?;
+    let is_older = offer.release.version() < updater.running.version();
+    ensure!(
+        args.allow_downgrade || !is_older,
+        "{new} is older than the running {running}; --allow-downgrade installs it"
+    );
+    offer.stage(&mut updater, urgency)?;
+    requested(&updater, &new)
+}
+
+pub(crate) fn rollback(host: &Host) -> Result<String> {
+    let mut updater = Updater::open_steady(host)?;
+    let previous = updater.previous()?;
+    refuse_rejected(&cluster::rejections(&updater)?, &previous.id())?;
+    updater.stage_previous(&previous)?;
+    requested(&updater, &previous.id())
+}
+
+pub(crate) fn cancel(host: &Host) -> Result<String> {
+    let mut updater = Updater::open_steady(host)?;
+    let pending = updater.pending().context("no update is pending")?;
+    updater.change(|record| record.pending = None)?;
+    host.set_status(&updater.status(None)?)?;
+    Ok(format!("the update to {pending} is dropped; it returns if the channel still offers it"))
+}
+
+pub(crate) fn allow(host: &Host, name: &str) -> Result<String> {
+    let mut updater = Updater::open_steady(host)?;
+    let mut meant = cluster::rejections(&updater)?;
+    meant.retain(|Rejection { release, .. }| release.version == name || release.to_string() == name);
+    ensure!(!meant.is_empty(), "`{name}` is not a rejected release; see `hostos update status`");
+    if let Some(fleet) = cluster::fleet(host)? {
+        for rejection in &meant {
+            fleet.send(Method::DELETE, &format!("/rejected/{}", rejection.release.digest), &())?;
+        }
+    }
+    updater.change(|record| record.rejected.retain(|rejection| !meant.contains(rejection)))?;
+    Ok(format!("{name} may be tried again"))
+}
+
+pub(crate) fn unlock(host: &Host, machine: &str) -> Result<String> {
+    let fleet = cluster::fleet(host)?.context("this machine is not in a cluster")?;
+    fleet.send(Method::DELETE, &format!("/lock/{machine}"), &())?;
+    Ok(format!("the restart lock of {machine} is released"))
+}
+
+fn refuse_rejected(rejected: &[Rejection], release: &ReleaseId) -> Result<()> {
+    match rejected.iter().find(|rejection| rejection.release == *release) {
+        Some(rejection) => {
+            bail!("{rejection}; `hostos update allow {}` permits another try", release.version)
+        }
+        None => Ok(()),
+    }
+}
+
+fn up_to_date(updater: &Updater<'_>) -> String {
+    format!("{} is up to date", updater.running.id())
+}
+
+fn requested(updater: &Updater<'_>, release: &ReleaseId) -> Result<String> {
+    updater.host.set_status(&updater.status(None)?)?;
+    Ok(format!("the machine restarts into {release} as soon as it may; see `hostos update status`"))
+}

@@ -1,0 +1,132 @@
+//! The machine's files and sockets. All lie below one root, which tests replace with a directory.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+
+use anyhow::{Context as _, Result};
+use hostos_api::update::Status;
+use machine_release::PublicKey;
+use tokio::runtime::Runtime;
+use units_api::{Method, ShutdownAction};
+use update_core::{Boot, Settings, paths};
+
+pub(crate) const SETTINGS: &str = "/etc/rmachine/update.conf";
+/// The owner's keys. They replace those of the image, so that a key can be withdrawn.
+pub(crate) const OWN_KEYS: &str = "/etc/rmachine/update-keys.pem";
+pub(crate) const IMAGE_KEYS: [&str; 2] = ["/usr/lib/rmachine/release.pub", "/usr/lib/rmachine/spare.pub"];
+const STATUS: &str = "/run/hostos/update-status.json";
+const SUPERVISOR_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(crate) struct Host {
+    root: PathBuf,
+    pub(crate) runtime: Runtime,
+}
+
+impl Host {
+    pub(crate) fn at(root: impl Into<PathBuf>) -> Result<Self> {
+        Ok(Self {
+            root: root.into(),
+            runtime: tokio::runtime::Builder::new_current_thread().enable_all().build()?,
+        })
+    }
+
+    pub(crate) fn path(&self, absolute: &str) -> PathBuf {
+        self.root.join(absolute.trim_start_matches('/'))
+    }
+
+    pub(crate) fn state_file(&self, name: &str) -> PathBuf {
+        self.path(paths::STATE_DIRECTORY).join(name)
+    }
+
+    /// The trimmed text of a file of the system; empty if it is missing.
+    pub(crate) fn read(&self, path: &str) -> String {
+        fs::read_to_string(self.path(path)).unwrap_or_default().trim().to_owned()
+    }
+
+    pub(crate) fn name(&self) -> String {
+        self.read("/proc/sys/kernel/hostname")
+    }
+
+    pub(crate) fn machine_id(&self) -> String {
+        self.read("/etc/machine-id")
+    }
+
+    pub(crate) fn boot(&self) -> Result<Boot> {
+        Boot::parse(&self.read("/proc/cmdline")).context(
+            "this machine did not boot from its own disk; update it with `rmachine upgrade` or through its PXE server, \
+             or run `hostos install`",
+        )
+    }
+
+    pub(crate) fn settings(&self) -> Result<Settings> {
+        Settings::parse(&self.user_file(SETTINGS)?.unwrap_or_default()).context(SETTINGS)
+    }
+
+    pub(crate) fn trusted_keys(&self) -> Result<Vec<PublicKey>> {
+        match self.user_file(OWN_KEYS)? {
+            Some(text) => PublicKey::parse_all(&text).context(OWN_KEYS),
+            None => {
+                Ok(IMAGE_KEYS.iter().filter_map(|path| PublicKey::parse(&self.read(path)).ok()).collect())
+            }
+        }
+    }
+
+    fn user_file(&self, path: &str) -> Result<Option<String>> {
+        match text_input::read(self.path(path)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            result => result.map(Some).with_context(|| format!("cannot read {path}")),
+        }
+    }
+
+    /// The status as last written; any user may read it.
+    pub(crate) fn status(&self) -> Result<Status> {
+        self.boot()?;
+        let status = serde_json::from_str(&self.read(STATUS)).ok();
+        status.context("the updater has not started yet; see `systemctl status hostos-update`")
+    }
+
+    pub(crate) fn set_status(&self, status: &Status) -> Result<()> {
+        replace(&self.path(STATUS), &serde_json::to_vec(status)?)
+    }
+
+    /// Shows a line on the console, if there is one.
+    pub(crate) fn announce(&self, line: &str) {
+        let console =
+            File::options().append(true).custom_flags(nix::libc::O_NOCTTY).open(self.path("/dev/console"));
+        // The journal has the line too.
+        let _ = console.and_then(|mut console| console.write_all(format!("rmachine: {line}\n").as_bytes()));
+    }
+
+    pub(crate) fn supervisor(&self) -> Result<units_api::Client> {
+        Ok(units_api::Client::connect(&self.path(units_api::SOCKET), Some(SUPERVISOR_TIMEOUT))?)
+    }
+
+    pub(crate) fn restart(&self, reason: &str) -> Result<()> {
+        self.supervisor()?
+            .call(Method::Shutdown { action: ShutdownAction::Reboot, reason: reason.to_owned() })?;
+        Ok(())
+    }
+}
+
+/// Seconds since 1970.
+pub(crate) fn now() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+}
+
+/// Replaces a file atomically and durably.
+pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<()> {
+    let write = || {
+        let directory = path.parent().unwrap_or(path);
+        fs::create_dir_all(directory)?;
+        let mut file =
+            tempfile::Builder::new().permissions(Permissions::from_mode(0o644)).tempfile_in(directory)?;
+        file.as_file_mut().write_all(bytes)?;
+        file.as_file().sync_all()?;
+        file.persist(path)?;
+        File::open(directory)?.sync_all()
+    };
+    write().with_context(|| format!("cannot write {}", path.display()))
+}

@@ -1,0 +1,82 @@
+//! What the updater remembers on the state disk.
+//!
+//! The old and the new release both read this file, in either order. So fields are only ever added, with a default.
+
+use std::collections::BTreeMap;
+use std::{fs, io};
+
+use anyhow::{Context as _, Result};
+use hostos_api::update::{Rejection, ReleaseId};
+use serde::{Deserialize, Serialize};
+use update_core::Version;
+use update_core::health::Baseline;
+
+use crate::host::{Host, replace};
+
+const FILE: &str = "state.json";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Record {
+    /// The update in the spare slot, until it is kept or rejected.
+    pub(crate) pending: Option<Pending>,
+    /// What ran before the restart.
+    pub(crate) baseline: Baseline,
+    /// Recorded before locks are requested, and removed after they are released.
+    pub(crate) locks: Option<Locks>,
+    /// Rejections that no cluster knows of. A cluster keeps those of its machines, so that one command lifts them.
+    pub(crate) rejected: Vec<Rejection>,
+    /// The last rollback.
+    pub(crate) rollback: Option<Rejection>,
+    /// The date of the newest index seen, by its address.
+    pub(crate) index_dates: BTreeMap<String, u64>,
+    /// The highest minimum version seen.
+    pub(crate) minimum_version: Option<Version>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Pending {
+    pub(crate) release: ReleaseId,
+    pub(crate) urgency: Urgency,
+}
+
+/// What the restart for an update waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Urgency {
+    /// The window and the locks.
+    Automatic,
+    /// The locks.
+    Requested,
+    /// Nothing.
+    Forced,
+}
+
+/// The locks to release, whatever the settings say by then.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Locks {
+    pub(crate) group: String,
+    pub(crate) url: Option<String>,
+}
+
+impl Record {
+    pub(crate) fn load(host: &Host) -> Result<Self> {
+        let path = host.state_file(FILE);
+        match fs::read(&path) {
+            Ok(bytes) => serde_json::from_slice(&bytes)
+                .with_context(|| format!("{} is damaged; remove it", path.display())),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
+            Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
+        }
+    }
+
+    pub(crate) fn save(&self, host: &Host) -> Result<()> {
+        replace(&host.state_file(FILE), &serde_json::to_vec_pretty(self)?)
+    }
+
+    pub(crate) fn reject(&mut self, rejection: Rejection) {
+        self.rejected.retain(|other| other.release != rejection.release);
+        self.rejected.push(rejection.clone());
+        self.rollback = Some(rejection);
+    }
+}

@@ -1,0 +1,187 @@
+//! Reads releases and channels from a web server or a directory, and decides whether they are authentic.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use boot_disk::Release;
+use hostos_api::manifest::{MANIFEST_FILE, SIGNATURE_FILE};
+use hostos_api::update::Rejection;
+use machine_release::{PublicKey, ReleaseError};
+use update_core::Settings;
+use update_core::channel::{Channel, Choice, Subscriber};
+
+use crate::host::{Host, OWN_KEYS, SETTINGS, now};
+use crate::http;
+use crate::record::Urgency;
+use crate::updater::Updater;
+
+/// In the updater's directory. Partial files stay there, and the next attempt continues them.
+const DOWNLOAD: &str = "download";
+/// Bytes that a download leaves free for the machine's services.
+const RESERVE: u64 = 16 << 20;
+
+/// A release whose manifest is authentic. Its files may still have to be fetched.
+pub(crate) struct Offer {
+    pub(crate) release: Release,
+    address: String,
+}
+
+impl Offer {
+    /// The release at a URL or in a directory. Its manifest must have `digest`, or else a trusted signature.
+    pub(crate) fn open(host: &Host, address: &str, digest: Option<&str>) -> Result<Self> {
+        let file = join(address, MANIFEST_FILE);
+        let text = match digest {
+            Some(_) => read(host, &file)?,
+            None => read_signed(host, &file, &join(address, SIGNATURE_FILE))?,
+        };
+        let dir = if is_url(address) { host.state_file(DOWNLOAD) } else { address.into() };
+        let release = Release::new(&dir, text).context(file.clone())?;
+        let is_expected = digest.is_none_or(|digest| digest.eq_ignore_ascii_case(&release.id().digest));
+        ensure!(is_expected, "{file} does not have the expected digest; publish or copy the release again");
+        Ok(Self { release, address: address.to_owned() })
+    }
+
+    /// Puts it into the spare slot.
+    pub(crate) fn stage(&self, updater: &mut Updater<'_>, urgency: Urgency) -> Result<()> {
+        let (host, manifest) = (updater.host, self.release.manifest());
+        updater
+            .stage(&self.release, urgency, || self.fetch(host, &[&manifest.kernel, &manifest.initramfs]))?;
+        remove_download(host);
+        Ok(())
+    }
+
+    /// Makes these files of the manifest available in the release's directory.
+    pub(crate) fn fetch(&self, host: &Host, names: &[&String]) -> Result<()> {
+        if !is_url(&self.address) {
+            return Ok(());
+        }
+        let (dir, files) = (self.release.dir(), &self.release.manifest().files);
+        fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+        let missing = |name: &&String| {
+            files[*name].size.saturating_sub(fs::metadata(dir.join(name)).map_or(0, |file| file.len()))
+        };
+        check_room(dir, names.iter().map(missing).fold(RESERVE, u64::saturating_add))?;
+        let client = http::remote()?;
+        for name in names {
+            let (url, path) = (join(&self.address, name), dir.join(name));
+            let result = host.runtime.block_on(machine_release::fetch_file(
+                &client,
+                &url,
+                &files[*name],
+                &path,
+                &|_| {},
+            ));
+            if let Err(ReleaseError::Write { .. }) = result {
+                remove_download(host);
+            }
+            result?;
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn remove_download(host: &Host) {
+    // What stays is overwritten by the next download.
+    let _ = fs::remove_dir_all(host.state_file(DOWNLOAD));
+}
+
+/// What a channel has for this machine.
+pub(crate) enum Lookup {
+    UpToDate,
+    Available(Box<Offer>),
+    /// A newer release is not taken, for this reason.
+    HeldBack(String),
+}
+
+/// Reads the machine's channel. Only an automatic update waits for its turn in a rollout.
+pub(crate) fn look_up(
+    updater: &mut Updater<'_>,
+    settings: &Settings,
+    rejected: &[Rejection],
+    urgency: Urgency,
+) -> Result<Lookup> {
+    let host = updater.host;
+    let source = settings
+        .source
+        .as_ref()
+        .with_context(|| format!("there is no release source; set SOURCE in {SETTINGS}"))?;
+    let channel = read_channel(updater, source, &settings.channel)?;
+    let machine = Subscriber {
+        machine_id: &host.machine_id(),
+        version: updater.running.version(),
+        flavor: updater.running.manifest().flavor,
+        rejected,
+        now: (urgency == Urgency::Automatic).then(now),
+    };
+    Ok(match channel.choose(&machine) {
+        Choice::UpToDate => Lookup::UpToDate,
+        Choice::Take(entry) => {
+            Lookup::Available(Offer::open(host, &join(source, &entry.path()), Some(&entry.digest))?.into())
+        }
+        Choice::NotYet(entry) => {
+            Lookup::HeldBack(format!("the rollout of {} has not reached this machine", entry.id()))
+        }
+        Choice::Rejected(rejection) => Lookup::HeldBack(skipped(rejection)),
+    })
+}
+
+pub(crate) fn skipped(Rejection { release, machine, .. }: &Rejection) -> String {
+    format!(
+        "{release} is skipped since its rollback on {machine}, until `hostos update allow {}`",
+        release.version
+    )
+}
+
+fn read_channel(updater: &mut Updater<'_>, source: &str, name: &str) -> Result<Channel> {
+    let address = join(source, &format!("{name}.json"));
+    let text = read_signed(updater.host, &address, &format!("{address}.sig"))?;
+    let channel: Channel =
+        serde_json::from_slice(&text).with_context(|| format!("{address} is not a channel index"))?;
+    let seen = updater.record().index_dates.get(&address).copied().unwrap_or(0);
+    channel.check(name, seen, now()).with_context(|| format!("{address} is not used"))?;
+    updater.change(|record| {
+        record.index_dates.insert(address, channel.date);
+        record.minimum_version = record.minimum_version.take().max(channel.minimum_version.clone());
+    })?;
+    Ok(channel)
+}
+
+fn read_signed(host: &Host, address: &str, signatures: &str) -> Result<Vec<u8>> {
+    let text = read(host, address)?;
+    ensure!(text.starts_with(b"{"), "{address} is not JSON; check the address, and any proxy on the way");
+    if !PublicKey::any_signed(&host.trusted_keys()?, &text, &read(host, signatures)?) {
+        bail!(
+            "{address} is not signed by a trusted key; if you trust its publisher, add the key to {OWN_KEYS}"
+        );
+    }
+    Ok(text)
+}
+
+fn read(host: &Host, address: &str) -> Result<Vec<u8>> {
+    if is_url(address) {
+        Ok(host.runtime.block_on(machine_release::fetch_small(&http::remote()?, address))?)
+    } else {
+        fs::read(address).with_context(|| format!("cannot read {address}"))
+    }
+}
+
+fn check_room(dir: &Path, needed: u64) -> Result<()> {
+    let filesystem = nix::sys::statvfs::statvfs(dir)?;
+    let free = filesystem.blocks_available() * filesystem.fragment_size();
+    ensure!(
+        free >= needed,
+        "the download needs {} MiB below /var, and {} are free; make room there",
+        needed >> 20,
+        free >> 20
+    );
+    Ok(())
+}
+
+fn is_url(address: &str) -> bool {
+    address.starts_with("http://") || address.starts_with("https://")
+}
+
+fn join(base: &str, name: &str) -> String {
+    format!("{}/{name}", base.trim_end_matches('/'))
+}

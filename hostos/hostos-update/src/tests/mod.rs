@@ -1,0 +1,110 @@
+//! The updater on a machine that is a directory, with a file as its disk and a real release source.
+
+mod installing;
+mod sources;
+mod trials;
+
+use std::fs;
+use std::path::PathBuf;
+
+use boot_disk::device::Device;
+use boot_disk::{BootDisk, ImageOptions, Release};
+use hostos_api::update::Status;
+use machine_release::SigningKey;
+use machine_release::publish::Publisher;
+use update_core::{Slot, paths};
+
+use crate::daemon::Daemon;
+use crate::host::{Host, IMAGE_KEYS, SETTINGS, now, replace};
+
+struct Machine {
+    host: Host,
+    /// The image's key and its spare.
+    keys: [SigningKey; 2],
+    _root: tempfile::TempDir,
+}
+
+fn new_key() -> SigningKey {
+    SigningKey::parse(&SigningKey::generate_pem().unwrap()).unwrap()
+}
+
+impl Machine {
+    /// Runs 1.0.0 and follows a directory.
+    fn new() -> Self {
+        let root = tempfile::tempdir().unwrap();
+        let machine =
+            Self { host: Host::at(root.path()).unwrap(), keys: [new_key(), new_key()], _root: root };
+        boot_disk::write_image(&machine.build("1.0.0"), &machine.host.path("disk"), &ImageOptions::default())
+            .unwrap();
+        for (path, key) in IMAGE_KEYS.iter().zip(&machine.keys) {
+            machine.write(path, &key.public_pem());
+        }
+        machine.write("/proc/sys/kernel/hostname", "m1");
+        machine.write("/dev/watchdog0", "");
+        machine.configure("");
+        machine.boot();
+        machine
+    }
+
+    fn write(&self, path: &str, text: &str) {
+        replace(&self.host.path(path), text.as_bytes()).unwrap();
+    }
+
+    fn source(&self) -> PathBuf {
+        self.host.path("source")
+    }
+
+    fn configure(&self, more: &str) {
+        self.write(SETTINGS, &format!("SOURCE={}\n{more}", self.source().display()));
+    }
+
+    fn build(&self, version: &str) -> Release {
+        boot_disk::testing::release(&self.host.path(version), version).unwrap()
+    }
+
+    fn publisher(&self) -> Publisher {
+        Publisher::open(&self.source(), "stable", now()).unwrap()
+    }
+
+    fn publish(&self, version: &str) {
+        let mut publisher = self.publisher();
+        publisher.add(&self.build(version), &self.keys[0]).unwrap();
+        publisher.commit(&self.keys[..1], None).unwrap();
+    }
+
+    fn disk(&self) -> BootDisk<Device> {
+        BootDisk::open(Device::open(&self.host.path("disk")).unwrap()).unwrap()
+    }
+
+    fn next_slot(&self) -> Slot {
+        self.disk().state().unwrap().next_slot()
+    }
+
+    /// Does what the loader and PID 1 do.
+    fn boot(&self) -> Slot {
+        let (slot, mut disk) = (self.next_slot(), self.disk());
+        let trial = if slot == disk.state().unwrap().good { "" } else { "rmachine.trial=60" };
+        disk.change_state(|state| {
+            state.trial.iter_mut().for_each(|trial| trial.tries = trial.tries.saturating_sub(1))
+        })
+        .unwrap();
+        self.write("/proc/cmdline", &format!("rmachine.disk= rmachine.slot={slot} {trial}"));
+        let _ = fs::remove_dir_all(self.host.path("/run"));
+        fs::create_dir_all(self.host.path("/run/hostos")).unwrap();
+        std::os::unix::fs::symlink(self.host.path("disk"), self.host.path(paths::BOOT_DISK)).unwrap();
+        slot
+    }
+
+    /// One round of a fresh daemon. There is no supervisor, so it ends where the machine would restart.
+    fn round(&self) -> Status {
+        Daemon::new(&self.host).round().unwrap();
+        self.host.status().unwrap()
+    }
+
+    #[track_caller]
+    fn assert_stays(&self, message: &str) {
+        let status = self.round().to_string();
+        assert!(status.starts_with("release 1.0.0-") && status.contains(message), "{status}");
+        assert_eq!(self.next_slot(), Slot::A);
+    }
+}

@@ -1,0 +1,118 @@
+//! From a pending update to its end.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt as _;
+
+use boot_disk::Extent;
+use update_core::{Slot, Trial, paths};
+
+use super::Machine;
+use crate::commands::{self, Apply};
+use crate::updater::Updater;
+
+fn on_trial() -> Machine {
+    let machine = Machine::new();
+    machine.publish("2.0.0");
+    machine.round();
+    // A daemon that is restarted now must not take the armed trial for a failed one.
+    assert_eq!(machine.round().rollback, None);
+    assert_eq!(machine.boot(), Slot::B);
+    machine
+}
+
+fn updated() -> Machine {
+    let machine = on_trial();
+    Updater::open(&machine.host).unwrap().keep().unwrap();
+    machine
+}
+
+#[test]
+fn an_update_is_finished_after_a_crash_right_behind_the_commit() {
+    let machine = updated();
+    let status = machine.round();
+    assert_eq!(
+        (&*status.release.version, status.on_trial, status.locking, status.note),
+        ("2.0.0", false, false, None)
+    );
+    assert_eq!(machine.host.read("/dev/watchdog0"), "V");
+    assert_eq!([(); 4].map(|()| machine.boot()), [Slot::B; 4]);
+}
+
+#[test]
+fn a_release_that_never_comes_up_is_not_tried_again_until_it_is_allowed() {
+    let machine = on_trial();
+    assert!(
+        commands::apply(&machine.host, &Apply::default()).unwrap_err().to_string().contains("in progress")
+    );
+    assert_eq!([(); 3].map(|()| machine.boot()), [Slot::B, Slot::B, Slot::A]);
+    machine.assert_stays("rolled back on m1: it crashed, hung or lost power");
+    // As after a power cut between recording the rollback and ending the trial.
+    machine.disk().change_state(|state| state.trial = Some(Trial { tries: 0, watchdog: 1 })).unwrap();
+    machine.assert_stays("is skipped");
+    commands::allow(&machine.host, "2.0.0").unwrap();
+    machine.round();
+    assert_eq!(machine.boot(), Slot::B);
+}
+
+#[test]
+fn a_failed_boot_is_rolled_back_at_once_and_the_next_release_is_taken() {
+    let machine = on_trial();
+    machine.write(paths::BOOT_REPORT, r#"{"type":"failed","stage":"engine","message":"no engine"}"#);
+    machine.round();
+    assert_eq!(machine.boot(), Slot::A);
+    machine.assert_stays("rolled back on m1: the boot failed: no engine");
+    machine.publish("2.0.1");
+    assert_eq!(machine.round().pending.unwrap().version, "2.0.1");
+}
+
+#[test]
+fn a_rollback_by_hand_is_not_undone_by_the_channel() {
+    let machine = updated();
+    commands::rollback(&machine.host).unwrap();
+    machine.round();
+    assert_eq!(machine.boot(), Slot::A);
+    Updater::open(&machine.host).unwrap().keep().unwrap();
+    machine.assert_stays("rolled back on m1: requested with");
+}
+
+#[test]
+fn a_closed_window_postpones_all_but_an_update_by_hand() {
+    let machine = Machine::new();
+    machine.configure("REBOOT_WINDOW_START=2001-01-01\nREBOOT_WINDOW_LENGTH=1h");
+    machine.publish("2.0.0");
+    machine.assert_stays("pending; waiting for the window");
+    commands::apply(&machine.host, &Apply::default()).unwrap();
+    machine.round();
+    assert_eq!(machine.boot(), Slot::B);
+}
+
+#[test]
+fn a_member_does_not_restart_while_its_fleetd_is_down_unless_forced() {
+    let machine = Machine::new();
+    machine.write("/var/lib/fleet/tls/ca.pem", "");
+    machine.publish("2.0.0");
+    machine.assert_stays("cannot reach the cluster");
+    commands::apply(&machine.host, &Apply { force: true, ..Apply::default() }).unwrap();
+    machine.round();
+    assert_eq!(machine.boot(), Slot::B);
+}
+
+#[test]
+fn a_slot_that_was_damaged_while_it_waited_is_not_booted_but_written_again() {
+    let machine = Machine::new();
+    machine.publish("2.0.0");
+    commands::apply(&machine.host, &Apply::default()).unwrap();
+    let disk = File::options().write(true).open(machine.host.path("disk")).unwrap();
+    disk.write_all_at(b"rot", Extent::of_slot(Slot::B).start + 200_000).unwrap();
+    machine.assert_stays("slot B is damaged");
+    machine.round();
+    assert_eq!(machine.disk().verify(machine.boot()).unwrap().id().version, "2.0.0");
+}
+
+#[test]
+fn the_loaders_last_resort_becomes_the_good_slot() {
+    let machine = updated();
+    machine.configure("REBOOT_STRATEGY=off");
+    machine.write("/proc/cmdline", "rmachine.disk= rmachine.slot=A");
+    machine.assert_stays("waiting for `hostos update apply`");
+}

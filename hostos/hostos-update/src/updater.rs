@@ -1,0 +1,248 @@
+//! The steps of an update on the boot disk and in the record, in an order that survives a power cut between any two.
+
+use std::fs::{self, File};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use boot_disk::device::Device;
+use boot_disk::{BootDisk, Release};
+use hostos_api::update::{Rejection, ReleaseId, Status};
+use update_core::health::Baseline;
+use update_core::{Boot, BootState, Outcome, Trial, paths};
+
+use crate::host::{Host, replace};
+use crate::record::{Pending, Record, Urgency};
+
+const LOCK: &str = "/run/hostos/update.lock";
+const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
+/// Exists if this very boot armed the trial. On the disk that looks like a trial that has failed.
+const ARMED: &str = "/run/hostos/update-armed";
+
+/// Where an update stands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Phase {
+    /// The spare slot is free for use.
+    Steady,
+    /// The next boot tries the spare slot.
+    Armed,
+    /// This boot is the try.
+    OnTrial,
+}
+
+/// Exclusive access to slots and record.
+pub(crate) struct Updater<'a> {
+    pub(crate) host: &'a Host,
+    pub(crate) running: Release,
+    record: Record,
+    boot: Boot,
+    disk: BootDisk<Device>,
+    _lock: File,
+}
+
+impl<'a> Updater<'a> {
+    pub(crate) fn open(host: &'a Host) -> Result<Self> {
+        let boot = host.boot()?;
+        let lock = lock(host)?;
+        let open = || BootDisk::open(Device::open(&host.path(paths::BOOT_DISK))?);
+        let disk = open().context("cannot open the boot disk")?;
+        Ok(Self {
+            host,
+            running: disk.release(boot.slot)?,
+            record: Record::load(host)?,
+            boot,
+            disk,
+            _lock: lock,
+        })
+    }
+
+    /// For commands, which must not touch a slot that the machine may need.
+    pub(crate) fn open_steady(host: &'a Host) -> Result<Self> {
+        let mut updater = Self::open(host)?;
+        ensure!(updater.resume()? == Phase::Steady, "an update is in progress; see `hostos update status`");
+        Ok(updater)
+    }
+
+    pub(crate) fn record(&self) -> &Record {
+        &self.record
+    }
+
+    /// Changes the record, on disk first.
+    pub(crate) fn change(&mut self, change: impl FnOnce(&mut Record)) -> Result<()> {
+        let mut record = self.record.clone();
+        change(&mut record);
+        if record != self.record {
+            record.save(self.host)?;
+            self.record = record;
+        }
+        Ok(())
+    }
+
+    /// Draws the consequences of what the loader did.
+    pub(crate) fn resume(&mut self) -> Result<Phase> {
+        let state = self.disk.state()?;
+        match state.outcome(&self.boot) {
+            Outcome::OnTrial => return Ok(Phase::OnTrial),
+            Outcome::RolledBack if self.host.path(ARMED).exists() => return Ok(Phase::Armed),
+            Outcome::RolledBack => self.record_rollback(&state)?,
+            Outcome::GoodSlotDamaged => self.record_damage()?,
+            Outcome::Steady if self.pending() == Some(self.running.id()) => self.change(|record| {
+                record.pending = None;
+                record.baseline.clear();
+                record.rollback.take_if(|rollback| rollback.reason != BY_HAND);
+            })?,
+            Outcome::Steady => {}
+        }
+        Ok(Phase::Steady)
+    }
+
+    fn record_rollback(&mut self, state: &BootState) -> Result<()> {
+        // Without a pending update, a power cut came between recording this rollback and ending the trial.
+        let Some(release) = self.pending() else { return self.keep() };
+        if self.disk.verify(self.boot.slot.other()).is_err() {
+            return self.record_damage();
+        }
+        let reason = match fs::read_to_string(self.host.state_file(paths::TRIAL_FAILURE)) {
+            Ok(reason) => reason,
+            Err(_) if state.next_slot() != state.good => "the boot loader could not start it".into(),
+            Err(_) => "it crashed, hung or lost power on every try".into(),
+        };
+        let rejection = self.rejection(release, reason);
+        self.change(|record| {
+            record.pending = None;
+            record.reject(rejection);
+        })?;
+        self.keep()
+    }
+
+    /// A damaged slot is not the release's fault, so the release may be installed again.
+    fn record_damage(&mut self) -> Result<()> {
+        let slot = self.boot.slot.other();
+        let release = self.disk.release(slot).map(|release| release.id());
+        let unknown = |_| ReleaseId { version: "unknown".into(), digest: "0".repeat(8) };
+        let rollback = self
+            .rejection(release.unwrap_or_else(unknown), format!("slot {slot} is damaged; check the disk"));
+        self.change(|record| (record.pending, record.rollback) = (None, Some(rollback)))?;
+        self.keep()
+    }
+
+    fn rejection(&self, release: ReleaseId, reason: String) -> Rejection {
+        Rejection { release, machine: self.host.name(), reason }
+    }
+
+    pub(crate) fn pending(&self) -> Option<ReleaseId> {
+        self.record.pending.as_ref().map(|pending| pending.release.clone())
+    }
+
+    /// Makes `release` the pending update; `fetch` provides its files if they are needed. The loader does not learn
+    /// of it yet, so an unplanned restart cannot bypass window and lock.
+    pub(crate) fn stage(
+        &mut self,
+        release: &Release,
+        urgency: Urgency,
+        fetch: impl FnOnce() -> Result<()>,
+    ) -> Result<()> {
+        self.admit(release)?;
+        if self.pending() != Some(release.id()) {
+            fetch()?;
+            self.change(|record| record.pending = None)?;
+            self.disk.write_slot(self.boot.slot.other(), release)?;
+        }
+        self.change(|record| {
+            record.pending = Some(Pending { release: release.id(), urgency });
+            record
+                .rollback
+                .take_if(|rollback| rollback.reason == BY_HAND || rollback.release == release.id());
+        })
+    }
+
+    fn admit(&self, release: &Release) -> Result<()> {
+        release.check_bootable()?;
+        let (id, [offered, own]) =
+            (release.id(), [release, &self.running].map(|it| it.manifest().flavor.name()));
+        ensure!(offered == own, "{id} is a {offered} image, and this machine needs a {own} image");
+        match &self.record.minimum_version {
+            Some(minimum) if release.version() < minimum => {
+                bail!("{id} is older than the channel's minimum version {minimum}")
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The release that ran before this one.
+    pub(crate) fn previous(&self) -> Result<Release> {
+        let previous = self.disk.release(self.boot.slot.other()).context("there is no previous release")?;
+        ensure!(
+            previous.version() <= self.running.version(),
+            "the previous release was replaced by {}",
+            previous.id()
+        );
+        Ok(previous)
+    }
+
+    /// Makes the previous release the pending one. The running one is rejected, or the channel would bring it back.
+    pub(crate) fn stage_previous(&mut self, previous: &Release) -> Result<()> {
+        self.admit(previous)?;
+        let rejection = self.rejection(self.running.id(), BY_HAND.into());
+        self.change(|record| {
+            record.pending = Some(Pending { release: previous.id(), urgency: Urgency::Requested });
+            record.reject(rejection);
+        })
+    }
+
+    /// Has the next boot try the pending update, unless its slot was damaged while it waited.
+    pub(crate) fn arm(&mut self, baseline: Baseline, trial: Trial) -> Result<Phase> {
+        if self.disk.verify(self.boot.slot.other()).ok().map(|release| release.id()) != self.pending() {
+            return self.record_damage().map(|()| Phase::Steady);
+        }
+        // Mostly there is none.
+        let _ = fs::remove_file(self.host.state_file(paths::TRIAL_FAILURE));
+        self.change(|record| record.baseline = baseline)?;
+        replace(&self.host.path(ARMED), b"")?;
+        self.disk.change_state(|state| state.trial = Some(trial))?;
+        Ok(Phase::Armed)
+    }
+
+    /// Makes the running slot the good one.
+    pub(crate) fn keep(&mut self) -> Result<()> {
+        Ok(self.disk.change_state(|state| (state.good, state.trial) = (self.boot.slot, None))?)
+    }
+
+    /// Has the next boot return to the good slot.
+    pub(crate) fn give_up(&mut self, reason: &str) -> Result<()> {
+        // A full state disk must not prevent the rollback.
+        let _ = replace(&self.host.state_file(paths::TRIAL_FAILURE), reason.as_bytes());
+        Ok(self.disk.change_state(BootState::give_up_trial)?)
+    }
+
+    pub(crate) fn status(&self, note: Option<String>) -> Result<Status> {
+        let release = self.running.id();
+        Ok(Status {
+            slot: self.boot.slot.to_string(),
+            on_trial: self.disk.state()?.outcome(&self.boot) == Outcome::OnTrial,
+            pending: self.pending().filter(|pending| *pending != release),
+            locking: self.record.locks.is_some(),
+            rollback: self.record.rollback.clone().filter(|rollback| rollback.release != release),
+            release,
+            note,
+        })
+    }
+}
+
+const BY_HAND: &str = "requested with `hostos update rollback`";
+
+fn lock(host: &Host) -> Result<File> {
+    let file = File::options().append(true).create(true).mode(0o600).open(host.path(LOCK)).context(LOCK)?;
+    let start = Instant::now();
+    for attempt in 0.. {
+        if file.try_lock().is_ok() {
+            break;
+        }
+        ensure!(start.elapsed() < LOCK_TIMEOUT, "another update command is still running; try again later");
+        if attempt == 30 {
+            eprintln!("waiting for the download or health check in progress");
+        }
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    Ok(file)
+}

@@ -1,0 +1,53 @@
+//! The private half of a release key.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use ring::rand::{SecureRandom as _, SystemRandom};
+use ring::signature::{Ed25519KeyPair, KeyPair as _};
+
+use crate::key::{DER_HEAD, pem_content};
+
+/// What precedes the seed of an ed25519 key in the form of PKCS#8 that OpenSSL writes (RFC 8410).
+const PKCS8_HEAD: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+
+/// The text is not a key.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("this is not an unencrypted ed25519 private key in PEM")]
+pub struct SigningKeyError;
+
+/// Signs releases and channels.
+#[derive(Debug)]
+pub struct SigningKey(Ed25519KeyPair);
+
+impl SigningKey {
+    /// The PEM text of a new key.
+    pub fn generate_pem() -> std::io::Result<String> {
+        let mut seed = [0; 32];
+        SystemRandom::new()
+            .fill(&mut seed)
+            .map_err(|_| std::io::Error::other("the system has no random numbers"))?;
+        Ok(pem("PRIVATE KEY", &[PKCS8_HEAD, &seed].concat()))
+    }
+
+    /// Reads PKCS#8 in PEM.
+    pub fn parse(text: &str) -> Result<Self, SigningKeyError> {
+        let der = pem_content(text).ok_or(SigningKeyError)?;
+        Ed25519KeyPair::from_pkcs8_maybe_unchecked(&der).map(Self).map_err(|_| SigningKeyError)
+    }
+
+    /// Its public half, in PEM.
+    #[must_use]
+    pub fn public_pem(&self) -> String {
+        pem("PUBLIC KEY", &[&DER_HEAD[..], self.0.public_key().as_ref()].concat())
+    }
+
+    /// The signature of `message`: one line of base64.
+    #[must_use]
+    pub fn sign(&self, message: &[u8]) -> String {
+        STANDARD.encode(self.0.sign(message)) + "\n"
+    }
+}
+
+fn pem(label: &str, der: &[u8]) -> String {
+    format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", STANDARD.encode(der))
+}
