@@ -21,6 +21,7 @@ mod routes;
 mod stats;
 mod streams;
 mod swarm;
+mod swarm_networks;
 mod system;
 mod transfer;
 mod volumes;

@@ -9,7 +9,8 @@ use engine_core::{Error, timestamp};
 use http::StatusCode;
 use serde_json::{Value, json};
 
-use super::call::{ApiError, ApiResult, Call, blocking};
+use super::call::{ApiError, ApiResult, Call, blocking, parse_json};
+use super::swarm_networks;
 use crate::clock;
 use crate::daemon::Daemon;
 use crate::daemon::events::attributes;
@@ -79,7 +80,9 @@ pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
             "invalid value for filter 'dangling', must be \"true\" (or \"1\"), or \"false\" (or \"0\")",
         )
     })?;
-    let all: Vec<NetRecord> = d.networks.all().values().cloned().collect();
+    let of_swarm = swarm_networks::forward(d, call, Vec::new()).await.transpose()?;
+    let all: Vec<NetRecord> =
+        d.networks.all().values().filter(|n| of_swarm.is_none() || !n.is_swarm()).cloned().collect();
     let chosen: Vec<Value> = all
         .iter()
         .filter(|n| {
@@ -93,6 +96,7 @@ pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
         })
         // Lists leave the members out since 1.28.
         .map(|n| shown(d, n, !call.at_least(28), call))
+        .chain(of_swarm.iter().filter_map(Value::as_array).flatten().cloned())
         .collect();
     call.ok_json(&chosen).await
 }
@@ -105,15 +109,43 @@ pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) ->
         )));
     }
     let scope = call.query.text("scope");
-    if !matches!(scope, "" | "local") {
-        return Err(ApiError::missing(format!("network {name} not found")));
+    let in_scope = |own: &str| scope.is_empty() || scope == own;
+    let not_found = || Error::missing(format!("network {name} not found"));
+    let local =
+        d.networks.find(name).and_then(|it| if in_scope(it.scope()) { Ok(it) } else { Err(not_found()) });
+    if in_scope("swarm") && !is_named_local(d, name, scope) {
+        match swarm_networks::forward(d, call, Vec::new()).await {
+            Some(Ok(mut network)) => {
+                if let Ok(here) = d.networks.find(network["Id"].as_str().unwrap_or_default()) {
+                    add_members(d, &here, &mut network);
+                }
+                return call.ok_json(&network).await;
+            }
+            Some(Err(error)) if local.as_ref().map_or(true, NetRecord::is_swarm) => return Err(error),
+            _ => {}
+        }
     }
-    let network = d.networks.find(name)?;
-    call.ok_json(&shown(d, &network, true, call)).await
+    call.ok_json(&shown(d, &local?, true, call)).await
+}
+
+/// A local network's name or id wins over the swarm's networks, and those over the start of a local id.
+fn is_named_local(d: &Daemon, name: &str, scope: &str) -> bool {
+    scope != "swarm"
+        && d.networks.find(name).is_ok_and(|it| !it.is_swarm() && (it.name == name || it.id == name))
 }
 
 pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
-    let request: NetworkCreate = call.json().await?;
+    let body = call.json_bytes().await?;
+    let request: NetworkCreate = parse_json(if body.is_empty() { b"null" } else { &body })?;
+    let (name, for_swarm) = (&request.name, request.driver == "overlay" || request.scope == "swarm");
+    let is_taken =
+        if for_swarm { is_named_local(d, name, "") } else { swarm_networks::has_name(d, name).await };
+    if is_taken {
+        return Err(ApiError::conflict(format!("network with name {name} already exists")));
+    }
+    if for_swarm && let Some(created) = swarm_networks::forward(d, call, body).await {
+        return call.reply_json(StatusCode::CREATED, &created?).await;
+    }
     d.networks.are_up().await;
     let daemon = d.clone();
     let made = blocking(move || {
@@ -127,7 +159,14 @@ pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
 }
 
 pub(super) async fn remove(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
-    remove_one(d, name).await?;
+    let in_swarm =
+        if is_named_local(d, name, "") { None } else { swarm_networks::forward(d, call, Vec::new()).await };
+    let is_local = d.networks.find(name).is_ok_and(|network| !network.is_swarm());
+    match in_swarm {
+        Some(Err(ApiError::Status(StatusCode::NOT_FOUND, _))) if is_local => remove_one(d, name).await?,
+        Some(removed) => drop(removed?),
+        None => remove_one(d, name).await?,
+    }
     call.empty(StatusCode::NO_CONTENT).await
 }
 
@@ -202,6 +241,10 @@ pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
         if wanted && remove_one(d, &network.id).await.is_ok() {
             gone.push(network.name);
         }
+    }
+    if let Some(Ok(pruned)) = swarm_networks::forward(d, call, Vec::new()).await {
+        let names = pruned["NetworksDeleted"].as_array().into_iter().flatten();
+        gone.extend(names.filter_map(Value::as_str).map(str::to_owned));
     }
     d.events.emit("network", "prune", "", attributes([("reclaimed", "0")]));
     let deleted = if gone.is_empty() { Value::Null } else { json!(gone) };

@@ -18,6 +18,7 @@ use crate::daemon::{Daemon, random};
 
 const FILE: &str = "attachments.json";
 const TIMEOUT: Duration = Duration::from_secs(20);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A network that was just created may not have reached the agent, so a denial counts only after this time.
 const SETTLE: Duration = Duration::from_millis(500);
 
@@ -75,6 +76,16 @@ impl Overlays {
         });
     }
 
+    /// Waits until the cluster knows which containers have left, so that a network can be removed right after them.
+    pub(crate) async fn wait_for_releases(&self) {
+        let is_released = |owner: &Owner| matches!(owner, Owner::Attachment(key) if !self.attachments.borrow().contains_key(key));
+        let is_settled = |applied: &Option<Arc<Applied>>| {
+            let networks = applied.iter().flat_map(|applied| applied.networks.networks.values());
+            !networks.flat_map(|network| &network.endpoints).any(|it| it.local && is_released(&it.owner))
+        };
+        let _ = timeout(RELEASE_TIMEOUT, self.applied.subscribe().wait_for(is_settled)).await;
+    }
+
     pub(super) fn load_attachments(&self) {
         self.attachments.send_replace(self.load(FILE).unwrap_or_default());
     }
@@ -130,7 +141,8 @@ impl Daemon {
             deferred.insert(record.id.clone());
             return Err(Error::missing(format!("network {called} not found")));
         }
-        if overlays.applied().is_none() {
+        // Right after a join the agent has not called yet.
+        if overlays.applied().is_none() && !crate::swarm::state(self).await.starts_with("active") {
             return found;
         }
         let own = [names::short(&record.id).to_owned(), record.config.hostname.clone()];

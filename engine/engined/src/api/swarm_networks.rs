@@ -1,0 +1,46 @@
+//! The swarm's side of `/networks`: a manager passes calls on to its control API and merges the responses.
+//!
+//! Every function here returns nothing on a worker and outside a swarm, where only the engine's own list counts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Method, StatusCode};
+use serde_json::Value;
+
+use super::call::{ApiError, Call, encode_path};
+use crate::daemon::Daemon;
+
+/// Local networks must stay usable while the managers have no quorum.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+
+type Response = Option<Result<Value, ApiError>>;
+
+/// Repeats the client's call on the swarm.
+pub(super) async fn forward(d: &Arc<Daemon>, call: &mut Call<'_>, body: Vec<u8>) -> Response {
+    if call.ex.head.method != Method::GET {
+        d.networks.overlays.wait_for_releases().await;
+    }
+    let target = format!("{}?{}", encode_path(call.path.trim_end_matches('/')), call.ex.head.query);
+    request(d, call.ex.head.method.clone(), &target, body.into()).await
+}
+
+/// Whether the swarm has a network of exactly this name.
+pub(super) async fn has_name(d: &Arc<Daemon>, name: &str) -> bool {
+    let found = request(d, Method::GET, &format!("/networks/{}", encode_path(name)), Bytes::new()).await;
+    matches!(found, Some(Ok(network)) if network["Name"] == name)
+}
+
+async fn request(d: &Arc<Daemon>, method: Method, target: &str, body: Bytes) -> Response {
+    let is_read = method == Method::GET;
+    let response = crate::swarm::request(d, method, target, body);
+    let (status, body) =
+        if is_read { tokio::time::timeout(READ_TIMEOUT, response).await.ok()? } else { response.await }?;
+    let body: Value = serde_json::from_slice(&body).unwrap_or_default();
+    match status {
+        StatusCode::SERVICE_UNAVAILABLE if is_read => None,
+        _ if status.is_success() => Some(Ok(body)),
+        _ => Some(Err(ApiError::Status(status, body["message"].as_str().unwrap_or_default().to_owned()))),
+    }
+}
