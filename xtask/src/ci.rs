@@ -1,11 +1,10 @@
 //! `cargo xtask test` (and `ci`): the gates, then the rings of tests, innermost first.
 
-use std::fs::File;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
 
-use anyhow::{Context, Result, bail};
+use anyhow::Result;
 
+use crate::background::Background;
 use crate::progress::Progress;
 use crate::{cargo, docs, image, previous_release, release, setup, tidy};
 
@@ -38,34 +37,35 @@ pub(crate) fn run(args: &Args) -> Result<()> {
 fn stages(args: &Args, progress: &mut Progress) -> Result<()> {
     let all = !args.fast && !args.system;
     progress.stage("setup", || setup::run(&setup::Args { elders: true }))?;
+    let image = (!args.fast).then(|| Background::start("image")).transpose()?;
     if all && args.filter.is_empty() {
         gates(progress)?;
     }
-    // Tests wait a lot: the image is built in what they leave of the processors.
-    let image = if all { Some(Image::start()?) } else { None };
-    if all || args.fast {
+    if !args.system {
         progress.stage("unit and contract tests", || {
             nextest(&format!("not {ON_MACHINES} and not {ROLLING_UPGRADE}"), &args.filter, None)
         })?;
     }
-    if all || args.system {
-        progress.stage("image", || match image {
-            Some(image) => image.finish(),
-            None => image::run(&image::Args::default()),
-        })?;
-        let wants = |test| args.filter.is_empty() || args.filter.iter().any(|name| name.contains(test));
-        let mut selection = ON_MACHINES.to_owned();
-        if wants("rolling") && previous_release::is_in_history() {
-            progress.stage("previous release", previous_release::build)?;
-            selection = format!("{ON_MACHINES} or {ROLLING_UPGRADE}");
-        } else if wants("rolling") {
-            eprintln!("warning: the rolling upgrade is not tested without history: `git fetch --unshallow`");
-        }
-        let packages =
-            wants("install").then(|| progress.stage("packages", release::pack_built)).transpose()?;
-        progress.stage("system tests", || nextest(&selection, &args.filter, packages.as_deref()))?;
+    let Some(image) = image else { return Ok(()) };
+    progress.stage("image", || image.finish())?;
+    system_tests(&args.filter, progress)
+}
+
+fn system_tests(filter: &[String], progress: &mut Progress) -> Result<()> {
+    let wants = |test| filter.is_empty() || filter.iter().any(|name| name.contains(test));
+    let has_history = previous_release::is_in_history();
+    if !has_history {
+        eprintln!("warning: the rolling upgrade is not tested without history: `git fetch --unshallow`");
     }
-    Ok(())
+    let previous =
+        (has_history && wants("rolling")).then(|| Background::start("previous-release")).transpose()?;
+    let packages = wants("install").then(|| progress.stage("packages", release::pack_built)).transpose()?;
+    progress.stage("system tests", || nextest(ON_MACHINES, filter, packages.as_deref()))?;
+    let Some(previous) = previous else { return Ok(()) };
+    progress.stage("rolling upgrade", || {
+        previous.finish()?;
+        nextest(ROLLING_UPGRADE, &[], None)
+    })
 }
 
 fn gates(progress: &mut Progress) -> Result<()> {
@@ -73,45 +73,6 @@ fn gates(progress: &mut Progress) -> Result<()> {
     progress.stage("tidy", tidy::run)?;
     // It compiles what the tests are made of, with clippy's eyes.
     progress.stage("lints and docs", || docs::run(&docs::Args { check: true }))
-}
-
-/// `cargo xtask image`, at work while nobody else is.
-struct Image {
-    work: Child,
-}
-
-impl Image {
-    fn start() -> Result<Self> {
-        let log = File::create(Self::log()).context("could not make a log for the image")?;
-        // The program itself, even if cargo has built another one in its place meanwhile.
-        let own = format!("/proc/{}/exe", std::process::id());
-        let mut work = Command::new("chrt");
-        work.args(["--idle", "0", &own, "image"]);
-        work.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        Ok(Self { work: work.spawn().context("could not start `chrt`")? })
-    }
-
-    fn log() -> std::path::PathBuf {
-        cargo::target_dir().join("image.log")
-    }
-
-    fn finish(mut self) -> Result<()> {
-        let status = self.work.wait().context("the image was not waited for")?;
-        let log = std::fs::read_to_string(Self::log()).unwrap_or_default();
-        eprint!("{log}");
-        if !status.success() {
-            bail!("`cargo xtask image` ended with {status}");
-        }
-        Ok(())
-    }
-}
-
-impl Drop for Image {
-    fn drop(&mut self) {
-        // When the tests failed, nobody needs it; its cargo ends when nobody reads what it says.
-        let _ = self.work.kill();
-        let _ = self.work.wait();
-    }
 }
 
 fn nextest(selection: &str, filter: &[String], packages: Option<&Path>) -> Result<()> {

@@ -1,5 +1,6 @@
 //! Every chore of the project: `cargo xtask TASK`. Nothing depends on this crate.
 
+mod background;
 mod bench;
 mod cargo;
 mod ci;
@@ -44,6 +45,8 @@ enum Task {
     Docs(docs::Args),
     /// Check what no lint can: crate edges, names, file heads, licences
     Tidy,
+    /// Build the daemons that the rolling upgrade test starts from
+    PreviousRelease,
 }
 
 fn main() -> std::process::ExitCode {
@@ -55,6 +58,7 @@ fn main() -> std::process::ExitCode {
         Task::Test(args) | Task::Ci(args) => ci::run(&args),
         Task::Bench(args) => bench::run(&args),
         Task::Docs(args) => docs::run(&args),
+        Task::PreviousRelease => previous_release::build(),
         Task::Tidy => tidy::run(),
     };
     match outcome {
