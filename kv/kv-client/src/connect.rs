@@ -97,10 +97,12 @@ impl std::fmt::Debug for Dialer {
 
 #[derive(Clone)]
 enum Target {
-    Tcp { host: String, port: u16, tls: Option<(Tls, ServerName<'static>)> },
+    Tcp { host: String, port: u16, tls: Option<Handshake> },
     Dialed { host: String, port: u16, dialer: Dialer },
-    Unix(String),
+    Unix { path: String, tls: Option<Handshake> },
 }
+
+type Handshake = (Tls, ServerName<'static>);
 
 /// One endpoint as a lazy channel.
 ///
@@ -134,10 +136,20 @@ pub async fn stream(endpoint: &str, config: &Config) -> Result<io::Result<Box<dy
 
 fn parse(endpoint: &str, config: &Config) -> Result<Target, ConfigError> {
     let bad = || ConfigError::Endpoint(endpoint.into());
+    let handshake = |tls: &Tls, host: &str| {
+        let name = tls.server_name.clone().unwrap_or_else(|| host.to_owned());
+        ServerName::try_from(name).map(|name| (tls.clone(), name)).map_err(|_| bad())
+    };
     let (tls, rest) = match endpoint.split_once("://") {
         Some(("http", rest)) => (false, rest),
         Some(("https", rest)) => (true, rest),
-        Some(("unix" | "unixs", path)) => return Ok(Target::Unix(path.into())),
+        Some((scheme @ ("unix" | "unixs"), path)) => {
+            // etcd's sockets are files named HOST:PORT.
+            let file = path.rsplit('/').next().unwrap_or(path);
+            let host = file.rsplit_once(':').map_or("localhost", |(host, _)| host);
+            let tls = config.tls.as_ref().filter(|_| scheme == "unixs").map(|tls| handshake(tls, host));
+            return Ok(Target::Unix { path: path.into(), tls: tls.transpose()? });
+        }
         Some(_) => return Err(bad()),
         None => (config.tls.is_some(), endpoint),
     };
@@ -153,10 +165,7 @@ fn parse(endpoint: &str, config: &Config) -> Result<Target, ConfigError> {
     let tls = match (tls, &config.tls) {
         (false, _) => None,
         (true, None) => return Err(ConfigError::TlsMissing(endpoint.into())),
-        (true, Some(tls)) => {
-            let name = tls.server_name.clone().unwrap_or_else(|| host.clone());
-            Some((tls.clone(), ServerName::try_from(name).map_err(|_| bad())?))
-        }
+        (true, Some(tls)) => Some(handshake(tls, &host)?),
     };
     Ok(Target::Tcp { host, port, tls })
 }
@@ -191,20 +200,25 @@ impl Service<Uri> for Connector {
 
 async fn open(target: &Target, protocol: &[u8]) -> io::Result<Box<dyn Wire>> {
     match target {
-        Target::Unix(path) => Ok(Box::new(UnixStream::connect(path).await?)),
+        Target::Unix { path, tls } => secure(UnixStream::connect(path).await?, tls.as_ref(), protocol).await,
         Target::Dialed { host, port, dialer } => (dialer.0)(host.clone(), *port).await,
         Target::Tcp { host, port, tls } => {
             let tcp = connect_any(host, *port).await?;
             tcp.set_nodelay(true)?;
-            match tls {
-                None => Ok(Box::new(tcp)),
-                Some((config, name)) => {
-                    let connector = tokio_rustls::TlsConnector::from(config.for_protocol(protocol));
-                    Ok(Box::new(connector.connect(name.clone(), tcp).await?))
-                }
-            }
+            secure(tcp, tls.as_ref(), protocol).await
         }
     }
+}
+
+async fn secure(
+    stream: impl Wire + 'static,
+    tls: Option<&Handshake>,
+    protocol: &[u8],
+) -> io::Result<Box<dyn Wire>> {
+    let Some((config, name)) = tls else { return Ok(Box::new(stream)) };
+    Ok(Box::new(
+        tokio_rustls::TlsConnector::from(config.for_protocol(protocol)).connect(name.clone(), stream).await?,
+    ))
 }
 
 async fn connect_any(host: &str, port: u16) -> io::Result<TcpStream> {

@@ -2,14 +2,19 @@
 
 use std::{io, time::Duration};
 
+use bytes::Bytes;
 use http::{
-    HeaderMap, HeaderValue, Method, Request,
+    HeaderMap, HeaderValue, Method, Request, Response, Uri,
     header::{CONTENT_TYPE, HOST},
 };
 use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 
-use crate::{Config, ConfigError, Tls, connect};
+use crate::{
+    Config, ConfigError, Tls,
+    connect::{self, Wire},
+};
 
 /// Why there is no answer.
 #[derive(Debug, thiserror::Error)]
@@ -62,38 +67,78 @@ pub async fn send(
     tls: Option<&Tls>,
     limit: Duration,
 ) -> Result<(u16, HeaderMap, String), FetchError> {
-    let asked = ask(url, request, tls);
-    tokio::time::timeout(limit, asked).await.map_err(|_| FetchError::Timeout { url: url.to_owned() })?
+    let config = Config { tls: tls.cloned(), ..Config::new([url]) };
+    let response = async { read(url, open(url, request.map(Bytes::from), &config, None).await?).await };
+    tokio::time::timeout(limit, response).await.map_err(|_| FetchError::Timeout { url: url.to_owned() })?
 }
 
-async fn ask(
+/// Sends a request and returns when the response begins. The caller sets the deadline; the connection closes when
+/// the body is dropped. Of `config`, TLS and the connect timeout count. `proxy` is the URL of an HTTP proxy.
+///
+/// # Errors
+/// [`FetchError::Connect`] means that nothing was sent.
+pub async fn open(
     url: &str,
-    request: Request<String>,
-    tls: Option<&Tls>,
-) -> Result<(u16, HeaderMap, String), FetchError> {
+    mut request: Request<Bytes>,
+    config: &Config,
+    proxy: Option<&str>,
+) -> Result<Response<Incoming>, FetchError> {
     let bad = || FetchError::Url(url.to_owned());
-    let (scheme, rest) = url.split_once("://").ok_or_else(bad)?;
-    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-    let default_port = if scheme == "https" { 443 } else { 80 };
-    let has_port = authority.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-    let with_port = if has_port { authority.to_owned() } else { format!("{authority}:{default_port}") };
-    let mut config = Config::new([url]);
-    config.tls = tls.cloned();
-    let stream = connect::stream(&format!("{scheme}://{with_port}"), &config)
-        .await?
-        .map_err(|source| FetchError::Connect { url: url.to_owned(), source })?;
-    let broken = |reason: String| FetchError::Broken { url: url.to_owned(), reason };
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-        .await
-        .map_err(|error| broken(error.to_string()))?;
-    let driver = tokio::spawn(connection);
-    let mut request = request.map(Full::<bytes::Bytes>::from);
-    *request.uri_mut() = if path.is_empty() { "/" } else { path }.parse().map_err(|_| bad())?;
-    request.headers_mut().insert(HOST, authority.parse().map_err(|_| bad())?);
-    let response = sender.send_request(request).await.map_err(|error| broken(error.to_string()))?;
+    let uri: Uri = url.parse().map_err(|_| bad())?;
+    let unreachable = |source| FetchError::Connect { url: proxy.unwrap_or(url).to_owned(), source };
+    let mut stream = connect::stream(&endpoint(proxy.unwrap_or(url))?, config).await?.map_err(unreachable)?;
+    let mut target = uri.path_and_query().map_or("/", |path| path.as_str());
+    if proxy.is_some() && uri.scheme_str() == Some("https") {
+        let tls = config.tls.as_ref().ok_or_else(|| ConfigError::TlsMissing(url.to_owned()))?;
+        stream = tunnel(stream, &uri, tls).await.map_err(unreachable)?;
+    } else if proxy.is_some() {
+        target = url;
+    }
+    *request.uri_mut() = target.parse().map_err(|_| bad())?;
+    request.headers_mut().insert(HOST, uri.authority().ok_or_else(bad)?.as_str().parse().map_err(|_| bad())?);
+    exchange(stream, request).await.map_err(|error| broken(url, &error))
+}
+
+/// Reads a response whole, as text: status, headers, body. `url` is for the error.
+///
+/// # Errors
+/// When it breaks off or is too large.
+pub async fn read(url: &str, response: Response<Incoming>) -> Result<(u16, HeaderMap, String), FetchError> {
     let (parts, body) = response.into_parts();
-    let body = Limited::new(body, MAX_ANSWER).collect().await.map_err(|error| broken(error.to_string()))?;
-    driver.abort();
-    let text = String::from_utf8_lossy(&body.to_bytes()).into_owned();
-    Ok((parts.status.as_u16(), parts.headers, text))
+    let body = Limited::new(body, MAX_ANSWER).collect().await.map_err(|error| broken(url, &error))?;
+    Ok((parts.status.as_u16(), parts.headers, String::from_utf8_lossy(&body.to_bytes()).into_owned()))
+}
+
+fn broken(url: &str, reason: &impl ToString) -> FetchError {
+    FetchError::Broken { url: url.to_owned(), reason: reason.to_string() }
+}
+
+/// `scheme://host:port` of a URL.
+fn endpoint(url: &str) -> Result<String, FetchError> {
+    let bad = || FetchError::Url(url.to_owned());
+    let uri: Uri = url.parse().map_err(|_| bad())?;
+    let scheme = uri.scheme_str().unwrap_or("http");
+    let port = uri.port_u16().unwrap_or(if scheme == "https" { 443 } else { 80 });
+    Ok(format!("{scheme}://{}:{port}", uri.host().ok_or_else(bad)?))
+}
+
+async fn exchange(stream: Box<dyn Wire>, request: Request<Bytes>) -> hyper::Result<Response<Incoming>> {
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    // Ends once the sender and the response are dropped.
+    tokio::spawn(connection.with_upgrades());
+    sender.send_request(request.map(Full::new)).await
+}
+
+/// TLS to the host of `uri`, through a proxy's CONNECT.
+async fn tunnel(proxy: Box<dyn Wire>, uri: &Uri, tls: &Tls) -> io::Result<Box<dyn Wire>> {
+    let host = uri.host().unwrap_or_default();
+    let address = format!("{host}:{}", uri.port_u16().unwrap_or(443));
+    let request = Request::connect(&address).header(HOST, &address).body(Bytes::new());
+    let response = exchange(proxy, request.map_err(io::Error::other)?).await.map_err(io::Error::other)?;
+    if !response.status().is_success() {
+        return Err(io::Error::other(format!("CONNECT {address}: {}", response.status())));
+    }
+    let stream = TokioIo::new(hyper::upgrade::on(response).await.map_err(io::Error::other)?);
+    let name = host.trim_matches(['[', ']']).to_owned().try_into().map_err(io::Error::other)?;
+    Ok(Box::new(tokio_rustls::TlsConnector::from(tls.for_protocol(b"http/1.1")).connect(name, stream).await?))
 }

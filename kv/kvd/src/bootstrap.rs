@@ -63,6 +63,13 @@ pub enum BootstrapError {
     Wire(#[source] kv_client::ConfigError),
 }
 
+impl BootstrapError {
+    /// Whether the discovery service had all members of its cluster before this one came.
+    pub(crate) fn is_cluster_full(&self) -> bool {
+        matches!(self, Self::Discovery { reason, .. } if reason == discover::FULL)
+    }
+}
+
 /// Who a member is.
 #[derive(Clone)]
 pub(crate) struct Identity {
@@ -108,16 +115,21 @@ pub(crate) async fn identify(config: &Config, dir: &Path, is_new: bool) -> Resul
     if config.existing {
         return join::ask(config, is_new).await;
     }
-    let (cluster, token) = match &config.discovery {
-        Some(url) => {
-            let own: Vec<String> =
-                config.advertise_peer.iter().map(|peer| format!("{}={peer}", config.name)).collect();
-            let found = discover::cluster(url, &own.join(","), &config.advertise_peer, is_new).await?;
-            (parse_cluster(&found)?, url.clone())
-        }
+    let (cluster, token) = match discover::cluster(config, discover::Role::Member { is_new }).await? {
+        Some((members, token)) => (parse_cluster(&members)?, token),
         None => (config.initial_cluster.clone(), config.token.clone()),
     };
     Ok(initial_identity(&config.advertise_peer, &cluster, &token))
+}
+
+/// The peer URLs of the cluster that the flags name, for a process that is not a member of it.
+pub(crate) async fn peer_urls(config: &Config) -> Result<Vec<String>, BootstrapError> {
+    let cluster = match (&config.discovery_srv, discover::cluster(config, discover::Role::Proxy).await?) {
+        (Some(domain), _) => srv::records(config, domain).await?.0,
+        (None, Some((members, _))) => parse_cluster(&members)?,
+        (None, None) => config.initial_cluster.clone(),
+    };
+    Ok(cluster.into_values().flatten().collect())
 }
 
 /// Writes down who this member is. From then on it takes part.

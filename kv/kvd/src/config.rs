@@ -1,5 +1,7 @@
 //! A member's configuration, checked as a whole, with etcd's messages where it is not valid.
 
+mod error;
+
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 pub(crate) use kv_api::check_url;
@@ -9,92 +11,11 @@ pub use crate::tls::{ProtocolError, TlsFiles};
 use crate::{
     bootstrap,
     cert_rules::{CertRules, CertRulesError},
-    flags::{CLIENT, Flags},
-    jwt::{Jwt, JwtError},
+    flags::{CLIENT, DiscoveryFlags, Flags, ProxyFlags, TuningFlags},
+    jwt::Jwt,
     tls::{AllowedNames, Protocol, SelfSigned},
 };
-
-/// Why a configuration makes no sense.
-#[derive(Debug, thiserror::Error)]
-pub enum ConfigError {
-    #[error("invalid value {url:?} for flag -{flag}: {reason}")]
-    Url { flag: &'static str, url: String, reason: String },
-    #[error("expected IP in URL for binding ({0})")]
-    NoIp(String),
-    #[error("--advertise-client-urls is required when --listen-client-urls is set explicitly")]
-    NotAdvertised,
-    #[error("--election-timeout[{0}ms] is too long, and should be set less than 50000ms")]
-    ElectionTooLong(u64),
-    #[error("unknown logger option {0:?}")]
-    Logger(String),
-    #[error("unknown log level {0:?} (want debug, info, warn, error, panic or fatal)")]
-    LogLevel(String),
-    #[error(
-        "--election-timeout[{election}ms] should be at least as 5 times as --heartbeat-interval[{heartbeat}ms]"
-    )]
-    Timing { election: u64, heartbeat: u64 },
-    #[error("couldn't find local name \"{0}\" in the initial cluster configuration")]
-    NoLocalName(String),
-    #[error(
-        "--initial-cluster has {listed} but missing from --initial-advertise-peer-urls={ours} \
-         (resolved urls: {ours:?} != {named:?})"
-    )]
-    UrlsDiffer { listed: String, ours: String, named: String },
-    #[error("error setting up initial cluster: `{0}` is not NAME=URL")]
-    InitialCluster(String),
-    #[error("invalid value {0:?} for flag -initial-cluster-state: invalid value")]
-    ClusterState(String),
-    #[error(
-        "--auto-compaction-retention: `{0}` is not a number of hours or revisions, nor a duration such as 30m"
-    )]
-    Retention(String),
-    #[error("invalid value {value:?} for flag -{flag}: parse error")]
-    Duration { flag: &'static str, value: String },
-    #[error("unknown auto-compaction-mode {0:?}")]
-    CompactionMode(String),
-    #[error("{0} needs both a certificate and a key")]
-    HalfTls(&'static str),
-    #[error("client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url {0:?}")]
-    MetricsWithoutTls(String),
-    #[error("AllowedCN and AllowedHostname are mutually exclusive (cn={0:?}, hostname={1:?})")]
-    CnAndHostname(String, String),
-    #[error(transparent)]
-    Protocol(#[from] ProtocolError),
-    #[error(transparent)]
-    CertRules(#[from] CertRulesError),
-    #[error("--auth-token: {0}")]
-    AuthToken(JwtError),
-    #[error("--log-rotation-config-json: {0}")]
-    Rotation(String),
-    #[error("`{}` is damaged ({reason}): repeat `kvctl snapshot restore` into a new directory", .path.display())]
-    Restored { path: PathBuf, reason: String },
-    #[error(
-        "multiple discovery or bootstrap flags are set. \
-         Choose one of \"initial-cluster\", \"discovery\" or \"discovery-srv\""
-    )]
-    DiscoveryAndStatic,
-}
-
-impl ConfigError {
-    /// How etcd would end: misuse of a flag itself is 2.
-    pub(crate) fn code(&self) -> u8 {
-        if matches!(self, Self::Url { .. } | Self::ClusterState(_) | Self::Duration { .. }) { 2 } else { 1 }
-    }
-
-    /// Whether it is about flags not going together, as etcd finds out after reading them.
-    pub(crate) fn is_about_flags(&self) -> bool {
-        matches!(
-            self,
-            Self::Timing { .. }
-                | Self::NoIp(_)
-                | Self::NotAdvertised
-                | Self::ElectionTooLong(_)
-                | Self::Logger(_)
-                | Self::CompactionMode(_)
-                | Self::DiscoveryAndStatic
-        )
-    }
-}
+pub use error::ConfigError;
 
 /// Which history is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -194,6 +115,9 @@ pub struct Config {
     pub cors: Option<Allowed>,
     /// Host names that requests without TLS may be addressed to.
     pub hosts: Allowed,
+    pub(crate) discovery_service: DiscoveryFlags,
+    pub(crate) proxy: ProxyFlags,
+    pub(crate) tuning: TuningFlags,
 }
 
 impl Config {
@@ -205,8 +129,10 @@ impl Config {
         if flags.election_timeout > 50_000 {
             return Err(ConfigError::ElectionTooLong(flags.election_timeout));
         }
-        if !["zap", "capnslog"].contains(&flags.logger.as_str()) {
-            return Err(ConfigError::Logger(flags.logger));
+        if let Some(logger) =
+            flags.logger.filter(|logger| !["", "zap", "capnslog"].contains(&logger.as_str()))
+        {
+            return Err(ConfigError::Logger(logger));
         }
         const LEVELS: [&str; 8] = ["debug", "info", "warn", "warning", "error", "dpanic", "panic", "fatal"];
         if !LEVELS.contains(&flags.log_level.to_lowercase().as_str()) {
@@ -214,7 +140,10 @@ impl Config {
         }
         let client = |urls: &Option<String>| urls.clone().unwrap_or_else(|| CLIENT.to_owned());
         let listen_client = urls("listen-client-urls", &client(&flags.listen_client_urls))?;
-        if flags.listen_client_urls.is_some() && flags.advertise_client_urls.is_none() {
+        if flags.listen_client_urls.is_some()
+            && flags.advertise_client_urls.is_none()
+            && flags.proxy.proxy == "off"
+        {
             return Err(ConfigError::NotAdvertised);
         }
         let existing = match flags.initial_cluster_state.as_str() {
@@ -222,7 +151,16 @@ impl Config {
             "existing" => true,
             other => return Err(ConfigError::ClusterState(other.to_owned())),
         };
-        let ways = [&flags.discovery, &flags.initial_cluster, &flags.discovery_srv];
+        let service = &flags.discovery_service;
+        if service.discovery_endpoints.is_empty() != service.discovery_token.is_empty() {
+            return Err(ConfigError::HalfDiscovery);
+        }
+        let ways = [
+            &Some(service.discovery_endpoints.clone()),
+            &flags.discovery,
+            &flags.initial_cluster,
+            &flags.discovery_srv,
+        ];
         if ways.iter().filter(|way| way.as_ref().is_some_and(|it| !it.is_empty())).count() > 1 {
             return Err(ConfigError::DiscoveryAndStatic);
         }
@@ -307,7 +245,7 @@ impl Config {
             max_txn_ops: flags.max_txn_ops,
             max_request_bytes: flags.max_request_bytes,
             strict_reconfig: flags.strict_reconfig_check,
-            enable_v2: flags.enable_v2,
+            enable_v2: flags.enable_v2 && flags.v2_deprecation == "not-yet",
             gateway: flags.enable_grpc_gateway,
             connections: Connections {
                 most_streams: flags.max_concurrent_streams,
@@ -325,11 +263,16 @@ impl Config {
             cors: Some(flags.cors).filter(|origins| !origins.is_empty()).map(|it| Allowed::parse(&it)),
             hosts: Allowed::parse(&flags.host_whitelist),
             name: flags.name,
+            discovery_service: flags.discovery_service,
+            proxy: flags.proxy,
+            tuning: flags.tuning,
         };
         config.take_restored()?;
         // Who has a place in a cluster goes on there, whatever these flags say by now.
-        let by_flags = config.discovery.is_none() && config.discovery_srv.is_none();
-        if by_flags && !bootstrap::is_settled(&config.data_dir) {
+        let by_flags = config.discovery.is_none()
+            && config.discovery_srv.is_none()
+            && config.discovery_service.discovery_token.is_empty();
+        if by_flags && !crate::v2_proxy::is_wanted(&config) && !bootstrap::is_settled(&config.data_dir) {
             check_self(&config.name, &config.initial_cluster, &config.advertise_peer)?;
         }
         Ok(config)
@@ -350,6 +293,7 @@ impl Config {
         self.advertise_peer = urls("initial-advertise-peer-urls", &restored.peer_urls)?;
         (self.token, self.existing) = (restored.token, false);
         (self.discovery, self.discovery_srv) = (None, None);
+        self.discovery_service.discovery_token.clear();
         self.initial_snapshot = Some(Restored::snapshot(&self.data_dir)).filter(|path| path.exists());
         Ok(())
     }
@@ -360,7 +304,7 @@ fn path(text: Option<String>) -> Option<PathBuf> {
 }
 
 /// The items of a list with commas.
-fn items(list: &str) -> Vec<String> {
+pub(crate) fn items(list: &str) -> Vec<String> {
     list.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
 }
 
@@ -478,54 +422,4 @@ fn tls(
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn read(args: &[&str]) -> Result<Config, ConfigError> {
-        let args = std::iter::once("kvd").chain(args.iter().copied()).map(std::ffi::OsString::from);
-        Config::new(Flags::read(args.collect()).expect("known flags"))
-    }
-
-    #[test]
-    fn an_advertised_url_that_is_the_default_counts_as_given() {
-        let listen = "--listen-client-urls=http://0.0.0.0:2379";
-        assert!(matches!(read(&[listen]), Err(ConfigError::NotAdvertised)));
-        let config = read(&[listen, "--advertise-client-urls=http://localhost:2379"]).expect("good");
-        assert_eq!(config.advertise_client, ["http://localhost:2379"]);
-    }
-
-    #[test]
-    fn a_ca_makes_certificates_required_but_names_no_users() {
-        let config = read(&["--trusted-ca-file=ca", "--cert-file=c", "--key-file=k"]).expect("good");
-        assert!(config.client_tls.require_client_cert && !config.client_tls.by_certificate);
-        let config = read(&[
-            "--auto-tls",
-            "--listen-client-urls=https://localhost:1",
-            "--advertise-client-urls=https://localhost:1",
-        ]);
-        let tls = config.expect("good").client_tls;
-        assert!(tls.self_signed.is_some() && !tls.require_client_cert);
-    }
-
-    #[test]
-    fn values_that_are_too_large_are_refused() {
-        for flag in [
-            "--auto-compaction-retention=99999999999999999999s",
-            "--auto-compaction-retention=9999999999999999999",
-        ] {
-            assert!(matches!(read(&[flag]), Err(ConfigError::Retention(_))), "{flag}");
-        }
-        let interval = "--grpc-keepalive-interval=99999999999999999999h";
-        assert!(matches!(read(&[interval]), Err(ConfigError::Duration { .. })));
-    }
-
-    #[test]
-    fn a_member_must_find_itself_in_the_cluster() {
-        let cluster =
-            parse_cluster("a=http://1.1.1.1:1,b=http://2.2.2.2:2,a=http://1.1.1.1:3").expect("parses");
-        assert_eq!(cluster["a"].len(), 2);
-        let error = check_self("c", &cluster, &[]).expect_err("unknown");
-        assert_eq!(error.to_string(), "couldn't find local name \"c\" in the initial cluster configuration");
-        assert!(check_self("b", &cluster, &["http://2.2.2.2:2".into()]).is_ok());
-    }
-}
+mod tests;

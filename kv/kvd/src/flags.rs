@@ -1,10 +1,11 @@
 //! etcd's flags and `ETCD_*` variables. Only parsing; see `config` for what they mean together.
 //!
-//! `ignored` lists etcd's other flags, which have no effect here or only some values; `environment` and `file` are the
+//! `ignored` lists etcd's other flags, which have no effect here or another name; `environment` and `file` are the
 //! other places to set a flag; `usage` reports mistakes as etcd does.
 
 mod environment;
 mod file;
+mod groups;
 mod ignored;
 mod usage;
 
@@ -13,10 +14,14 @@ use std::{collections::BTreeSet, ffi::OsString};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 
 use environment::Environment;
+pub(crate) use groups::{DiscoveryFlags, ProxyFlags, TuningFlags};
 pub(crate) use usage::Misuse;
 
 /// Where clients are served and sent to by default.
 pub(crate) const CLIENT: &str = "http://localhost:2379";
+
+/// Flags with a fixed set of values, which configuration files leave empty for the default.
+const CHOICES: [&str; 4] = ["proxy", "discovery-fallback", "log-format", "v2-deprecation"];
 
 /// A replicated key-value store that speaks etcd's API
 #[derive(Debug, Clone, Parser)]
@@ -213,9 +218,18 @@ pub(crate) struct Flags {
     /// debug, info, warn, error, panic or fatal
     #[arg(long, env = "ETCD_LOG_LEVEL", default_value = "info")]
     pub(crate) log_level: String,
-    /// Accepted for etcd's sake; logs go to stderr
-    #[arg(long, env = "ETCD_LOGGER", default_value = "zap", hide = true)]
-    pub(crate) logger: String,
+    /// `zap` writes JSON, `capnslog` text
+    #[arg(long, env = "ETCD_LOGGER")]
+    pub(crate) logger: Option<String>,
+    /// Format of the log [default: console, with --logger=zap json]
+    #[arg(long, env = "ETCD_LOG_FORMAT", value_parser = ["json", "console"])]
+    pub(crate) log_format: Option<String>,
+    /// The same as --log-level=debug
+    #[arg(long, env = "ETCD_DEBUG", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
+    pub(crate) debug: bool,
+    /// Any stage but `not-yet` turns the v2 API off
+    #[arg(long, env = "ETCD_V2_DEPRECATION", default_value = "not-yet", value_parser = ["not-yet", "write-only", "write-only-drop-data", "gone"])]
+    pub(crate) v2_deprecation: String,
     /// Where logs go: `stderr`, `stdout` or files, comma separated
     #[arg(long, env = "ETCD_LOG_OUTPUTS", default_value = "default")]
     pub(crate) log_outputs: String,
@@ -236,6 +250,12 @@ pub(crate) struct Flags {
     /// Accepted for etcd's sake: always on
     #[arg(long, env = "ETCD_PRE_VOTE", default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set, hide = true)]
     pub(crate) pre_vote: bool,
+    #[command(flatten)]
+    pub(crate) discovery_service: DiscoveryFlags,
+    #[command(flatten)]
+    pub(crate) proxy: ProxyFlags,
+    #[command(flatten)]
+    pub(crate) tuning: TuningFlags,
     /// What of it has no effect, to be logged.
     #[arg(skip)]
     pub(crate) notes: Vec<String>,
@@ -256,6 +276,9 @@ impl Flags {
         let (known, mut unknown) = (known(&Self::command()), Vec::new());
         let mut args = vec![OsString::from("kvd")];
         for (key, value) in file::settings(path)? {
+            if value.is_empty() && CHOICES.contains(&key.as_str()) {
+                continue;
+            }
             if known.contains(&key) {
                 args.push(format!("--{key}={value}").into());
             } else {

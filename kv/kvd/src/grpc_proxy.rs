@@ -1,8 +1,13 @@
 //! `kvd grpc-proxy start`: takes gRPC calls of clients and makes them at a member that answers. Clients need to know one
 //! address, and show their certificates to the proxy, which has one of its own for the members.
 //!
-//! Calls pass through as they are: tokens, streams and errors are the members'. etcd's proxy also merges watches of the
+//! Calls pass through, changed only by `namespace` and `registration`:
+//! tokens, streams and errors are the members'. etcd's proxy also merges watches of the
 //! same keys; members here serve thousands of them by themselves.
+
+mod messages;
+mod namespace;
+mod registration;
 
 use std::{
     ffi::OsString,
@@ -23,7 +28,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use kv_client::{Client, Tls, Trust, connect::Channel, fetch::fetch};
 use serde_json::json;
-use tokio::{signal::unix::SignalKind, task::JoinSet};
+use tokio::task::JoinSet;
 use tonic::Status;
 use tower_service::Service as _;
 
@@ -33,6 +38,8 @@ use crate::{
     serve::{self, Body, Handler, is_grpc},
     tls::{Protocol, SelfSigned, common_name_in},
 };
+use namespace::Namespace;
+use registration::Registration;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -95,6 +102,18 @@ struct Args {
     /// Most calls at a time on one connection
     #[arg(long, global = true, default_value_t = u32::MAX)]
     max_concurrent_streams: u32,
+    /// Prefix to put before all keys of clients
+    #[arg(long, global = true, default_value = "")]
+    namespace: String,
+    /// Address that `member list` gives clients instead of the members'
+    #[arg(long, global = true)]
+    advertise_client_url: Option<String>,
+    /// Register that address below this key, and list all proxies that did
+    #[arg(long, global = true, default_value = "")]
+    resolver_prefix: String,
+    /// Seconds that the registration outlives the proxy
+    #[arg(long, global = true, default_value_t = 0)]
+    resolver_ttl: u32,
     #[command(flatten)]
     accepted: Accepted,
     #[command(subcommand)]
@@ -104,8 +123,15 @@ struct Args {
 /// Flags of etcd's proxy that change nothing here.
 #[derive(clap::Args)]
 struct Accepted {
+    /// Reads always go to a member, so they are linearizable without leases.
     #[arg(long, global = true, hide = true)]
-    advertise_client_url: Option<String>,
+    experimental_leasing_prefix: Option<String>,
+    #[arg(long, global = true, hide = true)]
+    grpc_keepalive_min_time: Option<String>,
+    #[arg(long, global = true, hide = true)]
+    grpc_keepalive_interval: Option<String>,
+    #[arg(long, global = true, hide = true)]
+    grpc_keepalive_timeout: Option<String>,
     #[arg(long, global = true, hide = true)]
     max_send_bytes: Option<u64>,
     #[arg(long, global = true, hide = true)]
@@ -149,9 +175,11 @@ pub(crate) fn run(args: &[OsString]) -> ExitCode {
 type ProxyError = Box<dyn std::error::Error + Send + Sync>;
 
 async fn serve(args: Args) -> Result<(), ProxyError> {
-    let mut terminate = tokio::signal::unix::signal(SignalKind::terminate())?;
+    let client = members(&args).await?;
     let proxy = Proxy {
-        client: members(&args).await?,
+        registration: Registration::new(&args, &client)?.map(Arc::new),
+        namespace: Namespace::new(&args.namespace),
+        client,
         is_lost: Arc::new(AtomicBool::new(true)),
         connections: Connections { most_streams: args.max_concurrent_streams, ..Connections::default() },
     };
@@ -162,14 +190,11 @@ async fn serve(args: Args) -> Result<(), ProxyError> {
     let mut tasks = JoinSet::new();
     serve::listen_all(&urls, &listening, &proxy, &mut tasks).await?;
     tracing::info!(address = args.listen_addr, "started gRPC proxy");
-    if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
-        tracing::warn!(%error, "could not notify the service manager at $NOTIFY_SOCKET");
+    if let Some(registration) = proxy.registration {
+        tasks.spawn(async move { registration.keep().await });
     }
-    tokio::select! {
-        _ = terminate.recv() => {}
-        _ = tokio::signal::ctrl_c() => {}
-    }
-    Ok(())
+    crate::server::notify_ready();
+    Ok(crate::terminated().await?)
 }
 
 /// A client of the members. Its certificate must not name a user: all who come through the proxy would be that user.
@@ -223,6 +248,8 @@ fn clients_tls(args: &Args) -> Result<TlsFiles, ProxyError> {
 
 #[derive(Clone)]
 struct Proxy {
+    namespace: Option<Namespace>,
+    registration: Option<Arc<Registration>>,
     client: Client,
     /// The member that calls go to did not answer the last one, or none was looked for yet.
     is_lost: Arc<AtomicBool>,
@@ -232,14 +259,21 @@ struct Proxy {
 impl Proxy {
     async fn pass(&self, request: Request<Incoming>) -> Result<Response<Body>, Status> {
         let mut channel = self.member().await?;
+        let (on_request, on_response) = match (request.uri().path(), &self.registration, &self.namespace) {
+            ("/etcdserverpb.Cluster/MemberList", Some(registration), _) => {
+                (None, Some(registration.member_list().await?))
+            }
+            (path, _, Some(namespace)) => namespace.edits(path),
+            _ => (None, None),
+        };
+        let request = request.map(|body| messages::edited(tonic::body::Body::new(body), on_request));
         let lost = |error: &dyn std::error::Error| {
             self.is_lost.store(true, Ordering::Relaxed);
             Status::unavailable(format!("the member that the proxy called does not answer: {error}"))
         };
         std::future::poll_fn(|context| channel.poll_ready(context)).await.map_err(|error| lost(&error))?;
-        let response =
-            channel.call(request.map(tonic::body::Body::new)).await.map_err(|error| lost(&error))?;
-        Ok(response.map(|body| body.map_err(Into::into).boxed_unsync()))
+        let response = channel.call(request).await.map_err(|error| lost(&error))?;
+        Ok(response.map(|body| messages::edited(body, on_response).map_err(Into::into).boxed_unsync()))
     }
 
     /// The member that answered last, or another that answers.

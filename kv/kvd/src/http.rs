@@ -1,7 +1,7 @@
 //! Plain HTTP beside gRPC: health, version, metrics, and the way to the gateway and to v2. Which port answers what.
 //! `browser` is what pages and names of other sites may do.
 
-mod browser;
+pub(crate) mod browser;
 
 use std::{
     future::Future,
@@ -21,7 +21,8 @@ use tonic::service::Routes;
 use crate::{
     callers::CommonName,
     cert_rules::{CertRules, Restrictions},
-    config::Connections,
+    config::{Config, Connections},
+    corruption,
     gateway::Gateway,
     grpc::Services,
     health, metrics,
@@ -175,6 +176,10 @@ impl Handler for ClientPort {
         })
     }
 
+    fn reuses_port(&self) -> bool {
+        self.core.config.tuning.socket_reuse_port
+    }
+
     fn connections(&self) -> Connections {
         self.core.config.connections
     }
@@ -233,14 +238,21 @@ pub(crate) struct PeerPort {
     routes: Routes,
     answering: PeerService,
     cert_rules: CertRules,
+    reuse_port: bool,
     core: Arc<OnceLock<Arc<Core>>>,
 }
 
 impl PeerPort {
-    pub(crate) fn new(answering: PeerService, cert_rules: CertRules) -> Self {
+    pub(crate) fn new(answering: PeerService, config: &Config) -> Self {
         let server = PeerServer::new(answering.clone());
         let server = server.max_decoding_message_size(256 << 20).max_encoding_message_size(256 << 20);
-        Self { routes: Routes::new(server), answering, cert_rules, core: Arc::default() }
+        Self {
+            routes: Routes::new(server),
+            answering,
+            cert_rules: config.cert_rules.clone(),
+            reuse_port: config.tuning.socket_reuse_port,
+            core: Arc::default(),
+        }
     }
 
     pub(crate) fn serve(&self, core: Arc<Core>) {
@@ -249,6 +261,10 @@ impl PeerPort {
 }
 
 impl Handler for PeerPort {
+    fn reuses_port(&self) -> bool {
+        self.reuse_port
+    }
+
     fn lines(&self) -> Option<&PeerService> {
         Some(&self.answering)
     }
@@ -271,6 +287,7 @@ impl Handler for PeerPort {
             };
             match request.uri().path() {
                 "/members" => members(core),
+                corruption::PATH => corruption::respond(core, request.uri().query()).await,
                 "/version" => version(),
                 _ => not_found(),
             }

@@ -6,7 +6,8 @@
 //! - `grpc`: etcd's services, one file each; `callers`: who asks; `jwt`: signed tokens; `hub`: feeding watches; `lessor`: when leases end
 //! - `peer`: the wire between members; `serve`: one port for gRPC and HTTP, with or without TLS
 //! - `http`: what is no gRPC; `health`: what probes ask; `metrics`; `gateway`: the JSON gateway; `v2`: keys and discovery of the first API
-//! - `compactor`: forgetting history and guarding the quota; `logging`: where logs go; `tcp_gateway`, `grpc_proxy`: passing clients on
+//! - `compactor`: forgetting history and guarding the quota; `logging`: where logs go; `tcp_gateway`, `grpc_proxy`, `v2_proxy`: passing clients on
+//! - `corruption`: comparing the members' data; `restore`, `migration`: taking in what `kvctl` prepared
 //!
 //! The consensus is in `kv-raft`, the rules of the API in `kv-core`.
 
@@ -15,6 +16,7 @@ mod callers;
 mod cert_rules;
 mod compactor;
 mod config;
+mod corruption;
 mod flags;
 mod gateway;
 mod grpc;
@@ -33,6 +35,7 @@ mod server;
 mod tcp_gateway;
 mod tls;
 mod v2;
+mod v2_proxy;
 
 use std::{ffi::OsString, process::ExitCode};
 
@@ -113,17 +116,22 @@ pub fn command() -> clap::Command {
 }
 
 async fn live(config: Config) -> ExitCode {
-    let server = match Server::start(config).await {
+    if v2_proxy::is_wanted(&config) {
+        return proxy(config).await;
+    }
+    let server = match Server::start(config.clone()).await {
         Ok(server) => server,
-        Err(error) => return complain(&error),
-    };
-    let mut terminate = match tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate()) {
-        Ok(signal) => signal,
+        Err(error) if v2_proxy::is_fallback(&config, &error) => {
+            tracing::warn!("discovery cluster is full, falling back to proxy");
+            return proxy(config).await;
+        }
         Err(error) => return complain(&error),
     };
     tokio::select! {
-        _ = terminate.recv() => tracing::info!("terminated, handing over"),
-        _ = tokio::signal::ctrl_c() => tracing::info!("interrupted, handing over"),
+        signal = terminated() => match signal {
+            Ok(()) => tracing::info!("terminated, handing over"),
+            Err(error) => return complain(&error),
+        },
         reason = server.stopped() => {
             tracing::error!(reason, "this member cannot go on");
             return ExitCode::FAILURE;
@@ -131,6 +139,22 @@ async fn live(config: Config) -> ExitCode {
     }
     server.shut_down().await;
     ExitCode::SUCCESS
+}
+
+async fn proxy(config: Config) -> ExitCode {
+    match v2_proxy::start(config).await {
+        Ok(_tasks) => terminated().await.map_or_else(|error| complain(&error), |()| ExitCode::SUCCESS),
+        Err(error) => complain(&error),
+    }
+}
+
+/// Waits for SIGTERM or SIGINT.
+async fn terminated() -> std::io::Result<()> {
+    let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
+    tokio::select! {
+        _ = terminate.recv() => Ok(()),
+        interrupted = tokio::signal::ctrl_c() => interrupted,
+    }
 }
 
 fn complain(error: &dyn std::error::Error) -> ExitCode {

@@ -1,5 +1,7 @@
 //! Where logs go: stderr, stdout, files that grow for ever or are rotated.
 
+mod json;
+
 use std::{
     fs::{self, File},
     io::{self, IsTerminal as _, Write},
@@ -9,6 +11,7 @@ use std::{
 
 use time::OffsetDateTime;
 use tracing_subscriber::{
+    Layer as _,
     filter::{LevelFilter, Targets},
     layer::SubscriberExt as _,
     util::SubscriberInitExt as _,
@@ -32,6 +35,7 @@ pub(crate) enum LoggingError {
 /// Starts logging for the whole process.
 pub(crate) fn start(flags: &Flags) -> Result<(), LoggingError> {
     let level = match flags.log_level.to_lowercase().as_str() {
+        _ if flags.debug => "debug".to_owned(),
         "panic" | "fatal" | "dpanic" => "error".to_owned(),
         "warning" => "warn".to_owned(),
         level => level.to_owned(),
@@ -49,6 +53,11 @@ pub(crate) fn start(flags: &Flags) -> Result<(), LoggingError> {
     let colours = is_terminal && std::env::var_os("NO_COLOR").is_none();
     let writer =
         tracing_subscriber::fmt::layer().with_writer(Mutex::new(Outputs(outputs))).with_ansi(colours);
+    let is_json = match &flags.log_format {
+        Some(format) => format == "json",
+        None => flags.logger.as_deref() == Some("zap"),
+    };
+    let writer = if is_json { writer.event_format(json::Zap).boxed() } else { writer.boxed() };
     let _ = tracing_subscriber::registry().with(writer).with(filter).try_init();
     Ok(())
 }

@@ -34,6 +34,8 @@ pub(crate) struct Metrics {
     pending: AtomicU64,
     done: Timing,
     leaders: AtomicU64,
+    /// The second in which a slow request was last logged.
+    warned: AtomicU64,
     /// Reads for which no quorum confirmed the leader in time, and those that failed at once.
     reads: [AtomicU64; 2],
     pub(crate) defrags: Timing,
@@ -69,6 +71,7 @@ impl Default for Metrics {
             pending: AtomicU64::new(0),
             done: Timing::new(&BOUNDS),
             leaders: AtomicU64::new(0),
+            warned: AtomicU64::new(0),
             reads: Default::default(),
             defrags: Timing::new(&DEFRAG_BOUNDS),
             health: Default::default(),
@@ -97,6 +100,12 @@ impl Metrics {
 
     pub(crate) fn proposed(&self, took: Duration) {
         self.done.add(took);
+    }
+
+    /// True once a second: one stalled sync makes thousands of requests slow.
+    pub(crate) fn may_warn(&self) -> bool {
+        let second = crate::callers::now_ms() as u64 / 1000;
+        self.warned.swap(second, Ordering::Relaxed) != second
     }
 
     pub(crate) fn failed(&self) {

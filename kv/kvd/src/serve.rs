@@ -17,7 +17,7 @@ use prefixed::Prefixed;
 use rustls::pki_types::CertificateDer;
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, BufWriter},
-    net::{TcpListener, TcpStream, UnixListener},
+    net::{TcpListener, TcpSocket, TcpStream, UnixListener},
     task::JoinSet,
 };
 use yielding::Yielding;
@@ -70,6 +70,11 @@ pub(crate) trait Handler: Clone + Send + Sync + 'static {
     /// Itself for a connection whose client showed this certificate; nothing if that client is not served here.
     fn for_holder_of(self, _certificate: &CertificateDer<'_>) -> Option<Self> {
         Some(self)
+    }
+
+    /// Whether other processes may listen on its port too.
+    fn reuses_port(&self) -> bool {
+        false
     }
 
     /// How its connections are kept.
@@ -126,7 +131,8 @@ pub(crate) async fn listen_all<H: Handler>(
     handler: &H,
     tasks: &mut JoinSet<()>,
 ) -> Result<(), ListenError> {
-    let is_tls = |url: &str| url.starts_with("https://");
+    let is_tls =
+        |url: &str| url.starts_with("https://") || url.starts_with("unixs://") && files.cert.is_some();
     let twin = |url: &str| match url.strip_prefix("https://") {
         Some(rest) => format!("http://{rest}"),
         None => url.replacen("http://", "https://", 1),
@@ -150,32 +156,47 @@ async fn listen_on<H: Handler>(
     tasks: &mut JoinSet<()>,
 ) -> Result<(), ListenError> {
     let bind = |source| ListenError::Bind { url: url.to_owned(), source };
+    let acceptor = |files| {
+        Acceptor::new(files).map(Arc::new).map_err(|source| ListenError::Tls { url: url.into(), source })
+    };
     if let Some(path) = url.strip_prefix("unix://").or_else(|| url.strip_prefix("unixs://")) {
+        let acceptor = tls.map(acceptor).transpose()?;
         let _ = std::fs::remove_file(path);
         let listener = UnixListener::bind(path).map_err(bind)?;
         tasks.spawn(async move {
             let mut connections = JoinSet::new();
             loop {
                 if let Ok((stream, _)) = listener.accept().await {
-                    connections.spawn(serve(stream, handler.clone()));
+                    let (acceptor, handler) = (acceptor.clone(), handler.clone());
+                    connections.spawn(async move {
+                        match acceptor {
+                            Some(acceptor) => serve_tls(stream, &acceptor, handler).await,
+                            None => serve(stream, handler).await,
+                        }
+                    });
                 }
                 while connections.try_join_next().is_some() {}
             }
         });
         return Ok(());
     }
-    let acceptor = |files| {
-        let acceptor = Acceptor::new(files).map_err(|source| ListenError::Tls { url: url.into(), source });
-        acceptor.map(Arc::new)
-    };
+
     let security = match tls {
         None => Security::Plain,
         Some(files) if or_plain => Security::Either(acceptor(files)?),
         Some(files) => Security::Tls(acceptor(files)?),
     };
-    let listener = TcpListener::bind(address(url).await.map_err(bind)?).await.map_err(bind)?;
+    let listener = bind_tcp(address(url).await.map_err(bind)?, handler.reuses_port()).map_err(bind)?;
     tasks.spawn(accept(listener, security, handler));
     Ok(())
+}
+
+fn bind_tcp(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.set_reuseport(reuse_port)?;
+    socket.bind(address)?;
+    socket.listen(1024)
 }
 
 async fn address(url: &str) -> io::Result<SocketAddr> {
@@ -237,7 +258,11 @@ async fn begins_tls(stream: &TcpStream) -> Option<bool> {
     }
 }
 
-async fn serve_tls<H: Handler>(stream: TcpStream, acceptor: &Acceptor, handler: H) {
+async fn serve_tls<H: Handler>(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    acceptor: &Acceptor,
+    handler: H,
+) {
     let tls = tokio_rustls::TlsAcceptor::from(acceptor.config());
     match tokio::time::timeout(HANDSHAKE, tls.accept(stream)).await {
         Ok(Ok(stream)) => {

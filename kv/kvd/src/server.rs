@@ -3,7 +3,7 @@
 use std::{
     io,
     path::PathBuf,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -26,7 +26,7 @@ use crate::{
     callers::now_ms,
     compactor,
     config::Config,
-    grpc,
+    corruption, grpc,
     http::{self, PeerPort},
     hub::{self, HubHandle},
     lessor::Lessor,
@@ -37,6 +37,7 @@ use crate::{
 };
 
 use data_dir::FORMAT;
+pub(crate) use readiness::notify_ready;
 
 mod data_dir;
 mod readiness;
@@ -86,6 +87,10 @@ pub enum ServerError {
     Listen(#[from] ListenError),
     #[error("could not bootstrap the cluster")]
     Found(#[source] io::Error),
+    #[error(
+        "{0:x} found data inconsistency with peers: remove this member and add it with an empty data directory"
+    )]
+    Inconsistent(u64),
 }
 
 /// What every service works with.
@@ -99,6 +104,8 @@ pub(crate) struct Core {
     pub(crate) peers: Arc<Peers>,
     pub(crate) leaderless: grpc::guard::Leaderless,
     pub(crate) v2: crate::v2::Stats,
+    /// The alarm `CORRUPT` was raised when last checked.
+    pub(crate) corrupt: AtomicBool,
 }
 
 impl Core {
@@ -127,7 +134,12 @@ impl Core {
         let _pending = self.metrics.proposing();
         let Reply { reply } =
             self.node.propose(Op { op: Some(op) }).await.inspect_err(|_| self.metrics.failed())?;
-        self.metrics.proposed(started.elapsed());
+        let took = started.elapsed();
+        self.metrics.proposed(took);
+        let expected = self.config.tuning.warning_unary_request_duration;
+        if !expected.is_zero() && took > expected && self.metrics.may_warn() {
+            tracing::warn!(?took, ?expected, "request took too long");
+        }
         match reply {
             Some(reply::Reply::Error(name)) => Err(name.parse().unwrap_or(ErrorKind::Corrupt)),
             Some(reply) => Ok(reply),
@@ -200,6 +212,11 @@ impl Server {
         let is_new = log.is_empty();
         let identity = bootstrap::identify(&config, &member_dir, is_new).await?;
         let Identity { cluster_id, member_id, .. } = identity;
+        if config.tuning.initial_corrupt_check
+            && corruption::suspects(&config, machine.view(), member_id).await.contains(&member_id)
+        {
+            return Err(ServerError::Inconsistent(member_id));
+        }
         if config.force_new_cluster && !is_new {
             let ours = Member {
                 id: member_id,
@@ -216,7 +233,7 @@ impl Server {
         let peers = Arc::<Peers>::default();
         let answering_peers =
             PeerService { cluster_id, member_id, member: answering.clone(), peers: peers.clone() };
-        let peer_port = PeerPort::new(answering_peers, config.cert_rules.clone());
+        let peer_port = PeerPort::new(answering_peers, &config);
         serve::listen_all(&config.listen_peer, &config.peer_tls, &peer_port, &mut tasks).await?;
         let options =
             Options { heartbeat: config.heartbeat, election: config.election, ..Options::default() };
@@ -260,10 +277,12 @@ impl Server {
             peers,
             leaderless: grpc::guard::Leaderless::default(),
             v2: crate::v2::Stats::default(),
+            corrupt: AtomicBool::new(false),
         });
         peer_port.serve(core.clone());
         tasks.spawn(async move { lessor.run().await });
         tasks.spawn(compactor::run(core.clone()));
+        tasks.spawn(corruption::run(core.clone()));
         tasks.spawn(publish(core.clone()));
         tasks.spawn(follow_leaders(core.clone()));
         tasks.spawn(grpc::guard::look(core.clone()));

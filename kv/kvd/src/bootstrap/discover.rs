@@ -1,149 +1,156 @@
-//! Bootstrapping a cluster with members found through a discovery service (etcd's protocol on v2 keys) or a file.
+//! Finding the initial members through a discovery service (etcd's protocols on `v2` or `v3` keys) or a file.
 //!
-//! Over HTTP: read how many members there will be, register, then watch until they are all there. The first so many
-//! by creation are the cluster; who comes later is told that it is full.
+//! Read how many members there will be, register, then poll until all are there. The first so many by creation are
+//! the cluster; for later ones it is full.
 
-use std::time::Duration;
+mod v2;
+mod v3;
 
-use serde::Deserialize;
+use std::{path::Path, time::Duration};
+
+use kv_client::{Tls, Trust};
 use tokio::time::{Instant, sleep};
 
-use super::{BootstrapError, fetch};
+use super::BootstrapError;
+use crate::{config::Config, flags::DiscoveryFlags};
 
 const TIMEOUT: Duration = Duration::from_secs(600);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The reason given to a member that comes too late.
+pub(super) const FULL: &str = "cluster is full";
 
-#[derive(Deserialize)]
-struct Answer {
-    node: Option<Node>,
-    #[serde(rename = "errorCode")]
-    error_code: Option<u32>,
-    message: Option<String>,
+/// What both protocols offer. Errors are sentences for the user.
+trait Service {
+    /// The value of the size key, if there is one.
+    async fn size(&self) -> Result<Option<String>, String>;
+    async fn members(&self) -> Result<Vec<Registration>, String>;
+    async fn register(&self, id: &str, urls: &str) -> Result<(), String>;
 }
 
-#[derive(Deserialize)]
-struct Node {
-    key: Option<String>,
-    value: Option<String>,
-    #[serde(default)]
-    nodes: Vec<Node>,
-    #[serde(rename = "createdIndex", default)]
-    created: u64,
+struct Registration {
+    key: String,
+    /// `NAME=URL,…`
+    urls: String,
+    created: i64,
 }
 
-/// The initial members as `NAME=URL,…`; `own` is this member's part of it.
-pub(super) async fn cluster(
-    url: &str,
-    own: &str,
-    peers: &[String],
-    is_new: bool,
-) -> Result<String, BootstrapError> {
-    let failed = |reason: String| BootstrapError::Discovery { url: url.to_owned(), reason };
-    if let Some(path) = url.strip_prefix("file://") {
-        return text_input::read(path)
-            .map(|text| {
-                text.lines()
-                    .map(str::trim)
-                    .filter(|l| !l.is_empty() && !l.starts_with('#'))
-                    .collect::<Vec<_>>()
-                    .join(",")
-            })
-            .map_err(|error| failed(error.to_string()));
-    }
-    let base = match url.strip_prefix("token://") {
-        Some(rest) => format!("http://{rest}"),
-        None => url.to_owned(),
+/// Why the service is called.
+#[derive(Clone, Copy)]
+pub(crate) enum Role {
+    /// To register. `is_new`: the member's log is empty.
+    Member { is_new: bool },
+    /// Only to learn who the members are.
+    Proxy,
+}
+
+/// The initial members as `NAME=URL,…` and the cluster's token; `None` if no discovery is configured.
+pub(crate) async fn cluster(config: &Config, role: Role) -> Result<Option<(String, String)>, BootstrapError> {
+    let flags = &config.discovery_service;
+    let (url, token, members) = match &config.discovery {
+        Some(url) => (url, url, by_url(url, config, role).await),
+        None if flags.discovery_token.is_empty() => return Ok(None),
+        None => {
+            let token = &flags.discovery_token;
+            let members = async { join(&v3::Store::connect(flags).await?, token, config, role).await };
+            (&flags.discovery_endpoints, token, members.await)
+        }
     };
-    let base = base.trim_end_matches('/').to_owned();
-    let size = size(&base).await.map_err(failed)?;
-    let id = format!("{:x}", super::member_id(peers, &base, None));
-    let known = register(&base, &id, own, size).await.map_err(failed)?;
-    if known && size == 1 && is_new {
-        // There is no other member that could tell whether this one took part before.
-        let reason = "found duplicate id: a member with these peer URLs began this cluster; use a new token";
-        return Err(failed(reason.into()));
-    }
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        let members = members(&base).await.map_err(failed)?;
-        if members.len() >= size {
-            let chosen = &members[..size];
-            if !chosen.iter().any(|node| node.key.as_deref().is_some_and(|key| key.ends_with(&id))) {
-                return Err(failed("cluster is full".into()));
-            }
-            let values = chosen.iter().filter_map(|node| node.value.clone());
-            return Ok(values.collect::<Vec<_>>().join(","));
-        }
-        tracing::info!(
-            needed = size,
-            found = members.len(),
-            "waiting for other members at the discovery service"
-        );
-        if Instant::now() > deadline {
-            return Err(failed(format!("only {} of {size} members came", members.len())));
-        }
-        sleep(Duration::from_millis(500)).await;
-    }
+    let members = members.map_err(|reason| BootstrapError::Discovery { url: url.clone(), reason })?;
+    Ok(Some((members, token.clone())))
 }
 
-async fn get(url: &str) -> Result<Answer, String> {
-    let mut last = String::new();
+async fn by_url(url: &str, config: &Config, role: Role) -> Result<String, String> {
+    if let Some(path) = url.strip_prefix("file://") {
+        let text = text_input::read(path).map_err(|error| error.to_string())?;
+        let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+        return Ok(lines.collect::<Vec<_>>().join(","));
+    }
+    let base = url.trim_end_matches('/').replacen("token://", "http://", 1);
+    join(&v2::Directory::new(&base, &config.discovery_service)?, &base, config, role).await
+}
+
+async fn join(service: &impl Service, token: &str, config: &Config, role: Role) -> Result<String, String> {
+    let size = retry(|| service.size()).await?.ok_or("size key not found")?;
+    let size = size
+        .trim()
+        .parse()
+        .ok()
+        .filter(|size: &usize| *size > 0)
+        .ok_or_else(|| format!("size `{size}` is not a number of members"))?;
+    let id = format!("{:x}", super::member_id(&config.advertise_peer, token, None));
+    let has_us = |members: &[Registration]| members.iter().any(|member| member.key.ends_with(&id));
+    if let Role::Member { is_new } = role {
+        let members = retry(|| service.members()).await?;
+        // A known member restarted while it waited, or its disk was replaced: only other members can say which.
+        if has_us(&members) && size == 1 && is_new {
+            return Err(
+                "found duplicate id: a member with these peer URLs began this cluster; use a new token"
+                    .into(),
+            );
+        }
+        if !has_us(&members) && members.len() < size {
+            let urls: Vec<String> =
+                config.advertise_peer.iter().map(|url| format!("{}={url}", config.name)).collect();
+            let urls = urls.join(",");
+            retry(|| service.register(&id, &urls)).await?;
+        }
+    }
+    let members = wait_for_members(service, size).await?;
+    if matches!(role, Role::Member { .. }) && !has_us(&members) {
+        return Err(FULL.into());
+    }
+    Ok(members.into_iter().map(|member| member.urls).collect::<Vec<_>>().join(","))
+}
+
+async fn wait_for_members(service: &impl Service, size: usize) -> Result<Vec<Registration>, String> {
+    let deadline = Instant::now() + TIMEOUT;
+    let mut found = 0;
+    while Instant::now() < deadline {
+        let mut members = retry(|| service.members()).await?;
+        if members.len() >= size {
+            members.sort_by_key(|member| member.created);
+            members.truncate(size);
+            return Ok(members);
+        }
+        if std::mem::replace(&mut found, members.len()) != found {
+            tracing::info!(needed = size, found, "waiting for other members at the discovery service");
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    Err(format!("only {found} of {size} members came"))
+}
+
+/// The service may be starting at the same moment as this member.
+async fn retry<T, F: Future<Output = Result<T, String>>>(request: impl Fn() -> F) -> Result<T, String> {
     for attempt in 0..8 {
-        match fetch(http::Method::GET, url, None, None, Duration::from_secs(5)).await {
-            Ok((_, _, text)) => {
-                return serde_json::from_str(&text).map_err(|_| format!("not an answer: {text}"));
-            }
-            Err(error) => last = error,
+        match request().await {
+            Ok(response) => return Ok(response),
+            Err(error) => tracing::warn!(error, "retrying the discovery service"),
         }
         sleep(Duration::from_millis(100 << attempt.min(4))).await;
     }
-    Err(last)
+    request().await
 }
 
-async fn size(base: &str) -> Result<usize, String> {
-    let answer = get(&format!("{base}/_config/size")).await?;
-    if answer.error_code == Some(100) {
-        return Err("size key not found".into());
+fn client_config(endpoints: Vec<String>, flags: &DiscoveryFlags) -> Result<kv_client::Config, String> {
+    let [cert, key, ca] = [&flags.discovery_cert, &flags.discovery_key, &flags.discovery_cacert]
+        .map(|file| file.as_deref().filter(|file| !file.is_empty()).map(Path::new));
+    if cert.is_some() != key.is_some() {
+        return Err("--discovery-cert and --discovery-key must both be given, or neither".into());
     }
-    let value = answer.node.and_then(|node| node.value).unwrap_or_default();
-    value
-        .parse()
-        .ok()
-        .filter(|size| *size > 0)
-        .ok_or_else(|| format!("size `{value}` is not a number of members"))
-}
-
-async fn members(base: &str) -> Result<Vec<Node>, String> {
-    let answer = get(base).await?;
-    let mut nodes = answer.node.map(|node| node.nodes).unwrap_or_default();
-    nodes.retain(|node| {
-        node.key.as_deref().is_some_and(|key| !key.rsplit('/').next().unwrap_or("").starts_with('_'))
-    });
-    nodes.sort_by_key(|node| node.created);
-    Ok(nodes)
-}
-
-/// Registers this member, and answers whether it was known already: it restarted while it waited for the others, or its
-/// disk was replaced. The others tell which.
-async fn register(base: &str, id: &str, own: &str, size: usize) -> Result<bool, String> {
-    let there = members(base).await?;
-    if there.iter().any(|node| node.key.as_deref().is_some_and(|key| key.ends_with(id))) {
-        return Ok(true);
-    }
-    if there.len() >= size {
-        return Err("cluster is full".into());
-    }
-    let body = format!("value={}", escape(own));
-    let url = format!("{base}/{id}?prevExist=false");
-    let (status, _, text) = fetch(http::Method::PUT, &url, Some(body), None, Duration::from_secs(5)).await?;
-    let answer: Answer = serde_json::from_str(&text).map_err(|_| format!("not an answer: {text}"))?;
-    match (status, answer.error_code) {
-        (200 | 201, None) => Ok(false),
-        (_, Some(105)) => Ok(true),
-        _ => Err(answer.message.unwrap_or(text)),
-    }
-}
-
-fn escape(text: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte);
-    text.bytes().map(|b| if plain(b) { char::from(b).to_string() } else { format!("%{b:02X}") }).collect()
+    let trust = match ca {
+        _ if flags.discovery_insecure_skip_tls_verify => Trust::Anything,
+        Some(ca) => Trust::Ca(ca),
+        None => Trust::System,
+    };
+    let is_https = endpoints.iter().any(|endpoint| endpoint.starts_with("https://"));
+    let uses_tls = is_https || cert.or(ca).is_some() || !flags.discovery_insecure_transport;
+    let tls =
+        uses_tls.then(|| Tls::new(trust, cert.zip(key))).transpose().map_err(|error| error.to_string())?;
+    Ok(kv_client::Config {
+        tls,
+        connect_timeout: flags.discovery_dial_timeout,
+        request_timeout: flags.discovery_request_timeout,
+        ..kv_client::Config::new(endpoints)
+    })
 }

@@ -23,34 +23,35 @@ const REMIND: Duration = Duration::from_secs(30);
 
 /// The members as one of them lists them; none while their cluster has not formed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Listing {
-    pub(super) cluster_id: u64,
-    pub(super) members: Vec<Listed>,
+pub(crate) struct Listing {
+    pub(crate) cluster_id: u64,
+    pub(crate) members: Vec<Listed>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-pub(super) struct Listed {
-    pub(super) id: u64,
+pub(crate) struct Listed {
+    pub(crate) id: u64,
     #[serde(rename = "peerURLs", default)]
-    pub(super) peer_urls: Vec<String>,
+    pub(crate) peer_urls: Vec<String>,
     /// A member publishes them once it takes part.
     #[serde(rename = "clientURLs", default)]
-    client_urls: Vec<String>,
+    pub(crate) client_urls: Vec<String>,
 }
 
 impl Listed {
-    pub(super) fn has_started(&self) -> bool {
+    pub(crate) fn has_started(&self) -> bool {
         !self.client_urls.is_empty()
     }
 }
 
 /// Asks members for their lists, all at once. Each has one or more URLs; of those that answer, one list each.
-pub(super) async fn listings(members: &[Vec<String>], tls: Option<&Tls>) -> Vec<Listing> {
+pub(crate) async fn listings(members: &[Vec<String>], tls: Option<&Tls>) -> Vec<Listing> {
     let answers = join_all(members.iter().map(|urls| first_listing(urls, tls)));
     answers.await.into_iter().flatten().collect()
 }
 
-async fn first_listing(urls: &[String], tls: Option<&Tls>) -> Option<Listing> {
+/// The list of the first of these peer URLs that answers.
+pub(crate) async fn first_listing(urls: &[String], tls: Option<&Tls>) -> Option<Listing> {
     for url in urls {
         if let Some(listing) = listing(url, tls).await {
             return Some(listing);
@@ -148,7 +149,7 @@ fn check_listing(identity: &Identity, urls: &[String], listing: &Listing) -> Res
 
 /// The id that a cluster gave to the member with these peer URLs when it was added; an error if that id has taken part
 /// before. `Ok(None)`: the members do not agree (yet).
-pub(super) fn added(listings: &[Listing], urls: &[String]) -> Result<Option<(u64, u64)>, BootstrapError> {
+pub(crate) fn added(listings: &[Listing], urls: &[String]) -> Result<Option<(u64, u64)>, BootstrapError> {
     let mut ids = BTreeMap::<(u64, u64), bool>::new();
     for listing in listings {
         let ours =

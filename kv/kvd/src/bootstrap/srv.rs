@@ -14,6 +14,20 @@ pub(super) async fn cluster(
     config: &Config,
     domain: &str,
 ) -> Result<(BTreeMap<String, Vec<String>>, Vec<String>), BootstrapError> {
+    let (all, own) = records(config, domain).await?;
+    if own.is_empty() {
+        let (name, urls) = (&config.name, config.advertise_peer.join(","));
+        let reason = format!("cannot find local etcd member {name:?} in SRV records: none leads to {urls}");
+        return Err(BootstrapError::Records { domain: domain.to_owned(), reason });
+    }
+    Ok((all, own))
+}
+
+/// The same, whether or not a record leads to this process.
+pub(super) async fn records(
+    config: &Config,
+    domain: &str,
+) -> Result<(BTreeMap<String, Vec<String>>, Vec<String>), BootstrapError> {
     let failed = |reason: String| BootstrapError::Records { domain: domain.to_owned(), reason };
     let suffix = match config.discovery_srv_name.as_str() {
         "" => String::new(),
@@ -45,15 +59,7 @@ pub(super) async fn cluster(
             all.insert(address, vec![url]);
         }
     }
-    match (all.is_empty(), own.is_empty()) {
-        (true, _) => Err(failed(missing.join("; "))),
-        (false, true) => Err(failed(format!(
-            "cannot find local etcd member {:?} in SRV records: none leads to {}",
-            config.name,
-            config.advertise_peer.join(",")
-        ))),
-        (false, false) => Ok((all, own)),
-    }
+    if all.is_empty() { Err(failed(missing.join("; "))) } else { Ok((all, own)) }
 }
 
 fn parts(url: &str) -> Option<(&str, u16)> {

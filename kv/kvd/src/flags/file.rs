@@ -4,14 +4,11 @@ use yaml_rust2::{Yaml, YamlLoader};
 
 use super::Misuse;
 
-/// In a file etcd writes these as nanoseconds.
-const DURATIONS: [&str; 5] = [
-    "experimental-watch-progress-notify-interval",
-    "grpc-keepalive-interval",
-    "grpc-keepalive-min-time",
-    "grpc-keepalive-timeout",
-    "watch-progress-notify-interval",
-];
+/// etcd's files give durations as nanoseconds; the keys that count milliseconds are the exception.
+fn is_duration(key: &str) -> bool {
+    let in_millis = key.starts_with("proxy-") || matches!(key, "heartbeat-interval" | "election-timeout");
+    !in_millis && ["-interval", "-time", "-timeout", "-duration"].iter().any(|end| key.ends_with(end))
+}
 
 /// A flag's name and its value.
 type Setting = (String, String);
@@ -70,7 +67,7 @@ fn add_block(
 fn add(settings: &mut Vec<Setting>, key: String, value: &Yaml) -> Result<(), String> {
     let one = |value: &Yaml| match value {
         Yaml::String(text) | Yaml::Real(text) => Some(text.clone()),
-        Yaml::Integer(number) if DURATIONS.contains(&key.as_str()) => Some(format!("{number}ns")),
+        Yaml::Integer(number) if is_duration(&key) => Some(format!("{number}ns")),
         Yaml::Integer(number) => Some(number.to_string()),
         Yaml::Boolean(flag) => Some(flag.to_string()),
         _ => None,

@@ -1,5 +1,5 @@
-//! etcd's flags that have no effect here, and those of which only some values can be honoured. The former are accepted
-//! and logged, as users bring whole unit files; other values of the latter are an error that says what to do instead.
+//! etcd's flags that have no effect here, which are accepted and logged because users bring whole unit files, and
+//! those that changed their name between its releases.
 
 use std::ffi::OsString;
 
@@ -7,100 +7,77 @@ use super::Misuse;
 
 enum Handling {
     /// Without effect, and without harm.
-    Accepted,
-    /// Only these values, the sentence otherwise.
-    Only(&'static [&'static str], &'static str),
+    Ignored,
+    /// Another name of this flag.
+    Alias(&'static str),
 }
-use Handling::{Accepted, Only};
-
-const V3_DISCOVERY: &str = "discovery uses the v2 protocol: give --discovery with the URL of a token";
+use Handling::{Alias, Ignored};
 
 /// Name, whether it takes a value of its own, and what becomes of it.
 const FLAGS: &[(&str, bool, Handling)] = &[
-    ("backend-batch-interval", true, Accepted),
-    ("backend-batch-limit", true, Accepted),
-    ("backend-bbolt-freelist-type", true, Accepted),
-    ("bootstrap-defrag-threshold-megabytes", true, Accepted),
-    ("client-cert-file", true, Accepted),
-    ("client-key-file", true, Accepted),
-    ("compact-hash-check-time", true, Accepted),
-    ("compaction-batch-limit", true, Accepted),
-    ("compaction-sleep-interval", true, Accepted),
-    ("corrupt-check-time", true, Accepted),
-    ("debug", false, Accepted),
-    ("discovery-cacert", true, Only(&[""], V3_DISCOVERY)),
-    ("discovery-cert", true, Only(&[""], V3_DISCOVERY)),
-    ("discovery-dial-timeout", true, Accepted),
-    ("discovery-endpoints", true, Only(&[""], V3_DISCOVERY)),
-    ("discovery-fallback", true, Accepted),
-    ("discovery-insecure-skip-tls-verify", false, Accepted),
-    ("discovery-insecure-transport", false, Accepted),
-    ("discovery-keepalive-time", true, Accepted),
-    ("discovery-keepalive-timeout", true, Accepted),
-    ("discovery-key", true, Only(&[""], V3_DISCOVERY)),
-    ("discovery-password", true, Accepted),
-    ("discovery-proxy", true, Only(&[""], "the discovery service is called directly: leave it out")),
-    ("discovery-request-timeout", true, Accepted),
-    ("discovery-token", true, Only(&[""], V3_DISCOVERY)),
-    ("discovery-user", true, Accepted),
-    ("distributed-tracing-address", true, Accepted),
-    ("distributed-tracing-instance-id", true, Accepted),
-    ("distributed-tracing-sampling-rate", true, Accepted),
-    ("distributed-tracing-service-name", true, Accepted),
-    ("downgrade-check-time", true, Accepted),
-    ("enable-distributed-tracing", false, Accepted),
-    ("enable-pprof", false, Accepted),
-    ("experimental-backend-bbolt-freelist-type", true, Accepted),
-    ("experimental-bootstrap-defrag-threshold-megabytes", true, Accepted),
-    ("experimental-compact-hash-check-enabled", false, Accepted),
-    ("experimental-compact-hash-check-time", true, Accepted),
-    ("experimental-compaction-batch-limit", true, Accepted),
-    ("experimental-compaction-sleep-interval", true, Accepted),
-    ("experimental-corrupt-check-time", true, Accepted),
-    ("experimental-distributed-tracing-address", true, Accepted),
-    ("experimental-distributed-tracing-instance-id", true, Accepted),
-    ("experimental-distributed-tracing-sampling-rate", true, Accepted),
-    ("experimental-distributed-tracing-service-name", true, Accepted),
-    ("experimental-downgrade-check-time", true, Accepted),
-    ("experimental-enable-distributed-tracing", false, Accepted),
-    ("experimental-enable-lease-checkpoint", false, Accepted),
-    ("experimental-enable-lease-checkpoint-persist", false, Accepted),
-    ("experimental-enable-v2v3", true, Only(&[""], "keys of v2 and of v3 are kept apart: leave it out")),
-    ("experimental-initial-corrupt-check", false, Accepted),
-    ("experimental-max-learners", true, Accepted),
-    ("experimental-memory-mlock", false, Accepted),
-    ("experimental-peer-skip-client-san-verification", false, Accepted),
-    ("experimental-snapshot-catchup-entries", true, Accepted),
-    ("experimental-stop-grpc-service-on-defrag", false, Accepted),
-    ("experimental-txn-mode-write-with-shared-buffer", false, Accepted),
-    ("experimental-warning-apply-duration", true, Accepted),
-    ("experimental-warning-unary-request-duration", true, Accepted),
-    ("feature-gates", true, Accepted),
-    ("grpc-keepalive-min-time", true, Accepted),
-    ("initial-election-tick-advance", false, Accepted),
-    ("log-format", true, Accepted),
-    ("log-package-levels", true, Accepted),
-    ("max-learners", true, Accepted),
-    ("max-snapshots", true, Accepted),
-    ("max-wals", true, Accepted),
-    ("memory-mlock", false, Accepted),
-    ("metrics", true, Accepted),
-    ("peer-skip-client-san-verification", false, Accepted),
-    ("proxy", true, Only(&["", "off"], "start `kvd gateway start --endpoints=HOST:PORT,...` instead")),
-    ("proxy-dial-timeout", true, Accepted),
-    ("proxy-failure-wait", true, Accepted),
-    ("proxy-read-timeout", true, Accepted),
-    ("proxy-refresh-interval", true, Accepted),
-    ("proxy-write-timeout", true, Accepted),
-    ("raft-read-timeout", true, Accepted),
-    ("raft-write-timeout", true, Accepted),
-    ("snapshot-catchup-entries", true, Accepted),
-    ("socket-reuse-address", false, Accepted),
-    ("socket-reuse-port", false, Accepted),
-    ("unsafe-no-fsync", false, Accepted),
-    ("v2-deprecation", true, Accepted),
-    ("warning-apply-duration", true, Accepted),
-    ("warning-unary-request-duration", true, Accepted),
+    ("backend-batch-interval", true, Ignored),
+    ("backend-batch-limit", true, Ignored),
+    ("backend-bbolt-freelist-type", true, Ignored),
+    ("bootstrap-defrag-threshold-megabytes", true, Ignored),
+    ("client-cert-file", true, Ignored),
+    ("client-key-file", true, Ignored),
+    ("compaction-batch-limit", true, Ignored),
+    ("compaction-sleep-interval", true, Ignored),
+    ("discovery-keepalive-time", true, Ignored),
+    ("discovery-keepalive-timeout", true, Ignored),
+    ("distributed-tracing-address", true, Ignored),
+    ("distributed-tracing-instance-id", true, Ignored),
+    ("distributed-tracing-sampling-rate", true, Ignored),
+    ("distributed-tracing-service-name", true, Ignored),
+    ("downgrade-check-time", true, Ignored),
+    ("enable-distributed-tracing", false, Ignored),
+    ("enable-pprof", false, Ignored),
+    ("experimental-backend-bbolt-freelist-type", true, Ignored),
+    ("experimental-bootstrap-defrag-threshold-megabytes", true, Ignored),
+    ("experimental-compact-hash-check-enabled", false, Alias("compact-hash-check-enabled")),
+    ("experimental-compact-hash-check-time", true, Alias("compact-hash-check-time")),
+    ("experimental-compaction-batch-limit", true, Ignored),
+    ("experimental-compaction-sleep-interval", true, Ignored),
+    ("experimental-corrupt-check-time", true, Alias("corrupt-check-time")),
+    ("experimental-distributed-tracing-address", true, Ignored),
+    ("experimental-distributed-tracing-instance-id", true, Ignored),
+    ("experimental-distributed-tracing-sampling-rate", true, Ignored),
+    ("experimental-distributed-tracing-service-name", true, Ignored),
+    ("experimental-downgrade-check-time", true, Ignored),
+    ("experimental-enable-distributed-tracing", false, Ignored),
+    ("experimental-enable-lease-checkpoint", false, Ignored),
+    ("experimental-enable-lease-checkpoint-persist", false, Ignored),
+    ("experimental-enable-v2v3", true, Ignored),
+    ("experimental-initial-corrupt-check", false, Alias("initial-corrupt-check")),
+    ("experimental-max-learners", true, Alias("max-learners")),
+    ("experimental-memory-mlock", false, Ignored),
+    ("experimental-peer-skip-client-san-verification", false, Ignored),
+    ("experimental-set-member-localaddr", false, Ignored),
+    ("experimental-snapshot-catchup-entries", true, Ignored),
+    ("experimental-stop-grpc-service-on-defrag", false, Ignored),
+    ("experimental-txn-mode-write-with-shared-buffer", false, Ignored),
+    ("experimental-wait-cluster-ready-timeout", true, Ignored),
+    ("experimental-warning-apply-duration", true, Ignored),
+    ("experimental-warning-unary-request-duration", true, Alias("warning-unary-request-duration")),
+    ("feature-gates", true, Ignored),
+    ("grpc-keepalive-min-time", true, Ignored),
+    ("initial-election-tick-advance", false, Ignored),
+    ("log-output", true, Alias("log-outputs")),
+    ("log-package-levels", true, Ignored),
+    ("max-snapshots", true, Ignored),
+    ("max-wals", true, Ignored),
+    ("memory-mlock", false, Ignored),
+    ("metrics", true, Ignored),
+    ("next-cluster-version-compatible", false, Ignored),
+    ("peer-skip-client-san-verification", false, Ignored),
+    ("proxy-write-timeout", true, Ignored),
+    ("raft-read-timeout", true, Ignored),
+    ("raft-write-timeout", true, Ignored),
+    ("snapshot-catchup-entries", true, Ignored),
+    ("socket-reuse-address", false, Ignored),
+    ("unsafe-no-fsync", false, Ignored),
+    ("warning-apply-duration", true, Ignored),
+    ("watch-progress-notify-interval", true, Alias("experimental-watch-progress-notify-interval")),
 ];
 
 /// The flags' names.
@@ -123,7 +100,7 @@ pub(super) fn take(args: Vec<OsString>) -> Result<(Vec<OsString>, Vec<&'static s
                     continue;
                 }
             };
-        let Some((name, has_value, ours)) = FLAGS.iter().find(|(known, ..)| *known == name) else {
+        let Some((name, has_value, handling)) = FLAGS.iter().find(|(known, ..)| *known == name) else {
             left.push(arg);
             continue;
         };
@@ -135,21 +112,12 @@ pub(super) fn take(args: Vec<OsString>) -> Result<(Vec<OsString>, Vec<&'static s
                 None => return Err(Misuse::usage(format!("flag needs an argument: -{name}"))),
             },
         };
-        check(name, ours, &value)?;
-        if matches!(ours, Accepted) {
-            ignored.push(*name);
+        match handling {
+            Ignored => ignored.push(*name),
+            Alias(flag) => left.push(format!("--{flag}={value}").into()),
         }
     }
     Ok((left, ignored))
-}
-
-fn check(name: &str, ours: &Handling, value: &str) -> Result<(), Misuse> {
-    match ours {
-        Only(allowed, why) if !allowed.contains(&value) => {
-            Err(Misuse::refused(format!("--{name}={value} is not supported: {why}")))
-        }
-        _ => Ok(()),
-    }
 }
 
 #[cfg(test)]
@@ -161,12 +129,11 @@ mod tests {
     }
 
     #[test]
-    fn harmless_flags_vanish_and_others_are_refused() {
-        let (left, ignored) = taken(&["kvd", "--max-wals", "5", "--enable-pprof", "--name=a", "--proxy=off"])
-            .expect("harmless");
-        assert_eq!(left, ["kvd", "--name=a"]);
+    fn harmless_flags_vanish_and_aliases_are_renamed() {
+        let (left, ignored) =
+            taken(&["kvd", "--max-wals", "5", "--enable-pprof", "--name=a", "--log-output", "f"])
+                .expect("harmless");
+        assert_eq!(left, ["kvd", "--name=a", "--log-outputs=f"]);
         assert_eq!(ignored, ["max-wals", "enable-pprof"]);
-        let refused = taken(&["kvd", "--proxy=on"]).expect_err("there is none");
-        assert!(refused.to_string().contains("gateway start"), "{refused}");
     }
 }

@@ -173,7 +173,9 @@ impl cluster_server::Cluster for Members {
         if before.iter().any(|other| other.peer_ur_ls.iter().any(|url| member.peer_ur_ls.contains(url))) {
             return Err(ErrorKind::PeerUrlExist.into());
         }
-        if is_learner && before.iter().any(|other| other.is_learner) {
+        if is_learner
+            && before.iter().filter(|other| other.is_learner).count() >= self.0.config.tuning.max_learners
+        {
             return Err(ErrorKind::TooManyLearners.into());
         }
         if !is_learner {

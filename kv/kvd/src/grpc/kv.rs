@@ -16,7 +16,7 @@ use prost::Message;
 use tonic::{Request, Response, Status};
 
 use super::refused;
-use crate::{callers::Credentials, server::Core};
+use crate::{callers::Credentials, corruption, server::Core};
 
 /// Nothing is written for clients that would leave less of the disk free.
 const MIN_FREE: u64 = 4 << 20;
@@ -71,6 +71,7 @@ fn range(view: &View, request: &RangeRequest) -> Result<RangeResponse, Status> {
 #[tonic::async_trait]
 impl kv_server::Kv for Kv {
     async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
+        corruption::check(&self.0)?;
         let credentials = Credentials::by(&request);
         let request = request.into_inner();
         if !request.serializable && self.0.is_learner() {
@@ -85,6 +86,7 @@ impl kv_server::Kv for Kv {
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
+        corruption::check(&self.0)?;
         let credentials = Credentials::by(&request);
         let request = request.into_inner();
         check_put(&request)?;
@@ -102,6 +104,7 @@ impl kv_server::Kv for Kv {
         &self,
         request: Request<DeleteRangeRequest>,
     ) -> Result<Response<DeleteRangeResponse>, Status> {
+        corruption::check(&self.0)?;
         let credentials = Credentials::by(&request);
         let request = request.into_inner();
         check_delete(&request)?;
@@ -115,6 +118,7 @@ impl kv_server::Kv for Kv {
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
+        corruption::check(&self.0)?;
         let credentials = Credentials::by(&request);
         let request = request.into_inner();
         check_txn(&request, self.0.config.max_txn_ops)?;
@@ -139,6 +143,7 @@ impl kv_server::Kv for Kv {
         &self,
         request: Request<CompactionRequest>,
     ) -> Result<Response<CompactionResponse>, Status> {
+        corruption::check(&self.0)?;
         let credentials = Credentials::by(&request);
         // What is forgotten is so for everybody.
         credentials.unrestricted()?;

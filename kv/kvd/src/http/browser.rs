@@ -7,7 +7,7 @@ use super::{PLAIN, reply};
 use crate::{config::Allowed, serve::Body};
 
 /// The origin to name in the answer, if pages of the request's may read it.
-pub(super) fn allowed_origin(headers: &HeaderMap, cors: &Option<Allowed>) -> Option<HeaderValue> {
+pub(crate) fn allowed_origin(headers: &HeaderMap, cors: &Option<Allowed>) -> Option<HeaderValue> {
     let origin = headers.get(header::ORIGIN);
     match cors.as_ref()? {
         Allowed::Any => Some(HeaderValue::from_static("*")),
@@ -16,7 +16,7 @@ pub(super) fn allowed_origin(headers: &HeaderMap, cors: &Option<Allowed>) -> Opt
 }
 
 /// Says in an answer that pages of this origin may read it.
-pub(super) fn allow(mut response: Response<Body>, origin: Option<HeaderValue>) -> Response<Body> {
+pub(crate) fn allow(mut response: Response<Body>, origin: Option<HeaderValue>) -> Response<Body> {
     if let Some(origin) = origin {
         let headers = response.headers_mut();
         headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
@@ -29,7 +29,7 @@ pub(super) fn allow(mut response: Response<Body>, origin: Option<HeaderValue>) -
 }
 
 /// The answer to a request for a host that is not known here.
-pub(super) fn check_host<B>(request: &Request<B>, hosts: &Allowed) -> Option<Response<Body>> {
+pub(crate) fn check_host<B>(request: &Request<B>, hosts: &Allowed) -> Option<Response<Body>> {
     let named = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
     let authority =
         named.or_else(|| request.uri().authority().map(http::uri::Authority::as_str)).unwrap_or("");

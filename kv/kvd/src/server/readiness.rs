@@ -18,6 +18,11 @@ pub(super) async fn report(core: Arc<Core>) {
     let (member, cluster) = (format!("{:x}", core.node.id()), format!("{:x}", core.cluster_id));
     tracing::info!(version = ETCD_CLUSTER_VERSION, "enabled capabilities for version");
     tracing::info!(member, cluster, "ready to serve client requests");
+    notify_ready();
+}
+
+/// Sends `READY=1` to the service manager, if there is one.
+pub(crate) fn notify_ready() {
     if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
         tracing::warn!(%error, "could not notify the service manager at $NOTIFY_SOCKET");
     }

@@ -11,7 +11,7 @@ use std::{
 use crate::process::{KVD, Layout, Member, eventually, has, serves};
 
 /// Nothing where it is not built.
-fn program() -> Option<PathBuf> {
+pub(crate) fn program() -> Option<PathBuf> {
     let program = Path::new(KVD).with_file_name("kvctl");
     if !program.is_file() {
         must_run::skip("kvctl is not built: cargo build -p kvctl");
@@ -41,19 +41,19 @@ impl Kvctl {
     }
 }
 
-fn shown(command: &mut Command) -> String {
+pub(crate) fn shown(command: &mut Command) -> String {
     let output = command.stdin(Stdio::null()).output().expect("it runs");
     String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
 }
 
-fn alone(layout: &Layout, more: &[&str]) -> Member {
+pub(crate) fn alone(layout: &Layout, more: &[&str]) -> Member {
     let cluster = format!("{}={}", layout.name, layout.peer);
     let member = Member::start(KVD, layout, &[&["--initial-cluster", &cluster][..], more].concat());
     serves(&member.client);
     member
 }
 
-struct Running(Child);
+pub(crate) struct Running(pub(crate) Child);
 
 impl Drop for Running {
     fn drop(&mut self) {

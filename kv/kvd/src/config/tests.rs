@@ -1,0 +1,50 @@
+//! Flags that do and do not go together.
+
+use super::*;
+
+fn read(args: &[&str]) -> Result<Config, ConfigError> {
+    let args = std::iter::once("kvd").chain(args.iter().copied()).map(std::ffi::OsString::from);
+    Config::new(Flags::read(args.collect()).expect("known flags"))
+}
+
+#[test]
+fn an_advertised_url_that_is_the_default_counts_as_given() {
+    let listen = "--listen-client-urls=http://0.0.0.0:2379";
+    assert!(matches!(read(&[listen]), Err(ConfigError::NotAdvertised)));
+    let config = read(&[listen, "--advertise-client-urls=http://localhost:2379"]).expect("good");
+    assert_eq!(config.advertise_client, ["http://localhost:2379"]);
+}
+
+#[test]
+fn a_ca_makes_certificates_required_but_names_no_users() {
+    let config = read(&["--trusted-ca-file=ca", "--cert-file=c", "--key-file=k"]).expect("good");
+    assert!(config.client_tls.require_client_cert && !config.client_tls.by_certificate);
+    let config = read(&[
+        "--auto-tls",
+        "--listen-client-urls=https://localhost:1",
+        "--advertise-client-urls=https://localhost:1",
+    ]);
+    let tls = config.expect("good").client_tls;
+    assert!(tls.self_signed.is_some() && !tls.require_client_cert);
+}
+
+#[test]
+fn values_that_are_too_large_are_refused() {
+    for flag in [
+        "--auto-compaction-retention=99999999999999999999s",
+        "--auto-compaction-retention=9999999999999999999",
+    ] {
+        assert!(matches!(read(&[flag]), Err(ConfigError::Retention(_))), "{flag}");
+    }
+    let interval = "--grpc-keepalive-interval=99999999999999999999h";
+    assert!(matches!(read(&[interval]), Err(ConfigError::Duration { .. })));
+}
+
+#[test]
+fn a_member_must_find_itself_in_the_cluster() {
+    let cluster = parse_cluster("a=http://1.1.1.1:1,b=http://2.2.2.2:2,a=http://1.1.1.1:3").expect("parses");
+    assert_eq!(cluster["a"].len(), 2);
+    let error = check_self("c", &cluster, &[]).expect_err("unknown");
+    assert_eq!(error.to_string(), "couldn't find local name \"c\" in the initial cluster configuration");
+    assert!(check_self("b", &cluster, &["http://2.2.2.2:2".into()]).is_ok());
+}

@@ -1,0 +1,96 @@
+//! Groups of flags that one module each reads as they are: discovery, proxy mode, tuning.
+
+use std::time::Duration;
+
+/// How the discovery service is reached.
+#[derive(Debug, Clone, clap::Args)]
+#[command(next_help_heading = "Discovery service")]
+pub(crate) struct DiscoveryFlags {
+    /// Find the initial members in the v3 store at these endpoints
+    #[arg(long, env = "ETCD_DISCOVERY_ENDPOINTS", default_value = "")]
+    pub(crate) discovery_endpoints: String,
+    /// Name of the new cluster in that store
+    #[arg(long, env = "ETCD_DISCOVERY_TOKEN", default_value = "")]
+    pub(crate) discovery_token: String,
+    /// Timeout for connecting to it
+    #[arg(long, env = "ETCD_DISCOVERY_DIAL_TIMEOUT", default_value = "2s", value_name = "TIME", value_parser = go_duration::parse)]
+    pub(crate) discovery_dial_timeout: Duration,
+    /// Timeout for each request to it
+    #[arg(long, env = "ETCD_DISCOVERY_REQUEST_TIMEOUT", default_value = "5s", value_name = "TIME", value_parser = go_duration::parse)]
+    pub(crate) discovery_request_timeout: Duration,
+    /// Use no TLS unless an endpoint or another flag calls for it
+    #[arg(long, env = "ETCD_DISCOVERY_INSECURE_TRANSPORT", default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
+    pub(crate) discovery_insecure_transport: bool,
+    /// Accept any certificate of the discovery service
+    #[arg(long, env = "ETCD_DISCOVERY_INSECURE_SKIP_TLS_VERIFY", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
+    pub(crate) discovery_insecure_skip_tls_verify: bool,
+    /// Certificate to present to it
+    #[arg(long, env = "ETCD_DISCOVERY_CERT", value_name = "FILE")]
+    pub(crate) discovery_cert: Option<String>,
+    /// Key of that certificate
+    #[arg(long, env = "ETCD_DISCOVERY_KEY", value_name = "FILE")]
+    pub(crate) discovery_key: Option<String>,
+    /// The CA that its certificate is checked against
+    #[arg(long, env = "ETCD_DISCOVERY_CACERT", value_name = "FILE")]
+    pub(crate) discovery_cacert: Option<String>,
+    /// USER or USER:PASSWORD at the discovery service
+    #[arg(long, env = "ETCD_DISCOVERY_USER", default_value = "", hide_env_values = true)]
+    pub(crate) discovery_user: String,
+    /// Password of that user
+    #[arg(long, env = "ETCD_DISCOVERY_PASSWORD", default_value = "", hide_env_values = true)]
+    pub(crate) discovery_password: String,
+    /// HTTP proxy for requests to the --discovery URL
+    #[arg(long, env = "ETCD_DISCOVERY_PROXY", default_value = "")]
+    pub(crate) discovery_proxy: String,
+    /// What to do if the cluster at that URL is full
+    #[arg(long, env = "ETCD_DISCOVERY_FALLBACK", default_value = "proxy", value_parser = ["exit", "proxy"])]
+    pub(crate) discovery_fallback: String,
+}
+
+/// Proxy mode of the v2 API.
+#[derive(Debug, Clone, clap::Args)]
+#[command(next_help_heading = "Proxy for the v2 API")]
+pub(crate) struct ProxyFlags {
+    /// Forward HTTP requests to the cluster instead of being a member
+    #[arg(long, env = "ETCD_PROXY", default_value = "off", value_parser = ["off", "on", "readonly"])]
+    pub(crate) proxy: String,
+    /// How long a member that failed is tried last
+    #[arg(long, env = "ETCD_PROXY_FAILURE_WAIT", default_value = "5000", value_name = "MS")]
+    pub(crate) proxy_failure_wait: u64,
+    /// How often the list of members is refreshed
+    #[arg(long, env = "ETCD_PROXY_REFRESH_INTERVAL", default_value = "30000", value_name = "MS")]
+    pub(crate) proxy_refresh_interval: u64,
+    /// Timeout for connecting to a member; 0: none
+    #[arg(long, env = "ETCD_PROXY_DIAL_TIMEOUT", default_value = "1000", value_name = "MS")]
+    pub(crate) proxy_dial_timeout: u64,
+    /// Timeout for a member's response to begin; 0: none
+    #[arg(long, env = "ETCD_PROXY_READ_TIMEOUT", default_value = "0", value_name = "MS")]
+    pub(crate) proxy_read_timeout: u64,
+}
+
+/// Limits and checks that few clusters change.
+#[derive(Debug, Clone, clap::Args)]
+#[command(next_help_heading = "Limits and checks")]
+pub(crate) struct TuningFlags {
+    /// Most learners in the cluster
+    #[arg(long, env = "ETCD_MAX_LEARNERS", default_value = "1")]
+    pub(crate) max_learners: usize,
+    /// Set SO_REUSEPORT on the ports for clients and members
+    #[arg(long, env = "ETCD_SOCKET_REUSE_PORT", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
+    pub(crate) socket_reuse_port: bool,
+    /// Refuse to start if this member's data differs from the others'
+    #[arg(long, env = "ETCD_INITIAL_CORRUPT_CHECK", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
+    pub(crate) initial_corrupt_check: bool,
+    /// How often the leader compares the members' data; 0s: never
+    #[arg(long, env = "ETCD_CORRUPT_CHECK_TIME", default_value = "0s", value_name = "TIME", value_parser = go_duration::parse)]
+    pub(crate) corrupt_check_time: Duration,
+    /// Compare it after each compaction
+    #[arg(long, env = "ETCD_COMPACT_HASH_CHECK_ENABLED", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
+    pub(crate) compact_hash_check_enabled: bool,
+    /// How often the leader looks for a new compaction
+    #[arg(long, env = "ETCD_COMPACT_HASH_CHECK_TIME", default_value = "1m", value_name = "TIME", value_parser = go_duration::parse)]
+    pub(crate) compact_hash_check_time: Duration,
+    /// Log a warning when a write takes longer
+    #[arg(long, env = "ETCD_WARNING_UNARY_REQUEST_DURATION", default_value = "300ms", value_name = "TIME", value_parser = go_duration::parse)]
+    pub(crate) warning_unary_request_duration: Duration,
+}

@@ -1,0 +1,55 @@
+//! Editing the messages of a gRPC body as they pass. Each is a compression flag, four bytes of length, and protobuf.
+
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use futures_util::StreamExt as _;
+use http_body::Frame;
+use http_body_util::{BodyStream, StreamBody};
+use prost::Message;
+use tonic::{Status, body::Body};
+
+const HEADER: usize = 5;
+const MAX_MESSAGE: usize = 512 << 20;
+
+/// From one encoded message to another.
+pub(super) type Edit = Box<dyn Fn(Bytes) -> Result<Vec<u8>, Status> + Send>;
+
+/// An edit of messages of one type.
+pub(super) fn edit<M: Message + Default>(change: impl Fn(&mut M) + Send + 'static) -> Edit {
+    Box::new(move |bytes| {
+        let mut message = M::decode(bytes).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        change(&mut message);
+        Ok(message.encode_to_vec())
+    })
+}
+
+/// The body with each message edited; trailers pass unchanged.
+pub(super) fn edited(body: Body, edit: Option<Edit>) -> Body {
+    // An error is headers alone, and must stay so.
+    let Some(edit) = edit.filter(|_| !http_body::Body::is_end_stream(&body)) else { return body };
+    let mut pending = BytesMut::new();
+    Body::new(StreamBody::new(BodyStream::new(body).map(move |frame| match frame?.into_data() {
+        Ok(data) => {
+            pending.extend_from_slice(&data);
+            take_complete(&mut pending, &edit).map(Frame::data)
+        }
+        Err(trailers) => Ok(trailers),
+    })))
+}
+
+fn take_complete(pending: &mut BytesMut, edit: &Edit) -> Result<Bytes, Status> {
+    let mut out = BytesMut::new();
+    while let Some(mut header) = pending.get(..HEADER) {
+        let (is_compressed, length) = (header.get_u8() != 0, header.get_u32() as usize);
+        if is_compressed || length > MAX_MESSAGE {
+            return Err(Status::invalid_argument("the message is compressed or too large for the proxy"));
+        }
+        if pending.len() < HEADER + length {
+            break;
+        }
+        let message = edit(pending.split_to(HEADER + length).freeze().slice(HEADER..))?;
+        out.put_u8(0);
+        out.put_u32(message.len() as u32);
+        out.put_slice(&message);
+    }
+    Ok(out.freeze())
+}

@@ -1,0 +1,104 @@
+//! Proxies in place of members: clients that refresh their endpoints from `member list` must not bypass the proxy.
+//!
+//! With `--resolver-prefix` each proxy keeps a leased key in the format of etcd's gRPC resolver, and lists all others.
+
+use std::time::Duration;
+
+use kv_api::etcdserverpb::{Member, MemberListResponse};
+use kv_client::Client;
+use serde::{Deserialize, Serialize};
+use tonic::Status;
+
+use super::{
+    Args, ProxyError,
+    messages::{Edit, edit},
+};
+
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+pub(super) struct Registration {
+    client: Client,
+    own: Endpoint,
+    prefix: Option<String>,
+    ttl: Duration,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Endpoint {
+    op: u8,
+    addr: String,
+    /// [`Metadata`], as JSON inside the JSON.
+    metadata: String,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Metadata {
+    name: String,
+}
+
+impl Registration {
+    /// `None` if clients are to see the real members.
+    pub(super) fn new(args: &Args, client: &Client) -> Result<Option<Self>, ProxyError> {
+        let prefix = (!args.resolver_prefix.is_empty())
+            .then(|| format!("{}{}/", args.namespace, args.resolver_prefix));
+        if prefix.is_some() != (args.resolver_ttl > 0) {
+            return Err("--resolver-prefix and --resolver-ttl must both be given, or neither".into());
+        }
+        let addr = match args.advertise_client_url.as_deref() {
+            Some("") if prefix.is_some() => {
+                return Err("--resolver-prefix needs an --advertise-client-url".into());
+            }
+            Some("") => return Ok(None),
+            None if prefix.is_none() && args.namespace.is_empty() => return Ok(None),
+            given => given.unwrap_or(&args.listen_addr).to_owned(),
+        };
+        let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned();
+        let own = Endpoint { op: 0, addr, metadata: serde_json::to_string(&Metadata { name })? };
+        Ok(Some(Self {
+            client: client.clone(),
+            own,
+            prefix,
+            ttl: Duration::from_secs(args.resolver_ttl.into()),
+        }))
+    }
+
+    /// Keeps this proxy registered for as long as it runs.
+    pub(super) async fn keep(&self) {
+        let Some(prefix) = &self.prefix else { return };
+        loop {
+            if let Err(error) = self.register(prefix).await {
+                tracing::warn!(%error, "the proxy is not registered, retrying");
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn register(&self, prefix: &str) -> Result<(), ProxyError> {
+        let lease = self.client.lease(self.ttl).await?;
+        let (key, value) = (format!("{prefix}{}", self.own.addr), serde_json::to_vec(&self.own)?);
+        self.client.put_leased(key, value, lease.id()).await?;
+        Err(lease.lost().await.into())
+    }
+
+    /// The edit that puts the proxies into a list of members.
+    pub(super) async fn member_list(&self) -> Result<Edit, Status> {
+        let endpoints = match &self.prefix {
+            None => vec![self.own.clone()],
+            Some(prefix) => {
+                let range = self
+                    .client
+                    .get_prefix(prefix.clone())
+                    .await
+                    .map_err(|error| Status::unavailable(error.to_string()))?;
+                range.kvs.iter().filter_map(|pair| serde_json::from_slice(&pair.value).ok()).collect()
+            }
+        };
+        let member = |endpoint: &Endpoint| Member {
+            name: serde_json::from_str::<Metadata>(&endpoint.metadata).unwrap_or_default().name,
+            client_ur_ls: vec![endpoint.addr.clone()],
+            ..Member::default()
+        };
+        Ok(edit(move |list: &mut MemberListResponse| list.members = endpoints.iter().map(member).collect()))
+    }
+}
