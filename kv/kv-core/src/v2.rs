@@ -378,15 +378,27 @@ pub fn get(view: &View, path: &str, recursive: bool, now_ms: i64) -> Result<Stri
     let node = if path == "/" { Node::root() } else { Node::find(view, &path)?.0 };
     let mut out = node.shown(now_ms);
     if node.dir {
-        let mut children = Vec::new();
-        for (path, generation) in below(view, &path)? {
-            let record = view.record(generation.at)?;
-            let path = String::from_utf8_lossy(&path).into_owned();
-            children.push(Node::decode(&path, &record.value, generation.created, generation.at.main));
-        }
-        out.nodes = listing(&path, &children, recursive, now_ms);
+        out.nodes = listing(&path, &descendants(view, &path)?, recursive, now_ms);
     }
     Ok(answer("get", out, None, now_ms))
+}
+
+/// All nodes below a directory, hidden ones too, in the order of their paths.
+///
+/// # Errors
+/// When the storage fails.
+pub fn descendants(view: &View, path: &str) -> io::Result<Vec<Node>> {
+    let mut nodes = Vec::new();
+    for (path, generation) in below(view, path)? {
+        let record = view.record(generation.at)?;
+        nodes.push(Node::decode(
+            &String::from_utf8_lossy(&path),
+            &record.value,
+            generation.created,
+            generation.at.main,
+        ));
+    }
+    Ok(nodes)
 }
 
 fn listing(dir: &str, all: &[Node], recursive: bool, now_ms: i64) -> Vec<NodeJson> {

@@ -361,7 +361,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
 }
 
 impl LogStore {
-    fn entry(&self, index: u64) -> io::Result<Entry> {
+    pub(crate) fn entry(&self, index: u64) -> io::Result<Entry> {
         if let Some((entry, _)) = self.cache().entries.get(&index) {
             return Ok(entry.clone());
         }

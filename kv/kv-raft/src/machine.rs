@@ -173,6 +173,21 @@ impl Machine {
         Ok(applied)
     }
 
+    /// Applies the rest of `log`, without a cluster. That includes entries not known to be committed, since they may
+    /// have been acknowledged: so this is for copies of a member's files only.
+    ///
+    /// # Errors
+    /// When the storage fails, or the log does not reach back to the state.
+    pub fn replay(self, log: &crate::LogStore) -> io::Result<View> {
+        let mut live = self.live();
+        for index in live.applied.map_or(0, |id| id.index + 1)..log.reader().range().end.saturating_sub(1) {
+            if let EntryPayload::Normal(proposal) = log.entry(index)?.payload {
+                live.apply(&proposal.0, &self.0.counts)?;
+            }
+        }
+        Ok(live.state.view().clone())
+    }
+
     /// Removes some compacted history; answers whether there may be more.
     pub(crate) fn sweep(&self, most: usize) -> io::Result<bool> {
         let mut live = self.live();

@@ -137,6 +137,8 @@ pub(crate) enum Command {
         #[arg(long)]
         cluster: bool,
     },
+    /// Copy the v2 keys of a stopped member to the v3 API
+    Migrate(crate::migrate::Migrate),
     /// Transfer leadership to another member
     MoveLeader {
         #[arg(value_name = "MEMBER")]

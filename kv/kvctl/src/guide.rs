@@ -16,6 +16,7 @@ pub(crate) const GROUPS: Groups = &[
             "compaction",
             "defrag",
             "make-mirror",
+            "migrate",
             "check",
         ],
     ),

@@ -16,6 +16,7 @@ mod hold;
 mod json;
 mod keys;
 mod lease;
+mod migrate;
 mod mirror;
 mod output;
 mod password;
@@ -93,6 +94,9 @@ async fn perform(args: Args) -> Result<ExitCode, CliError> {
     if let Command::Snapshot(command @ (Snapshot::Status { .. } | Snapshot::Restore(_))) = &args.command {
         return snapshot::offline(command, out);
     }
+    if let Command::Migrate(command) = &args.command {
+        return migrate::migrate(command);
+    }
     let session = args.session().await?;
     match args.command {
         Command::Put(command) => keys::put(&session, out, command).await,
@@ -115,6 +119,6 @@ async fn perform(args: Args) -> Result<ExitCode, CliError> {
         Command::Role(command) => users::role(&session, out, command).await,
         Command::MakeMirror(command) => mirror::make_mirror(&session, command).await,
         Command::Check(command) => check::check(&session, command).await,
-        Command::Version { .. } | Command::Snapshot(_) => Ok(ExitCode::SUCCESS),
+        Command::Version { .. } | Command::Snapshot(_) | Command::Migrate(_) => Ok(ExitCode::SUCCESS),
     }
 }

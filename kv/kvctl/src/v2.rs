@@ -2,6 +2,7 @@
 //!
 //! `keys`, `users` and `members` are the commands; `client` speaks HTTP. Flags and outputs are etcdctl's, too.
 
+mod backup;
 mod client;
 mod keys;
 mod members;
@@ -97,6 +98,8 @@ struct Args {
 enum Command {
     #[command(flatten)]
     Keys(keys::Command),
+    /// Copy a member's data directory, to start a new cluster from
+    Backup(backup::Backup),
     /// Check the health of all members
     ClusterHealth {
         /// Again every ten seconds, until interrupted
@@ -150,6 +153,9 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
 }
 
 async fn perform(args: Args) -> Outcome {
+    if let Some(Command::Backup(command)) = &args.command {
+        return backup::backup(command).map_err(|error| CliError::new(error.code, error.text));
+    }
     let client = Client::new(&args)?;
     let Some(command) = args.command else {
         let _ = <Args as clap::CommandFactory>::command().print_help();
@@ -165,6 +171,6 @@ async fn perform(args: Args) -> Outcome {
         Command::User(command) => users::user(&client, command).await,
         Command::Role(command) => users::role(&client, command).await,
         Command::Auth(command) => users::auth(&client, command).await,
-        Command::ClusterHealth { .. } => Ok(()),
+        Command::ClusterHealth { .. } | Command::Backup(_) => Ok(()),
     }
 }

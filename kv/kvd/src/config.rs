@@ -268,6 +268,7 @@ impl Config {
             tuning: flags.tuning,
         };
         config.take_restored()?;
+        config.take_backup();
         // Who has a place in a cluster goes on there, whatever these flags say by now.
         let by_flags = config.discovery.is_none()
             && config.discovery_srv.is_none()
@@ -276,6 +277,20 @@ impl Config {
             check_self(&config.name, &config.initial_cluster, &config.advertise_peer)?;
         }
         Ok(config)
+    }
+
+    /// A data directory that `kvctl backup` made holds data alone: the flags say which cluster begins with it.
+    fn take_backup(&mut self) {
+        let file = kv_offline::backup_file(&self.data_dir);
+        if !file.exists() {
+            return;
+        }
+        self.initial_snapshot = Some(file);
+        if self.force_new_cluster {
+            self.initial_cluster = BTreeMap::from([(self.name.clone(), self.advertise_peer.clone())]);
+            (self.existing, self.discovery, self.discovery_srv) = (false, None, None);
+            self.discovery_service.discovery_token.clear();
+        }
     }
 
     /// A data directory that `kvctl snapshot restore` made says which cluster begins with its data: as with etcd, the

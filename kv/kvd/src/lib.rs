@@ -28,6 +28,7 @@ mod jwt;
 mod lessor;
 mod logging;
 mod metrics;
+mod migration;
 mod peer;
 mod restore;
 mod serve;

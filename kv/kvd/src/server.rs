@@ -13,6 +13,7 @@ use kv_api::{
     internal::{Op, Reply, op, reply},
 };
 use kv_core::View;
+use kv_offline::FORMAT;
 use kv_raft::{LogStore, Machine, Mode, Node, Options, StartError};
 use kv_store::{OpenError, RedbStore};
 use kv_wal::{RealDisk, Wal, WalError};
@@ -36,7 +37,6 @@ use crate::{
     serve::{self, ListenError},
 };
 
-use data_dir::FORMAT;
 pub(crate) use readiness::notify_ready;
 
 mod data_dir;
@@ -91,6 +91,10 @@ pub enum ServerError {
         "{0:x} found data inconsistency with peers: remove this member and add it with an empty data directory"
     )]
     Inconsistent(u64),
+    #[error(
+        "could not store the keys of `kvctl migrate`; start again, or delete `member/migration` to drop them"
+    )]
+    Migration(#[source] io::Error),
 }
 
 /// What every service works with.
@@ -287,6 +291,7 @@ impl Server {
         tasks.spawn(follow_leaders(core.clone()));
         tasks.spawn(grpc::guard::look(core.clone()));
         tasks.spawn(crate::v2::expire(core.clone()));
+        crate::migration::apply(&core).await.map_err(ServerError::Migration)?;
         let server = Self { core, tasks: Mutex::new(tasks), refused, _lock: lock };
         server.open_client_ports().await?;
         Ok(server)

@@ -2,7 +2,7 @@
 
 use std::{io, pin::Pin, sync::Arc, time::Duration};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::Stream;
 use kv_api::{
     ETCD_VERSION, ErrorKind,
@@ -14,20 +14,13 @@ use kv_api::{
     },
     internal::{op, reply},
 };
-use kv_bolt::Bucket;
-use kv_core::{TABLES, View};
-use sha2::{Digest as _, Sha256};
+
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::{refused, storage};
 use crate::{callers::Credentials, server::Core};
-
-/// Bytes of the checksum after a snapshot.
-const CHECKSUM: u64 = 32;
-/// About how much of a snapshot is sent at a time.
-const BLOB: usize = 256 << 10;
 
 pub(crate) struct Maintenance(pub(crate) Arc<Core>);
 
@@ -119,9 +112,11 @@ impl maintenance_server::Maintenance for Maintenance {
         tokio::task::spawn_blocking(move || {
             let send = |blob: Bytes, remaining_bytes: u64| {
                 let version = ETCD_VERSION.to_owned();
-                sender.blocking_send(Ok(SnapshotResponse { header, remaining_bytes, blob, version })).is_ok()
+                sender
+                    .blocking_send(Ok(SnapshotResponse { header, remaining_bytes, blob, version }))
+                    .map_err(|_| io::ErrorKind::BrokenPipe.into())
             };
-            if let Err(error) = save(&view, send) {
+            if let Err(error) = kv_offline::snapshot::write(&view, &[], send) {
                 let _ = sender.blocking_send(Err(storage(error)));
             }
         });
@@ -144,26 +139,4 @@ impl maintenance_server::Maintenance for Maintenance {
         Credentials::by(&request).unrestricted()?;
         Err(Status::unimplemented("there is no older data format to go back to"))
     }
-}
-
-/// Sends a state as a file of etcd's, and its SHA-256 after it; ends when nobody takes it any more.
-fn save(view: &View, mut send: impl FnMut(Bytes, u64) -> bool) -> io::Result<()> {
-    let bucket = |name| Bucket { name, pairs: Box::new(move || view.table(name)) };
-    let buckets = TABLES.map(bucket);
-    let (mut left, pieces) = kv_bolt::pages(&buckets)?;
-    let mut hash = Sha256::new();
-    let mut blob = BytesMut::new();
-    for piece in pieces {
-        blob.extend_from_slice(&piece?);
-        if blob.len() < BLOB && (blob.len() as u64) < left {
-            continue;
-        }
-        hash.update(&blob);
-        left -= blob.len() as u64;
-        if !send(blob.split().freeze(), left + CHECKSUM) {
-            return Ok(());
-        }
-    }
-    send(Bytes::copy_from_slice(&hash.finalize()), 0);
-    Ok(())
 }

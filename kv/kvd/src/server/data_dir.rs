@@ -7,11 +7,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use kv_offline::FORMAT;
+
 use super::ServerError;
 use crate::bootstrap;
 
-/// How data on disk is laid out. A newer one is refused.
-pub(super) const FORMAT: u32 = 1;
 const PRIVATE: u32 = 0o700;
 
 /// Makes the data directory, locks it, and checks that its format is one we know. Answers the lock.
@@ -20,6 +20,11 @@ pub(super) fn prepare(data_dir: &Path, member_dir: &Path) -> Result<File, Server
     let format = member_dir.join("format");
     if !format.exists() && is_etcds(member_dir) {
         return Err(ServerError::Etcd(data_dir.into()));
+    }
+    match kv_offline::unknown_format(data_dir) {
+        Ok(Some(found)) => return Err(ServerError::NewerFormat { path: data_dir.into(), found }),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
+        _ => {}
     }
     match fs::metadata(data_dir) {
         Ok(there) => warn_of_others(data_dir, there.permissions().mode() & 0o777),
@@ -34,19 +39,12 @@ pub(super) fn prepare(data_dir: &Path, member_dir: &Path) -> Result<File, Server
     if lock.try_lock().is_err() {
         return Err(ServerError::InUse(data_dir.into()));
     }
-    match fs::read_to_string(&format) {
-        Ok(text) if text.trim().parse::<u32>().is_ok_and(|found| found <= FORMAT) => {}
-        Ok(text) => {
-            return Err(ServerError::NewerFormat { path: data_dir.into(), found: text.trim().to_owned() });
-        }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            bootstrap::write(&format, format!("{FORMAT}\n").as_bytes()).map_err(failed)?;
-            // The member's directory is new as well, and perhaps the one above.
-            File::open(data_dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
-            let above = data_dir.parent().filter(|above| !above.as_os_str().is_empty());
-            File::open(above.unwrap_or(Path::new("."))).and_then(|dir| dir.sync_all()).map_err(failed)?;
-        }
-        Err(error) => return Err(failed(error)),
+    if !format.exists() {
+        bootstrap::write(&format, format!("{FORMAT}\n").as_bytes()).map_err(failed)?;
+        // The member's directory is new as well, and perhaps the one above.
+        File::open(data_dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
+        let above = data_dir.parent().filter(|above| !above.as_os_str().is_empty());
+        File::open(above.unwrap_or(Path::new("."))).and_then(|dir| dir.sync_all()).map_err(failed)?;
     }
     Ok(lock)
 }

@@ -13,6 +13,7 @@ mod golden;
 mod history;
 mod kvctl;
 mod network;
+mod offline;
 mod options;
 mod partitions;
 mod plain;

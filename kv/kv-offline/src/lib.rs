@@ -1,0 +1,55 @@
+//! A member's data directory without a server: what `kvctl backup` and `kvctl migrate` share with `kvd`.
+//!
+//! Nothing here changes a member's log or state. [`StateCopy`] reads copies of them, and what the commands produce
+//! are files that `kvd` takes in at its next start. The tests are those of the commands, in `kvd/tests`.
+
+mod copy;
+pub mod snapshot;
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+pub use copy::{CopyError, StateCopy};
+
+/// Version of the layout on disk, kept in `member/format`.
+pub const FORMAT: u32 = 1;
+
+/// The format of a data directory, if this release does not know it.
+///
+/// # Errors
+/// `NotFound` if the directory holds no member.
+pub fn unknown_format(data_dir: &Path) -> io::Result<Option<String>> {
+    let text = fs::read_to_string(data_dir.join("member/format"))?;
+    let is_known = text.trim().parse::<u32>().is_ok_and(|found| found <= FORMAT);
+    Ok((!is_known).then(|| text.trim().to_owned()))
+}
+
+/// The snapshot in a directory made by `kvctl backup`.
+#[must_use]
+pub fn backup_file(data_dir: &Path) -> PathBuf {
+    data_dir.join("restored/backup.db")
+}
+
+/// The keys that `kvctl migrate` left for the next start: a `RangeResponse`, with the revision they were read at.
+#[must_use]
+pub fn migration_file(data_dir: &Path) -> PathBuf {
+    data_dir.join("member/migration")
+}
+
+/// Writes a private file that survives a power cut whole, or not at all.
+///
+/// # Errors
+/// Those of the disk and of `fill`.
+pub fn write_file(path: &Path, fill: impl FnOnce(&mut fs::File) -> io::Result<()>) -> io::Result<()> {
+    let dir = path.parent().unwrap_or(Path::new("."));
+    let mut file = tempfile::NamedTempFile::new_in(dir)?;
+    fill(file.as_file_mut())?;
+    file.as_file().sync_all()?;
+    // root may run the command for a member that runs as another user.
+    let owner = fs::metadata(dir)?;
+    std::os::unix::fs::fchown(file.as_file(), Some(std::os::unix::fs::MetadataExt::uid(&owner)), None)?;
+    file.persist(path)?;
+    fs::File::open(dir)?.sync_all()
+}

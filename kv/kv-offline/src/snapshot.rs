@@ -1,0 +1,44 @@
+//! A state as a snapshot file of etcd: bbolt's pages, and their SHA-256 after them.
+
+use std::io;
+
+use bytes::{Bytes, BytesMut};
+use kv_bolt::Bucket;
+use kv_core::{TABLES, View};
+use sha2::{Digest as _, Sha256};
+
+/// Bytes of the checksum after a snapshot.
+const CHECKSUM: u64 = 32;
+/// About how much of a snapshot is sent at a time.
+const BLOB: usize = 256 << 10;
+
+/// Passes the file to `send` in pieces, each with the number of bytes after it. The tables in `omit` stay empty.
+///
+/// # Errors
+/// Those of the storage and of `send`.
+pub fn write(
+    view: &View,
+    omit: &[&str],
+    mut send: impl FnMut(Bytes, u64) -> io::Result<()>,
+) -> io::Result<()> {
+    let bucket = |name| Bucket {
+        name,
+        pairs: Box::new(move || {
+            if omit.contains(&name) { Ok(Box::new(std::iter::empty())) } else { view.table(name) }
+        }),
+    };
+    let buckets = TABLES.map(bucket);
+    let (mut left, pieces) = kv_bolt::pages(&buckets)?;
+    let mut hash = Sha256::new();
+    let mut blob = BytesMut::new();
+    for piece in pieces {
+        blob.extend_from_slice(&piece?);
+        if blob.len() < BLOB && (blob.len() as u64) < left {
+            continue;
+        }
+        hash.update(&blob);
+        left -= blob.len() as u64;
+        send(blob.split().freeze(), left + CHECKSUM)?;
+    }
+    send(Bytes::copy_from_slice(&hash.finalize()), 0)
+}
