@@ -40,6 +40,10 @@ pub const PADDING: usize = LARGEST_MESSAGE + END.len();
 /// A message of the machine's program instead of its kernel: the directory cannot be mounted. The reason follows the
 /// header as text.
 pub const OPCODE_REFUSED: u32 = 0xffff_0001;
+/// The machine passes [`NOTICE_INVALID_NAME`] on, so the server may let its kernel cache names for long.
+pub const OPCODE_CAN_INVALIDATE: u32 = 0xffff_0002;
+/// FUSE's `NOTIFY_INVAL_ENTRY`. Writing it waits for pending requests, so it needs a thread of its own.
+pub const NOTICE_INVALID_NAME: i32 = 3;
 
 /// A notice for the machine's program instead of its kernel: a file was changed on the workstation. Its path below the
 /// mount follows the header. The program sets the file's time of change to [`NOTICE_TIME`], which tells all who watch

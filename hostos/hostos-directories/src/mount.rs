@@ -47,7 +47,8 @@ pub(crate) fn detach(target: &str) {
         })
     };
     while is_ours() {
-        if umount2(target, MntFlags::MNT_DETACH).is_err() {
+        // Forcing fails pending requests, which an invalidation that keeps the device open may be waiting for.
+        if umount2(target, MntFlags::MNT_DETACH | MntFlags::MNT_FORCE).is_err() {
             return;
         }
     }

@@ -11,7 +11,10 @@ use std::sync::mpsc::{Sender, SyncSender};
 use std::thread;
 use std::time::Duration;
 
-use hostos_api::directories::{END, LARGEST_MESSAGE, Mount, NOTICE_CHANGED, NOTICE_RESTART, OPCODE_REFUSED};
+use hostos_api::directories::{
+    END, LARGEST_MESSAGE, Mount, NOTICE_CHANGED, NOTICE_INVALID_NAME, NOTICE_RESTART, OPCODE_CAN_INVALIDATE,
+    OPCODE_REFUSED,
+};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use crate::changes;
@@ -55,7 +58,7 @@ fn serve(mut port: Port, decided: &Sender<()>) -> io::Result<()> {
         }
         Err(reason) => {
             eprintln!("{source} is not mounted: {reason}");
-            port.write_all(&refusal(&reason))?;
+            port.write_all(&own_message(OPCODE_REFUSED, &reason))?;
             let _ = decided.send(());
             // Nothing changes until the workstation begins anew.
             let _ = carry_nothing(&mut port);
@@ -71,13 +74,15 @@ fn reason(result: &io::Result<()>) -> String {
     }
 }
 
-fn refusal(reason: &str) -> Vec<u8> {
+fn own_message(opcode: u32, text: &str) -> Vec<u8> {
     let mut message = vec![0; 40];
-    message.extend_from_slice(reason.as_bytes());
+    // An older server replies to what it does not know; the kernel has no request of this number.
+    message[15] = 0x7f;
+    message.extend_from_slice(text.as_bytes());
     message.truncate(LARGEST_MESSAGE);
     let length = u32::try_from(message.len()).unwrap_or_default();
     message[..4].copy_from_slice(&length.to_le_bytes());
-    message[4..8].copy_from_slice(&OPCODE_REFUSED.to_le_bytes());
+    message[4..8].copy_from_slice(&opcode.to_le_bytes());
     message.extend_from_slice(&END);
     message
 }
@@ -92,6 +97,9 @@ fn carry_nothing(port: &mut Port) -> io::Result<()> {
 }
 
 fn carry(port: &mut Port, mut fuse: &File, changes: &SyncSender<PathBuf>) -> io::Result<()> {
+    let ((invalidate, names), mut kernel) = (std::sync::mpsc::channel::<Vec<u8>>(), fuse.try_clone()?);
+    thread::Builder::new().spawn(move || names.iter().for_each(|notice| drop(kernel.write(&notice))))?;
+    port.write_all(&own_message(OPCODE_CAN_INVALIDATE, ""))?;
     let mut request = vec![0; LARGEST_MESSAGE + END.len()];
     // What of the request the port has still to take.
     let mut left = 0..0;
@@ -106,7 +114,11 @@ fn carry(port: &mut Port, mut fuse: &File, changes: &SyncSender<PathBuf>) -> io:
         if !from_port.is_empty() {
             port.read()?;
             while let Some(message) = port.message()? {
-                answer(message, fuse, changes)?;
+                if message[4..8] == NOTICE_INVALID_NAME.to_le_bytes() {
+                    invalidate.send(message.to_vec()).map_err(io::Error::other)?;
+                } else {
+                    answer(message, fuse, changes)?;
+                }
             }
         }
         if left.is_empty() && !from_kernel.is_empty() {

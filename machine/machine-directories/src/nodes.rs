@@ -2,11 +2,11 @@
 //! When a file is replaced on the workstation, its name gets a new number: programs that have the old one open go on with
 //! it. The old number leads to the new file from then on, for a container that was given that file alone.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::ffi::{OsStr, OsString};
 use std::time::Instant;
 
-use rustix::fs::FileType;
+use rustix::fs::{FileType, Stat};
 use rustix::io::Errno;
 
 /// The number of the directory that is served.
@@ -37,8 +37,18 @@ pub(crate) struct Node {
     pub(crate) reported: Option<(i64, i64, i64)>,
     /// When the machine changed it last.
     pub(crate) changed: Option<Instant>,
-    /// What is changed in it here is noticed.
-    pub(crate) is_watched: bool,
+    pub(crate) watched: Watched,
+    pub(crate) was_opened: bool,
+}
+
+/// Which changes in a directory inotify reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Watched {
+    /// Not tried yet.
+    No,
+    /// Not all: other computers write to its filesystem, or there are no watches left.
+    Partly,
+    Fully,
 }
 
 impl Nodes {
@@ -53,7 +63,8 @@ impl Nodes {
             is_removed: false,
             reported: None,
             changed: None,
-            is_watched: false,
+            watched: Watched::No,
+            was_opened: false,
         };
         Self { nodes: HashMap::from([(ROOT, root)]), by_name: HashMap::new(), next: ROOT + 1 }
     }
@@ -85,7 +96,8 @@ impl Nodes {
             is_removed: false,
             reported: None,
             changed: None,
-            is_watched: false,
+            watched: Watched::No,
+            was_opened: false,
         };
         self.nodes.insert(id, node);
         id
@@ -116,6 +128,32 @@ impl Nodes {
     /// The number of a name that the kernel knows.
     pub(crate) fn find(&self, parent: u64, name: &OsStr) -> Option<u64> {
         self.by_name.get(&(parent, name.to_owned())).copied()
+    }
+
+    /// Whether a node still has its name, and is this file.
+    pub(crate) fn is_current(&self, id: u64, stat: &Stat) -> bool {
+        self.get(id).is_some_and(|node| {
+            (node.inode, node.kind) == (stat.st_ino, FileType::from_raw_mode(stat.st_mode))
+                && self.find(node.parent, &node.name) == Some(id)
+        })
+    }
+
+    /// All nodes below these, at any depth.
+    pub(crate) fn below(&self, tops: &BTreeSet<u64>) -> Vec<u64> {
+        if !tops
+            .iter()
+            .filter_map(|id| self.get(*id))
+            .any(|node| node.kind == FileType::Directory && !node.is_removed)
+        {
+            return Vec::new();
+        }
+        let parent = |id: &u64| self.get(*id).filter(|_| *id != ROOT).map(|node| node.parent);
+        let is_below = |id: &u64| {
+            std::iter::successors(parent(id), parent)
+                .take(self.nodes.len())
+                .any(|above| tops.contains(&above))
+        };
+        self.by_name.values().copied().filter(is_below).collect()
     }
 
     /// A name was removed.

@@ -1,38 +1,30 @@
 //! Answers the requests of the machine's kernel, one function for each. A request is done on the workstation with the
 //! rights of the user who runs the server; the machine's kernel checks none, so every container may do what root may.
 
-use std::ffi::OsStr;
+mod attributes;
+mod cache;
+mod files;
+
 use std::io::Write;
-use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd};
+use std::os::fd::AsFd as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use hostos_api::directories::{LARGEST_TRANSFER, NOTICE_CHANGED, NOTICE_TIME};
-use nix::sys::inotify::WatchDescriptor;
+use hostos_api::directories::{LARGEST_TRANSFER, NOTICE_TIME, OPCODE_CAN_INVALIDATE};
 use rustix::fs::{
-    AtFlags, FallocateFlags, FileType, Mode, OFlags, RenameFlags, SeekFrom, Timespec, Timestamps, UTIME_NOW,
-    UTIME_OMIT, copy_file_range, fallocate, fdatasync, fstat, fstatvfs, fsync, ftruncate, linkat, mkdirat,
-    mknodat, openat, readlinkat, renameat_with, seek, symlinkat, unlinkat, utimensat,
+    AtFlags, FileType, Mode, OFlags, RenameFlags, fstatvfs, fsync, linkat, mkdirat, mknodat, openat,
+    readlinkat, renameat_with, symlinkat, unlinkat,
 };
-use rustix::io::{Errno, pread, pwrite};
+use rustix::io::Errno;
 
 use crate::handles::Handles;
-use crate::nodes::ROOT;
 use crate::owner::Owner;
 use crate::tree::{DirEntry, Tree};
-use crate::watch::{Changes, Watch};
+use crate::watch::Watch;
 use crate::wire::{
-    Attributes, ENTRY_SIZE, FOPEN_KEEP_CACHE, Fields, REPLY_HEADER, Reply, Request, ability,
-    directory_entry_size, opcode, set,
+    ENTRY_SIZE, Fields, Notices, REPLY_HEADER, Reply, Request, ability, directory_entry_size, opcode, set,
 };
-
-/// Seconds for which the machine believes what it was told of a file.
-const VALID: u64 = 1;
-
-/// What is noticed so soon after a change by the machine is that change.
-const OWN: Duration = Duration::from_secs(1);
 
 /// Permissions that a machine may give: a program of a container that is set-uid would run with the rights of this
 /// workstation's user.
@@ -58,61 +50,29 @@ pub(crate) struct Session<W> {
     writer: Arc<Mutex<W>>,
     reply: Reply,
     watch: Option<Watch>,
+    /// Sent before the next reply, in the same write.
+    notices: Notices,
+    /// The machine passes invalidations of names on to its kernel.
+    can_invalidate: bool,
 }
 
 impl<W: Write + Send + 'static> Session<W> {
     pub(crate) fn new(tree: Tree, is_read_only: bool, writer: Arc<Mutex<W>>) -> Self {
-        Self { tree, handles: Handles::default(), is_read_only, writer, reply: Reply::default(), watch: None }
+        Self {
+            tree,
+            handles: Handles::default(),
+            is_read_only,
+            writer,
+            reply: Reply::default(),
+            watch: None,
+            notices: Notices::default(),
+            can_invalidate: false,
+        }
     }
 
-    /// Has the machine told of what is changed here from now on.
+    /// Notifies the machine of what is changed here from now on.
     pub(crate) fn notice(&mut self, watch: Watch) {
         self.watch = Some(watch);
-    }
-
-    /// Watches a directory that the machine looks into.
-    fn look_into(&mut self, node: u64, dir: BorrowedFd<'_>) {
-        if let Some(watch) = &mut self.watch
-            && let Some(known) = self.tree.nodes.get_mut(node).filter(|known| !known.is_watched)
-        {
-            known.is_watched = true;
-            watch.add(dir, node);
-        }
-    }
-
-    /// Directories are watched no more. The machine may look into others of the same name.
-    pub(crate) fn directories_ended(&mut self, ended: &[WatchDescriptor]) {
-        for number in ended {
-            let node = self.watch.as_mut().and_then(|watch| watch.forget(*number));
-            if let Some(node) = node.and_then(|node| self.tree.nodes.get_mut(node)) {
-                node.is_watched = false;
-            }
-        }
-    }
-
-    /// Notifies the machine of changes that are not its own.
-    pub(crate) fn changed(&mut self, changes: &Changes) -> std::io::Result<()> {
-        let is_own = |node: Option<u64>| {
-            let changed = node.and_then(|node| self.tree.nodes.get(node)).and_then(|node| node.changed);
-            changed.is_some_and(|at| at.elapsed() < OWN)
-        };
-        for ((number, name), change) in changes {
-            let Some(parent) = self.watch.as_ref().and_then(|watch| watch.node(*number)) else { continue };
-            let node = self.tree.nodes.find(parent, name);
-            if is_own(node) || (change.is_of_directory && is_own(Some(parent))) {
-                continue;
-            }
-            let Ok(mut path) = self.tree.nodes.path(parent) else { continue };
-            // Of a file that is gone only its directory can tell.
-            if self.tree.child(parent, name).and_then(|place| place.stat()).is_ok() {
-                path.push(name);
-            }
-            let mut notice = Reply::default();
-            notice.begin();
-            notice.bytes(path.join(OsStr::new("/")).as_bytes());
-            send(&self.writer, notice.finish(NOTICE_CHANGED, 0))?;
-        }
-        Ok(())
     }
 
     /// Notes that a change is the machine's own.
@@ -139,9 +99,18 @@ impl<W: Write + Send + 'static> Session<W> {
                 -error.raw_os_error()
             }
         };
-        let sent = send(&self.writer, reply.finish(code, request.unique));
+        let sent = self.send_after_notices(reply.finish(code, request.unique));
         self.reply = reply;
         sent
+    }
+
+    fn send_after_notices(&mut self, message: &[u8]) -> std::io::Result<()> {
+        let Notices(notices) = std::mem::take(&mut self.notices);
+        if notices.is_empty() {
+            send(&self.writer, message)
+        } else {
+            send(&self.writer, &[&notices, message].concat())
+        }
     }
 
     fn answer(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
@@ -215,6 +184,10 @@ impl<W: Write + Send + 'static> Session<W> {
                 Ok(Done::Answered)
             }
             opcode::STATFS => self.statfs(reply),
+            OPCODE_CAN_INVALIDATE => {
+                self.can_invalidate = true;
+                Ok(Done::Silent)
+            }
             opcode::INTERRUPT => Ok(Done::Silent),
             opcode::DESTROY => Ok(Done::Answered),
             // The kernel does without, and asks for most of them only once. Extended attributes are among them: each
@@ -228,12 +201,12 @@ impl<W: Write + Send + 'static> Session<W> {
         let place = self.tree.child(request.node, body.name()?)?;
         self.look_into(request.node, place.dir.as_fd());
         match self.tree.enter(request.node, &place) {
-            Ok((id, attributes)) => reply.entry(id, VALID, &attributes),
+            Ok((id, attributes)) => reply.entry(id, self.validity(id, &attributes), &attributes),
             Err(Errno::NOENT) => {
                 // Node 0: it may remember for a while that there is none.
                 reply.u64(0);
                 reply.u64(0);
-                reply.u64(VALID);
+                reply.u64(cache::SHORT);
                 reply.0.resize(REPLY_HEADER + ENTRY_SIZE, 0);
             }
             Err(error) => return Err(error),
@@ -257,96 +230,6 @@ impl<W: Write + Send + 'static> Session<W> {
         Ok(Done::Silent)
     }
 
-    /// What a file is, also one that is still open while its name is gone or stands for another.
-    fn attributes(&mut self, node: u64) -> Result<Attributes, Errno> {
-        let place = self.tree.place(node);
-        let inode = self.tree.nodes.get(node).map(|node| node.inode);
-        let found = place.and_then(|place| {
-            let stat = place.stat()?;
-            let is_replaced = node != ROOT && inode != Some(stat.st_ino);
-            if is_replaced && self.handles.file_of(node).is_some() {
-                return Err(Errno::NOENT);
-            }
-            Ok(self.tree.attributes(&place, stat))
-        });
-        let attributes = match found {
-            Err(Errno::NOENT) => {
-                let file = self.handles.file_of(node).ok_or(Errno::NOENT)?;
-                self.tree.attributes_of_open(file.as_fd())?
-            }
-            found => found?,
-        };
-        self.tree.reported(node, &attributes);
-        Ok(attributes)
-    }
-
-    fn getattr(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
-        let attributes = self.attributes(request.node)?;
-        reply.u64(VALID);
-        reply.u64(0);
-        reply.attributes(&attributes);
-        Ok(Done::Answered)
-    }
-
-    fn setattr(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
-        let mut body = request.body;
-        let (valid, _padding, handle, size) = (body.u32()?, body.u32()?, body.u64()?, body.u64()?);
-        let _lock_owner = body.u64()?;
-        let (atime, mtime, _ctime) = (body.u64()?, body.u64()?, body.u64()?);
-        let (atime_part, mtime_part, _ctime_part) = (body.u32()?, body.u32()?, body.u32()?);
-        let (mode, _unused, uid, gid) = (body.u32()?, body.u32()?, body.u32()?, body.u32()?);
-        let has = |flag: u32| valid & flag != 0;
-        let place = self.tree.place(request.node);
-        let open = match &place {
-            _ if has(set::FH) => self.handles.file(handle).ok(),
-            Ok(_) => None,
-            Err(_) => self.handles.file_of(request.node),
-        };
-        if has(set::SIZE) {
-            let by_name = || self.tree.open_file(request.node, OFlags::WRONLY).map(Arc::new);
-            // One that is open for reading only cannot be cut.
-            let cut = open.as_ref().map(|file| ftruncate(file, size));
-            if !matches!(cut, Some(Ok(()))) {
-                ftruncate(by_name()?, size)?;
-            }
-        }
-        if has(set::MODE) {
-            chmod(&place, open.as_deref(), Mode::from_raw_mode(mode & PERMISSIONS))?;
-        }
-        if has(set::UID | set::GID)
-            && let Ok(place) = &place
-        {
-            let old = self.tree.attributes(place, place.stat()?).owner;
-            let new = Owner {
-                uid: if has(set::UID) { uid } else { old.uid },
-                gid: if has(set::GID) { gid } else { old.gid },
-            };
-            if new != old {
-                new.write(place.dir.as_fd(), &place.name)?;
-            }
-        }
-        if has(set::ATIME | set::MTIME) {
-            let time = |given: u32, now: u32, seconds: u64, part: u32| {
-                let nanoseconds = match (has(now), has(given)) {
-                    (true, _) => UTIME_NOW,
-                    (false, true) => i64::from(part),
-                    (false, false) => UTIME_OMIT,
-                };
-                Timespec { tv_sec: i64::from_le_bytes(seconds.to_le_bytes()), tv_nsec: nanoseconds }
-            };
-            let times = Timestamps {
-                last_access: time(set::ATIME, set::ATIME_NOW, atime, atime_part),
-                last_modification: time(set::MTIME, set::MTIME_NOW, mtime, mtime_part),
-            };
-            match (&place, &open) {
-                (Ok(place), _) => utimensat(&place.dir, &place.name, &times, AtFlags::SYMLINK_NOFOLLOW)?,
-                (Err(_), Some(file)) => rustix::fs::futimens(file, &times)?,
-                (Err(error), None) => return Err(*error),
-            }
-        }
-        self.getattr(request, reply)
-    }
-
     fn readlink(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
         let place = self.tree.place(request.node)?;
         reply.bytes(readlinkat(&place.dir, &place.name, Vec::new())?.as_bytes());
@@ -360,7 +243,7 @@ impl<W: Write + Send + 'static> Session<W> {
             owner.write(place.dir.as_fd(), &place.name)?;
         }
         let (id, attributes) = self.tree.enter(request.node, place)?;
-        reply.entry(id, VALID, &attributes);
+        reply.entry(id, self.validity(id, &attributes), &attributes);
         Ok(Done::Answered)
     }
 
@@ -434,141 +317,8 @@ impl<W: Write + Send + 'static> Session<W> {
         let place = self.tree.child(request.node, body.name()?)?;
         linkat(&old.dir, &old.name, &place.dir, &place.name, AtFlags::empty())?;
         let (id, attributes) = self.tree.enter(request.node, &place)?;
-        reply.entry(id, VALID, &attributes);
+        reply.entry(id, self.validity(id, &attributes), &attributes);
         Ok(Done::Answered)
-    }
-
-    fn open(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
-        let mut body = request.body;
-        let flags = open_flags(body.u32()?);
-        let changes = flags.intersects(OFlags::WRONLY | OFlags::RDWR | OFlags::TRUNC);
-        if changes && self.is_read_only {
-            return Err(Errno::ROFS);
-        }
-        let file = self.tree.open_file(request.node, flags)?;
-        let stat = fstat(&file)?;
-        if FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile {
-            return Err(Errno::STALE);
-        }
-        if let Some(node) = self.tree.nodes.get_mut(request.node)
-            && node.inode != stat.st_ino
-        {
-            // The name stands for another file by now. Told so, the kernel looks it up again and learns the new file's
-            // number, and who has the old one open keeps it. It comes back with the old number only if there is no name to
-            // look up: a container was given that file alone.
-            if !std::mem::replace(&mut node.is_replaced, true) {
-                return Err(Errno::STALE);
-            }
-            node.inode = stat.st_ino;
-        }
-        let keep = self.tree.is_as_told(request.node, &stat);
-        reply.u64(self.handles.add_file(request.node, file));
-        reply.u32(if keep { FOPEN_KEEP_CACHE } else { 0 });
-        reply.u32(0);
-        Ok(Done::Answered)
-    }
-
-    fn create(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
-        let mut body = request.body;
-        let (flags, mode, _umask, _open_flags) = (body.u32()?, body.u32()?, body.u32()?, body.u32()?);
-        let place = self.tree.child(request.node, body.name()?)?;
-        let exclusive = OFlags::from_bits_retain(flags) & OFlags::EXCL;
-        let flags = open_flags(flags) | exclusive | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::NONBLOCK;
-        let mode = Mode::from_raw_mode(mode & PERMISSIONS);
-        let file = openat(&place.dir, &place.name, flags | OFlags::CLOEXEC, mode)?;
-        self.made(&request, &place, reply)?;
-        let node = self.tree.nodes.find(request.node, &place.name).ok_or(Errno::STALE)?;
-        reply.u64(self.handles.add_file(node, file));
-        reply.u64(0);
-        Ok(Done::Answered)
-    }
-
-    fn read(&mut self, mut body: Fields<'_>, reply: &mut Reply) -> Outcome {
-        let (handle, offset, size) = (body.u64()?, body.u64()?, body.u32()?);
-        let file = self.handles.file(handle)?;
-        reply.0.resize(REPLY_HEADER + size.min(LARGEST_TRANSFER) as usize, 0);
-        let mut filled = REPLY_HEADER;
-        while filled < reply.0.len() {
-            match pread(&file, &mut reply.0[filled..], offset + (filled - REPLY_HEADER) as u64) {
-                Ok(0) => break,
-                Ok(count) => filled += count,
-                Err(Errno::INTR) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        reply.0.truncate(filled);
-        Ok(Done::Answered)
-    }
-
-    fn write(&mut self, mut body: Fields<'_>, reply: &mut Reply) -> Outcome {
-        let (handle, offset, size) = (body.u64()?, body.u64()?, body.u32()?);
-        let (_flags, _lock_owner, _open_flags) = (body.u32()?, body.u64()?, body.u64()?);
-        let data = body.0.get(..size as usize).ok_or(Errno::INVAL)?;
-        let file = self.handles.file(handle)?;
-        // A machine that writes for long is still the one who writes.
-        if let Some(node) = self.handles.node(handle) {
-            self.own(node);
-        }
-        let mut written = 0;
-        while written < data.len() {
-            match pwrite(&file, &data[written..], offset + written as u64) {
-                Ok(count) => written += count,
-                Err(Errno::INTR) => {}
-                // What is written is written; the next call meets the error again.
-                Err(_) if written > 0 => break,
-                Err(error) => return Err(error),
-            }
-        }
-        reply.u32(u32::try_from(written).unwrap_or(size));
-        reply.u32(0);
-        Ok(Done::Answered)
-    }
-
-    fn copy(&mut self, mut body: Fields<'_>, reply: &mut Reply) -> Outcome {
-        let (from, mut from_offset, _node) = (body.u64()?, body.u64()?, body.u64()?);
-        let (to, mut to_offset, length) = (body.u64()?, body.u64()?, body.u64()?);
-        let (from, to) = (self.handles.file(from)?, self.handles.file(to)?);
-        // The answer has 32 bits for it, and nobody else is served meanwhile.
-        let length = usize::try_from(length).unwrap_or(usize::MAX).min(64 << 20);
-        let copied = copy_file_range(&from, Some(&mut from_offset), &to, Some(&mut to_offset), length)?;
-        reply.u32(u32::try_from(copied).unwrap_or_default());
-        reply.u32(0);
-        Ok(Done::Answered)
-    }
-
-    fn fallocate(&mut self, mut body: Fields<'_>) -> Outcome {
-        let (handle, offset, length, mode) = (body.u64()?, body.u64()?, body.u64()?, body.u32()?);
-        let mode = FallocateFlags::from_bits(mode).ok_or(Errno::OPNOTSUPP)?;
-        fallocate(self.handles.file(handle)?, mode, offset, length)?;
-        Ok(Done::Answered)
-    }
-
-    fn seek(&mut self, mut body: Fields<'_>, reply: &mut Reply) -> Outcome {
-        let (handle, offset, whence) = (body.u64()?, body.u64()?, body.u32()?);
-        let position = match whence {
-            3 => SeekFrom::Data(offset),
-            4 => SeekFrom::Hole(offset),
-            _ => return Err(Errno::INVAL),
-        };
-        reply.u64(seek(self.handles.file(handle)?, position)?);
-        Ok(Done::Answered)
-    }
-
-    /// A disk takes its time; others are served meanwhile.
-    fn fsync(&mut self, request: Request<'_>) -> Outcome {
-        let mut body = request.body;
-        let (handle, flags, unique) = (body.u64()?, body.u32()?, request.unique);
-        let (file, writer) = (self.handles.file(handle)?, Arc::clone(&self.writer));
-        let sync = move || {
-            let result = if flags & 1 == 0 { fsync(&file) } else { fdatasync(&file) };
-            let mut reply = Reply::default();
-            reply.begin();
-            let code = result.map_or_else(|error| -error.raw_os_error(), |()| 0);
-            // A machine that is gone waits for no answer.
-            let _ = send(&writer, reply.finish(code, unique));
-        };
-        thread::Builder::new().name("fsync".into()).spawn(sync).map_err(|_| Errno::AGAIN)?;
-        Ok(Done::Later)
     }
 
     fn readdir(&mut self, request: Request<'_>, reply: &mut Reply, plus: bool) -> Outcome {
@@ -590,7 +340,7 @@ impl<W: Write + Send + 'static> Session<W> {
                 let is_dots = matches!(listed.name.as_bytes(), b"." | b"..");
                 place.name.clone_from(&listed.name);
                 match if is_dots { Err(Errno::NOENT) } else { self.tree.enter(request.node, &place) } {
-                    Ok((id, attributes)) => reply.entry(id, VALID, &attributes),
+                    Ok((id, attributes)) => reply.entry(id, self.validity(id, &attributes), &attributes),
                     // Without a number the kernel takes the name alone.
                     Err(_) => reply.0.resize(reply.0.len() + ENTRY_SIZE, 0),
                 }
@@ -633,24 +383,6 @@ fn init(mut body: Fields<'_>, reply: &mut Reply) -> Outcome {
     reply.u32(1); // times are exact to the nanosecond
     reply.0.resize(REPLY_HEADER + 64, 0);
     Ok(Done::Answered)
-}
-
-/// What of a program's flags makes sense for the file on the workstation.
-fn open_flags(flags: u32) -> OFlags {
-    let kept = OFlags::WRONLY | OFlags::RDWR | OFlags::APPEND | OFlags::TRUNC | OFlags::DSYNC | OFlags::SYNC;
-    OFlags::from_bits_retain(flags) & kept
-}
-
-/// The call that follows no symbolic link is newer than the kernels we run on, so the file is opened without rights.
-fn chmod(place: &Result<DirEntry, Errno>, open: Option<&OwnedFd>, mode: Mode) -> Result<(), Errno> {
-    let place = match (place, open) {
-        (Ok(place), _) => place,
-        (Err(_), Some(file)) => return rustix::fs::fchmod(file, mode),
-        (Err(error), None) => return Err(*error),
-    };
-    let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let file = openat(&place.dir, &place.name, flags, Mode::empty())?;
-    rustix::fs::chmod(format!("/proc/self/fd/{}", file.as_raw_fd()), mode)
 }
 
 /// Whether a `SETATTR` only makes programs on the machine notice a change.

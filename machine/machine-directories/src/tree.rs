@@ -26,6 +26,8 @@ pub(crate) struct Tree {
     pub(crate) nodes: Nodes,
     /// Directories that the machine must not enter, as device and inode.
     hidden: Vec<(u64, u64)>,
+    /// The same by path: one may be made, or made anew, while the machine runs.
+    hidden_paths: Vec<PathBuf>,
     own_uid: u32,
 }
 
@@ -45,10 +47,10 @@ impl Tree {
     /// Opens a directory. Those in `hidden` cannot be entered through it.
     pub(crate) fn open(root: &Path, hidden: &[PathBuf]) -> Result<Self, Errno> {
         let root = open(root, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
-        // One that does not exist needs no hiding.
+        let hidden_paths = hidden.to_vec();
         let hidden = hidden.iter().filter_map(|path| statat(CWD, path, AtFlags::empty()).ok());
         let hidden = hidden.map(|stat| (stat.st_dev, stat.st_ino)).collect();
-        Ok(Self { root, nodes: Nodes::new(), hidden, own_uid: geteuid().as_raw() })
+        Ok(Self { root, nodes: Nodes::new(), hidden, hidden_paths, own_uid: geteuid().as_raw() })
     }
 
     pub(crate) fn root(&self) -> BorrowedFd<'_> {
@@ -92,7 +94,16 @@ impl Tree {
 
     /// A name in a directory that the machine names.
     pub(crate) fn child(&self, parent: u64, name: &OsStr) -> Result<DirEntry, Errno> {
-        Ok(DirEntry { dir: self.dir(parent)?, name: name.to_owned() })
+        let entry = DirEntry { dir: self.dir(parent)?, name: name.to_owned() };
+        if self.has_hidden_name(&entry) { Err(Errno::ACCESS) } else { Ok(entry) }
+    }
+
+    fn has_hidden_name(&self, entry: &DirEntry) -> bool {
+        let id = |stat: Stat| (stat.st_dev, stat.st_ino);
+        let same_name = self.hidden_paths.iter().filter(|path| path.file_name() == Some(&entry.name));
+        same_name
+            .filter_map(|path| path.parent())
+            .any(|parent| rustix::fs::stat(parent).map(id) == fstat(&entry.dir).map(id))
     }
 
     /// What the machine is shown of a file.
@@ -118,7 +129,7 @@ impl Tree {
     /// Tells the machine's kernel of a file: its number and what it is.
     pub(crate) fn enter(&mut self, parent: u64, place: &DirEntry) -> Result<(u64, Attributes), Errno> {
         let stat = place.stat()?;
-        if self.is_hidden(&stat) {
+        if self.is_hidden(&stat) || self.has_hidden_name(place) {
             return Err(Errno::ACCESS);
         }
         let attributes = self.attributes(place, stat);
@@ -147,7 +158,7 @@ impl Tree {
     }
 
     /// Whether what the kernel has of a file's contents is still right.
-    pub(crate) fn is_as_told(&mut self, id: u64, stat: &Stat) -> bool {
+    pub(crate) fn is_as_reported(&mut self, id: u64, stat: &Stat) -> bool {
         self.nodes.get_mut(id).is_some_and(|node| node.reported == Some(version(stat)))
     }
 

@@ -4,6 +4,7 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 
+use hostos_api::directories::{NOTICE_CHANGED, NOTICE_INVALID_NAME};
 use rustix::fs::Stat;
 use rustix::io::Errno;
 
@@ -170,11 +171,11 @@ impl Reply {
     }
 
     /// `fuse_entry_out`: a file that was looked up.
-    pub(crate) fn entry(&mut self, node: u64, seconds: u64, attributes: &Attributes) {
+    pub(crate) fn entry(&mut self, node: u64, validity: Validity, attributes: &Attributes) {
         self.u64(node);
         self.u64(0); // generation: numbers are never used again
-        self.u64(seconds);
-        self.u64(seconds);
+        self.u64(validity.name);
+        self.u64(validity.attributes);
         self.u64(0); // nanoseconds of both
         self.attributes(attributes);
     }
@@ -228,4 +229,46 @@ fn padding(name: &OsStr) -> usize {
 pub(crate) struct Attributes {
     pub(crate) stat: Stat,
     pub(crate) owner: Owner,
+}
+
+/// Seconds for which the kernel may cache what a reply says.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Validity {
+    pub(crate) name: u64,
+    pub(crate) attributes: u64,
+}
+
+/// Messages that answer no request, one after the other.
+#[derive(Debug, Default)]
+pub(crate) struct Notices(pub(crate) Vec<u8>);
+
+impl Notices {
+    const INVALID_INODE: i32 = 2;
+    const STORE: i32 = 4;
+
+    /// The offset -1 leaves cached content alone, so the kernel waits for no page.
+    pub(crate) fn invalidate_attributes(&mut self, node: u64) {
+        self.add(Self::INVALID_INODE, &[node, u64::MAX, 0], &[]);
+    }
+
+    pub(crate) fn invalidate_name(&mut self, parent: u64, name: &OsStr) {
+        self.add(NOTICE_INVALID_NAME, &[parent, name.len() as u64], &[name.as_bytes(), &[0]].concat());
+    }
+
+    /// Puts a file's whole content into the kernel's cache.
+    pub(crate) fn store(&mut self, node: u64, content: &[u8]) {
+        self.add(Self::STORE, &[node, 0, content.len() as u64], content);
+    }
+
+    pub(crate) fn changed(&mut self, path: &[u8]) {
+        self.add(NOTICE_CHANGED, &[], path);
+    }
+
+    fn add(&mut self, code: i32, fields: &[u64], rest: &[u8]) {
+        let mut notice = Reply::default();
+        notice.begin();
+        fields.iter().for_each(|field| notice.u64(*field));
+        notice.bytes(rest);
+        self.0.extend_from_slice(notice.finish(code, 0));
+    }
 }

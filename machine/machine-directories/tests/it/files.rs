@@ -167,6 +167,8 @@ fn what_is_hidden_cannot_be_entered_or_moved() {
     let Some(dir) = Mounted::new(false) else { return };
     for result in [
         fs::read(dir.there("secret/key")).map(drop),
+        fs::create_dir(dir.there("future")),
+        fs::create_dir(dir.here("future")).and_then(|()| fs::read_dir(dir.there("future"))).map(drop),
         fs::rename(dir.there("secret"), dir.there("open")),
         fs::create_dir(dir.there("secret/x")),
         fs::read_dir(dir.there("secret")).map(drop),

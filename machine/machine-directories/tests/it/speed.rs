@@ -1,27 +1,73 @@
-//! How long a source tree takes. It prints; what it is worth depends on the computer.
+//! What a source tree costs in round trips, and that the caching which saves them hides no change.
 
-use std::fs;
-use std::process::Command;
-use std::time::Instant;
+use std::{
+    fs,
+    path::Path,
+    process::Command,
+    sync::atomic::Ordering,
+    thread::sleep,
+    time::{Duration, Instant},
+};
 
 use crate::mounted::Mounted;
 
+fn sh(dir: &Path, script: &str) -> String {
+    let output = Command::new("sh").args(["-c", script]).current_dir(dir).output().expect("sh runs");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+/// `FILES=20000` is the full size.
 #[test]
-#[ignore = "measures: wants a quiet computer"]
-fn twenty_thousand_small_files() {
+fn a_source_tree_takes_few_round_trips() {
     let Some(dir) = Mounted::new(false) else { return };
-    for outer in 0..200 {
-        let directory = dir.here(&format!("d{outer}/src"));
+    let files = std::env::var("FILES").map_or(2000, |count| count.parse().expect("a number"));
+    for number in 0..files {
+        let directory = dir.here(&format!("tree/d{}", number / 100));
         fs::create_dir_all(&directory).expect("made");
-        for inner in 0..100 {
-            fs::write(directory.join(format!("file{inner}.rs")), "x".repeat(2000)).expect("written");
-        }
+        fs::write(directory.join(format!("file{number}.rs")), format!("{number}\n").repeat(number % 2000))
+            .expect("written");
     }
-    for script in ["find . -type f -printf '%s\\n' | wc -l", "ls -lR | wc -l", "grep -r nothing . | wc -l"] {
-        for root in [&dir.here, &dir.there, &dir.there] {
-            let start = Instant::now();
-            let output = Command::new("sh").args(["-c", script]).current_dir(root).output().expect("sh runs");
-            println!("{script}: {:?} {}", start.elapsed(), String::from_utf8_lossy(&output.stdout).trim());
+    sh(&dir.here, "find tree -type f > list");
+    for (script, per_hundred_files) in [
+        ("find tree -type f -printf '%s\\n' | cksum", 15),
+        ("xargs stat -c %s < list | cksum", 2),
+        ("grep -rc 7 tree | cksum", 115),
+        ("xargs cat < list | cksum", 105),
+    ] {
+        // What is cached for a second only must not count as saved.
+        sleep(Duration::from_millis(1100));
+        dir.round_trips.store(0, Ordering::Relaxed);
+        assert_eq!(sh(&dir.there, script), sh(&dir.here, script));
+        let count = dir.round_trips.load(Ordering::Relaxed);
+        println!("{script}: {count} round trips for {files} files");
+        assert!(count <= files / 100 * per_hundred_files, "{script}: {count}");
+    }
+}
+
+#[test]
+fn cached_names_and_attributes_follow_the_workstation() {
+    let Some(dir) = Mounted::new(false) else { return };
+    // Neither lists a directory nor opens a file: both would refresh the cache.
+    let probe = "for f in f d/f d/e/f f/f; do stat -c '%n %F %s %a' $f; test -r $f && echo readable; done";
+    for change in [
+        "mkdir -p d/e; echo 1 | tee f d/f d/e/f",
+        "echo longer | tee -a f d/e/f",
+        "chmod 600 d/f",
+        "echo replaced by another > g; mv g f",
+        "rm d/f",
+        "rm f; mkdir f; touch f/f",
+        "mv d old; mkdir -p d/e; echo new > d/e/f",
+        "echo more >> d/e/f",
+        "rm -r d; mkdir -p d/e; touch d/e/f",
+        "rm d/e/f",
+        "rm -r d; mv old d",
+        "echo back >> d/e/f",
+    ] {
+        sh(&dir.here, change);
+        let (expected, start) = (sh(&dir.here, probe), Instant::now());
+        while sh(&dir.there, probe) != expected {
+            assert!(start.elapsed() < Duration::from_secs(20), "not seen: {change}");
+            sleep(Duration::from_millis(50));
         }
     }
 }
