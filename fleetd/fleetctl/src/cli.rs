@@ -233,7 +233,7 @@ pub(crate) struct ListArgs {
 
 #[derive(Args)]
 pub(crate) struct JournalArgs {
-    /// Name of the unit
+    /// Name of the unit; `web@` or a pattern merges the journals of several
     pub(crate) unit: String,
     /// How many lines
     #[arg(long, default_value = "10", value_name = "N")]

@@ -22,6 +22,7 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
     (
         "journal",
         "fleetctl journal -f web
+         fleetctl journal -f web@    # all instances, on all machines
          fleetctl journal --lines 100 web@1",
     ),
     ("why", "fleetctl why web"),

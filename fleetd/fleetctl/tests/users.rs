@@ -397,6 +397,16 @@ fn units_as_users_write_them_live_and_die() {
         let why = world.ok(0, &["why", unit]);
         assert!(why.contains(&format!("{unit}: ")), "{why}");
     }
+    let merged = world.ok(0, &["journal", "--lines", "50", "web@"]);
+    for line in ["web@1: web-1 runs", "web@2: web-2 runs"] {
+        assert!(merged.contains(line) && !merged.contains("shipping"), "{merged}");
+    }
+    let all = world.ok(0, &["journal", "--output", "json", "*@*"]);
+    let time = |line| {
+        serde_json::from_str::<serde_json::Value>(line).expect("JSON")["__REALTIME_TIMESTAMP"].to_string()
+    };
+    assert!(all.contains("redis-2") && all.lines().map(time).is_sorted(), "{all}");
+    assert!(world.run(0, &["journal", "none@"]).2.contains("no unit on a machine matches none@*.service"));
     assert!(world.ok(0, &["status", "web@1"]).contains("web@1.service"));
     // As systemctl's own: a unit that is not active is reported by the code, whichever machine says it.
     let (code, out, err) = world.run(0, &["status", "failing", "web@1"]);

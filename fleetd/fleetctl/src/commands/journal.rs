@@ -1,5 +1,7 @@
 //! `journal` and `status`: what units say, through the API.
 
+mod merged;
+
 use std::io::Write as _;
 
 use fleet_unit::{TargetState, UnitName};
@@ -11,6 +13,9 @@ use crate::machines::Machines;
 use crate::unit_args::{is_global, unit_name};
 
 pub(crate) async fn journal(client: &Client, args: &JournalArgs) -> Result<u8, CliError> {
+    if let Some(pattern) = merged::pattern(&args.unit) {
+        return merged::run(client, &pattern, args).await;
+    }
     let name = placed(client, &args.unit, "running").await?;
     let mut path = format!("/journal/{name}?lines={}&output={}", args.lines, args.output);
     if args.follow {

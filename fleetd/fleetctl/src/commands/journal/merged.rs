@@ -1,0 +1,198 @@
+//! One journal for all instances of a template, or all units that match a pattern, in the order of their timestamps.
+//!
+//! With `--follow` the list of instances is polled, so those that start or move later are included.
+
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use fleet_unit::glob_matches;
+use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
+use serde::Deserialize;
+use time::{OffsetDateTime, format_description::well_known::Rfc3339};
+use tokio::time::{sleep, timeout};
+
+use crate::{cli::JournalArgs, client::Client, error::CliError, machines::Machines, unit_args::unit_name};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+const BACKLOG_TIMEOUT: Duration = Duration::from_secs(60);
+/// Lines requested when following begins, to cover the time since the last request.
+const OVERLAP: u32 = 1000;
+
+/// A unit on a machine.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Source {
+    unit: String,
+    machine_id: String,
+    machine: String,
+}
+
+/// A line of `journalctl -o json`.
+#[derive(Deserialize)]
+struct Entry {
+    #[serde(rename = "__REALTIME_TIMESTAMP")]
+    micros: String,
+    #[serde(rename = "MESSAGE")]
+    message: Option<Message>,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Message {
+    Text(String),
+    Bytes(Vec<u8>),
+}
+
+/// The pattern that an argument stands for, unless it names one unit.
+pub(super) fn pattern(arg: &str) -> Option<String> {
+    if arg.contains(['*', '?', '[']) {
+        return Some(arg.to_owned());
+    }
+    let name = unit_name(arg).ok().filter(|name| name.is_template())?;
+    Some(name.as_str().replacen("@.", "@*.", 1))
+}
+
+pub(super) async fn run(client: &Client, pattern: &str, args: &JournalArgs) -> Result<u8, CliError> {
+    if !["short", "short-iso", "cat", "json"].contains(&args.output.as_str()) {
+        return Err(CliError::Usage(
+            "a merged journal has the outputs short, short-iso, cat and json".into(),
+        ));
+    }
+    let sources = sources(client, pattern, args).await?;
+    if sources.is_empty() {
+        return Err(CliError::Usage(format!(
+            "no unit on a machine matches {pattern}; see `fleetctl list-units`"
+        )));
+    }
+    let (mut lines, mut newest, mut code) = (Vec::new(), BTreeMap::new(), 0);
+    for (source, result) in
+        sources.iter().zip(join_all(sources.iter().map(|it| backlog(client, it, args))).await)
+    {
+        match result {
+            Ok(some) => {
+                newest.insert(source.clone(), some.last().map_or(0, |(micros, _)| *micros));
+                lines.extend(some.into_iter().filter(|_| args.lines > 0));
+            }
+            Err(error) => {
+                eprintln!("warning: {} on {} is missing: {error}", source.unit, source.machine);
+                code = 1;
+            }
+        }
+    }
+    lines.sort_by_key(|(micros, _)| *micros);
+    for (_, line) in lines {
+        say!("{line}");
+    }
+    if args.follow {
+        follow(client, pattern, args, &RefCell::new(newest)).await;
+    }
+    Ok(code)
+}
+
+async fn sources(client: &Client, pattern: &str, args: &JournalArgs) -> Result<BTreeSet<Source>, CliError> {
+    let machines = Machines::of(client).await?;
+    let only = args.machine.as_deref().map(|name| machines.find(name)).transpose()?;
+    let matches =
+        |name: &str| glob_matches(pattern, name) || glob_matches(pattern, name.trim_end_matches(".service"));
+    let mut states = client.states(None).await?;
+    states.retain(|state| matches(&state.name) && only.is_none_or(|machine| machine.id == state.machine_id));
+    Ok(states
+        .into_iter()
+        .map(|state| Source {
+            machine: machines.called(&state.machine_id).to_owned(),
+            unit: state.name,
+            machine_id: state.machine_id,
+        })
+        .collect())
+}
+
+/// At least one line, so that following knows where to go on.
+async fn backlog(
+    client: &Client,
+    source: &Source,
+    args: &JournalArgs,
+) -> Result<Vec<(i64, String)>, CliError> {
+    let (mut lines, query) = (Vec::new(), format!("lines={}", args.lines.max(1)));
+    let reading = read(client, source, &query, &args.output, |micros, line| lines.push((micros, line)));
+    timeout(BACKLOG_TIMEOUT, reading).await.map_err(|_| CliError::Plain("timed out".into()))??;
+    Ok(lines)
+}
+
+/// Prints what is newer than `newest`, until interrupted.
+async fn follow(client: &Client, pattern: &str, args: &JournalArgs, newest: &RefCell<BTreeMap<Source, i64>>) {
+    let (mut followed, mut streams) = (BTreeSet::new(), FuturesUnordered::new());
+    let stream = |source: Source| async move {
+        let seen = newest.borrow().get(&source).copied().unwrap_or(0);
+        let print = |micros, line| {
+            if micros > seen {
+                newest.borrow_mut().insert(source.clone(), micros);
+                say!("{line}");
+            }
+        };
+        if let Err(error) =
+            read(client, &source, &format!("lines={OVERLAP}&follow=1"), &args.output, print).await
+        {
+            eprintln!("warning: {} on {}: {error}", source.unit, source.machine);
+        }
+        source
+    };
+    loop {
+        match sources(client, pattern, args).await {
+            Ok(sources) => {
+                streams.extend(sources.into_iter().filter(|it| followed.insert(it.clone())).map(stream))
+            }
+            Err(error) => eprintln!("warning: {error}"),
+        }
+        let _ = timeout(POLL_INTERVAL, async {
+            while let Some(ended) = streams.next().await {
+                followed.remove(&ended);
+            }
+            sleep(POLL_INTERVAL).await;
+        })
+        .await;
+    }
+}
+
+async fn read(
+    client: &Client,
+    source: &Source,
+    query: &str,
+    output: &str,
+    mut each: impl FnMut(i64, String),
+) -> Result<u8, CliError> {
+    let path = format!("/journal/{}?output=json&machineID={}&{query}", source.unit, source.machine_id);
+    let mut pending = Vec::new();
+    client
+        .stream(&path, |bytes| {
+            pending.extend_from_slice(bytes);
+            let complete = pending.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+            for (micros, line) in String::from_utf8_lossy(&pending[..complete])
+                .lines()
+                .filter_map(|json| render(json, source, output))
+            {
+                each(micros, line);
+            }
+            pending.drain(..complete);
+        })
+        .await
+}
+
+/// An entry's time and its line.
+fn render(json: &str, source: &Source, output: &str) -> Option<(i64, String)> {
+    let entry: Entry = serde_json::from_str(json).ok()?;
+    let micros: i64 = entry.micros.parse().ok()?;
+    let message = match entry.message {
+        Some(Message::Text(text)) => text,
+        Some(Message::Bytes(bytes)) => String::from_utf8_lossy(&bytes).into_owned(),
+        None => "[too long: see the unit's own journal]".to_owned(),
+    };
+    let time = OffsetDateTime::from_unix_timestamp(micros / 1_000_000).ok()?.format(&Rfc3339).ok()?;
+    let line = match output {
+        "json" => json.to_owned(),
+        "cat" => message,
+        _ => format!("{time} {} {}: {message}", source.machine, source.unit.trim_end_matches(".service")),
+    };
+    Some((micros, line))
+}
