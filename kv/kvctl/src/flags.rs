@@ -287,6 +287,9 @@ pub(crate) struct Put {
     /// The value is read from standard input when absent
     #[arg(value_name = "KEY [VALUE]")]
     pub(crate) args: Vec<OsString>,
+    /// Prompt for the value without showing it, so that no history has it
+    #[arg(long, conflicts_with_all = ["prev_kv", "ignore_value"])]
+    pub(crate) secret: bool,
     /// Lease (in hexadecimal) to attach to the key
     #[arg(long)]
     pub(crate) lease: Option<String>,

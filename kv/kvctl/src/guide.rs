@@ -29,7 +29,8 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
     (
         "put",
         "kvctl put greeting hello
-         kvctl put config < app.toml    # the value is a file",
+         kvctl put config < app.toml    # the value is a file
+         kvctl put --secret db/password    # typed, not shown",
     ),
     (
         "get",
@@ -52,6 +53,7 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
 pub(crate) const SYNONYMS: &[(&str, &[&str])] = &[
     ("get --prefix", &["ls", "list", "keys", "scan", "tree"]),
     ("list", &["ls"]),
+    ("put --secret", &["secret", "secrets"]),
     ("put", &["set", "mk", "create", "update", "write"]),
     ("get", &["read", "cat", "show"]),
     ("del", &["rm", "delete", "remove", "rmdir"]),

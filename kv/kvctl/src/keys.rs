@@ -1,6 +1,10 @@
 //! put, get, del, compaction.
 
-use std::{io::Read as _, os::unix::ffi::OsStringExt as _, process::ExitCode};
+use std::{
+    io::{IsTerminal as _, Read as _},
+    os::unix::ffi::OsStringExt as _,
+    process::ExitCode,
+};
 
 use bytes::Bytes;
 use kv_api::{
@@ -63,6 +67,14 @@ pub(crate) fn put_request(command: flags::Put, input: bool) -> Result<PutRequest
             return Err(CliError::arguments(text));
         }
         None if command.ignore_value => Vec::new(),
+        Some(_) if command.secret => {
+            return Err(CliError::arguments(
+                "with --secret, leave the value out: it is prompted for, or read from a pipe",
+            ));
+        }
+        None if command.secret && input && std::io::stdin().is_terminal() => {
+            crate::password::secret(&key.to_string_lossy())?.into_bytes()
+        }
         Some(value) => value.into_vec(),
         None if input => {
             let mut value = Vec::new();

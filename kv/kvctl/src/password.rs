@@ -11,8 +11,7 @@ use crate::CliError;
 
 /// Asks for one. What is typed at a terminal is not shown.
 pub(crate) fn ask(prompt: &str) -> Result<String, CliError> {
-    put!("{prompt}");
-    let password = hidden();
+    let password = hidden(|| put!("{prompt}"));
     say!();
     password
 }
@@ -30,15 +29,28 @@ pub(crate) fn new(user: &str, interactive: bool) -> Result<String, CliError> {
     }
 }
 
-fn hidden() -> Result<String, CliError> {
+/// A secret value, typed twice.
+pub(crate) fn secret(key: &str) -> Result<String, CliError> {
+    let read = |prompt: &str| hidden(|| eprint!("{prompt}")).inspect(|_| eprintln!());
+    let value = read(&format!("Value of {key} (one line, not shown): "))?;
+    if value.is_empty() || read("Again: ")? != value {
+        return Err(CliError::error("the values are empty or differ; nothing was stored"));
+    }
+    Ok(value)
+}
+
+/// The prompt comes once echo is off, so that nothing typed after it is shown or dropped.
+fn hidden(prompt: impl FnOnce()) -> Result<String, CliError> {
     let stdin = io::stdin();
     if !stdin.is_terminal() {
+        prompt();
         return line();
     }
     let before = tcgetattr(stdin.as_fd())?;
     let mut quiet = before.clone();
     quiet.local_flags -= LocalFlags::ECHO;
     tcsetattr(stdin.as_fd(), SetArg::TCSAFLUSH, &quiet)?;
+    prompt();
     let password = line();
     tcsetattr(stdin.as_fd(), SetArg::TCSAFLUSH, &before)?;
     password

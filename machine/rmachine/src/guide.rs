@@ -153,6 +153,7 @@ pub(crate) const SYNONYMS: &[(&str, &[&str])] = &[
     ("fleetctl start", &["service", "deploy", "apply"]),
     ("fleetctl scale", &["scale"]),
     ("fleetctl drain", &["drain", "cordon"]),
+    ("kvctl put --secret", &["secret", "secrets"]),
     ("fleetctl why", &["why"]),
     ("regenerate-certs", &["certs", "renew", "renew-certs"]),
     ("version", &["about"]),

@@ -194,3 +194,32 @@ fn the_first_api_has_its_commands_and_its_users() {
     says("-u root:r auth disable", "Authentication Disabled\n");
     says("set /a/b 5", "5\n");
 }
+
+#[test]
+fn a_secret_is_typed_without_being_shown() {
+    use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+
+    let Some(program) = program() else { return };
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let member = alone(&Layout::new("one", dir.path()), &[]);
+    let kvctl = Kvctl { program, endpoint: member.client.clone(), version: "3" };
+    for again in ["hunter2", "typo"] {
+        let pty = nix::pty::openpty(None, None).expect("a terminal");
+        let mut terminal = std::fs::File::from(pty.master);
+        let mut put = kvctl
+            .command(&["put", "--secret", again])
+            .stdin(pty.slave)
+            .stderr(Stdio::piped())
+            .spawn()
+            .expect("starts");
+        let mut prompts = BufReader::new(put.stderr.take().expect("piped"));
+        for line in ["hunter2", again] {
+            prompts.skip_until(b':').expect("a prompt");
+            writeln!(terminal, "{line}").expect("typed");
+        }
+        assert_eq!(put.wait().expect("ends").success(), again == "hunter2");
+        assert_eq!(terminal.read(&mut [0; 64]).unwrap_or(0), 0, "it was echoed");
+    }
+    assert!(kvctl.text(&["put", "--secret", "k", "v"]).contains("leave the value out"));
+    assert_eq!(kvctl.text(&["get", "", "--prefix"]), "hunter2\nhunter2\n");
+}
