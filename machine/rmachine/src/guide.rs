@@ -112,6 +112,7 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
     (
         "pxe",
         "rmachine pxe serve --cluster demo
+         rmachine pxe try --approve      # an empty QEMU machine boots and joins
          rmachine pxe ls",
     ),
     (

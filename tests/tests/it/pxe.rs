@@ -10,7 +10,8 @@ struct Ends(Child);
 
 impl Drop for Ends {
     fn drop(&mut self) {
-        let _ = self.0.kill();
+        // Not SIGKILL: `pxe try` has a QEMU to end.
+        let _ = Command::new("kill").arg(self.0.id().to_string()).status();
         let _ = self.0.wait();
     }
 }
@@ -36,11 +37,15 @@ fn bare_machines_join_by_bios_and_uefi_and_unknown_ones_do_not() -> Result<()> {
     let cluster = Cluster::create("pxe", &["head"], &[])?;
     let here = &cluster.here;
     let _server = Ends(here.command(&["pxe", "serve", "--cluster", "pxe"]).spawn()?);
+    eventually("it serves", Duration::from_secs(60), || {
+        here.store().join("clusters/pxe/pxe.address").exists()
+    })?;
     let pxe = |words: &[&str]| here.rmachine(&[&["pxe"], words].concat());
-    pxe(&["approve", "52:54:00:00:00:01", "--name", "metal1"])?;
-    let _bios = bare(here, "52:54:00:00:00:01", None)?;
+    let _bios = Ends(here.command(&["pxe", "try", "--mac", "52:54:00:00:00:01"]).spawn()?);
     let _unknown = bare(here, "52:54:00:00:00:09", None)?;
     let listed = |words: &str| pxe(&["ls"]).is_ok_and(|text| text.lines().any(|line| line.contains(words)));
+    eventually("it waits", Duration::from_secs(120), || listed("pxe approve 52:54:00:00:00:01"))?;
+    pxe(&["approve", "52:54:00:00:00:01", "--name", "metal1"])?;
     eventually("metal1 joined", Duration::from_secs(240), || listed("metal1") && listed("joined"))?;
     ensure!(listed("52:54:00:00:00:09   -   "), "an unknown machine got a name");
     let unit = cluster.unit_file(

@@ -4,10 +4,12 @@ mod approve;
 mod host;
 mod progress;
 mod serve;
+mod trial;
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::atomic::AtomicBool;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
@@ -31,6 +33,8 @@ pub(crate) struct Pxe {
 enum Action {
     /// Answer machines that boot from the network, until Ctrl-C
     Serve(Serve),
+    /// Boot an empty QEMU machine from the network, until Ctrl-C
+    Try(trial::Try),
     /// List machines that asked, and how far they came
     Ls(Cluster),
     /// Let a machine boot
@@ -39,14 +43,14 @@ enum Action {
     Forget(Forget),
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 struct Cluster {
     /// Cluster that the machines join [default: the only one]
     #[arg(long, value_name = "NAME")]
     cluster: Option<MachineName>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 struct Serve {
     #[command(flatten)]
     cluster: Cluster,
@@ -98,29 +102,39 @@ struct Forget {
 
 pub(crate) fn run(context: &Context, args: &Pxe) -> Result<ExitCode, Failure> {
     match &args.action {
-        Action::Serve(args) => serve::serve(context, args),
+        Action::Serve(args) => {
+            let name = only_cluster(context, args.cluster.cluster.as_ref())?;
+            if args.listen.is_none() {
+                eprintln!("hint: `rmachine pxe try --cluster {name}` starts an empty machine to try it with");
+            }
+            serve::serve(context, args, &AtomicBool::new(false))
+        }
+        Action::Try(args) => trial::run(context, args),
         Action::Ls(args) => progress::list(context, &only_cluster(context, args.cluster.as_ref())?),
         Action::Approve(args) => approve::approve(context, args),
         Action::Forget(args) => {
-            let name = only_cluster(context, args.cluster.cluster.as_ref())?;
-            let _lock = cluster::lock(context, &name)?;
-            let mut kept = cluster::load(context, &name)?;
-            let gone = update(&book(context, &name), |book| book.machines.remove(&args.mac))?;
-            let gone = gone.ok_or_else(|| Failure::new(format!("no machine {} is known", args.mac)))?;
-            kept.members.retain(|_, member| member.mac.as_deref() != Some(&gone.mac.to_string()));
-            cluster::save(context, &kept)?;
-            Ok(ExitCode::SUCCESS)
+            forget(context, &only_cluster(context, args.cluster.cluster.as_ref())?, args.mac)
         }
     }
 }
 
+fn forget(context: &Context, name: &MachineName, mac: Mac) -> Result<ExitCode, Failure> {
+    let _lock = cluster::lock(context, name)?;
+    let mut kept = cluster::load(context, name)?;
+    let gone = update(&inventory_file(context, name), |inventory| inventory.machines.remove(&mac))?;
+    gone.ok_or_else(|| Failure::new(format!("no machine {mac} is known")))?;
+    kept.members.retain(|_, member| member.mac.as_deref() != Some(&mac.to_string()));
+    cluster::save(context, &kept)?;
+    Ok(ExitCode::SUCCESS)
+}
+
 /// Machines that asked to boot into a cluster.
 pub(crate) fn known(context: &Context, name: &MachineName) -> Vec<Known> {
-    let read = Inventory::read(&book(context, name)).unwrap_or_default();
+    let read = Inventory::read(&inventory_file(context, name)).unwrap_or_default();
     read.machines.into_values().collect()
 }
 
-fn book(context: &Context, name: &MachineName) -> PathBuf {
+fn inventory_file(context: &Context, name: &MachineName) -> PathBuf {
     context.store.cluster(name).join("pxe.json")
 }
 

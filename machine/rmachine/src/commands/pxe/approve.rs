@@ -6,7 +6,7 @@ use machine_pxe::{Approval, Inventory, Known, Mac, Progress};
 use machine_types::MachineName;
 
 use super::progress::silent_for;
-use super::{Approve, book, now, update};
+use super::{Approve, inventory_file, now, update};
 use crate::cluster;
 use crate::commands::tools::only_cluster;
 use crate::context::Context;
@@ -17,23 +17,28 @@ const TURN: u64 = 30;
 
 pub(super) fn approve(context: &Context, args: &Approve) -> Result<ExitCode, Failure> {
     let cluster = only_cluster(context, args.cluster.cluster.as_ref())?;
-    let path = book(context, &cluster);
+    let path = inventory_file(context, &cluster);
     if let Some(name) = &args.name {
         is_free(context, &cluster, name, args.mac)?;
     }
     let approval = if args.once { Approval::Once } else { Approval::Always };
     let name = args.name.as_ref().map(ToString::to_string);
-    let (before, others) = update(&path, |book| {
-        let before = book.machines.get(&args.mac).cloned();
-        book.approve(args.mac, name, approval);
-        (before, waiting(book, now()))
+    let (before, others) = update(&path, |inventory| {
+        let before = inventory.machines.get(&args.mac).cloned();
+        inventory.approve(args.mac, name, approval);
+        (before, waiting(inventory, now()))
     })?;
     put!("{}\n", answer(args.mac, before.as_ref(), &others, now()));
     Ok(ExitCode::SUCCESS)
 }
 
 /// A name belongs to one machine.
-fn is_free(context: &Context, cluster: &MachineName, name: &MachineName, mac: Mac) -> Result<(), Failure> {
+pub(super) fn is_free(
+    context: &Context,
+    cluster: &MachineName,
+    name: &MachineName,
+    mac: Mac,
+) -> Result<(), Failure> {
     let kept = cluster::load(context, cluster)?;
     let own = mac.to_string();
     let is_member = kept.members.get(name).is_some_and(|member| member.mac.as_deref() != Some(&own));
@@ -47,14 +52,14 @@ fn is_free(context: &Context, cluster: &MachineName, name: &MachineName, mac: Ma
 }
 
 /// Machines that wait for an approval now.
-fn waiting(book: &Inventory, now: u64) -> Vec<Mac> {
+fn waiting(inventory: &Inventory, now: u64) -> Vec<Mac> {
     let waits = |known: &&Known| {
         known.approval == Approval::No
             && known.progress == Progress::Discovered
             && known.trouble.is_none()
             && silent_for(known, now) < 600
     };
-    book.machines.values().filter(waits).map(|known| known.mac).collect()
+    inventory.machines.values().filter(waits).map(|known| known.mac).collect()
 }
 
 fn answer(mac: Mac, before: Option<&Known>, others: &[Mac], now: u64) -> String {
@@ -86,14 +91,14 @@ mod tests {
     #[test]
     fn the_answer_says_what_happens_next() {
         let [mac, typo] = [1, 2].map(|last| Mac([0x52, 0x54, 0, 0, 0, last]));
-        let mut book = Inventory::default();
-        book.hear(mac, None, 1000).held = true;
-        let others = waiting(&book, 1010);
+        let mut inventory = Inventory::default();
+        inventory.hear(mac, None, 1000).held = true;
+        let others = waiting(&inventory, 1010);
         assert_eq!(others, [mac]);
-        let said = answer(typo, book.machines.get(&typo), &others, 1010);
+        let said = answer(typo, inventory.machines.get(&typo), &others, 1010);
         assert!(said.contains("has not asked yet") && said.contains(&mac.to_string()), "{said}");
         assert!(said.contains(&format!("pxe forget {typo}")), "{said}");
-        let known = book.machines.get(&mac);
+        let known = inventory.machines.get(&mac);
         assert!(answer(mac, known, &[], 1010).contains("within seconds"));
         assert!(answer(mac, known, &[], 1100).contains("restart it"));
         assert!(!answer(typo, None, &[], 1100).contains("waiting for"));

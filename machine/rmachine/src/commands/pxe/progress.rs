@@ -72,7 +72,15 @@ fn describe(known: &Known, now: u64) -> String {
             format!("approved, and silent for {}; restart it", span(silence))
         }
         (_, Progress::Approved) => "approved".into(),
-        _ if is_silent => format!("{}; silent for {}", known.did, span(silence)),
+        (_, progress) if is_silent => {
+            let reason = match progress {
+                Progress::Configured => {
+                    "it has not joined; see its console and `rmachine status --cluster NAME`"
+                }
+                _ => "its system has not requested its config; check its memory, processor and console",
+            };
+            format!("{}; silent for {}: {reason}", known.did, span(silence))
+        }
         _ => known.did.clone(),
     }
 }
@@ -95,27 +103,31 @@ mod tests {
     #[test]
     fn a_silent_machine_is_distinguished_from_one_that_waits() {
         let mac = Mac([0x52, 0x54, 0, 0, 0, 1]);
-        let mut book = Inventory::default();
-        book.hear(mac, None, 1000);
-        let said = |book: &Inventory, now: u64| describe(&book.machines[&mac], now);
-        assert_eq!(said(&book, 1005), format!("waits; approve it with `rmachine pxe approve {mac}`"));
-        assert!(said(&book, 1078).starts_with("asked, and is silent for 78 s;"), "{}", said(&book, 1078));
-        book.approve(mac, None, Approval::Always);
-        assert_eq!(said(&book, 1005), "approved");
-        assert_eq!(said(&book, 1600), "approved, and silent for 10 min; restart it");
-        book.give_secret(mac, None, [0; 16], 2000).expect("approved");
-        assert_eq!(said(&book, 2001), "was told what to load");
-        assert_eq!(said(&book, 2078), "was told what to load; silent for 78 s");
+        let mut inventory = Inventory::default();
+        inventory.hear(mac, None, 1000);
+        let said = |inventory: &Inventory, now: u64| describe(&inventory.machines[&mac], now);
+        assert_eq!(said(&inventory, 1005), format!("waits; approve it with `rmachine pxe approve {mac}`"));
+        assert!(
+            said(&inventory, 1078).starts_with("asked, and is silent for 78 s;"),
+            "{}",
+            said(&inventory, 1078)
+        );
+        inventory.approve(mac, None, Approval::Always);
+        assert_eq!(said(&inventory, 1005), "approved");
+        assert_eq!(said(&inventory, 1600), "approved, and silent for 10 min; restart it");
+        inventory.give_secret(mac, None, [0; 16], 2000).expect("approved");
+        assert_eq!(said(&inventory, 2001), "was told what to load");
+        assert!(said(&inventory, 2078).contains("silent for 78 s: its system has not requested its config"));
     }
 
     #[test]
     fn a_machine_that_never_asked_is_not_starting() {
         let mac = Mac([0x52, 0x54, 0, 0, 0, 1]);
-        let mut book = Inventory::default();
-        book.approve(mac, None, Approval::Always);
-        assert_eq!(describe(&book.machines[&mac], 5), "approved; it has never asked");
-        assert_eq!(state(&book.machines[&mac]), State::Stopped);
-        book.hear(mac, None, now());
-        assert_eq!(state(&book.machines[&mac]), State::Starting);
+        let mut inventory = Inventory::default();
+        inventory.approve(mac, None, Approval::Always);
+        assert_eq!(describe(&inventory.machines[&mac], 5), "approved; it has never asked");
+        assert_eq!(state(&inventory.machines[&mac]), State::Stopped);
+        inventory.hear(mac, None, now());
+        assert_eq!(state(&inventory.machines[&mac]), State::Starting);
     }
 }

@@ -1,5 +1,6 @@
 //! `rmachine pxe serve`: answers machines, and prints how far each comes.
 
+use std::fs::File;
 use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -14,7 +15,7 @@ use machine_pxe::{BootServer, Config, Inventory, Progress, Release, sockets, wir
 use machine_types::MachineName;
 
 use super::host::ClusterHost;
-use super::{Serve, book, now, sentence};
+use super::{Serve, inventory_file, now, sentence};
 use crate::cluster::{self, kv::Kv};
 use crate::commands::tools::only_cluster;
 use crate::context::Context;
@@ -27,10 +28,9 @@ const LOADERS: [&str; 3] = ["/usr/lib/ipxe", "/boot", "/usr/share/ipxe"];
 const HOST: u8 = 2;
 /// For machines that wait for their approval: members have the addresses in between.
 const WAITING: [RangeInclusive<u8>; 2] = [3..=9, 251..=254];
-/// Hardware address of the machine in the example.
-const EMPTY: &str = "52:54:00:00:00:01";
 
-pub(super) fn serve(context: &Context, args: &Serve) -> Result<ExitCode, Failure> {
+/// Serves until Ctrl-C or until `stop` is set.
+pub(super) fn serve(context: &Context, args: &Serve, stop: &AtomicBool) -> Result<ExitCode, Failure> {
     let name = only_cluster(context, args.cluster.cluster.as_ref())?;
     let kept = cluster::load(context, &name)?;
     if let (Some(address), false) = (args.listen, args.proxy) {
@@ -55,7 +55,7 @@ pub(super) fn serve(context: &Context, args: &Serve) -> Result<ExitCode, Failure
         base: format!("http://{server}{port}"),
         proxy: args.proxy,
         any: args.any,
-        book: book(context, &name),
+        book: inventory_file(context, &name),
         matchbox: args.matchbox.clone(),
         loaders: LOADERS.iter().map(PathBuf::from).collect(),
         cmdline: args.cmdline.clone(),
@@ -74,12 +74,12 @@ pub(super) fn serve(context: &Context, args: &Serve) -> Result<ExitCode, Failure
     if args.listen.is_none() {
         site = site.holding(WAITING.into_iter().flatten().map(|last| in_network(&kept, last)).collect());
     }
-    let stop = AtomicBool::new(false);
+
     thread::scope(|scope| {
-        scope.spawn(|| accompany(context, &name, &stop));
+        scope.spawn(|| report_progress(context, &name, stop));
         let served = match args.listen {
-            Some(address) => serve_sockets(&site, address, args, &stop, &name),
-            None => serve_switch(context, &site, &stop, &name),
+            Some(address) => serve_sockets(&site, address, args, stop, &name),
+            None => serve_switch(context, &site, stop, &name),
         };
         stop.store(true, Ordering::SeqCst);
         served
@@ -136,11 +136,15 @@ fn serve_switch(
     stop: &AtomicBool,
     name: &MachineName,
 ) -> Result<(), Failure> {
+    let _lock = lock_switch(context, name)?.ok_or_else(|| {
+        Failure::new(format!("the switch of cluster `{name}` is served already"))
+            .hint("end the other `rmachine pxe serve` or `rmachine pxe try` first")
+    })?;
     let stream = switch::connect(context, name)?;
     let marker = context.store.cluster(name).join(cluster::PXE);
     machine_store::write_atomic(&marker, format!("{}\n", site.server()).as_bytes(), 0o600)?;
     eprintln!("serving machines on the switch of cluster {name} as {}", site.server());
-    eprintln!("an empty machine to try it with: {}", empty_machine(context, name));
+
     let served = wire::serve(site, stream, stop)
         .map_err(|error| Failure::because(format!("the switch of cluster `{name}` is gone"), &error));
     // Without us the switch gives addresses to firmware as well.
@@ -148,21 +152,18 @@ fn serve_switch(
     if stop.load(Ordering::SeqCst) { Ok(()) } else { served }
 }
 
-/// The command that starts a machine without a disk on the cluster's switch. The path of a socket must be short.
-fn empty_machine(context: &Context, name: &MachineName) -> String {
-    let store = context.store.root().display().to_string().replace('\'', "'\\''");
-    let socket = switch::socket(name);
-    format!(
-        "(cd '{store}' && qemu-system-x86_64 -M q35 -accel kvm -accel tcg -cpu max -m 1G \
-         -netdev stream,id=n,server=off,addr.type=unix,addr.path={socket} \
-         -device virtio-net-pci,netdev=n,mac={EMPTY} -device virtio-rng-pci)"
-    )
+/// The right to serve a cluster's switch; `None` while another process has it.
+pub(super) fn lock_switch(context: &Context, name: &MachineName) -> Result<Option<File>, Failure> {
+    let path = context.store.cluster(name).join("pxe.lock");
+    let file = File::create(&path)
+        .map_err(|error| Failure::because(format!("could not open {}", path.display()), &error))?;
+    Ok(file.try_lock().is_ok().then_some(file))
 }
 
-/// Reports how far machines come, and notes which the cluster sees; throws the switch at Ctrl-C.
-fn accompany(context: &Context, name: &MachineName, stop: &AtomicBool) {
-    let path = book(context, name);
-    let mut told = std::collections::BTreeMap::new();
+/// Reports how far machines come, and notes which the cluster sees; sets `stop` at Ctrl-C.
+pub(super) fn report_progress(context: &Context, name: &MachineName, stop: &AtomicBool) {
+    let path = inventory_file(context, name);
+    let mut reported = std::collections::BTreeMap::new();
     let mut turn = 0_u32;
     while !stop.load(Ordering::SeqCst) {
         if context.cancel().is_cancelled() {
@@ -174,7 +175,7 @@ fn accompany(context: &Context, name: &MachineName, stop: &AtomicBool) {
         let Ok(seen) = Inventory::read(&path) else { continue };
         for known in seen.machines.values() {
             let state = (known.progress, known.approval, known.trouble.is_some());
-            if told.insert(known.mac, state) != Some(state) {
+            if reported.insert(known.mac, state) != Some(state) {
                 eprintln!("{} {}: {}", known.mac, known.name.as_deref().unwrap_or("-"), sentence(known));
             }
         }
@@ -189,14 +190,14 @@ fn note_joined(context: &Context, name: &MachineName, path: &Path) {
     let Ok(machines) = Kv::of(context, name).and_then(|kv| kv.fleet("/fleet/v1/machines")) else { return };
     let ids: Vec<&str> =
         machines["machines"].as_array().into_iter().flatten().filter_map(|it| it["id"].as_str()).collect();
-    let noted = Inventory::update(path, |book| {
-        for known in book.machines.values_mut().filter(|known| known.progress == Progress::Configured) {
+    let noted = Inventory::update(path, |inventory| {
+        for known in inventory.machines.values_mut().filter(|known| known.progress == Progress::Configured) {
             if ids.contains(&known.machine_id().simple().to_string().as_str()) {
                 known.did(Progress::Joined, "joined the cluster", now());
             }
         }
     });
     if let Err(error) = noted {
-        tracing::warn!(%error, "the book of machines cannot be used");
+        tracing::warn!(%error, "the inventory of machines cannot be used");
     }
 }
