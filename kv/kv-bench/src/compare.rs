@@ -11,8 +11,11 @@ use kv_client::{Client, Config};
 
 use crate::{
     Load, LoadError, drive,
+    load::put_each,
     servers::{Servers, ServersError},
 };
+
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// What to compare, and for how long.
 #[derive(Debug, Clone)]
@@ -108,6 +111,7 @@ pub async fn compare(plan: &Plan) -> Result<Vec<Row>, CompareError> {
             let program = if is_ours { &plan.ours } else { &plan.elder };
             let dir = plan.dir.join(format!("keys-{is_ours}"));
             many_keys(plan, program, is_ours, &dir, &mut table).await?;
+            catch_up(plan, program, is_ours, &dir.join("three"), &mut table).await?;
             let _ = std::fs::remove_dir_all(&dir);
         }
     }
@@ -143,7 +147,7 @@ async fn loads(
     );
     for clients in [256, 1000] {
         let figures = drive(&endpoints, 16, Load::Put, clients, secs).await?;
-        let aim = if nodes == 3 { ">= 1.3 x" } else { "" };
+        let aim = if nodes == 3 { ">= 2 x" } else { "" };
         add(&format!("put, {clients} clients, /s"), aim, figures.per_second);
         add(&format!("put, {clients} clients, p99 ms"), "", figures.p99_ms);
     }
@@ -264,6 +268,47 @@ async fn many_keys(
     servers.boot(0)?;
     ready(&servers).await?;
     add("restart ms", "<= 1000", started.elapsed().as_secs_f64() * 1000.0);
+    Ok(())
+}
+
+/// Single puts on three members of which one is down: memory right after them, and how long that one needs to catch up.
+async fn catch_up(
+    plan: &Plan,
+    program: &str,
+    is_ours: bool,
+    dir: &Path,
+    table: &mut Table,
+) -> Result<(), CompareError> {
+    let mut servers = Servers::start(program, 3, dir)?;
+    ready(&servers).await?;
+    servers.kill(2);
+    let endpoints = servers.endpoints();
+    let writer = client(&endpoints[..2], Duration::from_secs(60))?;
+    // It may have been the leader.
+    writer.get("ready?").await.map_err(LoadError::from)?;
+    let part = plan.keys * 3 / 10;
+    for keys in [0..part, part..plan.keys] {
+        let (name, started) = (format!("{} k puts", keys.end / 1000), Instant::now());
+        put_each(&writer, keys.clone()).await?;
+        table.add(&format!("{name}, /s"), "", is_ours, keys.len() as f64 / started.elapsed().as_secs_f64());
+        table.add(&format!("{name}, memory at once, MiB"), "<= 0.4 x", is_ours, servers.memory().0);
+    }
+    writer.put("last", "").await.map_err(LoadError::from)?;
+    let (late, started) = (client(&endpoints[2..], Duration::from_secs(1))?, Instant::now());
+    servers.boot(2)?;
+    let last = kv_client::pb::RangeRequest { key: "last".into(), serializable: true, ..Default::default() };
+    while !late.range(last.clone()).await.is_ok_and(|range| range.count == 1) {
+        if started.elapsed() > CATCH_UP_TIMEOUT {
+            return Err(LoadError::from(kv_client::Error::Timeout(CATCH_UP_TIMEOUT)).into());
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    table.add(
+        &format!("{} k puts missed, catch-up ms", plan.keys / 1000),
+        "<= 0.5 x",
+        is_ours,
+        started.elapsed().as_secs_f64() * 1000.0,
+    );
     Ok(())
 }
 

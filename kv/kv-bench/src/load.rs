@@ -107,6 +107,21 @@ async fn repeat(
     Ok(Figures::new(times, errors, secs))
 }
 
+/// One put for each of these keys, by 256 clients.
+pub(crate) async fn put_each(client: &Client, keys: std::ops::Range<usize>) -> Result<(), LoadError> {
+    const CLIENTS: usize = 256;
+    let writers = (0..CLIENTS).map(|first| {
+        let (client, keys) = (client.clone(), keys.clone().skip(first).step_by(CLIENTS));
+        async move {
+            for number in keys {
+                client.put(format!("each/{number:010}"), vec![b'v'; VALUE]).await?;
+            }
+            Ok(())
+        }
+    });
+    writers.collect::<JoinSet<_>>().join_all().await.into_iter().collect()
+}
+
 /// A lease renewed on one stream, as etcd's own client does.
 struct Renewals {
     lease: i64,

@@ -19,7 +19,7 @@ const MIN_KEPT: u64 = 100;
 /// reads. Until there is room again the log keeps what memory has.
 pub(crate) const ROOM_TO_STORE: u64 = 2 << 20;
 /// More changes than this are stored at once.
-const MAX_UNSTORED: usize = 200_000;
+const MAX_UNSTORED: usize = 60_000;
 /// So many changes between two stores are a burst; after it, when there are a tenth, memory is given back.
 const BURST: usize = 20_000;
 /// Versions swept at a time.

@@ -8,6 +8,7 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -17,6 +18,10 @@ use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase, TableDefinitio
 use crate::{Collected, Incoming, Pair, Store};
 
 const TABLE: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("kv");
+
+/// Every write checks for free space. This much is not used up within the time for which it is remembered.
+const PLENTY: u64 = 1 << 30;
+const PLENTY_LASTS: Duration = Duration::from_millis(20);
 
 /// Why the state's file could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -41,6 +46,8 @@ pub struct RedbStore {
     cache_bytes: usize,
     open: Mutex<Arc<Database>>,
     incoming: AtomicU64,
+    /// When the disk was last found to have plenty of room, and how much.
+    plenty: Mutex<Option<(Instant, u64)>>,
 }
 
 impl RedbStore {
@@ -70,7 +77,7 @@ impl RedbStore {
             database(&path, cache_bytes).map_err(|source| OpenError::Open { path, source: source.into() })?;
         sync_dir(dir).map_err(prepare)?;
         let open = Mutex::new(Arc::new(database));
-        Ok(Self { dir: dir.into(), cache_bytes, open, incoming: AtomicU64::new(0) })
+        Ok(Self { dir: dir.into(), cache_bytes, open, incoming: AtomicU64::new(0), plenty: Mutex::default() })
     }
 
     fn lock(&self) -> MutexGuard<'_, Arc<Database>> {
@@ -151,8 +158,14 @@ impl Store for RedbStore {
     }
 
     fn free(&self) -> u64 {
-        nix::sys::statvfs::statvfs(&self.dir)
-            .map_or(u64::MAX, |disk| disk.blocks_available() * disk.fragment_size())
+        let mut plenty = self.plenty.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, free)) = plenty.filter(|(at, _)| at.elapsed() < PLENTY_LASTS) {
+            return free;
+        }
+        let free = nix::sys::statvfs::statvfs(&self.dir)
+            .map_or(u64::MAX, |disk| disk.blocks_available() * disk.fragment_size());
+        *plenty = (free >= PLENTY).then(|| (Instant::now(), free));
+        free
     }
 }
 

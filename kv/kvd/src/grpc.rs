@@ -24,6 +24,7 @@ use kv_api::{
 };
 use kv_core::OpError;
 use tonic::{Status, service::Routes};
+use tower_service::Service as _;
 
 use crate::{
     serve::{self, Body},
@@ -38,11 +39,28 @@ pub(crate) const OVERHEAD: usize = 512 << 10;
 pub(crate) struct Services {
     core: Arc<Core>,
     routes: Routes,
+    /// Called directly: the router costs several allocations for each request.
+    kv: KvServer<kv::Kv>,
 }
 
 impl Services {
     pub(crate) fn new(core: &Arc<Core>) -> Self {
-        Self { core: core.clone(), routes: routes(core) }
+        let kv = KvServer::new(kv::Kv(core.clone()))
+            .max_decoding_message_size(core.config.max_request_bytes + OVERHEAD)
+            .max_encoding_message_size(usize::MAX);
+        Self { core: core.clone(), routes: routes(core), kv }
+    }
+
+    async fn route<B>(&self, request: http::Request<B>) -> http::Response<Body>
+    where
+        B: http_body::Body<Data = bytes::Bytes> + Send + 'static,
+        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+    {
+        if !request.uri().path().starts_with("/etcdserverpb.KV/") {
+            return Box::pin(serve::grpc(self.routes.clone(), request)).await;
+        }
+        let Ok(response) = self.kv.clone().call(request.map(tonic::body::Body::new)).await;
+        response.map(|body| body.map_err(Into::into).boxed_unsync())
     }
 
     pub(crate) async fn call<B>(&self, request: http::Request<B>) -> http::Response<Body>
@@ -57,10 +75,10 @@ impl Services {
         );
         let response = match (checked, &counted) {
             (Err(kind), _) => Status::from(kind).into_http(),
-            (Ok(_), None) => serve::grpc(self.routes.clone(), request).await,
+            (Ok(_), None) => self.route(request).await,
             (Ok(bind_to_leader), Some(call)) => {
                 let request = request.map(|body| call.request(body));
-                let response = serve::grpc(self.routes.clone(), request).await;
+                let response = self.route(request).await;
                 if bind_to_leader && call.streams() {
                     response.map(|body| self.core.leaderless.bind_to_leader(body).boxed_unsync())
                 } else {
@@ -76,19 +94,14 @@ impl Services {
 }
 
 fn routes(core: &Arc<Core>) -> Routes {
-    let most = core.config.max_request_bytes + OVERHEAD;
-    let huge = usize::MAX;
-    Routes::new(
-        KvServer::new(kv::Kv(core.clone())).max_decoding_message_size(most).max_encoding_message_size(huge),
-    )
-    .add_service(WatchServer::new(watch::Watches::new(core.clone())).max_encoding_message_size(huge))
-    .add_service(LeaseServer::new(lease::Leases(core.clone())))
-    .add_service(ClusterServer::new(cluster::Members(core.clone())))
-    .add_service(MaintenanceServer::new(maintenance::Maintenance(core.clone())))
-    .add_service(AuthServer::new(auth::Users(core.clone())))
-    .add_service(LockServer::new(concurrency::Concurrency(core.clone())))
-    .add_service(ElectionServer::new(concurrency::Concurrency(core.clone())))
-    .add_service(HealthServer::new(health::Health))
+    Routes::new(WatchServer::new(watch::Watches::new(core.clone())).max_encoding_message_size(usize::MAX))
+        .add_service(LeaseServer::new(lease::Leases(core.clone())))
+        .add_service(ClusterServer::new(cluster::Members(core.clone())))
+        .add_service(MaintenanceServer::new(maintenance::Maintenance(core.clone())))
+        .add_service(AuthServer::new(auth::Users(core.clone())))
+        .add_service(LockServer::new(concurrency::Concurrency(core.clone())))
+        .add_service(ElectionServer::new(concurrency::Concurrency(core.clone())))
+        .add_service(HealthServer::new(health::Health))
 }
 
 pub(crate) fn refused(failure: OpError) -> Status {

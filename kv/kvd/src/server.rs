@@ -44,8 +44,8 @@ mod readiness;
 
 /// How often a member looks whether it was removed.
 const REMOVED_EACH: Duration = Duration::from_millis(500);
-/// What the state keeps in memory of its file at most.
-const CACHE_BYTES: usize = 128 << 20;
+/// What the state keeps in memory of its file at most: enough for the tree's inner pages. The kernel caches the rest.
+const CACHE_BYTES: usize = 24 << 20;
 
 /// Why a member could not start.
 #[derive(Debug, thiserror::Error)]
