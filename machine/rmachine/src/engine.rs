@@ -17,8 +17,11 @@ pub(crate) fn get(url: &str, keys: &Path, path: &str, limit: Duration) -> Result
     let failed = |error: &dyn std::error::Error| {
         let failure = Failure::because(format!("the engine at {url} does not answer over TLS"), error);
         // A clock that is wrong looks like a certificate that is.
-        if failure.message.contains("NotValidYet") {
-            failure.hint("compare the clocks: `date` here and on the machine")
+        if ["NotValidYet", "not valid yet", "CertificateExpired"]
+            .iter()
+            .any(|sign| failure.message.contains(sign))
+        {
+            failure.hint("compare the clocks: `date` here and on the machine; if they agree, `rmachine regenerate-certs NAME`")
         } else {
             failure
         }

@@ -11,6 +11,7 @@ mod cluster;
 mod colour;
 mod commands;
 mod context;
+mod diagnosis;
 mod directories;
 mod discovery;
 mod drivers;

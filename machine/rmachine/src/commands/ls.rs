@@ -203,6 +203,9 @@ fn look(context: &Context, name: &MachineName, limit: Duration, ask: Ask, docker
                 };
                 item.error = told.into();
             }
+            if item.error.is_empty() {
+                item.error = crate::diagnosis::problem(&machine, item.state).unwrap_or_default();
+            }
             if item.state == State::Running {
                 item.url = machine.driver.engine_url().unwrap_or_default();
                 item.active_host = !docker_host.is_empty() && item.url == docker_host;

@@ -80,6 +80,9 @@ pub(crate) fn start_all(
             printer.step("stopping: the switch of its cluster is gone, and it must be plugged in anew");
             machine.drive(context, &printer, limit, |driver, session| driver.stop(session))?;
         }
+        if let Some(problem) = crate::diagnosis::lost_disk(&machine) {
+            return Err(Failure::new(format!("machine `{name}` cannot start, {problem}")));
+        }
         // After the store was restored from a copy, the machine may run on with the disk that it had before.
         if crate::drivers::kill_orphans(&machine.place.dir) > 0 {
             printer.step("ended a process of it that the store no longer knew");

@@ -18,7 +18,7 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::machine::{Machine, name_or_default};
 use crate::table::align;
-use crate::{ports, switch};
+use crate::{diagnosis, ports, switch};
 
 /// Flags of `status`.
 #[derive(Debug, Args)]
@@ -40,7 +40,11 @@ pub(crate) fn run(context: &Context, args: &Status) -> Result<ExitCode, Failure>
     let Some(name) = &args.cluster else {
         let name = name_or_default(context, args.name.as_ref())?;
         let machine = Machine::load(context, &name)?;
-        say!("{}", machine.state(LIMIT)?);
+        let state = machine.state(LIMIT)?;
+        say!("{state}");
+        if let Some(problem) = diagnosis::problem(&machine, state) {
+            eprintln!("warning: {problem}");
+        }
         ports::warnings(&machine).iter().for_each(|warning| eprintln!("warning: {warning}"));
         return Ok(ExitCode::SUCCESS);
     };
@@ -83,9 +87,12 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
         let status = statuses.get(machine);
         let vote = members.iter().find(|found| found.peer_urls.contains(&member.peer_url()));
         let id = member.machine.map(|id| id.simple().to_string()).unwrap_or_default();
-        let in_fleet = fleet["machines"].as_array().is_some_and(|all| all.iter().any(|it| it["id"] == *id));
+        let registered = fleet["machines"].as_array().and_then(|all| all.iter().find(|it| it["id"] == *id));
+        let in_fleet = registered.is_some();
         let is_there = member.worker || is_there(context, machine);
-        if let Some(problem) = absence(name, machine, is_there, state) {
+        let diagnosis = own.as_ref().zip(state).and_then(|(own, state)| diagnosis::problem(own, state));
+        let diagnosis = diagnosis.map(|problem| format!("`{machine}`: {problem}"));
+        if let Some(problem) = diagnosis.or_else(|| absence(name, machine, is_there, state)) {
             // Without a majority `rm` is no way out, and what to start is said above.
             if quorum.has_majority() {
                 problems.push(problem);
@@ -108,6 +115,7 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
             "Kv": role(vote, status.map(|status| status.leader)),
             "Revision": status.map(|status| status.revision),
             "Fleet": in_fleet,
+            "Draining": registered.is_some_and(|it| it["draining"] == true),
             "Units": units.iter().filter(|unit| unit["machineID"] == *id).count(),
             "CertificateDays": own.as_ref().and_then(|machine| days_left(context, &kept.name, machine)),
         }));
@@ -207,7 +215,11 @@ fn print(seen: &Value) {
             .to_vec(),
     ];
     for machine in seen["Machines"].as_array().into_iter().flatten() {
-        lines.push(columns.iter().map(|column| text(&machine[*column])).collect());
+        let cell = |column| match column {
+            "Fleet" if machine["Draining"] == true => "draining".to_owned(),
+            _ => text(&machine[column]),
+        };
+        lines.push(columns.map(cell).to_vec());
     }
     let health = if seen["Healthy"] == true { "healthy".to_owned() } else { red("NOT healthy") };
     say!("cluster {}: {health}, leader {}", text(&seen["Name"]), text(&seen["Leader"]));
@@ -221,7 +233,13 @@ fn print(seen: &Value) {
             let name = named.map_or_else(|| text(&unit["machineID"]), |machine| text(&machine["Name"]));
             let [unit, active, sub] =
                 ["name", "systemdActiveState", "systemdSubState"].map(|field| text(&unit[field]));
-            lines.push(vec![unit, active, sub, name]);
+            // The fleet keeps a machine's last report until its lease ends.
+            let is_lost = named.is_some_and(|machine| machine["State"] == "Stopped");
+            lines.push(if is_lost {
+                vec![unit, "lost".into(), "-".into(), name]
+            } else {
+                vec![unit, active, sub, name]
+            });
         }
         say!("");
         put!("{}", align(&lines));

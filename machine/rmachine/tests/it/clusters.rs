@@ -223,3 +223,23 @@ fn what_is_left_of_a_broken_cluster_does_not_keep_its_machines() {
     demo.here.ok(&["rm", "-f", "b"]);
     assert_eq!(demo.here.ok(&["ls", "-q"]), "");
 }
+
+#[test]
+fn a_member_is_neither_copied_nor_set_back() {
+    let demo = Demo::new(&["a", "b", "c"]);
+    for words in
+        [&["clone", "a", "d"][..], &["snapshot", "a"], &["restore", "a", "before"], &["export", "a", "-"]]
+    {
+        demo.refused(words, &["would damage the cluster's store"]);
+    }
+}
+
+#[test]
+fn a_member_without_its_disk_names_its_replacement() {
+    let demo = Demo::new(&["a", "b", "c!"]);
+    std::fs::write(demo.here.store().join("machines/c/report.log"), "").expect("it ran once");
+    let advice = "its disk is gone: `rmachine rm c`, then `rmachine create --cluster demo c`";
+    demo.refused(&["start", "c"], &[advice]);
+    assert_eq!(demo.here.ok(&["ls"]).matches("its disk is gone").count(), 1);
+    assert!(demo.here.run(&["status", "--cluster", "demo"]).out.contains(advice));
+}

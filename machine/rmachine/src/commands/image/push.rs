@@ -2,7 +2,9 @@
 //!
 //! The stock client does the work, so whatever it can reach (a machine, Docker on this workstation, a context) is a source.
 
-use std::process::{Command, Stdio};
+use std::io;
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use machine_types::MachineName;
@@ -14,6 +16,8 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::machine::{all_known, known};
 use crate::progress::Printer;
+
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Flags of `image push`.
 #[derive(Debug, Args)]
@@ -27,6 +31,9 @@ pub(crate) struct Push {
     /// To this machine; may be repeated
     #[arg(long = "machine", value_name = "NAME")]
     machines: Vec<String>,
+    /// Seconds that the transfer to a machine may take
+    #[arg(long, default_value_t = 1800, value_name = "SECONDS")]
+    timeout: u64,
 }
 
 pub(super) fn run(context: &Context, args: &Push) -> Result<std::process::ExitCode, Failure> {
@@ -39,10 +46,11 @@ pub(super) fn run(context: &Context, args: &Push) -> Result<std::process::ExitCo
     names.dedup();
     // A name that is not there is reported once, before anything is sent.
     let ids = ids(&mut Command::new("docker"), &args.images)?;
-    each(&names, |name| push(context, name, &args.images, &ids))
+    each(&names, |name| push(context, name, args, &ids))
 }
 
-fn push(context: &Context, name: &MachineName, images: &[String], ids: &str) -> Result<(), Failure> {
+fn push(context: &Context, name: &MachineName, args: &Push, ids: &str) -> Result<(), Failure> {
+    let images = &args.images;
     let printer = Printer::new(name);
     let reach = reach(context, name).map_err(|failure| failure.within(name.as_str()))?;
     let list = images.join(", ");
@@ -55,9 +63,10 @@ fn push(context: &Context, name: &MachineName, images: &[String], ids: &str) -> 
     save.arg("save").args(images).stdin(Stdio::null()).stdout(Stdio::piped());
     let mut save = save.spawn().map_err(|error| no_client(&error))?;
     let output = save.stdout.take().expect("it was asked for");
-    let loaded = client(&reach).args(["load", "--quiet"]).stdin(output).stdout(Stdio::null()).status();
-    // It ends by itself: nobody reads what it says any more.
-    let saved = save.wait().is_ok_and(|status| status.success());
+    let loaded = client(&reach).args(["load", "--quiet"]).stdin(output).stdout(Stdio::null()).spawn();
+    let loaded = loaded.and_then(|mut load| wait(&mut load, Duration::from_secs(args.timeout)));
+    // It ends by itself once its reader has.
+    let saved = wait(&mut save, INSPECT_TIMEOUT).is_ok_and(|status| status.success());
     if !loaded.map_err(|error| no_client(&error))?.success() {
         return Err(failed("`docker load`"));
     }
@@ -84,7 +93,10 @@ fn client(reach: &Reach) -> Command {
 /// Ids of the images at an engine, one a line.
 fn ids(docker: &mut Command, images: &[String]) -> Result<String, Failure> {
     docker.args(["image", "inspect", "--format", "{{.Id}}"]).args(images).stdin(Stdio::null());
-    let output = docker.output().map_err(|error| no_client(&error))?;
+    let child = docker.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+    let output = child
+        .and_then(|mut child| wait(&mut child, INSPECT_TIMEOUT).and(child.wait_with_output()))
+        .map_err(|error| no_client(&error))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
@@ -94,6 +106,24 @@ fn ids(docker: &mut Command, images: &[String]) -> Result<String, Failure> {
         .hint("images are taken from the engine that `docker` talks to: see `docker images`"))
 }
 
-fn no_client(error: &std::io::Error) -> Failure {
+/// Kills a child that takes longer.
+fn wait(child: &mut Child, timeout: Duration) -> io::Result<ExitStatus> {
+    let start = Instant::now();
+    while start.elapsed() < timeout {
+        if let Some(status) = child.try_wait()? {
+            return Ok(status);
+        }
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    child.kill()?;
+    child.wait()?;
+    Err(io::ErrorKind::TimedOut.into())
+}
+
+fn no_client(error: &io::Error) -> Failure {
+    if error.kind() == io::ErrorKind::TimedOut {
+        return Failure::new("`docker` did not finish in time")
+            .hint("see `docker info` and `rmachine ls`; --timeout gives a transfer longer");
+    }
     Failure::because("could not run `docker`", error).hint("install Docker's client: the command `docker`")
 }

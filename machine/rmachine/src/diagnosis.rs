@@ -1,0 +1,74 @@
+//! What is wrong with a machine although its state looks ordinary: one sentence for `ls`, `status` and `start`.
+
+use std::fs;
+use std::path::PathBuf;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use machine_core::files;
+use machine_types::State;
+
+use crate::commands::ssh::output_as_root;
+use crate::machine::Machine;
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// As the machine judges it: less than a twentieth is free, and less than this.
+const FULL_KIB: u64 = 256 << 10;
+
+/// The problem and the way out, if there is a problem.
+pub(crate) fn problem(machine: &Machine, state: State) -> Option<String> {
+    match state {
+        State::Running => full_disk(machine),
+        State::Stopped => lost_disk(machine).or_else(|| orphan(machine)),
+        _ => None,
+    }
+}
+
+/// For a machine that ran on this workstation and whose disk is not there any more.
+pub(crate) fn lost_disk(machine: &Machine) -> Option<String> {
+    let (name, dir) = (&machine.record.name, &machine.place.dir);
+    if dir.join(files::DISK).exists() || !dir.join(files::REPORT).exists() {
+        return None;
+    }
+    let advice = match &machine.record.host_options.cluster {
+        Some(cluster) => {
+            format!("`rmachine rm {name}`, then `rmachine create --cluster {cluster} {name}` replaces it")
+        }
+        None => format!("put {} back from a backup, or `rmachine rm {name}`", files::DISK),
+    };
+    Some(format!("its disk is gone: {advice}"))
+}
+
+/// A machine reports that its disk filled up, but not that there is room again: so one that did is queried.
+fn full_disk(machine: &Machine) -> Option<String> {
+    if !fs::read_to_string(machine.place.dir.join(files::REPORT)).ok()?.contains("the state disk is full") {
+        return None;
+    }
+    let table = output_as_root(machine, "df -Pk /var", TIMEOUT).ok()?;
+    let column = |at| table.lines().last()?.split_whitespace().nth(at)?.parse::<u64>().ok();
+    (column(3)? < (column(1)? / 20).min(FULL_KIB)).then(|| {
+        format!(
+            "its disk is full: remove images, or `rmachine set {} --disk SIZE --restart`",
+            machine.record.name
+        )
+    })
+}
+
+/// After the store was replaced by a copy, the machine may run on in the deleted directory.
+fn orphan(machine: &Machine) -> Option<String> {
+    /// What processes in deleted directories have open; read once for a whole list.
+    static OPEN: LazyLock<Vec<PathBuf>> = LazyLock::new(|| {
+        let entries =
+            |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+        let is_homeless = |process: &PathBuf| {
+            fs::read_link(process.join("cwd")).is_ok_and(|dir| dir.to_string_lossy().ends_with(" (deleted)"))
+        };
+        entries("/proc".into())
+            .filter(is_homeless)
+            .flat_map(|process| entries(process.join("fd")))
+            .flat_map(fs::read_link)
+            .collect()
+    });
+    let disk = machine.place.dir.canonicalize().ok()?.join(format!("{} (deleted)", files::DISK));
+    OPEN.contains(&disk).then(|| format!("it still runs on a disk that was deleted: `rmachine start {}` ends that and boots the stored one", machine.record.name))
+}
