@@ -6,30 +6,11 @@
 
 use std::net::Ipv4Addr;
 
+use dhcp_packet::{MessageType, Packet, option};
 use uuid::Uuid;
 
 use crate::Mac;
 
-const FIXED: usize = 236;
-const COOKIE: [u8; 4] = [99, 130, 83, 99];
-/// Options that are told apart here.
-mod option {
-    pub(super) const MASK: u8 = 1;
-    pub(super) const ROUTER: u8 = 3;
-    pub(super) const VENDOR: u8 = 43;
-    pub(super) const WANTED: u8 = 50;
-    pub(super) const LEASE: u8 = 51;
-    pub(super) const KIND: u8 = 53;
-    pub(super) const SERVER: u8 = 54;
-    pub(super) const CLASS: u8 = 60;
-    pub(super) const TFTP_SERVER: u8 = 66;
-    pub(super) const FILE: u8 = 67;
-    pub(super) const USER_CLASS: u8 = 77;
-    pub(super) const ARCH: u8 = 93;
-    pub(super) const GUID: u8 = 97;
-    pub(super) const IPXE: u8 = 175;
-    pub(super) const END: u8 = 255;
-}
 /// Seconds; a machine that boots needs an address for minutes.
 const LEASE: u32 = 3600;
 
@@ -40,13 +21,6 @@ pub enum Kind {
     Discover,
     /// That one, please.
     Request,
-}
-
-/// What a server answers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reply {
-    Offer = 2,
-    Ack = 5,
 }
 
 /// A question of firmware.
@@ -68,7 +42,7 @@ pub struct Question {
     pub server: Option<Ipv4Addr>,
     /// The address it wants.
     pub wanted: Option<Ipv4Addr>,
-    fixed: Vec<u8>,
+    packet: Packet,
     guid: Vec<u8>,
 }
 
@@ -92,61 +66,32 @@ impl Question {
     /// A question of firmware; nothing if it is anything else, such as an operating system's.
     #[must_use]
     pub fn parse(message: &[u8]) -> Option<Self> {
-        if message.get(..3)? != [1, 1, 6] || message.get(FIXED..FIXED + 4)? != COOKIE {
+        let packet = Packet::decode(message)?;
+        let value = |code| packet.option(code).unwrap_or_default();
+        let is_http = value(option::VENDOR_CLASS).starts_with(b"HTTPClient");
+        let is_ipxe = packet.option(option::IPXE).is_some()
+            || value(option::USER_CLASS).windows(4).any(|word| word == b"iPXE");
+        if !(is_http || is_ipxe || value(option::VENDOR_CLASS).starts_with(b"PXEClient")) {
             return None;
         }
-        let mut question = Self {
-            kind: Kind::Discover,
-            mac: Mac(message[28..34].try_into().ok()?),
-            uuid: None,
-            arch: 0,
-            is_ipxe: false,
-            is_http: false,
-            server: None,
-            wanted: None,
-            fixed: message[..FIXED].to_vec(),
-            guid: Vec::new(),
-        };
-        let (mut kind, mut is_firmware) = (0, false);
-        let mut rest = &message[FIXED + 4..];
-        while let [code, tail @ ..] = rest {
-            match *code {
-                0 => rest = tail,
-                option::END => break,
-                code => {
-                    let [length, tail @ ..] = tail else { break };
-                    let value = tail.get(..usize::from(*length))?;
-                    rest = &tail[usize::from(*length)..];
-                    let address = || <[u8; 4]>::try_from(value).ok().map(Ipv4Addr::from);
-                    match code {
-                        option::KIND => kind = *value.first()?,
-                        option::CLASS => {
-                            question.is_http = value.starts_with(b"HTTPClient");
-                            is_firmware |= question.is_http || value.starts_with(b"PXEClient");
-                        }
-                        option::USER_CLASS => {
-                            question.is_ipxe |= value.windows(4).any(|word| word == b"iPXE")
-                        }
-                        option::IPXE => question.is_ipxe = true,
-                        option::ARCH => question.arch = u16::from_be_bytes(value.get(..2)?.try_into().ok()?),
-                        option::GUID if value.len() == 17 => {
-                            // SMBIOS keeps the first three fields the other way round.
-                            question.uuid = Some(Uuid::from_bytes_le(value[1..].try_into().ok()?));
-                            question.guid = value.to_vec();
-                        }
-                        option::SERVER => question.server = address(),
-                        option::WANTED => question.wanted = address(),
-                        _ => {}
-                    }
-                }
-            }
-        }
-        question.kind = match kind {
-            1 => Kind::Discover,
-            3 => Kind::Request,
-            _ => return None,
-        };
-        (is_firmware || question.is_ipxe).then_some(question)
+        let guid = <[u8; 17]>::try_from(value(option::GUID)).ok();
+        Some(Self {
+            kind: match packet.kind {
+                MessageType::Discover => Kind::Discover,
+                MessageType::Request => Kind::Request,
+                _ => return None,
+            },
+            mac: Mac(packet.mac),
+            // SMBIOS keeps the first three fields the other way round.
+            uuid: guid.map(|[_, bytes @ ..]| Uuid::from_bytes_le(bytes)),
+            arch: value(option::ARCHITECTURE).first_chunk().copied().map_or(0, u16::from_be_bytes),
+            is_ipxe,
+            is_http,
+            server: packet.address(option::SERVER),
+            wanted: packet.address(option::REQUESTED_ADDRESS),
+            guid: guid.map(Vec::from).unwrap_or_default(),
+            packet,
+        })
     }
 
     /// Whether an answer with this address fits: a request may be for another one.
@@ -188,10 +133,10 @@ impl Question {
     #[must_use]
     pub fn lease(&self, server: Ipv4Addr, address: Ipv4Addr, loader: &Loader) -> Vec<u8> {
         let mut answer = self.begin(server, loader);
-        answer[16..20].copy_from_slice(&address.octets());
-        put(&mut answer, option::MASK, &[255, 255, 255, 0]);
-        put(&mut answer, option::ROUTER, &server.octets());
-        put(&mut answer, option::LEASE, &LEASE.to_be_bytes());
+        answer.your_address = address;
+        answer.add(option::SUBNET_MASK, &[255, 255, 255, 0]);
+        answer.add(option::ROUTER, &server.octets());
+        answer.add(option::LEASE_TIME, &LEASE.to_be_bytes());
         skip_discovery(self, &mut answer);
         self.finish(answer, server, loader)
     }
@@ -201,57 +146,45 @@ impl Question {
     pub fn proxy(&self, server: Ipv4Addr, loader: &Loader) -> Vec<u8> {
         let mut answer = self.begin(server, loader);
         // On port 4011 the client has its address already.
-        answer[12..16].copy_from_slice(&self.fixed[12..16]);
+        answer.client_address = self.packet.client_address;
         if !self.is_plain_uefi() {
             skip_discovery(self, &mut answer);
         }
         self.finish(answer, server, loader)
     }
 
-    fn begin(&self, server: Ipv4Addr, loader: &Loader) -> Vec<u8> {
-        let mut answer = vec![0; FIXED];
-        answer[..3].copy_from_slice(&[2, 1, 6]);
-        answer[4..8].copy_from_slice(&self.fixed[4..8]);
-        answer[10..12].copy_from_slice(&self.fixed[10..12]);
-        answer[20..24].copy_from_slice(&server.octets());
-        answer[24..44].copy_from_slice(&self.fixed[24..44]);
-        // Old firmware reads the file's name only here.
-        let file = name(loader).as_bytes();
-        if file.len() < 128 {
-            answer[108..108 + file.len()].copy_from_slice(file);
-        }
-        answer.extend(COOKIE);
+    fn begin(&self, server: Ipv4Addr, loader: &Loader) -> Packet {
         let kind = match self.kind {
-            Kind::Discover => Reply::Offer,
-            Kind::Request => Reply::Ack,
+            Kind::Discover => MessageType::Offer,
+            Kind::Request => MessageType::Ack,
         };
-        put(&mut answer, option::KIND, &[kind as u8]);
-        put(&mut answer, option::SERVER, &server.octets());
+        let mut answer = self.packet.reply(kind, server);
+        answer.next_server = server;
+        // Old firmware reads the file's name only here.
+        answer.file = name(loader).into();
         answer
     }
 
-    fn finish(&self, mut answer: Vec<u8>, server: Ipv4Addr, loader: &Loader) -> Vec<u8> {
+    fn finish(&self, mut answer: Packet, server: Ipv4Addr, loader: &Loader) -> Vec<u8> {
         let class: &[u8] = if self.is_http { b"HTTPClient" } else { b"PXEClient" };
-        put(&mut answer, option::CLASS, class);
-        put(&mut answer, option::TFTP_SERVER, server.to_string().as_bytes());
-        put(&mut answer, option::FILE, name(loader).as_bytes());
+        answer.add(option::VENDOR_CLASS, class);
+        answer.add(option::TFTP_SERVER, server.to_string().as_bytes());
+        answer.add(option::BOOT_FILE, name(loader).as_bytes());
         if !self.guid.is_empty() {
-            put(&mut answer, option::GUID, &self.guid);
+            answer.add(option::GUID, &self.guid);
         }
         if self.is_ipxe {
             // iPXE need not wait for a proxy: it has been told everything.
-            put(&mut answer, option::IPXE, &[0xb0, 1, 1]);
+            answer.add(option::IPXE, &[0xb0, 1, 1]);
         }
-        answer.push(option::END);
-        answer.resize(answer.len().max(300), 0);
-        answer
+        answer.encode()
     }
 }
 
 /// Discovery control: no menus, no multicast, load the file that is named here.
-fn skip_discovery(question: &Question, answer: &mut Vec<u8>) {
+fn skip_discovery(question: &Question, answer: &mut Packet) {
     if !question.is_http {
-        put(answer, option::VENDOR, &[6, 1, 8, option::END]);
+        answer.add(option::VENDOR, &[6, 1, 8, option::END]);
     }
 }
 
@@ -262,28 +195,16 @@ fn name(loader: &Loader) -> &str {
     }
 }
 
-fn put(answer: &mut Vec<u8>, code: u8, value: &[u8]) {
-    answer.extend([code, u8::try_from(value.len()).expect("options are short")]);
-    answer.extend(value);
-}
-
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
 
     /// A question as firmware asks it.
     pub(crate) fn ask(mac: Mac, kind: u8, options: &[(u8, &[u8])]) -> Vec<u8> {
-        let mut message = vec![0; FIXED];
-        message[..3].copy_from_slice(&[1, 1, 6]);
-        message[4..8].copy_from_slice(b"xid!");
-        message[28..34].copy_from_slice(&mac.0);
-        message.extend(COOKIE);
-        put(&mut message, option::KIND, &[kind]);
-        for (code, value) in options {
-            put(&mut message, *code, value);
-        }
-        message.push(option::END);
-        message
+        let kind = if kind == 1 { MessageType::Discover } else { MessageType::Request };
+        let mut packet = Packet::new(kind, u32::from_be_bytes(*b"xid!"), mac.0);
+        options.iter().for_each(|(code, value)| packet.add(*code, value));
+        packet.encode()
     }
 
     const CLASS: (u8, &[u8]) = (60, b"PXEClient:Arch:00000:UNDI:002001");
@@ -321,7 +242,7 @@ pub(crate) mod tests {
             (&[2, 1, 6][..], &b"xid!"[..], &[10, 0, 0, 20][..])
         );
         assert_eq!(&lease[108..108 + BIOS_LOADER.len()], BIOS_LOADER.as_bytes());
-        assert_eq!(lease[FIXED + 4..FIXED + 7], [53, 1, 5], "a request is acknowledged");
+        assert_eq!(lease[240..243], [53, 1, 5], "a request is acknowledged");
         let proxy = question.proxy(server, &loader);
         assert_eq!(&proxy[16..20], &[0; 4], "a proxy gives no address");
         assert!(proxy.windows(11).any(|window| window == b"\x3c\x09PXEClient"));

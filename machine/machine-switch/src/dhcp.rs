@@ -3,64 +3,55 @@
 
 use std::net::Ipv4Addr;
 
-use crate::frame::{Mac, addresses};
+use dhcp_packet::{MessageType, Packet, option};
+
+use crate::frame::Mac;
 use crate::lease::{Leases, Network};
 
 const ETHERNET: usize = 14;
 const IP: usize = 20;
 const UDP: usize = 8;
-const BOOTP: usize = 236;
-const COOKIE: [u8; 4] = [99, 130, 83, 99];
-const DISCOVER: u8 = 1;
-const OFFER: u8 = 2;
-const REQUEST: u8 = 3;
-const ACK: u8 = 5;
-const NAK: u8 = 6;
 /// Machines come and go, their addresses stay; a long lease only means fewer questions.
 const LEASE_SECONDS: u32 = 24 * 3600;
 
 /// The switch's own hardware address.
 pub(crate) const OWN: Mac = Mac([0x02, 0x72, 0x6d, 0x61, 0x63, 0x01]);
 
-/// A question of a client.
-struct Question<'a> {
-    kind: u8,
-    /// The fixed part.
-    bootp: &'a [u8],
-    client: Mac,
-    wanted: Option<Ipv4Addr>,
-    server: Option<Ipv4Addr>,
-    is_firmware: bool,
-}
-
 /// The answer to a frame if it is a question for us, and whether a lease is new.
 pub(crate) fn answer(frame: &[u8], network: Network, leases: &mut Leases) -> Option<(Vec<u8>, bool)> {
-    let question = question(frame)?;
-    if question.server.is_some_and(|server| server != network.switch()) {
+    let request = request(frame)?;
+    if request.address(option::SERVER).is_some_and(|server| server != network.switch()) {
         return None;
     }
-    let (address, is_new) = leases.address(network, question.client)?;
-    let kind = match question.kind {
-        DISCOVER => OFFER,
-        REQUEST if question.wanted.is_none_or(|wanted| wanted == address) => ACK,
-        REQUEST => NAK,
+    let (address, is_new) = leases.address(network, Mac(request.mac))?;
+    let wanted = request.address(option::REQUESTED_ADDRESS).unwrap_or(request.client_address);
+    let kind = match request.kind {
+        MessageType::Discover => MessageType::Offer,
+        MessageType::Request if wanted.is_unspecified() || wanted == address => MessageType::Ack,
+        MessageType::Request => MessageType::Nak,
         _ => return None,
     };
-    Some((reply(&question, kind, address, network), is_new))
+    let mut reply = request.reply(kind, network.switch());
+    if kind != MessageType::Nak {
+        reply.your_address = address;
+        reply.add(option::SUBNET_MASK, &network.mask().octets());
+        reply.add(option::LEASE_TIME, &LEASE_SECONDS.to_be_bytes());
+    }
+    Some((wrap(Mac(request.mac), network.switch(), &reply.encode()), is_new))
 }
 
 /// Whether a frame asks for an address.
 pub(crate) fn is_question(frame: &[u8]) -> bool {
-    question(frame).is_some()
+    request(frame).is_some()
 }
 
 /// Whether firmware asks that boots from the network.
 pub(crate) fn is_firmware(frame: &[u8]) -> bool {
-    question(frame).is_some_and(|question| question.is_firmware)
+    let boots = |class: &[u8]| class.starts_with(b"PXEClient") || class.starts_with(b"HTTPClient");
+    request(frame).is_some_and(|request| request.option(option::VENDOR_CLASS).is_some_and(boots))
 }
 
-fn question(frame: &[u8]) -> Option<Question<'_>> {
-    let (_, source) = addresses(frame)?;
+fn request(frame: &[u8]) -> Option<Packet> {
     let packet = frame.get(ETHERNET..)?;
     if frame[12..14] != [0x08, 0x00] || *packet.first()? >> 4 != 4 || *packet.get(9)? != 17 {
         return None;
@@ -69,71 +60,7 @@ fn question(frame: &[u8]) -> Option<Question<'_>> {
     if datagram.get(..4)? != [0, 68, 0, 67] {
         return None;
     }
-    let bootp = datagram.get(UDP..)?;
-    // A request (1) on Ethernet (1) with addresses of six bytes.
-    if bootp.get(..3)? != [1, 1, 6] || bootp.get(BOOTP..BOOTP + 4)? != COOKIE {
-        return None;
-    }
-    let mut question = Question {
-        kind: 0,
-        bootp: &bootp[..BOOTP],
-        client: source,
-        wanted: None,
-        server: None,
-        is_firmware: false,
-    };
-    question.client = Mac(bootp[28..34].try_into().ok()?);
-    let current = Ipv4Addr::from(<[u8; 4]>::try_from(&bootp[12..16]).ok()?);
-    question.wanted = (!current.is_unspecified()).then_some(current);
-    let mut options = &bootp[BOOTP + 4..];
-    while let [code, rest @ ..] = options {
-        match code {
-            0 => options = rest,
-            255 => break,
-            code => {
-                let [length, rest @ ..] = rest else { break };
-                let value = rest.get(..usize::from(*length))?;
-                let address = || <[u8; 4]>::try_from(value).ok().map(Ipv4Addr::from);
-                match code {
-                    50 => question.wanted = address(),
-                    53 => question.kind = *value.first()?,
-                    54 => question.server = address(),
-                    60 => {
-                        question.is_firmware |=
-                            value.starts_with(b"PXEClient") || value.starts_with(b"HTTPClient");
-                    }
-                    _ => {}
-                }
-                options = &rest[usize::from(*length)..];
-            }
-        }
-    }
-    Some(question)
-}
-
-fn reply(question: &Question<'_>, kind: u8, address: Ipv4Addr, network: Network) -> Vec<u8> {
-    let mut bootp = vec![0; BOOTP];
-    bootp[..3].copy_from_slice(&[2, 1, 6]);
-    // Transaction, flags and the client's address come back as they were.
-    bootp[4..8].copy_from_slice(&question.bootp[4..8]);
-    bootp[10..12].copy_from_slice(&question.bootp[10..12]);
-    bootp[28..44].copy_from_slice(&question.bootp[28..44]);
-    bootp.extend(COOKIE);
-    bootp.extend([53, 1, kind]);
-    option(&mut bootp, 54, &network.switch().octets());
-    if kind != NAK {
-        bootp[16..20].copy_from_slice(&address.octets());
-        option(&mut bootp, 1, &network.mask().octets());
-        option(&mut bootp, 51, &LEASE_SECONDS.to_be_bytes());
-    }
-    bootp.push(255);
-    bootp.resize(bootp.len().max(300), 0);
-    wrap(question.client, network.switch(), &bootp)
-}
-
-fn option(bootp: &mut Vec<u8>, code: u8, value: &[u8]) {
-    bootp.extend([code, u8::try_from(value.len()).expect("options are short")]);
-    bootp.extend(value);
+    Packet::decode(datagram.get(UDP..)?).filter(|packet| !packet.kind.is_reply())
 }
 
 /// Ethernet, IP and UDP around the answer. It is sent to everybody's IP address, which every client
@@ -172,6 +99,14 @@ fn checksum(header: &[u8]) -> u16 {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
+
+    const BOOTP: usize = 236;
+    const COOKIE: [u8; 4] = [99, 130, 83, 99];
+    const DISCOVER: u8 = 1;
+    const OFFER: u8 = 2;
+    const REQUEST: u8 = 3;
+    const ACK: u8 = 5;
+    const NAK: u8 = 6;
 
     /// A client's frame.
     pub(crate) fn ask(mac: Mac, kind: u8, options: &[u8]) -> Vec<u8> {

@@ -305,7 +305,7 @@ fn fields(item: &Item, all: &[Item]) -> Value {
         "EngineOptions": item.options.engine_options,
         "Error": item.error.replace(['\n', '\t'], " "),
         "DockerVersion": item.version,
-        "ResponseTime": go_duration(item.took),
+        "ResponseTime": go_duration::format(Duration::from_millis(item.took.as_millis() as u64)),
     })
 }
 
@@ -329,30 +329,4 @@ fn master<'a>(item: &Item, all: &'a [Item]) -> Option<&'a str> {
 fn swarm_url(url: &str, swarm_host: &str) -> String {
     let port = swarm_host.rsplit(':').next().unwrap_or_default();
     url.rsplit_once(':').map_or_else(String::new, |(host, _)| format!("{host}:{port}"))
-}
-
-/// Whole milliseconds as Go prints a duration.
-fn go_duration(duration: Duration) -> String {
-    let ms = duration.as_millis();
-    let seconds = |ms: u128| {
-        format!("{:.3}", ms as f64 / 1000.0).trim_end_matches('0').trim_end_matches('.').to_owned()
-    };
-    match ms {
-        0 => "0s".into(),
-        1..1000 => format!("{ms}ms"),
-        1000..60_000 => format!("{}s", seconds(ms)),
-        _ => format!("{}m{}s", ms / 60_000, seconds(ms % 60_000)),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn durations_and_the_urls_of_swarms_are_docker_machines() {
-        let shown = [0, 12, 1234, 2000, 61_500].map(|ms| go_duration(Duration::from_millis(ms)));
-        assert_eq!(shown, ["0s", "12ms", "1.234s", "2s", "1m1.5s"]);
-        assert_eq!(swarm_url("tcp://192.0.2.1:2376", "tcp://0.0.0.0:3376"), "tcp://192.0.2.1:3376");
-    }
 }
