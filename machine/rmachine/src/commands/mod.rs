@@ -1,4 +1,5 @@
-//! One file per command. Adding one is a file, a line here and a line in `cli`.
+//! The table of commands. Adding one is a row here and a function in a file of its own; help, man pages and
+//! completion follow from the row.
 
 pub(crate) mod active;
 pub(crate) mod certs;
@@ -37,61 +38,135 @@ pub(crate) mod upgrade;
 use std::process::ExitCode;
 use std::thread;
 
-use crate::cli::{Cli, Command};
+use crate::cli::Cli;
 use crate::context::Context;
 use crate::failure::Failure;
 
-pub(crate) fn dispatch(cli: Cli) -> Result<ExitCode, Failure> {
-    let context = Context::new(&cli.global)?;
-    match cli.command {
-        Command::Active(args) => active::run(&context, &args),
-        Command::Clone(args) => clone::run(&context, &args),
-        Command::Cluster(args) => cluster::run(&context, &args),
-        Command::CompleteWords(args) => Ok(completion::words(&args)),
-        Command::Completion(args) => completion::run(&args),
-        Command::Config(args) => config::run(&context, &args),
-        Command::Create(args) => create::run(&context, &args),
-        Command::Discovery(args) => discovery::run(&context, &args),
-        Command::Driver(args) => driver::run(&context, &args),
-        Command::Etcdctl(args) => tools::run(&context, "etcdctl", &args),
-        Command::Env(args) => env::run(&context, &args),
-        Command::Export(args) => export::run(&context, &args),
-        Command::Fleetctl(args) => tools::run(&context, "fleetctl", &args),
-        Command::Gc(args) => gc::run(&context, &args),
-        Command::Image(args) => image::run(&context, &args),
-        Command::Import(args) => import::run(&context, &args),
-        Command::Inspect(args) => inspect::run(&context, &args),
-        Command::Ip(args) => show::ip(&context, &args),
-        Command::Kill(args) => power::kill(&context, &args),
-        Command::Kvctl(args) => tools::run(&context, "kvctl", &args),
-        Command::Logs(args) => logs::run(&context, &args),
-        Command::Ls(args) => ls::run(&context, &args),
-        Command::Mount(args) => mount::run(&context, &args),
-        Command::NetworkSwitch(args) => crate::switch::run(&context, &args),
-        Command::Pause(args) => pause::pause(&context, &args),
-        Command::Port(args) => port::run(&context, &args),
-        Command::PortCompanion(args) => crate::ports::run(&context, &args),
-        Command::Provision(args) => certs::provision(&context, &args),
-        Command::Pxe(args) => pxe::run(&context, &args),
-        Command::RegenerateCerts(args) => certs::regenerate(&context, &args),
-        Command::Rename(args) => rename::run(&context, &args),
-        Command::Restart(args) => power::restart(&context, &args),
-        Command::Restore(args) => snapshot::restore(&context, &args),
-        Command::Resume(args) => pause::resume(&context, &args.names),
-        Command::Rm(args) => rm::run(&context, &args),
-        Command::Scp(args) => scp::run(&context, &args),
-        Command::Set(args) => set::run(&context, &args),
-        Command::Snapshot(args) => snapshot::run(&context, &args),
-        Command::Snapshots(args) => snapshot::list(&context, &args),
-        Command::ServeDirectory(args) => crate::directories::run(&context, &args),
-        Command::Ssh(args) => ssh::run(&context, &args),
-        Command::Start(args) => power::start(&context, &args),
-        Command::Status(args) => status::run(&context, &args),
-        Command::Stop(args) => power::stop(&context, &args),
-        Command::Upgrade(args) => upgrade::run(&context, &args),
-        Command::Url(args) => show::url(&context, &args),
-        Command::Version(args) => show::version(&context, &args),
-    }
+/// From rows of `Name(Arguments) => function`, the enum that clap parses and its dispatch.
+macro_rules! commands {
+    ($($(#[$attribute:meta])* $name:ident($args:ty) => $run:expr,)*) => {
+        #[derive(Debug, clap::Subcommand)]
+        pub(crate) enum Command {
+            $($(#[$attribute])* $name($args),)*
+        }
+
+        pub(crate) fn dispatch(cli: Cli) -> Result<ExitCode, Failure> {
+            let context = Context::new(&cli.global)?;
+            match &cli.command {
+                $(Command::$name(args) => {
+                    let run: fn(&Context, &$args) -> Result<ExitCode, Failure> = $run;
+                    run(&context, args)
+                })*
+            }
+        }
+    };
+}
+
+commands! {
+    /// Print the machine that docker talks to now
+    Active(active::Active) => active::run,
+    /// Make another machine with the same data
+    Clone(clone::Clone) => clone::run,
+    /// Keep clusters: machines that share a network and services
+    Cluster(cluster::ClusterArgs) => cluster::run,
+    /// Print the words that may come next, for the scripts of `completion`
+    #[command(hide = true, name = command_guide::complete::COMMAND, disable_help_flag = true)]
+    CompleteWords(completion::Words) => |_, args| Ok(completion::words(args)),
+    /// Print a script that lets your shell complete commands
+    Completion(completion::Completion) => |_, args| completion::run(args),
+    /// Print the flags that point docker to a machine
+    Config(config::Config) => config::run,
+    /// Create machines, alone or as a cluster
+    Create(Box<create::Create>) => |context, args| create::run(context, args),
+    /// Keep the places where machines find each other
+    Discovery(discovery::Discovery) => discovery::run,
+    /// List drivers, or test one
+    Driver(driver::DriverArgs) => driver::run,
+    /// The same as kvctl, under etcd's name
+    #[command(disable_help_flag = true)]
+    Etcdctl(tools::Tool) => |context, args| tools::run(context, "etcdctl", args),
+    /// Print the shell commands that point docker to a machine
+    Env(env::Env) => env::run,
+    /// Write a machine into one file, for another workstation
+    Export(export::Export) => export::run,
+    /// Run and watch services on a cluster
+    #[command(disable_help_flag = true)]
+    Fleetctl(tools::Tool) => |context, args| tools::run(context, "fleetctl", args),
+    /// Remove what deleted machines left at their providers
+    Gc(gc::Gc) => gc::run,
+    /// Keep the images that machines boot
+    Image(image::ImageArgs) => image::run,
+    /// Make a machine from a file that export wrote
+    Import(import::Import) => import::run,
+    /// Print all that is known of a machine
+    Inspect(inspect::Inspect) => inspect::run,
+    /// Print the addresses of machines
+    Ip(show::Many) => show::ip,
+    /// Turn machines off as by pulling the plug
+    Kill(power::Stop) => power::kill,
+    /// Read and write the key-value store of a cluster
+    #[command(disable_help_flag = true)]
+    Kvctl(tools::Tool) => |context, args| tools::run(context, "kvctl", args),
+    /// Print what a machine said since its last start
+    Logs(logs::Logs) => logs::run,
+    /// List machines
+    Ls(ls::Ls) => ls::run,
+    /// Show a directory of this workstation to a machine
+    Mount(mount::Mount) => mount::run,
+    /// Be the switch of a cluster
+    #[command(hide = true)]
+    NetworkSwitch(crate::switch::Switch) => crate::switch::run,
+    /// Let machines stand still, with their memory kept
+    #[command(visible_alias = "suspend")]
+    Pause(pause::Pause) => pause::pause,
+    /// Open ports of a machine on this workstation
+    Port(port::Port) => port::run,
+    /// Be the process that opens what containers on a machine publish
+    #[command(hide = true)]
+    PortCompanion(crate::ports::Companion) => crate::ports::run,
+    /// Bring keys and settings into machines again
+    Provision(show::Many) => certs::provision,
+    /// Boot bare machines from the network into a cluster
+    Pxe(pxe::Pxe) => pxe::run,
+    /// Make new certificates for machines
+    RegenerateCerts(certs::Regenerate) => certs::regenerate,
+    /// Give a machine another name
+    Rename(rename::Rename) => rename::run,
+    /// Restart machines
+    Restart(power::Restart) => power::restart,
+    /// Bring a machine's disk back to a snapshot
+    Restore(snapshot::Restore) => snapshot::restore,
+    /// Let paused machines go on
+    #[command(visible_alias = "unpause")]
+    Resume(show::Many) => |context, args| pause::resume(context, &args.names),
+    /// Remove machines
+    Rm(rm::Rm) => rm::run,
+    /// Copy files from and to machines
+    Scp(scp::Scp) => scp::run,
+    /// Change memory, processors or disk of a machine
+    #[command(visible_alias = "edit")]
+    Set(set::Set) => set::run,
+    /// Keep what is on a machine's disk, list and remove what was kept
+    Snapshot(snapshot::SnapshotArgs) => snapshot::run,
+    /// List snapshots
+    Snapshots(snapshot::List) => snapshot::list,
+    /// Serve a directory to a machine
+    #[command(hide = true)]
+    ServeDirectory(crate::directories::Serve) => crate::directories::run,
+    /// Log in to a machine, or run a command on it
+    Ssh(ssh::Ssh) => ssh::run,
+    /// Turn machines on
+    Start(power::Power) => power::start,
+    /// Print the state of a machine, or of a cluster
+    Status(status::Status) => status::run,
+    /// Turn machines off in an orderly way
+    Stop(power::Stop) => power::stop,
+    /// Change machines to another image, and back if that fails
+    Upgrade(upgrade::Upgrade) => upgrade::run,
+    /// Print the URL of a machine's engine
+    Url(show::One) => show::url,
+    /// Print the version of rmachine, or of a machine's engine
+    Version(show::Optional) => show::version,
 }
 
 /// Does the same to all these machines at once, and joins what failed.

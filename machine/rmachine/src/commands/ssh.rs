@@ -281,7 +281,8 @@ impl Drop for RawTerminal {
 mod tests {
     use clap::{CommandFactory, FromArgMatches};
 
-    use crate::cli::{Cli, Command};
+    use crate::cli::Cli;
+    use crate::commands::Command;
 
     fn words(line: &str) -> (Option<String>, Vec<String>) {
         let matches = Cli::command().try_get_matches_from(line.split(' ')).expect("it parses");
