@@ -66,6 +66,14 @@ pub(crate) fn run(context: &Context, args: &Port) -> Result<ExitCode, Failure> {
 }
 
 fn add(context: &Context, change: &Change) -> Result<(), Failure> {
+    if let [name] = &change.ports[..]
+        && parse(name).is_err()
+        && parse(&change.name).is_ok()
+        && known(name).is_ok_and(|name| context.store.exists(&name))
+    {
+        return Err(Failure::new("the machine comes before the port")
+            .hint(format!("`rmachine port add {name} {}`", change.name)));
+    }
     // All or none: a typing error in the last one opens nothing.
     let wanted = change.ports.iter().map(|text| parse(text)).collect::<Result<Vec<_>, _>>()?;
     let name = known(&change.name)?;
