@@ -7,7 +7,6 @@
 //! Which cloud it is follows from `ignition.platform.id=` on the kernel command line, or from what the
 //! firmware says it was made by. Nothing is asked on a machine that is in no cloud.
 
-mod http;
 mod platform;
 mod service;
 

@@ -12,6 +12,8 @@ pub enum Platform {
     Ec2,
     /// Instances of an OpenStack cloud, which may have a config drive instead.
     OpenStack,
+    /// Hetzner Cloud's servers.
+    Hetzner,
 }
 
 /// What the firmware says of the machine, as the kernel shows it.
@@ -21,7 +23,7 @@ pub struct Firmware {
     pub vendor: String,
     /// `board_asset_tag`; EC2's newer instances show their id here.
     pub asset: String,
-    /// `bios_version`; EC2's older instances are told by it.
+    /// `bios_version`; EC2's older instances are recognised by it.
     pub bios: String,
 }
 
@@ -45,6 +47,7 @@ impl Platform {
         match words.filter_map(|word| word.strip_prefix("ignition.platform.id=")).next_back() {
             Some("digitalocean") => return Some(Self::DigitalOcean),
             Some("aws" | "ec2") => return Some(Self::Ec2),
+            Some("hetzner") => return Some(Self::Hetzner),
             Some("openstack") => return Some(Self::OpenStack),
             // Named, and none of ours: the firmware must not overrule that.
             Some(_) => return None,
@@ -56,6 +59,8 @@ impl Platform {
             Some(Self::Ec2)
         } else if firmware.vendor == "OpenStack Foundation" {
             Some(Self::OpenStack)
+        } else if firmware.vendor == "Hetzner" {
+            Some(Self::Hetzner)
         } else {
             None
         }
@@ -67,6 +72,7 @@ impl Platform {
         match self {
             Self::DigitalOcean => "digitalocean",
             Self::Ec2 => "aws",
+            Self::Hetzner => "hetzner",
             Self::OpenStack => "openstack",
         }
     }

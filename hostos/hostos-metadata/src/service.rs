@@ -1,4 +1,4 @@
-//! Asking the metadata service: patiently while it is not there yet, since a machine may be faster than
+//! Queries the metadata service, with retries while it is not there yet, since a machine may be faster than
 //! its cloud's network.
 
 use std::io;
@@ -6,17 +6,17 @@ use std::net::{IpAddr, SocketAddr};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use blocking_http::{Request, TcpConnection};
 use serde_json::Value;
 
-use crate::http::{Answer, ask};
 use crate::platform::Platform;
 
 /// The same in every cloud.
 const ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(std::net::Ipv4Addr::new(169, 254, 169, 254)), 80);
 const TOKEN: &str = "X-aws-ec2-metadata-token";
 const TOKEN_LIFE: (&str, &str) = ("X-aws-ec2-metadata-token-ttl-seconds", "300");
-/// One request.
-const ONCE: Duration = Duration::from_secs(5);
+const MAX_RESPONSE: u64 = 4 << 20;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a machine does not learn about itself.
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +32,7 @@ pub enum MetadataError {
         #[source]
         source: io::Error,
     },
-    /// An answer that is none.
+    /// An invalid response.
     #[error("the metadata service of {platform} answered {path} with {what}")]
     Answer {
         /// Which cloud.
@@ -67,6 +67,11 @@ pub struct Service {
     limit: Duration,
 }
 
+struct Response {
+    status: u16,
+    body: Vec<u8>,
+}
+
 impl Service {
     /// At its usual address; waited for up to `limit`.
     #[must_use]
@@ -84,10 +89,11 @@ impl Service {
     /// The machine's user data, if it was given any.
     ///
     /// # Errors
-    /// No answer, or one that is none.
+    /// No response, or an invalid one.
     pub fn user_data(&self) -> Result<Option<Vec<u8>>, MetadataError> {
         let path = match self.platform {
             Platform::DigitalOcean => "/metadata/v1/user-data",
+            Platform::Hetzner => "/hetzner/v1/userdata",
             Platform::Ec2 => "/latest/user-data",
             Platform::OpenStack => "/openstack/latest/user_data",
         };
@@ -98,10 +104,11 @@ impl Service {
     /// Names, addresses and keys.
     ///
     /// # Errors
-    /// No answer, or one that is none.
+    /// No response, or an invalid one.
     pub fn metadata(&self) -> Result<Metadata, MetadataError> {
         match self.platform {
             Platform::DigitalOcean => self.digitalocean(),
+            Platform::Hetzner => self.hetzner(),
             Platform::Ec2 => self.ec2(),
             Platform::OpenStack => self.openstack(),
         }
@@ -146,6 +153,20 @@ impl Service {
         })
     }
 
+    fn hetzner(&self) -> Result<Metadata, MetadataError> {
+        let text = |name: &str| {
+            let body = self.get(&format!("/hetzner/v1/metadata/{name}"), None)?.unwrap_or_default();
+            Ok::<_, MetadataError>(String::from_utf8_lossy(&body).trim().to_owned())
+        };
+        Ok(Metadata {
+            instance: text("instance-id")?,
+            hostname: text("hostname")?,
+            ssh_keys: serde_json::from_str(&text("public-keys")?).unwrap_or_default(),
+            public_ipv4: text("public-ipv4")?.parse().ok(),
+            private_ipv4: None,
+        })
+    }
+
     fn ec2(&self) -> Result<Metadata, MetadataError> {
         let token = self.token()?;
         let text = |name: &str| {
@@ -177,7 +198,7 @@ impl Service {
             return Ok(None);
         }
         let path = "/latest/api/token";
-        let answer = self.patiently("PUT", path, &[TOKEN_LIFE])?;
+        let answer = self.request("PUT", path, &[TOKEN_LIFE])?;
         match answer.status {
             200 => Ok(Some(String::from_utf8_lossy(&answer.body).trim().to_owned())),
             403..=405 => Ok(None),
@@ -188,21 +209,21 @@ impl Service {
     /// A value; nothing where there is none.
     fn get(&self, path: &str, token: Option<&str>) -> Result<Option<Vec<u8>>, MetadataError> {
         let headers: Vec<(&str, &str)> = token.map(|token| (TOKEN, token)).into_iter().collect();
-        let answer = self.patiently("GET", path, &headers)?;
+        let answer = self.request("GET", path, &headers)?;
         match answer.status {
             200 => Ok(Some(answer.body)),
-            404 => Ok(None),
+            204 | 404 => Ok(None),
             status => Err(self.wrong(path, status.to_string())),
         }
     }
 
-    /// Asks until there is an answer that is no trouble of the server's.
-    fn patiently(&self, method: &str, path: &str, headers: &[(&str, &str)]) -> Result<Answer, MetadataError> {
+    /// Retries until there is a response that is not a server error.
+    fn request(&self, method: &str, path: &str, headers: &[(&str, &str)]) -> Result<Response, MetadataError> {
         let start = Instant::now();
         let mut pause = Duration::from_millis(50);
         loop {
             let left = self.limit.saturating_sub(start.elapsed());
-            let last = match ask(self.address, method, path, headers, ONCE.min(left)) {
+            let last = match self.send(method, path, headers, REQUEST_TIMEOUT.min(left)) {
                 Ok(answer) if answer.status < 500 && answer.status != 429 => return Ok(answer),
                 Ok(answer) => io::Error::other(format!("status {}", answer.status)),
                 Err(error) => error,
@@ -215,6 +236,22 @@ impl Service {
             thread::sleep(pause);
             pause = (pause * 2).min(Duration::from_secs(2));
         }
+    }
+
+    fn send(
+        &self,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        limit: Duration,
+    ) -> io::Result<Response> {
+        let host = self.address.ip().to_string();
+        let request = headers
+            .iter()
+            .fold(Request::new(method, &host, path), |it, (name, value)| it.header(name, value));
+        let response =
+            request.send(TcpConnection::connect(&host, self.address.port(), Instant::now() + limit)?, &[])?;
+        Ok(Response { status: response.status, body: response.into_bytes(MAX_RESPONSE)? })
     }
 
     fn wrong(&self, path: &str, what: String) -> MetadataError {

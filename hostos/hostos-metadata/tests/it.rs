@@ -133,3 +133,11 @@ fn an_openstack_instance_learns_about_itself() {
     );
     assert_eq!((metadata.private_ipv4, metadata.public_ipv4), (Some([10, 0, 0, 5].into()), None));
 }
+
+#[test]
+fn a_hetzner_server_reads_its_config_and_name() {
+    let answers = [("GET /hetzner/v1/userdata", "{}"), ("GET /hetzner/v1/metadata/hostname", "web")];
+    let service = service(Platform::Hetzner, fake(&answers, 0, None).0);
+    assert_eq!(service.user_data().expect("answers"), Some(b"{}".to_vec()));
+    assert_eq!(service.metadata().expect("answers").hostname, "web");
+}
