@@ -11,6 +11,9 @@ use crate::record::Urgency;
 use crate::source::{self, Lookup, Offer};
 use crate::updater::Updater;
 
+/// In the updater's directory: where `rmachine upgrade` puts a release. `apply` removes it.
+const UPLOAD: &str = "upload";
+
 #[derive(Args, Default)]
 pub(crate) struct Apply {
     /// URL or directory of a release [default: the newest of the channel]
@@ -37,16 +40,24 @@ pub(crate) fn check(host: &Host) -> Result<String> {
 }
 
 pub(crate) fn apply(host: &Host, args: &Apply) -> Result<String> {
-    let (mut updater, settings) = (Updater::open_steady(host)?, host.settings()?);
+    let mut updater = Updater::open_steady(host)?;
+    let result = stage(&mut updater, args);
+    // While the updater is open, the daemon cannot restart the machine.
+    let _ = std::fs::remove_dir_all(host.state_file(UPLOAD));
+    result
+}
+
+fn stage(updater: &mut Updater<'_>, args: &Apply) -> Result<String> {
+    let (host, settings) = (updater.host, updater.host.settings()?);
     let urgency = if args.force { Urgency::Forced } else { Urgency::Requested };
-    let rejected = match cluster::rejections(&updater) {
+    let rejected = match cluster::rejections(updater) {
         Err(_) if args.force => updater.record().rejected.clone(),
         result => result?,
     };
     let offer = match &args.release {
         Some(address) => Offer::open(host, address, args.digest.as_deref())?,
-        None => match source::look_up(&mut updater, &settings, &rejected, urgency)? {
-            Lookup::UpToDate => return Ok(up_to_date(&updater)),
+        None => match source::look_up(updater, &settings, &rejected, urgency)? {
+            Lookup::UpToDate => return Ok(up_to_date(updater)),
             Lookup::Available(offer) => *offer,
             Lookup::HeldBack(reason) => bail!(reason),
         },
@@ -61,8 +72,8 @@ pub(crate) fn apply(host: &Host, args: &Apply) -> Result<String> {
         args.allow_downgrade || !is_older,
         "{new} is older than the running {running}; --allow-downgrade installs it"
     );
-    offer.stage(&mut updater, urgency)?;
-    requested(&updater, &new)
+    offer.stage(updater, urgency)?;
+    requested(updater, &new)
 }
 
 pub(crate) fn rollback(host: &Host) -> Result<String> {

@@ -66,8 +66,7 @@ pub(crate) fn run(host: &Host, args: Install) -> Result<String> {
     let device = kernel_argument(&line, "rmachine.install").map(str::to_owned);
     let wipe = matches!(kernel_argument(&line, "rmachine.install.wipe"), Some("1" | "true" | "yes"));
     let result = install(host, &Install { device, wipe, reboot: true, ..args }, &line);
-    host.announce(&result.as_ref().map_or_else(|error| format!("not installed: {error:#}"), String::clone));
-    result
+    result.inspect_err(|error| host.announce(&format!("not installed: {error:#}")))
 }
 
 fn install(host: &Host, args: &Install, line: &str) -> Result<String> {
@@ -77,7 +76,9 @@ fn install(host: &Host, args: &Install, line: &str) -> Result<String> {
     match boot_disk::inspect(&device).with_context(|| format!("cannot use {name}"))? {
         // Or a machine that always boots from the network would install in a loop.
         Content::Installed if args.unattended => {
-            return Ok(format!("{name} is installed already; put it first in the firmware's boot order"));
+            let message = format!("{name} is installed already; put it first in the firmware's boot order");
+            host.announce(&message);
+            return Ok(message);
         }
         Content::Installed | Content::Data if !args.wipe => {
             let option = if args.unattended { "rmachine.install.wipe=1" } else { "--wipe" };
@@ -107,10 +108,12 @@ fn install(host: &Host, args: &Install, line: &str) -> Result<String> {
         anyhow::Ok(installation.finish()?)
     };
     write().with_context(|| format!("cannot install on {name}"))?;
+    let message = format!("{} is installed on {name}", offer.release.id());
     if args.reboot {
+        host.announce(&message);
         host.restart("installed to disk")?;
     }
-    Ok(format!("{} is installed on {name}", offer.release.id()))
+    Ok(message)
 }
 
 fn find_disk(name: &str) -> Result<PathBuf> {
