@@ -199,6 +199,29 @@ pub async fn leave(order: &RenewOrder<'_>) -> Result<(), JoinError> {
     ask_each(order.members, order.limit, &errand).await.map(drop)
 }
 
+/// Posts to a member with a certificate that has not been saved yet, and returns the response's body.
+///
+/// # Errors
+/// A member refused, or none answered.
+pub async fn post(
+    order: &JoinOrder<'_>,
+    joined: &Joined,
+    path: &str,
+    body: Vec<u8>,
+) -> Result<Vec<u8>, JoinError> {
+    let unreadable = |error: rustls::pki_types::pem::Error| PkiError::ReadCertificate(error.to_string());
+    let certificate = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).map_err(unreadable);
+    let key = PrivateKeyDer::from_pem_slice(joined.key.as_bytes()).map_err(unreadable)?;
+    let errand = Errand {
+        trust: Trust::Known(certificate(&joined.authority)?),
+        own: Some((vec![certificate(&joined.certificate)?], key)),
+        method: Method::POST,
+        path: path.to_owned(),
+        body,
+    };
+    Ok(ask_each(order.members, order.limit, &errand).await?.reply)
+}
+
 async fn ask_each(members: &[String], limit: Duration, errand: &Errand) -> Result<Answered, JoinError> {
     let deadline = Instant::now() + limit;
     let mut failures = Vec::new();

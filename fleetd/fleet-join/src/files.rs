@@ -157,7 +157,11 @@ pub(crate) fn validity(certificate: &[u8]) -> Option<Validity> {
     Some(Validity { from: validity.not_before.to_datetime(), until: validity.not_after.to_datetime() })
 }
 
-fn write_durably(path: &Path, bytes: &[u8], mode: u32) -> std::io::Result<()> {
+/// Replaces a file as a whole, also across a power cut.
+///
+/// # Errors
+/// It cannot be written.
+pub fn write_durably(path: &Path, bytes: &[u8], mode: u32) -> std::io::Result<()> {
     let new = path.with_extension("new");
     let _ = std::fs::remove_file(&new);
     let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&new)?;

@@ -28,7 +28,7 @@ mod wire;
 
 pub use authority::{Authority, Holder, MEMBER_LIFE, Pair, canonical_pem, digest_of};
 pub use client::{JoinError, JoinOrder, Joined, RenewOrder, join, leave, renew};
-pub use files::{Identity, IdentityError, Validity};
+pub use files::{Identity, IdentityError, Validity, write_durably};
 pub use invitation::Invitation;
 pub use record::{TokenRecord, TokenRefusal};
 pub use request::SigningRequest;

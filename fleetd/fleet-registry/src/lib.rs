@@ -5,6 +5,7 @@
 //!
 //! | key | value | lives |
 //! | --- | --- | --- |
+//! | `format` | [`FORMAT`] | for ever |
 //! | `unit/NAME` | [`StoredUnit`]: options and desired state | until destroyed |
 //! | `global/NAME` | [`Assignment`] of a global unit that is not inactive | with the unit |
 //! | `schedule/MACHINE/NAME` | [`Assignment`]: all that the machine must know | until moved |
@@ -21,6 +22,7 @@
 //! concerns. All that a machine writes hangs on its one lease. The scheduler writes in transactions
 //! that fail when it no longer leads.
 
+mod format;
 mod keys;
 mod membership;
 mod records;
@@ -29,6 +31,7 @@ mod schedule;
 mod store;
 mod watch;
 
+pub use format::{FORMAT, FormatError};
 pub use keys::{DEFAULT_PREFIX, Key, Keys};
 pub use records::{Assignment, AssignmentWish, MachineRecord, StateRecord, StoredUnit};
 pub use registry::{CreateOutcome, Desired, Registry, RegistryError, Snapshot, override_metadata};

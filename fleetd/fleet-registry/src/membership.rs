@@ -4,7 +4,7 @@ use fleet_join::{Invitation, Issued, Member, MemberRole, Secret, TokenRecord};
 use kv_client::{Txn, compare, op};
 
 use crate::registry::{json, read};
-use crate::{Key, Registry, RegistryError};
+use crate::{Key, MachineRecord, Registry, RegistryError};
 
 /// How often a removal is tried against renewals.
 const TRIES: u32 = 4;
@@ -113,6 +113,22 @@ impl Registry {
     /// The store does not answer.
     pub async fn is_alive(&self, id: &str) -> Result<bool, RegistryError> {
         Ok(self.client.get(self.keys.text(&Key::Machine(id.to_owned()))).await?.is_some())
+    }
+
+    /// What a machine reports of itself, while it is there.
+    ///
+    /// # Errors
+    /// The store does not answer.
+    pub async fn machine(&self, id: &str) -> Result<Option<MachineRecord>, RegistryError> {
+        Ok(self.client.get(self.keys.text(&Key::Machine(id.to_owned()))).await?.as_ref().and_then(read))
+    }
+
+    /// Whether the store's rules close units to this client. Changes nothing: no unit has an empty name.
+    pub async fn units_are_closed(&self) -> bool {
+        self.client
+            .delete(self.keys.units())
+            .await
+            .is_err_and(|it| it.to_string().contains("permission denied"))
     }
 
     /// Notes a certificate that a member holds, if it is not known yet: one that rmachine made, say.

@@ -27,8 +27,8 @@ fn may(unit: &str, key: &str) -> (bool, bool) {
 /// What a worker needs of a key: (read, write).
 fn should(key: &Key) -> (bool, bool) {
     match key {
-        // Units are submitted from any machine.
-        Key::Unit(_) | Key::Global(_) | Key::Previous(_) => (true, true),
+        // A unit runs as root anywhere: managers decide whether a worker may submit one.
+        Key::Unit(_) | Key::Global(_) | Key::Previous(_) => (true, false),
         Key::Machine(id) | Key::State(id, _) => (true, id == "m1"),
         Key::Schedule(..) | Key::Metadata(..) | Key::Drain(_) | Key::Removed(_) => (true, false),
         Key::Token(_) | Key::Invitation(_) | Key::Member(_) | Key::Revoked(_) => (false, false),

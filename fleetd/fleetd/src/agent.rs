@@ -24,13 +24,13 @@ use crate::neighbours::Neighbours;
 
 const PAUSE: Duration = Duration::from_millis(500);
 /// Changes of state that come close together are published together.
-const GATHER: Duration = Duration::from_millis(50);
+const DEBOUNCE: Duration = Duration::from_millis(50);
 /// What the store said of our units is not relied upon longer than this when something starts.
 const FRESH: Duration = Duration::from_secs(1);
 /// How often it is looked whether another machine has let go of a unit.
 const LET_GO: Duration = Duration::from_millis(300);
 /// Everything is looked at again although nothing was told.
-const LOOK_AGAIN: Duration = Duration::from_secs(5);
+const RESYNC_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What an agent works with.
 pub struct Agent<M> {
@@ -71,14 +71,27 @@ impl<M: UnitManager> Agent<M> {
                 let error = &error as &dyn std::error::Error;
                 tracing::warn!(machine = %self.machine, error, "agent lost sight of the store; units go on");
             }
-            if self.was_removed().await {
-                let mut nothing = Desired { removed: true, ..Desired::default() };
-                if let Err(error) = self.carry_out(&mut nothing).await {
-                    let error = &error as &dyn std::error::Error;
-                    tracing::warn!(machine = %self.machine, error, "not all units stopped");
-                }
-            }
+            self.stop_if_removed().await;
             tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    /// As [`Agent::run`], once the store's format is known. A removed machine never learns it.
+    pub(crate) async fn run_checked(mut self, format: crate::format::FormatGate) {
+        while format.check().await.is_err() {
+            self.stop_if_removed().await;
+            tokio::time::sleep(PAUSE).await;
+        }
+        format.guard(self.run()).await;
+    }
+
+    async fn stop_if_removed(&mut self) {
+        if self.was_removed().await {
+            let mut nothing = Desired { removed: true, ..Desired::default() };
+            if let Err(error) = self.converge(&mut nothing).await {
+                let error = &error as &dyn std::error::Error;
+                tracing::warn!(machine = %self.machine, error, "not all units stopped");
+            }
         }
     }
 
@@ -110,20 +123,20 @@ impl<M: UnitManager> Agent<M> {
             if self.lease.borrow().is_none() && self.was_removed().await {
                 session.desired.removed = true;
             }
-            let carried = self.carry_out(&mut session.desired).await?;
-            if carried.started {
+            let convergence = self.converge(&mut session.desired).await?;
+            if convergence.started {
                 // Most are up soon: one write tells it, instead of one for each step.
-                tokio::time::sleep(GATHER).await;
+                tokio::time::sleep(DEBOUNCE).await;
             }
             self.publish(&mut session).await?;
-            let look_again = Instant::now() + if carried.waits { LET_GO } else { LOOK_AGAIN };
+            let look_again = Instant::now() + if convergence.waits { LET_GO } else { RESYNC_INTERVAL };
             let [schedule, globals, settings] = &mut session.watches;
             let changes = tokio::select! {
                 changes = schedule.next() => changes?.changes,
                 changes = globals.next() => changes?.changes,
                 changes = settings.next() => changes?.changes,
                 () = self.units_changed.notified() => {
-                    tokio::time::sleep(GATHER).await;
+                    tokio::time::sleep(DEBOUNCE).await;
                     Vec::new()
                 }
                 _ = self.lease.changed() => Vec::new(),
@@ -138,7 +151,7 @@ impl<M: UnitManager> Agent<M> {
     ///
     /// What we were told may be old by now, for this machine may have stood still. So before anything starts,
     /// be it a unit of all machines, the store is asked, and what it does not give us any more goes first.
-    async fn carry_out(&mut self, desired: &mut Desired) -> Result<Carried, RegistryError> {
+    async fn converge(&mut self, desired: &mut Desired) -> Result<Convergence, RegistryError> {
         let mut owned = Owned::default();
         let mut tasks = self.plan(desired);
         if tasks.iter().any(|task| matches!(task, Task::Start(_))) {
@@ -152,7 +165,7 @@ impl<M: UnitManager> Agent<M> {
         self.stop_side_by_side(&tasks).await;
         let desired = &*desired;
         let contents = self.wished(desired);
-        let mut carried = Carried::default();
+        let mut convergence = Convergence::default();
         for task in tasks {
             let fence = match &task {
                 Task::Start(name) if desired.scheduled.contains_key(name) => {
@@ -162,7 +175,7 @@ impl<M: UnitManager> Agent<M> {
                     if let Some(from) = from
                         && self.registry.is_told_of(&from, name).await?
                     {
-                        carried.waits = true;
+                        convergence.waits = true;
                         continue;
                     }
                     fence
@@ -170,13 +183,13 @@ impl<M: UnitManager> Agent<M> {
                 _ => 0,
             };
             let done = self.carry_out_one(&task, fence, &contents).await;
-            carried.started |= matches!(task, Task::Start(_));
+            convergence.started |= matches!(task, Task::Start(_));
             self.metrics.agent_task(done.is_ok());
             if let Err(error) = done {
                 tracing::warn!(machine = %self.machine, ?task, error = %format!("{error:#}"), "unit task failed");
             }
         }
-        Ok(carried)
+        Ok(convergence)
     }
 
     /// Units that leave together stop together; each is waited for when its turn comes.
@@ -331,7 +344,7 @@ impl<M: UnitManager> Agent<M> {
 
 /// What came of bringing units to what is desired.
 #[derive(Default)]
-struct Carried {
+struct Convergence {
     /// A unit waits for another machine to let go of it.
     waits: bool,
     /// Some unit was told to start.

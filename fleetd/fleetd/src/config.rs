@@ -21,6 +21,21 @@ pub(crate) struct Cli {
     /// Endpoints of the key-value store, separated by commas
     #[arg(long, value_name = "URLS")]
     pub(crate) etcd_servers: Option<String>,
+    /// Where the engine is met for swarm mode [default: /run/docker/swarm]
+    #[arg(long, value_name = "DIR", env = "FLEET_SWARM_DIRECTORY")]
+    pub(crate) swarm_directory: Option<PathBuf>,
+    /// Refuse units that workers submit, also while there are no secrets
+    #[arg(long, env = "FLEET_NO_WORKER_UNITS")]
+    pub(crate) no_worker_units: bool,
+    /// For the engine: run the standalone node whose state is in this directory
+    #[arg(long, hide = true, requires_all = ["swarm_directory", "swarm_kvd"])]
+    pub(crate) swarm_state: Option<PathBuf>,
+    /// For the engine: the program that a standalone manager runs as its store
+    #[arg(long, hide = true)]
+    pub(crate) swarm_kvd: Option<PathBuf>,
+    /// For kv.service: update the store's rules in this directory, and exit
+    #[arg(long, hide = true)]
+    pub(crate) upgrade_store_rules: Option<PathBuf>,
 }
 
 /// The life of a machine's lease: with four renewals in it, a machine may stand still for 3.75 s. A shorter
@@ -294,7 +309,7 @@ impl Config {
 }
 
 /// What the kernel calls this machine; nothing for names that every machine has.
-fn own_hostname() -> String {
+pub(crate) fn own_hostname() -> String {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let name = name.trim();
     if ["localhost", "localhost.localdomain", "(none)"].contains(&name) {
@@ -355,23 +370,14 @@ fn parse<T: std::str::FromStr>(key: &str, value: &str) -> Result<T, String> {
     value.parse().map_err(|_| format!("{key}: `{value}` is not a {}", std::any::type_name::<T>()))
 }
 
-/// Seconds (`1.5`), or with a unit (`30s`, `500ms`, `2m`).
+/// Seconds (`1.5`), days (`90d`), or as Go writes it (`500ms`, `1m30s`).
 fn duration(key: &str, value: &str) -> Result<Duration, String> {
-    let (number, unit) = match value.find(|c: char| c.is_ascii_alphabetic()) {
-        Some(at) => value.split_at(at),
-        None => (value, "s"),
+    let parsed = match value.strip_suffix('d') {
+        Some(days) => go_duration::parse(&format!("{days}h")).map(|hours| hours * 24),
+        None if value.parse::<f64>().is_ok() => go_duration::parse(&format!("{value}s")),
+        None => go_duration::parse(value),
     };
-    let factor = match unit {
-        "ms" => 0.001,
-        "s" => 1.0,
-        "m" => 60.0,
-        "h" => 3600.0,
-        "d" => 24.0 * 3600.0,
-        _ => return Err(format!("{key}: `{value}` is no duration; use for example 30s")),
-    };
-    let seconds = number.parse::<f64>().ok().filter(|number| number.is_finite() && *number >= 0.0);
-    let seconds = seconds.ok_or_else(|| format!("{key}: `{value}` is no duration; use for example 30s"))?;
-    Ok(Duration::from_secs_f64(seconds * factor))
+    parsed.map_err(|_| format!("{key}: `{value}` is not a valid duration; use for example 30s"))
 }
 
 fn metadata(value: &str) -> Result<BTreeMap<String, String>, String> {
@@ -431,7 +437,10 @@ mod tests {
     fn what_is_not_understood_is_told_with_its_line() {
         for (file, end) in [
             ("\nnonsense\n", "fleet.conf:2: `nonsense` is not `key = value`"),
-            ("agent_ttl=soon\n", "fleet.conf:1: agent_ttl: `soon` is no duration; use for example 30s"),
+            (
+                "agent_ttl=soon\n",
+                "fleet.conf:1: agent_ttl: `soon` is not a valid duration; use for example 30s",
+            ),
             ("metadata=eu\n", "fleet.conf:1: metadata: `eu` is not `key=value`"),
             ("unit_manager=runit\n", "fleet.conf:1: unit_manager: `runit` is not auto, hostos or systemd"),
             ("enable_grpc=true\n", "fleet.conf:1: enable_grpc is not supported; remove the line"),

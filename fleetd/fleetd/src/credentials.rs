@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use crate::config::Config;
 
-const LOOK_EACH: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// When a file was written and how long it is; nothing when it is not there.
 type Stamp = Option<(SystemTime, u64)>;
@@ -49,7 +49,7 @@ impl Credentials {
                 );
                 told = true;
             }
-            tokio::time::sleep(LOOK_EACH).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         self.take_note();
     }
@@ -59,7 +59,7 @@ impl Credentials {
     pub(crate) async fn changed(&mut self) -> Change {
         let mut before = self.stamps();
         loop {
-            tokio::time::sleep(LOOK_EACH).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let now = self.stamps();
             let is_whole = now.iter().flatten().all(Option::is_some);
             if is_whole && now != self.acted && now == before {
@@ -103,14 +103,14 @@ mod tests {
         let mut credentials = Credentials::of(&Config { tls, ..Config::default() });
         std::fs::write(file("ca.pem"), "1").expect("writes");
         std::fs::write(file("cert.pem"), "1").expect("writes");
-        let waits = tokio::time::timeout(LOOK_EACH * 2, credentials.complete()).await;
+        let waits = tokio::time::timeout(POLL_INTERVAL * 2, credentials.complete()).await;
         assert!(waits.is_err(), "the key is not there yet");
         std::fs::write(file("key.pem"), "1").expect("writes");
         credentials.complete().await;
         std::fs::write(file("cert.pem"), "another").expect("writes");
         assert_eq!(credentials.changed().await, Change::Renewed);
         std::fs::remove_file(file("key.pem")).expect("removes");
-        let silent = tokio::time::timeout(LOOK_EACH * 4, credentials.changed()).await;
+        let silent = tokio::time::timeout(POLL_INTERVAL * 4, credentials.changed()).await;
         assert!(silent.is_err(), "what vanished is no news");
         std::fs::write(file("ca.pem"), "another").expect("writes");
         std::fs::write(file("key.pem"), "another").expect("writes");

@@ -2,28 +2,19 @@
 
 use std::net::{IpAddr, UdpSocket};
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::Duration;
 
-use anyhow::{Context as _, Result};
-use fleet_agent::{Ledger, UnitManager as _};
-use fleet_registry::{MachineRecord, Registry};
+use anyhow::{Context as _, Result, bail};
+use fleet_agent::Ledger;
+use fleet_registry::MachineRecord;
+use kv_client::{Tls, Trust};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::{Notify, mpsc, watch};
-use tokio::task::JoinSet;
+use tokio::sync::{mpsc, watch};
 
-use crate::agent::Agent;
 use crate::config::{Cli, Config};
 use crate::credentials::{Change, Credentials};
-use crate::metrics::Metrics;
-use crate::neighbours::Neighbours;
-use crate::store_tls::StoreIdentity;
-use crate::units::Units;
-use crate::{api, endpoints, farewell, member, renewal, revocations, scheduler};
-
-const PAUSE: Duration = Duration::from_millis(500);
-/// How often a worker looks whether it is one still.
-const ROLE_EACH: Duration = Duration::from_secs(5);
+use crate::session::Session;
+use crate::swarm::hosted;
+use crate::{api, endpoints, renewal, revocations, sign_off};
 
 /// Runs until SIGTERM or SIGINT. Units go on when it has ended, unless its service was stopped for good.
 ///
@@ -38,7 +29,7 @@ pub(crate) async fn serve(mut config: Config, cli: Cli) -> Result<()> {
             () = signals.end() => return Ok(()),
         }
         match serve_one_cluster(config, &cli, &mut signals, credentials).await? {
-            Ended::Told => return Ok(()),
+            Ended::Signalled => return Ok(()),
             Ended::InAnotherCluster => config = Config::load(&cli, &|key| std::env::var(key).ok())?,
         }
     }
@@ -46,7 +37,7 @@ pub(crate) async fn serve(mut config: Config, cli: Cli) -> Result<()> {
 
 /// Why the daemon serves no longer.
 enum Ended {
-    Told,
+    Signalled,
     InAnotherCluster,
 }
 
@@ -56,73 +47,37 @@ async fn serve_one_cluster(
     signals: &mut Signals,
     credentials: Credentials,
 ) -> Result<Ended> {
-    let store = StoreIdentity::load(&config.etcd_tls).context("the TLS identity towards the store")?;
     let endpoints = tokio::select! {
         found = endpoints::of(&config) => found?,
-        () = signals.end() => return Ok(Ended::Told),
+        () = signals.end() => return Ok(Ended::Signalled),
     };
-    let registry = registry(&config, endpoints, &store)?;
-    let metrics = Arc::new(Metrics::default());
-    let (record_in, record) = watch::channel(record(&config));
-    let (lease_in, lease) = watch::channel(None);
-    let mut tasks = JoinSet::new();
-
-    let api = api::Api::new(registry.clone(), &config, record.clone(), Arc::clone(&metrics))?;
-    for listener in api::bind(&config, &api).await? {
-        tasks.spawn(listener);
-    }
-    tasks.spawn(member::keep(
-        registry.clone(),
-        config.machine_id.clone(),
-        record.clone(),
-        config.agent_ttl,
-        lease_in,
-    ));
+    let record = record(&config);
+    let swarm = hosted::setup(&config, cli, &record);
+    let mut session = Session::start(&config, client(&config, endpoints)?, record, swarm).await?;
+    let api = session.api.clone();
     let (renewed_in, renewed) = mpsc::channel(1);
     if let Some(identity) = renewal::identity_of(&config) {
-        tasks.spawn(renewal::keep(api.clone(), identity, renewed_in));
+        session.spawn(renewal::keep(api.clone(), identity, renewed_in));
     }
     if let Some(file) = revocations::file_of(&config) {
-        tasks.spawn(revocations::keep(registry.clone(), api.clone(), file));
+        session.spawn(revocations::keep(session.registry.clone(), api.clone(), file));
     }
-    let units_changed = Arc::new(Notify::new());
-    tasks.spawn(listen_to_units(Units::of(&config), Arc::clone(&units_changed)));
-    let agent = Agent {
-        registry: registry.clone(),
-        machine: config.machine_id.clone(),
-        record,
-        lease,
-        manager: Units::of(&config),
-        ledger: Ledger::open(&config.units_directory)?,
-        units_changed,
-        metrics: Arc::clone(&metrics),
-        neighbours: Neighbours::of(&config, &api),
-    };
-    // Apart from the others, which a daemon that is stopped for good needs a little longer.
-    let mut working = JoinSet::new();
-    working.spawn(agent.run());
-    if !config.disable_engine {
-        let (id, interval, grace) =
-            (config.machine_id.clone(), config.engine_reconcile_interval, config.agent_ttl);
-        let (registry, api) = (registry.clone(), api.clone());
-        tasks.spawn(async move {
-            // The store lets no worker schedule. Another certificate may make it a manager.
-            while api.signer().is_worker() {
-                tokio::time::sleep(ROLE_EACH).await;
-            }
-            scheduler::run(registry, id, interval, grace, metrics).await;
-        });
+    if let Some(node) = session.node.clone() {
+        session.tasks.spawn(hosted::serve(node, config.listen.iter().any(|it| it.starts_with("0.0.0.0:"))));
     }
     config.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     tracing::info!(machine = %config.machine_id, listen = ?config.listen, "fleetd serves");
     let units_directory = config.units_directory.clone();
-    let reloaded = Reloaded { units_directory, record_in, api, store };
-    let ended = until_ended(cli, &reloaded, signals, renewed, credentials).await;
-    working.shutdown().await;
-    if matches!(ended, Ended::Told) {
-        farewell::take_leave(&config, &registry).await;
+    let reloaded = Reloaded { units_directory, record_in: session.record.clone(), api };
+    let ended = tokio::select! {
+        ended = until_ended(cli, &reloaded, signals, renewed, credentials) => ended,
+        newer = reloaded.api.format.until_newer() => bail!(newer),
+    };
+    session.agents.shutdown().await;
+    if matches!(ended, Ended::Signalled) {
+        sign_off::if_stopped_for_good(&config, &session).await;
     }
-    tasks.shutdown().await;
+    session.tasks.shutdown().await;
     Ok(ended)
 }
 
@@ -131,12 +86,11 @@ struct Reloaded {
     units_directory: PathBuf,
     record_in: watch::Sender<MachineRecord>,
     api: api::Api,
-    store: Arc<StoreIdentity>,
 }
 
 impl Reloaded {
     /// What fleet's manual promises for SIGUSR1: what this daemon has, on standard output.
-    fn tell_state(&self) {
+    fn print_state(&self) {
         match Ledger::open(&self.units_directory) {
             Ok(ledger) => println!("{}", ledger.to_json()),
             Err(error) => tracing::warn!(%error, "the state of this daemon is not known"),
@@ -154,13 +108,13 @@ impl Reloaded {
         };
         config.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         self.record_in.send_replace(record(&config));
-        if let Err(error) = self.api.reload(&config).and_then(|()| self.store.reload()) {
+        if let Err(error) = self.api.reload(&config) {
             tracing::warn!(error = %format!("{error:#}"), "certificates stay as they were");
         }
     }
 }
 
-struct Signals {
+pub(crate) struct Signals {
     hangup: Signal,
     user: Signal,
     terminate: Signal,
@@ -168,7 +122,7 @@ struct Signals {
 }
 
 impl Signals {
-    fn listen() -> Result<Self> {
+    pub(crate) fn listen() -> Result<Self> {
         Ok(Self {
             hangup: signal(SignalKind::hangup()).context("could not listen to SIGHUP")?,
             user: signal(SignalKind::user_defined1()).context("could not listen to SIGUSR1")?,
@@ -178,7 +132,7 @@ impl Signals {
     }
 
     /// Returns when the daemon is told to end.
-    async fn end(&mut self) {
+    pub(crate) async fn end(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}
             _ = self.interrupt.recv() => {}
@@ -195,10 +149,10 @@ async fn until_ended(
 ) -> Ended {
     loop {
         tokio::select! {
-            _ = signals.terminate.recv() => return Ended::Told,
-            _ = signals.interrupt.recv() => return Ended::Told,
+            _ = signals.terminate.recv() => return Ended::Signalled,
+            _ = signals.interrupt.recv() => return Ended::Signalled,
             _ = signals.hangup.recv() => reloaded.reload(cli),
-            _ = signals.user.recv() => reloaded.tell_state(),
+            _ = signals.user.recv() => reloaded.print_state(),
             Some(()) = renewed.recv() => reloaded.reload(cli),
             change = credentials.changed() => match change {
                 Change::Renewed => reloaded.reload(cli),
@@ -211,27 +165,20 @@ async fn until_ended(
     }
 }
 
-async fn listen_to_units(mut manager: Units, units_changed: Arc<Notify>) {
-    loop {
-        if manager.changed().await.is_err() {
-            tokio::time::sleep(PAUSE).await;
-        }
-        units_changed.notify_one();
-    }
-}
-
-fn registry(config: &Config, endpoints: Vec<String>, store: &Arc<StoreIdentity>) -> Result<Registry> {
+fn client(config: &Config, endpoints: Vec<String>) -> Result<kv_client::Client> {
     let mut client = kv_client::Config::new(endpoints);
     client.request_timeout = config.etcd_request_timeout;
-    if let Some(ca) = &config.etcd_tls[0] {
-        client = client.with_tls(store.tls(ca)?);
+    let [ca, cert, key] = config.etcd_tls.each_ref().map(Option::as_deref);
+    if cert.is_some() != key.is_some() {
+        bail!("etcd_certfile and etcd_keyfile go together; one of them is missing");
     }
-    let client = kv_client::Client::new(client).context("could not use etcd_servers")?;
-    Ok(Registry::new(client, &config.etcd_key_prefix))
+    let tls = ca.map(|ca| Tls::reloading(Trust::Ca(ca), cert.zip(key)));
+    client.tls = tls.transpose().context("the TLS identity towards the store")?;
+    kv_client::Client::new(client).context("could not use etcd_servers")
 }
 
 /// What this machine says of itself.
-fn record(config: &Config) -> MachineRecord {
+pub(crate) fn record(config: &Config) -> MachineRecord {
     let public_ip = if config.public_ip.is_empty() {
         own_address().map(|address| address.to_string()).unwrap_or_default()
     } else {

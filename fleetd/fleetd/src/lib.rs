@@ -4,21 +4,26 @@
 //! The parts share nothing but the store: each takes what it needs from [`fleet_registry`] and goes
 //! on by itself when the store does not answer. A store that is gone stops no unit.
 
+// Proving the nested futures of swarm mode `Send` takes more than the default.
+#![recursion_limit = "256"]
+
 mod agent;
 mod api;
 mod config;
 mod credentials;
 mod daemon;
 mod endpoints;
-mod farewell;
+mod format;
 mod member;
 mod metrics;
 mod neighbours;
 mod renewal;
 mod revocations;
 mod scheduler;
+mod session;
+mod sign_off;
 mod signer;
-mod store_tls;
+mod swarm;
 mod units;
 mod view;
 
@@ -77,8 +82,23 @@ fn as_here(arg: OsString) -> OsString {
 }
 
 fn start(cli: config::Cli) -> anyhow::Result<()> {
+    if let Some(etc) = &cli.upgrade_store_rules {
+        return swarm_node::rules::upgrade(etc);
+    }
+    if let (Some(state), Some(run), Some(kvd)) = (&cli.swarm_state, &cli.swarm_directory, &cli.swarm_kvd) {
+        let directories = swarm_node::state::Directories {
+            state: std::path::absolute(state)?,
+            run: std::path::absolute(run)?,
+        };
+        return runtime(0)?.block_on(swarm::standalone::serve(directories, kvd.clone()));
+    }
     let config = Config::load(&cli, &|key| std::env::var(key).ok())?;
-    let level = if config.verbosity > 0 { "debug" } else { "info" };
+    runtime(config.verbosity)?.block_on(daemon::serve(config, cli))
+}
+
+/// Sets up the log, then the runtime.
+fn runtime(verbosity: u8) -> std::io::Result<tokio::runtime::Runtime> {
+    let level = if verbosity > 0 { "debug" } else { "info" };
     let wanted = std::env::var("RUST_LOG").ok().and_then(|wanted| wanted.parse::<Targets>().ok());
     let level = level.parse().unwrap_or(LevelFilter::INFO);
     let filter = wanted.unwrap_or_else(|| Targets::new().with_default(level));
@@ -86,6 +106,5 @@ fn start(cli: config::Cli) -> anyhow::Result<()> {
     let writer = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(colours);
     // A second daemon in one process (tests) keeps the first one's log.
     let _ = tracing_subscriber::registry().with(writer).with(filter).try_init();
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    runtime.block_on(daemon::serve(config, cli))
+    tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()
 }

@@ -7,13 +7,13 @@ use http::StatusCode;
 use http_body_util::BodyExt as _;
 use tokio::time::Instant;
 
-use crate::api::peer::Question;
+use crate::api::peer::PeerRequest;
 use crate::api::{Api, NO_MEMBER};
 use crate::config::Config;
 
 const LIMIT: Duration = Duration::from_secs(3);
 /// Not oftener than this.
-const ASK_EACH: Duration = Duration::from_secs(10);
+const QUERY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The daemons of the machines that the store is on.
 pub struct Neighbours {
@@ -37,7 +37,7 @@ impl Neighbours {
 
     /// Whether one of them says so; none of them knowing is no word for it, nor is having been asked just now.
     pub(crate) async fn say_removed(&mut self) -> bool {
-        if self.asked.is_some_and(|asked| asked.elapsed() < ASK_EACH) {
+        if self.asked.is_some_and(|asked| asked.elapsed() < QUERY_INTERVAL) {
             return false;
         }
         self.asked = Some(Instant::now());
@@ -54,7 +54,7 @@ impl Neighbours {
 
     async fn says_removed(&self, address: &str) -> bool {
         let Some(identity) = self.api.identity() else { return false };
-        let asked = Question::get(address, "/fleet/v1/machines").ask(identity).await;
+        let asked = PeerRequest::get(address, "/fleet/v1/machines").send(identity).await;
         let Ok((StatusCode::FORBIDDEN, body)) = asked else { return false };
         let Ok(body) = body.collect().await;
         String::from_utf8_lossy(&body.to_bytes()).contains(NO_MEMBER)

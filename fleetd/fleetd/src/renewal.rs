@@ -18,8 +18,8 @@ use crate::api::Api;
 use crate::config::Config;
 
 /// How often it looks, unless certificates live so short that it must look oftener.
-const LOOK_EACH: Duration = Duration::from_secs(3600);
-const AGAIN_AFTER: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(3600);
+const RETRY_DELAY: Duration = Duration::from_secs(60);
 const LIMIT: Duration = Duration::from_secs(30);
 
 /// The directory that the machine's certificate came to by joining.
@@ -40,7 +40,7 @@ pub(crate) async fn keep(api: Api, identity: Identity, renewed: mpsc::Sender<()>
             }
             Err(error) => {
                 tracing::warn!(error = %format!("{error:#}"), "certificate could not be renewed; trying again");
-                AGAIN_AFTER
+                RETRY_DELAY
             }
         };
         tokio::time::sleep(pause).await;
@@ -55,6 +55,7 @@ pub(crate) async fn note(api: &Api, certificate: &CertificateDer<'_>) -> Result<
     else {
         return Ok(());
     };
+    api.format.check().await?;
     let (names, valid_until) = (names_of(certificate), issued.valid_until);
     let member = Member { machine_id, role, names, valid_until, certificates: Vec::new() };
     Ok(api.note_certificate(member, issued, OffsetDateTime::now_utc().unix_timestamp()).await?)
@@ -69,7 +70,7 @@ async fn look(api: &Api, identity: &Identity) -> Result<(bool, Duration)> {
     }
     let validity = identity.validity()?;
     let life = validity.until - validity.from;
-    let pause = Duration::try_from(life / 20).unwrap_or(LOOK_EACH).min(LOOK_EACH);
+    let pause = Duration::try_from(life / 20).unwrap_or(POLL_INTERVAL).min(POLL_INTERVAL);
     if !validity.is_old(OffsetDateTime::now_utc()) {
         return Ok((false, pause));
     }
@@ -82,9 +83,7 @@ async fn look(api: &Api, identity: &Identity) -> Result<(bool, Duration)> {
     let joined = if api.signer().signs() {
         let request = SigningRequest::create(&id)?;
         let wish = RenewRequest { names, request: request.request };
-        let reply = api.next_certificate(&id, role, wish).await;
-        let reply =
-            reply.map_err(|refused| anyhow::anyhow!("this machine refused itself: {}", refused.status()))?;
+        let reply = api.next_certificate(&id, role, wish).await?;
         Joined {
             authority: reply.authority,
             certificate: reply.certificate,
@@ -93,9 +92,7 @@ async fn look(api: &Api, identity: &Identity) -> Result<(bool, Duration)> {
             authority_key: None,
         }
     } else {
-        let members = api.signers().await;
-        let members =
-            members.map_err(|refused| anyhow::anyhow!("no signing member is known: {}", refused.status()))?;
+        let members = api.signers().await.context("no signing member is known")?;
         let order = RenewOrder { members: &members, identity, machine_id: &id, names: &names, limit: LIMIT };
         fleet_join::renew(&order).await?
     };

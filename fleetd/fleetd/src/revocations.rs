@@ -1,7 +1,6 @@
 //! Keeps the list of revoked certificates beside the authority's, on machines that hold its key: the store's
 //! daemon there lets nobody in who is named in it.
 
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -15,7 +14,7 @@ use crate::config::Config;
 const FILE: &str = "crl.pem";
 const PAUSE: Duration = Duration::from_secs(2);
 /// Serial numbers whose time is over are left out then.
-const LOOK_EACH: Duration = Duration::from_secs(600);
+const POLL_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Where the list is to be; nothing on machines without an authority.
 pub(crate) fn file_of(config: &Config) -> Option<PathBuf> {
@@ -41,30 +40,29 @@ async fn follow(registry: &Registry, api: &Api, file: &Path) -> Result<()> {
     let (_, revision) = registry.revoked().await?;
     let mut watch = registry.watch_revoked(revision).await?;
     loop {
-        let (revoked, revision) = registry.revoked().await?;
-        let now = OffsetDateTime::now_utc();
-        let lasting = revoked.into_iter().filter(|it| it.valid_until > now.unix_timestamp());
-        let serials: Vec<String> = lasting.map(|it| it.serial).collect();
+        let (serials, number) = serials(registry).await?;
         if let Some(authority) = api.signer().authority()
             && written.as_ref() != Some(&serials)
         {
-            let list = authority.revocation_list(&serials, u64::try_from(revision).unwrap_or(0), now)?;
-            write(file, &list).with_context(|| format!("could not write {}", file.display()))?;
+            let list = authority.revocation_list(&serials, number, OffsetDateTime::now_utc())?;
+            fleet_join::write_durably(file, list.as_bytes(), 0o644)
+                .with_context(|| format!("could not write {}", file.display()))?;
             tracing::info!(revoked = serials.len(), file = %file.display(), "revocation list written");
             written = Some(serials);
         }
         tokio::select! {
             changed = watch.next() => drop(changed?),
-            () = tokio::time::sleep(LOOK_EACH) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
 }
 
-/// Aside and renamed: whoever reads it reads a whole one.
-fn write(path: &Path, text: &str) -> std::io::Result<()> {
-    let new = path.with_extension("new");
-    let mut file = std::fs::File::create(&new)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    std::fs::rename(&new, path)
+/// The revoked certificates that have not expired, and a number that grows with the list.
+pub(crate) async fn serials(registry: &Registry) -> Result<(Vec<String>, u64)> {
+    let (revoked, revision) = registry.revoked().await?;
+    let now = OffsetDateTime::now_utc().unix_timestamp();
+    Ok((
+        revoked.into_iter().filter(|it| it.valid_until > now).map(|it| it.serial).collect(),
+        revision.try_into()?,
+    ))
 }

@@ -34,7 +34,7 @@ pub async fn run(
 }
 
 /// As [`run`], and reconciles the swarm's tasks too.
-pub async fn run_with_swarm(
+pub(crate) async fn run_with_swarm(
     registry: Registry,
     machine: String,
     interval: Duration,

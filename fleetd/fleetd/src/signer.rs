@@ -56,6 +56,11 @@ impl Signer {
         self.authority.as_deref()
     }
 
+    /// The same, to keep.
+    pub(crate) fn into_authority(self) -> Option<Arc<Authority>> {
+        self.authority
+    }
+
     /// Its certificate in canonical form.
     pub(crate) fn authority_certificate(&self) -> Option<String> {
         self.certificate.clone()

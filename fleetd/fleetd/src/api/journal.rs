@@ -16,7 +16,7 @@ use tokio::process::Command;
 use tokio::sync::mpsc;
 
 use super::machines::called;
-use super::peer::{self, Question, streaming};
+use super::peer::{self, PeerRequest, streaming};
 use super::refused::{Refused, refused};
 use super::reply::{Reply, with_body};
 use super::{Api, query};
@@ -121,7 +121,7 @@ impl Api {
             .ok_or_else(|| unasked("this machine has no TLS identity to ask it with; set tls_* here"))?;
         let trailers = takes_trailers(request);
         let path = request.uri().path_and_query().map_or("/", http::uri::PathAndQuery::as_str);
-        let asked = Question { trailers, ..Question::get(address, path) }.ask(identity).await;
+        let asked = PeerRequest { trailers, ..PeerRequest::get(address, path) }.send(identity).await;
         let (status, body) = asked.map_err(|failure| unasked(&format!("{failure:#}")))?;
         Ok(said(status, body))
     }

@@ -1,6 +1,7 @@
 //! Listening: unix sockets for this machine, mutual TLS for others.
 
 use std::future::Future;
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::pin::Pin;
@@ -11,6 +12,7 @@ use anyhow::{Context as _, Result, bail};
 use fleet_join::CertificateRole;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use kv_client::connect::Wire;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
@@ -111,7 +113,7 @@ pub(crate) async fn bind(config: &Config, api: &Api) -> Result<Vec<Listening>> {
 }
 
 /// A socket file that nobody answers on is what a killed daemon left behind.
-async fn bind_unix(path: &Path) -> Result<UnixListener> {
+pub(crate) async fn bind_unix(path: &Path) -> Result<UnixListener> {
     if UnixStream::connect(path).await.is_ok() {
         bail!("another daemon listens on {}; stop it, or set listen", path.display());
     }
@@ -144,7 +146,7 @@ async fn serve_plain(listener: TcpListener, api: Api) {
 }
 
 /// The next connection, however often accepting one fails.
-async fn accepted<S, A, F>(accept: impl Fn() -> F) -> S
+pub(crate) async fn accepted<S, A, F>(accept: impl Fn() -> F) -> S
 where
     F: Future<Output = std::io::Result<(S, A)>>,
 {
@@ -159,36 +161,41 @@ where
     }
 }
 
-async fn serve_tls(listener: TcpListener, api: Api) {
+pub(crate) async fn serve_tls(listener: TcpListener, api: Api) {
     loop {
         let stream = accepted(|| listener.accept()).await;
-        let api = api.clone();
-        tokio::spawn(async move {
-            let Some(identity) = api.identity() else { return };
-            let accepted = TlsAcceptor::from(identity.server).accept(stream);
-            match tokio::time::timeout(HANDSHAKE_LIMIT, accepted).await {
-                Ok(Ok(stream)) => {
-                    let chain = stream.get_ref().1.peer_certificates().map(<[_]>::to_vec);
-                    let role = role(chain.as_deref());
-                    if let Some(certificate) = chain.as_deref().and_then(<[_]>::first)
-                        && api.signer().signs()
-                        && let Err(error) = crate::renewal::note(&api, certificate).await
-                    {
-                        tracing::warn!(error = %format!("{error:#}"), "a machine's certificate could not be noted");
-                    }
-                    serve_connection(TokioIo::new(stream), api, role).await;
-                }
-                Ok(Err(error)) => tracing::debug!(%error, "TLS handshake failed"),
-                Err(_) => tracing::debug!("TLS handshake took too long"),
-            }
-        });
+        let source = stream.peer_addr().ok();
+        tokio::spawn(serve_tls_connection(Box::new(stream), source, api.clone()));
     }
+}
+
+pub(crate) async fn serve_tls_connection(stream: Box<dyn Wire>, source: Option<SocketAddr>, api: Api) {
+    let Some(identity) = api.identity() else { return };
+    let stream = match tokio::time::timeout(
+        HANDSHAKE_LIMIT,
+        TlsAcceptor::from(identity.server).accept(stream),
+    )
+    .await
+    {
+        Ok(Ok(stream)) => stream,
+        Ok(Err(error)) => return tracing::debug!(%error, "TLS handshake failed"),
+        Err(_) => return tracing::debug!("TLS handshake took too long"),
+    };
+    let chain = stream.get_ref().1.peer_certificates().map(<[_]>::to_vec);
+    if let Some(certificate) = chain.as_deref().and_then(<[_]>::first)
+        && api.signer().signs()
+        && let Err(error) = crate::renewal::note(&api, certificate).await
+    {
+        tracing::warn!(error = %format!("{error:#}"), "a machine's certificate could not be noted");
+    }
+    let api = Api { source: source.map(|it| it.ip().to_canonical()), ..api };
+    serve_connection(TokioIo::new(stream), api, role(chain.as_deref())).await;
 }
 
 /// Who shows this chain; the CA's signature has been checked.
 fn role(chain: Option<&[CertificateDer<'_>]>) -> Role {
     let known = chain.and_then(<[_]>::first).and_then(|first| CertificateRole::of(first));
-    known.map_or(Role::Nobody, Role::Known)
+    known.map_or(Role::Anonymous, Role::Known)
 }
 
 async fn serve_connection<I>(io: TokioIo<I>, api: Api, role: Role)

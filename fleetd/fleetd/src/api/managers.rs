@@ -7,10 +7,11 @@ use http::{Method, Request};
 use hyper::body::Incoming;
 
 use super::Api;
-use super::membership::{LONGEST_BODY, not_a_signer};
-use super::peer::{PASSED_ON, Question};
+use super::membership::not_a_signer;
+use super::peer::{PASSED_ON, PeerRequest};
 use super::refused::{Refused, body_of};
 use super::reply::Reply;
+use super::units::LONGEST_BODY;
 
 /// Whether a worker passes this on. Requests to join are, too, but not from here: their token is looked at first.
 pub(super) fn must_do(method: &Method, inside: &str) -> bool {
@@ -37,12 +38,10 @@ impl Api {
     pub(crate) async fn call_manager(&self) -> anyhow::Result<()> {
         let identity =
             self.identity().context("this machine has no certificate for its API: set tls_cert_file")?;
-        let managers = self.signers().await;
-        let managers =
-            managers.map_err(|refused| anyhow::anyhow!("no manager is known: {}", refused.status()))?;
+        let managers = self.signers().await.context("no manager is known")?;
         let mut outcome = Err(anyhow::anyhow!("no manager is registered"));
         for address in &managers {
-            let answer = Question::get(address, "/fleet/v1/join/authority").ask(identity.clone()).await;
+            let answer = PeerRequest::get(address, "/fleet/v1/join/authority").send(identity.clone()).await;
             match answer.with_context(|| format!("manager {address}")) {
                 Ok(_) => return Ok(()),
                 Err(error) => outcome = Err(error),

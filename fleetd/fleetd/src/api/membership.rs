@@ -16,7 +16,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use time::OffsetDateTime;
 
-use super::peer::{self, Question};
+use super::peer::{self, PeerRequest};
 use super::refused::{Refused, body_of, refused, understood};
 use super::reply::{Reply, empty, json, with_body, with_causes};
 use super::{Api, Role, query};
@@ -44,7 +44,7 @@ impl Api {
         let method = request.method().clone();
         match (&method, item) {
             (&Method::GET, Some("authority")) => self.show_authority(),
-            (&Method::POST, None) => self.let_in(request).await,
+            (&Method::POST, None) => self.admit(request).await,
             (&Method::POST, Some("renew")) => self.renew(role, request).await,
             (&Method::GET, Some("tokens")) => self.show_tokens(None).await,
             (&Method::POST, Some("tokens/worker/rotate")) => self.rotate(MemberRole::Worker, request).await,
@@ -65,7 +65,7 @@ impl Api {
         Ok(json(&AuthorityReply { authority }))
     }
 
-    async fn let_in(&self, request: Request<Incoming>) -> Result<Reply, Refused> {
+    async fn admit(&self, request: Request<Incoming>) -> Result<Reply, Refused> {
         let passed_on = request.headers().contains_key(peer::PASSED_ON);
         let body = body_of(request, LONGEST_BODY).await?;
         let wish: JoinRequest = read(&body)?;
@@ -85,7 +85,7 @@ impl Api {
         }
         check_id(&wish.machine_id)?;
         if let Some((invitation, revision)) = self.registry.invitation(&token.secret).await? {
-            return self.let_in_invited(&signer, &token.secret, invitation, revision, wish).await;
+            return self.admit_invited(&signer, &token.secret, invitation, revision, wish).await;
         }
         let role = self.role_of_token(&token).await?;
         if self.registry.is_alive(&wish.machine_id).await? {
@@ -101,7 +101,7 @@ impl Api {
     }
 
     /// A machine that was meant, whether its former self is alive or not: it boots anew.
-    async fn let_in_invited(
+    async fn admit_invited(
         &self,
         signer: &Signer,
         secret: &Secret,
@@ -190,7 +190,12 @@ impl Api {
         names.dedup();
         self.check_names(id, &names).await?;
         let now = OffsetDateTime::now_utc();
-        let life = self.member_life;
+        let (assigned, life) = self.certificate_terms(id).await?;
+        let role = assigned.unwrap_or(role);
+        // Or a worker's token would do to take over the role of a manager that is down.
+        if again && assigned.is_some() {
+            return Err(refused(StatusCode::CONFLICT, &format!("{id} is the id of a node of the swarm")));
+        }
         let certificate = authority.sign(request, id, &names, role, now, life).map_err(|failure| {
             let theirs = matches!(failure, PkiError::Request(_) | PkiError::Name(_));
             let code = if theirs { StatusCode::BAD_REQUEST } else { StatusCode::INTERNAL_SERVER_ERROR };
@@ -216,9 +221,12 @@ impl Api {
             return Err(refused(StatusCode::BAD_REQUEST, &message));
         }
         let members = self.registry.members().await?;
+        // Several engines may share one host, and so its address.
+        let held = members.iter().filter(|own| own.machine_id == id).flat_map(|own| own.names.clone());
+        let own: Vec<String> =
+            held.chain(OWN_NAMES.map(str::to_owned)).chain(self.source.map(|it| it.to_string())).collect();
         for other in members.iter().filter(|other| other.machine_id != id) {
-            let taken =
-                names.iter().find(|name| other.names.contains(name) && !OWN_NAMES.contains(&name.as_str()));
+            let taken = names.iter().find(|name| other.names.contains(name) && !own.contains(name));
             let Some(name) = taken else { continue };
             if self.registry.is_alive(&other.machine_id).await? {
                 let message = format!("the name {name} is machine {}'s, which is alive", other.machine_id);
@@ -242,7 +250,7 @@ impl Api {
     ) -> Result<Reply, Refused> {
         match *request.method() {
             Method::DELETE => self.remove(id, role, request).await,
-            Method::PUT => self.forgive(id, role).await,
+            Method::PUT => self.readmit(id, role).await,
             _ => Err(refused(
                 StatusCode::METHOD_NOT_ALLOWED,
                 "only DELETE and PUT supported against this resource",
@@ -250,7 +258,7 @@ impl Api {
         }
     }
 
-    async fn forgive(&self, id: &str, role: &Role) -> Result<Reply, Refused> {
+    async fn readmit(&self, id: &str, role: &Role) -> Result<Reply, Refused> {
         if *role != Role::Known(CertificateRole::Admin) {
             return Err(refused(StatusCode::FORBIDDEN, "only an administrator lets machines in again"));
         }
@@ -296,8 +304,8 @@ impl Api {
         let signers = self.signers().await?;
         for address in &signers {
             let asked =
-                Question { method: method.clone(), body: body.clone(), ..Question::get(address, path) };
-            match asked.ask(identity.clone()).await {
+                PeerRequest { method: method.clone(), body: body.clone(), ..PeerRequest::get(address, path) };
+            match asked.send(identity.clone()).await {
                 Ok((status, body)) => return Ok(with_body(status, "application/json", body)),
                 Err(failure) => {
                     tracing::warn!(%address, error = %format!("{failure:#}"), "a signing member does not answer");

@@ -16,13 +16,14 @@ mod ours;
 mod outcome;
 pub(crate) mod peer;
 mod refused;
-mod reply;
+pub(crate) mod reply;
 mod states;
+mod swarm;
 mod tokens;
 mod units;
 mod updates;
 
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, OnceLock, RwLock, Weak};
 
 use anyhow::Result;
 use fleet_join::{CertificateRole, Issued, Member};
@@ -32,11 +33,12 @@ use hyper::body::Incoming;
 use tokio::sync::watch;
 
 use crate::config::Config;
+use crate::format::FormatGate;
 use crate::metrics::Metrics;
 use crate::signer::Signer;
 
 pub(crate) use listen::Identity;
-pub(crate) use listen::bind;
+pub(crate) use listen::{accepted, bind, bind_unix, serve_tls, serve_tls_connection};
 use refused::{Refused, refused};
 use reply::{Reply, error};
 
@@ -49,14 +51,15 @@ pub(crate) enum Role {
     /// By a certificate, or because it may open the socket.
     Known(CertificateRole),
     /// Shows no certificate.
-    Nobody,
+    Anonymous,
 }
 
 /// What requests are answered from. Clones share everything.
 #[derive(Clone)]
 pub(crate) struct Api {
-    registry: Registry,
-    machine: String,
+    pub(crate) registry: Registry,
+    pub(crate) machine: String,
+    pub(crate) format: FormatGate,
     /// What the machine says of itself; other machines that have its id say something else.
     record: watch::Receiver<MachineRecord>,
     token_limit: u16,
@@ -64,6 +67,9 @@ pub(crate) struct Api {
     identity: Arc<RwLock<Option<Identity>>>,
     signer: Arc<RwLock<Signer>>,
     member_life: time::Duration,
+    node: Arc<OnceLock<Weak<crate::swarm::Node>>>,
+    /// The address of the client, in the clone that serves a TLS connection.
+    source: Option<std::net::IpAddr>,
 }
 
 impl Api {
@@ -76,6 +82,9 @@ impl Api {
         let identity = Arc::new(RwLock::new(Identity::load(config)?));
         let signer = Arc::new(RwLock::new(signer_of(config)?));
         Ok(Self {
+            format: FormatGate::new(registry.clone()),
+            node: Arc::default(),
+            source: None,
             registry,
             machine: config.machine_id.clone(),
             record,
@@ -101,6 +110,13 @@ impl Api {
 
     pub(crate) fn signer(&self) -> Signer {
         self.signer.read().expect("no holder of this lock panics").clone()
+    }
+
+    /// Returns when the store lets this machine schedule. Another certificate may make a worker a manager.
+    pub(crate) async fn until_not_a_worker(&self) {
+        while self.signer().is_worker() {
+            tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+        }
     }
 
     /// Notes in the store which certificate this machine holds, so that it can be revoked.
@@ -132,6 +148,14 @@ impl Api {
         if let Err(message) = self.permit(&role, request.method(), &path).await {
             return error(StatusCode::FORBIDDEN, &message);
         }
+        if request.method() != Method::GET
+            && let Err(failure) = self.format.check().await
+        {
+            return Refused::from(failure).into_reply();
+        }
+        if path.starts_with(crate::swarm::PEER_PATH) {
+            return self.answer_node(&role, request).await.unwrap_or_else(Refused::into_reply);
+        }
         if path == "/metrics" {
             return reply::text(self.metrics.render(&self.registry.operations()));
         }
@@ -146,6 +170,9 @@ impl Api {
         if self.signer().is_worker() && managers::must_do(request.method(), inside) {
             return self.by_manager(request).await.unwrap_or_else(Refused::into_reply);
         }
+        if self.must_submit_by_manager(request.method(), inside).await {
+            return self.by_manager(request).await.unwrap_or_else(Refused::into_reply);
+        }
         self.route(inside, &role, request).await.unwrap_or_else(Refused::into_reply)
     }
 
@@ -155,7 +182,7 @@ impl Api {
         let reads = matches!(*method, Method::GET | Method::HEAD);
         let role = match role {
             Role::Known(role) => role,
-            Role::Nobody => {
+            Role::Anonymous => {
                 return match (method, inside) {
                     (&Method::GET, "/join/authority") | (&Method::POST, "/join") => Ok(()),
                     _ => Err(
@@ -185,6 +212,9 @@ impl Api {
                             "whether machine {id} is a member cannot be said: the store does not answer"
                         ));
                     }
+                }
+                if let Some(decision) = self.permit_node(method, inside).await {
+                    return decision;
                 }
                 let own = [format!("/machines/{id}"), format!("/drain/{id}")];
                 // Another machine may pass a wish to join on to this one: the token decides.
@@ -244,7 +274,7 @@ fn signer_of(config: &Config) -> Result<Signer> {
 }
 
 /// The values of a query parameter.
-fn query(request: &Request<Incoming>, key: &str) -> Vec<String> {
+pub(crate) fn query<B>(request: &Request<B>, key: &str) -> Vec<String> {
     let pairs = request.uri().query().unwrap_or_default().split('&');
     pairs
         .filter_map(|pair| pair.split_once('=').or(Some((pair, ""))))

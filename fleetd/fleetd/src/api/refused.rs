@@ -1,27 +1,37 @@
 //! An answer that says no, with its status and a sentence: what handlers end with by `?`.
 
 use bytes::Bytes;
-use fleet_registry::RegistryError;
+use fleet_registry::{FormatError, RegistryError};
 use http::{Request, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 
 use super::reply::{Reply, error, with_causes};
 
-/// The answer, ready to go.
-pub(crate) struct Refused(Box<Reply>);
+/// A status and a message.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub(crate) struct Refused {
+    code: StatusCode,
+    message: String,
+}
 
 pub(super) fn refused(code: StatusCode, message: &str) -> Refused {
-    Refused(Box::new(error(code, message)))
+    Refused { code, message: message.to_owned() }
 }
 
 impl Refused {
-    pub(crate) fn status(&self) -> StatusCode {
-        self.0.status()
-    }
-
     pub(super) fn into_reply(self) -> Reply {
-        *self.0
+        error(self.code, &self.message)
+    }
+}
+
+impl From<FormatError> for Refused {
+    fn from(failure: FormatError) -> Self {
+        match failure {
+            FormatError::Unknown(failure) => failure.into(),
+            newer => refused(StatusCode::SERVICE_UNAVAILABLE, &newer.to_string()),
+        }
     }
 }
 

@@ -50,7 +50,8 @@ impl Api {
         Ok(json(&TokenReply { worker, manager }))
     }
 
-    async fn token_of(
+    /// The token of a role. It is created if it is missing, or if `new` gives the expiry of a replacement.
+    pub(crate) async fn token_of(
         &self,
         authority: &fleet_join::Authority,
         role: MemberRole,

@@ -11,7 +11,7 @@ use super::reply::{Reply, empty, json};
 use super::{Api, page_token};
 
 /// The longest body that is read.
-const LONGEST_BODY: usize = 1024 * 1024;
+pub(super) const LONGEST_BODY: usize = 1024 * 1024;
 
 impl Api {
     pub(super) async fn units(&self, request: Request<Incoming>) -> Result<Reply, Refused> {

@@ -1,6 +1,7 @@
 //! The daemon as it is: real processes and a real etcd. Only the supervisors keep account instead of
 //! processes, so that a test can say what was started and stopped, when, and in which order.
 
+mod format;
 mod http;
 mod invite;
 mod join;

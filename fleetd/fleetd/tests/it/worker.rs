@@ -18,6 +18,7 @@ fn with_store(dir: &Path, port: u16) -> Vec<String> {
     for (setting, name) in [("cafile", "ca.pem"), ("certfile", "cert.pem"), ("keyfile", "key.pem")] {
         all.push(format!("etcd_{setting}={}", dir.join("tls").join(name).display()));
     }
+    all.push(format!("--swarm-directory={}", dir.display()));
     all
 }
 
@@ -31,14 +32,14 @@ fn made_elsewhere(authority: &Authority, id: &str) -> Joined {
     Joined { authority, certificate, key: request.key, role, authority_key: None }
 }
 
-#[test]
-fn a_worker_runs_its_units_and_leaves_the_cluster_to_managers() {
+/// A manager and up to two workers, on a store with these rules.
+fn cluster(machines: usize, text: &str) -> Option<(World, tempfile::TempDir)> {
     let ports = [free_port(), free_port(), free_port()];
     let dir = tempfile::tempdir().expect("a directory");
     let authority = first_manager(dir.path());
     let tls = dir.path().join("tls");
     let rules = dir.path().join("rules.json");
-    std::fs::write(&rules, RULES).expect("written");
+    std::fs::write(&rules, text).expect("written");
     let flags = [
         format!("--cert-file={}", tls.join("cert.pem").display()),
         format!("--key-file={}", tls.join("key.pem").display()),
@@ -46,7 +47,7 @@ fn a_worker_runs_its_units_and_leaves_the_cluster_to_managers() {
         format!("--client-cert-rules-file={}", rules.display()),
     ];
     let program = Path::new(env!("CARGO_BIN_EXE_fleetd")).with_file_name("kvd");
-    let Some(store) = Etcd::start_kvd(&program, &flags) else { return };
+    let store = Etcd::start_kvd(&program, &flags)?;
     let start = |number: usize, dir: &Path| {
         let own = dir.join("tls");
         if number == 1 {
@@ -64,7 +65,27 @@ fn a_worker_runs_its_units_and_leaves_the_cluster_to_managers() {
         }
         with_store(dir, ports[number - 1])
     };
-    let Some(world) = World::start_in(store, 3, |_| Vec::new(), start) else { return };
+    Some((World::start_in(store, machines, |_| Vec::new(), start)?, dir))
+}
+
+fn create_secret(world: &World) -> fleet_testbed::Answer {
+    let secret = json!({ "Name": "password", "Data": "eA==" }).to_string();
+    fleet_testbed::call(&world.any().dir.join("cluster.sock"), "POST", "/secrets/create", &[], &secret)
+}
+
+#[test]
+fn a_store_without_rules_takes_no_secret() {
+    let Some((world, _dir)) = cluster(1, "[]") else { return };
+    let answer = create_secret(&world);
+    assert!(
+        answer.status == 400 && answer.json()["message"].to_string().contains("lets workers write"),
+        "{answer:?}"
+    );
+}
+
+#[test]
+fn a_worker_runs_its_units_and_leaves_the_cluster_to_managers() {
+    let Some((world, _dir)) = cluster(3, RULES) else { return };
     let (manager, worker) = (&world.machines[0], &world.machines[1]);
 
     // A unit is submitted on the worker, scheduled by the manager, and runs on the worker.
@@ -79,6 +100,12 @@ fn a_worker_runs_its_units_and_leaves_the_cluster_to_managers() {
         let answer = worker.call("GET", path, "");
         assert_eq!(answer.status, 200, "{path}: {answer:?}");
     }
+
+    // A unit could read secrets, so the first one ends that.
+    let answer = create_secret(&world);
+    assert_eq!(answer.status, 201, "{answer:?}");
+    let answer = worker.put_json("/units/b.service", &body);
+    assert!(answer.status == 403 && answer.message().contains("while the swarm has secrets"), "{answer:?}");
 
     // What concerns the cluster, a manager does for it; nothing that is not its own.
     eventually("each machine's certificate is known, so that it can be revoked", SOON, || {

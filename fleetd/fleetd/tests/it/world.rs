@@ -145,6 +145,12 @@ impl Machine {
 
     /// Starts the daemon and waits for its socket.
     pub(crate) fn start(&mut self) {
+        self.spawn();
+        let socket = self.socket();
+        eventually("the daemon listens", SOON, || std::os::unix::net::UnixStream::connect(&socket).is_ok());
+    }
+
+    pub(crate) fn spawn(&mut self) {
         let path = |name: &str| self.dir.join(name).display().to_string();
         let log = std::fs::OpenOptions::new().create(true).append(true).open(self.dir.join("log"));
         let bin = format!("{}:{}", path("bin"), std::env::var("PATH").unwrap_or_default());
@@ -160,12 +166,10 @@ impl Machine {
         .iter()
         .chain(&self.settings)
         {
-            command.args(["--set", setting]);
+            command.args((!setting.starts_with("--")).then_some("--set")).arg(setting);
         }
         let child = command.env("PATH", bin).stdout(Stdio::null()).stderr(log.expect("a log")).spawn();
         self.daemon = Some(child.expect("the daemon starts"));
-        let socket = self.socket();
-        eventually("the daemon listens", SOON, || std::os::unix::net::UnixStream::connect(&socket).is_ok());
     }
 
     pub(crate) fn kill(&mut self) {

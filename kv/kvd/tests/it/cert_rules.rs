@@ -116,8 +116,6 @@ const TABLE: &[(&str, &str, &str)] = &[
     ("del /services/web/1 --prev-kv", "", ""),
     ("lock /services/lock true", "", ""),
     ("txn", "\nput /services/web/2 up\n\n\n", ""),
-    ("put /_coreos.com/fleet/unit/a.service x", "", ""),
-    ("put /_coreos.com/fleet/global/a.service x", "", ""),
     ("lease list", "", ""),
     ("member list", "", ""),
     ("endpoint status", "", ""),
@@ -128,6 +126,8 @@ const TABLE: &[(&str, &str, &str)] = &[
     ("del /_coreos.com/fleet/state/m1/ --prefix", "", ""),
     ("get /_coreos.com/fleet/machine/ /_coreos.com/fleet/unit0", "", ""),
     // What is other machines' and the scheduler's.
+    ("put /_coreos.com/fleet/unit/a.service x", "", FLEET),
+    ("put /_coreos.com/fleet/global/a.service x", "", FLEET),
     ("put /_coreos.com/fleet/machine/m2 x", "", FLEET),
     ("put /_coreos.com/fleet/state/m10/a.service x", "", FLEET),
     ("put /_coreos.com/fleet/schedule/m1/a.service x", "", FLEET),

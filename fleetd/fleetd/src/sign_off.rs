@@ -5,35 +5,46 @@
 use std::time::Duration;
 
 use fleet_agent::{Ledger, UnitManager as _, UnitStatus};
-use fleet_registry::Registry;
 use fleet_unit::UnitName;
 
 use crate::config::Config;
+use crate::session::Session;
 use crate::units::Units;
 
 /// Less than the 90 s that a service has to stop by default.
 const LIMIT: Duration = Duration::from_secs(75);
-const LOOK_EACH: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Stops this machine's units and takes it off the list, if this process is a service that is being stopped and
 /// not to start again. The machine's lease must live until then: as long as it does, nobody else starts them.
-pub(crate) async fn take_leave(config: &Config, registry: &Registry) {
+pub(crate) async fn if_stopped_for_good(config: &Config, session: &Session) {
     let mut units = Units::of(config);
     if !is_for_good(&mut units).await {
         return;
     }
     tracing::info!("stopped for good: the units of this machine stop too");
-    let left = async {
-        stop_all(&mut units, &mut Ledger::open(&config.units_directory)?).await?;
-        Ok::<_, anyhow::Error>(registry.sign_off(&config.machine_id).await?)
-    };
-    match tokio::time::timeout(LIMIT, left).await {
-        Ok(Ok(())) => {}
+    if stop_units(config).await
+        && let Err(error) = session.registry.sign_off(&config.machine_id).await
+    {
+        tracing::warn!(%error, "could not sign off; the machine's lease will expire");
+    }
+    if let Some(node) = &session.node {
+        node.remove_tasks_if_removed().await;
+    }
+}
+
+/// Stops and unloads this machine's units; returns whether all did.
+pub(crate) async fn stop_units(config: &Config) -> bool {
+    let stopped =
+        async { stop_all(&mut Units::of(config), &mut Ledger::open(&config.units_directory)?).await };
+    match tokio::time::timeout(LIMIT, stopped).await {
+        Ok(Ok(())) => return true,
         Ok(Err(error)) => {
             tracing::warn!(error = %format!("{error:#}"), "units of this machine may run here and elsewhere");
         }
         Err(_) => tracing::warn!("units take too long to stop: they may run here and elsewhere"),
     }
+    false
 }
 
 async fn is_for_good(units: &mut Units) -> bool {
@@ -55,8 +66,8 @@ async fn stop_all(units: &mut Units, ledger: &mut Ledger) -> anyhow::Result<()> 
         let _ = units.stop(name).await;
     }
     let is_down = |it: &UnitStatus| ["inactive", "failed"].contains(&it.active.as_str());
-    while !units.states(&names).await?.iter().all(is_down) {
-        tokio::time::sleep(LOOK_EACH).await;
+    while !names.is_empty() && !units.states(&names).await?.iter().all(is_down) {
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     for name in &names {
         units.unload(name).await?;

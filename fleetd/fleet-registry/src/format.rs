@@ -1,0 +1,48 @@
+//! The version of all that fleetd keeps in the store, swarm mode included: the key `format` below the prefix.
+//! Where it is missing, the version is 1.
+
+use kv_client::{Txn, compare, op};
+
+use crate::{Registry, RegistryError};
+
+/// The newest format that this release reads and writes.
+pub const FORMAT: u32 = 1;
+
+/// Why the keys must not be used.
+#[derive(Debug, thiserror::Error)]
+pub enum FormatError {
+    /// A later release has changed them.
+    #[error(
+        "the cluster's data has format {found} (key {key}), this release knows up to {FORMAT}: upgrade this machine"
+    )]
+    Newer {
+        /// Where the version stands.
+        key: String,
+        /// Its value.
+        found: String,
+    },
+    /// The version could not be read.
+    #[error(transparent)]
+    Unknown(#[from] RegistryError),
+}
+
+impl Registry {
+    /// Checks that this release may use the keys.
+    ///
+    /// # Errors
+    /// It may not, or the store does not answer.
+    pub async fn check_format(&self) -> Result<(), FormatError> {
+        let key = format!("{}format", self.keys.all());
+        let Some(pair) = self.client.get(key.clone()).await.map_err(RegistryError::from)? else {
+            let txn = Txn::new().when([compare::absent(key.clone())]).then([op::put(key, "1")]);
+            // A worker may not write it, and need not.
+            let _ = self.client.txn(txn).await;
+            return Ok(());
+        };
+        let found = crate::registry::text(&pair);
+        match found.trim().parse::<u32>() {
+            Ok(..=FORMAT) => Ok(()),
+            _ => Err(FormatError::Newer { key, found }),
+        }
+    }
+}

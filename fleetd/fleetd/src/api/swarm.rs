@@ -1,0 +1,69 @@
+//! Where fleet's API meets swarm mode: calls between nodes, the terms of certificates, and workers' units.
+
+use std::sync::Arc;
+
+use fleet_join::{CertificateRole, MemberRole};
+use http::{Method, Request, StatusCode};
+use hyper::body::Incoming;
+
+use super::membership::LONGEST_BODY;
+use super::refused::{Refused, body_of, refused};
+use super::reply::Reply;
+use super::{Api, Role};
+use crate::swarm::{Node, PEER_PATH};
+
+impl Api {
+    /// Makes the machine a node, for as long as that lives.
+    pub(crate) fn attach(&self, node: &Arc<Node>) {
+        let _ = self.node.set(Arc::downgrade(node));
+    }
+
+    pub(super) fn node(&self) -> Option<Arc<Node>> {
+        self.node.get()?.upgrade()
+    }
+
+    pub(super) async fn answer_node(
+        &self,
+        caller: &Role,
+        request: Request<Incoming>,
+    ) -> Result<Reply, Refused> {
+        let Role::Known(CertificateRole::Machine { id, role }) = caller else {
+            return Err(refused(StatusCode::FORBIDDEN, "this needs the certificate of a machine"));
+        };
+        let node = self.node().ok_or_else(|| {
+            refused(StatusCode::SERVICE_UNAVAILABLE, "this machine does not serve swarm mode")
+        })?;
+        let (head, body) = request.into_parts();
+        let body = body_of(Request::new(body), LONGEST_BODY).await?;
+        Ok(node.answer_peer(id, *role, Request::from_parts(head, body)).await)
+    }
+
+    /// Decides those requests of another machine that swarm mode has a say in.
+    pub(super) async fn permit_node(&self, method: &Method, inside: &str) -> Option<Result<(), String>> {
+        if changes_unit(method, inside) && self.signer().signs() {
+            return Some(self.node()?.permit_worker_units().await.map_err(|error| error.to_string()));
+        }
+        inside.starts_with(PEER_PATH).then_some(Ok(()))
+    }
+
+    /// The stores of older clusters take units from a worker directly.
+    pub(super) async fn must_submit_by_manager(&self, method: &Method, inside: &str) -> bool {
+        changes_unit(method, inside) && self.signer().is_worker() && self.registry.units_are_closed().await
+    }
+
+    /// The role that the swarm has assigned to a machine, and how long its next certificate is valid.
+    pub(super) async fn certificate_terms(
+        &self,
+        id: &str,
+    ) -> Result<(Option<MemberRole>, time::Duration), Refused> {
+        let Some(node) = self.node() else { return Ok((None, self.member_life)) };
+        let terms = node.certificate_terms(id).await;
+        let (role, life) =
+            terms.map_err(|error| refused(StatusCode::SERVICE_UNAVAILABLE, &format!("{error:#}")))?;
+        Ok((role, life.unwrap_or(self.member_life)))
+    }
+}
+
+fn changes_unit(method: &Method, inside: &str) -> bool {
+    matches!(*method, Method::PUT | Method::DELETE) && inside.starts_with("/units/")
+}

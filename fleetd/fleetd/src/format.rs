@@ -1,0 +1,63 @@
+//! Nothing is written to the store before its format is known to be one of this release.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use fleet_registry::{FormatError, Registry};
+use tokio::sync::watch;
+
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// Other machines may be upgraded while this one runs.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Remembers the outcome of the last check. Clones share it.
+#[derive(Clone)]
+pub(crate) struct FormatGate {
+    registry: Registry,
+    open: Arc<watch::Sender<bool>>,
+}
+
+impl FormatGate {
+    pub(crate) fn new(registry: Registry) -> Self {
+        Self { registry, open: Arc::default() }
+    }
+
+    /// Asks the store unless the format is known to be good.
+    pub(crate) async fn check(&self) -> Result<(), FormatError> {
+        if !*self.open.borrow() {
+            self.registry.check_format().await?;
+            self.open.send_replace(true);
+        }
+        Ok(())
+    }
+
+    /// Runs a task from when the format is known to be good until it is not.
+    pub(crate) async fn guard(self, task: impl Future<Output = ()>) {
+        let mut open = self.open.subscribe();
+        let _ = open.wait_for(|open| *open).await;
+        tokio::select! {
+            () = task => {}
+            _ = open.wait_for(|open| !open) => {}
+        }
+    }
+
+    /// Keeps checking; returns when the format is a newer one.
+    pub(crate) async fn until_newer(&self) -> FormatError {
+        loop {
+            match self.registry.check_format().await {
+                Ok(()) => {
+                    self.open.send_replace(true);
+                    tokio::time::sleep(CHECK_INTERVAL).await;
+                }
+                Err(FormatError::Unknown(error)) => {
+                    tracing::warn!(error = &error as &dyn std::error::Error, "waiting for the store");
+                    tokio::time::sleep(RETRY_DELAY).await;
+                }
+                Err(newer) => {
+                    self.open.send_replace(false);
+                    return newer;
+                }
+            }
+        }
+    }
+}

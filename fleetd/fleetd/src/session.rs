@@ -1,0 +1,116 @@
+//! The tasks of a machine for as long as it is in one cluster: listeners, registration, agents, scheduler.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use fleet_agent::{Ledger, UnitManager as _};
+use fleet_registry::{MachineRecord, Registry};
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinSet;
+
+use crate::agent::Agent;
+use crate::api::{self, Api};
+use crate::config::Config;
+use crate::metrics::Metrics;
+use crate::neighbours::Neighbours;
+use crate::units::Units;
+use crate::{member, scheduler, swarm};
+
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// The tasks end when it is dropped.
+pub(crate) struct Session {
+    pub(crate) api: Api,
+    pub(crate) registry: Registry,
+    /// What the machine reports of itself.
+    pub(crate) record: watch::Sender<MachineRecord>,
+    pub(crate) node: Option<Arc<swarm::Node>>,
+    /// What starts units and containers; stopped before the rest, which signing off still needs.
+    pub(crate) agents: JoinSet<()>,
+    pub(crate) tasks: JoinSet<()>,
+}
+
+impl Session {
+    /// Opens the sockets and starts everything. The store need not answer yet.
+    pub(crate) async fn start(
+        config: &Config,
+        client: kv_client::Client,
+        record: MachineRecord,
+        swarm: Option<swarm::Setup>,
+    ) -> Result<Self> {
+        let registry = Registry::new(client.clone(), &config.etcd_key_prefix);
+        let metrics = Arc::new(Metrics::default());
+        let record = watch::Sender::new(record);
+        let api = Api::new(registry.clone(), config, record.subscribe(), Arc::clone(&metrics))?;
+        let node = swarm.map(|setup| swarm::Node::new(setup, &api, client));
+        let tasks = api::bind(config, &api).await?.into_iter().collect();
+        let mut session = Self { api, registry, record, node, agents: JoinSet::new(), tasks };
+        session.start_agents(config, &metrics)?;
+        if !config.disable_engine {
+            session.start_scheduler(config, metrics);
+        }
+        Ok(session)
+    }
+
+    /// Adds a task that uses the store.
+    pub(crate) fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.spawn(self.api.format.clone().guard(task));
+    }
+
+    fn start_agents(&mut self, config: &Config, metrics: &Arc<Metrics>) -> Result<()> {
+        let (machine, record) = (config.machine_id.clone(), self.record.subscribe());
+        let (lease_in, lease) = watch::channel(None);
+        self.spawn(member::keep(
+            self.registry.clone(),
+            machine.clone(),
+            record.clone(),
+            config.agent_ttl,
+            lease_in,
+        ));
+        if let Some(node) = self.node.clone() {
+            self.agents.spawn(self.api.format.clone().guard(Arc::clone(&node).run_agent(lease.clone())));
+            self.spawn(node.run());
+        }
+        let units_changed = Arc::new(Notify::new());
+        self.tasks.spawn(watch_units(Units::of(config), Arc::clone(&units_changed)));
+        let agent = Agent {
+            registry: self.registry.clone(),
+            machine,
+            record,
+            lease,
+            manager: Units::of(config),
+            ledger: Ledger::open(&config.units_directory)?,
+            units_changed,
+            metrics: Arc::clone(metrics),
+            neighbours: Neighbours::of(config, &self.api),
+        };
+        self.agents.spawn(agent.run_checked(self.api.format.clone()));
+        Ok(())
+    }
+
+    fn start_scheduler(&mut self, config: &Config, metrics: Arc<Metrics>) {
+        let (id, interval, grace) =
+            (config.machine_id.clone(), config.engine_reconcile_interval, config.agent_ttl);
+        let (registry, api) = (self.registry.clone(), self.api.clone());
+        let control = self.node.as_ref().map(|node| node.control.clone());
+        self.spawn(async move {
+            api.until_not_a_worker().await;
+            match control {
+                Some(control) => {
+                    scheduler::run_with_swarm(registry, id, interval, grace, metrics, control).await
+                }
+                None => scheduler::run(registry, id, interval, grace, metrics).await,
+            }
+        });
+    }
+}
+
+async fn watch_units(mut manager: Units, units_changed: Arc<Notify>) {
+    loop {
+        if manager.changed().await.is_err() {
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+        units_changed.notify_one();
+    }
+}

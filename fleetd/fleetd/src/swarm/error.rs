@@ -1,0 +1,50 @@
+//! Failures as Docker's clients get them. A store that does not answer is 503; what is unforeseen, 500.
+
+use http::StatusCode;
+use swarm_api::ApiError;
+
+use crate::api::reply::{self, Reply};
+
+pub(super) use anyhow::{Error, Result};
+
+pub(super) const NO_QUORUM: &str = "The swarm does not have a leader. It's possible that too few managers are online. Make sure \
+                         more than half of the managers are online.";
+
+/// An error with this status.
+pub(super) fn status(code: u16, message: impl std::fmt::Display) -> Error {
+    ApiError::new(code, message).into()
+}
+
+/// 400, with the causes.
+pub(super) fn bad_request(error: Error) -> Error {
+    status(400, format!("{error:#}"))
+}
+
+pub(super) fn classify(error: Error) -> ApiError {
+    use kv_client::Error::{NoEndpoint, Timeout};
+    if error
+        .chain()
+        .any(|it| matches!(it.downcast_ref::<kv_client::Error>(), Some(NoEndpoint { .. } | Timeout(_))))
+    {
+        return ApiError::new(503, NO_QUORUM);
+    }
+    error.downcast().unwrap_or_else(|error| ApiError::new(500, format!("{error:#}")))
+}
+
+/// In Docker's shape.
+pub(super) fn to_engine(error: Error) -> Reply {
+    let ApiError { status, message } = classify(error);
+    let mut reply = reply::json(&serde_json::json!({ "message": message }));
+    *reply.status_mut() = code(status);
+    reply
+}
+
+/// In fleet's shape.
+pub(super) fn to_peer(error: Error) -> Reply {
+    let ApiError { status, message } = classify(error);
+    reply::error(code(status), &message)
+}
+
+fn code(status: u16) -> StatusCode {
+    StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
+}

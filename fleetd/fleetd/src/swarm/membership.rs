@@ -1,0 +1,143 @@
+//! Who the managers are, and what else the control API needs of the cluster: its key, and consent to changes of nodes.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock, Weak};
+
+use anyhow::{Context as _, bail};
+use swarm_api::agent::LogSource;
+use swarm_api::{ApiError, ManagerStatus, NodeRole, Reachability};
+use swarm_control::{BoxFuture, Host};
+use swarm_node::cluster::Cluster;
+use swarm_node::{Key, voters};
+use tokio::sync::watch;
+
+use super::error::classify;
+use super::{Result, Setup};
+use crate::api::Api;
+use crate::api::reply::Reply;
+
+pub(super) struct Membership {
+    pub(super) setup: Setup,
+    pub(super) api: Api,
+    pub(super) cluster: Cluster,
+    /// As last read: also known while the store does not answer.
+    pub(super) managers: watch::Sender<BTreeMap<String, SocketAddr>>,
+    pub(super) data_key: OnceLock<Key>,
+    this: Weak<Self>,
+}
+
+impl Membership {
+    pub(super) fn new(setup: Setup, api: Api, client: kv_client::Client) -> Arc<Self> {
+        let (managers, data_key) = Default::default();
+        Arc::new_cyclic(|this| Self {
+            setup,
+            api,
+            cluster: Cluster(client),
+            managers,
+            data_key,
+            this: this.clone(),
+        })
+    }
+
+    pub(super) async fn read_managers(&self) -> Result<BTreeMap<String, SocketAddr>> {
+        let managers = self.cluster.managers().await?;
+        self.managers.send_replace(managers.clone());
+        Ok(managers)
+    }
+
+    pub(super) fn data_key(&self) -> Result<&Key> {
+        self.data_key.get().context("this manager is still being prepared")
+    }
+
+    /// The leader is the scheduler's; a manager is reachable while its machine's lease lives.
+    pub(super) async fn manager_statuses(&self) -> Result<BTreeMap<String, ManagerStatus>> {
+        let leader = self.api.registry.leader().await?;
+        let mut statuses = BTreeMap::new();
+        for (machine, address) in self.read_managers().await? {
+            let alive = machine == self.api.machine || self.api.registry.is_alive(&machine).await?;
+            let reachability = if alive { Reachability::Reachable } else { Reachability::Unreachable };
+            let leader = leader.as_ref() == Some(&machine);
+            statuses.insert(machine, ManagerStatus { leader, reachability, addr: address.to_string() });
+        }
+        Ok(statuses)
+    }
+
+    async fn check_role_change(&self, machine: &str, role: NodeRole) -> Result<()> {
+        if self.cluster.role(machine).await?.is_none() {
+            bail!(ApiError::precondition(
+                "this node is a machine of an rmachine cluster and keeps the role that it was created with; \
+                 `rmachine create --cluster` adds a manager, `rmachine cluster leave` takes one out"
+            ));
+        }
+        let mut others = self.manager_statuses().await?;
+        let is_demoted = role == NodeRole::Worker && others.remove(machine).is_some();
+        let reachable = others.values().filter(|it| it.reachability == Reachability::Reachable).count();
+        if is_demoted && reachable <= others.len() / 2 {
+            bail!(ApiError::precondition(
+                "can't remove member from the raft: this would result in a loss of quorum"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Takes a standalone node out of the store's members and off the list of managers.
+    pub(super) async fn retire_manager(&self, machine: &str) -> Result<()> {
+        if let Some(address) = self.cluster.managers().await?.get(machine) {
+            voters::remove(&self.cluster.0, machine, *address).await?;
+            self.cluster.remove_manager(machine).await?;
+        }
+        Ok(())
+    }
+
+    async fn remove(&self, machine: &str) -> Result<()> {
+        self.retire_manager(machine).await?;
+        self.api.registry.remove_machine(machine).await?;
+        self.cluster.forget(machine).await
+    }
+}
+
+impl Host for Membership {
+    fn seal(&self, id: &str, plain: &[u8]) -> Result<Vec<u8>, ApiError> {
+        self.data_key().map(|key| key.seal(id, plain)).map_err(classify)
+    }
+
+    fn open(&self, id: &str, sealed: &[u8]) -> Result<Vec<u8>, ApiError> {
+        self.data_key().and_then(|key| key.open(id, sealed)).map_err(classify)
+    }
+
+    fn managers(&self) -> BoxFuture<'_, BTreeMap<String, ManagerStatus>> {
+        let unknown = |(machine, address): (&String, &SocketAddr)| {
+            (machine.clone(), ManagerStatus { addr: address.to_string(), ..ManagerStatus::default() })
+        };
+        Box::pin(async move {
+            self.manager_statuses()
+                .await
+                .unwrap_or_else(|_| self.managers.borrow().iter().map(unknown).collect())
+        })
+    }
+
+    fn before_role_change<'a>(
+        &'a self,
+        machine: &'a str,
+        role: NodeRole,
+    ) -> BoxFuture<'a, Result<(), ApiError>> {
+        Box::pin(async move { self.check_role_change(machine, role).await.map_err(classify) })
+    }
+
+    fn before_removal<'a>(&'a self, machine: &'a str) -> BoxFuture<'a, Result<(), ApiError>> {
+        Box::pin(async move { self.remove(machine).await.map_err(classify) })
+    }
+
+    fn logs(&self, query: &str, tty: bool, tasks: watch::Receiver<Vec<LogSource>>) -> Reply {
+        let this = self.this.clone();
+        let fetch: swarm_agent::logs::Fetch = Arc::new(move |machine, path| {
+            let this = this.upgrade();
+            Box::pin(async move {
+                let this = this.ok_or("this node has left the swarm")?;
+                this.fetch_logs(&machine, &path).await.map_err(|error| format!("{error:#}"))
+            })
+        });
+        swarm_agent::logs::gather(query, tty, tasks, fetch)
+    }
+}

@@ -1,0 +1,100 @@
+//! Swarm mode in fleetd: connects membership (`swarm-node`), the control API and its leader (`swarm-control`) and
+//! the agent (`swarm-agent`) to each other, to the engine and to other nodes.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | `standalone`, `hosted` | the two ways to be a node |
+//! | `socket`, `info`, `settings` | what the engine passes on |
+//! | `peers` | calls between nodes |
+//! | `membership` | what the control API needs of the cluster |
+//! | `duties` | what managers keep in step |
+//! | `tasks` | runs the agent |
+
+mod duties;
+mod error;
+pub(crate) mod hosted;
+mod info;
+mod membership;
+mod peers;
+mod settings;
+mod socket;
+pub(crate) mod standalone;
+mod tasks;
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use swarm_api::{Availability, Swarm};
+use swarm_control::Control;
+use tokio::sync::{OnceCell, watch};
+
+use crate::api::Api;
+use error::{Error, Result};
+use membership::Membership;
+pub(crate) use peers::PEER_PATH;
+
+/// How a machine takes part in its swarm.
+pub(crate) struct Setup {
+    /// Where the engine's and fleetd's sockets are.
+    directory: PathBuf,
+    /// Where other nodes reach this fleetd.
+    address: SocketAddr,
+    data_address: IpAddr,
+    standalone: bool,
+    /// Whether workers may submit units through this manager while there are no secrets.
+    worker_units: bool,
+    /// What `docker swarm init` asked for.
+    initial: Option<(Swarm, Availability)>,
+}
+
+/// This machine as a node.
+pub(crate) struct Node {
+    membership: Arc<Membership>,
+    pub(crate) control: Control,
+    /// Set once the swarm's record exists and lists this manager.
+    prepared: OnceCell<()>,
+    /// Signals changes of the record, the managers and the roles.
+    changed: watch::Sender<()>,
+    removed: AtomicBool,
+}
+
+impl Node {
+    pub(crate) fn new(setup: Setup, api: &Api, client: kv_client::Client) -> Arc<Self> {
+        let membership = Membership::new(setup, api.clone(), client.clone());
+        let control = Control::new(client, Arc::<Membership>::clone(&membership));
+        let (prepared, changed, removed) = Default::default();
+        let node = Arc::new(Self { membership, control, prepared, changed, removed });
+        api.attach(&node);
+        node
+    }
+
+    /// All but the agent and the scheduler, until it is cancelled.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let manage = async {
+            self.membership.api.until_not_a_worker().await;
+            tokio::join!(self.control.follow(), self.perform_duties());
+        };
+        tokio::join!(self.membership.cluster.watch(&self.changed), self.follow_managers(), manage);
+    }
+
+    async fn follow_managers(&self) {
+        let mut changed = self.changed.subscribe();
+        loop {
+            if self.membership.read_managers().await.is_ok() {
+                let _ = changed.changed().await;
+            } else {
+                tokio::time::sleep(duties::RETRY_DELAY).await;
+            }
+        }
+    }
+
+    fn is_manager(&self) -> bool {
+        self.membership.api.signer().signs()
+    }
+
+    fn machine(&self) -> &str {
+        &self.membership.api.machine
+    }
+}

@@ -1,0 +1,169 @@
+//! Calls between nodes, on fleet's port below `/swarm-node/`. The caller is the machine that its certificate names.
+//!
+//! | call | from | to |
+//! | --- | --- | --- |
+//! | `POST register` | a node that has just joined | a manager |
+//! | `GET ready` | any node: returns when the swarm counts it as ready | a manager |
+//! | `POST leave` | a node that leaves | another manager |
+//! | `GET data/TASK/ID` | the node of that task, for a secret or config | a manager |
+//! | any other `GET` | a manager, for logs | any node |
+
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use bytes::Bytes;
+use fleet_join::MemberRole;
+use http::{Method, Request, StatusCode};
+use http_body_util::{BodyExt as _, Full};
+use swarm_api::{Availability, NodeRole, NodeState};
+use swarm_node::voters;
+use swarm_node::wire::Registration;
+
+use super::error::{self, status};
+use super::socket::NOT_A_MANAGER;
+use super::{Membership, Node, Result};
+use crate::api::peer::{Body, PeerRequest};
+use crate::api::reply::{Reply, empty, json, with_body};
+
+/// What the paths begin with.
+pub(crate) const PEER_PATH: &str = "/swarm-node/";
+/// Less than a caller waits.
+const READY_TIMEOUT: Duration = Duration::from_secs(4);
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl Node {
+    /// Answers a machine that is still a member.
+    pub(crate) async fn answer_peer(&self, caller: &str, role: MemberRole, request: Request<Bytes>) -> Reply {
+        self.route_peer(caller, role, request).await.unwrap_or_else(error::to_peer)
+    }
+
+    async fn route_peer(&self, caller: &str, role: MemberRole, request: Request<Bytes>) -> Result<Reply> {
+        let path: Vec<&str> = request.uri().path().trim_start_matches(PEER_PATH).split('/').collect();
+        if ["register", "ready", "leave", "data"].contains(&path[0]) {
+            ensure!(self.is_manager(), status(503, NOT_A_MANAGER));
+            self.prepare().await?;
+        }
+        match (request.method().as_str(), &path[..]) {
+            ("POST", ["register"]) => {
+                Ok(json(&self.register(caller, role, swarm_api::decode(request.body())?).await?))
+            }
+            ("GET", ["ready"]) => self.until_ready(caller).await.map(|()| empty(StatusCode::OK)),
+            ("POST", ["leave"]) => self.expel(caller).await.map(|()| empty(StatusCode::OK)),
+            ("GET", ["data", task, id]) => {
+                let data = self.control.secret_for(caller, task, id).await?;
+                Ok(with_body(StatusCode::OK, "application/octet-stream", Full::new(data).boxed()))
+            }
+            ("GET", _) if role == MemberRole::Manager => {
+                Ok(swarm_agent::logs::serve(&self.membership.engine_socket(), &request.uri().to_string())
+                    .await)
+            }
+            _ => Err(status(403, format!("machine {caller} may not do that"))),
+        }
+    }
+
+    async fn register(
+        &self,
+        machine: &str,
+        role: MemberRole,
+        availability: Availability,
+    ) -> Result<Registration> {
+        let cluster = &self.membership.cluster;
+        let node_role = if role == MemberRole::Manager { NodeRole::Manager } else { NodeRole::Worker };
+        self.control.register_node(machine, node_role, availability).await?;
+        if cluster.role(machine).await?.is_none() {
+            cluster.set_role(machine, role).await?;
+        }
+        Ok(Registration { roots: cluster.roots().await?, stores: voters::addresses(&cluster.0).await? })
+    }
+
+    pub(super) async fn until_ready(&self, machine: &str) -> Result<()> {
+        let mut changed = self.control.nodes_changed();
+        let ready = async {
+            while self
+                .control
+                .nodes()
+                .await?
+                .get(machine)
+                .is_none_or(|it| it.status.state != NodeState::Ready)
+            {
+                changed.changed().await?;
+            }
+            Ok(())
+        };
+        tokio::time::timeout(READY_TIMEOUT, ready).await.context("the node is not ready yet")?
+    }
+
+    /// Takes a node's vote and revokes its certificates. It stays in the list, as a worker that is down.
+    pub(super) async fn expel(&self, machine: &str) -> Result<()> {
+        self.membership.retire_manager(machine).await?;
+        self.control.set_role(machine, NodeRole::Worker).await?;
+        Ok(self.membership.api.registry.remove_machine(machine).await?)
+    }
+
+    /// Whether a worker may submit a unit through this manager.
+    pub(crate) async fn permit_worker_units(&self) -> Result<()> {
+        const ADVICE: &str = "run this on a manager, or with an administrator's certificate";
+        ensure!(self.membership.setup.worker_units, "workers may not change units in this cluster: {ADVICE}");
+        let secrets = self.control.handle(Request::get("/secrets").body(Bytes::new())?, u32::MAX).await;
+        ensure!(secrets.status().is_success(), "the store does not answer");
+        let Ok(list) = secrets.into_body().collect().await;
+        if list.to_bytes().trim_ascii() != b"[]" {
+            bail!(
+                "workers may not change units while the swarm has secrets, which a unit could read: {ADVICE}"
+            );
+        }
+        Ok(())
+    }
+}
+
+impl Membership {
+    /// Calls the other managers in turn until one answers or refuses.
+    pub(super) async fn call_manager(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes> {
+        let mut managers = self.managers.borrow().clone();
+        if managers.is_empty() {
+            managers = self.read_managers().await?;
+        }
+        managers.remove(&self.api.machine);
+        let mut failure = status(503, "no other manager is known");
+        for address in managers.into_values() {
+            let address = address.to_string();
+            let request = PeerRequest {
+                method: method.clone(),
+                body: body.clone(),
+                ..PeerRequest::get(&address, path)
+            };
+            match self.exchange(request).await {
+                Ok((code, body)) if code.is_success() => return Ok(body),
+                Ok((code, body)) => {
+                    let reply = serde_json::from_slice::<fleet_api::ErrorReply>(&body);
+                    failure = status(code.as_u16(), reply.map_or(code.to_string(), |it| it.error.message));
+                    if code.is_client_error() {
+                        break;
+                    }
+                }
+                Err(error) => failure = error.context(format!("manager {address}")),
+            }
+        }
+        Err(failure)
+    }
+
+    async fn exchange(&self, request: PeerRequest<'_>) -> Result<(StatusCode, Bytes)> {
+        let response = request.open(self.api.identity().context("this node has no certificate")?).await?;
+        let (head, body) = response.into_parts();
+        Ok((head.status, tokio::time::timeout(BODY_TIMEOUT, body.collect()).await??.to_bytes()))
+    }
+
+    pub(super) async fn fetch_logs(&self, machine: &str, path: &str) -> Result<(StatusCode, Body)> {
+        if machine == self.api.machine {
+            let reply = swarm_agent::logs::serve(&self.engine_socket(), path).await;
+            return Ok((reply.status(), reply.into_body()));
+        }
+        let record = self.api.registry.machine(machine).await?.context("it is down")?;
+        let identity = self.api.identity().context("this node has no certificate")?;
+        PeerRequest::get(record.api.trim_start_matches("https://"), path).send(identity).await
+    }
+
+    pub(super) fn engine_socket(&self) -> std::path::PathBuf {
+        self.setup.directory.join("engine.sock")
+    }
+}

@@ -1,0 +1,163 @@
+//! The socket on which the engine passes on Docker's swarm calls: paths without their version, which is in the
+//! header `api-minor`. `/_ping` and `/_info` are the engine's own.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::{Request, StatusCode};
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use swarm_api::ApiError;
+use swarm_node::wire::Info;
+use tokio::net::UnixListener;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+
+use super::error::{self, status};
+use super::{Node, Result};
+use crate::api::reply::{self, Reply, empty, json};
+use crate::api::{accepted, peer, query};
+
+pub(super) const ALREADY_A_NODE: &str = "This node is already part of a swarm. Use \"docker swarm leave\" to leave this swarm and join another one.";
+pub(super) const NOT_A_MANAGER: &str = "This node is not a swarm manager. Worker nodes can't be used to view or modify \
+    cluster state. Please run this command on a manager node or promote the current node to a manager.";
+const INACTIVE: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to \
+    connect this node to swarm and try again.";
+pub(super) const LOCKED: &str = "Swarm is encrypted and needs to be unlocked before it can be used. Please use \
+    \"docker swarm unlock\" to unlock it.";
+
+/// Docker's `LocalNodeState`.
+#[derive(Clone)]
+pub(super) enum Phase {
+    Inactive,
+    /// Starting, or changing its role.
+    Pending,
+    Locked,
+    Error(String),
+    Active(Arc<Node>),
+}
+
+impl Phase {
+    fn name(&self) -> &'static str {
+        match self {
+            Self::Inactive => "inactive",
+            Self::Pending => "pending",
+            Self::Locked => "locked",
+            Self::Error(_) => "error",
+            Self::Active(node) if node.is_manager() => "active/manager",
+            Self::Active(_) => "active/worker",
+        }
+    }
+
+    async fn info(&self) -> Info {
+        let error = match self {
+            Self::Active(node) => return node.info().await,
+            Self::Error(error) => error.clone(),
+            Self::Locked => LOCKED.to_owned(),
+            Self::Inactive | Self::Pending => String::new(),
+        };
+        Info { local_node_state: self.name(), error, ..Info::default() }
+    }
+
+    fn manager(&self) -> Result<&Node> {
+        match self {
+            Self::Active(node) if node.is_manager() => Ok(node),
+            Self::Active(_) => Err(status(503, NOT_A_MANAGER)),
+            Self::Inactive => Err(status(503, INACTIVE)),
+            Self::Pending => {
+                Err(status(503, "This node is not a swarm manager. It is being prepared; try again."))
+            }
+            Self::Locked => Err(status(503, LOCKED)),
+            Self::Error(error) => {
+                Err(status(503, format!("This node is not a swarm manager. It cannot start: {error}")))
+            }
+        }
+    }
+}
+
+/// Serves until it is cancelled. The engine has limited the size of bodies.
+pub(super) async fn serve<F>(
+    listener: UnixListener,
+    handle: impl Fn(Request<Bytes>) -> F + Clone + Send + Sync + 'static,
+) where
+    F: Future<Output = Result<Reply>> + Send + 'static,
+{
+    let mut connections = JoinSet::new();
+    loop {
+        let (stream, handle) = (accepted(|| listener.accept()).await, handle.clone());
+        let service = service_fn(move |request: Request<Incoming>| {
+            let (handle, (head, body)) = (handle.clone(), request.into_parts());
+            let reply = async move {
+                let body = body.collect().await?.to_bytes();
+                handle(Request::from_parts(head, body)).await
+            };
+            async { Ok::<_, Infallible>(reply.await.unwrap_or_else(error::to_engine)) }
+        });
+        connections.spawn(
+            hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service),
+        );
+        while connections.try_join_next().is_some() {}
+    }
+}
+
+/// All calls that leave this node's own membership as it is.
+pub(super) async fn route(mut phases: watch::Receiver<Phase>, request: Request<Bytes>) -> Result<Reply> {
+    let settled = phases.wait_for(|phase| !matches!(phase, Phase::Pending));
+    let _ = tokio::time::timeout(std::time::Duration::from_secs(2), settled).await;
+    let phase = phases.borrow().clone();
+    match request.uri().path() {
+        "/_ping" => Ok(reply::text(phase.name().into())),
+        "/_info" => Ok(json(&phase.info().await)),
+        "/events" => events(phases, request).await,
+        _ => phase.manager()?.manage(request).await,
+    }
+}
+
+/// Begins when the node is a manager, and ends when it is none any more.
+async fn events(mut phases: watch::Receiver<Phase>, request: Request<Bytes>) -> Result<Reply> {
+    let phase = phases.wait_for(|phase| phase.manager().is_ok()).await?.clone();
+    let (head, mut body) = phase.manager()?.control.handle(request, u32::MAX).await.into_parts();
+    let (sender, receiver) = mpsc::channel(16);
+    tokio::spawn(async move {
+        let relay = async {
+            while let Some(Ok(frame)) = body.frame().await {
+                let _ = sender.send(frame).await;
+            }
+        };
+        tokio::select! {
+            () = relay => {}
+            () = sender.closed() => {}
+            _ = phases.changed() => {}
+        }
+    });
+    Ok(Reply::from_parts(head, peer::streaming(receiver, false)))
+}
+
+impl Node {
+    async fn manage(&self, request: Request<Bytes>) -> Result<Reply> {
+        self.prepare().await?;
+        match (request.method().as_str(), request.uri().path()) {
+            ("GET", "/swarm") => return Ok(json(&self.inspect().await?)),
+            ("GET", "/swarm/unlockkey") => return Ok(json(&self.unlock_key().await?)),
+            ("POST", "/swarm/update") => return self.update(&request).await.map(|()| empty(StatusCode::OK)),
+            ("POST", "/secrets/create") if !self.record().await?.standalone => {
+                let verified =
+                    swarm_node::rules::verify(&self.membership.cluster.0, &*self.authority()?).await;
+                verified.map_err(ApiError::precondition)?;
+            }
+            _ => {}
+        }
+        let minor = request.headers().get("api-minor").and_then(|it| it.to_str().ok()?.parse().ok());
+        Ok(self.control.handle(request, minor.unwrap_or(u32::MAX)).await)
+    }
+}
+
+/// A boolean query parameter, as Docker reads it.
+pub(super) fn flag<B>(request: &Request<B>, name: &str) -> bool {
+    query(request, name)
+        .pop()
+        .is_some_and(|it| !["", "0", "no", "false", "none"].contains(&&*it.to_lowercase()))
+}

@@ -1,0 +1,205 @@
+//! `docker swarm init` and `docker swarm join`. Both return when the node is ready.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use bytes::Bytes;
+use fleet_join::{Authority, JoinError, JoinOrder, Joined, MEMBER_LIFE, MemberRole, SigningRequest};
+use http::Method;
+use swarm_api::{ApiError, NodeRole};
+use swarm_node::address::{Addresses, with_port};
+use swarm_node::state::{self, Credentials, NodeState, Stored};
+use swarm_node::wire::{EntryRequest, Registration};
+use swarm_node::{spec, voters};
+use time::OffsetDateTime;
+use tokio::time::Instant;
+
+use super::running::listen;
+use super::{Daemon, Running, Start};
+use crate::swarm::error::{bad_request, status};
+use crate::swarm::socket::{ALREADY_A_NODE, LOCKED, NOT_A_MANAGER};
+use crate::swarm::{Error, PEER_PATH, Result};
+
+const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
+const READY_TIMEOUT: Duration = Duration::from_secs(40);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+impl Daemon {
+    /// Returns the node's id.
+    pub(super) async fn init(&self, slot: &mut Option<Running>, request: EntryRequest) -> Result<String> {
+        if let Some(stored) = self.directories.load()? {
+            ensure!(request.force_new_cluster, status(503, ALREADY_A_NODE));
+            return self.force_new_cluster(slot, stored, &request).await;
+        }
+        let addresses = Addresses::resolve(&request).await.map_err(bad_request)?;
+        let (swarm, authority) = (spec::new_swarm(&request)?, spec::authority(&request.spec.ca_config)?);
+        let id = swarm_node::new_id();
+        let life = time::Duration::nanoseconds(swarm.spec.ca_config.node_cert_expiry);
+        let state = NodeState {
+            credentials: Credentials::new(
+                certify(&authority, &id, addresses, life)?,
+                vec![authority.pair().cert.clone()],
+            ),
+            initial_cluster: Some(format!("{id}={}", voters::url(addresses.advertise))),
+            id: id.clone(),
+            addresses,
+            stores: Vec::new(),
+        };
+        let created = async {
+            self.directories.erase()?;
+            state::write(
+                &self.directories.revocations(),
+                &authority.revocation_list(&[], 0, OffsetDateTime::now_utc())?,
+            )?;
+            let running =
+                self.start(slot, state, None, Start::Init(swarm.into(), request.availability)).await?;
+            running.node.prepare().await?;
+            // Saved only now: an interrupted init leaves no node, and an autolocked one's keys never lie in the clear.
+            running.follow_lock().await?;
+            self.directories.save(&running.state, running.unlock_key.as_ref())?;
+            self.settle(slot).await
+        };
+        if let Err(error) = created.await {
+            self.erase(slot).await?;
+            return Err(error);
+        }
+        Ok(id)
+    }
+
+    /// Makes this manager the only one. The others are expelled: their copies of the store must not come back.
+    async fn force_new_cluster(
+        &self,
+        slot: &mut Option<Running>,
+        stored: Stored,
+        request: &EntryRequest,
+    ) -> Result<String> {
+        let (mut state, unlock_key) = match (slot.as_ref(), stored) {
+            (Some(running), _) => (running.state.clone(), running.unlock_key.clone()),
+            (None, Stored::Plain(state)) => (*state, None),
+            (None, Stored::Locked(_)) => return Err(status(503, LOCKED)),
+        };
+        let (Some(key), Some(_)) = (&state.credentials.issuer_key, &state.initial_cluster) else {
+            return Err(status(503, NOT_A_MANAGER));
+        };
+        let (id, authority) = (state.id.clone(), Authority::load(&state.credentials.issuer, key)?);
+        if !request.advertise_addr.is_empty() {
+            state.addresses = Addresses::resolve(request).await.map_err(bad_request)?;
+        }
+        state.credentials = Credentials::new(
+            certify(&authority, &id, state.addresses, MEMBER_LIFE)?,
+            state.credentials.roots,
+        );
+        state.initial_cluster = Some(format!("{id}={}", voters::url(state.addresses.advertise)));
+        state.stores.clear();
+        let running = self.start(slot, state, unlock_key, Start::ForceNewCluster).await?;
+        self.directories.save(&running.state, running.unlock_key.as_ref())?;
+        let node = &running.node;
+        node.prepare().await?;
+        node.control.set_role(&id, NodeRole::Manager).await?;
+        let mut others = node.membership.read_managers().await?;
+        others.remove(&id);
+        for machine in others.keys() {
+            node.expel(machine).await?;
+        }
+        // Clients see a new version.
+        node.membership.cluster.save(&node.record().await?).await?;
+        self.settle(slot).await.map(|()| id)
+    }
+
+    pub(super) async fn join(&self, slot: &mut Option<Running>, request: EntryRequest) -> Result<()> {
+        ensure!(self.directories.load()?.is_none(), status(503, ALREADY_A_NODE));
+        ensure!(!request.remote_addrs.is_empty(), status(400, "at least 1 RemoteAddr is required to join"));
+        let token: fleet_join::JoinToken = request
+            .join_token
+            .parse()
+            .map_err(|error| status(400, format!("invalid join token: {error}")))?;
+        let members: Vec<_> = request
+            .remote_addrs
+            .iter()
+            .map(|it| with_port(it))
+            .collect::<Result<_>>()
+            .map_err(bad_request)?;
+        let addresses = Addresses::resolve(&request).await.map_err(bad_request)?;
+        // A port that is taken must show before the swarm learns of this node.
+        drop(listen(addresses.listen).await?);
+        let (id, names) = (swarm_node::new_id(), [addresses.advertise.ip().to_string()]);
+        let order = JoinOrder {
+            members: &members,
+            token: &token,
+            machine_id: &id,
+            names: &names,
+            limit: JOIN_TIMEOUT,
+        };
+        let joined = fleet_join::join(&order).await.map_err(join_error)?;
+        let (path, body) = (format!("{PEER_PATH}register"), serde_json::to_vec(&request.availability)?);
+        let reply = fleet_join::client::post(&order, &joined, &path, body).await.map_err(join_error)?;
+        let Registration { roots, stores } = serde_json::from_slice(&reply)?;
+        let state = NodeState {
+            id,
+            addresses,
+            stores,
+            initial_cluster: None,
+            credentials: Credentials::new(joined, roots),
+        };
+        self.directories.save(&state, None)?;
+        self.start(slot, state, None, Start::Resume).await?;
+        self.settle(slot).await.map_err(|error| {
+            let advice = "The attempt to join the swarm will continue in the background; \"docker info\" shows its state";
+            status(503, format!("Timeout was reached before node joined. {advice}: {error:#}"))
+        })
+    }
+
+    /// Returns when the node is in step with its swarm and ready for tasks.
+    async fn settle(&self, slot: &mut Option<Running>) -> Result<()> {
+        let deadline = Instant::now() + READY_TIMEOUT;
+        loop {
+            match self.check_ready(slot).await {
+                Err(_) if Instant::now() < deadline => tokio::time::sleep(RETRY_DELAY).await,
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn check_ready(&self, slot: &mut Option<Running>) -> Result<()> {
+        Box::pin(self.follow(slot)).await?;
+        let node = &slot.as_ref().context("the node does not run")?.node;
+        if node.is_manager() {
+            return node.until_ready(node.machine()).await;
+        }
+        node.membership.call_manager(Method::GET, &format!("{PEER_PATH}ready"), Bytes::new()).await.map(drop)
+    }
+}
+
+/// A manager's certificate for itself.
+pub(super) fn certify(
+    authority: &Authority,
+    id: &str,
+    addresses: Addresses,
+    life: time::Duration,
+) -> Result<Joined> {
+    let (request, role) = (SigningRequest::create(id)?, MemberRole::Manager);
+    let names = [addresses.advertise.ip().to_string(), "127.0.0.1".to_owned()];
+    let certificate = authority.sign(&request.request, id, &names, role, OffsetDateTime::now_utc(), life)?;
+    let pair = authority.pair().clone();
+    Ok(Joined { authority: pair.cert, certificate, key: request.key, role, authority_key: Some(pair.key) })
+}
+
+/// Docker's phrase, which scripts look for, then our reason.
+fn join_error(error: JoinError) -> Error {
+    match error {
+        JoinError::WrongAuthority { .. } => {
+            status(500, format!("remote CA does not match fingerprint: {error}"))
+        }
+        JoinError::Refused { code: 403, message, .. } => {
+            ApiError::invalid(format!("A valid join token is necessary to join this cluster: {message}"))
+                .into()
+        }
+        JoinError::Unreachable(reason) => ApiError::rpc(
+            503,
+            "Unavailable",
+            format!("could not reach a manager: {reason}{}", swarm_node::address::advice()),
+        )
+        .into(),
+        other => other.into(),
+    }
+}

@@ -1,0 +1,162 @@
+//! One pass that brings a standalone node in step with its swarm: roots, certificate, role, lock, revocations and
+//! vote. Every step can be repeated, so a pass that fails half way is simply run again.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use fleet_join::{Identity, JoinReply, Joined, MEMBER_LIFE, MemberRole, RenewRequest, SigningRequest};
+use http::Method;
+use swarm_node::record::TrustReport;
+use swarm_node::state::{self, Credentials, NodeState};
+use swarm_node::voters;
+use time::OffsetDateTime;
+
+use super::enter::certify;
+use super::{Daemon, Running, Start};
+use crate::swarm::Result;
+
+/// A removed member of the store stays this long: the change of voters follows the removal and needs its vote.
+pub(super) const HANDOVER: Duration = Duration::from_secs(2);
+
+/// What need not be written again.
+#[derive(Default)]
+pub(super) struct Written {
+    report: TrustReport,
+    /// Roots and serial numbers.
+    revocations: (Vec<String>, Vec<String>),
+}
+
+impl Daemon {
+    pub(super) async fn follow(&self, slot: &mut Option<Running>) -> Result<()> {
+        let mut running = slot.as_mut().context("the node does not run")?;
+        running.session.api.format.check().await?;
+        running.follow_stores().await?;
+        if let Some(credentials) = running.follow_certificate().await? {
+            if running.kvd.is_some() {
+                tokio::time::sleep(HANDOVER).await;
+            }
+            tracing::info!(role = %credentials.role, "node changes its role");
+            // The store judges a connection by the certificate that opened it, so everything starts anew.
+            let state = NodeState { credentials, initial_cluster: None, ..running.state.clone() };
+            self.directories.save(&state, None)?;
+            running = self.start(slot, state, None, Start::Resume).await?;
+        }
+        if running.node.is_manager() {
+            running.node.prepare().await?;
+            crate::renewal::note(&running.session.api, &running.identity().load()?.0[0]).await?;
+            running.follow_lock().await?;
+            running.follow_revocations().await?;
+            self.follow_vote(running).await?;
+        }
+        running.report().await
+    }
+
+    async fn follow_vote(&self, running: &mut Running) -> Result<()> {
+        let (id, address) = (running.state.id.clone(), running.state.addresses.advertise);
+        let cluster = running.node.membership.cluster.clone();
+        if running.state.initial_cluster.is_none() {
+            cluster.add_manager(&id, address).await?;
+            let initial = voters::add(&cluster.0, &id, address).await?;
+            running.update(|state| state.initial_cluster = Some(initial))?;
+        }
+        if running.kvd.is_none() {
+            running.kvd = self.start_store(&running.state, &running.ports, false).await?;
+        }
+        if voters::promote(&cluster.0, &id, address).await? {
+            return Ok(());
+        }
+        // Its member was removed: it is being demoted, or was demoted and promoted again before it noticed.
+        tokio::time::sleep(HANDOVER).await;
+        let role = running.node.control.nodes().await?.get(&id).map(|node| node.spec.role);
+        if role == Some(swarm_api::NodeRole::Manager)
+            && let Some(kvd) = running.kvd.take()
+        {
+            kvd.stop().await;
+            running.update(|state| state.initial_cluster = None)?;
+            running.written = Written::default();
+            self.directories.erase_store()?;
+        }
+        anyhow::bail!("this manager is not a member of the store")
+    }
+}
+
+impl Running {
+    fn identity(&self) -> Identity {
+        Identity::at(self.directories.tls(""))
+    }
+
+    async fn follow_stores(&mut self) -> Result<()> {
+        let mut stores = voters::addresses(&self.node.membership.cluster.0).await?;
+        stores.retain(|address| *address != self.state.addresses.advertise);
+        self.update(|state| state.stores = stores)
+    }
+
+    /// Renews the certificate when that is due. One of another role is returned instead of being used.
+    async fn follow_certificate(&mut self) -> Result<Option<Credentials>> {
+        let cluster = &self.node.membership.cluster;
+        let (roots, role) = (cluster.roots().await?, cluster.role(&self.state.id).await?);
+        self.update(|state| state.credentials.roots = roots.clone())?;
+        let own = &self.state.credentials;
+        let role = role.unwrap_or(own.role);
+        let is_old = self.identity().validity()?.is_old(OffsetDateTime::now_utc());
+        if role == own.role && roots.first() == Some(&own.issuer) && !is_old {
+            return Ok(None);
+        }
+        let stays_manager = (role, own.role) == (MemberRole::Manager, MemberRole::Manager);
+        let joined = if stays_manager { self.sign_own().await? } else { self.request_certificate().await? };
+        ensure!(roots.first() == Some(&joined.authority), "the manager does not sign with the new root yet");
+        let next = Credentials::new(joined, roots);
+        if next.role != own.role {
+            return Ok(Some(next));
+        }
+        self.update(|state| state.credentials = next).map(|()| None)
+    }
+
+    async fn sign_own(&self) -> Result<Joined> {
+        let authorities = self.node.record().await?.authorities(&*self.node.authority()?)?;
+        let (_, life) = self.node.certificate_terms(&self.state.id).await?;
+        certify(&authorities[0], &self.state.id, self.state.addresses, life.unwrap_or(MEMBER_LIFE))
+    }
+
+    async fn request_certificate(&self) -> Result<Joined> {
+        let SigningRequest { request, key } = SigningRequest::create(&self.state.id)?;
+        let names = vec![self.state.addresses.advertise.ip().to_string()];
+        let body = serde_json::to_vec(&RenewRequest { names, request })?;
+        let reply =
+            self.node.membership.call_manager(Method::POST, "/fleet/v1/join/renew", body.into()).await?;
+        let JoinReply { authority, certificate, role, authority_key } = serde_json::from_slice(&reply)?;
+        Ok(Joined { authority, certificate, key, role, authority_key })
+    }
+
+    pub(super) async fn follow_lock(&mut self) -> Result<()> {
+        let key = self.node.record().await?.unlock_key(self.node.membership.data_key()?)?;
+        if key != self.unlock_key {
+            self.directories.save(&self.state, key.as_ref())?;
+            self.unlock_key = key;
+        }
+        Ok(())
+    }
+
+    /// One list for each root.
+    async fn follow_revocations(&mut self) -> Result<()> {
+        let (record, now) = (self.node.record().await?, OffsetDateTime::now_utc());
+        let (serials, number) = crate::revocations::serials(&self.session.registry).await?;
+        let content = (record.roots(), serials);
+        if content != self.written.revocations {
+            let authorities = record.authorities(&*self.node.authority()?)?;
+            let lists = authorities.iter().map(|it| it.revocation_list(&content.1, number, now));
+            state::write(&self.directories.revocations(), &lists.collect::<Result<String, _>>()?)?;
+            self.written.revocations = content;
+        }
+        Ok(())
+    }
+
+    async fn report(&mut self) -> Result<()> {
+        let report = self.state.credentials.report();
+        if report != self.written.report {
+            self.node.membership.cluster.report(&self.state.id, &report).await?;
+            self.written.report = report;
+        }
+        Ok(())
+    }
+}

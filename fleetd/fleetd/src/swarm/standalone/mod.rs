@@ -1,0 +1,162 @@
+//! fleetd as the engine starts it for `docker swarm init` or `join`: configured by its state directory alone.
+//!
+//! `enter` and `leave` serve the calls of those names, `running` starts and stops a node's parts, and `follow` keeps
+//! its role, certificate and lock as the swarm wants them. One lock orders all of that; other calls do not take it.
+
+mod enter;
+mod follow;
+mod leave;
+mod running;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Method, Request, StatusCode};
+use swarm_api::decode;
+use swarm_node::Key;
+use swarm_node::state::{self, Directories, NodeState, Stored};
+use swarm_node::wire::UnlockKey;
+use tokio::sync::{Mutex, watch};
+
+use super::Result;
+use super::duties::RETRY_DELAY;
+use super::error::status;
+use super::socket::{self, Phase};
+use crate::api::reply::{Reply, empty, json};
+use crate::daemon::Signals;
+use running::{Running, Start};
+
+/// For what is not watched: the store's members, the age of the certificate.
+const IDLE_INTERVAL: Duration = Duration::from_secs(5);
+
+struct Daemon {
+    directories: Directories,
+    kvd: PathBuf,
+    phase: watch::Sender<Phase>,
+    running: Mutex<Option<Running>>,
+}
+
+/// Runs until SIGTERM or SIGINT. Tasks keep running.
+pub(crate) async fn serve(directories: Directories, kvd: PathBuf) -> Result<()> {
+    let mut signals = Signals::listen()?;
+    let listener = crate::api::bind_unix(&directories.run.join("node.sock")).await?;
+    // A killed predecessor has left its copies of the keys.
+    directories.conceal()?;
+    let daemon = Arc::new(Daemon {
+        directories,
+        kvd,
+        phase: watch::Sender::new(Phase::Pending),
+        running: Mutex::default(),
+    });
+    let handler = Arc::clone(&daemon);
+    // Ends with the process: the engine takes its connection's end for that.
+    tokio::spawn(socket::serve(listener, move |request| Arc::clone(&handler).route(request)));
+    tokio::select! {
+        () = daemon.maintain() => {}
+        () = signals.end() => {}
+    }
+    daemon.stop(&mut *daemon.running.lock().await).await;
+    daemon.directories.conceal()
+}
+
+impl Daemon {
+    async fn route(self: Arc<Self>, request: Request<Bytes>) -> Result<Reply> {
+        if request.method() == Method::POST && request.uri().path().starts_with("/swarm/") {
+            // Finished also when the client goes away.
+            return tokio::spawn(async move { self.change(request).await }).await?;
+        }
+        socket::route(self.phase.subscribe(), request).await
+    }
+
+    async fn change(&self, request: Request<Bytes>) -> Result<Reply> {
+        let slot = &mut *self.running.lock().await;
+        match request.uri().path() {
+            "/swarm/init" => return Ok(json(&self.init(slot, decode(request.body())?).await?)),
+            "/swarm/join" => self.join(slot, decode(request.body())?).await?,
+            "/swarm/leave" => self.leave(slot, socket::flag(&request, "force")).await?,
+            "/swarm/unlock" => self.unlock(slot, decode(request.body())?).await?,
+            _ => {
+                let reply = socket::route(self.phase.subscribe(), request).await?;
+                // An update of autolock is on this manager's disk when the client hears of it.
+                if let Some(running) = slot {
+                    running.follow_lock().await?;
+                }
+                return Ok(reply);
+            }
+        }
+        Ok(empty(StatusCode::OK))
+    }
+
+    /// Starts the stored node and keeps it in step, until it is cancelled.
+    async fn maintain(&self) {
+        let (mut phases, mut last_error) = (self.phase.subscribe(), String::new());
+        loop {
+            let mut slot = self.running.lock().await;
+            let changed = slot.as_ref().map(|running| running.node.changed.subscribe());
+            let outcome =
+                if slot.is_some() { self.follow(&mut slot).await } else { self.resume(&mut slot).await };
+            let retries = slot.is_some() && (outcome.is_err() || changed.is_none());
+            phases.mark_unchanged();
+            drop(slot);
+            let error = outcome.err().map(|error| format!("{error:#}")).unwrap_or_default();
+            if !error.is_empty() && error != last_error {
+                tracing::warn!(%error, "node is not in step with its swarm; trying again");
+            }
+            last_error = error;
+            tokio::select! {
+                Some(_) = async { Some(changed?.changed().await) } => {}
+                _ = phases.changed() => {}
+                () = tokio::time::sleep(if retries { RETRY_DELAY } else { IDLE_INTERVAL }) => {}
+            }
+        }
+    }
+
+    async fn resume(&self, slot: &mut Option<Running>) -> Result<()> {
+        self.phase.send_replace(match self.directories.load().inspect_err(|error| self.fail(error))? {
+            Some(Stored::Plain(state)) => {
+                return self.start(slot, *state, None, Start::Resume).await.map(drop);
+            }
+            Some(Stored::Locked(_)) => Phase::Locked,
+            None => Phase::Inactive,
+        });
+        Ok(())
+    }
+
+    async fn unlock(&self, slot: &mut Option<Running>, request: UnlockKey) -> Result<()> {
+        let (None, Some(Stored::Locked(sealed))) = (&slot, self.directories.load()?) else {
+            return Err(status(409, "swarm is not locked"));
+        };
+        let key = Key::parse(&request.unlock_key).ok_or_else(|| status(400, "invalid key string"))?;
+        let state = state::unlock(&sealed, &key)
+            .ok_or_else(|| status(401, "swarm could not be unlocked: invalid key provided"))?;
+        self.start(slot, state, Some(key), Start::Resume).await.map(drop)
+    }
+
+    /// Starts a node in place of the one that runs.
+    async fn start<'a>(
+        &self,
+        slot: &'a mut Option<Running>,
+        state: NodeState,
+        unlock_key: Option<Key>,
+        how: Start,
+    ) -> Result<&'a mut Running> {
+        self.stop(slot).await;
+        let running =
+            Running::start(self, state, unlock_key, how).await.inspect_err(|error| self.fail(error))?;
+        self.phase.send_replace(Phase::Active(Arc::clone(&running.node)));
+        Ok(slot.insert(running))
+    }
+
+    async fn stop(&self, slot: &mut Option<Running>) {
+        if let Some(running) = slot.take() {
+            self.phase.send_replace(Phase::Pending);
+            running.stop().await;
+        }
+    }
+
+    fn fail(&self, error: &super::Error) {
+        self.phase.send_replace(Phase::Error(format!("{error:#}")));
+    }
+}

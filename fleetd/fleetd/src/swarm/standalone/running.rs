@@ -1,0 +1,171 @@
+//! The parts of a standalone node in one role: fleet's session, the swarm's port, and on a manager kvd.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use fleet_registry::MachineRecord;
+use swarm_api::{Availability, Swarm};
+use swarm_node::kvd::{Kvd, Launcher, Ports};
+use swarm_node::state::{Directories, NodeState};
+use swarm_node::{Key, dial, port};
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::Daemon;
+use crate::api::{self, Api};
+use crate::config::{Config, own_hostname};
+use crate::session::Session;
+use crate::swarm::{Node, Result, Setup};
+
+/// Why a node starts.
+pub(super) enum Start {
+    Init(Box<Swarm>, Availability),
+    Resume,
+    /// As the only member of the store.
+    ForceNewCluster,
+}
+
+pub(super) struct Running {
+    /// As on the disk.
+    pub(super) state: NodeState,
+    pub(super) unlock_key: Option<Key>,
+    pub(super) directories: Directories,
+    pub(super) config: Config,
+    pub(super) session: Session,
+    pub(super) node: Arc<Node>,
+    pub(super) kvd: Option<Kvd>,
+    pub(super) ports: watch::Sender<Option<Ports>>,
+    /// The other members of the store.
+    pub(super) stores: watch::Sender<Vec<SocketAddr>>,
+    pub(super) written: super::follow::Written,
+}
+
+impl Running {
+    pub(super) async fn start(
+        daemon: &Daemon,
+        state: NodeState,
+        unlock_key: Option<Key>,
+        how: Start,
+    ) -> Result<Self> {
+        let (directories, addresses) = (daemon.directories.clone(), state.addresses);
+        let listener = listen(addresses.listen).await?;
+        directories.expose(&state.credentials)?;
+        let (ports, stores) = (watch::Sender::new(None), watch::Sender::new(state.stores.clone()));
+        let kvd = daemon.start_store(&state, &ports, matches!(how, Start::ForceNewCluster)).await?;
+        let client = dial::client(&directories, ports.subscribe(), stores.subscribe())?;
+        let config = config(&directories, &state);
+        let record = MachineRecord {
+            api: format!("https://{}", addresses.advertise),
+            ..crate::daemon::record(&config)
+        };
+        let setup = Setup {
+            directory: directories.run.clone(),
+            address: addresses.advertise,
+            data_address: addresses.data_path,
+            standalone: true,
+            worker_units: false,
+            initial: if let Start::Init(swarm, availability) = how {
+                Some((*swarm, availability))
+            } else {
+                None
+            },
+        };
+        let mut session = Session::start(&config, client, record, Some(setup)).await?;
+        let node = session.node.clone().expect("the session has a setup");
+        let format = session.api.format.clone();
+        session.tasks.spawn(async move {
+            let error = format.until_newer().await;
+            tracing::error!(%error, "node stops working");
+        });
+        session.tasks.spawn(serve_port(listener, session.api.clone(), ports.subscribe()));
+        let written = Default::default();
+        Ok(Self { state, unlock_key, directories, config, session, node, kvd, ports, stores, written })
+    }
+
+    /// Changes the state, on the disk first.
+    pub(super) fn update(&mut self, change: impl FnOnce(&mut NodeState)) -> Result<()> {
+        let mut next = self.state.clone();
+        change(&mut next);
+        if next == self.state {
+            return Ok(());
+        }
+        self.directories.save(&next, self.unlock_key.as_ref())?;
+        if next.credentials != self.state.credentials {
+            self.directories.expose(&next.credentials)?;
+            self.session.api.reload(&self.config)?;
+        }
+        self.stores.send_replace(next.stores.clone());
+        self.state = next;
+        Ok(())
+    }
+
+    /// kvd needs the port while it hands over.
+    pub(super) async fn stop(mut self) {
+        self.session.agents.shutdown().await;
+        if let Some(kvd) = self.kvd {
+            kvd.stop().await;
+        }
+        self.session.tasks.shutdown().await;
+    }
+}
+
+impl Daemon {
+    /// Starts kvd if the node is a member of the store, and otherwise removes what is left of one.
+    pub(super) async fn start_store(
+        &self,
+        state: &NodeState,
+        ports: &watch::Sender<Option<Ports>>,
+        force_new_cluster: bool,
+    ) -> Result<Option<Kvd>> {
+        let Some(initial_cluster) = state.initial_cluster.clone() else {
+            return self.directories.erase_store().map(|()| None);
+        };
+        let launcher = Launcher {
+            program: self.kvd.clone(),
+            directories: self.directories.clone(),
+            name: state.id.clone(),
+            advertise: state.addresses.advertise,
+            initial_cluster,
+            ports: ports.clone(),
+        };
+        launcher.start(force_new_cluster).await.map(Some)
+    }
+}
+
+pub(super) async fn listen(address: SocketAddr) -> Result<TcpListener> {
+    TcpListener::bind(address).await.with_context(|| format!("could not listen on {address} (--listen-addr)"))
+}
+
+fn config(directories: &Directories, state: &NodeState) -> Config {
+    let tls = ["ca.pem", "identity.pem", "identity.pem"].map(|name| Some(directories.tls(name)));
+    Config {
+        machine_id: state.id.clone(),
+        hostname: own_hostname(),
+        public_ip: state.addresses.advertise.ip().to_string(),
+        listen: vec![directories.run.join("fleet.sock").to_string_lossy().into_owned()],
+        units_directory: directories.run.join("units"),
+        authority_key: Some(directories.tls("ca-key.pem")),
+        etcd_servers: Vec::new(),
+        etcd_tls: tls.clone(),
+        tls,
+        ..Config::default()
+    }
+}
+
+async fn serve_port(listener: TcpListener, api: Api, ports: watch::Receiver<Option<Ports>>) {
+    let mut connections = JoinSet::new();
+    loop {
+        let stream = api::accepted(|| listener.accept()).await;
+        let (api, store, source) = (api.clone(), *ports.borrow(), stream.peer_addr().ok());
+        connections.spawn(async move {
+            match port::dispatch(stream, store).await {
+                Ok(Some(stream)) => api::serve_tls_connection(stream, source, api).await,
+                Ok(None) => {}
+                Err(error) => tracing::debug!(%error, "connection ended"),
+            }
+        });
+        while connections.try_join_next().is_some() {}
+    }
+}

@@ -1,0 +1,86 @@
+//! Runs the agent that turns tasks into containers, until the node is removed from the swarm.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::Method;
+
+use super::{Node, PEER_PATH, Result};
+use crate::api::NO_MEMBER;
+use crate::member::LeaseView;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+impl Node {
+    pub(crate) async fn run_agent(self: Arc<Self>, mut lease: LeaseView) {
+        let setup = &self.membership.setup;
+        // An engine that is in a swarm of its own runs that one's tasks.
+        while !setup.standalone && setup.directory.join("node.sock").exists() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        // A machine whose id another one has gets no lease, and must not run that one's tasks.
+        while lease.wait_for(Option::is_some).await.is_ok() {
+            self.removed.store(false, Ordering::Relaxed);
+            tokio::select! {
+                () = swarm_agent::run(self.agent_config(), self.membership.cluster.0.clone()) => {}
+                () = self.until_removed(&lease) => {}
+            }
+            tracing::warn!("this node was removed from the swarm: its tasks stop");
+            self.removed.store(true, Ordering::Relaxed);
+            remove_tasks(&self.membership.engine_socket()).await;
+        }
+    }
+
+    fn agent_config(self: &Arc<Self>) -> swarm_agent::Config {
+        let (node, setup) = (Arc::clone(self), &self.membership.setup);
+        swarm_agent::Config {
+            machine: self.machine().to_owned(),
+            engine_socket: self.membership.engine_socket(),
+            address: setup.address.ip(),
+            data_address: setup.data_address,
+            secrets: Arc::new(move |task, id| {
+                let node = Arc::clone(&node);
+                Box::pin(
+                    async move { node.fetch_data(&task, &id).await.map_err(|error| format!("{error:#}")) },
+                )
+            }),
+        }
+    }
+
+    async fn fetch_data(&self, task: &str, id: &str) -> Result<Bytes> {
+        if self.is_manager() {
+            self.prepare().await?;
+            return Ok(self.control.secret_for(self.machine(), task, id).await?);
+        }
+        self.membership.call_manager(Method::GET, &format!("{PEER_PATH}data/{task}/{id}"), Bytes::new()).await
+    }
+
+    async fn until_removed(&self, lease: &LeaseView) {
+        while lease.borrow().is_some() || !self.was_removed().await {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// The store does not admit a revoked certificate, so a manager is asked.
+    async fn was_removed(&self) -> bool {
+        let answer =
+            self.membership.call_manager(Method::GET, "/fleet/v1/join/authority", Bytes::new()).await;
+        answer.is_err_and(|error| error.to_string().contains(NO_MEMBER))
+    }
+
+    /// For a daemon that is stopped: tasks run on without it, unless its machine has left the cluster.
+    pub(crate) async fn remove_tasks_if_removed(&self) {
+        if tokio::time::timeout(POLL_INTERVAL, self.was_removed()).await == Ok(true) {
+            remove_tasks(&self.membership.engine_socket()).await;
+        }
+    }
+}
+
+/// Removes the containers of tasks, the swarm's networks and its published ports.
+pub(super) async fn remove_tasks(engine: &std::path::Path) {
+    if let Err(error) = swarm_agent::leave(engine).await {
+        tracing::warn!(%error, "containers or networks of the swarm are left");
+    }
+}

@@ -1,0 +1,135 @@
+//! Membership in the store, below `/_rmachine/cluster/`. `M` is a machine id.
+//!
+//! | key | value | written by | a worker may |
+//! | --- | --- | --- | --- |
+//! | `record` | [`Record`] | managers | |
+//! | `public/roots` | the record's root certificates | with the record | read |
+//! | `public/manager/M` | the manager's address | that manager | read |
+//! | `public/role/M` | the role that a standalone node is to have | the leader | read |
+//! | `report/M` | [`TrustReport`] | M | write its own |
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use fleet_join::MemberRole;
+use kv_client::{Client, KeyValue, Txn, WatchOptions, compare, op};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::watch;
+
+use crate::record::{Record, TrustReport};
+
+const RECORD: &str = "/_rmachine/cluster/record";
+const PUBLIC: &str = "/_rmachine/cluster/public/";
+const ROOTS: &str = "/_rmachine/cluster/public/roots";
+const MANAGERS: &str = "/_rmachine/cluster/public/manager/";
+const ROLES: &str = "/_rmachine/cluster/public/role/";
+const REPORTS: &str = "/_rmachine/cluster/report/";
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Reads and writes these keys. Every call fails when the store does not answer.
+#[derive(Clone)]
+pub struct Cluster(pub Client);
+
+impl Cluster {
+    /// The record, with its revision as the swarm's version.
+    pub async fn record(&self) -> Result<Option<Record>> {
+        let Some(pair) = self.0.get(RECORD).await? else { return Ok(None) };
+        let mut record: Record = parse(&pair)?;
+        record.swarm.version.index = pair.mod_revision.try_into()?;
+        Ok(Some(record))
+    }
+
+    /// Writes the record unless it has changed since its version; returns whether it did.
+    pub async fn save(&self, record: &Record) -> Result<bool> {
+        let unchanged = compare::modified_at(RECORD, record.swarm.version.index.try_into()?);
+        let writes = [
+            op::put(RECORD, serde_json::to_vec(record)?),
+            op::put(ROOTS, serde_json::to_vec(&record.roots())?),
+        ];
+        Ok(self.0.txn(Txn::new().when([unchanged]).then(writes)).await?.succeeded)
+    }
+
+    /// The trusted root certificates; the first one signs.
+    pub async fn roots(&self) -> Result<Vec<String>> {
+        parse(&self.0.get(ROOTS).await?.context("the swarm has no root certificate yet")?)
+    }
+
+    /// The managers by machine id.
+    pub async fn managers(&self) -> Result<BTreeMap<String, SocketAddr>> {
+        self.table(MANAGERS).await
+    }
+
+    /// Lists a manager.
+    pub async fn add_manager(&self, machine: &str, address: SocketAddr) -> Result<()> {
+        self.put(MANAGERS, machine, &address).await
+    }
+
+    /// Takes a manager off the list.
+    pub async fn remove_manager(&self, machine: &str) -> Result<()> {
+        Ok(self.0.delete(format!("{MANAGERS}{machine}")).await.map(drop)?)
+    }
+
+    /// The role that a machine is to have; `None` for a hosted one.
+    pub async fn role(&self, machine: &str) -> Result<Option<MemberRole>> {
+        self.0.get(format!("{ROLES}{machine}")).await?.as_ref().map(parse).transpose()
+    }
+
+    /// The same of all standalone nodes.
+    pub async fn roles(&self) -> Result<BTreeMap<String, MemberRole>> {
+        self.table(ROLES).await
+    }
+
+    /// Decides the role in a machine's next certificate.
+    pub async fn set_role(&self, machine: &str, role: MemberRole) -> Result<()> {
+        self.put(ROLES, machine, &role).await
+    }
+
+    /// What all standalone nodes trust.
+    pub async fn reports(&self) -> Result<BTreeMap<String, TrustReport>> {
+        self.table(REPORTS).await
+    }
+
+    /// Reports what a machine trusts.
+    pub async fn report(&self, machine: &str, report: &TrustReport) -> Result<()> {
+        self.put(REPORTS, machine, report).await
+    }
+
+    /// Deletes all keys of a machine.
+    pub async fn forget(&self, machine: &str) -> Result<()> {
+        let deletes = [MANAGERS, ROLES, REPORTS].map(|prefix| op::delete(format!("{prefix}{machine}")));
+        Ok(self.0.txn(Txn::new().then(deletes)).await.map(drop)?)
+    }
+
+    /// Signals whenever the record or a public key may have changed, until it is cancelled.
+    pub async fn watch(&self, changed: &watch::Sender<()>) {
+        loop {
+            if let Ok(mut watcher) = self.0.watch(WatchOptions::prefix(PUBLIC)).await {
+                changed.send_replace(());
+                while watcher.next().await.is_ok() {
+                    changed.send_replace(());
+                }
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn put(&self, prefix: &str, machine: &str, value: &impl Serialize) -> Result<()> {
+        Ok(self.0.put(format!("{prefix}{machine}"), serde_json::to_vec(value)?).await.map(drop)?)
+    }
+
+    /// Skips what is unreadable: one worker's report must not stop the managers.
+    async fn table<T: DeserializeOwned>(&self, prefix: &'static str) -> Result<BTreeMap<String, T>> {
+        let row = |pair: &KeyValue| {
+            Some((str::from_utf8(&pair.key[prefix.len()..]).ok()?.to_owned(), parse(pair).ok()?))
+        };
+        Ok(self.0.get_prefix(prefix).await?.kvs.iter().filter_map(row).collect())
+    }
+}
+
+fn parse<T: DeserializeOwned>(pair: &KeyValue) -> Result<T> {
+    serde_json::from_slice(&pair.value)
+        .with_context(|| format!("the key {} is damaged", pair.key.escape_ascii()))
+}

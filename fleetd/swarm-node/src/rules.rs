@@ -1,0 +1,162 @@
+//! The rules by which kvd keeps workers from what is not theirs: brings those of an older cluster up to date, and
+//! checks that a store enforces them.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use fleet_join::{Authority, MemberRole, SigningRequest};
+use kv_client::{Client, Config, Tls};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use serde::{Deserialize, Serialize};
+
+/// The same rules that rmachine gives a new cluster.
+pub const RULES: &str = include_str!("../../../machine/machine-core/src/store-rules.json");
+/// Only the store of an rmachine cluster has this line.
+const OF_A_CLUSTER: &str = "ETCD_TRUSTED_CA_FILE=/var/lib/fleet/tls/ca.pem";
+const RULES_VARIABLE: &str = "ETCD_CLIENT_CERT_RULES_FILE=";
+const SWARM_KEYS: &str = "/_rmachine/swarm/*";
+/// A unit runs as root on any machine, so it can read any secret.
+const UNIT_KEYS: [&str; 3] =
+    ["/_coreos.com/fleet/unit/*", "/_coreos.com/fleet/global/*", "/_coreos.com/fleet/previous/*"];
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Rule {
+    organizational_unit: String,
+    read: Keys,
+    write: Keys,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Keys {
+    closed: Vec<String>,
+    open: Vec<String>,
+}
+
+impl Keys {
+    fn add(&mut self, more: Self) {
+        for (own, mut more) in [(&mut self.closed, more.closed), (&mut self.open, more.open)] {
+            more.retain(|key| !own.contains(key));
+            own.append(&mut more);
+        }
+    }
+}
+
+/// Adds the rules of swarm mode to the configuration in `etc`, once. What an administrator added stays.
+///
+/// # Errors
+/// A file cannot be read or written.
+pub fn upgrade(etc: &Path) -> Result<()> {
+    let environment = text_input::read(etc.join("kv.env")).unwrap_or_default();
+    if !environment.lines().any(|line| line == OF_A_CLUSTER) {
+        return Ok(());
+    }
+    let Some(file) = environment.lines().rev().find_map(|line| line.strip_prefix(RULES_VARIABLE)) else {
+        let file = etc.join("kv-client-cert-rules.json");
+        write(&file, RULES)?;
+        return append(&etc.join("kv.env"), &format!("{RULES_VARIABLE}{}", file.display()));
+    };
+    let text = text_input::read(Path::new(file)).with_context(|| format!("could not read {file}"))?;
+    if text.contains(SWARM_KEYS) {
+        return Ok(());
+    }
+    let mut rules: Vec<Rule> =
+        serde_json::from_str(&text).with_context(|| format!("invalid rules in {file}"))?;
+    if !text.contains(UNIT_KEYS[0]) {
+        // The administrator had closed units to workers; managers must not submit them on their behalf.
+        append(&etc.join("fleet.env"), "FLEET_NO_WORKER_UNITS=true")?;
+    }
+    for new in serde_json::from_str::<Vec<Rule>>(RULES)? {
+        match rules.iter_mut().find(|rule| rule.organizational_unit == new.organizational_unit) {
+            Some(rule) => {
+                rule.read.add(new.read);
+                rule.write.add(new.write);
+                rule.write.open.retain(|key| !UNIT_KEYS.contains(&key.as_str()));
+            }
+            None => rules.push(new),
+        }
+    }
+    write(Path::new(file), &serde_json::to_string_pretty(&rules)?)
+}
+
+fn append(path: &Path, line: &str) -> Result<()> {
+    let text = if path.exists() { text_input::read(path)? } else { String::new() };
+    write(path, &format!("{}\n{line}\n", text.trim_end()))
+}
+
+fn write(path: &Path, text: &str) -> Result<()> {
+    let mode = path.metadata().map_or(0o644, |it| std::os::unix::fs::MetadataExt::mode(&it));
+    fleet_join::write_durably(path, text.as_bytes(), mode)
+        .with_context(|| format!("could not write {}", path.display()))
+}
+
+/// Tries each member of the store with a worker's certificate, deleting keys that do not exist.
+///
+/// # Errors
+/// A member allows it. One that does not answer passes.
+pub async fn verify(client: &Client, authority: &Authority) -> Result<()> {
+    let tls = worker_tls(authority)?;
+    for url in client.members().await?.into_iter().flat_map(|member| member.client_ur_ls) {
+        let config = Config { request_timeout: PROBE_TIMEOUT, ..Config::new([&url]).with_tls(tls.clone()) };
+        let worker = Client::new(config)?;
+        let (tasks, units) = tokio::join!(worker.delete(SWARM_KEYS), worker.delete(UNIT_KEYS[0]));
+        if tasks.is_ok() || units.is_ok() {
+            bail!(
+                "the store at {url} lets workers write tasks or units, so any worker could obtain this secret: \
+                 run `rmachine upgrade` for that machine, or give its kvd the rules of docs/security.md"
+            );
+        }
+    }
+    Ok(())
+}
+
+fn worker_tls(authority: &Authority) -> Result<Tls> {
+    let (id, now) = ("rules-check", time::OffsetDateTime::now_utc());
+    let request = SigningRequest::create(id)?;
+    let certificate =
+        authority.sign(&request.request, id, &[], MemberRole::Worker, now, time::Duration::HOUR)?;
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_slice(authority.pair().cert.as_bytes())?)?;
+    let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes())?];
+    let config =
+        rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(roots)
+            .with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(request.key.as_bytes())?)?;
+    Ok(Tls::from_rustls(Arc::new(config)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn older_clusters_get_the_rules_and_keep_their_own() {
+        let etc = tempfile::tempdir().unwrap();
+        let read = |name| std::fs::read_to_string(etc.path().join(name)).unwrap_or_default();
+        let upgrade_with = |name, text: &str| {
+            std::fs::write(etc.path().join(name), text).unwrap();
+            (0..2).for_each(|_| upgrade(etc.path()).unwrap());
+            read("kv-client-cert-rules.json")
+        };
+        assert_eq!(upgrade_with("kv.env", "ETCD_NAME=own\n"), "");
+        assert_eq!(upgrade_with("kv.env", OF_A_CLUSTER), RULES);
+        assert_eq!(read("kv.env").matches(RULES_VARIABLE).count(), 1);
+        for (open, settings) in [(UNIT_KEYS[0], ""), ("/mine/a", "FLEET_NO_WORKER_UNITS=true")] {
+            let old = format!(
+                r#"[{{"organizational_unit":"swarm-worker","write":{{"closed":["/mine/*"],"open":["{open}"]}}}}]"#
+            );
+            let new = upgrade_with("kv-client-cert-rules.json", &old);
+            assert!(
+                new.contains("/mine/*") && new.contains(SWARM_KEYS) && !new.contains(UNIT_KEYS[0]),
+                "{new}"
+            );
+            assert_eq!(read("fleet.env").trim(), settings);
+        }
+    }
+}

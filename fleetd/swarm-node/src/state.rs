@@ -1,0 +1,192 @@
+//! What a standalone node keeps on its disk: `node.json`, and on managers `store/` and `crl.pem`.
+//!
+//! `node.json` is replaced as a whole, and its presence makes the host a node. The daemons read their keys from
+//! copies in the run directory, which is in memory, so that a locked manager has none on its disk.
+
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::net::SocketAddr;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, bail};
+use fleet_join::{Joined, MemberRole};
+use serde::{Deserialize, Serialize};
+
+use crate::address::Addresses;
+use crate::record::TrustReport;
+use crate::{Key, fingerprint};
+
+const FORMAT: u32 = 1;
+const PURPOSE: &str = "the node's state";
+
+/// A standalone node.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeState {
+    /// Both its node id and its machine id.
+    pub id: String,
+    pub addresses: Addresses,
+    /// Where the store served clients when it was last reached.
+    pub stores: Vec<SocketAddr>,
+    /// kvd's `--initial-cluster`, once this node is a member of the store.
+    pub initial_cluster: Option<String>,
+    pub credentials: Credentials,
+}
+
+/// Certificates and keys, in PEM form.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Credentials {
+    pub role: MemberRole,
+    pub roots: Vec<String>,
+    /// The root that signed `certificate`. Managers have its key.
+    pub issuer: String,
+    pub certificate: String,
+    pub key: String,
+    pub issuer_key: Option<String>,
+}
+
+impl Credentials {
+    /// From a join or a renewal.
+    #[must_use]
+    pub fn new(joined: Joined, roots: Vec<String>) -> Self {
+        let Joined { authority: issuer, certificate, key, role, authority_key: issuer_key } = joined;
+        Self { role, roots, issuer, certificate, key, issuer_key }
+    }
+
+    /// What a rotation needs to know of them.
+    #[must_use]
+    pub fn report(&self) -> TrustReport {
+        TrustReport {
+            roots: self.roots.iter().map(|it| fingerprint(it)).collect(),
+            issuer: fingerprint(&self.issuer),
+        }
+    }
+}
+
+/// The content of `node.json` beside its `format`.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Stored {
+    /// Without autolock.
+    Plain(Box<NodeState>),
+    /// Sealed under the unlock key.
+    Locked(String),
+}
+
+#[derive(Serialize, Deserialize)]
+struct Versioned<T> {
+    format: u32,
+    node: T,
+}
+
+/// Opens [`Stored::Locked`]; `None` with the wrong key.
+#[must_use]
+pub fn unlock(sealed: &str, key: &Key) -> Option<NodeState> {
+    serde_json::from_str(&key.open_text(PURPOSE, sealed).ok()?).ok()
+}
+
+/// The two directories of a standalone node. Errors name the file.
+#[derive(Clone, Debug)]
+pub struct Directories {
+    /// Below the engine's data root.
+    pub state: PathBuf,
+    /// Below the engine's exec root.
+    pub run: PathBuf,
+}
+
+impl Directories {
+    /// Reads `node.json`; `None` outside a swarm.
+    pub fn load(&self) -> Result<Option<Stored>> {
+        let path = self.state.join("node.json");
+        let bytes = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            read => read.with_context(|| format!("could not read {}", path.display()))?,
+        };
+        let damaged =
+            || format!("{} is damaged; restore it, or run `docker swarm leave --force`", path.display());
+        let Versioned::<Option<serde_json::Value>> { format, node } =
+            serde_json::from_slice(&bytes).with_context(damaged)?;
+        if format > FORMAT {
+            bail!(
+                "{} has format {format}, this release knows up to {FORMAT}: use a newer one",
+                path.display()
+            );
+        }
+        serde_json::from_value(node.unwrap_or_default()).map(Some).with_context(damaged)
+    }
+
+    /// Writes `node.json`, sealed if there is an unlock key.
+    pub fn save(&self, state: &NodeState, unlock_key: Option<&Key>) -> Result<()> {
+        let node = match unlock_key {
+            Some(key) => Stored::Locked(key.seal_text(PURPOSE, &serde_json::to_string(state)?)),
+            None => Stored::Plain(Box::new(state.clone())),
+        };
+        write(
+            &self.state.join("node.json"),
+            &serde_json::to_string_pretty(&Versioned { format: FORMAT, node })?,
+        )
+    }
+
+    /// A file that [`Directories::expose`] writes: `ca.pem`, `identity.pem` or `ca-key.pem`.
+    #[must_use]
+    pub fn tls(&self, name: &str) -> PathBuf {
+        self.run.join("tls").join(name)
+    }
+
+    /// The list of revoked certificates that kvd reads.
+    #[must_use]
+    pub fn revocations(&self) -> PathBuf {
+        self.state.join("crl.pem")
+    }
+
+    /// kvd's data directory.
+    #[must_use]
+    pub fn store(&self) -> PathBuf {
+        self.state.join("store")
+    }
+
+    /// Puts the credentials where the daemons read them. The issuer is the first root there.
+    pub fn expose(&self, credentials: &Credentials) -> Result<()> {
+        let Credentials { roots, issuer, certificate, key, issuer_key, .. } = credentials;
+        let others: String = roots.iter().filter(|root| *root != issuer).map(String::as_str).collect();
+        write(&self.tls("ca.pem"), &format!("{issuer}{others}"))?;
+        write(&self.tls("identity.pem"), &format!("{certificate}{key}"))?;
+        match issuer_key {
+            Some(key) => write(&self.tls("ca-key.pem"), key),
+            None => remove(&self.tls("ca-key.pem")),
+        }
+    }
+
+    /// Removes the copies of the credentials.
+    pub fn conceal(&self) -> Result<()> {
+        remove(&self.run.join("tls"))
+    }
+
+    /// Removes what only a manager has.
+    pub fn erase_store(&self) -> Result<()> {
+        remove(&self.store()).and(remove(&self.revocations()))
+    }
+
+    /// Removes all files of the node. What a dockerd once kept in the same directory stays.
+    pub fn erase(&self) -> Result<()> {
+        remove(&self.state.join("node.json"))?;
+        self.erase_store().and(self.conceal()).and(remove(&self.run.join("units")))?;
+        remove(&self.run.join("fleet.sock"))?;
+        let _ = fs::remove_dir(&self.state);
+        Ok(())
+    }
+}
+
+/// Replaces a file that only its owner may read, and creates its directory.
+pub fn write(path: &Path, text: &str) -> Result<()> {
+    let created = path.parent().map_or(Ok(()), |it| DirBuilder::new().recursive(true).mode(0o700).create(it));
+    let written = created.and_then(|()| fleet_join::write_durably(path, text.as_bytes(), 0o600));
+    written.with_context(|| format!("could not write {}", path.display()))
+}
+
+fn remove(path: &Path) -> Result<()> {
+    match if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) } {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.with_context(|| format!("could not remove {}", path.display())),
+    }
+}

@@ -1,0 +1,79 @@
+//! Standalone managers as members of the store, named by their node ids. A new one is a learner until it has
+//! caught up, so one that cannot be reached never costs the quorum. Every call can be repeated after a failure.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use kv_client::pb::cluster_client::ClusterClient;
+use kv_client::pb::{Member, MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest};
+use kv_client::{Client, Error};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The URL of a member at this address.
+#[must_use]
+pub fn url(address: SocketAddr) -> String {
+    format!("https://{address}")
+}
+
+/// Where the voting members serve clients.
+pub async fn addresses(client: &Client) -> Result<Vec<SocketAddr>> {
+    let address = |member: &Member| {
+        // A member publishes its client URLs a moment after its start; a standalone one's are its peer URLs.
+        member.client_ur_ls.first().or(member.peer_ur_ls.first())?.strip_prefix("https://")?.parse().ok()
+    };
+    Ok(client.members().await?.iter().filter(|it| !it.is_learner).filter_map(address).collect())
+}
+
+/// Adds a node without data as a learner, in place of any former member at its address. Returns its
+/// `--initial-cluster`.
+pub async fn add(client: &Client, id: &str, address: SocketAddr) -> Result<String> {
+    let url = url(address);
+    let mut initial = vec![format!("{id}={url}")];
+    for member in client.members().await? {
+        if member.peer_ur_ls.contains(&url) {
+            remove_member(client, member.id).await?;
+        } else {
+            initial.extend(member.peer_ur_ls.iter().map(|url| format!("{:x}={url}", member.id)));
+        }
+    }
+    let request = MemberAddRequest { peer_ur_ls: vec![url], is_learner: true };
+    bounded(ClusterClient::new(client.reach().await?).member_add(request)).await?;
+    Ok(initial.join(","))
+}
+
+/// Lets a learner vote. Returns whether the node is a member at all.
+pub async fn promote(client: &Client, id: &str, address: SocketAddr) -> Result<bool> {
+    let Some(member) = find(client, id, address).await? else { return Ok(false) };
+    if member.is_learner {
+        let request = MemberPromoteRequest { id: member.id };
+        bounded(ClusterClient::new(client.channel()).member_promote(request)).await?;
+    }
+    Ok(true)
+}
+
+/// Removes a node's member, if it has one.
+pub async fn remove(client: &Client, id: &str, address: SocketAddr) -> Result<()> {
+    match find(client, id, address).await? {
+        Some(member) => remove_member(client, member.id).await,
+        None => Ok(()),
+    }
+}
+
+/// A member has no name until it has started.
+async fn find(client: &Client, id: &str, address: SocketAddr) -> Result<Option<Member>> {
+    let is_it = |it: &Member| it.name == id || it.name.is_empty() && it.peer_ur_ls.contains(&url(address));
+    Ok(client.members().await?.into_iter().find(is_it))
+}
+
+async fn remove_member(client: &Client, id: u64) -> Result<()> {
+    bounded(ClusterClient::new(client.reach().await?).member_remove(MemberRemoveRequest { id })).await
+}
+
+async fn bounded<T, E: Into<Error>>(call: impl Future<Output = Result<T, E>>) -> Result<()> {
+    let outcome = tokio::time::timeout(TIMEOUT, call).await.map_err(|_| Error::Timeout(TIMEOUT));
+    outcome
+        .and_then(|it| it.map(drop).map_err(Into::into))
+        .context("could not change the members of the store")
+}
