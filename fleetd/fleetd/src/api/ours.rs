@@ -32,7 +32,14 @@ impl Api {
         let name: UnitName = super::percent_decoded(name).parse().map_err(|_| none())?;
         let reports = reports(&snapshot, &name);
         let place = place(&snapshot, &name);
-        let why = View::new(snapshot).cluster.explain(&name).ok_or_else(none)?;
+        let mut view = View::new(snapshot);
+        if let Some(node) = self.node().filter(|_| !self.signer().is_worker()) {
+            view.set_reserved_by_tasks(&node.control.reserved());
+            if view.cluster.unit(&name).is_none() {
+                return why_service(&node.control, &name, &view).await.ok_or_else(none);
+            }
+        }
+        let why = view.cluster.explain(&name).ok_or_else(none)?;
         Ok(json(&Why {
             name: name.to_string(),
             explanation: match place {
@@ -61,6 +68,13 @@ impl Api {
         let frames = ReceiverStream::new(receive).map(|line| Ok::<_, Infallible>(Frame::data(line)));
         with_body(StatusCode::OK, "application/x-ndjson", BodyExt::boxed(StreamBody::new(frames)))
     }
+}
+
+/// Explains a swarm service or task; clients append `.service` to every name without a unit type.
+async fn why_service(control: &swarm_control::Control, name: &UnitName, view: &View) -> Option<Reply> {
+    let why = control.why(name.as_str().strip_suffix(".service")?, &view.for_swarm().reserved).await.ok()?;
+    let machines = view.cluster.machines().count();
+    Some(json(&Why { name: why.name, explanation: why.lines.join("\n"), machines, ..Why::default() }))
 }
 
 /// Where the unit is, or why it is on no single machine; nothing for one that the scheduler has to place.

@@ -86,7 +86,14 @@ impl Running {
     }
 
     async fn follow_stores(&mut self) -> Result<()> {
-        let mut stores = voters::addresses(&self.node.membership.cluster.0).await?;
+        let cluster = &self.node.membership.cluster;
+        let mut stores = voters::addresses(&cluster.0).await?;
+        // A standalone manager is listed before it votes, and may be the only one by the next pass.
+        for (machine, address) in cluster.managers().await? {
+            if !stores.contains(&address) && cluster.role(&machine).await?.is_some() {
+                stores.push(address);
+            }
+        }
         stores.retain(|address| *address != self.state.addresses.advertise);
         self.update(|state| state.stores = stores)
     }
