@@ -15,7 +15,7 @@ printf 'root:x:0:0::/root:/bin/sh\nnobody:x:65534:65534::/:/bin/false\n' > etc/p
 printf 'root:x:0:\nnogroup:x:65534:\n' > etc/group
 tar -c . | docker import -c 'CMD ["sh"]' -c 'ENV PATH=/bin' - busybox"#;
 /// Of the daemons' log, when a test fails.
-const LOG_LINES: usize = 60;
+const LOG_LINES: usize = 30;
 
 /// A host. Its data root is `root` in [`Node::dir`], its exec root its own `/run/docker`.
 pub struct Node {

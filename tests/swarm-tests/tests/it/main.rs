@@ -1,0 +1,6 @@
+//! Swarm mode as its users see it.
+
+mod authority;
+mod failures;
+mod membership;
+mod workers;
