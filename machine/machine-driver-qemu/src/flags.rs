@@ -30,8 +30,8 @@ pub(crate) struct Qemu {
     /// Emulator
     #[arg(long, default_value = "qemu-system-x86_64", value_name = "PROGRAM")]
     qemu_program: String,
-    /// Network: user, cluster (the default with --cluster), bridge or tap
-    /// (both need privileges)
+    /// Network: user, shared (machines reach each other), cluster (the
+    /// default with --cluster), bridge or tap (both need privileges)
     #[arg(long, value_name = "NAME")]
     qemu_network: Option<String>,
     /// Bridge to join, for the network bridge
@@ -115,8 +115,8 @@ impl Qemu {
         config.cache_mode = word_unless(&self.qemu_cache_mode, "default");
         config.io_mode = word_unless(&self.qemu_io_mode, "threads");
         config.network = self.network(switch)?;
-        if let (Network::Cluster, Some(switch)) = (config.network, switch) {
-            switch.clone_into(&mut config.network_switch);
+        if config.network == Network::Cluster {
+            switch.unwrap_or(machine_driver::SHARED_SWITCH).clone_into(&mut config.network_switch);
         }
         if switch.is_some() && config.network != Network::User {
             config.open(KV_PORT, 0);
@@ -180,7 +180,10 @@ impl Qemu {
     pub(crate) fn network(&self, switch: Option<&str>) -> Result<Network, DriverError> {
         let refuse = |message: &str, hint: &str| Err(DriverError::failed(message).hint(hint));
         match (self.qemu_network.as_deref(), switch) {
-            (None | Some("cluster"), Some(_)) => Ok(Network::Cluster),
+            (None | Some("cluster"), Some(_)) | (Some("shared"), None) => Ok(Network::Cluster),
+            (Some("shared"), Some(_)) => {
+                refuse("a cluster has a network of its own", "leave out `--qemu-network shared`")
+            }
             (None | Some("user"), _) => Ok(Network::User),
             (Some("bridge"), _) => Ok(Network::Bridge),
             (Some("tap"), _) => Ok(Network::Tap),
@@ -189,7 +192,7 @@ impl Qemu {
             }
             (Some(other), _) => refuse(
                 &format!("`{other}` is not a network of the driver qemu"),
-                "use user, cluster, bridge or tap",
+                "use user, shared, cluster, bridge or tap",
             ),
         }
     }

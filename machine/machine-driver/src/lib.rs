@@ -82,3 +82,6 @@ pub enum Sizing {
     /// In another way, which this hint explains.
     Other(&'static str),
 }
+
+/// The socket of the switch for machines outside clusters, relative to the store.
+pub const SHARED_SWITCH: &str = "network/switch.sock";

@@ -1,5 +1,5 @@
 //! The Ethernet of a cluster: a process of this program's own, detached, that lives as long as
-//! machines are connected to it.
+//! machines are connected to it. Machines outside clusters may share one too: its cluster is `None` here.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
@@ -11,11 +11,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use machine_driver::{LocalNetwork, SHARED_SWITCH};
 use machine_switch::{Network, Options, ServeError};
 use machine_types::MachineName;
 
 use crate::context::Context;
 use crate::failure::{Failure, chain};
+use crate::machine::Machine;
 
 const SOCKET: &str = "switch.sock";
 const LEASES: &str = "leases";
@@ -23,12 +25,14 @@ const LOG: &str = "switch.log";
 /// Time for a restarting machine to come back before the switch ends.
 const IDLE: Duration = Duration::from_secs(60);
 const START_LIMIT: Duration = Duration::from_secs(10);
+/// Beside 10.66.0.0/16, which clusters divide.
+const SHARED_NETWORK: std::net::Ipv4Addr = std::net::Ipv4Addr::new(10, 67, 0, 0);
 
 /// Words of the hidden command that is the switch.
 #[derive(Debug, Args)]
 pub(crate) struct Switch {
-    /// Name of the cluster
-    cluster: MachineName,
+    /// Name of the cluster [default: the shared network]
+    cluster: Option<MachineName>,
 }
 
 /// Socket of a cluster's switch, relative to the store.
@@ -36,13 +40,22 @@ pub(crate) fn socket(cluster: &MachineName) -> String {
     format!("clusters/{cluster}/{SOCKET}")
 }
 
-/// Sees to it that the switch of a cluster runs.
-pub(crate) fn ensure(context: &Context, cluster: &MachineName) -> Result<(), Failure> {
+/// Starts the switch that a machine is attached to, unless it runs.
+pub(crate) fn ensure_for(context: &Context, machine: &Machine) -> Result<(), Failure> {
+    if is_missing_for(context, machine) { ensure(context, machine.switch()) } else { Ok(()) }
+}
+
+/// Whether a machine is attached to a switch that does not run.
+pub(crate) fn is_missing_for(context: &Context, machine: &Machine) -> bool {
+    machine.local_network() == Some(LocalNetwork::Switch) && !listens(&dir(context, machine.switch()))
+}
+
+fn ensure(context: &Context, cluster: Option<&MachineName>) -> Result<(), Failure> {
+    let owner = cluster.map_or("the shared network".to_owned(), |name| format!("cluster `{name}`"));
     let dir = dir(context, cluster);
     context.store.make_dir(&dir)?;
-    let failed = |error: std::io::Error| {
-        Failure::because(format!("could not start the switch of cluster `{cluster}`"), &error)
-    };
+    let failed =
+        |error: std::io::Error| Failure::because(format!("could not start the switch of {owner}"), &error);
     let start = Instant::now();
     let mut child = None;
     while !listens(&dir) {
@@ -50,7 +63,7 @@ pub(crate) fn ensure(context: &Context, cluster: &MachineName) -> Result<(), Fai
         if start.elapsed() >= START_LIMIT {
             let log = std::fs::read_to_string(dir.join(LOG)).unwrap_or_default();
             return Err(Failure::new(format!(
-                "the switch of cluster `{cluster}` did not start within {} s: {}",
+                "the switch of {owner} did not start within {} s: {}",
                 START_LIMIT.as_secs(),
                 log.trim()
             )));
@@ -60,7 +73,11 @@ pub(crate) fn ensure(context: &Context, cluster: &MachineName) -> Result<(), Fai
             let log = options.create(true).append(true).mode(0o600).open(dir.join(LOG)).map_err(failed)?;
             let program = std::env::current_exe().map_err(failed)?;
             let mut command = Command::new(program);
-            command.arg("-s").arg(context.store.root()).args(["network-switch", cluster.as_str()]);
+            command
+                .arg("-s")
+                .arg(context.store.root())
+                .arg("network-switch")
+                .args(cluster.map(MachineName::as_str));
             command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
             child = Some(command.spawn().map_err(failed)?);
         }
@@ -71,7 +88,7 @@ pub(crate) fn ensure(context: &Context, cluster: &MachineName) -> Result<(), Fai
 
 /// Whether the switch of a cluster runs. A QEMU that lost it does not connect to its successor.
 pub(crate) fn is_there(context: &Context, cluster: &MachineName) -> bool {
-    listens(&dir(context, cluster))
+    listens(&dir(context, Some(cluster)))
 }
 
 /// Is the switch, until nobody needs it any more.
@@ -79,10 +96,14 @@ pub(crate) fn run(context: &Context, args: &Switch) -> Result<ExitCode, Failure>
     // Away from the terminal: its Ctrl-C is not meant for us. A leader of a group cannot do this, but
     // then somebody started us by hand.
     let _ = nix::unistd::setsid();
-    let dir = dir(context, &args.cluster);
-    let base = match crate::cluster::find(context, &args.cluster)? {
-        Some(cluster) => cluster.network,
-        None => crate::cluster::default_network(&args.cluster),
+    let dir = dir(context, args.cluster.as_ref());
+    let base = match &args.cluster {
+        Some(name) => crate::cluster::find(context, name)?
+            .map_or(crate::cluster::default_network(name), |it| it.network),
+        None => {
+            free_addresses(context, &dir);
+            SHARED_NETWORK
+        }
     };
     // Relative names: a socket's path may be longer than the kernel takes, and the store may move.
     std::env::set_current_dir(&dir)
@@ -101,8 +122,19 @@ pub(crate) fn run(context: &Context, args: &Switch) -> Result<ExitCode, Failure>
     }
 }
 
-fn dir(context: &Context, cluster: &MachineName) -> PathBuf {
-    context.store.root().join("clusters").join(cluster.as_str())
+/// Drops the leases of machines that were removed; nothing if any record cannot be read.
+fn free_addresses(context: &Context, dir: &Path) -> Option<()> {
+    let leases = std::fs::read_to_string(dir.join(LEASES)).ok().filter(|_| !listens(dir))?;
+    let mac = |name| Some(machine_core::cluster::mac(Machine::load(context, name).ok()?.place.id, 1));
+    let names = context.store.names().ok()?;
+    let macs: Vec<String> = names.iter().map(mac).collect::<Option<_>>()?;
+    let kept: String =
+        leases.split_inclusive('\n').filter(|line| macs.iter().any(|mac| line.starts_with(mac))).collect();
+    fleet_join::write_durably(&dir.join(LEASES), kept.as_bytes(), 0o600).ok()
+}
+
+fn dir(context: &Context, cluster: Option<&MachineName>) -> PathBuf {
+    context.store.root().join(cluster.map_or(SHARED_SWITCH.to_owned(), socket)).with_file_name("")
 }
 
 fn listens(dir: &Path) -> bool {
@@ -117,7 +149,7 @@ fn dial(dir: &Path) -> std::io::Result<UnixStream> {
 
 /// A port of a cluster's switch, which is started if it does not run.
 pub(crate) fn connect(context: &Context, cluster: &MachineName) -> Result<UnixStream, Failure> {
-    ensure(context, cluster)?;
-    dial(&dir(context, cluster))
+    ensure(context, Some(cluster))?;
+    dial(&dir(context, Some(cluster)))
         .map_err(|error| Failure::because(format!("the switch of cluster `{cluster}` is gone"), &error))
 }

@@ -101,7 +101,7 @@ pub(crate) fn is_cut_off(context: &Context, name: &MachineName) -> bool {
 
 /// Whether a machine is to be on a cluster's switch that is not there.
 pub(crate) fn lost_its_switch(context: &Context, machine: &Machine) -> bool {
-    machine.switch().is_some_and(|cluster| !switch::is_there(context, cluster))
+    switch::is_missing_for(context, machine)
 }
 
 pub(crate) fn restart(context: &Context, args: &Restart) -> Result<ExitCode, Failure> {
@@ -121,9 +121,7 @@ pub(crate) fn restart_all(
         let printer = Printer::new(name);
         let url = machine.driver.engine_url();
         printer.step("restarting");
-        if let Some(cluster) = machine.switch() {
-            switch::ensure(context, cluster)?;
-        }
+        switch::ensure_for(context, &machine)?;
         if machine.state(STATE_LIMIT)? != State::Stopped {
             machine.drive(context, &printer, limit, |driver, session| driver.restart(session))?;
         }
@@ -177,9 +175,7 @@ pub(crate) fn bring_up(
     observer: &dyn Observer,
     limit: Duration,
 ) -> Result<(), Failure> {
-    if let Some(cluster) = machine.switch() {
-        switch::ensure(context, cluster)?;
-    }
+    switch::ensure_for(context, machine)?;
     machine.drive(context, observer, limit, |driver, session| driver.start(session))?;
     directories::ensure_all(context, machine, observer)?;
     machine.drive(context, observer, limit, |driver, session| driver.wait_ready(session))?;
