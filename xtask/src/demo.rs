@@ -1,6 +1,8 @@
 //! `cargo xtask demo`: the product in minutes, from nothing to a cluster that survives the loss of a
 //! machine and takes in a bare one, and back to nothing.
 
+mod stack;
+
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -22,7 +24,7 @@ pub(crate) struct Args {
 const CLUSTER: &str = "demo";
 const MACHINES: [&str; 3] = ["worker1", "worker2", "worker3"];
 /// For everything that waits: two cores under an emulator are slow.
-const PATIENCE: Duration = Duration::from_secs(240);
+const TIMEOUT: Duration = Duration::from_secs(240);
 const BARE: &str = "52:54:00:64:65:6d";
 const UNIT: &str = "[Unit]\nDescription=Says hello\n\n[Service]\nExecStart=/bin/sh -c 'while true; do echo hello; sleep 2; done'\n";
 
@@ -50,9 +52,9 @@ struct Demo {
 }
 
 /// A process that ends with the demo.
-struct Ends(Child);
+struct KillOnDrop(Child);
 
-impl Drop for Ends {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         // It may have ended by itself.
         let _ = self.0.kill();
@@ -99,13 +101,16 @@ impl Demo {
             self.eventually("three instances run", || self.running().is_ok_and(|on| on.len() == 3))?;
             self.show(&["fleetctl", "--", "list-units"])
         })?;
-        progress.stage("one machine killed: its unit moves", || {
+        progress.stage("a stack: three web replicas and a cache", || self.deploy_stack())?;
+        progress.stage("one machine killed: its unit and its tasks move", || {
+            let client = self.start_client()?;
             self.rmachine(&["kill", MACHINES[2]])?;
             let began = Instant::now();
             self.eventually("its instance runs elsewhere", || {
                 self.running().is_ok_and(|on| on.len() == 3 && !on.iter().any(|name| name == MACHINES[2]))
             })?;
             println!("    moved {:.1} s after the kill", began.elapsed().as_secs_f64());
+            client.map_or(Ok(()), |client| self.report_recovery(client))?;
             self.show(&["fleetctl", "--", "list-units"])
         })?;
         progress.stage("everything healed", || {
@@ -119,7 +124,7 @@ impl Demo {
     }
 
     fn bare_machine(&self) -> Result<()> {
-        let _server = Ends(self.command(&["pxe", "serve", "--cluster", CLUSTER]).spawn()?);
+        let _server = KillOnDrop(self.command(&["pxe", "serve", "--cluster", CLUSTER]).spawn()?);
         self.rmachine(&["pxe", "approve", BARE, "--name", "metal1"])?;
         let device = format!("virtio-net-pci,netdev=n0,mac={BARE},bootindex=0");
         let netdev =
@@ -127,7 +132,8 @@ impl Demo {
         let mut qemu = Command::new("qemu-system-x86_64");
         qemu.args(["-machine", "q35", "-cpu", "max", "-m", "1024", "-display", "none", "-serial", "null"]);
         qemu.args(["-nodefaults", "-netdev", &netdev, "-device", &device, "-device", "virtio-rng-pci"]);
-        let _bare = Ends(qemu.current_dir(&self.store).stdin(Stdio::null()).spawn().context("no QEMU")?);
+        let _bare =
+            KillOnDrop(qemu.current_dir(&self.store).stdin(Stdio::null()).spawn().context("no QEMU")?);
         self.eventually("metal1 is in the fleet", || {
             self.rmachine(&["fleetctl", "--", "list-machines"])
                 .is_ok_and(|text| text.contains("provider=pxe"))
@@ -165,18 +171,16 @@ impl Demo {
     /// The stock client where there is one, over mutual TLS; else the machine's own.
     fn container(&self) -> Result<()> {
         let busybox = "/bin/busybox";
-        if which("docker").is_none() || !Path::new(busybox).exists() {
+        if !stack::has_client_and_image() {
             eprintln!("    no docker client or no busybox on this machine: asking the machine's own instead");
             return self.show(&["ssh", MACHINES[0], "docker version"]);
         }
-        let env = self.rmachine(&["env", "--shell", "sh", MACHINES[0]])?;
         let script = format!(
-            "{env}\nset -e\ndocker version\ntar -C / -c {} | docker import - demo/busybox\n\
-             docker run --rm demo/busybox {busybox} echo 'hello from a container'",
+            "docker version\ntar -C / -c {} | docker import - localhost/busybox\n\
+             docker run --rm localhost/busybox {busybox} echo 'hello from a container'",
             busybox.trim_start_matches('/')
         );
-        let mut docker = Command::new("sh");
-        let printed = cargo::output(docker.args(["-c", &script]))?;
+        let printed = cargo::output(&mut self.shell(&script)?)?;
         print!("{printed}");
         if printed.contains("Server:") && printed.contains("hello from a container") {
             Ok(())
@@ -188,8 +192,8 @@ impl Demo {
     fn eventually(&self, what: &str, mut is_so: impl FnMut() -> bool) -> Result<()> {
         let began = Instant::now();
         while !is_so() {
-            if began.elapsed() > PATIENCE {
-                bail!("not within {} s: {what}", PATIENCE.as_secs());
+            if began.elapsed() > TIMEOUT {
+                bail!("not within {} s: {what}", TIMEOUT.as_secs());
             }
             std::thread::sleep(Duration::from_millis(250));
         }

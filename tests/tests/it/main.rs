@@ -21,5 +21,6 @@ mod released;
 mod resume;
 mod sources;
 mod store;
+mod swarm;
 mod wishes;
 mod wrong_clock;

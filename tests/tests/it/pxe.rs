@@ -62,6 +62,11 @@ fn bare_machines_join_by_bios_and_uefi_and_unknown_ones_do_not() -> Result<()> {
             .lines()
             .any(|line| line.contains("worker") && line.contains("metal1"))
     );
+    eventually("both are nodes of a swarm", Duration::from_secs(60), || {
+        let nodes =
+            here.docker("head", &["node", "ls", "--format", "{{.Hostname}} {{.Status}} {{.ManagerStatus}}"]);
+        nodes.is_ok_and(|nodes| nodes.trim() == "head Ready Leader\nmetal1 Ready")
+    })?;
     no_key_was_made_for_it(&here.store().join("clusters/pxe/pxe/metal1"))?;
     ensure!(here.rmachine(&["ls"])?.lines().any(|line| line.contains("metal1") && line.contains("Running")));
     if std::path::Path::new(UEFI).exists() {

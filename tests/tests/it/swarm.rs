@@ -1,0 +1,86 @@
+//! Two machines become a swarm by Docker's own commands, and keep serving through updates and faults.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use system_tests::{Workstation, busybox, eventually};
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// The image's registry is a closed port of the machine, so that nothing is pulled.
+const STACK: &str = "
+services:
+  web:
+    image: localhost:1/app
+    command: httpd -f -h /etc
+    ports: ['8080:80']
+    stop_grace_period: 0s
+    healthcheck: { test: [CMD, wget, -qO-, 'http://127.0.0.1/hostname'], interval: 3s }
+    deploy:
+      restart_policy: { delay: 0s }
+      update_config: { order: start-first, parallelism: 0, monitor: 1s }
+";
+const REQUEST: &str = "curl -fsS -m 20 http://127.0.0.1:8080/hostname";
+
+#[test]
+fn lone_machines_form_a_swarm_that_survives_faults() -> Result<()> {
+    let here = Workstation::new()?;
+    here.rmachine(&[
+        "create",
+        "-d",
+        "qemu",
+        "--qemu-memory=512",
+        "--timeout=300",
+        "--qemu-network=shared",
+        "m",
+        "w",
+    ])?;
+    let on = |machine, line: &str| here.docker(machine, &line.split(' ').collect::<Vec<_>>());
+    let shows = |line: &str, expected: &str| {
+        eventually(line, TIMEOUT, || on("m", line).is_ok_and(|it| it.trim() == expected))
+    };
+    let (image, stack) = (busybox(here.store())?, here.store().join("stack.yml"));
+    std::fs::write(&stack, STACK)?;
+    for machine in ["m", "w"] {
+        here.docker(machine, &["import", &image.to_string_lossy(), "localhost:1/app"])?;
+    }
+    let printed = on("m", "swarm init")?;
+    on(
+        "w",
+        printed.lines().find_map(|line| line.trim().strip_prefix("docker ")).context("no join command")?,
+    )?;
+    shows("node ls --format {{.Hostname}}:{{.Status}}", "m:Ready\nw:Ready")?;
+    here.docker("m", &["stack", "deploy", "--resolve-image=never", "-c", &stack.to_string_lossy(), "shop"])?;
+    on("m", "service scale -d shop_web=2")?;
+    shows("service ls --format {{.Replicas}}", "2/2")?;
+    let both_answer = || {
+        let names = here.as_root("w", &format!("for i in 1 2 3 4; do {REQUEST}; done | sort -u | wc -l"));
+        names.is_ok_and(|count| count.trim() == "2")
+    };
+    eventually("the mesh reaches both tasks", TIMEOUT, both_answer)?;
+
+    std::thread::scope(|scope| {
+        let requests = format!(
+            "for i in $(seq 600); do {REQUEST} || exit 1; [ -e /tmp/done ] && break; sleep 0.2; done"
+        );
+        let here = &here;
+        let load = scope.spawn(move || here.as_root("w", &requests));
+        let updated = on("m", "service update -q --force shop_web");
+        here.as_root("w", "touch /tmp/done")?;
+        updated.and(load.join().expect("no panic").context("a request failed during the update"))
+    })?;
+
+    let running = "service ps -q -f desired-state=running shop_web";
+    let tasks = on("m", running)?;
+    here.as_root("w", "kill -9 $(cat /run/docker.pid)")?;
+    // The only manager takes the quorum with it.
+    here.as_root("m", "systemctl stop docker")?;
+    ensure!(both_answer(), "the port does not serve without a manager");
+    here.as_root("m", "systemctl start docker")?;
+    shows("node ls --format {{.Status}}", "Ready\nReady")?;
+    ensure!(on("m", running)? == tasks, "a task was replaced");
+
+    here.rmachine(&["kill", "w"])?;
+    shows("ps -f health=healthy --format {{.State}}", "running\nrunning")?;
+    on("m", "stack rm shop")?;
+    shows("ps -q", "")
+}

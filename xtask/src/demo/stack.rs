@@ -1,0 +1,119 @@
+//! The demo's stack, and a client that keeps requesting its published port while another machine is killed.
+
+use std::io::{Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
+use std::process::Command;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result};
+
+use super::{CLUSTER, Demo, MACHINES, which};
+use crate::cargo;
+
+const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Ends when it is dropped.
+pub(super) struct Client {
+    stop: mpsc::Sender<()>,
+    /// When each request was sent, and whether it was answered.
+    requests: JoinHandle<Vec<(Duration, bool)>>,
+}
+
+impl Demo {
+    pub(super) fn deploy_stack(&self) -> Result<()> {
+        if !has_client_and_image() {
+            eprintln!("    left out: it needs the docker client and busybox on this machine");
+            return Ok(());
+        }
+        let mut push = self.shell("exec \"$@\"")?;
+        cargo::output(push.arg(crate::image::rmachine()).arg("-s").arg(&self.store).args([
+            "image",
+            "push",
+            "localhost/busybox",
+            "--cluster",
+            CLUSTER,
+        ]))?;
+        std::fs::write(self.store.join("stack.yml"), include_str!("stack.yml"))?;
+        print!("{}", self.docker("node ls")?);
+        print!("{}", self.docker("stack deploy --detach --resolve-image never -c stack.yml shop")?);
+        self.eventually("the stack runs", || self.stack_runs_on(&MACHINES))?;
+        print!("{}", self.docker("stack services shop")?);
+        Ok(())
+    }
+
+    /// Requests the port of the first machine.
+    pub(super) fn start_client(&self) -> Result<Option<Client>> {
+        if !has_client_and_image() {
+            return Ok(None);
+        }
+        self.eventually("the published port answers", || {
+            self.published().is_ok_and(|it| (0..3).all(|_| request(it)))
+        })?;
+        let (address, (stop, stopped)) = (self.published()?, mpsc::channel());
+        let requests = std::thread::spawn(move || {
+            let (start, mut requests) = (Instant::now(), Vec::new());
+            while stopped.recv_timeout(REQUEST_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                requests.push((start.elapsed(), request(address)));
+            }
+            requests
+        });
+        Ok(Some(Client { stop, requests }))
+    }
+
+    pub(super) fn report_recovery(&self, client: Client) -> Result<()> {
+        self.eventually("the stack runs on the other machines", || self.stack_runs_on(&MACHINES[..2]))?;
+        drop(client.stop);
+        let requests = client.requests.join().ok().context("the client failed")?;
+        let failed: Vec<_> = requests.iter().filter(|(_, answered)| !answered).collect();
+        let last = failed
+            .last()
+            .map(|(sent, _)| format!(", the last one {sent:.1?} after the kill"))
+            .unwrap_or_default();
+        println!("    {} of {} requests to {} failed{last}", failed.len(), requests.len(), MACHINES[0]);
+        print!("{}", self.docker("stack ps shop")?);
+        Ok(())
+    }
+
+    fn stack_runs_on(&self, machines: &[&str]) -> bool {
+        let tasks =
+            self.docker("stack ps shop -f desired-state=running --format '{{.Node}} {{.CurrentState}}'");
+        let runs = |line: &&str| machines.iter().any(|name| line.starts_with(&format!("{name} Running")));
+        tasks.is_ok_and(|tasks| tasks.lines().filter(runs).count() == 4)
+    }
+
+    fn published(&self) -> Result<SocketAddr> {
+        let ports = self.rmachine(&["port", "ls", MACHINES[0]])?;
+        let line = ports.lines().find(|line| line.contains(" 8080/tcp")).context("port 8080 is not open")?;
+        Ok(line.split_whitespace().next().unwrap_or_default().parse()?)
+    }
+
+    fn docker(&self, arguments: &str) -> Result<String> {
+        cargo::output(&mut self.shell(&format!("docker {arguments}"))?)
+    }
+
+    /// A script whose `docker` talks to the first machine.
+    pub(super) fn shell(&self, script: &str) -> Result<Command> {
+        let environment = self.rmachine(&["env", "--shell", "sh", MACHINES[0]])?;
+        let mut command = Command::new("sh");
+        command.args(["-ec", &format!("{environment}\n{script}"), "sh"]).current_dir(&self.store);
+        Ok(command)
+    }
+}
+
+pub(super) fn has_client_and_image() -> bool {
+    which("docker").is_some() && Path::new("/bin/busybox").exists()
+}
+
+fn request(address: SocketAddr) -> bool {
+    let mut status = [0; 12];
+    let exchanged = TcpStream::connect_timeout(&address, REQUEST_TIMEOUT).and_then(|mut stream| {
+        stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
+        stream.write_all(b"GET /hostname HTTP/1.0\r\n\r\n")?;
+        stream.read_exact(&mut status)
+    });
+    exchanged.is_ok() && status.ends_with(b" 200")
+}

@@ -1,0 +1,14 @@
+services:
+  web:
+    image: localhost/busybox
+    command: /bin/busybox httpd -f -h /etc
+    ports: ["8080:80"]
+    stop_grace_period: 0s
+    deploy:
+      replicas: 3
+      restart_policy: { delay: 0s }
+  # Serves files from memory at http://cache; the demo pulls no image.
+  cache:
+    image: localhost/busybox
+    command: /bin/busybox httpd -f -h /dev/shm
+    stop_grace_period: 0s
