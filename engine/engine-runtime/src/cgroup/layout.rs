@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use engine_shim::spec::Cgroup;
+
 /// One v1 hierarchy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Hierarchy {
@@ -87,6 +89,18 @@ impl Layout {
     }
 }
 
+/// A container's directory in the v1 hierarchy of a controller.
+pub(super) fn v1_dir<'a>(spec: &'a Cgroup, controller: &str) -> Option<&'a PathBuf> {
+    spec.v1.iter().find(|dir| {
+        let dir = dir.to_string_lossy();
+        dir.strip_suffix(&spec.path).unwrap_or(&dir).split(['/', ',']).any(|name| name == controller)
+    })
+}
+
+/// Where the files of a controller are. On a host without it, nothing can be read or written there.
+pub(super) fn controller_dir(spec: &Cgroup, controller: &str) -> PathBuf {
+    v1_dir(spec, controller).or(spec.v2.as_ref()).cloned().unwrap_or_else(|| "/dev/null".into())
+}
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,21 +4,26 @@
 //! container's processes join by themselves (see engine-shim). On a hybrid host
 //! limits live in the v1 hierarchies, and the unified one serves to find and
 //! kill processes.
+//!
+//! The controllers of cgroups-rs are given their directories directly: its own discovery would read the mount
+//! table, which grows with the containers, and leaves out the unified hierarchy of a hybrid host.
 
 mod bpf;
+mod create;
 mod layout;
+mod limits;
 mod stats;
-mod v1;
-mod v2;
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use cgroups_rs::freezer::{FreezerController, FreezerState};
 use engine_shim::spec::Cgroup;
+use engine_types::limits::{Resources, Stats};
 
 use crate::error::{At, RuntimeError};
-use engine_types::limits::{Resources, Stats};
+use layout::{controller_dir, v1_dir};
 
 pub(crate) use layout::Layout;
 
@@ -69,13 +74,10 @@ impl Cgroups {
         resources: &Resources,
     ) -> Result<CgroupSet, RuntimeError> {
         let parent = self.parent(parent);
-        let set = CgroupSet { spec: self.spec(id, parent) };
-        let made = if set.is_v1() {
-            v1::create(&self.layout, &set.spec, parent, resources)
-        } else {
-            v2::create(&set.spec, &self.layout, parent, resources)
+        let set = CgroupSet {
+            spec: Cgroup { shim_files: self.layout.shim_files(&self.parent), ..self.spec(id, parent) },
         };
-        if let Err(error) = made {
+        if let Err(error) = create::create(&set.spec, resources).and_then(|()| set.update(resources)) {
             for dir in set.dirs() {
                 let _ = std::fs::remove_dir(dir);
             }
@@ -94,7 +96,7 @@ impl Cgroups {
         Cgroup {
             v1: self.layout.v1.iter().map(|hierarchy| below(&hierarchy.root)).collect(),
             v2: self.layout.unified.as_deref().map(below),
-            shim_files: self.layout.shim_files(&self.parent),
+            shim_files: Vec::new(),
             path,
         }
     }
@@ -136,7 +138,7 @@ impl CgroupSet {
     }
 
     pub(crate) fn update(&self, resources: &Resources) -> Result<(), RuntimeError> {
-        if self.is_v1() { v1::limit(&self.spec, resources) } else { v2::limit(&self.spec, resources) }
+        limits::apply(&self.spec, resources)
     }
 
     pub(crate) fn stats(&self) -> Result<Stats, RuntimeError> {
@@ -145,10 +147,7 @@ impl CgroupSet {
 
     /// The unified directory if there is one, else the v1 directory that tells best.
     fn process_dir(&self) -> Option<&PathBuf> {
-        self.spec
-            .v2
-            .as_ref()
-            .or_else(|| self.spec.v1.iter().find(|dir| is_in(dir, "pids")).or(self.spec.v1.first()))
+        self.spec.v2.as_ref().or_else(|| v1_dir(&self.spec, "pids").or(self.spec.v1.first()))
     }
 
     pub(crate) fn pids(&self) -> Result<Vec<i32>, RuntimeError> {
@@ -178,28 +177,18 @@ impl CgroupSet {
         Ok(())
     }
 
-    fn freezer(&self) -> Option<PathBuf> {
-        self.spec.v1.iter().find(|dir| is_in(dir, "freezer")).map(|dir| dir.join("freezer.state"))
-    }
-
     pub(crate) fn set_frozen(&self, frozen: bool) -> Result<(), RuntimeError> {
-        if let Some(file) = self.freezer() {
-            return std::fs::write(&file, if frozen { "FROZEN" } else { "THAWED" }).at("write", file);
-        }
-        let Some(dir) = &self.spec.v2 else {
-            return Err(RuntimeError::Unsupported {
-                what: "pause".into(),
-                why: "there is no freezer here".into(),
-            });
-        };
-        let file = dir.join("cgroup.freeze");
-        std::fs::write(&file, if frozen { "1" } else { "0" }).at("write", file)
+        let dir = controller_dir(&self.spec, "freezer");
+        let freezer = FreezerController::new(dir.clone(), v1_dir(&self.spec, "freezer").is_none());
+        let done = if frozen { freezer.freeze() } else { freezer.thaw() };
+        done.map_err(|error| limits::explain(&dir, &error))
     }
 
     pub(crate) fn is_frozen(&self) -> bool {
-        if let Some(file) = self.freezer() {
-            return std::fs::read_to_string(file).is_ok_and(|state| state.trim() == "FROZEN");
+        if let Some(dir) = v1_dir(&self.spec, "freezer") {
+            return matches!(FreezerController::new(dir.clone(), false).state(), Ok(FreezerState::Frozen));
         }
+        // On v2 cgroups-rs reports what was requested, not whether it is done.
         let Some(dir) = &self.spec.v2 else { return false };
         std::fs::read_to_string(dir.join("cgroup.events"))
             .is_ok_and(|text| text.lines().any(|line| line == "frozen 1"))
@@ -216,11 +205,6 @@ impl CgroupSet {
     }
 }
 
-/// Does this directory belong to the hierarchy of `controller`?
-fn is_in(dir: &Path, controller: &str) -> bool {
-    dir.components().any(|part| part.as_os_str().to_string_lossy().split(',').any(|name| name == controller))
-}
-
 fn collect_pids(dir: &Path, pids: &mut Vec<i32>) -> io::Result<()> {
     let text = std::fs::read_to_string(dir.join("cgroup.procs"))?;
     pids.extend(text.lines().filter_map(|line| line.parse::<i32>().ok()));
@@ -230,15 +214,14 @@ fn collect_pids(dir: &Path, pids: &mut Vec<i32>) -> io::Result<()> {
     Ok(())
 }
 
-/// Removes a cgroup and those made inside the container, innermost first.
+/// Removes a cgroup; only if that fails are there groups inside it to look for.
 fn remove_tree(dir: &Path) -> io::Result<()> {
-    for child in children(dir) {
-        remove_tree(&child)?;
-    }
-    match std::fs::remove_dir(dir) {
+    let remove = || match std::fs::remove_dir(dir) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
-    }
+    };
+    remove()
+        .or_else(|_| children(dir).iter().try_for_each(|child| remove_tree(child)).and_then(|()| remove()))
 }
 
 fn children(dir: &Path) -> Vec<PathBuf> {
@@ -248,10 +231,4 @@ fn children(dir: &Path) -> Vec<PathBuf> {
         .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
         .map(|entry| entry.path())
         .collect()
-}
-
-/// Writes a control file; a controller that is not there is told by name.
-fn write_control(dir: &Path, file: &str, value: &str) -> Result<(), RuntimeError> {
-    let path = dir.join(file);
-    std::fs::write(&path, value).at("write", path)
 }

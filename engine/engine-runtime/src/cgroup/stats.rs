@@ -1,29 +1,34 @@
 //! What a container has used, read from its cgroups.
+//!
+//! Processor time and processes come from cgroups-rs. Memory and I/O are read here: its reader of v2 memory panics
+//! when a container ends meanwhile, and its reader of v1 I/O opens every file of the controller.
 
 use std::path::Path;
 
+use cgroups_rs::cpu::CpuController;
+use cgroups_rs::cpuacct::CpuAcctController;
+use cgroups_rs::pid::PidController;
 use engine_shim::spec::Cgroup;
-
-use super::is_in;
-use crate::error::RuntimeError;
 use engine_types::limits::Stats;
 
+use super::layout::controller_dir;
+use crate::error::RuntimeError;
+
 pub(super) fn read_v1(spec: &Cgroup) -> Result<Stats, RuntimeError> {
-    let dir =
-        |controller: &str| spec.v1.iter().find(|dir| is_in(dir, controller)).cloned().unwrap_or_default();
-    let (cpuacct, cpu, memory, pids, blkio) =
-        (dir("cpuacct"), dir("cpu"), dir("memory"), dir("pids"), dir("blkio"));
-    let usage = pairs(&cpuacct.join("cpuacct.stat"));
-    let throttling = pairs(&cpu.join("cpu.stat"));
+    let dir = |controller| controller_dir(spec, controller);
+    let (memory, blkio, pids) = (dir("memory"), dir("blkio"), PidController::new(dir("pids"), false));
+    let cpuacct = CpuAcctController::new(dir("cpuacct")).cpuacct();
+    let usage = pairs(&cpuacct.stat);
+    let throttling = pairs(&CpuController::new(dir("cpu"), false).cpu().stat);
     let io = |recursive: &str, flat: &str| {
         let found = device_lines(&blkio.join(recursive));
         if found.is_empty() { device_lines(&blkio.join(flat)) } else { found }
     };
     Ok(Stats {
-        cpu_total: number(&cpuacct.join("cpuacct.usage")),
+        cpu_total: cpuacct.usage,
         cpu_user: of(&usage, "user") * TICK,
         cpu_system: of(&usage, "system") * TICK,
-        per_cpu: words(&cpuacct.join("cpuacct.usage_percpu")),
+        per_cpu: cpuacct.usage_percpu.split_whitespace().filter_map(|nanos| nanos.parse().ok()).collect(),
         cpu_periods: of(&throttling, "nr_periods"),
         cpu_throttled_periods: of(&throttling, "nr_throttled"),
         cpu_throttled_time: of(&throttling, "throttled_time"),
@@ -31,9 +36,9 @@ pub(super) fn read_v1(spec: &Cgroup) -> Result<Stats, RuntimeError> {
         memory_max_usage: number(&memory.join("memory.max_usage_in_bytes")),
         memory_limit: number(&memory.join("memory.limit_in_bytes")).min(host_memory()),
         memory_failcnt: number(&memory.join("memory.failcnt")),
-        memory_stats: pairs(&memory.join("memory.stat")).into_iter().collect(),
-        pids: number(&pids.join("pids.current")),
-        pids_limit: limit(&pids.join("pids.max")),
+        memory_stats: pairs(&text(&memory.join("memory.stat"))).into_iter().collect(),
+        pids: pids.get_pid_current().unwrap_or(0),
+        pids_limit: pids.get_pid_max().ok().and_then(|limit| limit.to_string().parse().ok()),
         io_bytes: io("blkio.throttle.io_service_bytes_recursive", "blkio.throttle.io_service_bytes"),
         io_operations: io("blkio.throttle.io_serviced_recursive", "blkio.throttle.io_serviced"),
         unified: false,
@@ -42,7 +47,8 @@ pub(super) fn read_v1(spec: &Cgroup) -> Result<Stats, RuntimeError> {
 
 pub(super) fn read_v2(spec: &Cgroup) -> Result<Stats, RuntimeError> {
     let dir = spec.v2.clone().unwrap_or_default();
-    let cpu = pairs(&dir.join("cpu.stat"));
+    let cpu = pairs(&CpuController::new(dir.clone(), true).cpu().stat);
+    let pids = PidController::new(dir.clone(), true);
     let micros = |key| of(&cpu, key) * 1000;
     let (io_bytes, io_operations) = io_v2(&text(&dir.join("io.stat")));
     Ok(Stats {
@@ -57,10 +63,10 @@ pub(super) fn read_v2(spec: &Cgroup) -> Result<Stats, RuntimeError> {
         memory_max_usage: number(&dir.join("memory.peak")),
         memory_limit: limit(&dir.join("memory.max"))
             .map_or_else(host_memory, |bytes| bytes.min(host_memory())),
-        memory_failcnt: of(&pairs(&dir.join("memory.events")), "max"),
-        memory_stats: pairs(&dir.join("memory.stat")).into_iter().collect(),
-        pids: number(&dir.join("pids.current")),
-        pids_limit: limit(&dir.join("pids.max")),
+        memory_failcnt: of(&pairs(&text(&dir.join("memory.events"))), "max"),
+        memory_stats: pairs(&text(&dir.join("memory.stat"))).into_iter().collect(),
+        pids: pids.get_pid_current().unwrap_or(0),
+        pids_limit: pids.get_pid_max().ok().and_then(|limit| limit.to_string().parse().ok()),
         io_bytes,
         io_operations,
         unified: true,
@@ -82,13 +88,8 @@ fn limit(path: &Path) -> Option<u64> {
     text(path).trim().parse().ok()
 }
 
-fn words(path: &Path) -> Vec<u64> {
-    text(path).split_whitespace().filter_map(|word| word.parse().ok()).collect()
-}
-
-fn pairs(path: &Path) -> Vec<(String, u64)> {
-    text(path)
-        .lines()
+fn pairs(text: &str) -> Vec<(String, u64)> {
+    text.lines()
         .filter_map(|line| {
             line.split_once(' ').and_then(|(key, value)| Some((key.into(), value.trim().parse().ok()?)))
         })

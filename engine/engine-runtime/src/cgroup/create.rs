@@ -1,0 +1,109 @@
+//! Creates a container's cgroups and restricts their devices.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
+
+use cgroups_rs::Controller;
+use cgroups_rs::pid::PidController;
+use engine_shim::spec::Cgroup;
+use engine_types::limits::{DeviceRule, Resources};
+
+use super::bpf;
+use super::layout::v1_dir;
+use crate::error::{At, RuntimeError};
+
+const CONTROLLERS: [&str; 5] = ["memory", "pids", "cpu", "cpuset", "io"];
+
+/// Allowed in every container: the nodes of its `/dev`, terminals, and making
+/// nodes of any kind (not using them).
+const STANDARD_DEVICES: [&str; 11] = [
+    "c *:* m",
+    "b *:* m",
+    "c 1:3 rwm",
+    "c 1:5 rwm",
+    "c 1:7 rwm",
+    "c 1:8 rwm",
+    "c 1:9 rwm",
+    "c 5:0 rwm",
+    "c 5:1 rwm",
+    "c 5:2 rwm",
+    "c 136:* rwm",
+];
+
+pub(super) fn create(spec: &Cgroup, resources: &Resources) -> Result<(), RuntimeError> {
+    let v2 = spec.v1.is_empty();
+    for dir in spec.v1.iter().chain(&spec.v2) {
+        // Creating is the same for every controller. It drops its error, which a second attempt brings back.
+        let group = PidController::new(dir.clone(), v2);
+        group.create();
+        if !group.exists() {
+            fs::create_dir_all(dir).at("create", dir)?;
+        }
+    }
+    if let Some(dir) = v1_dir(spec, "cpuset") {
+        inherit(dir, "cpuset.cpus")?;
+        inherit(dir, "cpuset.mems")?;
+    }
+    let unified = spec.v2.as_ref().filter(|_| v2);
+    if let Some(dir) = unified {
+        let above: Vec<&Path> = dir.ancestors().skip(1).take(spec.path.matches('/').count()).collect();
+        above.into_iter().rev().for_each(enable_controllers);
+    }
+    match (unified, v1_dir(spec, "devices")) {
+        _ if resources.all_devices => Ok(()),
+        (Some(dir), _) => bpf::restrict_devices(dir, &resources.devices).at("restrict devices of", dir),
+        (None, Some(dir)) => restrict_devices(dir, &resources.devices).at("restrict devices of", dir),
+        (None, None) => Ok(()),
+    }
+}
+
+/// A new v1 cpuset is empty, and no process can join it. Copies the parent's value, and returns it.
+fn inherit(dir: &Path, file: &str) -> Result<String, RuntimeError> {
+    let parent = dir.parent().unwrap_or(dir);
+    let mut value = fs::read_to_string(parent.join(file)).at("read", parent.join(file))?;
+    if value.trim().is_empty() {
+        value = inherit(parent, file)?;
+    }
+    fs::write(dir.join(file), &value).at("write", dir.join(file))?;
+    Ok(value)
+}
+
+/// One by one, as a single refused name would refuse them all. What stays off
+/// shows later, when a limit is asked for that needs it.
+fn enable_controllers(dir: &Path) {
+    let file = dir.join("cgroup.subtree_control");
+    let on = std::fs::read_to_string(&file).unwrap_or_default();
+    for name in CONTROLLERS.iter().filter(|name| !on.split_whitespace().any(|word| word == **name)) {
+        let _ = std::fs::write(&file, format!("+{name}"));
+    }
+}
+
+/// Through one descriptor; cgroups-rs would open the file for each rule.
+fn restrict_devices(dir: &Path, allowed: &[DeviceRule]) -> io::Result<()> {
+    fs::write(dir.join("devices.deny"), "a")?;
+    let mut file = File::create(dir.join("devices.allow"))?;
+    let mut rules = STANDARD_DEVICES.into_iter().map(str::to_owned).chain(allowed.iter().map(rule_text));
+    rules.try_for_each(|rule| file.write_all(rule.as_bytes()))
+}
+
+fn rule_text(rule: &DeviceRule) -> String {
+    let number = |n: Option<u32>| n.map_or("*".to_owned(), |n| n.to_string());
+    format!("{} {}:{} {}", rule.kind, number(rule.major), number(rule.minor), rule.access)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn on_v2_controllers_are_enabled_from_the_root_down_to_the_parent() {
+        let top = tempfile::tempdir().unwrap();
+        let spec =
+            Cgroup { v2: Some(top.path().join("root/a/b/id")), path: "/a/b/id".into(), ..Cgroup::default() };
+        create(&spec, &Resources { all_devices: true, ..Resources::default() }).unwrap();
+        let enabled = ["", "root", "root/a", "root/a/b", "root/a/b/id"]
+            .map(|dir| top.path().join(dir).join("cgroup.subtree_control").exists());
+        assert_eq!(enabled, [false, true, true, true, false]);
+    }
+}
