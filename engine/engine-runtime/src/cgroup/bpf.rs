@@ -197,13 +197,11 @@ mod tests {
     fn the_kernel_accepts_and_obeys_it() {
         let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap();
         let Some(root) = super::super::Layout::parse(&mounts).and_then(|layout| layout.unified) else {
-            println!("skipped: no unified hierarchy");
-            return;
+            return must_run::skip("no unified hierarchy");
         };
         let dir = root.join(format!("bpf-test-{}", std::process::id()));
         if std::fs::create_dir(&dir).is_err() {
-            println!("skipped: not allowed to make a cgroup");
-            return;
+            return must_run::skip("not allowed to make a cgroup");
         }
         let result = restrict_devices(&dir, &[]);
         let script = format!(
@@ -213,8 +211,7 @@ mod tests {
         let output = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
         std::fs::remove_dir(&dir).unwrap();
         if result.as_ref().is_err_and(|e| e.raw_os_error() == Some(libc::EPERM)) {
-            println!("skipped: bpf is not permitted");
-            return;
+            return must_run::skip("bpf is not permitted");
         }
         result.unwrap();
         assert_eq!(output.stdout, b"null\n");

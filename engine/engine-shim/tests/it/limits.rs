@@ -12,8 +12,7 @@ use crate::rig::rig;
 async fn too_much_memory_is_killed_and_told() {
     let Some(rig) = rig() else { return };
     if !rig.runtime.cgroups().has("memory") {
-        println!("skipped: no memory controller");
-        return;
+        return must_run::skip("no memory controller");
     }
     let limits = Resources { memory: Some(16 << 20), memory_swap: Some(16 << 20), ..Resources::default() };
     let mut spec = rig.spec(&["sh", "-c", "tail /dev/zero"]);

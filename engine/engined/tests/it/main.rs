@@ -1,6 +1,6 @@
 //! The engine as a user meets it: the program itself, driven by the stock client.
 //!
-//! Needs root, namespaces, busybox and docker's client; without one of them a test says so and passes.
+//! Needs root, namespaces, busybox and docker's client; without one of them a test calls `must_run::skip`.
 
 mod activation;
 mod again;

@@ -88,7 +88,7 @@ pub(crate) fn engine() -> Engine {
 #[test]
 fn the_own_client_prints_what_the_stock_client_prints() {
     if let Some(reason) = engine::missing() {
-        return println!("skipped: {reason}");
+        return must_run::skip(reason);
     }
     let Some(folder) = programs() else { return };
     let engine = Path::new(env!("CARGO_BIN_EXE_engined"));
