@@ -334,11 +334,7 @@ fn check_security(opt: &str) -> Result<(), String> {
     let (key, value) = opt.split_once(['=', ':']).unwrap_or((opt, ""));
     match (key, value) {
         ("no-new-privileges", "" | "true" | "false") => Ok(()),
-        ("seccomp", "unconfined" | "builtin") => Ok(()),
-        ("seccomp", _) => Err(
-            "custom seccomp profiles are not supported yet: use seccomp=unconfined or the built-in profile"
-                .into(),
-        ),
+        ("seccomp", profile) if !profile.is_empty() => Ok(()),
         ("apparmor" | "label" | "systempaths", _) => Ok(()),
         _ if opt.contains(['=', ':']) => Err(format!("invalid --security-opt 2: {opt:?}")),
         _ => Err(format!("invalid --security-opt 1: {opt:?}")),

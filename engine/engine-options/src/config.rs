@@ -107,6 +107,8 @@ pub struct Config {
     pub no_new_privileges: bool,
     /// Containers get no filter of system calls unless they ask for the built-in one.
     pub seccomp_unconfined: bool,
+    /// The file of the profile for containers that name none.
+    pub seccomp_profile: Option<PathBuf>,
     pub init: bool,
     pub cgroup_parent: Option<String>,
     pub ipc_mode: String,
@@ -202,7 +204,11 @@ impl Config {
             shm_size: values::read_shm(settings.get("default-shm-size"))?,
             ulimits: values::read_ulimits(settings.get("default-ulimits"))?,
             no_new_privileges: get.flag("no-new-privileges", false),
-            seccomp_unconfined: seccomp_unconfined(&get)?,
+            seccomp_unconfined: get.text("seccomp-profile").as_deref() == Some("unconfined"),
+            seccomp_profile: get
+                .text("seccomp-profile")
+                .filter(|name| !matches!(name.as_str(), "" | "builtin" | "unconfined"))
+                .map(PathBuf::from),
             init: get.flag("init", false),
             cgroup_parent: get.text("cgroup-parent").filter(|p| !p.is_empty()),
             ipc_mode: get
@@ -377,16 +383,6 @@ fn check_features(get: &Getter<'_>) -> Result<(), String> {
         }
     }
     Ok(())
-}
-
-fn seccomp_unconfined(get: &Getter<'_>) -> Result<bool, String> {
-    match get.text("seccomp-profile").as_deref() {
-        None | Some("" | "builtin") => Ok(false),
-        Some("unconfined") => Ok(true),
-        Some(path) => Err(format!(
-            "--seccomp-profile {path} is not supported: use builtin, or unconfined for no filter at all"
-        )),
-    }
 }
 
 /// The address is IPv4; that of IPv6 in a list is for networks that are not there.

@@ -255,7 +255,7 @@ pub const OPTIONS: &[Opt] = &[
         opt("rootless", "rootless", Bool, "Run without root"),
         Only("false", "rootless mode is not served; run engined as root"),
     ),
-    opt("seccomp-profile", "seccomp-profile", Text, "Seccomp profile of containers: builtin or unconfined"),
+    opt("seccomp-profile", "seccomp-profile", Text, "Seccomp profile: a file, builtin or unconfined"),
     is(
         opt("selinux-enabled", "selinux-enabled", Bool, "Enable SELinux labels"),
         Only("false", "SELinux labels are not served; drop the option"),

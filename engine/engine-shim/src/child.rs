@@ -13,7 +13,7 @@ use crate::failure::{During, Failure, SETUP};
 use crate::program::{self, Program};
 use crate::rootfs::{self, Built, Sources};
 use crate::rootpath::SafeRoot;
-use crate::spec::{Namespace, Spec};
+use crate::spec::{Namespace, Process, Spec};
 use crate::sys;
 use crate::user::User;
 
@@ -139,17 +139,24 @@ fn set_up_and_exec(spec: &Spec, inherited: Inherited) -> Result<std::convert::In
     if spec.init {
         crate::init::run(spec, &root, &user, &socket)
     }
-    finish(spec, &root, &user)
+    finish(&spec.process, &root, &user)
 }
 
-/// From go to exec. Also the end of init's own child.
-pub(crate) fn finish(spec: &Spec, root: &SafeRoot, user: &User) -> Result<std::convert::Infallible, Failure> {
-    program::drop_privileges(&spec.process, user)?;
-    // Changing the user cleared it; the container must not outlive its shim unseen.
-    sys::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as u64).during(|| "setting the death signal".into())?;
-    program::enter_directory(root.as_fd(), &spec.process.cwd)?;
-    let program = Program::find(&spec.process, &user.home)?;
-    sys::close_on_exec_from(3).during(|| "closing descriptors".into())?;
+/// From go to exec. Also the end of init's own child, and of exec sessions.
+pub(crate) fn finish(
+    process: &Process,
+    root: &SafeRoot,
+    user: &User,
+) -> Result<std::convert::Infallible, Failure> {
+    let program = program::drop_privileges(process, user, || {
+        // Changing the user cleared it; the container must not outlive its shim unseen.
+        sys::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as u64)
+            .during(|| "setting the death signal".into())?;
+        program::enter_directory(root.as_fd(), &process.cwd)?;
+
+        sys::close_on_exec_from(3).during(|| "closing descriptors".into())?;
+        Program::find(process, &user.home)
+    })?;
     Err(program.exec())
 }
 

@@ -5,7 +5,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use crate::child::{self, GO, PREPARED, Stdio};
 use crate::failure::{During, Failure, SETUP};
 use crate::launch::{Ends, EnteredPids, Prepared, make_pipes};
-use crate::program::{self, Program};
+use crate::program;
 use crate::rootfs;
 use crate::rootpath::SafeRoot;
 use crate::spec::{ExecSpec, Namespace, Spec};
@@ -94,12 +94,7 @@ fn enter_and_exec(
         Ok((1, _)) if byte[0] == GO => {}
         _ => return Err(Failure::new(SETUP, "abandoned before start")),
     }
-    program::drop_privileges(&exec.process, &user)?;
-    sys::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as u64).during(|| "setting the death signal".into())?;
-    program::enter_directory(root.as_fd(), &exec.process.cwd)?;
-    let program = Program::find(&exec.process, &user.home)?;
-    sys::close_on_exec_from(3).during(|| "closing descriptors".into())?;
-    Err(program.exec())
+    child::finish(&exec.process, &root, &user)
 }
 
 /// All but the pid namespace, into which the shim cloned us already. Joining

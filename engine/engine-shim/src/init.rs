@@ -29,7 +29,7 @@ pub(crate) fn run(spec: &Spec, root: &SafeRoot, user: &User, socket: &OwnedFd) -
         Ok(None) => {
             sys::reset_signals();
             sys::setsid_and_terminal();
-            let failure = match child::finish(spec, root, user) {
+            let failure = match child::finish(&spec.process, root, user) {
                 Ok(never) => match never {},
                 Err(failure) => failure,
             };
@@ -41,7 +41,7 @@ pub(crate) fn run(spec: &Spec, root: &SafeRoot, user: &User, socket: &OwnedFd) -
     let command = ["docker-init", "--"].into_iter().chain(spec.process.args.iter().map(String::as_str));
     // Only what others read of this process depends on it.
     let _ = sys::set_command_line(command, &program::environment(&spec.process, &user.home));
-    if let Err(failure) = program::drop_privileges(&spec.process, user) {
+    if let Err(failure) = program::drop_privileges(&spec.process, user, || Ok(())) {
         fail(socket, &failure);
     }
     let _ = sys::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as u64);

@@ -90,7 +90,15 @@ pub(crate) fn set_oom_score(score: Option<i32>) -> Option<String> {
 }
 
 /// Gives up everything the program must not have, and becomes the user.
-pub(crate) fn drop_privileges(process: &Process, user: &User) -> Result<(), Failure> {
+///
+/// `prepare` runs with the user's rights but before the system call filter, so that a profile needs to allow only
+/// `capset` and `execve` for our sake.
+pub(crate) fn drop_privileges<T>(
+    process: &Process,
+    user: &User,
+    prepare: impl FnOnce() -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    const SYS_ADMIN: u64 = 1 << 21;
     let allowed = caps::mask(&process.capabilities);
     for bit in (0..caps::COUNT).filter(|bit| allowed >> bit & 1 == 0) {
         match sys::prctl(libc::PR_CAPBSET_DROP, u64::from(bit)) {
@@ -101,24 +109,32 @@ pub(crate) fn drop_privileges(process: &Process, user: &User) -> Result<(), Fail
             _ => {}
         }
     }
-    let filter = unpack_filter(&process.seccomp);
-    if !process.no_new_privileges && !filter.is_empty() {
-        sys::load_seccomp(&filter).during(|| "loading the seccomp filter".into())?;
-    }
+
     sys::prctl(libc::PR_SET_KEEPCAPS, 1).during(|| "keeping capabilities".into())?;
     sys::set_groups(&user.groups).during(|| "setting supplementary groups".into())?;
     sys::set_gid(user.gid).during(|| "setting the group".into())?;
     sys::set_uid(user.uid).during(|| "setting the user".into())?;
     sys::prctl(libc::PR_SET_KEEPCAPS, 0).during(|| "keeping capabilities".into())?;
     let kept = if user.uid == 0 { allowed & held()? } else { 0 };
-    sys::set_capabilities(kept, kept, 0).during(|| "setting capabilities".into())?;
+    let filter = unpack_filter(&process.seccomp);
+    // Without no_new_privs, loading a filter takes CAP_SYS_ADMIN. It is effective for that call only.
+    let loading = if process.no_new_privileges || filter.is_empty() { kept } else { kept | SYS_ADMIN };
+    let set = |effective, permitted| {
+        sys::set_capabilities(effective, permitted, 0).during(|| "setting capabilities".into())
+    };
+    set(kept, loading)?;
+    let prepared = prepare()?;
     if process.no_new_privileges {
         sys::prctl(libc::PR_SET_NO_NEW_PRIVS, 1).during(|| "setting no_new_privs".into())?;
-        if !filter.is_empty() {
-            sys::load_seccomp(&filter).during(|| "loading the seccomp filter".into())?;
-        }
     }
-    Ok(())
+    if !filter.is_empty() {
+        set(loading, loading)?;
+        sys::load_seccomp(&filter).during(|| "loading the seccomp filter".into())?;
+    }
+    if loading != kept {
+        set(kept, kept)?;
+    }
+    Ok(prepared)
 }
 
 /// The engine may lack capabilities itself; those cannot be given on.

@@ -1,41 +1,7 @@
 //! From a policy to a classic BPF program.
 
+use super::instruction::*;
 use super::policy::{Condition, Table};
-
-/// `struct sock_filter`
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Instruction {
-    pub(super) code: u16,
-    pub(super) jt: u8,
-    pub(super) jf: u8,
-    pub(super) k: u32,
-}
-
-const LOAD: u16 = 0x20;
-const JUMP_EQUAL: u16 = 0x15;
-const JUMP_GREATER: u16 = 0x25;
-const JUMP_GREATER_EQUAL: u16 = 0x35;
-const JUMP_BITS: u16 = 0x45;
-const JUMP: u16 = 0x05;
-const RETURN: u16 = 0x06;
-
-const ALLOW: u32 = 0x7fff_0000;
-const KILL_PROCESS: u32 = 0x8000_0000;
-const REFUSE: u32 = 0x0005_0000 | libc::EPERM as u32;
-const UNKNOWN: u32 = 0x0005_0000 | libc::ENOSYS as u32;
-
-/// Offsets in `struct seccomp_data`.
-const NUMBER: u32 = 0;
-const ARCHITECTURE: u32 = 4;
-const FIRST_ARGUMENT: u32 = 16;
-
-fn op(code: u16, jt: u8, jf: u8, k: u32) -> Instruction {
-    Instruction { code, jt, jf, k }
-}
-
-fn give(value: u32) -> Instruction {
-    op(RETURN, 0, 0, value)
-}
 
 /// A foreign architecture kills the process: nothing is known about its calls.
 pub(super) fn compile(tables: &[Table]) -> Vec<Instruction> {
@@ -116,37 +82,6 @@ mod tests {
     const X86_64: u32 = 0xc000_003e;
     const I386: u32 = 0x4000_0003;
 
-    /// What the kernel would answer.
-    fn run(program: &[Instruction], architecture: u32, number: u32, argument: u32) -> u32 {
-        let mut accumulator = 0;
-        let mut at = 0;
-        loop {
-            let i = program[at];
-            let taken = match i.code {
-                LOAD => {
-                    accumulator = match i.k {
-                        NUMBER => number,
-                        ARCHITECTURE => architecture,
-                        FIRST_ARGUMENT => argument,
-                        other => panic!("offset {other}"),
-                    };
-                    None
-                }
-                JUMP => {
-                    at += i.k as usize;
-                    None
-                }
-                RETURN => return i.k,
-                JUMP_EQUAL => Some(accumulator == i.k),
-                JUMP_GREATER => Some(accumulator > i.k),
-                JUMP_GREATER_EQUAL => Some(accumulator >= i.k),
-                JUMP_BITS => Some(accumulator & i.k != 0),
-                other => panic!("code {other:#x}"),
-            };
-            at += 1 + taken.map_or(0, |yes| usize::from(if yes { i.jt } else { i.jf }));
-        }
-    }
-
     fn program(capabilities: &[&str]) -> Vec<Instruction> {
         let names: Vec<String> = capabilities.iter().map(ToString::to_string).collect();
         compile(&policy::tables(caps::mask(&names)))
@@ -177,11 +112,11 @@ mod tests {
     #[test]
     fn arguments_decide() {
         let program = program(&[]);
-        let clone = |flags: i32| run(&program, X86_64, 56, flags as u32);
+        let clone = |flags: i32| run(&program, X86_64, 56, flags as u64);
         assert_eq!(clone(libc::SIGCHLD | libc::CLONE_VM), ALLOW);
         assert_eq!(clone(libc::CLONE_NEWUSER), REFUSE);
         assert_eq!(clone(libc::CLONE_NEWNS | libc::SIGCHLD), REFUSE);
-        let socket = |family: i32| run(&program, X86_64, 41, family as u32);
+        let socket = |family: i32| run(&program, X86_64, 41, family as u64);
         assert_eq!(socket(libc::AF_INET), ALLOW);
         assert_eq!(socket(libc::AF_ALG), REFUSE);
         assert_eq!(socket(libc::AF_VSOCK), REFUSE);
@@ -197,7 +132,7 @@ mod tests {
         let mount = libc::SYS_mount as u32;
         assert_eq!(run(&program(&[]), X86_64, mount, 0), REFUSE);
         assert_eq!(run(&program(&["CAP_SYS_ADMIN"]), X86_64, mount, 0), ALLOW);
-        assert_eq!(run(&program(&["CAP_SYS_ADMIN"]), X86_64, 56, libc::CLONE_NEWNS as u32), ALLOW);
+        assert_eq!(run(&program(&["CAP_SYS_ADMIN"]), X86_64, 56, libc::CLONE_NEWNS as u64), ALLOW);
         assert_eq!(run(&program(&["CAP_SYS_ADMIN"]), X86_64, 435, 0), ALLOW);
         assert_eq!(run(&program(&["CAP_SYS_MODULE"]), X86_64, libc::SYS_init_module as u32, 0), ALLOW);
         assert_eq!(run(&program(&["CAP_SYSLOG"]), X86_64, libc::SYS_syslog as u32, 0), ALLOW);

@@ -168,6 +168,7 @@ fn masked(proxy: &str) -> String {
 
 fn security_options(config: &Config, cgroup2: bool) -> Vec<String> {
     let profile = if config.seccomp_unconfined { "unconfined" } else { "builtin" };
+    let profile = config.seccomp_profile.as_ref().map_or(profile.into(), |path| path.to_string_lossy());
     let mut options = vec![format!("name=seccomp,profile={profile}")];
     if cgroup2 {
         options.push("name=cgroupns".into());

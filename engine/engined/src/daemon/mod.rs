@@ -37,6 +37,7 @@ mod remove;
 mod resolve;
 mod restore;
 pub(crate) mod sandbox;
+mod seccomp;
 mod shutdown;
 mod stale;
 mod start;
@@ -82,6 +83,7 @@ pub(crate) struct Daemon {
     live: RwLock<Arc<reload::Live>>,
     execs: Mutex<BTreeMap<String, Arc<ExecSession>>>,
     pub(crate) metrics: metrics::Metrics,
+    seccomp: seccomp::Profiles,
     stopping: AtomicBool,
 }
 
@@ -90,6 +92,7 @@ impl Daemon {
     pub(crate) async fn open(config: Config) -> anyhow::Result<Arc<Daemon>> {
         settings::check_log(&config.log_driver, &config.log_opts)
             .map_err(|problem| anyhow::anyhow!("failed to set log opts: {problem}"))?;
+        let seccomp = seccomp::Profiles::load(&config, host::kernel_version())?;
         let root = &config.data_root;
         let id = host::engine_id(root)?;
         std::fs::create_dir_all(root.join("containers"))
@@ -120,6 +123,7 @@ impl Daemon {
             live: RwLock::new(Arc::new(reload::Live::of(&config))),
             execs: Mutex::default(),
             metrics: metrics::Metrics::default(),
+            seccomp,
             stopping: AtomicBool::new(false),
             config,
         });

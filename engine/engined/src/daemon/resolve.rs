@@ -50,15 +50,7 @@ impl Daemon {
         describe(&spec::ProcessContext {
             config: &self.config,
             links: &self.links(record),
-            compile: &|choice, capabilities| self.seccomp_filter(choice, capabilities),
-        })
-    }
-
-    fn seccomp_filter(&self, choice: spec::Seccomp<'_>, capabilities: &[String]) -> Result<Vec<u64>> {
-        Ok(if choice == spec::Seccomp::Unconfined {
-            Vec::new()
-        } else {
-            engine_runtime::default_filter(capabilities)
+            compile: &|choice, capabilities| self.seccomp.filter(choice, capabilities),
         })
     }
 

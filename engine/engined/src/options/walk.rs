@@ -161,7 +161,7 @@ const WALK: &[(&str, &str, Outcome)] = &[
     ("rootless", "true", Refused("run engined as root")),
     ("seccomp-profile", "builtin", Effect(|c| !c.seccomp_unconfined)),
     ("seccomp-profile", "unconfined", Effect(|c| c.seccomp_unconfined)),
-    ("seccomp-profile", "/p.json", Refused("use builtin, or unconfined for no filter at all")),
+    ("seccomp-profile", "/p.json", Effect(|c| c.seccomp_profile == Some("/p.json".into()))),
     ("selinux-enabled", "true", Refused("SELinux labels are not served")),
     ("shutdown-timeout", "5", Effect(|c| c.shutdown_timeout == 5)),
     ("storage-driver", "overlay2", Same),

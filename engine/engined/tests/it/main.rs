@@ -17,5 +17,6 @@ mod own_client;
 mod registries;
 mod released;
 mod search;
+mod seccomp;
 mod settings;
 mod wire;
