@@ -67,6 +67,8 @@ pub struct Config {
     pub labels: Vec<String>,
     /// `None`: tcp sockets speak plainly, which was asked for in so many words.
     pub tls: Option<Tls>,
+    /// dockerd's address for `--tlsverify` without `-H`. `--tls` alone has none: any local user could connect.
+    pub default_tls_address: Option<&'static str>,
     pub bridge: Option<String>,
     pub bip: Option<String>,
     pub fixed_cidr: Option<String>,
@@ -155,6 +157,8 @@ impl Config {
         Ok(Config {
             hosts,
             tls,
+            default_tls_address: (get.flag("tlsverify", false) && get.list("hosts").is_empty())
+                .then_some("127.0.0.1:2376"),
             log_level,
             data_root: get.path("data-root", "/var/lib/docker"),
             exec_root: get.path("exec-root", "/var/run/docker"),

@@ -77,6 +77,13 @@ pub(crate) fn open(config: &Config) -> anyhow::Result<Vec<Listener>> {
         Ok(listener) => open.push(listener),
         Err(error) => tracing::warn!("this engine cannot run the tasks of a swarm: {error:#}"),
     }
+    let serves_tls = open.iter().any(|listener| matches!(listener, Listener::Tcp(_, Some(_))));
+    if let Some(address) = config.default_tls_address.filter(|_| !serves_tls) {
+        match open_tcp(address, true) {
+            Ok(socket) => open.push(Listener::Tcp(socket, acceptor)),
+            Err(error) => tracing::warn!("{error:#}; name another address with -H"),
+        }
+    }
     if let Some(address) = config.metrics {
         let socket = std::net::TcpListener::bind(address)
             .with_context(|| format!("could not listen on {address} for metrics"))?;

@@ -169,6 +169,8 @@ const WALK: &[(&str, &str, Outcome)] = &[
     ("storage-opt", "overlay2.override_kernel_check=true", Same),
     ("storage-opt", "overlay2.size=1G", Refused("by the file system of the data root")),
     ("swarm-default-advertise-addr", "x", Note("there is no swarm")),
+    ("tls", "true", Effect(|c| c.default_tls_address.is_none())),
+    ("tlsverify", "true", Effect(|c| c.default_tls_address == Some("127.0.0.1:2376"))),
     ("tls", "true", Effect(|c| c.tls.as_ref().is_some_and(|t| t.client_ca.is_none()))),
     ("tlsverify", "true", Effect(|c| c.tls.as_ref().is_some_and(|t| t.client_ca.is_some()))),
     ("userland-proxy", "false", Effect(|c| !c.relay)),
