@@ -314,7 +314,18 @@ impl Store {
         for marker in markers {
             files::remove_if_there(&marker).map_err(ImageError::file("remove", marker))?;
         }
-        Ok(())
+        // A marker that came back after a power cut would have its layer dropped.
+        sync_path(&folder)
+    }
+
+    /// Makes an image outlive a power cut, so that it can be acknowledged. Its names are synced when they are set.
+    pub fn sync_image(&self, id: &crate::ImageId) -> Result<()> {
+        self.sync_now()?;
+        // It may have brought no layer of its own, and another thread may just have removed the markers.
+        let config = self.path("images", &format!("{}.json", id.hex()));
+        [config, self.path("images", ""), self.path("unsynced", "")]
+            .iter()
+            .try_for_each(|path| sync_path(path))
     }
 }
 
@@ -335,4 +346,8 @@ pub(super) fn base36(mut number: u64) -> String {
     }
     text.reverse();
     String::from_utf8(text).expect("base 36 is ASCII")
+}
+
+fn sync_path(path: &Path) -> Result<()> {
+    fs::File::open(path).and_then(|file| file.sync_all()).map_err(ImageError::file("sync", path))
 }

@@ -73,7 +73,12 @@ pub(super) async fn load(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
         let reporter = sink.clone();
         let work = move || loading.store.load(archive, quiet, &*sink).map_err(Error::from);
         match tokio::task::spawn_blocking(work).await.map_err(|e| Error::internal(e.to_string()))? {
-            Ok(ids) => ids.into_iter().for_each(|id| d.emit_image("load", &id, &id.to_string())),
+            Ok(ids) => {
+                for id in ids {
+                    sync_image(&d, id).await?;
+                    d.emit_image("load", &id, &id.to_string());
+                }
+            }
             // Part of the stream even when nothing came before it, where clients look for it.
             Err(error) => reporter.event(Event::Error { message: error.message, code: None }),
         }
@@ -151,6 +156,7 @@ async fn import(d: &Arc<Daemon>, call: &mut Call<'_>, source: &str) -> ApiResult
         let importing = d.clone();
         let work = move || importing.store.import(tree, &options, &*sink as &dyn Sink).map_err(Error::from);
         let id = tokio::task::spawn_blocking(work).await.map_err(|e| Error::internal(e.to_string()))??;
+        sync_image(&d, id).await?;
         if let Some(reference) = reference {
             d.emit_image("tag", &id, &reference.familiar_name());
         }
@@ -185,6 +191,7 @@ async fn pull(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
             }
         };
         for (reference, id) in pulled {
+            sync_image(&d, id).await?;
             d.emit_image("pull", &id, &reference.to_string());
         }
         Ok(())
@@ -216,4 +223,12 @@ pub(super) async fn push(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> Ap
         Ok(())
     })
     .await
+}
+
+/// A reply ends only once its image would outlive a power cut.
+async fn sync_image(d: &Daemon, id: engine_image::ImageId) -> Result<(), Error> {
+    let store = d.store.clone();
+    Ok(tokio::task::spawn_blocking(move || store.sync_image(&id))
+        .await
+        .map_err(|error| Error::from_error(&error))??)
 }

@@ -108,6 +108,7 @@ impl Daemon {
             os_version: base.os_version,
         };
         let image = self.store.create_image(&config, parent.map(|p| p.id))?;
+        self.store.sync_image(&image.id)?;
         let shown = commit.reference.as_ref().map(ToString::to_string).unwrap_or_default();
         if let Some(reference) = &commit.reference {
             self.store.tag(&image.id, reference)?;

@@ -19,4 +19,5 @@ mod released;
 mod search;
 mod seccomp;
 mod settings;
+mod storage;
 mod wire;
