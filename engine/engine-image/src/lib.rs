@@ -12,6 +12,7 @@ pub mod dirfd;
 mod error;
 pub mod event;
 mod files;
+pub mod format;
 pub mod overlay;
 pub mod pipe;
 mod platform;

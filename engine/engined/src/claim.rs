@@ -14,9 +14,13 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use engine_image::format::{Format, IMAGE_STORE};
 use engine_options::Config;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
+
+/// The format of the records of containers, networks and volumes.
+const DATA_ROOT: Format = Format(1);
 
 /// How long an engine that was killed a moment ago may take to be gone.
 const DYING: Duration = Duration::from_secs(1);
@@ -35,9 +39,13 @@ impl Drop for Claim {
 }
 
 pub(crate) fn take(config: &Config) -> anyhow::Result<Claim> {
+    // Both before the first write.
+    DATA_ROOT.check(&config.data_root)?;
+    IMAGE_STORE.check(&config.data_root.join("image"))?;
     make_dir(&config.data_root, 0o710)?;
     make_dir(&config.exec_root, 0o700)?;
     let lock = lock(&config.data_root.join("engined.lock"), &config.data_root)?;
+    DATA_ROOT.stamp(&config.data_root);
     write_pidfile(&config.pidfile)?;
     if let Some(score) = config.oom_score_adjust
         && let Err(error) = std::fs::write("/proc/self/oom_score_adj", score.to_string())

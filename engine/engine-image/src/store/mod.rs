@@ -1,6 +1,7 @@
 //! The image store below the data root: what is on disk, and the index of it in memory.
 //!
 //! ```text
+//! format             the version of this layout
 //! blobs/HEX          compressed layers as a registry or archive gave them (a push sends these bytes again)
 //! l/NAME/            unpacked layers, overlay-ready; NAME is short, for overlay's one-page option string
 //! layers/HEX.json    what is known of a layer, by the digest of its uncompressed tar
@@ -46,6 +47,7 @@ pub use writable::{Change, ChangeKind, Writable};
 
 use crate::digest::{DiffId, Digest, ImageId};
 use crate::error::{ImageError, Result};
+use crate::format::IMAGE_STORE;
 use crate::reference::Reference;
 
 /// The store. Cheap to clone; all clones are one.
@@ -80,12 +82,14 @@ struct Index {
 impl Store {
     /// Opens or makes the store below `root`, and clears away what an interrupted process left.
     pub fn open(root: &Path) -> Result<Self> {
+        IMAGE_STORE.check(root)?;
         for folder in ["blobs", "l", "layers", "images", "rw", "unsynced"] {
             let path = root.join(folder);
             // Layers hold setuid programs: other users of the host must not get at them.
             let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&path);
             made.map_err(ImageError::file("create", &path))?;
         }
+        IMAGE_STORE.stamp(root);
         recover::empty_temporary(root)?;
         let (index, next_name) = recover::read_index(root)?;
         let inner = Inner {
