@@ -92,7 +92,7 @@ pub(crate) fn report_failure(socket: &OwnedFd, failure: &Failure) {
 
 fn set_up_and_exec(spec: &Spec, inherited: Inherited) -> Result<std::convert::Infallible, Failure> {
     let Inherited { socket, stdio, joined, place } = inherited;
-    sys::reset_signals();
+    sys::restore_signals(crate::IGNORED_SIGNALS);
     sys::setsid();
     sys::set_umask(0o022);
     if spec.namespaces.user.is_some() {

@@ -2,8 +2,8 @@
 
 use std::os::fd::{AsFd, OwnedFd};
 
-use crate::child::{self, GO, PREPARED, Stdio};
-use crate::failure::{During, Failure, SETUP};
+use crate::child::{self, PREPARED, Stdio};
+use crate::failure::{During, Failure};
 use crate::launch::{Ends, EnteredPids, Prepared, make_pipes};
 use crate::program;
 use crate::rootfs;
@@ -42,7 +42,7 @@ pub(crate) fn start(spec: &Spec, container: i32, exec: &ExecSpec) -> Result<(i32
     drop((theirs, stdio));
     let mut prepared = Prepared::new(pid, ends, ours);
     prepared.await_setup()?;
-    prepared.go()?;
+    prepared.await_exec()?;
     Ok((pid, prepared.ends))
 }
 
@@ -62,7 +62,7 @@ fn enter_and_exec(
     socket: &OwnedFd,
     stdio: Stdio,
 ) -> Result<std::convert::Infallible, Failure> {
-    sys::reset_signals();
+    sys::restore_signals(crate::IGNORED_SIGNALS);
     sys::setsid();
     sys::set_umask(0o022);
     for dir in &spec.cgroup.v1 {
@@ -89,11 +89,7 @@ fn enter_and_exec(
     sys::send_packet(socket.as_fd(), &packet, master.as_ref().map(AsFd::as_fd))
         .during(|| "reporting".into())?;
     drop(master);
-    let mut byte = [0];
-    match sys::receive_packet(socket.as_fd(), &mut byte) {
-        Ok((1, _)) if byte[0] == GO => {}
-        _ => return Err(Failure::new(SETUP, "abandoned before start")),
-    }
+
     child::finish(&exec.process, &root, &user)
 }
 

@@ -95,6 +95,11 @@ impl Prepared {
     /// Lets it run; returns once the program was exec'd.
     pub(crate) fn go(&self) -> Result<(), Failure> {
         sys::send_packet(self.socket.as_fd(), &[GO], None).during(|| "starting the program".into())?;
+        self.await_exec()
+    }
+
+    /// Waits until the program was exec'd.
+    pub(crate) fn await_exec(&self) -> Result<(), Failure> {
         let mut packet = vec![0; PACKET];
         match sys::receive_packet(self.socket.as_fd(), &mut packet) {
             // The exec closed the other end. A reset is the same: it went unread.

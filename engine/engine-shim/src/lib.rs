@@ -45,6 +45,8 @@ use crate::wire::{Kind, Reply};
 
 pub use rootfs::{mount_root, open_source, propagation_flags};
 
+const IGNORED_SIGNALS: [i32; 4] = [libc::SIGPIPE, libc::SIGHUP, libc::SIGINT, libc::SIGTERM];
+
 /// `engine-shim STATE-DIRECTORY`, with a control socket as stdin.
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let [_, state] = args.as_slice() else {
@@ -85,8 +87,9 @@ fn prepare_process(state: &Path) -> Result<OwnedFd, (&'static str, std::io::Erro
     // It was executed by number, which would be its name otherwise.
     sys::set_process_name(c"engine-shim");
     sys::setsid();
-    sys::ignore_signal(libc::SIGPIPE);
-    for signal in [libc::SIGHUP, libc::SIGINT, libc::SIGTERM] {
+    // Once for all children, which then restore only what the shim itself changes.
+    sys::reset_signals();
+    for signal in IGNORED_SIGNALS {
         sys::ignore_signal(signal);
     }
     sys::prctl(libc::PR_SET_DUMPABLE, 0).map_err(|e| ("prctl", e))?;

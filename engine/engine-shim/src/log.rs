@@ -46,6 +46,7 @@ impl LogWriter {
     /// Takes a piece of output as it was read.
     pub(crate) fn write(&mut self, stream: Stream, mut bytes: &[u8]) {
         let Some(file) = &mut self.file else { return };
+        self.clock.read();
         let partial = &mut self.partial[stream as usize];
         while !bytes.is_empty() {
             let room = LONGEST - partial.len();
@@ -73,6 +74,7 @@ impl LogWriter {
     /// Writes an unfinished last line, at the end of a stream.
     pub(crate) fn finish(&mut self, stream: Stream) {
         let Some(file) = &mut self.file else { return };
+        self.clock.read();
         let partial = &mut self.partial[stream as usize];
         if !partial.is_empty() {
             file.entry(&mut self.out, &mut self.clock, stream, &[partial]);
@@ -134,7 +136,7 @@ impl JsonFile {
         });
         out.extend_from_slice(&self.attrs);
         out.extend_from_slice(b"\"time\":\"");
-        clock.write_now(out);
+        clock.write_next(out);
         out.extend_from_slice(b"\"}\n");
         self.size += (out.len() - before) as u64;
         if self.max_size > 0 && self.size > self.max_size {
@@ -183,12 +185,9 @@ fn escape(out: &mut Vec<u8>, bytes: &[u8]) {
     out.reserve(bytes.len() + 16);
     let mut start = 0;
     let mut at = 0;
-    while at < bytes.len() {
+    while let Some(plain) = next_special(&bytes[at..]) {
+        at += plain;
         let byte = bytes[at];
-        if PLAIN[byte as usize] {
-            at += 1;
-            continue;
-        }
         out.extend_from_slice(&bytes[start..at]);
         if byte < 0x80 {
             escape_ascii(out, byte);
@@ -201,17 +200,23 @@ fn escape(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(&bytes[start..]);
 }
 
-/// Bytes copied as they are.
-const PLAIN: [bool; 256] = {
-    let mut plain = [false; 256];
-    let mut byte = 0x20;
-    while byte < 0x80 {
-        plain[byte] = !matches!(byte as u8, b'"' | b'\\' | b'<' | b'>' | b'&' | 0x7f);
-        byte += 1;
-    }
-    plain[0x7f] = true;
-    plain
-};
+/// Where the first byte is that cannot be copied as it is.
+fn next_special(bytes: &[u8]) -> Option<usize> {
+    const BLOCK: usize = 16;
+    let is_special = |byte: u8| {
+        (byte.cast_signed() < 0x20)
+            | (byte == b'"')
+            | (byte == b'\\')
+            | (byte == b'<')
+            | (byte == b'>')
+            | (byte == b'&')
+    };
+    // Without branches inside a block, so that it compiles to vector instructions.
+    let is_plain =
+        |block: &&[u8; BLOCK]| block.iter().fold(0, |found, byte| found | u8::from(is_special(*byte))) == 0;
+    let skipped = bytes.as_chunks().0.iter().take_while(is_plain).count() * BLOCK;
+    bytes[skipped..].iter().position(|byte| is_special(*byte)).map(|at| skipped + at)
+}
 
 fn escape_ascii(out: &mut Vec<u8>, byte: u8) {
     match byte {
@@ -303,6 +308,17 @@ mod tests {
         escape(&mut out, b"a\"\\\n\r\t\x01\x1b<>&\x7f\xc3\xa9\xff\xe2\x80\xa8z\xe2\x80");
         let expected = "a\\\"\\\\\\n\\r\\u0009\\u0001\\u001b\\u003c\\u003e\\u0026\x7f\u{e9}\\ufffd\\u2028z\\ufffd\\ufffd";
         assert_eq!(String::from_utf8(out).unwrap(), expected);
+    }
+
+    #[test]
+    fn a_special_byte_is_found_wherever_it_is() {
+        for at in 0..50 {
+            for byte in *b"\0\x1f\"\\<>&\x80\xff" {
+                let mut line = [b'x'; 50];
+                line[at] = byte;
+                assert_eq!(next_special(&line), Some(at), "{byte}");
+            }
+        }
     }
 
     #[test]

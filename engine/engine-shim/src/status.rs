@@ -53,7 +53,11 @@ pub fn memory_shortages(cgroup: &Cgroup) -> u64 {
         };
         text.lines().filter_map(of).sum::<u64>()
     };
-    let v1 = cgroup.v1.iter().map(|dir| count(dir.join("memory.oom_control")));
+    let v1 = cgroup
+        .v1
+        .iter()
+        .filter(|dir| dir.to_string_lossy().contains("memory"))
+        .map(|dir| count(dir.join("memory.oom_control")));
     v1.chain(cgroup.v2.iter().map(|dir| count(dir.join("memory.events")))).sum()
 }
 

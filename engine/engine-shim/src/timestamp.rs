@@ -5,6 +5,8 @@ use crate::sys;
 /// Writes the current time; the second's text is kept between calls.
 #[derive(Default)]
 pub struct Clock {
+    /// What `write_next` writes.
+    next: i64,
     second: i64,
     text: Vec<u8>,
 }
@@ -12,6 +14,17 @@ pub struct Clock {
 impl Clock {
     pub fn write_now(&mut self, out: &mut Vec<u8>) {
         self.write(out, sys::now());
+    }
+
+    /// Reads the time for the lines of one piece of output, which all arrived together.
+    pub(crate) fn read(&mut self) {
+        self.next = sys::now();
+    }
+
+    /// Writes that time, a nanosecond later for each line: log collectors drop equal lines with equal times.
+    pub(crate) fn write_next(&mut self, out: &mut Vec<u8>) {
+        self.write(out, self.next);
+        self.next += 1;
     }
 
     fn write(&mut self, out: &mut Vec<u8>, nanos: i64) {

@@ -21,12 +21,17 @@ pub fn child_signal_fd() -> io::Result<OwnedFd> {
 
 /// Puts signals back as a fresh program expects them: nothing blocked or ignored.
 pub fn reset_signals() {
+    restore_signals(1..=64);
+}
+
+/// Unblocks all signals, and gives these their default action.
+pub fn restore_signals(signals: impl IntoIterator<Item = i32>) {
     // SAFETY: an empty set and default actions; the process has one thread.
     unsafe {
         let mut set: libc::sigset_t = std::mem::zeroed();
         libc::sigemptyset(&raw mut set);
         libc::sigprocmask(libc::SIG_SETMASK, &raw const set, std::ptr::null_mut());
-        for signal in 1..=64 {
+        for signal in signals {
             if signal != libc::SIGKILL && signal != libc::SIGSTOP {
                 libc::signal(signal, libc::SIG_DFL);
             }

@@ -175,14 +175,15 @@ async fn pump_with(
     if !early.is_empty() && joint.stdin {
         session.input.write(&early).await?;
     }
-    if let End::Detached = pump(session, raw, joint).await {
+    if let End::Detached = pump(session, raw, joint, |_| ()).await {
         d.emit_container(container, "detach");
     }
     Ok(())
 }
 
 /// Carries bytes both ways until the program ends, the client detaches, or it is gone.
-async fn pump(session: SessionStream, raw: Raw, joint: Joint) -> End {
+/// `exited` is called before the client sees the end.
+async fn pump(session: SessionStream, raw: Raw, joint: Joint, exited: impl FnOnce(&Exit)) -> End {
     let SessionStream { mut output, mut input } = session;
     let Raw { mut reader, mut writer, mut head } = raw;
     let (tty, silent) = (joint.tty, joint.silent);
@@ -192,7 +193,9 @@ async fn pump(session: SessionStream, raw: Raw, joint: Joint) -> End {
                 Ok(chunk) => chunk,
                 Err(_) => return End::Left,
             };
-            head.wait().await;
+            if !matches!(chunk, Chunk::Exit(_)) {
+                head.wait().await;
+            }
             let sent = match chunk {
                 Chunk::Stdout(_) | Chunk::Stderr(_) if silent => Ok(()),
                 Chunk::Stdout(bytes) => send(&mut writer, 1, &bytes, tty).await,
@@ -237,6 +240,9 @@ async fn pump(session: SessionStream, raw: Raw, joint: Joint) -> End {
         end = outward => end,
         end = inward => end,
     };
+    if let End::Exited(exit) = &end {
+        exited(exit);
+    }
     // The client may have closed first.
     let _ = writer.shutdown().await;
     end
@@ -323,7 +329,7 @@ async fn run_exec(
 ) -> ApiResult {
     // The exit code must be known when the client sees the end of the stream: it is noted first.
     let noting = Noting { d: d.clone(), container: container.clone(), session: session.clone() };
-    if !matches!(pump_noting(stream, raw, joint, &noting).await, End::Exited(_)) {
+    if !matches!(pump(stream, raw, joint, |exit| noting.exited(exit)).await, End::Exited(_)) {
         noting.follow_up();
     }
     Ok(())
@@ -354,29 +360,6 @@ impl Noting {
             }
         });
     }
-}
-
-async fn pump_noting(session: SessionStream, raw: Raw, joint: Joint, noting: &Noting) -> End {
-    let SessionStream { output, input } = session;
-    let (mut bridge_in, bridge_out) = tokio::io::duplex(64 * 1024);
-    let Raw { reader, mut writer, head } = raw;
-    let inner = Raw { reader, writer: Box::new(bridge_out), head };
-    // The last bytes and the close wait for the note.
-    let copy = async {
-        let copied = tokio::io::copy(&mut bridge_in, &mut writer).await;
-        copied.map(drop)
-    };
-    let pumping = async {
-        let end = pump(SessionStream { output, input }, inner, joint).await;
-        if let End::Exited(exit) = &end {
-            noting.exited(exit);
-        }
-        end
-    };
-    let (end, _) = tokio::join!(pumping, copy);
-    // The client may have closed first.
-    let _ = writer.shutdown().await;
-    end
 }
 
 pub(super) async fn exec_inspect(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {

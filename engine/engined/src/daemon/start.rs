@@ -88,10 +88,13 @@ impl Daemon {
         if let Some(request) = record.host.device_requests.iter().flatten().next() {
             return Err(failure::no_device_driver(request));
         }
-        let (net, files) = self.build_sandbox(container, record).await?;
+
         let parent = spec::cgroup_parent(&record.host);
         let limits = super::devices::resources(&record.host)?;
-        let cgroup = self.runtime.make_cgroup_below(parent.as_deref(), &record.id, &limits)?.spec();
+        // The network is made on another thread meanwhile.
+        let cgroup = async { self.runtime.make_cgroup_below(parent.as_deref(), &container.id, &limits) };
+        let (sandbox, cgroup) = tokio::join!(self.build_sandbox(container, record), cgroup);
+        let ((net, files), cgroup) = (sandbox?, cgroup?.spec());
         Ok(Spec { cgroup, ..self.spec(record, container.log_path(), net, files)? })
     }
 }
