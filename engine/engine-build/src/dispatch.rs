@@ -187,7 +187,8 @@ impl Builder {
         let mut times = vec![check.interval, check.timeout, check.start_period];
         // Docker 20.10 had no such field; steps without it stay in the cache.
         times.extend(Some(check.start_interval).filter(|interval| *interval != 0));
-        let times: Vec<String> = times.into_iter().map(|t| golang::quote(&golang::duration(t))).collect();
+        let times: Vec<String> =
+            times.into_iter().map(|t| golang::quote(&go_duration::format_nanos(t))).collect();
         let comment = format!(
             "HEALTHCHECK &{{{} {} {}}}",
             golang::quote_list(&check.test),

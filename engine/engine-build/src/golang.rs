@@ -2,66 +2,6 @@
 
 use std::fmt::Write;
 
-/// `1m30s`, `1.5h`, `100ms` as nanoseconds.
-pub(crate) fn parse_duration(text: &str) -> Option<i64> {
-    let (negative, mut rest) = match text.strip_prefix('-') {
-        Some(rest) => (true, rest),
-        None => (false, text.strip_prefix('+').unwrap_or(text)),
-    };
-    if rest == "0" {
-        return Some(0);
-    }
-    if rest.is_empty() {
-        return None;
-    }
-    let mut total = 0f64;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let value: f64 = rest[..digits].parse().ok()?;
-        rest = &rest[digits..];
-        let unit_end = rest.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(rest.len());
-        let unit = match &rest[..unit_end] {
-            "ns" => 1.0,
-            "us" | "µs" | "μs" => 1e3,
-            "ms" => 1e6,
-            "s" => 1e9,
-            "m" => 60e9,
-            "h" => 3600e9,
-            _ => return None,
-        };
-        total += value * unit;
-        rest = &rest[unit_end..];
-    }
-    if total > i64::MAX as f64 {
-        return None;
-    }
-    Some(if negative { -(total as i64) } else { total as i64 })
-}
-
-/// How Go prints nanoseconds.
-pub(crate) fn duration(nanos: i64) -> String {
-    let number = |value: f64| {
-        let text = format!("{value:.9}");
-        text.trim_end_matches('0').trim_end_matches('.').to_owned()
-    };
-    match nanos {
-        0 => "0s".into(),
-        1..1_000 => format!("{nanos}ns"),
-        1_000..1_000_000 => format!("{}µs", number(nanos as f64 / 1e3)),
-        1_000_000..1_000_000_000 => format!("{}ms", number(nanos as f64 / 1e6)),
-        _ => {
-            let (hours, rest) = (nanos / 3_600_000_000_000, nanos % 3_600_000_000_000);
-            let (minutes, rest) = (rest / 60_000_000_000, rest % 60_000_000_000);
-            let seconds = number(rest as f64 / 1e9);
-            match (hours, minutes) {
-                (0, 0) => format!("{seconds}s"),
-                (0, _) => format!("{minutes}m{seconds}s"),
-                _ => format!("{hours}h{minutes}m{seconds}s"),
-            }
-        }
-    }
-}
-
 /// `%q` of a string.
 pub(crate) fn quote(text: &str) -> String {
     let mut quoted = String::from("\"");
@@ -191,21 +131,6 @@ fn class(pattern: &[char], c: Option<char>) -> Option<(usize, bool)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn durations() {
-        for (text, nanos) in
-            [("1s", 1_000_000_000), ("1m30s", 90_000_000_000), ("1.5ms", 1_500_000), ("0", 0)]
-        {
-            assert_eq!(parse_duration(text), Some(nanos), "{text}");
-        }
-        assert_eq!((parse_duration("x"), parse_duration("1"), parse_duration("")), (None, None, None));
-        for (nanos, text) in
-            [(0, "0s"), (90_000_000_000, "1m30s"), (1_500_000_000, "1.5s"), (1_500_000, "1.5ms")]
-        {
-            assert_eq!(duration(nanos), text);
-        }
-    }
 
     #[test]
     fn globs() {

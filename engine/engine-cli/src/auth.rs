@@ -82,7 +82,7 @@ pub(crate) fn header(image: &str) -> Result<String, Failure> {
             header[key] = token.into();
         }
     }
-    Ok(format!("X-Registry-Auth: {}\r\n", URL_SAFE.encode(header.to_string())))
+    Ok(URL_SAFE.encode(header.to_string()))
 }
 
 /// Keeps a password; a token, if the registry gave one, takes its place.

@@ -63,7 +63,7 @@ pub(crate) fn push(client: &Client, options: &Options<'_>) -> Result<u8, Failure
     let path = format!("/images/{}/push?tag={}", escape(repository), escape(tag));
     // The engine wants the header, even if it says nothing.
     let header = match auth::header(&name)? {
-        header if header.is_empty() => "X-Registry-Auth: e30=\r\n".to_owned(),
+        header if header.is_empty() => "e30=".to_owned(),
         header => header,
     };
     let shown = if quiet { Shown::Nowhere } else { Shown::Out };

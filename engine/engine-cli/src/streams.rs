@@ -191,7 +191,7 @@ pub(crate) fn pull_shown(
 
 /// Carries bytes both ways until the other side has no more.
 pub(crate) fn carry(answer: Answer, stdin: bool, tty: bool) -> Result<(), Failure> {
-    let mut stream = answer.stream;
+    let mut stream = answer.into_stream();
     let mut to = stream.get_ref().try_clone()?;
     if stdin {
         // Ends with the process, at the latest.

@@ -105,25 +105,7 @@ pub(crate) fn moment(given: &str) -> Result<String, String> {
 
 /// A duration as Go writes it: `1h30m`, `1.5s`, `10ms`.
 pub(crate) fn duration(given: &str) -> Option<time::Duration> {
-    let (mut rest, mut total) = (given, 0.0);
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let number: f64 = rest[..digits].parse().ok()?;
-        rest = &rest[digits..];
-        let end = rest.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(rest.len());
-        total += number
-            * match &rest[..end] {
-                "h" => 3600.0,
-                "m" => 60.0,
-                "s" => 1.0,
-                "ms" => 1e-3,
-                "us" | "µs" => 1e-6,
-                "ns" => 1e-9,
-                _ => return None,
-            };
-        rest = &rest[end..];
-    }
-    (!given.is_empty()).then(|| time::Duration::seconds_f64(total))
+    go_duration::parse(given).ok()?.try_into().ok()
 }
 
 #[cfg(test)]

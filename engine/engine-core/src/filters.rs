@@ -85,9 +85,9 @@ impl Filters {
         if let Some(at) = timestamp::parse_unix(text) {
             return Ok(Some(at));
         }
-        let span = timestamp::parse_span(text)
-            .ok_or_else(|| Error::bad(format!("failed to parse value as time or duration: {text:?}")))?;
-        Ok(Some(now - span))
+        let span = go_duration::parse_nanos(text)
+            .map_err(|_| Error::bad(format!("failed to parse value as time or duration: {text:?}")))?;
+        Ok(Some(now.saturating_sub(span)))
     }
 
     /// A filter that is true or false.

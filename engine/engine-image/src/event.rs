@@ -120,26 +120,7 @@ fn bar(current: u64, total: u64) -> String {
 
 /// Decimal units with four significant digits, as Docker prints sizes (`1.234MB`).
 pub fn human_size(bytes: u64) -> String {
-    const UNITS: [&str; 6] = ["B", "kB", "MB", "GB", "TB", "PB"];
-    let mut value = bytes as f64;
-    let mut unit = 0;
-    while value >= 1000.0 && unit + 1 < UNITS.len() {
-        value /= 1000.0;
-        unit += 1;
-    }
-    format!("{}{}", four_digits(value), UNITS[unit])
-}
-
-/// `%.4g`: four significant digits, no trailing zeros.
-fn four_digits(value: f64) -> String {
-    let decimals = match value {
-        v if v >= 999.95 => 0,
-        v if v >= 99.995 => 1,
-        v if v >= 9.9995 => 2,
-        _ => 3,
-    };
-    let text = format!("{value:.decimals$}");
-    if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.').to_owned() } else { text }
+    engine_api::size::human(bytes)
 }
 
 #[cfg(test)]

@@ -28,11 +28,18 @@ pub(crate) fn resolve(
     group: &str,
 ) -> Result<User, String> {
     let (user, group_wanted) = user.split_once(':').unwrap_or((user, ""));
-    let entry = find_user(if user.is_empty() { "0" } else { user }, passwd);
+    let entry = passwd_file::user(passwd, if user.is_empty() { "0" } else { user });
+    let unlisted = |uid| passwd_file::User {
+        name: String::new(),
+        uid,
+        gid: 0,
+        home: String::new(),
+        shell: String::new(),
+    };
     let mut found = match (entry, number(user)?) {
         (Some(entry), _) => entry,
-        (None, Some(uid)) => Entry { name: String::new(), uid, gid: 0, home: "/".into() },
-        (None, None) if user.is_empty() => Entry { name: String::new(), uid: 0, gid: 0, home: "/".into() },
+        (None, Some(uid)) => unlisted(uid),
+        (None, None) if user.is_empty() => unlisted(0),
         (None, None) => {
             return Err(format!("unable to find user {user}: no matching entries in passwd file"));
         }
@@ -42,7 +49,7 @@ pub(crate) fn resolve(
     }
     let mut groups = Vec::new();
     if group_wanted.is_empty() {
-        groups.extend(memberships(&found.name, group));
+        groups.extend(passwd_file::memberships(group, &found.name));
     } else {
         found.gid = find_group(group_wanted, group)?;
     }
@@ -60,48 +67,9 @@ pub(crate) fn resolve(
     Ok(User { uid: found.uid, gid: found.gid, groups, home: found.home })
 }
 
-struct Entry {
-    name: String,
-    uid: u32,
-    gid: u32,
-    home: String,
-}
-
-fn find_user(wanted: &str, passwd: &str) -> Option<Entry> {
-    let entries = || {
-        passwd.lines().filter_map(|line| {
-            let mut fields = line.trim().split(':');
-            let name = fields.next()?;
-            let uid = fields.nth(1)?.parse().ok()?;
-            let gid = fields.next()?.parse().ok()?;
-            let home = fields.nth(1).unwrap_or("");
-            Some(Entry { name: name.into(), uid, gid, home: home.into() })
-        })
-    };
-    entries()
-        .find(|entry| entry.name == wanted)
-        .or_else(|| wanted.parse().ok().and_then(|uid: u32| entries().find(|entry| entry.uid == uid)))
-}
-
-/// (name, gid, members)
-fn group_lines(group: &str) -> impl Iterator<Item = (&str, u32, &str)> {
-    group.lines().filter_map(|line| {
-        let mut fields = line.trim().split(':');
-        let name = fields.next()?;
-        let gid = fields.nth(1)?.parse().ok()?;
-        Some((name, gid, fields.next().unwrap_or("")))
-    })
-}
-
-fn memberships<'a>(name: &'a str, group: &'a str) -> impl Iterator<Item = u32> + 'a {
-    group_lines(group)
-        .filter(move |(_, _, members)| !name.is_empty() && members.split(',').any(|member| member == name))
-        .map(|(_, gid, _)| gid)
-}
-
 fn find_group(wanted: &str, group: &str) -> Result<u32, String> {
-    if let Some((_, gid, _)) = group_lines(group).find(|(name, _, _)| *name == wanted) {
-        return Ok(gid);
+    if let Some(found) = passwd_file::groups(group).find(|group| group.name == wanted) {
+        return Ok(found.gid);
     }
     number(wanted)?.ok_or_else(|| format!("unable to find group {wanted}: no matching entries in group file"))
 }

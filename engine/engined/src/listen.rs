@@ -146,11 +146,7 @@ fn give_to_group(path: &Path, group: Option<&str>) -> anyhow::Result<()> {
         return Ok(());
     }
     let groups = std::fs::read_to_string("/etc/group").unwrap_or_default();
-    let listed = groups.lines().find_map(|line| {
-        let mut fields = line.split(':');
-        (fields.next() == Some(name)).then(|| fields.nth(1)?.parse().ok()).flatten()
-    });
-    match (listed.or_else(|| name.parse::<u32>().ok()), group) {
+    match (passwd_file::gid(&groups, name), group) {
         (Some(gid), _) => std::os::unix::fs::chown(path, None, Some(gid))
             .with_context(|| format!("could not give {} to group {name}", path.display())),
         (None, None) => Ok(()),

@@ -311,7 +311,8 @@ impl Parser<'_> {
         if text.is_empty() {
             return Ok(0);
         }
-        let nanos = crate::golang::parse_duration(&text)
+        let nanos = go_duration::parse_nanos(&text)
+            .ok()
             .ok_or_else(|| self.wrong(format!("time: invalid duration {text:?}")))?;
         match nanos {
             0 => Ok(0),

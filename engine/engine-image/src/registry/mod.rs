@@ -9,7 +9,6 @@ mod manifest;
 mod names;
 mod pull;
 mod push;
-mod resolv;
 mod search;
 mod session;
 mod transport;
@@ -147,7 +146,7 @@ impl Registry {
         if name == "localhost" || entries.iter().any(|entry| entry == host || entry == name) {
             return true;
         }
-        let looked_up = tokio::time::timeout(LOOKUP, names::lookup(name)).await;
+        let looked_up = tokio::time::timeout(LOOKUP, hostos_names::lookup_async(name)).await;
         let addresses = looked_up.ok().and_then(Result::ok).unwrap_or_default();
         let networks = || entries.iter().filter_map(|entry| entry.split_once('/'));
         addresses.iter().any(|address| {

@@ -84,33 +84,9 @@ impl Daemon {
                     let _ = program.signal(Some(&session.id), libc::SIGKILL).await;
                 }
                 self.note_exec_end(container, &session, 137);
-                let late = format!("Health check exceeded timeout ({})", short_duration(limit));
+                let late = format!("Health check exceeded timeout ({})", go_duration::format(limit));
                 (-1, if output.is_empty() { late } else { format!("{late}: {output}") })
             }
         }
-    }
-}
-
-/// `30s`, `1.5s`, `500ms`, as Go prints it.
-fn short_duration(duration: Duration) -> String {
-    if duration < Duration::from_secs(1) {
-        return format!("{}ms", duration.as_millis());
-    }
-    let seconds = duration.as_secs();
-    match (seconds / 60, duration.as_secs_f64() - (seconds / 60 * 60) as f64) {
-        (0, rest) => format!("{rest}s"),
-        (minutes, rest) => format!("{minutes}m{rest}s"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn durations() {
-        assert_eq!(short_duration(Duration::from_millis(500)), "500ms");
-        assert_eq!(short_duration(Duration::from_secs(30)), "30s");
-        assert_eq!(short_duration(Duration::from_secs(90)), "1m30s");
     }
 }

@@ -287,13 +287,7 @@ impl Process {
 /// The host's name of a user, or the number.
 fn user_name(uid: u32) -> String {
     let text = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
-    let number = uid.to_string();
-    let named = text.lines().find_map(|line| {
-        let mut fields = line.split(':');
-        let name = fields.next()?;
-        (fields.nth(1)? == number).then(|| name.to_owned())
-    });
-    named.unwrap_or(number)
+    passwd_file::name(&text, uid).map_or_else(|| uid.to_string(), str::to_owned)
 }
 
 #[cfg(test)]
