@@ -2,10 +2,12 @@
 //!
 //! It depends only on that container and those it links to, so a start costs the same however many others run.
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use engine_options::Config;
 use engine_types::network::{Link, Openings};
+use engine_types::{Error, Result};
 
 use crate::network::links::KnownLink;
 use crate::network::ports;
@@ -33,4 +35,13 @@ fn link_rules(bridge: &str, from: Ipv4Addr, link: &KnownLink) -> impl Iterator<I
         protocol,
         port,
     })
+}
+
+/// The source address that a network's options give its outgoing packets, in place of masquerading.
+pub fn source_address(options: &BTreeMap<String, String>) -> Result<Option<Ipv4Addr>> {
+    const KEY: &str = "com.docker.network.host_ipv4";
+    let parse = |value: &String| {
+        value.parse().map_err(|_| Error::bad(format!("failed to parse {KEY} value: {value} (nil ip)")))
+    };
+    options.get(KEY).map(parse).transpose()
 }

@@ -43,6 +43,8 @@ pub(super) enum Expression {
     },
     RedirectTo(Ipv4Addr, Option<u16>),
     Masquerade,
+    /// Source NAT to this address.
+    SourceNat(Ipv4Addr),
     Accept,
     Drop,
     Jump(String),
@@ -123,6 +125,13 @@ impl Expression {
                 redirect_to_loaded(list, *port);
             }
             Masquerade => expression(list, "masq", |_| {}),
+            SourceNat(address) => {
+                constant(list, FIRST, &address.octets());
+                // Kind: source; family; address register.
+                expression(list, "nat", |data| {
+                    data.big(1, 0).big(2, u32::from(family.number())).big(3, FIRST);
+                });
+            }
             Accept => verdict(list, 1, None),
             Drop => verdict(list, 0, None),
             Jump(chain) => verdict(list, -3, Some(chain)),

@@ -47,6 +47,7 @@ pub struct Firewall {
 #[derive(Debug, Default)]
 struct Wanted {
     networks: Vec<Network>,
+    sources: Vec<(String, std::net::Ipv4Addr)>,
     links: BTreeSet<Link>,
     published: Published,
     /// See [`Firewall::set_shadowed`].
@@ -67,6 +68,11 @@ impl Firewall {
         let mut wanted = self.lock();
         wanted.networks = networks;
         wanted.refresh(&Published::default(), &Published::default())
+    }
+
+    /// Names bridges with the source address of their outgoing packets, for the next [`Firewall::set_networks`].
+    pub fn set_sources(&self, sources: Vec<(String, std::net::Ipv4Addr)>) {
+        self.lock().sources = sources;
     }
 
     /// Closes what a container had open and opens something else, in one transaction. Before
@@ -144,6 +150,9 @@ impl Wanted {
             sees_bridged: (bridged_packets_are_filtered(false), bridged_packets_are_filtered(true)),
         };
         let mut chains = rules::chains(&self.networks, &self.links, now);
+        for (bridge, address) in &self.sources {
+            rules::set_source(&mut chains, bridge, *address);
+        }
         if let Some((bridge, subnet)) = &self.shadowed {
             rules::masquerade_clients(&mut chains, bridge, *subnet);
         }

@@ -101,6 +101,16 @@ pub(super) fn masquerade_clients(chains: &mut [Chain], bridge: &str, clients: Su
     }
 }
 
+/// Gives what is masqueraded on leaving a bridge this source address instead.
+pub(super) fn set_source(chains: &mut [Chain], bridge: &str, address: std::net::Ipv4Addr) {
+    let leaving = [OutputIs(bridge.into(), false), Masquerade];
+    let rules =
+        chains.iter_mut().filter(|chain| chain.family == Family::Ip).flat_map(|chain| &mut chain.rules);
+    for action in rules.filter(|rule| rule.ends_with(&leaving)).filter_map(|rule| rule.last_mut()) {
+        *action = SourceNat(address);
+    }
+}
+
 /// The chains for packets that this host routes, of one family; without rules if no network has it.
 fn routed(family: Family, networks: &[Network], now: Circumstances) -> Vec<Chain> {
     let chain = |name, hook, rules| Chain { family, name, hook, rules };

@@ -19,7 +19,12 @@ impl Daemon {
         }
         let all = self.networks.all();
         let mut networks: Vec<_> = all.values().filter(|n| n.is_bridge()).map(|n| n.net.clone()).collect();
+        let sources = all
+            .values()
+            .filter_map(|n| Some((n.net.bridge.clone(), firewall::source_address(&n.options).ok()??)))
+            .collect();
         drop(all);
+        self.networks.firewall.set_sources(sources);
         if !self.config.firewall6 {
             networks.iter_mut().for_each(|network| network.pool6 = None);
         }

@@ -47,6 +47,26 @@ impl Engine {
 }
 
 #[test]
+fn host_ipv4_is_the_source_address_of_outgoing_packets() {
+    let Some(engine) = start(&[]) else { return };
+    // A container without a network plays another host, at the far end of a veth pair.
+    engine.must("docker run -d --name far --network none busybox httpd -f -v -p 0.0.0.0:80 -h /etc");
+    let pid = engine.must("docker inspect -f '{{.State.Pid}}' far");
+    engine.mounted(&format!("ip link add near up type veth peer name far netns {pid}"));
+    engine.mounted("ip address add 10.99.0.1/24 dev near && ip address add 10.99.0.7/24 dev near");
+    engine.mounted(&format!(
+        "nsenter -t {pid} -n sh -c 'ip address add 10.99.0.2/24 dev far && ip link set far up'"
+    ));
+    let create = "docker network create chosen -o com.docker.network.host_ipv4";
+    assert!(engine.must(&format!("! {create}=x 2>&1")).contains("failed to parse"));
+    engine.must(&format!("{create}=10.99.0.7"));
+    for (network, source) in [("bridge", "10.99.0.1:"), ("chosen", "10.99.0.7:")] {
+        engine.must(&format!("docker run --network {network} busybox wget -qO- http://10.99.0.2/hostname"));
+        crate::killed::eventually(source, || engine.must("docker logs --tail 1 far 2>&1").contains(source));
+    }
+}
+
+#[test]
 fn a_restart_keeps_the_address_and_links_tell_it() {
     let Some(engine) = start(&[]) else { return };
     engine.must("docker network create app");

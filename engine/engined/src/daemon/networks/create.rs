@@ -174,6 +174,7 @@ fn check_options(options: &BTreeMap<String, String>) -> Result<()> {
             )));
         }
     }
+    engine_core::network::firewall::source_address(options)?;
     let key = "com.docker.network.bridge.host_binding_ipv4";
     match options.get(key).filter(|value| value.parse::<Ipv4Addr>().is_err()) {
         Some(value) => Err(Error::bad(format!("failed to parse {key} value: {value} (nil ip)"))),
