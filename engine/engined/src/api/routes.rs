@@ -179,6 +179,24 @@ mod tests {
         }
     }
 
+    /// `UPDATE_GOLDEN=1` rewrites the table. Endpoints between our own programs are left out.
+    #[test]
+    fn the_manual_lists_every_endpoint() {
+        const HEAD: &str = "| method | path | note |\n| --- | --- | --- |\n";
+        let row = |route: &Route| {
+            let note = route.handler.err().map(|reason| format!("501: {reason} ")).unwrap_or_default();
+            format!("| {} | `{}` | {note}|\n", route.method.replace('*', "any"), route.path)
+        };
+        let rows: String = ROUTES.iter().filter(|route| !route.path.starts_with("/_node")).map(row).collect();
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/engine-api.md");
+        let page = std::fs::read_to_string(path).unwrap();
+        let (text, table) = page.split_once(HEAD).expect("the page ends with the table");
+        if std::env::var_os("UPDATE_GOLDEN").is_some() {
+            return std::fs::write(path, [text, HEAD, &rows].concat()).unwrap();
+        }
+        assert_eq!(table, rows, "run: UPDATE_GOLDEN=1 cargo nextest run -p engined --lib the_manual");
+    }
+
     #[test]
     fn names_may_look_like_endpoints() {
         for (method, path, name) in [
