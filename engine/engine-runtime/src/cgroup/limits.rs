@@ -151,6 +151,7 @@ mod tests {
             memory: Some(64 << 20),
             memory_swap: Some(96 << 20),
             memory_swappiness: Some(1),
+            memory_reservation: Some(4096),
             nano_cpus: Some(500_000_000),
             cpu_shares: Some(1024),
             pids: Some(20),
@@ -160,6 +161,7 @@ mod tests {
         let expected = [
             ("memory.max", "67108864"),
             ("memory.swap.max", "33554432"),
+            ("memory.low", "4096"),
             ("cpu.weight", "100"),
             ("cpu.max", "50000 100000"),
             ("pids.max", "20"),
