@@ -1,22 +1,22 @@
 //! Reading requests as Go reads them, since that is what clients were written against.
 //!
 //! `null` is the same as absent, fields are found whatever the case of their letters, and a value of the
-//! wrong type is told in the words of Go's decoder. Go's name of a type is given by `serde(rename)`.
+//! wrong type is reported in the words of Go's decoder. Go's name of a type is given by `serde(rename)`.
 
 mod kind;
+mod string_list;
 mod value;
-mod words;
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use value::{Place, Read};
-pub use words::words;
+pub use string_list::words;
+use value::{FieldPath, Read};
 
 /// Why a request body could not be read.
 #[derive(Debug)]
 pub enum Unreadable {
-    /// It is no JSON.
+    /// It is not JSON.
     Syntax(serde_json::Error),
     /// A value is not of the type that stands there.
     Type(WrongType),
@@ -42,16 +42,16 @@ pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Unreadable> {
 
 /// Reads a value that was JSON.
 pub fn from_value<T: DeserializeOwned>(value: &Value) -> Result<T, WrongType> {
-    read(value, &Place::Top)
+    read(value, &FieldPath::Top)
 }
 
 /// Reads the part of an object that stands in `field`; Go's name of the object's type is `owner`.
 pub fn from_field<T: DeserializeOwned>(object: &Value, owner: &str, field: &str) -> Result<T, WrongType> {
     let found = object.as_object().and_then(|o| value::find(o, field)).unwrap_or(&Value::Null);
-    read(found, &Place::Field { of: &Place::Top, owner, name: field })
+    read(found, &FieldPath::Field { of: &FieldPath::Top, owner, name: field })
 }
 
-fn read<T: DeserializeOwned>(value: &Value, place: &Place<'_>) -> Result<T, WrongType> {
+fn read<T: DeserializeOwned>(value: &Value, place: &FieldPath<'_>) -> Result<T, WrongType> {
     T::deserialize(Read { value, place }).map_err(|error| WrongType(error.text(place)))
 }
 
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_types_as_go_tells_them() {
+    fn wrong_types_as_go_reports_them() {
         for (value, want) in [
             (json!({"Number": "x"}), "string into Go struct field Outer.Number of type int64"),
             (json!({"Number": 1.5}), "number 1.5 into Go struct field Outer.Number of type int64"),

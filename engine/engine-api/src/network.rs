@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// A container's connection to one network, asked for or as it is.
+/// A container's connection to one network, requested or as it is.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename(deserialize = "network.EndpointSettings"), rename_all = "PascalCase", default)]
 pub struct EndpointSettings {
@@ -38,7 +38,7 @@ fn is_zero(number: &i64) -> bool {
     *number == 0
 }
 
-/// An address asked for.
+/// An address requested.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename(deserialize = "network.EndpointIPAMConfig"), default)]
 pub struct EndpointIpam {

@@ -1,4 +1,4 @@
-//! One engine in a network and a mount namespace of its own, with its own folders.
+//! One engine in a network and a mount namespace of its own, with its own directories.
 //!
 //! Ours and dockerd take the same flags, so there is one way to start either.
 
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use crate::http::{Body, Client};
 
 /// Until it answers, and until it ends.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running engine.
 pub(crate) struct Engine {
@@ -27,7 +27,7 @@ pub(crate) struct Engine {
 }
 
 impl Engine {
-    /// Starts `program` with its folders below `dir`, and waits until it answers.
+    /// Starts `program` with its directories below `dir`, and waits until it answers.
     pub(crate) fn start(program: &Path, dir: &Path, subnet: &str) -> Result<Self> {
         fs::create_dir_all(dir.join("exec"))?;
         fs::write(dir.join("daemon.json"), "{}")?;
@@ -51,7 +51,7 @@ impl Engine {
     }
 
     fn await_ready(&mut self, program: &Path) -> Result<()> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         while Instant::now() < end {
             if self.client().call("GET", "/version", Body::Nothing).is_ok() {
                 return Ok(());
@@ -62,7 +62,7 @@ impl Engine {
             }
             std::thread::sleep(Duration::from_millis(50));
         }
-        bail!("{} did not answer within {PATIENCE:?}: {}", program.display(), self.log())
+        bail!("{} did not answer within {TIMEOUT:?}: {}", program.display(), self.log())
     }
 
     fn log(&self) -> String {
@@ -122,7 +122,7 @@ impl Engine {
             return;
         }
         let mut client = self.client();
-        // What cannot be removed by asking ends with the signals below, or is told by the next run.
+        // What cannot be removed by asking ends with the signals below, or is reported by the next run.
         if let Ok(Value::Array(list)) = client.call("GET", "/containers/json?all=1", Body::Nothing) {
             for container in &list {
                 let _ = self.remove(&mut client, container["Id"].as_str().unwrap_or_default());
@@ -130,7 +130,7 @@ impl Engine {
         }
         let pid = Pid::from_raw(i32::try_from(self.pid()).expect("a process number fits"));
         let _ = kill(pid, Signal::SIGTERM);
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         while Instant::now() < end && !self.ended {
             self.ended = !matches!(self.child.try_wait(), Ok(None));
             std::thread::sleep(Duration::from_millis(20));

@@ -32,13 +32,13 @@ impl Unit {
 pub(crate) enum Aim {
     /// Nothing in particular: shown for what it is.
     None,
-    /// At most so much of the elder's.
-    AtMostOfElder(f64),
-    /// At least so many times the elder's.
-    TimesElder(f64),
-    /// At most this, whatever the elder's is.
+    /// At most so much of dockerd's.
+    AtMostOfDockerd(f64),
+    /// At least so many times dockerd's.
+    TimesDockerd(f64),
+    /// At most this, whatever dockerd's is.
     AtMost(f64),
-    /// At least this, whatever the elder's is.
+    /// At least this, whatever dockerd's is.
     AtLeast(f64),
 }
 
@@ -85,23 +85,23 @@ pub(crate) struct Row {
     pub(crate) name: String,
     pub(crate) unit: Unit,
     pub(crate) aim: Aim,
-    pub(crate) elder: Series,
+    pub(crate) reference: Series,
     pub(crate) ours: Series,
 }
 
 impl Row {
-    /// Ours by the elder's.
+    /// Ours by dockerd's.
     fn ratio(&self) -> Option<f64> {
-        let elder = self.elder.median().filter(|elder| *elder > 0.0)?;
-        Some(self.ours.median()? / elder)
+        let reference = self.reference.median().filter(|reference| *reference > 0.0)?;
+        Some(self.ours.median()? / reference)
     }
 
     /// Is the aim reached? `None`: there is none, or nothing to compare with.
     fn holds(&self) -> Option<bool> {
         match self.aim {
             Aim::None => None,
-            Aim::AtMostOfElder(most) => self.ratio().map(|ratio| ratio <= most),
-            Aim::TimesElder(least) => self.ratio().map(|ratio| ratio >= least),
+            Aim::AtMostOfDockerd(most) => self.ratio().map(|ratio| ratio <= most),
+            Aim::TimesDockerd(least) => self.ratio().map(|ratio| ratio >= least),
             Aim::AtMost(most) => self.ours.median().map(|ours| ours <= most),
             Aim::AtLeast(least) => self.ours.median().map(|ours| ours >= least),
         }
@@ -110,8 +110,8 @@ impl Row {
     fn aim_text(&self) -> String {
         match self.aim {
             Aim::None => String::new(),
-            Aim::AtMostOfElder(most) => format!("<= {most}"),
-            Aim::TimesElder(least) => format!(">= {least} times"),
+            Aim::AtMostOfDockerd(most) => format!("<= {most}"),
+            Aim::TimesDockerd(least) => format!(">= {least} times"),
             Aim::AtMost(most) => format!("<= {most} {}", self.unit.name()).trim_end().to_owned(),
             Aim::AtLeast(least) => format!(">= {least} {}", self.unit.name()).trim_end().to_owned(),
         }
@@ -121,7 +121,7 @@ impl Row {
         json!({
             "name": self.name,
             "unit": self.unit.name(),
-            "elder": self.elder.to_value(),
+            "elder": self.reference.to_value(),
             "ours": self.ours.to_value(),
             "ratio": self.ratio().map(round),
             "aim": self.aim_text(),
@@ -137,8 +137,8 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    pub(crate) fn add(&mut self, name: &str, unit: Unit, aim: Aim, elder: Series, ours: Series) {
-        let row = Row { name: name.to_owned(), unit, aim, elder, ours };
+    pub(crate) fn add(&mut self, name: &str, unit: Unit, aim: Aim, reference: Series, ours: Series) {
+        let row = Row { name: name.to_owned(), unit, aim, reference, ours };
         eprintln!("      {}", line(&row));
         self.rows.push(row);
     }
@@ -150,7 +150,7 @@ impl Report {
     pub(crate) fn to_table(&self) -> String {
         let mut table = format!(
             "{:<38} {:>10} {:>10} {:>10} {:>10} {:<7} {:>7}  {:<12} {}",
-            "", "elder", "p90", "ours", "p90", "", "ratio", "aim", "holds"
+            "", "reference", "p90", "ours", "p90", "", "ratio", "aim", "holds"
         );
         for row in &self.rows {
             table.push('\n');
@@ -170,8 +170,8 @@ fn line(row: &Row) -> String {
     let text = format!(
         "{:<38} {:>10} {:>10} {:>10} {:>10} {:<7} {:>7}  {:<12} {holds}",
         row.name,
-        show(row.elder.median()),
-        show(row.elder.quantile(0.9)),
+        show(row.reference.median()),
+        show(row.reference.quantile(0.9)),
         show(row.ours.median()),
         show(row.ours.quantile(0.9)),
         row.unit.name(),
@@ -189,9 +189,15 @@ fn round(value: f64) -> f64 {
 mod tests {
     use super::*;
 
-    fn row(aim: Aim, elder: &[f64], ours: &[f64]) -> Row {
+    fn row(aim: Aim, reference: &[f64], ours: &[f64]) -> Row {
         let series = |samples: &[f64]| samples.iter().copied().collect();
-        Row { name: "x".into(), unit: Unit::Milliseconds, aim, elder: series(elder), ours: series(ours) }
+        Row {
+            name: "x".into(),
+            unit: Unit::Milliseconds,
+            aim,
+            reference: series(reference),
+            ours: series(ours),
+        }
     }
 
     #[test]
@@ -202,18 +208,18 @@ mod tests {
     }
 
     #[test]
-    fn a_ratio_is_ours_by_the_elders_and_judged_by_the_aim() {
-        let faster = row(Aim::AtMostOfElder(0.2), &[100.0, 90.0, 110.0], &[10.0]);
+    fn a_ratio_is_ours_by_dockerds_and_judged_by_the_aim() {
+        let faster = row(Aim::AtMostOfDockerd(0.2), &[100.0, 90.0, 110.0], &[10.0]);
         assert_eq!((faster.ratio(), faster.holds()), (Some(0.1), Some(true)));
-        assert_eq!(row(Aim::TimesElder(3.0), &[10.0], &[29.0]).holds(), Some(false));
+        assert_eq!(row(Aim::TimesDockerd(3.0), &[10.0], &[29.0]).holds(), Some(false));
         assert_eq!(row(Aim::AtMost(25.0), &[], &[25.0]).holds(), Some(true));
         assert_eq!(row(Aim::AtLeast(1.0), &[], &[0.9]).holds(), Some(false));
-        assert_eq!(row(Aim::AtMostOfElder(0.2), &[], &[1.0]).holds(), None);
+        assert_eq!(row(Aim::AtMostOfDockerd(0.2), &[], &[1.0]).holds(), None);
     }
 
     #[test]
     fn the_object_has_what_the_table_has() {
-        let report = Report { rows: vec![row(Aim::AtMostOfElder(0.15), &[4.0], &[1.0])] };
+        let report = Report { rows: vec![row(Aim::AtMostOfDockerd(0.15), &[4.0], &[1.0])] };
         let value: Value = serde_json::from_str(&report.to_json()).unwrap();
         let row = &value["rows"][0];
         assert_eq!((row["ratio"].as_f64(), row["holds"].as_bool()), (Some(0.25), Some(false)));

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 const VERSION: &str = "/v1.41";
 /// Longer than anything that is measured takes.
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 const LARGEST_HEAD: usize = 64 * 1024;
 
 /// What goes with a request.
@@ -45,7 +45,7 @@ impl Client {
     /// A request whose answer is JSON, or nothing.
     pub(crate) fn call(&mut self, method: &str, path: &str, body: Body<'_>) -> Result<Value> {
         let bytes = self.bytes(method, path, body)?;
-        // A stream of objects is no value, and nobody asks for it.
+        // A stream of objects is no value, and nobody requests it.
         Ok(serde_json::from_slice(&bytes).unwrap_or(Value::Null))
     }
 
@@ -70,14 +70,14 @@ impl Client {
         body: Body<'_>,
         take: &mut dyn FnMut(&[u8]),
     ) -> Result<()> {
-        let told = || format!("{method} {path}");
+        let reported = || format!("{method} {path}");
         // Dockerd insists on it for a push, and nobody minds it elsewhere: base64 of `{}`.
-        self.send(method, path, body, "X-Registry-Auth: e30=\r\n").with_context(told)?;
-        let (status, end, close) = self.head().with_context(told)?;
+        self.send(method, path, body, "X-Registry-Auth: e30=\r\n").with_context(reported)?;
+        let (status, end, close) = self.head().with_context(reported)?;
         let mut error = Vec::new();
         let bad = status >= 400;
         self.body(&end, &mut |piece| if bad { error.extend_from_slice(piece) } else { take(piece) })
-            .with_context(told)?;
+            .with_context(reported)?;
         if close {
             self.stream = None;
         }
@@ -106,8 +106,8 @@ impl Client {
             slot => {
                 let stream = UnixStream::connect(&self.path)
                     .with_context(|| format!("could not connect to {}", self.path.display()))?;
-                stream.set_read_timeout(Some(PATIENCE))?;
-                stream.set_write_timeout(Some(PATIENCE))?;
+                stream.set_read_timeout(Some(TIMEOUT))?;
+                stream.set_write_timeout(Some(TIMEOUT))?;
                 slot.insert(BufReader::with_capacity(256 * 1024, stream))
             }
         };
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_told_with_its_reason() {
+    fn a_refusal_is_reported_with_its_reason() {
         let error = answered(b"HTTP/1.1 404 Not Found\r\nContent-Length: 4\r\n\r\nnone").unwrap_err();
         assert_eq!(error.to_string(), "GET /x: 404 none");
         assert!(answered(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nshort").is_err());

@@ -25,10 +25,10 @@ pub(crate) fn busybox() -> Result<Vec<u8>> {
     let program = find("busybox").context("no busybox in PATH; install busybox-static")?;
     let program = std::fs::read(program)?;
     let mut tar = tar::Builder::new(Vec::new());
-    for folder in ["bin", "dev", "etc", "proc", "sys", "tmp"] {
+    for directory in ["bin", "dev", "etc", "proc", "sys", "tmp"] {
         let mut header = header(0, 0o755);
         header.set_entry_type(tar::EntryType::Directory);
-        tar.append_data(&mut header, format!("{folder}/"), std::io::empty())?;
+        tar.append_data(&mut header, format!("{directory}/"), std::io::empty())?;
     }
     put(&mut tar, "bin/busybox", &program, 0o755)?;
     for applet in APPLETS {
@@ -101,7 +101,7 @@ fn layer_tar(layer: usize, files: usize, noise: &mut Noise) -> Result<Vec<u8>> {
             bytes.extend_from_slice(format!("{file:08} some compressible text of a layer\n").as_bytes());
         }
         bytes.truncate(FILE);
-        put(&mut tar, &format!("layer{layer}/folder{}/file{file}", file % 8), &bytes, 0o644)?;
+        put(&mut tar, &format!("layer{layer}/directory{}/file{file}", file % 8), &bytes, 0o644)?;
     }
     Ok(tar.into_inner()?)
 }

@@ -1,8 +1,8 @@
 //! Ours and Debian's Docker on the same work, in turn, through the same client.
 //!
-//! Each engine runs in a network and a mount namespace of its own, with its own folders, and both run during the
+//! Each engine runs in a network and a mount namespace of its own, with its own directories, and both run during the
 //! whole benchmark: every piece of work is done by one and then by the other, so that a busy machine slows both.
-//! What is printed is medians, ninth deciles, and the ratio of ours to the elder's beside what we aim for.
+//! What is printed is medians, ninth deciles, and the ratio of ours to dockerd's beside what we aim for.
 //!
 //! [`work`] has one file per kind of work, [`figures`] the arithmetic. Nothing here is asynchronous: what is
 //! measured is the engine, so the client does one thing at a time.
@@ -43,8 +43,8 @@ struct Args {
     #[arg(long, value_name = "PROGRAM")]
     ours: Option<PathBuf>,
     /// The other engine; default: dockerd in PATH
-    #[arg(long, value_name = "PROGRAM", default_value = "dockerd")]
-    elder: PathBuf,
+    #[arg(long, alias = "elder", value_name = "PROGRAM", default_value = "dockerd")]
+    reference: PathBuf,
     /// Measure ours alone
     #[arg(long)]
     alone: bool,
@@ -81,13 +81,13 @@ fn compare(args: &Args) -> Result<Report> {
     let scratch = tempfile::Builder::new()
         .prefix("engine-bench-")
         .tempdir_in(&parent)
-        .with_context(|| format!("could not make a folder in {}", parent.display()))?;
+        .with_context(|| format!("could not make a directory in {}", parent.display()))?;
     let ours = match &args.ours {
         Some(program) => program.clone(),
         None => std::env::current_exe().context("where am I?")?.with_file_name("engined"),
     };
-    let elder = if args.alone { None } else { Some(args.elder.as_path()) };
-    let mut pair = Pair::start(scratch.path(), &ours, elder)?;
+    let reference = if args.alone { None } else { Some(args.reference.as_path()) };
+    let mut pair = Pair::start(scratch.path(), &ours, reference)?;
     let plan = work::Plan::new(args.quick, scratch.path());
     let mut report = Report::default();
     for kind in work::Kind::ALL.iter().filter(|kind| args.only.is_empty() || args.only.contains(kind)) {
@@ -104,7 +104,7 @@ fn on_a_disk(dir: &std::path::Path) -> Result<()> {
     let stat =
         nix::sys::statfs::statfs(dir).with_context(|| format!("could not look at {}", dir.display()))?;
     if stat.filesystem_type() == nix::sys::statfs::TMPFS_MAGIC {
-        bail!("{} is in memory; choose a folder on a disk with --dir", dir.display());
+        bail!("{} is in memory; choose a directory on a disk with --dir", dir.display());
     }
     Ok(())
 }

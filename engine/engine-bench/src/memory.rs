@@ -1,6 +1,6 @@
 //! What an engine's own processes take.
 //!
-//! They are told from the containers' programs by their mount namespace: the daemon, its helpers and the shims stay
+//! They are distinguished from the containers' programs by their mount namespace: the daemon, its helpers and the shims stay
 //! in the daemon's, each container has its own. Shared pages count by share (Pss), so that the sum is true.
 
 use std::fs;

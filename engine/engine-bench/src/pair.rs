@@ -9,26 +9,27 @@ use crate::engine::Engine;
 use crate::figures::Series;
 use crate::images;
 
-/// The elder may be missing: then ours is measured alone.
+/// dockerd may be missing: then ours is measured alone.
 pub(crate) struct Pair {
-    pub(crate) elder: Option<Engine>,
+    pub(crate) reference: Option<Engine>,
     pub(crate) ours: Engine,
 }
 
 /// The same figure of both.
 #[derive(Default)]
 pub(crate) struct Both {
-    pub(crate) elder: Series,
+    pub(crate) reference: Series,
     pub(crate) ours: Series,
 }
 
 impl Pair {
     /// Starts both and gives each the small image.
-    pub(crate) fn start(scratch: &Path, ours: &Path, elder: Option<&Path>) -> Result<Self> {
-        let elder =
-            elder.map(|elder| Engine::start(elder, &scratch.join("elder"), "172.30.0.1/16")).transpose()?;
+    pub(crate) fn start(scratch: &Path, ours: &Path, reference: Option<&Path>) -> Result<Self> {
+        let reference = reference
+            .map(|reference| Engine::start(reference, &scratch.join("reference"), "172.30.0.1/16"))
+            .transpose()?;
         let ours = Engine::start(ours, &scratch.join("ours"), "172.31.0.1/16")?;
-        let pair = Self { elder, ours };
+        let pair = Self { reference, ours };
         let tree = images::busybox().context("could not make the small image")?;
         for engine in pair.all() {
             images::import(engine, &tree)?;
@@ -37,7 +38,7 @@ impl Pair {
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &Engine> {
-        self.elder.iter().chain([&self.ours])
+        self.reference.iter().chain([&self.ours])
     }
 
     /// `work` on each in turn, `rounds` times after `warm` that do not count; one sample from each.
@@ -59,10 +60,10 @@ impl Pair {
     ) -> Result<[Both; N]> {
         let mut figures = std::array::from_fn(|_| Both::default());
         for round in 0..warm + rounds {
-            if let Some(elder) = &self.elder {
-                let samples = work(elder).context("the elder")?;
+            if let Some(reference) = &self.reference {
+                let samples = work(reference).context("dockerd")?;
                 if round >= warm {
-                    figures.iter_mut().zip(samples).for_each(|(both, sample)| both.elder.push(sample));
+                    figures.iter_mut().zip(samples).for_each(|(both, sample)| both.reference.push(sample));
                 }
             }
             let samples = work(&self.ours).context("ours")?;
@@ -75,8 +76,8 @@ impl Pair {
 
     pub(crate) fn stop(&mut self) {
         self.ours.stop();
-        if let Some(elder) = &mut self.elder {
-            elder.stop();
+        if let Some(reference) = &mut self.reference {
+            reference.stop();
         }
     }
 }

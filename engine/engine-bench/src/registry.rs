@@ -1,4 +1,4 @@
-//! Debian's docker-registry in an engine's network. Two of them may serve one folder.
+//! Debian's docker-registry in an engine's network. Two of them may serve one directory.
 
 use std::fs::{self, File};
 use std::net::TcpStream;

@@ -70,7 +70,7 @@ impl Arguments {
             .collect()
     }
 
-    /// Arguments given that no `ARG` asked for.
+    /// Arguments given that no `ARG` requested.
     pub(crate) fn unused(&self) -> Vec<String> {
         let given = self.given.keys();
         given

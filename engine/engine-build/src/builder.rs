@@ -243,14 +243,14 @@ impl Builder {
         }
     }
 
-    /// A step finds the volumes that were declared before it, also where the image has no such folder.
-    fn make_volume_folders(&self, writable: &Writable, config: &RunConfig) -> Result<(), BuildError> {
+    /// A step finds the volumes that were declared before it, also where the image has no such directory.
+    fn make_volume_directories(&self, writable: &Writable, config: &RunConfig) -> Result<(), BuildError> {
         let Some(volumes) = config.volumes.as_ref().filter(|volumes| !volumes.is_empty()) else {
             return Ok(());
         };
         let root = self.store.view_writable(writable)?;
         for volume in volumes.keys() {
-            engine_image::dirfd::make_folders_in(root.as_fd(), volume.as_ref(), 0o755, Some((0, 0)))
+            engine_image::dirfd::make_directories_in(root.as_fd(), volume.as_ref(), 0o755, Some((0, 0)))
                 .map_err(|error| BuildError::failed(format!("could not make {volume}: {error}")))?;
         }
         Ok(())
@@ -260,7 +260,7 @@ impl Builder {
     pub(crate) fn run_step(&mut self, id: &str, config: &RunConfig) -> Result<StepLayer, BuildError> {
         let writable = self.store.create_writable(id, self.stage.image.as_ref(), false)?;
         let layer = StepLayer { store: self.store.clone(), writable: Some(writable.clone()) };
-        self.make_volume_folders(&writable, config)?;
+        self.make_volume_directories(&writable, config)?;
         let (sink, quiet) = (self.sink.clone(), self.options.quiet);
         let output: StepOutput = Arc::new(move |stream, bytes| {
             if !quiet {

@@ -77,7 +77,7 @@ fn descends(store: &Store, source: &Arc<Image>, ancestor: ImageId) -> bool {
     false
 }
 
-/// The fields Docker compares; host names, working folder and the like do not count.
+/// The fields Docker compares; host names, working directory and the like do not count.
 fn equal(a: &RunConfig, b: &RunConfig) -> bool {
     let no_stdin = !a.open_stdin && !b.open_stdin;
     no_stdin

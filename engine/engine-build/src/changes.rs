@@ -20,7 +20,7 @@ pub fn apply_changes(config: &mut RunConfig, changes: &[String]) -> Result<(), B
     let split = lines::split(&text)?;
     for line in split.lines {
         check_word(&line.text)?;
-        // There is no Dockerfile whose line could be told.
+        // There is no Dockerfile whose line could be reported.
         let place = format!("dockerfile parse error line {}: ", line.number);
         let instruction = parse_instruction(&line.text, line.number, split.escape)
             .map_err(|error| BuildError::bad_request(error.to_string().replacen(&place, "", 1)))?;
@@ -70,9 +70,9 @@ fn apply(config: &mut RunConfig, command: &Command, escape: char) -> Result<(), 
             }
         }
         Command::User(user) => config.user = word(user)?,
-        Command::Workdir(folder) => {
-            let folder = word(folder)?;
-            config.working_dir = crate::dispatch::working_dir(&config.working_dir, &folder);
+        Command::Workdir(directory) => {
+            let directory = word(directory)?;
+            config.working_dir = crate::dispatch::working_dir(&config.working_dir, &directory);
         }
         Command::Expose(words) => {
             for port in words {

@@ -1,4 +1,4 @@
-//! The build context: an archive from the client, unpacked into a folder that goes when the build ends.
+//! The build context: an archive from the client, unpacked into a directory that goes when the build ends.
 
 use std::io::{BufRead, Read};
 use std::os::fd::{AsFd, OwnedFd};
@@ -14,7 +14,7 @@ const LARGEST_DOCKERFILE: u64 = 8 << 20;
 
 /// An unpacked context.
 pub(crate) struct Context {
-    folder: PathBuf,
+    directory: PathBuf,
     root: OwnedFd,
     /// A Dockerfile and nothing else, whatever name the client has for it.
     lone: bool,
@@ -23,12 +23,12 @@ pub(crate) struct Context {
 impl Context {
     /// Unpacks a tar (compressed or not), or takes a lone Dockerfile.
     pub(crate) fn receive(store: &Store, stream: impl BufRead + Send) -> Result<Self, BuildError> {
-        let folder = store.scratch();
+        let directory = store.scratch();
         let failed =
             |error: std::io::Error| BuildError::failed(format!("Error processing tar file({error})"));
-        std::fs::create_dir(&folder).map_err(failed)?;
-        let root = overlay::open_folder(&folder).map_err(failed)?;
-        let mut context = Self { folder, root, lone: false };
+        std::fs::create_dir(&directory).map_err(failed)?;
+        let root = overlay::open_directory(&directory).map_err(failed)?;
+        let mut context = Self { directory, root, lone: false };
         let (_, mut tar) = archive::decompress(stream).map_err(failed)?;
         let mut start = Vec::new();
         tar.by_ref().take(512).read_to_end(&mut start).map_err(failed)?;
@@ -37,7 +37,7 @@ impl Context {
         if !is_tar {
             let mut text = Vec::new();
             tar.take(LARGEST_DOCKERFILE).read_to_end(&mut text).map_err(failed)?;
-            std::fs::write(context.folder.join("Dockerfile"), text).map_err(failed)?;
+            std::fs::write(context.directory.join("Dockerfile"), text).map_err(failed)?;
             context.lone = true;
             return Ok(context);
         }
@@ -103,9 +103,10 @@ impl Context {
 
     fn remove(&self, path: &Path) {
         let parent = path.parent().unwrap_or(Path::new(""));
-        if let (Ok(folder), Some(name)) = (dirfd::open_folder_in(self.root.as_fd(), parent), path.file_name())
+        if let (Ok(directory), Some(name)) =
+            (dirfd::open_directory_in(self.root.as_fd(), parent), path.file_name())
         {
-            let _ = dirfd::remove_all(folder.as_fd(), name);
+            let _ = dirfd::remove_all(directory.as_fd(), name);
         }
     }
 }
@@ -117,8 +118,8 @@ fn looks_like_tar(start: &[u8]) -> bool {
 
 impl Drop for Context {
     fn drop(&mut self) {
-        if let Err(error) = std::fs::remove_dir_all(&self.folder) {
-            tracing::debug!(folder = %self.folder.display(), %error, "could not remove a build context");
+        if let Err(error) = std::fs::remove_dir_all(&self.directory) {
+            tracing::debug!(directory = %self.directory.display(), %error, "could not remove a build context");
         }
     }
 }

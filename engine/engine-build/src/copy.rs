@@ -74,10 +74,10 @@ fn has_wildcards(word: &str) -> bool {
     false
 }
 
-fn walk(root: BorrowedFd<'_>, folder: &Path, pattern: &str, found: &mut Vec<PathBuf>) -> io::Result<()> {
-    let opened = dirfd::open_in(root, folder, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW)?;
+fn walk(root: BorrowedFd<'_>, directory: &Path, pattern: &str, found: &mut Vec<PathBuf>) -> io::Result<()> {
+    let opened = dirfd::open_in(root, directory, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW)?;
     for name in dirfd::entries(opened.as_fd())? {
-        let path = folder.join(&name);
+        let path = directory.join(&name);
         if golang::matches(pattern, &path.to_string_lossy())
             .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "syntax error in pattern"))?
         {
@@ -107,7 +107,7 @@ fn examine(root: BorrowedFd<'_>, path: &Path, word: &str, from_context: bool) ->
     let opened =
         dirfd::open_in(root, path, OFlags::PATH).map_err(|error| BuildError::failed(error.to_string()))?;
     let hashed =
-        if is_folder { hash_folder(&opened, &mut hasher) } else { hash_opened(&opened, &mut hasher) };
+        if is_folder { hash_directory(&opened, &mut hasher) } else { hash_opened(&opened, &mut hasher) };
     hashed.map_err(|error| BuildError::failed(format!("COPY failed: could not read {word}: {error}")))?;
     let digest = format!("{}:{}", if is_folder { "dir" } else { "file" }, hasher.finish().hex());
     Ok(Source { path: path.to_owned(), digest, is_folder, downloaded: false })
@@ -142,10 +142,14 @@ fn hash_content(mut file: std::fs::File, hasher: &mut Hasher) -> io::Result<()> 
     }
 }
 
-fn hash_folder(folder: &OwnedFd, hasher: &mut Hasher) -> io::Result<()> {
-    hash_stat(&rustix::fs::fstat(folder)?, hasher);
-    let readable =
-        rustix::fs::openat(folder, ".", OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
+fn hash_directory(directory: &OwnedFd, hasher: &mut Hasher) -> io::Result<()> {
+    hash_stat(&rustix::fs::fstat(directory)?, hasher);
+    let readable = rustix::fs::openat(
+        directory,
+        ".",
+        OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC,
+        Mode::empty(),
+    )?;
     for name in dirfd::entries(readable.as_fd())? {
         hasher.update(name.as_bytes());
         hasher.update(b"\0");
@@ -154,7 +158,7 @@ fn hash_folder(folder: &OwnedFd, hasher: &mut Hasher) -> io::Result<()> {
         match FileType::from_raw_mode(stat.st_mode) {
             FileType::Directory => {
                 let inner = rustix::fs::openat(&readable, &name, flags | OFlags::PATH, Mode::empty())?;
-                hash_folder(&inner, hasher)?;
+                hash_directory(&inner, hasher)?;
             }
             FileType::RegularFile => {
                 hash_stat(&stat, hasher);
@@ -188,7 +192,7 @@ pub(crate) fn digest_of<'a>(sources: impl Iterator<Item = &'a Source>) -> String
 pub(crate) struct Destination<'a> {
     /// The step's root file system, writable.
     pub root: BorrowedFd<'a>,
-    /// Absolute; a slash at the end says folder.
+    /// Absolute; a slash at the end says directory.
     pub path: &'a str,
     /// Who shall own what is copied; none keeps the source's owners.
     pub owner: Option<(u32, u32)>,
@@ -205,36 +209,37 @@ fn copy_to(from: BorrowedFd<'_>, source: &Source, to: &Destination<'_>) -> io::R
     let target = dirfd::clean(Path::new(to.path));
     let made = Some(to.owner.unwrap_or((0, 0)));
     if source.is_folder {
-        let folder = dirfd::make_folders_in(to.root, &target, 0o755, made)?;
+        let directory = dirfd::make_directories_in(to.root, &target, 0o755, made)?;
         let tree = dirfd::open_in(from, &source.path, OFlags::RDONLY | OFlags::DIRECTORY)?;
-        return through_pipe(folder.as_fd(), to.owner, |out| {
+        return through_pipe(directory.as_fd(), to.owner, |out| {
             archive::pack(tree.as_fd(), PackMode::Tree, out)
         });
     }
     if to.unpack && !source.downloaded && unpack_archive(from, source, to, &target)? {
         return Ok(());
     }
-    let into_folder = to.path.ends_with('/') || is_folder(to.root, &target);
-    let target = match (into_folder, source.path.file_name()) {
+    let into_directory = to.path.ends_with('/') || is_folder(to.root, &target);
+    let target = match (into_directory, source.path.file_name()) {
         (true, Some(name)) => target.join(name),
         _ => target,
     };
     // The content of what a link means, under the link's name.
     let (parent, name) = resolved(from, &source.path)?;
     let target = through_links(to.root, target)?;
-    let folder = dirfd::make_folders_in(to.root, target.parent().unwrap_or(Path::new("")), 0o755, made)?;
+    let directory =
+        dirfd::make_directories_in(to.root, target.parent().unwrap_or(Path::new("")), 0o755, made)?;
     let renamed = target.file_name().unwrap_or(OsStr::new("file")).to_owned();
-    through_pipe(folder.as_fd(), to.owner, |out| archive::pack_entry(parent.as_fd(), &name, &renamed, out))
+    through_pipe(directory.as_fd(), to.owner, |out| archive::pack_entry(parent.as_fd(), &name, &renamed, out))
 }
 
 fn is_folder(root: BorrowedFd<'_>, path: &Path) -> bool {
     dirfd::stat_in(root, path).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Directory)
 }
 
-/// The folder and name of what a path means after all links.
+/// The directory and name of what a path means after all links.
 fn resolved(root: BorrowedFd<'_>, path: &Path) -> io::Result<(OwnedFd, std::ffi::OsString)> {
     let real = through_links(root, path.to_owned())?;
-    let parent = dirfd::open_folder_in(root, real.parent().unwrap_or(Path::new("")))?;
+    let parent = dirfd::open_directory_in(root, real.parent().unwrap_or(Path::new("")))?;
     let name = real.file_name().ok_or(io::ErrorKind::InvalidInput)?.to_owned();
     Ok((parent, name))
 }
@@ -271,9 +276,9 @@ fn unpack_archive(
     if !matches!(probe.next_entry(), Ok(Some(_))) {
         return Ok(false);
     }
-    let folder = dirfd::make_folders_in(to.root, target, 0o755, Some((0, 0)))?;
+    let directory = dirfd::make_directories_in(to.root, target, 0o755, Some((0, 0)))?;
     let (_, tar) = archive::decompress(open()?)?;
-    archive::extract(folder.as_fd(), &mut Reader::new(tar, NoWatch), &ExtractOptions::default())?;
+    archive::extract(directory.as_fd(), &mut Reader::new(tar, NoWatch), &ExtractOptions::default())?;
     Ok(true)
 }
 

@@ -39,7 +39,7 @@ pub(crate) fn working_dir(old: &str, path: &str) -> String {
 impl Builder {
     pub(crate) fn dispatch(&mut self, command: &Command) -> Result<(), BuildError> {
         match command {
-            Command::From { .. } => Err(BuildError::failed("FROM is no step")),
+            Command::From { .. } => Err(BuildError::failed("FROM is not a step")),
             Command::Arg(arguments) => self.arg(arguments),
             Command::Env(pairs) => self.env(pairs),
             Command::Label { pairs, literal } => self.label(pairs, *literal),
@@ -259,7 +259,7 @@ impl Builder {
         let id = self.announce_container(&step);
         let inside = self.stage.config.working_dir.clone();
         let layer = self.fill_layer(|root| {
-            engine_image::dirfd::make_folders_in(root, inside.as_ref(), 0o755, Some((0, 0)))
+            engine_image::dirfd::make_directories_in(root, inside.as_ref(), 0o755, Some((0, 0)))
                 .map(drop)
                 .map_err(|error| BuildError::failed(format!("could not make {inside}: {error}")))
         })?;

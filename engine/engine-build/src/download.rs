@@ -1,4 +1,4 @@
-//! `ADD URL`: what is fetched lies in a folder of its own until the build step has copied it.
+//! `ADD URL`: what is fetched lies in a directory of its own until the build step has copied it.
 
 use std::fs::{File, FileTimes, OpenOptions, create_dir};
 use std::os::fd::{AsFd, OwnedFd};
@@ -12,7 +12,7 @@ use crate::builder::Builder;
 use crate::copy::{self, Source};
 use crate::error::BuildError;
 
-/// What the host tells of a file it has fetched.
+/// What the host reports of a file it has fetched.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Fetched {
     /// From the URL or the server; may be empty.
@@ -21,9 +21,9 @@ pub struct Fetched {
     pub modified: Option<i64>,
 }
 
-/// One fetched file; the folder goes with it.
+/// One fetched file; the directory goes with it.
 pub(crate) struct Downloaded {
-    folder: PathBuf,
+    directory: PathBuf,
     root: OwnedFd,
     pub source: Source,
 }
@@ -36,20 +36,20 @@ impl Downloaded {
 
 impl Drop for Downloaded {
     fn drop(&mut self) {
-        if let Err(error) = std::fs::remove_dir_all(&self.folder) {
-            tracing::debug!(folder = %self.folder.display(), %error, "could not remove a download");
+        if let Err(error) = std::fs::remove_dir_all(&self.directory) {
+            tracing::debug!(directory = %self.directory.display(), %error, "could not remove a download");
         }
     }
 }
 
 /// Goes when fetching fails halfway.
-struct Folder(Option<PathBuf>);
+struct Directory(Option<PathBuf>);
 
-impl Drop for Folder {
+impl Drop for Directory {
     fn drop(&mut self) {
-        if let Some(folder) = &self.0 {
+        if let Some(directory) = &self.0 {
             // It may never have been made.
-            let _ = std::fs::remove_dir_all(folder);
+            let _ = std::fs::remove_dir_all(directory);
         }
     }
 }
@@ -59,11 +59,11 @@ const PARTIAL: &str = "partial";
 const UNNAMED: &str = "file";
 
 impl Builder {
-    /// Fetches `url`. A file without a name needs a destination that is no folder.
+    /// Fetches `url`. A file without a name needs a destination that is not a directory.
     pub(crate) fn download(&mut self, url: &str, destination: &str) -> Result<Downloaded, BuildError> {
         let failed = |error: std::io::Error| BuildError::failed(format!("ADD failed: {url}: {error}"));
         let path = self.store.scratch();
-        let mut folder = Folder(Some(path.clone()));
+        let mut directory = Directory(Some(path.clone()));
         create_dir(&path).map_err(failed)?;
         let partial = path.join(PARTIAL);
         let file = new_file(&partial).map_err(failed)?;
@@ -82,10 +82,10 @@ impl Builder {
         set_time(&file, fetched.modified).map_err(failed)?;
         let name = if fetched.name.is_empty() { UNNAMED } else { fetched.name.as_str() };
         std::fs::rename(&partial, path.join(name)).map_err(failed)?;
-        let root = overlay::open_folder(&path).map_err(failed)?;
+        let root = overlay::open_directory(&path).map_err(failed)?;
         let source = copy::downloaded(root.as_fd(), name)?;
-        folder.0 = None;
-        Ok(Downloaded { folder: path, root, source })
+        directory.0 = None;
+        Ok(Downloaded { directory: path, root, source })
     }
 }
 

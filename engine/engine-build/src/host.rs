@@ -22,7 +22,7 @@ pub struct RunStep {
     pub id: String,
     /// The layer to run on. It stays the builder's: the host mounts it, and has it unmounted when `run` is over.
     pub layer: Arc<Writable>,
-    /// Environment, user, working folder, labels; `entrypoint` is empty, `cmd` the whole command.
+    /// Environment, user, working directory, labels; `entrypoint` is empty, `cmd` the whole command.
     pub config: RunConfig,
     /// `networkmode`, `memory`, `shmsize`, `ulimits` … as the client sent them.
     pub limits: Arc<super::BuildOptions>,

@@ -1,4 +1,4 @@
-//! `.dockerignore`: which paths of a context are left out. Later lines win; `!` takes back; `**` crosses folders.
+//! `.dockerignore`: which paths of a context are left out. Later lines win; `!` takes back; `**` crosses directories.
 
 use std::path::Path;
 
@@ -49,13 +49,15 @@ impl Ignore {
         Ok(Self { patterns })
     }
 
-    /// True if the path (relative, slashes) is left out, itself or with a folder above it.
+    /// True if the path (relative, slashes) is left out, itself or with a directory above it.
     pub fn excludes(&self, path: &str) -> bool {
         let path = path.trim_matches('/');
-        let folders = || path.match_indices('/').map(|(at, _)| &path[..at]).chain([path]);
+        let directories = || path.match_indices('/').map(|(at, _)| &path[..at]).chain([path]);
         let mut excluded = false;
         for pattern in &self.patterns {
-            if pattern.taken_back == excluded && folders().any(|folder| pattern.path.is_match(folder)) {
+            if pattern.taken_back == excluded
+                && directories().any(|directory| pattern.path.is_match(directory))
+            {
                 excluded = !pattern.taken_back;
             }
         }
@@ -71,7 +73,7 @@ fn expression(pattern: &str) -> Option<String> {
         match c {
             '*' if chars.next_if_eq(&'*').is_some() => {
                 chars.next_if_eq(&'/');
-                // At the end it stands for something, elsewhere for any number of folders.
+                // At the end it stands for something, elsewhere for any number of directories.
                 expression.push_str(if chars.peek().is_none() { ".+" } else { "(.*/)?" });
             }
             '*' => expression.push_str("[^/]*"),

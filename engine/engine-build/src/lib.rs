@@ -1,7 +1,7 @@
 //! The classic builder behind `POST /build`: a Dockerfile and a context in, an image and Docker's lines out.
 //!
 //! It works on the image store directly; what it cannot do itself (run a step in a container, pull an image) it
-//! asks of a [`Host`]. It never mounts anything another process could see and holds no state between builds.
+//! requests of a [`Host`]. It never mounts anything another process could see and holds no state between builds.
 
 mod arguments;
 mod builder;
@@ -49,7 +49,7 @@ pub async fn build(
     sink: Arc<dyn Sink>,
 ) -> Result<ImageId, BuildError> {
     let runtime = tokio::runtime::Handle::current();
-    // Dropped with this future, which tells the blocking side.
+    // Dropped with this future, which notifies the blocking side.
     let (alive, cancelled) = watch::channel(false);
     let work = tokio::task::spawn_blocking(move || {
         build_blocking(store, host, options, context, sink, runtime, cancelled)

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a client asks of a build.
+/// What a client requests of a build.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BuildOptions {
     /// `t`, as typed.

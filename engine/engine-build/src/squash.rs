@@ -123,8 +123,8 @@ mod tests {
     fn the_last_layer_wins() {
         let dir = tempfile::tempdir().unwrap();
         let at = |path: &str| dir.path().join(path);
-        for folder in ["1/d", "1/kept", "2/d", "2/kept", "all"] {
-            fs::create_dir_all(at(folder)).unwrap();
+        for directory in ["1/d", "1/kept", "2/d", "2/kept", "all"] {
+            fs::create_dir_all(at(directory)).unwrap();
         }
         for (file, text) in
             [("1/d/old", "1"), ("1/kept/a", "1"), ("1/f", "1"), ("2/kept/b", "2"), ("2/f", "2")]

@@ -29,7 +29,7 @@ impl Host for Chroot {
             child.arg("/bin/sh").arg("-c").arg("cd \"$0\" && exec \"$@\"").arg(
                 match step.config.working_dir.as_str() {
                     "" => "/",
-                    folder => folder,
+                    directory => directory,
                 },
             );
             child.args(&command).env_clear().stdin(Stdio::null());
@@ -83,30 +83,30 @@ impl Host for Chroot {
     }
 }
 
-struct Place {
-    folder: tempfile::TempDir,
+struct Fixture {
+    directory: tempfile::TempDir,
     store: Store,
     runtime: tokio::runtime::Runtime,
     kept: Arc<Mutex<Vec<Option<i64>>>>,
 }
 
-fn place() -> Option<Place> {
+fn fixture() -> Option<Fixture> {
     if !rustix::process::geteuid().is_root() || !Path::new("/usr/bin/busybox").exists() {
         must_run::skip("needs root and busybox");
         return None;
     }
-    let folder = tempfile::tempdir().expect("temporary folder");
-    let store = Store::open(&folder.path().join("data")).expect("a new store");
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let store = Store::open(&directory.path().join("data")).expect("a new store");
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("runtime");
-    let place = Place { folder, store, runtime, kept: Arc::default() };
-    place.import_busybox();
-    Some(place)
+    let fixture = Fixture { directory, store, runtime, kept: Arc::default() };
+    fixture.import_busybox();
+    Some(fixture)
 }
 
-impl Place {
+impl Fixture {
     fn import_busybox(&self) {
-        let tree = self.folder.path().join("tree");
+        let tree = self.directory.path().join("tree");
         fs::create_dir_all(tree.join("bin")).expect("made");
         fs::create_dir_all(tree.join("etc")).expect("made");
         fs::create_dir_all(tree.join("tmp")).expect("made");
@@ -117,7 +117,7 @@ impl Place {
         fs::write(tree.join("etc/passwd"), "root:x:0:0::/:/bin/sh\napp:x:1000:1001::/:/bin/sh\n")
             .expect("written");
         fs::write(tree.join("etc/group"), "root:x:0:\napp:x:1002:\n").expect("written");
-        let root = engine_image::overlay::open_folder(&tree).expect("opened");
+        let root = engine_image::overlay::open_directory(&tree).expect("opened");
         let mut out = Writer::new(Vec::new());
         pack(std::os::fd::AsFd::as_fd(&root), PackMode::Tree, &mut out).expect("packed");
         let tar = out.finish().expect("packed");
@@ -157,13 +157,14 @@ impl Place {
     }
 
     fn leftovers(&self) -> Vec<String> {
-        let below = |folder: &str| fs::read_dir(self.store.root().join(folder)).expect("listed").count();
+        let below =
+            |directory: &str| fs::read_dir(self.store.root().join(directory)).expect("listed").count();
         let mut left = Vec::new();
         for _ in 0..100 {
             left = ["tmp", "rw"]
                 .iter()
-                .filter(|folder| below(folder) > 0)
-                .map(|folder| (*folder).to_owned())
+                .filter(|directory| below(directory) > 0)
+                .map(|directory| (*directory).to_owned())
                 .collect();
             if left.is_empty() {
                 break;
@@ -241,14 +242,14 @@ Successfully tagged t1:x";
 
 #[test]
 fn a_build_reads_as_dockers() {
-    let Some(place) = place() else { return };
+    let Some(fixture) = fixture() else { return };
     let options = || BuildOptions { tags: vec!["t1:x".into()], ..BuildOptions::default() };
     let files = [("Dockerfile", DOCKERFILE), ("f.txt", "hi\n")];
-    let (built, printed) = place.build(&files, options());
+    let (built, printed) = fixture.build(&files, options());
     assert_eq!(normal(&printed), TRANSCRIPT, "{built:?}");
     let image = built.expect("built");
-    assert_eq!(place.read(&image, "/srv/app/f.txt").as_deref(), Some("hi\n"));
-    let config = place.store.image(&image).expect("there").config.clone();
+    assert_eq!(fixture.read(&image, "/srv/app/f.txt").as_deref(), Some("hi\n"));
+    let config = fixture.store.image(&image).expect("there").config.clone();
     let lines: Vec<String> = config.history.iter().map(|line| line.created_by.clone()).rev().collect();
     assert_eq!(lines[0], "/bin/sh -c #(nop)  CMD [\"echo\" \"x\"]");
     assert_eq!(lines[5], "|1 V=3 /bin/sh -c echo $V $A");
@@ -257,21 +258,21 @@ fn a_build_reads_as_dockers() {
     let config = config.config.expect("present");
     assert_eq!((config.user.as_str(), config.working_dir.as_str()), ("app", "/srv/app"));
 
-    let (again, printed) = place.build(&files, options());
+    let (again, printed) = fixture.build(&files, options());
     assert_eq!(again.expect("built"), image);
     assert_eq!(printed.matches(" ---> Using cache\n").count(), 11);
     let changed = [("Dockerfile", DOCKERFILE), ("f.txt", "ho\n")];
-    let (third, printed) = place.build(&changed, options());
+    let (third, printed) = fixture.build(&changed, options());
     assert_ne!(third.expect("built"), image);
     assert_eq!(printed.matches(" ---> Using cache\n").count(), 2);
-    let (_, printed) = place.build(&files, BuildOptions { no_cache: true, ..options() });
+    let (_, printed) = fixture.build(&files, BuildOptions { no_cache: true, ..options() });
     assert!(!printed.contains("Using cache"));
-    assert!(place.leftovers().is_empty(), "{:?}", place.leftovers());
+    assert!(fixture.leftovers().is_empty(), "{:?}", fixture.leftovers());
 }
 
 #[test]
 fn copies_follow_the_rules() {
-    let Some(place) = place() else { return };
+    let Some(fixture) = fixture() else { return };
     let dockerfile = "FROM bb AS one\nRUN echo made > /tmp/made\nFROM bb\nCOPY --from=one /tmp/made /from/name\n\
         COPY --from=0 /tmp/made /from/number/\nCOPY --chown=app:1234 a.txt /owned\nCOPY *.txt d /all/\n\
         COPY d /merged\nADD x.tar /unpacked\nRUN stat -c '%u:%g' /owned\n";
@@ -286,7 +287,7 @@ fn copies_follow_the_rules() {
         ("d/g", "g"),
         ("x.tar", &tar),
     ];
-    let (built, printed) = place.build(&files, BuildOptions::default());
+    let (built, printed) = fixture.build(&files, BuildOptions::default());
     let image = built.unwrap_or_else(|error| panic!("{error}\n{printed}"));
     let expected = [
         ("/from/name", "made\n"),
@@ -298,14 +299,14 @@ fn copies_follow_the_rules() {
         ("/unpacked/inner", "in"),
     ];
     for (path, content) in expected {
-        assert_eq!(place.read(&image, path).as_deref(), Some(content), "{path}");
+        assert_eq!(fixture.read(&image, path).as_deref(), Some(content), "{path}");
     }
     assert!(printed.contains("1000:1234\n"), "{printed}");
 }
 
 #[test]
 fn failures_are_dockers() {
-    let Some(place) = place() else { return };
+    let Some(fixture) = fixture() else { return };
     let cases = [
         ("FROM bb\nRUN exit 3\n", "The command '/bin/sh -c exit 3' returned a non-zero code: 3"),
         (
@@ -333,23 +334,23 @@ fn failures_are_dockers() {
         ),
     ];
     for (dockerfile, message) in cases {
-        let (built, _) = place.build(&[("Dockerfile", dockerfile)], BuildOptions::default());
+        let (built, _) = fixture.build(&[("Dockerfile", dockerfile)], BuildOptions::default());
         assert_eq!(built.expect_err(dockerfile).to_string(), message);
     }
     let target = BuildOptions { target: "foo".into(), ..BuildOptions::default() };
-    let (built, _) = place.build(&[("Dockerfile", "FROM bb\n")], target);
+    let (built, _) = fixture.build(&[("Dockerfile", "FROM bb\n")], target);
     assert_eq!(
         built.expect_err("no such stage").to_string(),
         "failed to reach build target foo in Dockerfile"
     );
-    assert!(place.leftovers().is_empty(), "{:?}", place.leftovers());
+    assert!(fixture.leftovers().is_empty(), "{:?}", fixture.leftovers());
 }
 
 #[test]
 fn triggers_labels_and_arguments() {
-    let Some(place) = place() else { return };
+    let Some(fixture) = fixture() else { return };
     let base = BuildOptions { tags: vec!["base".into()], ..BuildOptions::default() };
-    place
+    fixture
         .build(&[("Dockerfile", "FROM bb\nONBUILD RUN echo trigger\nONBUILD ENV T=1\n")], base)
         .0
         .expect("built");
@@ -360,18 +361,18 @@ fn triggers_labels_and_arguments() {
         ..BuildOptions::default()
     };
     let (built, printed) =
-        place.build(&[("Dockerfile", "FROM base\nARG A\nRUN echo $A $HTTP_PROXY $T\n")], options);
+        fixture.build(&[("Dockerfile", "FROM base\nARG A\nRUN echo $A $HTTP_PROXY $T\n")], options);
     let image = built.unwrap_or_else(|error| panic!("{error}\n{printed}"));
     assert!(printed.contains("# Executing 2 build triggers") && printed.contains("trigger\n"), "{printed}");
     assert!(printed.contains("Step 4/4 : LABEL q=r\n") && printed.contains("\n1 x 1\n"), "{printed}");
     assert!(printed.contains("[Warning] One or more build-args [ZZ] were not consumed\n"), "{printed}");
-    let history = place.store.image(&image).expect("there").config.history.clone();
+    let history = fixture.store.image(&image).expect("there").config.history.clone();
     assert!(history.iter().any(|line| line.created_by == "|1 A=1 /bin/sh -c echo $A $HTTP_PROXY $T"));
 }
 
 #[test]
 fn containers_stay_when_asked_or_when_their_step_fails() {
-    let Some(place) = place() else { return };
+    let Some(fixture) = fixture() else { return };
     for (last, remove, force_remove, kept) in [
         ("true", false, false, vec![None, Some(0)]),
         ("exit 3", false, false, vec![None, Some(3)]),
@@ -381,44 +382,44 @@ fn containers_stay_when_asked_or_when_their_step_fails() {
     ] {
         let options = BuildOptions { remove, force_remove, no_cache: true, ..BuildOptions::default() };
         let (_, printed) =
-            place.build(&[("Dockerfile", &format!("FROM bb\nENV A=1\nRUN {last}\n"))], options);
-        assert_eq!(std::mem::take(&mut *place.kept.lock().expect("not poisoned")), kept, "{printed}");
+            fixture.build(&[("Dockerfile", &format!("FROM bb\nENV A=1\nRUN {last}\n"))], options);
+        assert_eq!(std::mem::take(&mut *fixture.kept.lock().expect("not poisoned")), kept, "{printed}");
     }
 }
 
 #[test]
 fn the_same_layer_may_come_twice() {
-    let Some(place) = place() else { return };
+    let Some(fixture) = fixture() else { return };
     let dockerfile = "FROM bb\nCOPY 1/ /t/\nCOPY 2/ /t/\nCOPY 3/ /t/\nRUN cat /t/a\n";
     let files = [("Dockerfile", dockerfile), ("1/a", "same"), ("2/a", "same"), ("3/a", "same")];
-    let (built, printed) = place.build(&files, BuildOptions::default());
+    let (built, printed) = fixture.build(&files, BuildOptions::default());
     let image = built.unwrap_or_else(|error| panic!("{error}\n{printed}"));
-    let layers = place.store.image(&image).expect("there").config.rootfs.diff_ids.clone();
+    let layers = fixture.store.image(&image).expect("there").config.rootfs.diff_ids.clone();
     let distinct: std::collections::HashSet<_> = layers.iter().collect();
     assert!(distinct.len() < layers.len(), "no layer came twice");
 }
 
 #[test]
 fn a_name_above_the_context_is_one_in_it() {
-    let Some(place) = place() else { return };
+    let Some(fixture) = fixture() else { return };
     let files = [("Dockerfile", "FROM bb\nCOPY foo /\n"), ("../foo", "contents")];
-    let (built, printed) = place.build(&files, BuildOptions::default());
+    let (built, printed) = fixture.build(&files, BuildOptions::default());
     let image = built.unwrap_or_else(|error| panic!("{error}\n{printed}"));
-    assert_eq!(place.read(&image, "foo").as_deref(), Some("contents"));
+    assert_eq!(fixture.read(&image, "foo").as_deref(), Some("contents"));
 }
 
 #[test]
 fn a_cancelled_build_leaves_nothing() {
-    let Some(place) = place() else { return };
+    let Some(fixture) = fixture() else { return };
     let mut out = Writer::new(Vec::new());
     out.file(&Entry::new("Dockerfile", Kind::File, 0o644), b"FROM bb\nRUN sleep 30\n").expect("packed");
     let context = std::io::Cursor::new(out.finish().expect("packed"));
-    let host = Arc::new(Chroot { store: place.store.clone(), kept: place.kept.clone() });
+    let host = Arc::new(Chroot { store: fixture.store.clone(), kept: fixture.kept.clone() });
     let sink: Arc<dyn Sink> = Arc::new(|_: Event| {});
-    let building = build(place.store.clone(), host, BuildOptions::default(), context, sink);
+    let building = build(fixture.store.clone(), host, BuildOptions::default(), context, sink);
     let soon = std::time::Duration::from_millis(700);
-    let outcome = place.runtime.block_on(async { tokio::time::timeout(soon, building).await });
+    let outcome = fixture.runtime.block_on(async { tokio::time::timeout(soon, building).await });
     assert!(outcome.is_err(), "the step was still running");
-    assert!(place.leftovers().is_empty(), "{:?}", place.leftovers());
-    assert_eq!(place.store.images().len(), 1);
+    assert!(fixture.leftovers().is_empty(), "{:?}", fixture.leftovers());
+    assert_eq!(fixture.store.images().len(), 1);
 }

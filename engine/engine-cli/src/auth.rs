@@ -11,19 +11,19 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE};
 use engine_image::registry::{AuthConfigs, host_of};
 use serde_json::{Value, json};
 
-use crate::http::Failure;
+use crate::http::CliError;
 
 const HUB: &str = "https://index.docker.io/v1/";
 
 fn path() -> PathBuf {
-    let folder = std::env::var_os("DOCKER_CONFIG").map(PathBuf::from);
+    let directory = std::env::var_os("DOCKER_CONFIG").map(PathBuf::from);
     let home = || PathBuf::from(std::env::var_os("HOME").unwrap_or_else(|| "/root".into())).join(".docker");
-    folder.unwrap_or_else(home).join("config.json")
+    directory.unwrap_or_else(home).join("config.json")
 }
 
-fn load() -> Result<Value, Failure> {
+fn load() -> Result<Value, CliError> {
     let path = path();
-    let broken = |why: String| Failure::Usage(format!("{}: {why}", path.display()));
+    let broken = |why: String| CliError::Usage(format!("{}: {why}", path.display()));
     match text_input::read(&path) {
         Ok(text) if text.trim().is_empty() => Ok(json!({})),
         Ok(text) => serde_json::from_str(&text).map_err(|error| broken(error.to_string())),
@@ -33,19 +33,19 @@ fn load() -> Result<Value, Failure> {
 }
 
 /// Only its owner may read it.
-fn store(config: &Value) -> Result<(), Failure> {
+fn store(config: &Value) -> Result<(), CliError> {
     let path = path();
     let written = || -> io::Result<()> {
-        let folder = path.parent().unwrap_or(&path);
-        fs::create_dir_all(folder)?;
-        let beside = folder.join(".config.json.new");
+        let directory = path.parent().unwrap_or(&path);
+        fs::create_dir_all(directory)?;
+        let beside = directory.join(".config.json.new");
         let mut file =
             fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&beside)?;
         file.write_all(format!("{config:#}\n").as_bytes())?;
         file.sync_all()?;
         fs::rename(&beside, &path)
     };
-    written().map_err(|error| Failure::Usage(format!("could not write {}: {error}", path.display())))
+    written().map_err(|error| CliError::Usage(format!("could not write {}: {error}", path.display())))
 }
 
 /// The registry that an image's name leads to.
@@ -69,7 +69,7 @@ pub(crate) fn server(given: &str) -> String {
 }
 
 /// The header line with which an image is pulled or pushed; nothing if there is no password for it.
-pub(crate) fn header(image: &str) -> Result<String, Failure> {
+pub(crate) fn header(image: &str) -> Result<String, CliError> {
     let registry = registry_of(image);
     let auth = AuthConfigs::from(load()?["auths"].take()).of(registry);
     if auth.is_anonymous() {
@@ -86,7 +86,7 @@ pub(crate) fn header(image: &str) -> Result<String, Failure> {
 }
 
 /// Keeps a password; a token, if the registry gave one, takes its place.
-pub(crate) fn keep(server: &str, user: &str, password: &str, token: &str) -> Result<PathBuf, Failure> {
+pub(crate) fn keep(server: &str, user: &str, password: &str, token: &str) -> Result<PathBuf, CliError> {
     let mut config = load()?;
     config["auths"][server] = match token {
         "" => json!({ "auth": STANDARD.encode(format!("{user}:{password}")) }),
@@ -97,7 +97,7 @@ pub(crate) fn keep(server: &str, user: &str, password: &str, token: &str) -> Res
 }
 
 /// Forgets a password; false if there was none.
-pub(crate) fn forget(server: &str) -> Result<bool, Failure> {
+pub(crate) fn forget(server: &str) -> Result<bool, CliError> {
     let mut config = load()?;
     let removed = config["auths"].as_object_mut().and_then(|auths| auths.remove(server));
     if removed.is_some() {

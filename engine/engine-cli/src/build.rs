@@ -10,9 +10,9 @@ use quiet_stdout::put;
 use serde_json::{Value, json};
 
 use crate::config::pairs;
-use crate::context::Folder;
+use crate::context::Directory;
 use crate::flags::{Options, flag, list, one};
-use crate::http::{Body, Client, Failure, escape};
+use crate::http::{Body, CliError, Client, escape};
 use crate::mounts::ulimit;
 use crate::streams;
 
@@ -52,13 +52,13 @@ pub(crate) fn flags() -> Vec<Arg> {
 
 /// What is sent as the context.
 enum Source {
-    Folder(Folder),
+    Directory(Directory),
     Stdin,
     /// The engine fetches it.
     Url,
 }
 
-pub(crate) fn build(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn build(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let context = options.arg(0);
     let mut query = query(options)?;
     let source = match context.as_str() {
@@ -68,9 +68,9 @@ pub(crate) fn build(client: &Client, options: &Options<'_>) -> Result<u8, Failur
             Source::Url
         }
         path => {
-            let folder = folder(Path::new(path), &options.text("file"))?;
-            query.push(("dockerfile".into(), folder.dockerfile().to_owned()));
-            Source::Folder(folder)
+            let directory = directory(Path::new(path), &options.text("file"))?;
+            query.push(("dockerfile".into(), directory.dockerfile().to_owned()));
+            Source::Directory(directory)
         }
     };
     let pairs: Vec<String> = query.iter().map(|(k, v)| format!("{k}={}", escape(v))).collect();
@@ -78,12 +78,14 @@ pub(crate) fn build(client: &Client, options: &Options<'_>) -> Result<u8, Failur
     let quiet = options.is_set("quiet")?;
     let answer = match source {
         Source::Url => client.send("POST", &path, Body::None)?,
-        Source::Stdin => client.send("POST", &path, Body::Stream(&mut Told::new(stdin_context()?, quiet)))?,
-        Source::Folder(folder) => send_folder(client, &path, &folder, quiet)?,
+        Source::Stdin => {
+            client.send("POST", &path, Body::Stream(&mut ProgressReader::new(stdin_context()?, quiet)))?
+        }
+        Source::Directory(directory) => send_directory(client, &path, &directory, quiet)?,
     };
     let mut built = String::new();
     streams::progress_with(answer, streams::Shown::Out, &mut |message| {
-        // Told in a field of its own, or with --quiet as the only text.
+        // ProgressReader in a field of its own, or with --quiet as the only text.
         let id = message["aux"]["ID"].as_str().or(message["stream"].as_str().filter(|_| quiet));
         if let Some(id) = id.filter(|id| id.starts_with("sha256:")) {
             id.trim().clone_into(&mut built);
@@ -92,25 +94,25 @@ pub(crate) fn build(client: &Client, options: &Options<'_>) -> Result<u8, Failur
     let file = options.text("iidfile");
     if !file.is_empty() {
         let written = std::fs::write(&file, built);
-        written.map_err(|error| Failure::Usage(format!("open {file}: {}", crate::http::reason(&error))))?;
+        written.map_err(|error| CliError::Usage(format!("open {file}: {}", crate::http::reason(&error))))?;
     }
     Ok(0)
 }
 
 /// A context that says how large it was once it is sent.
-struct Told<R> {
+struct ProgressReader<R> {
     context: R,
     bytes: u64,
     quiet: bool,
 }
 
-impl<R> Told<R> {
-    fn new(context: R, quiet: bool) -> Told<R> {
-        Told { context, bytes: 0, quiet }
+impl<R> ProgressReader<R> {
+    fn new(context: R, quiet: bool) -> ProgressReader<R> {
+        ProgressReader { context, bytes: 0, quiet }
     }
 }
 
-impl<R: Read> Read for Told<R> {
+impl<R: Read> Read for ProgressReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let n = self.context.read(buffer)?;
         self.bytes += n as u64;
@@ -122,7 +124,7 @@ impl<R: Read> Read for Told<R> {
 }
 
 /// Stdin as a context: a tar as it is, and anything else as the Dockerfile of one.
-fn stdin_context() -> Result<Box<dyn Read>, Failure> {
+fn stdin_context() -> Result<Box<dyn Read>, CliError> {
     const HEAD: u64 = 512;
     let mut head = Vec::new();
     io::stdin().take(HEAD).read_to_end(&mut head)?;
@@ -142,22 +144,22 @@ fn stdin_context() -> Result<Box<dyn Read>, Failure> {
 }
 
 /// Packs on one thread and sends from another, so that no context is ever whole in memory.
-fn send_folder(
+fn send_directory(
     client: &Client,
     path: &str,
-    folder: &Folder,
+    directory: &Directory,
     quiet: bool,
-) -> Result<crate::http::Answer, Failure> {
+) -> Result<crate::http::Reply, CliError> {
     let (reader, writer) = io::pipe()?;
-    let mut reader = Told::new(reader, quiet);
+    let mut reader = ProgressReader::new(reader, quiet);
     std::thread::scope(|scope| {
-        let packer = scope.spawn(move || folder.pack(BufWriter::with_capacity(BUFFER, writer)));
+        let packer = scope.spawn(move || directory.pack(BufWriter::with_capacity(BUFFER, writer)));
         let sent = client.send("POST", path, Body::Stream(&mut reader as &mut dyn Read));
         drop(reader);
         let packed = packer.join().unwrap_or_else(|_| Err(io::Error::other("packing panicked")));
-        // An engine that refuses stops reading, which is no fault of the context.
+        // An engine that refuses stops reading, which is not a fault of the context.
         match (sent, packed) {
-            (Ok(_), Err(error)) => Err(Failure::Usage(format!("error sending the build context: {error}"))),
+            (Ok(_), Err(error)) => Err(CliError::Usage(format!("error sending the build context: {error}"))),
             (sent, _) => sent,
         }
     })
@@ -165,18 +167,18 @@ fn send_folder(
 
 /// The context, and the Dockerfile that `-f` names: relative to where the client runs, in the context or not, or
 /// `-` for standard input.
-fn folder(context: &Path, file: &str) -> Result<Folder, Failure> {
+fn directory(context: &Path, file: &str) -> Result<Directory, CliError> {
     if file.is_empty() {
-        return Folder::open(context, "Dockerfile");
+        return Directory::open(context, "Dockerfile");
     }
     if file == "-" {
         let mut text = Vec::new();
         io::stdin().read_to_end(&mut text)?;
-        return Folder::with_dockerfile(context, text);
+        return Directory::with_dockerfile(context, text);
     }
     let own = std::path::absolute(file)?;
     let missing = |error: io::Error| {
-        Failure::Usage(format!(
+        CliError::Usage(format!(
             "unable to prepare context: unable to evaluate symlinks in Dockerfile path: lstat {}: {}",
             own.display(),
             crate::http::reason(&error)
@@ -185,12 +187,12 @@ fn folder(context: &Path, file: &str) -> Result<Folder, Failure> {
     let real = own.canonicalize().map_err(missing)?;
     let inside = context.canonicalize().ok().and_then(|root| Some(real.strip_prefix(root).ok()?.to_owned()));
     match inside {
-        Some(inside) => Folder::open(context, &inside.to_string_lossy()),
-        None => Folder::with_dockerfile(context, std::fs::read(&real).map_err(missing)?),
+        Some(inside) => Directory::open(context, &inside.to_string_lossy()),
+        None => Directory::with_dockerfile(context, std::fs::read(&real).map_err(missing)?),
     }
 }
 
-fn query(options: &Options<'_>) -> Result<Vec<(String, String)>, Failure> {
+fn query(options: &Options<'_>) -> Result<Vec<(String, String)>, CliError> {
     let mut query: Vec<(String, String)> = Vec::new();
     let mut put = |key: &str, value: String| query.push((key.to_owned(), value));
     for tag in options.many("tag") {
@@ -239,7 +241,7 @@ fn query(options: &Options<'_>) -> Result<Vec<(String, String)>, Failure> {
             put(key, options.text(option));
         }
     }
-    // Docker's engine removes unless it is told not to.
+    // Docker's engine removes by default.
     if !options.is_set("rm")? {
         put("rm", "0".into());
     }
@@ -289,7 +291,7 @@ mod tests {
         }
         let file = |name: &str| dir.path().join(name).display().to_string();
         let named =
-            |name: &str| folder(&dir.path().join("ctx"), &file(name)).map(|f| f.dockerfile().to_owned());
+            |name: &str| directory(&dir.path().join("ctx"), &file(name)).map(|f| f.dockerfile().to_owned());
         assert_eq!(named("ctx/D").unwrap(), "D");
         assert!(named("out").unwrap().starts_with(".dockerfile."));
         assert!(named("nosuch").unwrap_err().to_string().ends_with("nosuch: no such file or directory"));

@@ -7,8 +7,8 @@ use clap::Arg;
 use serde_json::{Map, Value, json};
 
 use crate::flags::{Options, flag, list, one};
-use crate::http::Failure;
-use crate::{mounts, ports, words};
+use crate::http::CliError;
+use crate::{display, mounts, ports};
 
 /// All flags that describe a container.
 pub(crate) fn flags() -> Vec<Arg> {
@@ -111,10 +111,10 @@ pub(crate) struct Described {
     pub(crate) auto_remove: bool,
 }
 
-/// Reads the flags. `detached` is true where no stream is asked for by default.
-pub(crate) fn describe(options: &Options<'_>, detached: bool) -> Result<Described, Failure> {
+/// Reads the flags. `detached` is true where no stream is requested by default.
+pub(crate) fn describe(options: &Options<'_>, detached: bool) -> Result<Described, CliError> {
     let args = options.args();
-    let (image, command) = args.split_first().ok_or_else(|| Failure::Usage("no image is named".into()))?;
+    let (image, command) = args.split_first().ok_or_else(|| CliError::Usage("no image is named".into()))?;
     let (tty, interactive) = (options.is_set("tty")?, options.is_set("interactive")?);
     let auto_remove = options.is_set("rm")?;
     let attach = options.many("attach");
@@ -123,16 +123,16 @@ pub(crate) fn describe(options: &Options<'_>, detached: bool) -> Result<Describe
     {
         return Err(options.wrong("attach", odd, "valid streams are STDIN, STDOUT and STDERR"));
     }
-    let asked = |stream: &str| attach.iter().any(|name| name.eq_ignore_ascii_case(stream));
+    let requested = |stream: &str| attach.iter().any(|name| name.eq_ignore_ascii_case(stream));
     let outputs = attach.is_empty() && !detached;
     let (stdin, stdout, stderr) = (
-        asked("stdin") || (attach.is_empty() && interactive && !detached),
-        asked("stdout") || outputs,
-        asked("stderr") || outputs,
+        requested("stdin") || (attach.is_empty() && interactive && !detached),
+        requested("stdout") || outputs,
+        requested("stderr") || outputs,
     );
     let restart = restart(&options.text("restart"))?;
     if auto_remove && restart["Name"] != "no" {
-        return Err(Failure::Usage("conflicting options: cannot specify both --restart and --rm".into()));
+        return Err(CliError::Usage("conflicting options: cannot specify both --restart and --rm".into()));
     }
     let mut bindings = ports::Bindings::new();
     for spec in options.many("publish") {
@@ -180,13 +180,13 @@ fn host_config(
     bindings: ports::Bindings,
     restart: Value,
     auto_remove: bool,
-) -> Result<Value, Failure> {
-    // What was not asked for travels as null, as the stock client has it.
+) -> Result<Value, CliError> {
+    // What was not requested travels as null, as the stock client has it.
     let some = |name: &str| match options.many(name) {
         list if list.is_empty() => Value::Null,
         list => json!(list),
     };
-    let each = |name: &str, read: &dyn Fn(&str) -> Result<Value, Failure>| {
+    let each = |name: &str, read: &dyn Fn(&str) -> Result<Value, CliError>| {
         options.many(name).iter().map(|spec| read(spec)).collect::<Result<Vec<_>, _>>()
     };
     let mounts = each("mount", &|spec| mounts::mount(spec, options))?;
@@ -240,18 +240,18 @@ fn host_config(
 
 /// `--security-opt` as the engine takes it, and whether no path of /proc and /sys is to be masked. A seccomp
 /// profile is read here: the engine may be elsewhere.
-fn security(given: &[String]) -> Result<(Vec<String>, bool), Failure> {
+fn security(given: &[String]) -> Result<(Vec<String>, bool), CliError> {
     let (mut all, mut bare_paths) = (Vec::new(), false);
     for option in given {
         let pair = option.split_once('=').or_else(|| option.split_once(':'));
         match pair {
             None if option == "no-new-privileges" => all.push(option.clone()),
-            None => return Err(Failure::Usage(format!("Invalid --security-opt: \"{option}\""))),
+            None => return Err(CliError::Usage(format!("Invalid --security-opt: \"{option}\""))),
             Some(("systempaths", "unconfined")) => bare_paths = true,
             Some(("seccomp", path)) if path != "unconfined" && path != "builtin" => {
                 let profile = fs::read_to_string(path).map_err(|error| {
                     let reason = crate::http::reason(&error);
-                    Failure::Usage(format!("opening seccomp profile ({path}) failed: open {path}: {reason}"))
+                    CliError::Usage(format!("opening seccomp profile ({path}) failed: open {path}: {reason}"))
                 })?;
                 all.push(format!("seccomp={profile}"));
             }
@@ -262,7 +262,7 @@ fn security(given: &[String]) -> Result<(Vec<String>, bool), Failure> {
 }
 
 /// What it may use.
-fn limits(options: &Options<'_>) -> Result<Value, Failure> {
+fn limits(options: &Options<'_>) -> Result<Value, CliError> {
     let cpus = match options.text("cpus").as_str() {
         "" => 0.0,
         n => n
@@ -283,7 +283,7 @@ fn limits(options: &Options<'_>) -> Result<Value, Failure> {
 }
 
 /// Lists whose entries the client itself looks at.
-fn check_lists(options: &Options<'_>) -> Result<(), Failure> {
+fn check_lists(options: &Options<'_>) -> Result<(), CliError> {
     let check = |name: &str, is_right: &dyn Fn(&str) -> bool, why: &dyn Fn(&str) -> String| {
         let odd = options.many(name).into_iter().find(|given| !is_right(given));
         odd.map_or(Ok(()), |given| Err(options.wrong(name, &given, &why(&given))))
@@ -334,7 +334,7 @@ pub(crate) fn update_flags() -> Vec<Arg> {
 }
 
 /// What `update` is to change; nothing if no flag was given.
-pub(crate) fn update(options: &Options<'_>) -> Result<Option<Value>, Failure> {
+pub(crate) fn update(options: &Options<'_>) -> Result<Option<Value>, CliError> {
     let mut body = limits(options)?;
     if options.is_given("restart") {
         body["RestartPolicy"] = restart(&options.text("restart"))?;
@@ -355,7 +355,7 @@ fn endpoints(options: &Options<'_>) -> Map<String, Value> {
     endpoints
 }
 
-fn healthcheck(options: &Options<'_>) -> Result<Option<Value>, Failure> {
+fn healthcheck(options: &Options<'_>) -> Result<Option<Value>, CliError> {
     const TIMES: [(&str, &str); 3] = [
         ("health-interval", "Interval"),
         ("health-timeout", "Timeout"),
@@ -366,7 +366,7 @@ fn healthcheck(options: &Options<'_>) -> Result<Option<Value>, Failure> {
     let any = given("health-cmd") || given("health-retries") || TIMES.iter().any(|(name, _)| given(name));
     if options.is_set("no-healthcheck")? {
         if any {
-            return Err(Failure::Usage("--no-healthcheck conflicts with --health-* options".into()));
+            return Err(CliError::Usage("--no-healthcheck conflicts with --health-* options".into()));
         }
         return Ok(Some(json!({ "Test": ["NONE"] })));
     }
@@ -382,7 +382,7 @@ fn healthcheck(options: &Options<'_>) -> Result<Option<Value>, Failure> {
         if text.is_empty() {
             continue;
         }
-        let time = words::duration(&text);
+        let time = display::duration(&text);
         let time =
             time.ok_or_else(|| options.wrong(name, &text, &format!("time: invalid duration \"{text}\"")))?;
         check[key] = i64::try_from(time.whole_nanoseconds()).unwrap_or(i64::MAX).into();
@@ -390,27 +390,27 @@ fn healthcheck(options: &Options<'_>) -> Result<Option<Value>, Failure> {
     Ok(Some(check))
 }
 
-fn restart(policy: &str) -> Result<Value, Failure> {
+fn restart(policy: &str) -> Result<Value, CliError> {
     let (name, tries) = policy.split_once(':').unwrap_or((policy, "0"));
     let tries: i64 = tries.parse().map_err(|_| {
-        Failure::Usage("invalid restart policy format: maximum retry count must be an integer".into())
+        CliError::Usage("invalid restart policy format: maximum retry count must be an integer".into())
     })?;
     Ok(json!({ "Name": if name.is_empty() { "no" } else { name }, "MaximumRetryCount": tries }))
 }
 
 /// `KEY` alone takes its value from this process, and is left out if it has none here.
-pub(crate) fn environment(options: &Options<'_>) -> Result<Vec<String>, Failure> {
+pub(crate) fn environment(options: &Options<'_>) -> Result<Vec<String>, CliError> {
     let mut all = Vec::new();
     for path in options.many("env-file") {
         for line in lines(&path)? {
             let key = line.split('=').next().unwrap_or_default();
             if key.is_empty() {
-                return Err(Failure::Usage(format!(
+                return Err(CliError::Usage(format!(
                     "invalid env file ({path}): no variable name on line '{line}'"
                 )));
             }
             if key.contains(char::is_whitespace) {
-                return Err(Failure::Usage(format!(
+                return Err(CliError::Usage(format!(
                     "invalid env file ({path}): variable '{key}' contains whitespaces"
                 )));
             }
@@ -430,7 +430,7 @@ pub(crate) fn environment(options: &Options<'_>) -> Result<Vec<String>, Failure>
     Ok(all.into_iter().filter_map(whole).collect())
 }
 
-fn labels(options: &Options<'_>) -> Result<BTreeMap<String, String>, Failure> {
+fn labels(options: &Options<'_>) -> Result<BTreeMap<String, String>, CliError> {
     let mut all = Vec::new();
     for path in options.many("label-file") {
         all.extend(lines(&path)?);
@@ -439,11 +439,11 @@ fn labels(options: &Options<'_>) -> Result<BTreeMap<String, String>, Failure> {
     Ok(pairs(&all))
 }
 
-/// The lines of a file that are no comments.
-fn lines(path: &str) -> Result<Vec<String>, Failure> {
+/// The lines of a file that are not comments.
+fn lines(path: &str) -> Result<Vec<String>, CliError> {
     let text = text_input::read(path).map_err(|error| match error.kind() {
-        std::io::ErrorKind::InvalidData => Failure::Usage(format!("invalid file ({path}): {error}")),
-        _ => Failure::Usage(format!("open {path}: {}", crate::http::reason(&error))),
+        std::io::ErrorKind::InvalidData => CliError::Usage(format!("invalid file ({path}): {error}")),
+        _ => CliError::Usage(format!("open {path}: {}", crate::http::reason(&error))),
     })?;
     let lines = text.lines().map(str::trim_start).filter(|line| !line.is_empty() && !line.starts_with('#'));
     Ok(lines.map(str::to_owned).collect())

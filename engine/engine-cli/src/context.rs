@@ -1,4 +1,4 @@
-//! The context of a build as a tar: a folder without what its `.dockerignore` names.
+//! The context of a build as a tar: a directory without what its `.dockerignore` names.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -9,13 +9,13 @@ use std::path::{Path, PathBuf};
 use engine_build::Ignore;
 use engine_image::archive::{Entry, Kind, Writer};
 
-use crate::http::Failure;
+use crate::http::CliError;
 
 const IGNORE: &str = ".dockerignore";
 
-/// A folder to send.
+/// A directory to send.
 #[derive(Debug)]
-pub(crate) struct Folder {
+pub(crate) struct Directory {
     root: PathBuf,
     ignore: Ignore,
     /// In the context, though it may be ignored: the engine needs it.
@@ -24,54 +24,58 @@ pub(crate) struct Folder {
     text: Option<Vec<u8>>,
 }
 
-impl Folder {
-    /// With a Dockerfile that is not in the folder. It goes along under a name of its own, which no `COPY` sees.
-    pub(crate) fn with_dockerfile(root: &Path, text: Vec<u8>) -> Result<Folder, Failure> {
+impl Directory {
+    /// With a Dockerfile that is not in the directory. It goes along under a name of its own, which no `COPY` sees.
+    pub(crate) fn with_dockerfile(root: &Path, text: Vec<u8>) -> Result<Directory, CliError> {
         let name = format!(".dockerfile.{:x}", std::process::id());
-        Ok(Folder { text: Some(text), dockerfile: name, ..Folder::read(root)? })
+        Ok(Directory { text: Some(text), dockerfile: name, ..Directory::read(root)? })
     }
 
     pub(crate) fn dockerfile(&self) -> &str {
         &self.dockerfile
     }
 
-    /// `dockerfile` is relative to the folder.
-    pub(crate) fn open(root: &Path, dockerfile: &str) -> Result<Folder, Failure> {
-        let folder = Folder::read(root)?;
+    /// `dockerfile` is relative to the directory.
+    pub(crate) fn open(root: &Path, dockerfile: &str) -> Result<Directory, CliError> {
+        let directory = Directory::read(root)?;
         if !root.join(dockerfile).is_file() {
             let wanted = std::path::absolute(root.join(dockerfile))?;
-            return Err(Failure::Usage(format!(
+            return Err(CliError::Usage(format!(
                 "unable to prepare context: unable to evaluate symlinks in Dockerfile path: lstat {}: no such file or directory",
                 wanted.display()
             )));
         }
-        Ok(Folder { dockerfile: dockerfile.to_owned(), ..folder })
+        Ok(Directory { dockerfile: dockerfile.to_owned(), ..directory })
     }
 
-    fn read(root: &Path) -> Result<Folder, Failure> {
+    fn read(root: &Path) -> Result<Directory, CliError> {
         let shown = root.display();
         match fs::metadata(root) {
             Ok(meta) if meta.is_dir() => {}
-            Ok(_) => return Err(Failure::Usage(format!("context must be a directory: {shown}"))),
+            Ok(_) => return Err(CliError::Usage(format!("context must be a directory: {shown}"))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Err(Failure::Usage(format!("unable to prepare context: path \"{shown}\" not found")));
+                return Err(CliError::Usage(format!(
+                    "unable to prepare context: path \"{shown}\" not found"
+                )));
             }
-            Err(error) => return Err(Failure::Usage(format!("unable to prepare context: {shown}: {error}"))),
+            Err(error) => {
+                return Err(CliError::Usage(format!("unable to prepare context: {shown}: {error}")));
+            }
         }
         let text = match fs::read(root.join(".dockerignore")) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            Err(error) => return Err(Failure::Usage(format!("could not read .dockerignore: {error}"))),
+            Err(error) => return Err(CliError::Usage(format!("could not read .dockerignore: {error}"))),
         };
         let ignore = Ignore::read(&text)
-            .map_err(|problem| Failure::Usage(format!("error checking context: {problem}")))?;
-        Ok(Folder { root: root.to_owned(), ignore, dockerfile: String::new(), text: None })
+            .map_err(|problem| CliError::Usage(format!("error checking context: {problem}")))?;
+        Ok(Directory { root: root.to_owned(), ignore, dockerfile: String::new(), text: None })
     }
 
     /// Writes the tar.
     pub(crate) fn pack(&self, out: impl Write) -> io::Result<()> {
         let mut tar = Writer::new(out);
-        self.folder(Path::new(""), &mut tar)?;
+        self.directory(Path::new(""), &mut tar)?;
         if let Some(text) = &self.text {
             tar.file(&Entry::new(self.dockerfile.as_str(), Kind::File, 0o600), text)?;
             let mut ignored = match fs::read(self.root.join(IGNORE)) {
@@ -84,7 +88,7 @@ impl Folder {
         tar.finish()?.flush()
     }
 
-    fn folder<W: Write>(&self, below: &Path, tar: &mut Writer<W>) -> io::Result<()> {
+    fn directory<W: Write>(&self, below: &Path, tar: &mut Writer<W>) -> io::Result<()> {
         let mut names: Vec<_> = fs::read_dir(self.root.join(below))?
             .map(|e| e.map(|e| e.file_name()))
             .collect::<Result<_, _>>()?;
@@ -96,9 +100,9 @@ impl Folder {
             if sent {
                 self.entry(&path, &meta, tar)?;
             }
-            // Below an ignored folder there may be exceptions.
+            // Below an ignored directory there may be exceptions.
             if meta.is_dir() {
-                self.folder(&path, tar)?;
+                self.directory(&path, tar)?;
             }
         }
         Ok(())
@@ -159,7 +163,7 @@ mod tests {
         std::os::unix::fs::symlink("a", at("link")).unwrap();
         fs::write(at(".dockerignore"), "skip\n!skip/deep/keep\n*.log\nDockerfile\n").unwrap();
         let mut bytes = Vec::new();
-        Folder::open(dir.path(), "Dockerfile").unwrap().pack(&mut bytes).unwrap();
+        Directory::open(dir.path(), "Dockerfile").unwrap().pack(&mut bytes).unwrap();
         let mut reader = Reader::new(bytes.as_slice(), NoWatch);
         let mut seen = Vec::new();
         while let Some(entry) = reader.next_entry().unwrap() {
@@ -174,9 +178,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("a"), "a").unwrap();
         fs::write(dir.path().join(".dockerignore"), "b").unwrap();
-        let folder = Folder::with_dockerfile(dir.path(), b"FROM x".to_vec()).unwrap();
+        let directory = Directory::with_dockerfile(dir.path(), b"FROM x".to_vec()).unwrap();
         let mut bytes = Vec::new();
-        folder.pack(&mut bytes).unwrap();
+        directory.pack(&mut bytes).unwrap();
         let mut reader = Reader::new(bytes.as_slice(), NoWatch);
         let mut seen = Vec::new();
         while let Some(entry) = reader.next_entry().unwrap() {
@@ -189,17 +193,17 @@ mod tests {
                 .unwrap();
             seen.push((String::from_utf8(entry.path).unwrap(), String::from_utf8(text).unwrap()));
         }
-        let name = folder.dockerfile();
+        let name = directory.dockerfile();
         let expected = [("a", "a".into()), (name, "FROM x".into()), (IGNORE, format!("b\n{name}\n"))];
         assert_eq!(seen, expected.map(|(name, text)| (name.to_owned(), text)));
     }
 
     #[test]
-    fn bad_folders_are_named() {
+    fn bad_directories_are_named() {
         let dir = tempfile::tempdir().unwrap();
-        let e = Folder::open(&dir.path().join("nope"), "Dockerfile").unwrap_err().to_string();
+        let e = Directory::open(&dir.path().join("nope"), "Dockerfile").unwrap_err().to_string();
         assert!(e.contains("unable to prepare context: path") && e.contains("not found"), "{e}");
-        let e = Folder::open(dir.path(), "Dockerfile").unwrap_err().to_string();
+        let e = Directory::open(dir.path(), "Dockerfile").unwrap_err().to_string();
         assert!(e.contains("Dockerfile: no such file"), "{e}");
     }
 }

@@ -3,14 +3,14 @@
 use quiet_stdout::{put, say};
 use serde_json::{Value, json};
 
+use crate::display::text;
 use crate::flags::Options;
 use crate::format;
-use crate::http::{Body, Client, Failure, escape};
-use crate::words::text;
+use crate::http::{Body, CliError, Client, escape};
 
 const API: &str = "1.41";
 
-pub(crate) fn version(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn version(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let template = options.text("format");
     let own = json!({
         "Version": env!("CARGO_PKG_VERSION"), "ApiVersion": API, "Os": std::env::consts::OS, "Arch": arch(),
@@ -51,7 +51,7 @@ fn arch() -> &'static str {
     }
 }
 
-pub(crate) fn info(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn info(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let i = client.json("GET", "/info", Body::None)?;
     let template = options.text("format");
     if !template.is_empty() {
@@ -96,9 +96,9 @@ pub(crate) fn info(client: &Client, options: &Options<'_>) -> Result<u8, Failure
     Ok(0)
 }
 
-pub(crate) fn top(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn top(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let args = options.args();
-    let (name, words) = args.split_first().ok_or_else(|| Failure::Usage("no container is named".into()))?;
+    let (name, words) = args.split_first().ok_or_else(|| CliError::Usage("no container is named".into()))?;
     let mut path = format!("/containers/{}/top", escape(name));
     if !words.is_empty() {
         path.push_str(&format!("?ps_args={}", escape(&words.join(" "))));
@@ -111,7 +111,7 @@ pub(crate) fn top(client: &Client, options: &Options<'_>) -> Result<u8, Failure>
     Ok(0)
 }
 
-pub(crate) fn port(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn port(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let (name, wanted) = (options.arg(0), options.arg(1));
     let container = client.json("GET", &format!("/containers/{}/json", escape(&name)), Body::None)?;
     let ports = &container["NetworkSettings"]["Ports"];
@@ -137,13 +137,13 @@ pub(crate) fn port(client: &Client, options: &Options<'_>) -> Result<u8, Failure
         }
         _ => {
             let text = format!("no public port '{port}' published for {name}");
-            return Err(Failure::Usage(text));
+            return Err(CliError::Usage(text));
         }
     }
     Ok(0)
 }
 
-pub(crate) fn diff(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn diff(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let changes =
         client.json("GET", &format!("/containers/{}/changes", escape(&options.arg(0))), Body::None)?;
     for change in changes.as_array().into_iter().flatten() {

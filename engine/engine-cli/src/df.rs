@@ -3,14 +3,14 @@
 use quiet_stdout::{put, say};
 use serde_json::{Value, json};
 
+use crate::display::{ago, date, short_id, size, text, whole_size};
 use crate::flags::Options;
-use crate::format::{self, Headers, Row, aligned, asked, rows};
-use crate::http::{Body, Client, Failure};
+use crate::format::{self, Headers, Row, aligned, requested, rows};
+use crate::http::{Body, CliError, Client};
 use crate::lists;
-use crate::words::{ago, date, short_id, size, text, whole_size};
 
-pub(crate) fn df(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
-    let format = asked(options)?;
+pub(crate) fn df(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
+    let format = requested(options)?;
     let used = client.json("GET", "/system/df", Body::None)?;
     if options.is_set("verbose")? {
         one_by_one(&used, &format)?;
@@ -37,7 +37,7 @@ struct Sum {
     active: usize,
     size: i64,
     reclaimable: i64,
-    /// Whether the part that could be had back is told, too.
+    /// Whether the part that could be had back is reported, too.
     with_share: bool,
 }
 
@@ -147,7 +147,7 @@ const VOLUMES: Headers = &[("Name", "VOLUME NAME"), ("Links", "LINKS"), ("Size",
 /// The engine keeps what it builds as images, so nothing is listed below these.
 const BUILDS: [&str; 7] = ["CACHE ID", "CACHE TYPE", "SIZE", "CREATED", "LAST USED", "USAGE", "SHARED"];
 
-fn one_by_one(used: &Value, format: &str) -> Result<(), Failure> {
+fn one_by_one(used: &Value, format: &str) -> Result<(), CliError> {
     let is_table = format.is_empty() || format == "table";
     let of =
         |key: &str, row: &dyn Fn(&Value) -> Row| -> Vec<Row> { all(used, key).iter().map(row).collect() };

@@ -7,10 +7,10 @@ use std::net::Shutdown;
 use std::os::fd::AsFd;
 
 use crate::flags::Options;
-use crate::http::{Client, Failure};
+use crate::http::{CliError, Client};
 use crate::streams::copy_at_once;
 
-pub(crate) fn dial_stdio(client: &Client, _: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn dial_stdio(client: &Client, _: &Options<'_>) -> Result<u8, CliError> {
     let mut from_engine = client.connect()?;
     let mut to_engine = from_engine.try_clone()?;
     // Ends with the process, at the latest: the engine may close while the other side still could write.
@@ -25,6 +25,6 @@ pub(crate) fn dial_stdio(client: &Client, _: &Options<'_>) -> Result<u8, Failure
         Err(error) if matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) => {
             Ok(0)
         }
-        done => done.map(|()| 0).map_err(Failure::from),
+        done => done.map(|()| 0).map_err(CliError::from),
     }
 }

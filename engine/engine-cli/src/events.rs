@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::macros::format_description;
 
+use crate::display::{moment, text};
 use crate::flags::Options;
-use crate::http::{Body, Client, Failure};
+use crate::http::{Body, CliError, Client};
 use crate::lists::filters;
-use crate::words::{moment, text};
 
 /// How an event is shown.
 enum Shown {
@@ -20,7 +20,7 @@ enum Shown {
     Filled(Template),
 }
 
-pub(crate) fn events(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn events(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let shown = match options.text("format").as_str() {
         "" => Shown::Line,
         "json" | "{{json .}}" => Shown::Json,
@@ -28,7 +28,7 @@ pub(crate) fn events(client: &Client, options: &Options<'_>) -> Result<u8, Failu
     };
     let mut path = format!("/events?filters={}", filters(options, "filter", &[])?);
     for name in ["since", "until"] {
-        let at = moment(&options.text(name)).map_err(Failure::Usage)?;
+        let at = moment(&options.text(name)).map_err(CliError::Usage)?;
         if !at.is_empty() {
             path.push_str(&format!("&{name}={at}"));
         }
@@ -51,11 +51,11 @@ pub(crate) fn events(client: &Client, options: &Options<'_>) -> Result<u8, Failu
             }
             Ok(())
         })
-        .map_err(|broken| failed.unwrap_or(Failure::Broken(broken)))?;
+        .map_err(|broken| failed.unwrap_or(CliError::Broken(broken)))?;
     Ok(0)
 }
 
-fn show(shown: &Shown, line: &str) -> Result<String, Failure> {
+fn show(shown: &Shown, line: &str) -> Result<String, CliError> {
     if let Shown::Json = shown {
         return Ok(line.to_owned());
     }
@@ -69,8 +69,8 @@ fn show(shown: &Shown, line: &str) -> Result<String, Failure> {
     }
 }
 
-fn wrong_format(problem: &str) -> Failure {
-    Failure::Ended { text: format!("Error parsing format: template: :1: {problem}"), code: 64 }
+fn wrong_format(problem: &str) -> CliError {
+    CliError::Ended { text: format!("Error parsing format: template: :1: {problem}"), code: 64 }
 }
 
 /// Templates name the fields as Docker's own code does.

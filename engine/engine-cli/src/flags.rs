@@ -3,7 +3,7 @@
 
 use clap::{Arg, ArgAction, ArgMatches};
 
-use crate::http::Failure;
+use crate::http::CliError;
 
 /// A flag that is on or off.
 pub(crate) fn flag(long: &'static str, short: Option<char>, help: &'static str) -> Arg {
@@ -22,7 +22,7 @@ pub(crate) fn list(long: &'static str, short: Option<char>, help: &'static str) 
     one(long, short, help).action(ArgAction::Append)
 }
 
-/// What was given to a verb.
+/// What was given to a subcommand.
 pub(crate) struct Options<'a> {
     matches: &'a ArgMatches,
     shorts: &'a [(String, char)],
@@ -38,7 +38,7 @@ impl<'a> Options<'a> {
         known && self.matches.value_source(name) == Some(clap::parser::ValueSource::CommandLine)
     }
 
-    /// The value, or nothing, as for a flag that the verb does not have.
+    /// The value, or nothing, as for a flag that the subcommand does not have.
     pub(crate) fn text(&self, name: &str) -> String {
         self.matches.try_get_one::<String>(name).ok().flatten().cloned().unwrap_or_default()
     }
@@ -57,7 +57,7 @@ impl<'a> Options<'a> {
         self.args().get(at).cloned().unwrap_or_default()
     }
 
-    pub(crate) fn is_set(&self, name: &str) -> Result<bool, Failure> {
+    pub(crate) fn is_set(&self, name: &str) -> Result<bool, CliError> {
         let text = self.text(name);
         match text.as_str() {
             "" | "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
@@ -71,7 +71,7 @@ impl<'a> Options<'a> {
     }
 
     /// A whole number, if the flag was given.
-    pub(crate) fn number(&self, name: &str) -> Result<Option<i64>, Failure> {
+    pub(crate) fn number(&self, name: &str) -> Result<Option<i64>, CliError> {
         let text = self.text(name);
         match text.parse() {
             Ok(number) => Ok(Some(number)),
@@ -83,7 +83,7 @@ impl<'a> Options<'a> {
     }
 
     /// A size in bytes, as `64m`; zero if it was not given, -1 as it is.
-    pub(crate) fn size(&self, name: &str) -> Result<i64, Failure> {
+    pub(crate) fn size(&self, name: &str) -> Result<i64, CliError> {
         let text = self.text(name);
         match text.as_str() {
             "" => Ok(0),
@@ -96,10 +96,10 @@ impl<'a> Options<'a> {
     }
 
     /// A value that the flag does not take.
-    pub(crate) fn wrong(&self, name: &str, value: &str, why: &str) -> Failure {
+    pub(crate) fn wrong(&self, name: &str, value: &str, why: &str) -> CliError {
         let short = self.shorts.iter().find(|(long, _)| long == name);
         let short = short.map_or(String::new(), |(_, c)| format!("-{c}, "));
-        Failure::Flag(format!("invalid argument \"{value}\" for \"{short}--{name}\" flag: {why}"))
+        CliError::Flag(format!("invalid argument \"{value}\" for \"{short}--{name}\" flag: {why}"))
     }
 }
 

@@ -5,7 +5,7 @@ use quiet_stdout::{put, say};
 use serde_json::{Map, Value, json};
 
 use crate::flags::Options;
-use crate::http::Failure;
+use crate::http::CliError;
 
 /// The header of each field a row may have.
 pub(crate) type Headers = &'static [(&'static str, &'static str)];
@@ -17,21 +17,21 @@ pub(crate) struct Row {
     pub(crate) labels: Value,
 }
 
-/// The value of `--format`, refused before anything is asked of the engine if it does not parse.
-pub(crate) fn asked(options: &Options<'_>) -> Result<String, Failure> {
+/// The value of `--format`, refused before anything is requested of the engine if it does not parse.
+pub(crate) fn requested(options: &Options<'_>) -> Result<String, CliError> {
     let format = options.text("format");
     parse(format.strip_prefix("table").unwrap_or(&format))?;
     Ok(format)
 }
 
 /// Prints rows as `format` wants them. `columns` is the template of the usual table.
-pub(crate) fn rows(rows: &[Row], format: &str, columns: &str, headers: Headers) -> Result<(), Failure> {
+pub(crate) fn rows(rows: &[Row], format: &str, columns: &str, headers: Headers) -> Result<(), CliError> {
     put!("{}", lines(rows, format, columns, headers)?);
     Ok(())
 }
 
 /// The same as text, each line with its end.
-pub(crate) fn lines(rows: &[Row], format: &str, columns: &str, headers: Headers) -> Result<String, Failure> {
+pub(crate) fn lines(rows: &[Row], format: &str, columns: &str, headers: Headers) -> Result<String, CliError> {
     let format = format.replace("\\t", "\t").replace("\\n", "\n");
     let (is_table, template) = match format.strip_prefix("table") {
         _ if format.is_empty() => (true, columns),
@@ -88,14 +88,14 @@ pub(crate) fn aligned(table: &[Vec<String>], least: usize) -> String {
 }
 
 /// Prints objects as `inspect` does: a JSON list, or a template for each.
-pub(crate) fn objects(found: &[Value], format: &str) -> Result<(), Failure> {
+pub(crate) fn objects(found: &[Value], format: &str) -> Result<(), CliError> {
     match format {
         "" => {
             let mut bytes = Vec::new();
             let pretty = serde_json::ser::PrettyFormatter::with_indent(b"    ");
             let mut serializer = serde_json::Serializer::with_formatter(&mut bytes, pretty);
             serde::Serialize::serialize(found, &mut serializer)
-                .map_err(|error| Failure::Usage(format!("the answer does not print: {error}")))?;
+                .map_err(|error| CliError::Usage(format!("the answer does not print: {error}")))?;
             say!("{}", String::from_utf8_lossy(&bytes));
         }
         "json" => say!("{}", Value::from(found)),
@@ -110,34 +110,34 @@ pub(crate) fn objects(found: &[Value], format: &str) -> Result<(), Failure> {
 }
 
 /// Prints one object by a template or as JSON.
-pub(crate) fn object(object: &Value, format: &str) -> Result<(), Failure> {
+pub(crate) fn object(object: &Value, format: &str) -> Result<(), CliError> {
     say!("{}", filled(object, format)?);
     Ok(())
 }
 
 /// The same as text without an end.
-pub(crate) fn filled(object: &Value, format: &str) -> Result<String, Failure> {
+pub(crate) fn filled(object: &Value, format: &str) -> Result<String, CliError> {
     match format {
         "json" => Ok(object.to_string()),
         _ => one(&parse(format)?, object),
     }
 }
 
-fn one(template: &Template, object: &Value) -> Result<String, Failure> {
+fn one(template: &Template, object: &Value) -> Result<String, CliError> {
     template.fill(object, Missing::Error).map_err(unfilled)
 }
 
-fn parse(template: &str) -> Result<Template, Failure> {
+fn parse(template: &str) -> Result<Template, CliError> {
     Template::parse(template).map_err(unfilled)
 }
 
-fn unfilled(error: TemplateError) -> Failure {
+fn unfilled(error: TemplateError) -> CliError {
     match error {
         TemplateError::Parse(reason) if reason == "an action is not closed" => {
-            Failure::Template { reason: "unclosed action".into(), doing: "parse" }
+            CliError::Template { reason: "unclosed action".into(), doing: "parse" }
         }
-        TemplateError::Parse(reason) => Failure::Template { reason, doing: "parse" },
-        TemplateError::Fill(reason) => Failure::Template { reason, doing: "execute" },
+        TemplateError::Parse(reason) => CliError::Template { reason, doing: "parse" },
+        TemplateError::Fill(reason) => CliError::Template { reason, doing: "execute" },
     }
 }
 

@@ -15,19 +15,19 @@ pub(crate) struct Client {
 }
 
 /// A response whose body is still to be read.
-pub(crate) struct Answer(Response<UnixStream>);
+pub(crate) struct Reply(Response<UnixStream>);
 
 /// A sentence for the user.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
+pub(crate) enum CliError {
     #[error("Cannot connect to the Docker daemon at unix://{0}. Is the docker daemon running?")]
     NoEngine(String),
     #[error("Error response from daemon: {text}")]
-    Refused { text: String, status: u16 },
+    Daemon { text: String, status: u16 },
     /// With the exit code the stock client would end with.
     #[error("{text}")]
     Ended { text: String, code: u8 },
-    /// Of a HEAD, whose refusal has no words.
+    /// Of a HEAD, whose error has no body.
     #[error("it does not exist")]
     Missing,
     #[error("{0}")]
@@ -44,25 +44,25 @@ pub(crate) enum Failure {
 
 impl Client {
     /// At `host`, or else at `DOCKER_HOST`, or else at the usual place.
-    pub(crate) fn open(host: Option<&String>) -> Result<Client, Failure> {
+    pub(crate) fn open(host: Option<&String>) -> Result<Client, CliError> {
         let host =
             host.cloned().or_else(|| std::env::var("DOCKER_HOST").ok().filter(|host| !host.is_empty()));
         let Some(host) = host else { return Ok(Client { socket: "/var/run/docker.sock".into() }) };
         match host.strip_prefix("unix://") {
             Some(path) => Ok(Client { socket: path.into() }),
-            None => Err(Failure::Usage(format!(
+            None => Err(CliError::Usage(format!(
                 "this client speaks to unix:// sockets only, not to {host}: use the stock client for that"
             ))),
         }
     }
 
     /// A connection on which nothing was said yet.
-    pub(crate) fn connect(&self) -> Result<UnixStream, Failure> {
-        UnixStream::connect(&self.socket).map_err(|_| Failure::NoEngine(self.socket.display().to_string()))
+    pub(crate) fn connect(&self) -> Result<UnixStream, CliError> {
+        UnixStream::connect(&self.socket).map_err(|_| CliError::NoEngine(self.socket.display().to_string()))
     }
 
-    /// Sends a request; an answer of 400 and above is a [`Failure::Refused`].
-    pub(crate) fn send(&self, method: &str, path: &str, body: Body<'_>) -> Result<Answer, Failure> {
+    /// Sends a request; an answer of 400 and above is a [`CliError::Daemon`].
+    pub(crate) fn send(&self, method: &str, path: &str, body: Body<'_>) -> Result<Reply, CliError> {
         self.send_with(method, path, "", body)
     }
 
@@ -73,7 +73,7 @@ impl Client {
         path: &str,
         registry_auth: &str,
         body: Body<'_>,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<Reply, CliError> {
         let stream = self.connect()?;
         let mut request = Request::new(method, "docker", &format!("/v1.41{path}"));
         if !registry_auth.is_empty() {
@@ -82,7 +82,7 @@ impl Client {
         if let Body::Hijack(_) = body {
             request = request.header("Connection", "Upgrade").header("Upgrade", "tcp");
         }
-        let answer = Answer(match body {
+        let answer = Reply(match body {
             Body::None => request.send(stream, b"")?,
             Body::Json(value) | Body::Hijack(value) => request
                 .header("Content-Type", "application/json")
@@ -92,18 +92,18 @@ impl Client {
             }
         });
         if method == "HEAD" && answer.0.status == 404 {
-            return Err(Failure::Missing);
+            return Err(CliError::Missing);
         }
         let answer_status = answer.0.status;
         if answer_status >= 400 {
             let value: Value = serde_json::from_slice(&answer.bytes()?).unwrap_or_default();
             let text = value["message"].as_str().unwrap_or("the request failed").to_owned();
-            return Err(Failure::Refused { text, status: answer_status });
+            return Err(CliError::Daemon { text, status: answer_status });
         }
         Ok(answer)
     }
 
-    pub(crate) fn json(&self, method: &str, path: &str, body: Body<'_>) -> Result<Value, Failure> {
+    pub(crate) fn json(&self, method: &str, path: &str, body: Body<'_>) -> Result<Value, CliError> {
         let bytes = self.send(method, path, body)?.bytes()?;
         Ok(serde_json::from_slice(&bytes).unwrap_or_default())
     }
@@ -118,12 +118,12 @@ pub(crate) enum Body<'a> {
     Stream(&'a mut dyn Read),
 }
 
-impl Answer {
+impl Reply {
     /// What a HEAD or GET of an archive says of the path.
     pub(crate) fn path_stat(&self) -> io::Result<Value> {
         let bytes = base64::engine::general_purpose::STANDARD
             .decode(self.0.header("x-docker-container-path-stat").unwrap_or_default());
-        let bytes = bytes.map_err(|_| io::Error::other("the engine told nothing of the path"))?;
+        let bytes = bytes.map_err(|_| io::Error::other("the engine reported nothing of the path"))?;
         Ok(serde_json::from_slice(&bytes)?)
     }
 

@@ -1,4 +1,4 @@
-//! Verbs that bring images in, send them out, name and remove them.
+//! Subcommands that bring images in, send them out, name and remove them.
 
 use std::fs::File;
 use std::io::{self, BufRead, IsTerminal, Read, Write};
@@ -8,15 +8,15 @@ use serde_json::json;
 
 use crate::auth;
 use crate::flags::Options;
-use crate::http::{Body, Client, Failure, escape, reason};
+use crate::http::{Body, CliError, Client, escape, reason};
 use crate::life::each;
 use crate::streams::{Shown, check_name, progress, pull_shown, repository, tagged};
 
-fn open(path: &str) -> Result<File, Failure> {
-    File::open(path).map_err(|error| Failure::Usage(format!("open {path}: {}", reason(&error))))
+fn open(path: &str) -> Result<File, CliError> {
+    File::open(path).map_err(|error| CliError::Usage(format!("open {path}: {}", reason(&error))))
 }
 
-pub(crate) fn pull(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn pull(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let name = options.arg(0);
     check_name(&name)?;
     let quiet = options.is_set("quiet")?;
@@ -32,10 +32,10 @@ pub(crate) fn pull(client: &Client, options: &Options<'_>) -> Result<u8, Failure
 }
 
 /// `--all-tags`, which is for names without one.
-fn all_tags(name: &str, options: &Options<'_>) -> Result<bool, Failure> {
+fn all_tags(name: &str, options: &Options<'_>) -> Result<bool, CliError> {
     let all = options.is_set("all-tags")?;
     if all && tagged(name) == name {
-        return Err(Failure::Usage("tag can't be used with --all-tags/-a".into()));
+        return Err(CliError::Usage("tag can't be used with --all-tags/-a".into()));
     }
     Ok(all)
 }
@@ -49,10 +49,10 @@ fn whole(name: &str) -> String {
     }
 }
 
-pub(crate) fn push(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn push(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let name = options.arg(0);
     if name.contains('@') {
-        return Err(Failure::Usage("cannot push a digest reference".into()));
+        return Err(CliError::Usage("cannot push a digest reference".into()));
     }
     let all = all_tags(&name, options)?;
     let (repository, tag) = if all { (name.as_str(), "") } else { repository(&name) };
@@ -74,10 +74,10 @@ pub(crate) fn push(client: &Client, options: &Options<'_>) -> Result<u8, Failure
     Ok(0)
 }
 
-pub(crate) fn load(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn load(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let input = options.text("input");
     if input.is_empty() && io::stdin().is_terminal() {
-        return Err(Failure::Usage("requested load from stdin, but stdin is empty".into()));
+        return Err(CliError::Usage("requested load from stdin, but stdin is empty".into()));
     }
     let mut source: Box<dyn Read> =
         if input.is_empty() { Box::new(io::stdin()) } else { Box::new(open(&input)?) };
@@ -87,13 +87,13 @@ pub(crate) fn load(client: &Client, options: &Options<'_>) -> Result<u8, Failure
 }
 
 /// Copies an answer to `--output`, or to stdout.
-fn deliver(client: &Client, path: &str, output: &str) -> Result<u8, Failure> {
+fn deliver(client: &Client, path: &str, output: &str) -> Result<u8, CliError> {
     let mut answer = client.send("GET", path, Body::None)?;
     if output.is_empty() {
         // Before the request there would be no word of an image that is missing.
         if io::stdout().is_terminal() {
             let text = "cowardly refusing to save to a terminal. Use the -o flag or redirect";
-            return Err(Failure::Usage(text.into()));
+            return Err(CliError::Usage(text.into()));
         }
         answer.each(&mut |piece| {
             quiet_stdout::write(piece);
@@ -101,19 +101,19 @@ fn deliver(client: &Client, path: &str, output: &str) -> Result<u8, Failure> {
         })?;
         return Ok(0);
     }
-    let failed = |error: io::Error| Failure::Usage(format!("could not write {output}: {}", reason(&error)));
+    let failed = |error: io::Error| CliError::Usage(format!("could not write {output}: {}", reason(&error)));
     let mut file = File::create(output).map_err(failed)?;
     answer.each(&mut |piece| file.write_all(piece))?;
     file.sync_all().map_err(failed)?;
     Ok(0)
 }
 
-pub(crate) fn save(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn save(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let names: Vec<String> = options.args().iter().map(|name| format!("names={}", escape(name))).collect();
     deliver(client, &format!("/images/get?{}", names.join("&")), &options.text("output"))
 }
 
-pub(crate) fn export(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn export(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     deliver(client, &format!("/containers/{}/export", escape(&options.arg(0))), &options.text("output"))
 }
 
@@ -123,7 +123,7 @@ fn changes(options: &Options<'_>) -> String {
 }
 
 /// Of an argument that may be missing.
-fn named(name: &str) -> Result<(String, String), Failure> {
+fn named(name: &str) -> Result<(String, String), CliError> {
     if name.is_empty() {
         return Ok((String::new(), String::new()));
     }
@@ -134,7 +134,7 @@ fn named(name: &str) -> Result<(String, String), Failure> {
     })
 }
 
-pub(crate) fn import(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn import(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let source = options.arg(0);
     let is_url = source.starts_with("http://") || source.starts_with("https://");
     let (repository, tag) = named(&options.arg(1))?;
@@ -156,7 +156,7 @@ pub(crate) fn import(client: &Client, options: &Options<'_>) -> Result<u8, Failu
     Ok(0)
 }
 
-pub(crate) fn commit(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn commit(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let (repository, tag) = named(&options.arg(1))?;
     let path = format!(
         "/commit?container={}&repo={}&tag={}&author={}&comment={}&pause={}{}",
@@ -173,12 +173,12 @@ pub(crate) fn commit(client: &Client, options: &Options<'_>) -> Result<u8, Failu
     Ok(0)
 }
 
-pub(crate) fn tag(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn tag(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let target = options.arg(1);
     check_name(&options.arg(0))?;
     check_name(&target)?;
     if target.contains('@') {
-        return Err(Failure::Usage("refusing to create a tag with a digest reference".into()));
+        return Err(CliError::Usage("refusing to create a tag with a digest reference".into()));
     }
     let (repository, tag) = repository(&target);
     let path =
@@ -187,7 +187,7 @@ pub(crate) fn tag(client: &Client, options: &Options<'_>) -> Result<u8, Failure>
     Ok(0)
 }
 
-pub(crate) fn rmi(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn rmi(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let (force, keep) = (options.is_set("force")?, options.is_set("no-prune")?);
     Ok(each(options, |name| {
         let path = format!("/images/{}?force={force}&noprune={keep}", escape(name));
@@ -203,17 +203,17 @@ pub(crate) fn rmi(client: &Client, options: &Options<'_>) -> Result<u8, Failure>
     }))
 }
 
-pub(crate) fn login(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn login(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let (server, user) = (auth::server(&options.arg(0)), options.text("username"));
     let mut password = options.text("password");
     if options.is_set("password-stdin")? {
         if options.is_given("password") {
-            return Err(Failure::Usage(
+            return Err(CliError::Usage(
                 "conflicting options: cannot specify both --password and --password-stdin".into(),
             ));
         }
         if user.is_empty() {
-            return Err(Failure::Usage("the --password-stdin option requires --username to be set".into()));
+            return Err(CliError::Usage("the --password-stdin option requires --username to be set".into()));
         }
         password.clear();
         io::stdin().lock().read_line(&mut password)?;
@@ -223,7 +223,7 @@ pub(crate) fn login(client: &Client, options: &Options<'_>) -> Result<u8, Failur
     }
     if user.is_empty() || password.is_empty() {
         let text = "username and password are required: give --username and --password-stdin";
-        return Err(Failure::Usage(text.into()));
+        return Err(CliError::Usage(text.into()));
     }
     let body = json!({ "username": user, "password": password, "serveraddress": server });
     let answer = client.json("POST", "/auth", Body::Json(&body))?;
@@ -234,7 +234,7 @@ pub(crate) fn login(client: &Client, options: &Options<'_>) -> Result<u8, Failur
     Ok(0)
 }
 
-pub(crate) fn logout(_: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn logout(_: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let server = auth::server(&options.arg(0));
     if auth::forget(&server)? {
         say!("Removing login credentials for {server}");

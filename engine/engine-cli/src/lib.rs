@@ -1,4 +1,4 @@
-//! Docker's verbs for hosts without the stock client.
+//! Docker's subcommands for hosts without the stock client.
 //!
 //! It speaks to one engine over its unix socket (`DOCKER_HOST=unix://…` or /var/run/docker.sock) and prints
 //! what the stock client prints. It does what units and admins need on a host; it knows no contexts, no TLS,
@@ -12,6 +12,7 @@ mod cp;
 mod describe;
 mod df;
 mod dial;
+mod display;
 mod events;
 mod flags;
 mod format;
@@ -29,9 +30,8 @@ mod run;
 mod search;
 mod stats;
 mod streams;
+mod subcommands;
 mod terminal;
-mod verbs;
-mod words;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -39,25 +39,25 @@ use std::process::ExitCode;
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Command};
 use flags::Options;
-use http::{Client, Failure};
-use verbs::Verb;
+use http::{CliError, Client};
+use subcommands::Subcommand;
 
 /// The command line, for help, man pages and completions.
 pub fn command() -> Command {
-    line::command(&verbs::verbs())
+    line::command(&subcommands::subcommands())
 }
 
 /// Runs the client.
 pub fn run(args: Vec<OsString>) -> ExitCode {
-    let verbs = verbs::verbs();
-    let mut docker = line::command(&verbs);
+    let subcommands = subcommands::subcommands();
+    let mut docker = line::command(&subcommands);
     if args.len() < 2 {
         quiet_stdout::put!("{}", docker.render_help());
         return ExitCode::SUCCESS;
     }
     let words: Vec<String> = args.iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
     match docker.try_get_matches_from_mut(args) {
-        Ok(matches) => obey(&verbs, &mut docker, &matches),
+        Ok(matches) => obey(&subcommands, &mut docker, &matches),
         Err(error) => complain(&mut docker, &words, &error),
     }
 }
@@ -68,7 +68,7 @@ fn complain(docker: &mut Command, words: &[String], error: &clap::Error) -> Exit
             quiet_stdout::put!("{error}");
             ExitCode::SUCCESS
         }
-        // A group without a verb.
+        // A group without a subcommand.
         ErrorKind::MissingSubcommand | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
             let path = path_of(docker, words);
             let group = path.iter().try_fold(&mut *docker, |command, name| command.find_subcommand_mut(name));
@@ -87,7 +87,7 @@ fn complain(docker: &mut Command, words: &[String], error: &clap::Error) -> Exit
     }
 }
 
-/// The verb that a command line which does not parse was meant for.
+/// The subcommand that a command line which does not parse was meant for.
 fn path_of(docker: &Command, words: &[String]) -> Vec<String> {
     let (mut path, mut command) = (Vec::new(), docker);
     let mut rest = words.iter().skip(1);
@@ -105,17 +105,17 @@ fn path_of(docker: &Command, words: &[String]) -> Vec<String> {
     path
 }
 
-fn obey(verbs: &[Verb], docker: &mut Command, matches: &ArgMatches) -> ExitCode {
+fn obey(subcommands: &[Subcommand], docker: &mut Command, matches: &ArgMatches) -> ExitCode {
     let (mut path, mut inner) = (Vec::new(), matches);
     while let Some((name, below)) = inner.subcommand() {
         path.push(name);
         inner = below;
     }
-    let Some(asked) = line::find(verbs, &path) else {
+    let Some(requested) = line::find(subcommands, &path) else {
         eprint!("{}", docker.render_help());
         return ExitCode::SUCCESS;
     };
-    let verb = &verbs[asked.verb];
+    let subcommand = &subcommands[requested.subcommand];
     let shorts = path.iter().try_fold(&*docker, |command, name| command.find_subcommand(name));
     let shorts: Vec<(String, char)> = shorts
         .into_iter()
@@ -123,16 +123,17 @@ fn obey(verbs: &[Verb], docker: &mut Command, matches: &ArgMatches) -> ExitCode 
         .filter_map(|arg| Some((arg.get_long()?.to_owned(), arg.get_short()?)))
         .collect();
     let options = Options::new(inner, &shorts);
-    if let Some(words) = misuse::count_words(docker, &asked.path, verb.takes, options.args().len()) {
+    if let Some(words) = misuse::count_words(docker, &requested.path, subcommand.takes, options.args().len())
+    {
         eprintln!("{words}");
         return ExitCode::from(1);
     }
-    let done =
-        Client::open(matches.get_one::<String>("host")).and_then(|client| (verb.act)(&client, &options));
+    let done = Client::open(matches.get_one::<String>("host"))
+        .and_then(|client| (subcommand.act)(&client, &options));
     match done {
         Ok(code) => ExitCode::from(code),
         Err(failure) => {
-            let (text, code) = explain(docker, &asked.path, verb.name, failure);
+            let (text, code) = explain(docker, &requested.path, subcommand.name, failure);
             if !text.is_empty() {
                 eprintln!("{text}");
             }
@@ -142,17 +143,17 @@ fn obey(verbs: &[Verb], docker: &mut Command, matches: &ArgMatches) -> ExitCode 
 }
 
 /// A failure in the words of Docker's client, with its exit code.
-fn explain(docker: &mut Command, path: &str, verb: &str, failure: Failure) -> (String, u8) {
+fn explain(docker: &mut Command, path: &str, subcommand: &str, failure: CliError) -> (String, u8) {
     let with_help = |text: &str| format!("docker: {text}\n\nRun 'docker {path} --help' for more information");
     match failure {
-        Failure::Flag(problem) => (misuse::flag_words(docker, path, &problem), 125),
-        // The one verb that has other words for it.
-        Failure::Template { reason, doing } if verb == "ps" => {
+        CliError::Flag(problem) => (misuse::flag_words(docker, path, &problem), 125),
+        // The one subcommand that has other words for it.
+        CliError::Template { reason, doing } if subcommand == "ps" => {
             (format!("failed to {doing} template: template: :1: {reason}"), 1)
         }
-        Failure::Ended { text, code } if verb != "run" => (text, code),
-        Failure::Usage(text) if verb == "create" => (with_help(&text), 125),
-        failure if verb == "run" => {
+        CliError::Ended { text, code } if subcommand != "run" => (text, code),
+        CliError::Usage(text) if subcommand == "create" => (with_help(&text), 125),
+        failure if subcommand == "run" => {
             let text = failure.to_string();
             (with_help(&text), run::exit_code(&text))
         }
@@ -167,9 +168,9 @@ mod tests {
     #[test]
     fn the_command_line_is_sound() {
         command().debug_assert();
-        for verb in verbs::verbs() {
-            let path: Vec<&str> = verb.name.split(' ').collect();
-            assert!(line::find(&verbs::verbs(), &path).is_some(), "{}", verb.name);
+        for subcommand in subcommands::subcommands() {
+            let path: Vec<&str> = subcommand.name.split(' ').collect();
+            assert!(line::find(&subcommands::subcommands(), &path).is_some(), "{}", subcommand.name);
         }
     }
 

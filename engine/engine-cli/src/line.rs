@@ -1,11 +1,11 @@
-//! The command line that the verbs make up, with the groups that have longer names for them.
+//! The command line that the subcommands make up, with the groups that have longer names for them.
 
 use clap::{Arg, ArgAction, Command};
 
 use crate::flags::{flag, one};
-use crate::verbs::Verb;
+use crate::subcommands::Subcommand;
 
-/// Groups that have verbs of their own, or longer names for those above.
+/// Groups that have subcommands of their own, or longer names for those above.
 const GROUPS: [(&str, &str, &[(&str, &str)]); 5] = [
     (
         "container",
@@ -103,16 +103,16 @@ const GROUPS: [(&str, &str, &[(&str, &str)]); 5] = [
 /// Run by other clients, not by people: no help lists it.
 const FOR_PROGRAMS: &str = "system dial-stdio";
 
-/// What a command line asked for.
-pub(crate) struct Asked {
+/// What a command line requested.
+pub(crate) struct Invocation {
     /// As it was typed.
     pub(crate) path: String,
-    /// In the table of [`verbs`].
-    pub(crate) verb: usize,
+    /// In the table of [`subcommands`].
+    pub(crate) subcommand: usize,
 }
 
-/// The verb below a group, or on its own.
-pub(crate) fn find(verbs: &[Verb], path: &[&str]) -> Option<Asked> {
+/// The subcommand below a group, or on its own.
+pub(crate) fn find(subcommands: &[Subcommand], path: &[&str]) -> Option<Invocation> {
     let name = match path {
         [name] => name,
         [group, name] => {
@@ -121,34 +121,34 @@ pub(crate) fn find(verbs: &[Verb], path: &[&str]) -> Option<Asked> {
         }
         _ => return None,
     };
-    let verb = verbs.iter().position(|verb| verb.name == name)?;
-    Some(Asked { path: path.join(" "), verb })
+    let subcommand = subcommands.iter().position(|subcommand| subcommand.name == name)?;
+    Some(Invocation { path: path.join(" "), subcommand })
 }
 
 /// The command line, for help, man pages and completions.
-pub(crate) fn command(verbs: &[Verb]) -> Command {
+pub(crate) fn command(subcommands: &[Subcommand]) -> Command {
     const TEMPLATE: &str = "Usage:  {usage}\n\n{about}\n\nOptions:\n{options}\n";
-    let build = |verb: &Verb, name: &'static str, path: String| {
-        let flags = if verb.flags.is_empty() { "" } else { "[OPTIONS]" };
-        let usage = [path.as_str(), flags, verb.usage].join(" ");
+    let build = |subcommand: &Subcommand, name: &'static str, path: String| {
+        let flags = if subcommand.flags.is_empty() { "" } else { "[OPTIONS]" };
+        let usage = [path.as_str(), flags, subcommand.usage].join(" ");
         let usage = usage.split_whitespace().collect::<Vec<_>>().join(" ");
         // What follows the image belongs to the command there.
-        let strict = matches!(verb.name, "run" | "create" | "exec" | "top");
+        let strict = matches!(subcommand.name, "run" | "create" | "exec" | "top");
         let args =
             Arg::new("args").num_args(0..).hide(true).trailing_var_arg(strict).allow_hyphen_values(strict);
         Command::new(name)
-            .about(verb.about)
+            .about(subcommand.about)
             .override_usage(usage)
             .help_template(TEMPLATE)
-            .hide(verb.name == FOR_PROGRAMS)
+            .hide(subcommand.name == FOR_PROGRAMS)
             .args_override_self(true)
             .disable_help_flag(true)
             .arg(Arg::new("help").long("help").action(ArgAction::Help).help("Print usage"))
-            .args(verb.flags.clone())
+            .args(subcommand.flags.clone())
             .arg(args)
     };
     let mut docker = Command::new("docker")
-        .about("Docker's verbs for this host's engine")
+        .about("Docker's subcommands for this host's engine")
         .version(env!("CARGO_PKG_VERSION"))
         .override_usage("docker [OPTIONS] COMMAND")
         .disable_version_flag(true)
@@ -163,8 +163,8 @@ pub(crate) fn command(verbs: &[Verb]) -> Command {
         )
         .arg(one("host", Some('H'), "Socket of the engine to talk to: unix://PATH"))
         .arg(flag("debug", Some('D'), "Enable debug mode"));
-    for verb in verbs.iter().filter(|verb| !verb.name.contains(' ')) {
-        docker = docker.subcommand(build(verb, verb.name, format!("docker {}", verb.name)));
+    for subcommand in subcommands.iter().filter(|subcommand| !subcommand.name.contains(' ')) {
+        docker = docker.subcommand(build(subcommand, subcommand.name, format!("docker {}", subcommand.name)));
     }
     for (group, about, members) in GROUPS {
         let mut below = Command::new(group)
@@ -173,8 +173,10 @@ pub(crate) fn command(verbs: &[Verb]) -> Command {
             .disable_help_subcommand(true)
             .subcommand_required(true);
         for (name, of) in members {
-            let Some(verb) = verbs.iter().find(|verb| verb.name == *of) else { continue };
-            below = below.subcommand(build(verb, name, format!("docker {group} {name}")));
+            let Some(subcommand) = subcommands.iter().find(|subcommand| subcommand.name == *of) else {
+                continue;
+            };
+            below = below.subcommand(build(subcommand, name, format!("docker {group} {name}")));
         }
         docker = docker.subcommand(below);
     }

@@ -3,14 +3,18 @@
 use quiet_stdout::say;
 use serde_json::{Map, Value, json};
 
+use crate::display::{ago, date, ellipsis, labels, short_id, size, text, unix};
 use crate::flags::Options;
-use crate::format::{Headers, Row, asked, rows};
-use crate::http::{Body, Client, Failure, escape};
+use crate::format::{Headers, Row, requested, rows};
+use crate::http::{Body, CliError, Client, escape};
 use crate::ports;
-use crate::words::{ago, date, ellipsis, labels, short_id, size, text, unix};
 
 /// `-f key=value` as the engine takes filters.
-pub(crate) fn filters(options: &Options<'_>, name: &str, more: &[(&str, String)]) -> Result<String, Failure> {
+pub(crate) fn filters(
+    options: &Options<'_>,
+    name: &str,
+    more: &[(&str, String)],
+) -> Result<String, CliError> {
     let mut map: Map<String, Value> = Map::new();
     let mut put = |key: &str, value: &str| {
         let entry = map.entry(key.trim().to_lowercase()).or_insert_with(|| json!({}));
@@ -52,8 +56,8 @@ const CONTAINERS: Headers = &[
     ("Networks", "NETWORKS"),
 ];
 
-pub(crate) fn containers(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
-    let format = asked(options)?;
+pub(crate) fn containers(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
+    let format = requested(options)?;
     let with_size = options.is_set("size")? || format.contains(".Size");
     let last = if options.is_set("latest")? { Some(1) } else { options.number("last")? };
     let mut path = format!(
@@ -153,8 +157,8 @@ const IMAGES: Headers = &[
     ("UniqueSize", "UNIQUE SIZE"),
 ];
 
-pub(crate) fn images(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
-    let format = asked(options)?;
+pub(crate) fn images(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
+    let format = requested(options)?;
     let reference: Vec<(&str, String)> = options.args().into_iter().map(|name| ("reference", name)).collect();
     let filters = filters(options, "filter", &reference)?;
     let path = format!("/images/json?all={}&filters={filters}", options.is_set("all")?);
@@ -230,8 +234,8 @@ const HISTORY: Headers = &[
     ("Comment", "COMMENT"),
 ];
 
-pub(crate) fn history(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
-    let format = asked(options)?;
+pub(crate) fn history(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
+    let format = requested(options)?;
     let list = client.json("GET", &format!("/images/{}/history", escape(&options.arg(0))), Body::None)?;
     let whole = options.is_set("no-trunc")?;
     let mut shown = Vec::new();
@@ -270,8 +274,8 @@ const NETWORKS: Headers = &[
     ("CreatedAt", "CREATED AT"),
 ];
 
-pub(crate) fn networks(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
-    let format = asked(options)?;
+pub(crate) fn networks(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
+    let format = requested(options)?;
     let path = format!("/networks?filters={}", filters(options, "filter", &[])?);
     let mut list = array(client.json("GET", &path, Body::None)?);
     list.sort_by_key(|network| text(&network["Name"]));
@@ -308,8 +312,8 @@ const VOLUMES: Headers = &[
     ("Status", "STATUS"),
 ];
 
-pub(crate) fn volumes(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
-    let format = asked(options)?;
+pub(crate) fn volumes(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
+    let format = requested(options)?;
     let path = format!("/volumes?filters={}", filters(options, "filter", &[])?);
     let mut list = array(client.json("GET", &path, Body::None)?["Volumes"].take());
     list.sort_by_key(|volume| text(&volume["Name"]));

@@ -3,9 +3,9 @@
 use clap::Command;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-use crate::verbs::Takes;
+use crate::subcommands::Takes;
 
-/// How a verb is used, in one line.
+/// How a subcommand is used, in one line.
 fn usage(docker: &mut Command, path: &str) -> String {
     let find = |command, name| Command::find_subcommand_mut(command, name);
     let usage = path.split_whitespace().try_fold(docker, find).map(Command::render_usage);

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 use crate::flags::Options;
-use crate::http::Failure;
+use crate::http::CliError;
 
 /// `type=bind,source=/a,target=/b,readonly` and its kin.
-pub(crate) fn mount(spec: &str, options: &Options<'_>) -> Result<Value, Failure> {
+pub(crate) fn mount(spec: &str, options: &Options<'_>) -> Result<Value, CliError> {
     let wrong = |why: &str| options.wrong("mount", spec, why);
     let mut mount = json!({ "Type": "volume" });
     let sub = |kind: &str, key: &str, value: Value, mount: &mut Value| mount[kind][key] = value;
@@ -62,10 +62,10 @@ pub(crate) fn mount(spec: &str, options: &Options<'_>) -> Result<Value, Failure>
 }
 
 /// `-v` with a source is a bind or a named volume, without one an anonymous volume.
-pub(crate) fn volumes(specs: &[String]) -> Result<(Vec<String>, Map<String, Value>), Failure> {
+pub(crate) fn volumes(specs: &[String]) -> Result<(Vec<String>, Map<String, Value>), CliError> {
     let (mut binds, mut anonymous) = (Vec::new(), Map::new());
     for spec in specs {
-        let wrong = |why: &str| Err(Failure::Usage(format!("invalid spec: {spec}: {why}")));
+        let wrong = |why: &str| Err(CliError::Usage(format!("invalid spec: {spec}: {why}")));
         if spec.split(':').count() > 3 {
             return wrong("too many colons");
         }
@@ -80,17 +80,17 @@ pub(crate) fn volumes(specs: &[String]) -> Result<(Vec<String>, Map<String, Valu
     Ok((binds, anonymous))
 }
 
-/// `/run:size=1m` as a folder and its options.
+/// `/run:size=1m` as a directory and its options.
 pub(crate) fn tmpfs(specs: &[String]) -> BTreeMap<String, String> {
     let pair = |spec: &String| match spec.split_once(':') {
-        Some((folder, options)) => (folder.to_owned(), options.to_owned()),
+        Some((directory, options)) => (directory.to_owned(), options.to_owned()),
         None => (spec.clone(), String::new()),
     };
     specs.iter().map(pair).collect()
 }
 
 /// `/dev/a[:/dev/b[:rwm]]`.
-pub(crate) fn device(spec: &str) -> Result<Value, Failure> {
+pub(crate) fn device(spec: &str) -> Result<Value, CliError> {
     let is_mode = |text: &str| !text.is_empty() && text.chars().all(|c| "rwm".contains(c));
     let parts: Vec<&str> = spec.split(':').collect();
     let (host, inside, mode) = match parts.as_slice() {
@@ -98,13 +98,13 @@ pub(crate) fn device(spec: &str) -> Result<Value, Failure> {
         [host, mode] if is_mode(mode) => (*host, *host, *mode),
         [host, inside] => (*host, *inside, "rwm"),
         [host, inside, mode] if is_mode(mode) => (*host, *inside, *mode),
-        _ => return Err(Failure::Usage(format!("invalid device specification: {spec}"))),
+        _ => return Err(CliError::Usage(format!("invalid device specification: {spec}"))),
     };
     Ok(json!({ "PathOnHost": host, "PathInContainer": inside, "CgroupPermissions": mode }))
 }
 
 /// `nofile=100[:200]`.
-pub(crate) fn ulimit(spec: &str, options: &Options<'_>) -> Result<Value, Failure> {
+pub(crate) fn ulimit(spec: &str, options: &Options<'_>) -> Result<Value, CliError> {
     let wrong = || options.wrong("ulimit", spec, &format!("invalid ulimit argument: {spec}"));
     let (name, limits) = spec.split_once('=').ok_or_else(wrong)?;
     let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));

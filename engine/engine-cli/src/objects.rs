@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::config::pairs;
 use crate::flags::{Options, flag, list, one};
 use crate::format;
-use crate::http::{Body, Client, Failure, escape};
+use crate::http::{Body, CliError, Client, escape};
 use crate::life::each;
 
 /// What `inspect` knows, in the order it looks.
@@ -18,11 +18,11 @@ const KINDS: [(&str, &str, &str); 4] = [
     ("volume", "/volumes/", ""),
 ];
 
-pub(crate) fn inspect(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn inspect(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let kind = options.text("type");
     let kinds: Vec<_> = KINDS.iter().filter(|(name, ..)| kind.is_empty() || kind == *name).collect();
     if kinds.is_empty() {
-        return Err(Failure::Usage(format!(
+        return Err(CliError::Usage(format!(
             "unknown type: \"{kind}\": must be one of \"container\", \"image\", \"network\", \"volume\""
         )));
     }
@@ -31,32 +31,32 @@ pub(crate) fn inspect(client: &Client, options: &Options<'_>) -> Result<u8, Fail
         for (kind, before, after) in &kinds {
             let size = if *kind == "container" { size } else { "" };
             match client.json("GET", &format!("{before}{}{after}{size}", escape(name)), Body::None) {
-                Err(Failure::Refused { status: 404, .. }) if kinds.len() > 1 => {}
+                Err(CliError::Daemon { status: 404, .. }) if kinds.len() > 1 => {}
                 answer => return answer,
             }
         }
-        Err(Failure::Usage(format!("Error: No such object: {name}")))
+        Err(CliError::Usage(format!("Error: No such object: {name}")))
     })
 }
 
 /// `docker image inspect`: a container of that name does not count.
-pub(crate) fn image_inspect(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn image_inspect(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     look(options, |name| client.json("GET", &format!("/images/{}/json", escape(name)), Body::None))
 }
 
 /// `docker container inspect`: nor does an image here.
-pub(crate) fn container_inspect(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn container_inspect(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let size = if options.is_set("size")? { "?size=1" } else { "" };
     look(options, |name| client.json("GET", &format!("/containers/{}/json{size}", escape(name)), Body::None))
 }
 
 /// Prints what was found of the things named, then what was not.
-fn look(options: &Options<'_>, find: impl Fn(&str) -> Result<Value, Failure>) -> Result<u8, Failure> {
+fn look(options: &Options<'_>, find: impl Fn(&str) -> Result<Value, CliError>) -> Result<u8, CliError> {
     let (mut found, mut missing) = (Vec::new(), Vec::new());
     for name in options.args() {
         match find(&name) {
             Ok(object) => found.push(object),
-            Err(Failure::NoEngine(socket)) => return Err(Failure::NoEngine(socket)),
+            Err(CliError::NoEngine(socket)) => return Err(CliError::NoEngine(socket)),
             Err(failure) => missing.push(failure),
         }
     }
@@ -69,11 +69,11 @@ fn look(options: &Options<'_>, find: impl Fn(&str) -> Result<Value, Failure>) ->
     Ok(u8::from(!missing.is_empty()))
 }
 
-pub(crate) fn network_inspect(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn network_inspect(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     look(options, |name| client.json("GET", &format!("/networks/{}", escape(name)), Body::None))
 }
 
-pub(crate) fn volume_inspect(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn volume_inspect(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     look(options, |name| client.json("GET", &format!("/volumes/{}", escape(name)), Body::None))
 }
 
@@ -93,7 +93,7 @@ pub(crate) fn network_flags() -> Vec<Arg> {
     ]
 }
 
-pub(crate) fn network_create(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn network_create(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let mut pool = json!({});
     let auxiliary = pairs(&options.many("aux-address"));
     for (name, key) in [("subnet", "Subnet"), ("ip-range", "IPRange"), ("gateway", "Gateway")] {
@@ -106,7 +106,7 @@ pub(crate) fn network_create(client: &Client, options: &Options<'_>) -> Result<u
     }
     let has_pool = pool.as_object().is_some_and(|pool| !pool.is_empty());
     if has_pool && !options.is_given("subnet") {
-        return Err(Failure::Usage("every ip-range or gateway must have a corresponding subnet".into()));
+        return Err(CliError::Usage("every ip-range or gateway must have a corresponding subnet".into()));
     }
     let body = json!({
         "Name": options.arg(0), "CheckDuplicate": true, "Driver": options.text("driver"),
@@ -123,7 +123,7 @@ pub(crate) fn network_create(client: &Client, options: &Options<'_>) -> Result<u
     Ok(0)
 }
 
-pub(crate) fn network_connect(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn network_connect(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let ip = options.text("ip");
     let body = json!({
         "Container": options.arg(1),
@@ -136,23 +136,23 @@ pub(crate) fn network_connect(client: &Client, options: &Options<'_>) -> Result<
     Ok(0)
 }
 
-pub(crate) fn network_disconnect(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn network_disconnect(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let body = json!({ "Container": options.arg(1), "Force": options.is_set("force")? });
     client.send("POST", &format!("/networks/{}/disconnect", escape(&options.arg(0))), Body::Json(&body))?;
     Ok(0)
 }
 
-pub(crate) fn network_rm(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn network_rm(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let force = options.is_set("force")?;
     Ok(each(options, |name| {
         match client.send("DELETE", &format!("/networks/{}", escape(name)), Body::None) {
-            Err(Failure::Refused { status: 404, .. }) if force => Ok(()),
+            Err(CliError::Daemon { status: 404, .. }) if force => Ok(()),
             done => done.map(|_| say!("{name}")),
         }
     }))
 }
 
-pub(crate) fn volume_create(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn volume_create(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let name = if options.is_given("name") { options.text("name") } else { options.arg(0) };
     let body = json!({
         "Name": name, "Driver": options.text("driver"), "DriverOpts": pairs(&options.many("opt")),
@@ -163,7 +163,7 @@ pub(crate) fn volume_create(client: &Client, options: &Options<'_>) -> Result<u8
     Ok(0)
 }
 
-pub(crate) fn volume_rm(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn volume_rm(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let force = options.is_set("force")?;
     Ok(each(options, |name| {
         client.send("DELETE", &format!("/volumes/{}?force={force}", escape(name)), Body::None)?;

@@ -1,18 +1,18 @@
-//! Published ports: how they are asked for and how they are shown.
+//! Published ports: how they are requested and how they are shown.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::http::Failure;
-use crate::words::text;
+use crate::display::text;
+use crate::http::CliError;
 
-/// What `-p` asks for: for each port of the container where it is published.
+/// What `-p` requests: for each port of the container where it is published.
 pub(crate) type Bindings = BTreeMap<String, Vec<Value>>;
 
 /// Adds `[ip:][public[-last]:]private[-last][/protocol]`.
-pub(crate) fn publish(spec: &str, into: &mut Bindings) -> Result<(), Failure> {
-    let usage = |words: String| Failure::Usage(words);
+pub(crate) fn publish(spec: &str, into: &mut Bindings) -> Result<(), CliError> {
+    let usage = |words: String| CliError::Usage(words);
     let (address, protocol) = spec.split_once('/').unwrap_or((spec, "tcp"));
     // An IPv6 address is in brackets.
     let (ip, rest) = match address.strip_prefix('[').and_then(|rest| rest.split_once("]:")) {
@@ -58,10 +58,10 @@ pub(crate) fn publish(spec: &str, into: &mut Bindings) -> Result<(), Failure> {
 }
 
 /// The ports that `--expose` names.
-pub(crate) fn expose(spec: &str) -> Result<Vec<String>, Failure> {
+pub(crate) fn expose(spec: &str) -> Result<Vec<String>, CliError> {
     let (ports, protocol) = spec.split_once('/').unwrap_or((spec, "tcp"));
     let (first, last) = range(ports).ok_or_else(|| {
-        Failure::Usage(format!("invalid range format for --expose: {spec}, error: invalid start port"))
+        CliError::Usage(format!("invalid range format for --expose: {spec}, error: invalid start port"))
     })?;
     Ok((first..=last).map(|port| format!("{port}/{protocol}")).collect())
 }
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_asked_for() {
+    fn what_is_requested() {
         for (spec, means) in [
             ("80", r#"{"80/tcp":[{"HostIp":"","HostPort":""}]}"#),
             ("8080:80/udp", r#"{"80/udp":[{"HostIp":"","HostPort":"8080"}]}"#),

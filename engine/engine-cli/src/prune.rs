@@ -1,12 +1,12 @@
-//! `prune`: what nobody uses is removed, once that is confirmed.
+//! `prune`: what no container uses is removed, once that is confirmed.
 
 use quiet_stdout::{put, say};
 use serde_json::Value;
 
+use crate::display::{text, whole_size};
 use crate::flags::Options;
-use crate::http::{Body, Client, Failure};
+use crate::http::{Body, CliError, Client};
 use crate::lists::filters;
-use crate::words::{text, whole_size};
 
 /// What is removed of one kind of things.
 struct Kind {
@@ -24,8 +24,8 @@ const VOLUMES: Kind = Kind { path: "volumes", title: "Volumes", key: "VolumesDel
 const IMAGES: Kind = Kind { path: "images", title: "Images", key: "ImagesDeleted" };
 const BUILDS: Kind = Kind { path: "build", title: "build cache objects", key: "CachesDeleted" };
 
-/// Removes, lists what is gone, and tells how many bytes that freed.
-fn remove(client: &Client, kind: &Kind, filters: &str) -> Result<i64, Failure> {
+/// Removes, lists what is gone, and reports how many bytes that freed.
+fn remove(client: &Client, kind: &Kind, filters: &str) -> Result<i64, CliError> {
     let done = client.json("POST", &format!("/{}/prune?filters={filters}", kind.path), Body::None)?;
     let gone = done[kind.key].as_array().map_or(&[][..], Vec::as_slice);
     if !gone.is_empty() {
@@ -46,7 +46,7 @@ fn line(gone: &Value) -> String {
 }
 
 /// Whether `--force` was given, or a person says yes to the warning.
-fn confirmed(options: &Options<'_>, warning: &str) -> Result<bool, Failure> {
+fn confirmed(options: &Options<'_>, warning: &str) -> Result<bool, CliError> {
     if options.is_set("force")? {
         return Ok(true);
     }
@@ -63,7 +63,7 @@ fn prune(
     kind: &Kind,
     more: &[(&str, String)],
     warning: &str,
-) -> Result<u8, Failure> {
+) -> Result<u8, CliError> {
     let filters = filters(options, "filter", more)?;
     if confirmed(options, warning)? {
         let freed = remove(client, kind, &filters)?;
@@ -75,26 +75,26 @@ fn prune(
     Ok(0)
 }
 
-pub(crate) fn containers(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn containers(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     prune(client, options, &CONTAINERS, &[], "This will remove all stopped containers.")
 }
 
-pub(crate) fn networks(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn networks(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let warning = "This will remove all custom networks not used by at least one container.";
     prune(client, options, &NETWORKS, &[], warning)
 }
 
 /// In the version of the API that this client speaks, volumes with names go, too.
-pub(crate) fn volumes(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn volumes(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     if options.is_set("all")? {
         let text = "\"--all\" requires API version 1.42, but the Docker daemon API version is 1.41";
-        return Err(Failure::Usage(text.into()));
+        return Err(CliError::Usage(text.into()));
     }
     let warning = "This will remove all local volumes not used by at least one container.";
     prune(client, options, &VOLUMES, &[], warning)
 }
 
-pub(crate) fn images(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn images(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let all = options.is_set("all")?;
     let warning = match all {
         true => "This will remove all images without at least one container associated to them.",
@@ -107,13 +107,13 @@ fn dangling(all: bool) -> (&'static str, String) {
     ("dangling", (!all).to_string())
 }
 
-/// Everything, volumes only when they are asked for.
-pub(crate) fn system(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+/// Everything, volumes only when they are requested.
+pub(crate) fn system(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let (all, with_volumes) = (options.is_set("all")?, options.is_set("volumes")?);
     let given = options.many("filter");
     if with_volumes && given.iter().any(|filter| filter.starts_with("until=")) {
         let text = "ERROR: The \"until\" filter is not supported with \"--volumes\"";
-        return Err(Failure::Usage(text.into()));
+        return Err(CliError::Usage(text.into()));
     }
     let plain = filters(options, "filter", &[])?;
     let of_images = filters(options, "filter", &[dangling(all)])?;

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::config::{self, Described};
 use crate::flags::{Options, flag, list, one};
-use crate::http::{Body, Client, Failure, escape};
+use crate::http::{Body, CliError, Client, escape};
 use crate::life::each;
 use crate::streams;
 use crate::terminal::{Raw, Signals};
@@ -56,15 +56,15 @@ pub(crate) fn exec_flags() -> Vec<Arg> {
 }
 
 /// A terminal cannot be made of a pipe.
-fn check_terminal(stdin: bool, tty: bool) -> Result<(), Failure> {
+fn check_terminal(stdin: bool, tty: bool) -> Result<(), CliError> {
     if stdin && tty && !io::stdin().is_terminal() {
         let text = "cannot attach stdin to a TTY-enabled container because stdin is not a terminal";
-        return Err(Failure::Usage(text.into()));
+        return Err(CliError::Usage(text.into()));
     }
     Ok(())
 }
 
-fn make(client: &Client, options: &Options<'_>, described: &Described) -> Result<String, Failure> {
+fn make(client: &Client, options: &Options<'_>, described: &Described) -> Result<String, CliError> {
     let (name, image) = (options.text("name"), described.image.as_str());
     let mut path = "/containers/create?".to_owned();
     for (key, value) in [("name", &name), ("platform", &options.text("platform"))] {
@@ -78,7 +78,7 @@ fn make(client: &Client, options: &Options<'_>, described: &Described) -> Result
     })?;
     let cidfile = options.text("cidfile");
     if !cidfile.is_empty() && fs::metadata(&cidfile).is_ok() {
-        return Err(Failure::Usage(format!(
+        return Err(CliError::Usage(format!(
             "container ID file found, make sure the other container isn't running or delete {cidfile}"
         )));
     }
@@ -89,11 +89,11 @@ fn make(client: &Client, options: &Options<'_>, described: &Described) -> Result
         _ => {
             let text =
                 format!("invalid pull option: '{pull}': must be one of \"always\", \"missing\" or \"never\"");
-            return Err(Failure::Usage(text));
+            return Err(CliError::Usage(text));
         }
     }
     let made = match client.json("POST", &path, Body::Json(&described.body)) {
-        Err(Failure::Refused { status: 404, text })
+        Err(CliError::Daemon { status: 404, text })
             if pull == "missing" && text.starts_with("No such image") =>
         {
             eprintln!("Unable to find image '{}' locally", streams::tagged(image));
@@ -108,19 +108,19 @@ fn make(client: &Client, options: &Options<'_>, described: &Described) -> Result
     let id = made["Id"].as_str().unwrap_or_default().to_owned();
     if !cidfile.is_empty() {
         fs::write(&cidfile, &id).map_err(|error| {
-            Failure::Usage(format!("failed to write the container ID to {cidfile}: {error}"))
+            CliError::Usage(format!("failed to write the container ID to {cidfile}: {error}"))
         })?;
     }
     Ok(id)
 }
 
-pub(crate) fn create(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn create(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let described = config::describe(options, false)?;
     say!("{}", make(client, options, &described)?);
     Ok(0)
 }
 
-pub(crate) fn run(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn run(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let detached = options.is_set("detach")?;
     if detached && options.is_given("attach") {
         let text = "conflicting options: cannot specify both --attach and --detach".to_owned();
@@ -163,7 +163,7 @@ fn follow(
     id: &str,
     streams: &Streams,
     starts: bool,
-) -> Result<u8, Failure> {
+) -> Result<u8, CliError> {
     let proxy = !options.is_given("sig-proxy") || options.is_set("sig-proxy")?;
     let signals = Signals::hold(streams.tty, proxy);
     let path = escape(id);
@@ -175,7 +175,7 @@ fn follow(
         escape(&options.text("detach-keys"))
     );
     let attached = client.send("POST", &attach, Body::Hijack(&json!({})))?;
-    // Asked before the start, so that a short life is not missed.
+    // Invocation before the start, so that a short life is not missed.
     let condition = match (streams.removed, starts) {
         (true, _) => "removed",
         (false, true) => "next-exit",
@@ -192,13 +192,13 @@ fn follow(
     let carried = streams::carry(attached, streams.stdin, streams.tty);
     drop(raw);
     carried?;
-    // Whoever detached left it running.
+    // A client that detached left it running.
     if streams.tty && streams.stdin && is_running(client, &path) {
         return Ok(0);
     }
     let ended: Value = serde_json::from_slice(&waiting.bytes()?).unwrap_or_default();
     if let Some(text) = ended["Error"]["Message"].as_str().filter(|text| !text.is_empty()) {
-        return Err(Failure::Ended { text: format!("Error waiting for container: {text}"), code: 125 });
+        return Err(CliError::Ended { text: format!("Error waiting for container: {text}"), code: 125 });
     }
     Ok(u8::try_from(ended["StatusCode"].as_i64().unwrap_or(125)).unwrap_or(125))
 }
@@ -208,7 +208,7 @@ fn is_running(client: &Client, path: &str) -> bool {
     state.is_ok_and(|container| container["State"]["Running"] == true)
 }
 
-pub(crate) fn attach(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn attach(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let name = options.arg(0);
     let container = client.json("GET", &format!("/containers/{}/json", escape(&name)), Body::None)?;
     let problem = match &container["State"] {
@@ -220,7 +220,7 @@ pub(crate) fn attach(client: &Client, options: &Options<'_>) -> Result<u8, Failu
         _ => "",
     };
     if !problem.is_empty() {
-        return Err(Failure::Usage(problem.into()));
+        return Err(CliError::Usage(problem.into()));
     }
     let tty = container["Config"]["Tty"] == true;
     let stdin = container["Config"]["OpenStdin"] == true && !options.is_set("no-stdin")?;
@@ -229,11 +229,11 @@ pub(crate) fn attach(client: &Client, options: &Options<'_>) -> Result<u8, Failu
     follow(client, options, &name, &streams, false)
 }
 
-pub(crate) fn start(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn start(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let (attach, stdin) = (options.is_set("attach")?, options.is_set("interactive")?);
     if attach || stdin {
         if options.args().len() > 1 {
-            return Err(Failure::Usage("you cannot start and attach multiple containers at once".into()));
+            return Err(CliError::Usage("you cannot start and attach multiple containers at once".into()));
         }
         let name = options.arg(0);
         let container = client.json("GET", &format!("/containers/{}/json", escape(&name)), Body::None)?;
@@ -263,9 +263,10 @@ pub(crate) fn start(client: &Client, options: &Options<'_>) -> Result<u8, Failur
     Ok(code)
 }
 
-pub(crate) fn exec(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn exec(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let args = options.args();
-    let (name, command) = args.split_first().ok_or_else(|| Failure::Usage("no container is named".into()))?;
+    let (name, command) =
+        args.split_first().ok_or_else(|| CliError::Usage("no container is named".into()))?;
     let (detach, tty) = (options.is_set("detach")?, options.is_set("tty")?);
     let stdin = options.is_set("interactive")? && !detach;
     if !detach {

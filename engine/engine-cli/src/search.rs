@@ -3,19 +3,19 @@
 use serde_json::{Value, json};
 
 use crate::auth;
+use crate::display::{ellipsis, text};
 use crate::flags::Options;
 use crate::format::{self, Headers, Row};
-use crate::http::{Body, Client, Failure, escape};
+use crate::http::{Body, CliError, Client, escape};
 use crate::lists::filters;
-use crate::words::{ellipsis, text};
 
 const HEADERS: Headers =
     &[("Name", "NAME"), ("Description", "DESCRIPTION"), ("StarCount", "STARS"), ("IsOfficial", "OFFICIAL")];
 const COLUMNS: &str = "{{.Name}}\t{{.Description}}\t{{.StarCount}}\t{{.IsOfficial}}";
 const WIDEST: usize = 45;
 
-pub(crate) fn search(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
-    let format = format::asked(options)?;
+pub(crate) fn search(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
+    let format = format::requested(options)?;
     let limit = options.number("limit")?.unwrap_or(0);
     let whole = options.is_set("no-trunc")?;
     let term = options.arg(0);

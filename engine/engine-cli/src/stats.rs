@@ -1,6 +1,6 @@
 //! `stats`: what containers use, once or again every second.
 //!
-//! A live view asks for one sample of each container at a time, and takes the difference to the one before.
+//! A live view requests one sample of each container at a time, and takes the difference to the one before.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,10 +8,10 @@ use std::time::Duration;
 use quiet_stdout::put;
 use serde_json::{Value, json};
 
+use crate::display::{short_id, size, text};
 use crate::flags::Options;
-use crate::format::{self, Headers, Row, asked};
-use crate::http::{Body, Client, Failure, escape};
-use crate::words::{short_id, size, text};
+use crate::format::{self, Headers, Row, requested};
+use crate::http::{Body, CliError, Client, escape};
 
 const STATS: Headers = &[
     ("Container", "CONTAINER"),
@@ -28,8 +28,8 @@ const COLUMNS: &str =
     "{{.ID}}\t{{.Name}}\t{{.CPUPerc}}\t{{.MemUsage}}\t{{.MemPerc}}\t{{.NetIO}}\t{{.BlockIO}}\t{{.PIDs}}";
 const PAUSE: Duration = Duration::from_secs(1);
 
-pub(crate) fn stats(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
-    let format = asked(options)?;
+pub(crate) fn stats(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
+    let format = requested(options)?;
     let whole = options.is_set("no-trunc")?;
     if options.is_set("no-stream")? {
         let names = names(client, options)?;
@@ -48,7 +48,7 @@ pub(crate) fn stats(client: &Client, options: &Options<'_>) -> Result<u8, Failur
             let mut sample = match client.json("GET", &path, Body::None) {
                 Ok(sample) => sample,
                 // Of those that were listed, one may be gone by now.
-                Err(Failure::Refused { status: 404, .. }) if options.args().is_empty() => continue,
+                Err(CliError::Daemon { status: 404, .. }) if options.args().is_empty() => continue,
                 Err(failure) => return Err(failure),
             };
             if let Some(earlier) = before.get_mut(&name) {
@@ -71,7 +71,7 @@ fn over_the_last(table: &str) -> String {
 }
 
 /// The containers that were named, or those that run, or all.
-fn names(client: &Client, options: &Options<'_>) -> Result<Vec<String>, Failure> {
+fn names(client: &Client, options: &Options<'_>) -> Result<Vec<String>, CliError> {
     let given = options.args();
     if !given.is_empty() {
         return Ok(given);
@@ -82,14 +82,14 @@ fn names(client: &Client, options: &Options<'_>) -> Result<Vec<String>, Failure>
     Ok(ids.map(|container| short_id(&text(&container["Id"]))).collect())
 }
 
-/// The engine watches a container for a second to tell its share of the processor: all of them together.
-fn at_once(client: &Client, names: &[String]) -> Result<Vec<Value>, Failure> {
+/// The engine watches a container for a second to report its share of the processor: all of them together.
+fn at_once(client: &Client, names: &[String]) -> Result<Vec<Value>, CliError> {
     let ask = |name: &String| {
         client.json("GET", &format!("/containers/{}/stats?stream=0", escape(name)), Body::None)
     };
     std::thread::scope(|scope| {
-        let asked: Vec<_> = names.iter().map(|name| scope.spawn(move || ask(name))).collect();
-        let answers = asked.into_iter().map(|one| one.join().expect("asking does not panic"));
+        let requested: Vec<_> = names.iter().map(|name| scope.spawn(move || ask(name))).collect();
+        let answers = requested.into_iter().map(|one| one.join().expect("asking does not panic"));
         answers.collect()
     })
 }

@@ -6,9 +6,9 @@ use std::net::Shutdown;
 use serde_json::Value;
 
 use crate::auth;
+use crate::display::moment;
 use crate::flags::Options;
-use crate::http::{Answer, Body, Client, Failure, escape};
-use crate::words::moment;
+use crate::http::{Body, CliError, Client, Reply, escape};
 
 /// Takes frames apart: stdout to stdout, stderr to stderr.
 #[derive(Default)]
@@ -32,7 +32,7 @@ impl Demux {
     }
 }
 
-pub(crate) fn logs(client: &Client, options: &Options<'_>) -> Result<u8, Failure> {
+pub(crate) fn logs(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let name = escape(&options.arg(0));
     let tty = client.json("GET", &format!("/containers/{name}/json"), Body::None)?["Config"]["Tty"] == true;
     let mut path = format!(
@@ -45,7 +45,7 @@ pub(crate) fn logs(client: &Client, options: &Options<'_>) -> Result<u8, Failure
     path.push_str(&format!("&tail={}", if tail.is_empty() { "all".into() } else { escape(&tail) }));
     for name in ["since", "until"] {
         let at = moment(&options.text(name))
-            .map_err(|problem| Failure::Usage(format!("invalid value for \"{name}\": {problem}")))?;
+            .map_err(|problem| CliError::Usage(format!("invalid value for \"{name}\": {problem}")))?;
         if !at.is_empty() {
             path.push_str(&format!("&{name}={at}"));
         }
@@ -84,16 +84,16 @@ impl Shown {
 }
 
 /// Prints a stream of JSON messages as lines.
-pub(crate) fn progress(answer: Answer, shown: Shown) -> Result<(), Failure> {
+pub(crate) fn progress(answer: Reply, shown: Shown) -> Result<(), CliError> {
     progress_with(answer, shown, &mut |_| {})
 }
 
 /// The same, with a look at each message.
 pub(crate) fn progress_with(
-    mut answer: Answer,
+    mut answer: Reply,
     shown: Shown,
     look: &mut dyn FnMut(&Value),
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let mut rest = Vec::new();
     let mut failed = None;
     answer.each(&mut |piece| {
@@ -118,7 +118,7 @@ pub(crate) fn progress_with(
         Ok(())
     })?;
     match failed {
-        Some((text, code)) => Err(Failure::Ended { text, code }),
+        Some((text, code)) => Err(CliError::Ended { text, code }),
         None => Ok(()),
     }
 }
@@ -135,7 +135,7 @@ pub(crate) fn repository(name: &str) -> (&str, &str) {
 }
 
 /// Whether a name can be an image's, in the client's own words.
-pub(crate) fn check_name(name: &str) -> Result<(), Failure> {
+pub(crate) fn check_name(name: &str) -> Result<(), CliError> {
     let host = name.split_once('/').filter(|(host, _)| {
         host.contains(['.', ':']) || *host == "localhost" || host.to_lowercase() != **host
     });
@@ -144,7 +144,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), Failure> {
         let path =
             if host.is_none() && !path.contains('/') { format!("library/{path}") } else { path.to_owned() };
         let text = format!("invalid reference format: repository name ({path}) must be lowercase");
-        return Err(Failure::Usage(text));
+        return Err(CliError::Usage(text));
     }
     let is_part = |part: &str| {
         let is_end = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
@@ -154,7 +154,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), Failure> {
     };
     match path.split('/').all(is_part) {
         true => Ok(()),
-        false => Err(Failure::Usage("invalid reference format".into())),
+        false => Err(CliError::Usage("invalid reference format".into())),
     }
 }
 
@@ -167,7 +167,7 @@ pub(crate) fn tagged(name: &str) -> String {
 }
 
 /// Pulls an image; its progress goes to stderr when something else is to be printed on stdout.
-pub(crate) fn pull(client: &Client, name: &str, aside: bool) -> Result<(), Failure> {
+pub(crate) fn pull(client: &Client, name: &str, aside: bool) -> Result<(), CliError> {
     check_name(name)?;
     let (repository, tag) = repository(name);
     pull_shown(client, repository, tag, "", if aside { Shown::Err } else { Shown::Out })
@@ -180,7 +180,7 @@ pub(crate) fn pull_shown(
     tag: &str,
     platform: &str,
     shown: Shown,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let mut path = format!("/images/create?fromImage={}&tag={}", escape(repository), escape(tag));
     if !platform.is_empty() {
         path.push_str(&format!("&platform={}", escape(platform)));
@@ -190,7 +190,7 @@ pub(crate) fn pull_shown(
 }
 
 /// Carries bytes both ways until the other side has no more.
-pub(crate) fn carry(answer: Answer, stdin: bool, tty: bool) -> Result<(), Failure> {
+pub(crate) fn carry(answer: Reply, stdin: bool, tty: bool) -> Result<(), CliError> {
     let mut stream = answer.into_stream();
     let mut to = stream.get_ref().try_clone()?;
     if stdin {

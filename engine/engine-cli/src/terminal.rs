@@ -12,7 +12,7 @@ use crate::http::{Body, Client, escape};
 pub(crate) struct Raw(Termios);
 
 impl Raw {
-    /// Nothing if stdin is no terminal.
+    /// Nothing if stdin is not a terminal.
     pub(crate) fn enter() -> Option<Raw> {
         let saved = io::stdin().is_terminal().then(|| tcgetattr(io::stdin()).ok()).flatten()?;
         let mut raw = saved.clone();
@@ -79,7 +79,7 @@ impl Signals {
     }
 }
 
-/// Tells the container how large the terminal is. `path` ends before the query.
+/// Notifies the container how large the terminal is. `path` ends before the query.
 fn fit(client: &Client, path: &str) {
     if let Some(size) = size()
         && !path.is_empty()

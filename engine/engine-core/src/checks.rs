@@ -1,4 +1,4 @@
-//! What a create request may not ask for: modes that do not exist, and settings that contradict each other.
+//! What a create request may not request: modes that do not exist, and settings that contradict each other.
 //!
 //! Pure; the texts are Docker's. Limits are checked in [`super::settings`].
 

@@ -73,7 +73,7 @@ fn invalid(spec: &str) -> String {
     format!("invalid volume specification: '{spec}'")
 }
 
-/// `source:target[:options]`, `target`; a source that is no path is a volume's name.
+/// `source:target[:options]`, `target`; a source that is not a path is a volume's name.
 pub fn parse_bind(spec: &str) -> Result<Mounted, String> {
     let parts: Vec<&str> = spec.split(':').collect();
     let (source, target, mode) = match parts.as_slice() {
@@ -115,7 +115,7 @@ pub fn parse_bind(spec: &str) -> Result<Mounted, String> {
 
 /// What a volume of the local driver may be called.
 pub fn check_volume_name(name: &str) -> Result<(), String> {
-    // Of one letter it may be, unless it is asked for by itself.
+    // Of one letter it may be, unless it is requested by itself.
     let one_letter = name.len() == 1 && name.bytes().all(|b| b.is_ascii_alphanumeric());
     if !one_letter && !names::is_valid(name) {
         return Err(format!(
@@ -142,7 +142,7 @@ fn check_mode(mode: &str) -> Result<(), String> {
     Err(format!("invalid mode: {mode}"))
 }
 
-/// Folders of the host are not copied to, and volumes propagate nothing.
+/// Directories of the host are not copied to, and volumes propagate nothing.
 fn check_kind(mode: &str, is_bind: bool) -> Result<(), String> {
     let has = |wanted: &[&str]| mode.split(',').any(|option| wanted.contains(&option));
     let (kind, field) = match is_bind {
@@ -276,7 +276,7 @@ fn from_bind_mount(mount: &Mount, out: &mut Mounted, system: &dyn System) -> Res
     Ok(())
 }
 
-/// A path that stays where it begins, as far as its text tells.
+/// A path that stays where it begins, as far as its text shows.
 fn is_local(path: &str) -> bool {
     let mut depth = 0i32;
     for part in path.split('/') {
@@ -292,7 +292,7 @@ fn is_local(path: &str) -> bool {
     !path.starts_with('/')
 }
 
-/// Mounts of the daemon's own folders, or of what they lie in, see what is mounted there later.
+/// Mounts of the daemon's own directories, or of what they lie in, see what is mounted there later.
 pub fn watch_root(planned: &mut [Planned], host: &HostConfig, root: &std::path::Path) -> Result<(), String> {
     for Planned { mount, .. } in planned.iter_mut().filter(|p| p.mount.kind == "bind") {
         let related = mount.source.starts_with(root) || root.starts_with(&mount.source);
@@ -448,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn the_daemons_own_folders_are_watched() {
+    fn the_daemons_own_directories_are_watched() {
         let root = std::path::Path::new("/var/lib/engine");
         let one = |bind: &str| {
             let host = HostConfig { binds: Some(vec![bind.into()]), ..HostConfig::default() };

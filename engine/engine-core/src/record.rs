@@ -34,7 +34,7 @@ pub struct Record {
     pub networks: BTreeMap<String, EndpointSettings>,
     /// The ports as they are published now: `80/tcp` → bindings.
     pub ports: engine_api::host_config::PortMap,
-    /// It is in its networks, as far as events have told.
+    /// It is in its networks, as far as events have reported.
     pub joined: bool,
     /// Its interfaces, while it runs.
     pub endpoints: Vec<Endpoint>,

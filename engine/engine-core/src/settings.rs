@@ -172,7 +172,7 @@ pub fn check_host(host: &HostConfig, system: &dyn System) -> Result<(), String> 
         ));
     }
     match host.log_config.kind.as_str() {
-        // It keeps nothing, however it is told to.
+        // It keeps nothing, whatever its options.
         "none" => {}
         kind => check_log(kind, &host.log_config.config)?,
     }

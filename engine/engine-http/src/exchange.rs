@@ -37,7 +37,7 @@ pub struct Exchange {
     pub head: Head,
     /// Sent with every reply of this exchange.
     pub headers: HeaderMap,
-    /// The connection ends with the reply, whatever the client asked for.
+    /// The connection ends with the reply, whatever the client requested.
     pub last: bool,
     pub(crate) body: Option<Body>,
     pub(crate) back: Option<oneshot::Receiver<(Source, bool)>>,
@@ -151,7 +151,7 @@ impl Exchange {
         Ok(StreamReply { chunked, close, ex: self })
     }
 
-    /// Takes the connection over. `101 UPGRADED` when the client asked for it, else `200 OK`.
+    /// Takes the connection over. `101 UPGRADED` when the client requested it, else `200 OK`.
     pub async fn hijack(&mut self, plain_type: &str, upgraded_type: &str) -> io::Result<Hijacked> {
         let upgrade = self.head.wants_upgrade();
         let mut head = BytesMut::new();

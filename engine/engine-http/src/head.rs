@@ -35,7 +35,7 @@ pub(crate) enum HeadError {
 }
 
 impl Head {
-    /// Parses the head at the start of `buf`. `Ok(None)` asks for more bytes; else the head and its length.
+    /// Parses the head at the start of `buf`. `Ok(None)` requests more bytes; else the head and its length.
     pub(crate) fn parse(buf: &[u8]) -> Result<Option<(Head, usize)>, HeadError> {
         let mut fields = [httparse::EMPTY_HEADER; MAX_HEADERS];
         let mut raw = httparse::Request::new(&mut fields);
@@ -62,12 +62,12 @@ impl Head {
         self.headers.get(name).and_then(|v| v.to_str().ok())
     }
 
-    /// The client asked for the connection to become a raw stream with `101`.
+    /// The client requested the connection to become a raw stream with `101`.
     pub fn wants_upgrade(&self) -> bool {
         self.headers.contains_key(http::header::UPGRADE)
     }
 
-    /// How the body ends. Both framings at once, or a size that is no number, is request smuggling.
+    /// How the body ends. Both framings at once, or a size that is not a number, is request smuggling.
     pub(crate) fn framing(&self) -> Result<Framing, HeadError> {
         let coded = self.headers.get_all(http::header::TRANSFER_ENCODING);
         let mut lengths = self.headers.get_all(http::header::CONTENT_LENGTH).iter();

@@ -44,7 +44,7 @@ pub trait Handler: Send + Sync + 'static {
     fn handle(&self, exchange: &mut Exchange) -> impl Future<Output = io::Result<()>> + Send;
 }
 
-/// Serves one connection to its end. `drained` is for hijacks; a transport that cannot tell gives none.
+/// Serves one connection to its end. `drained` is for hijacks; a transport that cannot know gives none.
 pub async fn serve_connection<H: Handler>(
     reader: BoxRead,
     mut writer: BoxWrite,
@@ -109,7 +109,7 @@ async fn reclaim(mut exchange: Exchange) -> io::Result<Option<(Source, BoxWrite)
     }
 }
 
-/// A client that is still sending reads its answer only if nothing breaks meanwhile: it is told that this is
+/// A client that is still sending reads its answer only if nothing breaks meanwhile: it learns that this is
 /// all, and what it sends is thrown away for a moment.
 async fn linger(mut source: Source, mut writer: BoxWrite) {
     // It may have left already.

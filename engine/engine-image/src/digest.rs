@@ -18,7 +18,7 @@ pub type ImageId = Digest;
 /// A layer's identity: the digest of its uncompressed tar.
 pub type DiffId = Digest;
 
-/// Why a text is no digest, in the words Docker's clients know.
+/// Why a text is not a digest, in the words Docker's clients know.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum DigestError {
     #[error("invalid checksum digest format")]
@@ -41,7 +41,7 @@ impl Digest {
         hasher.finish()
     }
 
-    /// Whether it is that of the tar without entries: a change of no file is no layer.
+    /// Whether it is that of the tar without entries: a change of no file is not a layer.
     pub fn is_of_nothing(&self) -> bool {
         *self == Self::of(&EMPTY_TAR)
     }

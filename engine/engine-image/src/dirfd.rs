@@ -9,7 +9,7 @@ use std::path::{Component, Path, PathBuf};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, ResolveFlags, Stat};
 use rustix::io::Errno;
 
-/// How often the kernel is asked again when something disturbed its walk.
+/// How often the kernel is called again when something disturbed its walk.
 const TRIES: usize = 64;
 /// Links followed in one path, as the kernel counts them.
 const LINKS: usize = 40;
@@ -29,7 +29,7 @@ pub fn open_in(root: BorrowedFd<'_>, path: &Path, flags: OFlags) -> io::Result<O
     walk_in(root, inside, flags)
 }
 
-/// The same by single steps, each from a folder that was reached from the root.
+/// The same by single steps, each from a directory that was reached from the root.
 fn walk_in(root: BorrowedFd<'_>, path: &Path, flags: OFlags) -> io::Result<OwnedFd> {
     let steps = |path: &Path| names(path).rev().map(OsStr::to_owned).collect::<Vec<_>>();
     let mut ahead = steps(path);
@@ -40,9 +40,9 @@ fn walk_in(root: BorrowedFd<'_>, path: &Path, flags: OFlags) -> io::Result<Owned
             behind.pop();
             continue;
         }
-        let folder = behind.last().map_or(root, AsFd::as_fd);
+        let directory = behind.last().map_or(root, AsFd::as_fd);
         let here = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let place = rustix::fs::openat(folder, &name, here, Mode::empty())?;
+        let place = rustix::fs::openat(directory, &name, here, Mode::empty())?;
         let kind = FileType::from_raw_mode(rustix::fs::fstat(&place)?.st_mode);
         if kind == FileType::Symlink && !(ahead.is_empty() && flags.contains(OFlags::NOFOLLOW)) {
             links += 1;
@@ -57,17 +57,17 @@ fn walk_in(root: BorrowedFd<'_>, path: &Path, flags: OFlags) -> io::Result<Owned
             ahead.extend(steps(link));
         } else if ahead.is_empty() {
             let flags = flags | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-            return Ok(rustix::fs::openat(folder, &name, flags, Mode::empty())?);
+            return Ok(rustix::fs::openat(directory, &name, flags, Mode::empty())?);
         } else {
             behind.push(place);
         }
     }
-    let folder = behind.last().map_or(root, AsFd::as_fd);
-    Ok(rustix::fs::openat(folder, ".", flags | OFlags::CLOEXEC, Mode::empty())?)
+    let directory = behind.last().map_or(root, AsFd::as_fd);
+    Ok(rustix::fs::openat(directory, ".", flags | OFlags::CLOEXEC, Mode::empty())?)
 }
 
-/// Opens a folder for use with the `*at` calls.
-pub fn open_folder_in(root: BorrowedFd<'_>, path: &Path) -> io::Result<OwnedFd> {
+/// Opens a directory for use with the `*at` calls.
+pub fn open_directory_in(root: BorrowedFd<'_>, path: &Path) -> io::Result<OwnedFd> {
     open_in(root, path, OFlags::PATH | OFlags::DIRECTORY)
 }
 
@@ -90,27 +90,27 @@ pub fn lstat_in(root: BorrowedFd<'_>, path: &Path) -> io::Result<Stat> {
     Ok(rustix::fs::fstat(open_in(root, path, OFlags::PATH | OFlags::NOFOLLOW)?)?)
 }
 
-/// Opens the folder, making what is missing of it (mode 0755, the given owner). Links on the way are followed,
+/// Opens the directory, making what is missing of it (mode 0755, the given owner). Links on the way are followed,
 /// and what they name is made as well.
-pub fn make_folders_in(
+pub fn make_directories_in(
     root: BorrowedFd<'_>,
     path: &Path,
     mode: u32,
     owner: Option<(u32, u32)>,
 ) -> io::Result<OwnedFd> {
-    match open_folder_in(root, path) {
+    match open_directory_in(root, path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         other => return other,
     }
     let mut ahead: Vec<_> = names(path).rev().map(OsStr::to_owned).collect();
     let mut done = PathBuf::new();
-    let mut folder = open_folder_in(root, &done)?;
+    let mut directory = open_directory_in(root, &done)?;
     let mut links = 0;
     while let Some(name) = ahead.pop() {
         let next = done.join(&name);
-        folder = match open_folder_in(root, &next) {
+        directory = match open_directory_in(root, &next) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                if let Ok(link) = rustix::fs::readlinkat(&folder, &name, Vec::new()) {
+                if let Ok(link) = rustix::fs::readlinkat(&directory, &name, Vec::new()) {
                     links += 1;
                     if links > LINKS {
                         return Err(Errno::LOOP.into());
@@ -118,20 +118,25 @@ pub fn make_folders_in(
                     let named = done.join(OsStr::from_bytes(link.as_bytes()));
                     ahead.extend(names(&named).rev().map(OsStr::to_owned));
                     done = PathBuf::new();
-                    folder = open_folder_in(root, &done)?;
+                    directory = open_directory_in(root, &done)?;
                     continue;
                 }
-                make_folder(folder.as_fd(), &name, mode, owner)?;
-                open_folder_in(root, &next)?
+                make_directory(directory.as_fd(), &name, mode, owner)?;
+                open_directory_in(root, &next)?
             }
             other => other?,
         };
         done = next;
     }
-    Ok(folder)
+    Ok(directory)
 }
 
-fn make_folder(parent: BorrowedFd<'_>, name: &OsStr, mode: u32, owner: Option<(u32, u32)>) -> io::Result<()> {
+fn make_directory(
+    parent: BorrowedFd<'_>,
+    name: &OsStr,
+    mode: u32,
+    owner: Option<(u32, u32)>,
+) -> io::Result<()> {
     match rustix::fs::mkdirat(parent, name, Mode::from_raw_mode(mode)) {
         Ok(()) => {}
         Err(error) => return Err(error.into()),
@@ -157,23 +162,23 @@ pub fn remove_all(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
         Err(error) => return Err(error.into()),
     }
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let folder = rustix::fs::openat(parent, name, flags, Mode::empty())?;
-    for entry in entries(folder.as_fd())? {
-        remove_all(folder.as_fd(), &entry)?;
+    let directory = rustix::fs::openat(parent, name, flags, Mode::empty())?;
+    for entry in entries(directory.as_fd())? {
+        remove_all(directory.as_fd(), &entry)?;
     }
-    drop(folder);
+    drop(directory);
     match rustix::fs::unlinkat(parent, name, AtFlags::REMOVEDIR) {
         Ok(()) | Err(Errno::NOENT) => Ok(()),
         Err(error) => Err(error.into()),
     }
 }
 
-/// Names in an opened folder, sorted by bytes.
-pub fn entries(folder: BorrowedFd<'_>) -> io::Result<Vec<std::ffi::OsString>> {
+/// Names in an opened directory, sorted by bytes.
+pub fn entries(directory: BorrowedFd<'_>) -> io::Result<Vec<std::ffi::OsString>> {
     let mut names = Vec::new();
-    // Opened anew to be read: `folder` may be open as a place only.
+    // Opened anew to be read: `directory` may be open as a place only.
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    for entry in rustix::fs::Dir::new(rustix::fs::openat(folder, ".", flags, Mode::empty())?)? {
+    for entry in rustix::fs::Dir::new(rustix::fs::openat(directory, ".", flags, Mode::empty())?)? {
         let entry = entry?;
         let name = entry.file_name().to_bytes();
         if name != b"." && name != b".." {
@@ -219,6 +224,8 @@ pub fn clean(path: &Path) -> PathBuf {
     cleaned
 }
 
+/// The names of earlier releases.
+pub use self::{make_directories_in as make_folders_in, open_directory_in as open_folder_in};
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -232,35 +239,35 @@ mod tests {
 
     #[test]
     fn links_cannot_leave_the_root() {
-        let place = tempfile::tempdir().expect("temporary folder");
+        let place = tempfile::tempdir().expect("temporary directory");
         let inside = place.path().join("root");
-        std::fs::create_dir_all(inside.join("etc")).expect("folder");
+        std::fs::create_dir_all(inside.join("etc")).expect("directory");
         std::fs::write(place.path().join("secret"), "x").expect("file");
         std::os::unix::fs::symlink("/etc", inside.join("absolute")).expect("link");
         std::os::unix::fs::symlink("../../secret", inside.join("up")).expect("link");
-        let root = crate::overlay::open_folder(&inside).expect("root");
-        make_folders_in(root.as_fd(), Path::new("absolute/deep/er"), 0o755, None).expect("made inside");
+        let root = crate::overlay::open_directory(&inside).expect("root");
+        make_directories_in(root.as_fd(), Path::new("absolute/deep/er"), 0o755, None).expect("made inside");
         assert!(inside.join("etc/deep/er").is_dir());
         assert!(stat_in(root.as_fd(), Path::new("up")).is_err());
         assert!(stat_in(root.as_fd(), Path::new("../../secret")).is_err());
         std::os::unix::fs::symlink("/../../made/here", inside.join("dangling")).expect("link");
-        make_folders_in(root.as_fd(), Path::new("dangling/too"), 0o755, None).expect("made inside");
+        make_directories_in(root.as_fd(), Path::new("dangling/too"), 0o755, None).expect("made inside");
         assert!(inside.join("made/here/too").is_dir());
         std::os::unix::fs::symlink("loop", inside.join("loop")).expect("link");
-        assert!(make_folders_in(root.as_fd(), Path::new("loop/x"), 0o755, None).is_err());
+        assert!(make_directories_in(root.as_fd(), Path::new("loop/x"), 0o755, None).is_err());
     }
 
     #[test]
     fn single_steps_lead_where_the_kernel_goes() {
-        let place = tempfile::tempdir().expect("temporary folder");
-        std::fs::create_dir_all(place.path().join("a/b")).expect("folder");
+        let place = tempfile::tempdir().expect("temporary directory");
+        std::fs::create_dir_all(place.path().join("a/b")).expect("directory");
         std::fs::write(place.path().join("a/file"), "x").expect("file");
         for (name, to) in
             [("up", "/../../a/b"), ("side", "../a/./file"), ("loop", "loop"), ("chain", "up/..")]
         {
             std::os::unix::fs::symlink(to, place.path().join(name)).expect("link");
         }
-        let root = crate::overlay::open_folder(place.path()).expect("root");
+        let root = crate::overlay::open_directory(place.path()).expect("root");
         for path in [
             ".",
             "..",

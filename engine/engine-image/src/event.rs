@@ -1,4 +1,4 @@
-//! What long operations tell as they go: one value per line of Docker's JSON progress stream.
+//! What long operations report as they go: one value per line of Docker's JSON progress stream.
 //!
 //! Serialises to exactly the object a Docker client expects; framing (CRLF) is the sender's.
 

@@ -1,4 +1,4 @@
-//! Crash-safe small files: written aside, synced, renamed, and the folder synced.
+//! Crash-safe small files: written aside, synced, renamed, and the directory synced.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -8,7 +8,7 @@ use std::path::Path;
 /// Replaces `path` with `bytes`; after it returns, a power cut leaves the old or the new content, and a reader never half.
 pub(crate) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     write_aside(path, bytes, true)?;
-    sync_folder(path)
+    sync_directory(path)
 }
 
 /// As [`replace`], but durable only once the file system is synced. Atomic for readers and against kill.
@@ -28,9 +28,9 @@ fn write_aside(path: &Path, bytes: &[u8], sync: bool) -> io::Result<()> {
     fs::rename(&aside, path)
 }
 
-fn sync_folder(path: &Path) -> io::Result<()> {
+fn sync_directory(path: &Path) -> io::Result<()> {
     match path.parent() {
-        Some(folder) => File::open(folder)?.sync_all(),
+        Some(directory) => File::open(directory)?.sync_all(),
         None => Ok(()),
     }
 }

@@ -1,4 +1,4 @@
-//! Overlay mounts that nobody else sees: made with the new mount API, reached only through their descriptor,
+//! Overlay mounts that no other process sees: made with the new mount API, reached only through their descriptor,
 //! gone with it. For looking into images and for filling build steps; containers' mounts are the runtime's.
 
 use std::fs;
@@ -12,20 +12,20 @@ use rustix::mount::{
     fsconfig_set_string, fsmount, fsopen, mount, unmount,
 };
 
-/// Where changes go; `work` must be an empty folder on the same file system.
+/// Where changes go; `work` must be an empty directory on the same file system.
 pub struct Upper<'a> {
     pub upper: &'a Path,
     pub work: &'a Path,
 }
 
-/// The root folder of these layers, topmost first, mounted nowhere. Read-only without an upper.
+/// The root directory of these layers, topmost first, mounted nowhere. Read-only without an upper.
 ///
-/// The mount is `volatile`: whoever keeps the upper folder syncs it himself and throws `work` away.
+/// The mount is `volatile`: a caller that keeps the upper directory syncs it himself and throws `work` away.
 pub fn mount_detached(lowers: &[PathBuf], upper: Option<Upper<'_>>, scratch: &Path) -> io::Result<OwnedFd> {
     match (lowers, &upper) {
-        ([], Some(upper)) => return open_folder(upper.upper),
+        ([], Some(upper)) => return open_directory(upper.upper),
         ([], None) => return Err(io::Error::new(io::ErrorKind::InvalidInput, "an overlay of nothing")),
-        ([only], None) => return open_folder(only),
+        ([only], None) => return open_directory(only),
         _ => {}
     }
     // Before 6.5 there is no `lowerdir+`, and each attempt would leave a line in the kernel's log.
@@ -41,14 +41,14 @@ pub fn mount_detached(lowers: &[PathBuf], upper: Option<Upper<'_>>, scratch: &Pa
     }
 }
 
-/// Whether a kernel of this release should; one that does not tell is tried.
+/// Whether a kernel of this release should; one that does not say is tried.
 fn takes_lowers_one_by_one(release: &str) -> bool {
     let mut numbers = release.split(['.', '-']).map_while(|word| word.parse::<u32>().ok());
     numbers.next().zip(numbers.next()).is_none_or(|version| version >= (6, 5))
 }
 
-/// Opens a folder for use as a root of further look-ups.
-pub fn open_folder(path: &Path) -> io::Result<OwnedFd> {
+/// Opens a directory for use as a root of further look-ups.
+pub fn open_directory(path: &Path) -> io::Result<OwnedFd> {
     Ok(rustix::fs::open(
         path,
         OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC | OFlags::NOFOLLOW,
@@ -86,7 +86,7 @@ fn readable(mounted: OwnedFd) -> rustix::io::Result<OwnedFd> {
     rustix::fs::openat(mounted, ".", OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
 }
 
-/// The old way: mount on a folder of our own, open it, detach it again.
+/// The old way: mount on a directory of our own, open it, detach it again.
 fn mount_aside(lowers: &[PathBuf], upper: Option<&Upper<'_>>, scratch: &Path) -> io::Result<OwnedFd> {
     fs::create_dir_all(scratch)?;
     let joined: Vec<String> = lowers.iter().map(|path| path.display().to_string()).collect();
@@ -102,17 +102,19 @@ fn mount_aside(lowers: &[PathBuf], upper: Option<&Upper<'_>>, scratch: &Path) ->
     }
     let options = std::ffi::CString::new(options)?;
     mount("overlay", scratch, "overlay", flags, options.as_c_str())?;
-    let opened = open_folder(scratch);
+    let opened = open_directory(scratch);
     unmount(scratch, UnmountFlags::DETACH)?;
     opened
 }
 
+/// The name of earlier releases.
+pub use self::open_directory as open_folder;
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_release_tells_what_its_kernel_can() {
+    fn a_release_reports_what_its_kernel_can() {
         for (release, can) in [
             ("6.1.0-56-cloud-amd64", false),
             ("6.5.0", true),

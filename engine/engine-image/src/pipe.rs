@@ -31,7 +31,7 @@ pub fn pipe() -> (PipeSender, PipeReader) {
 }
 
 impl PipeSender {
-    /// False when nobody reads any more.
+    /// False when the reader is gone.
     pub async fn send(&self, bytes: Bytes) -> bool {
         bytes.is_empty() || self.0.send(Piece::Data(bytes)).await.is_ok()
     }

@@ -21,7 +21,7 @@ pub struct Reference {
     digest: Option<Digest>,
 }
 
-/// Why a text is no reference, in Docker's words.
+/// Why a text is not a reference, in Docker's words.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReferenceError {
     #[error("invalid reference format")]

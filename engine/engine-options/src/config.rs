@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 
-use crate::settings::judge;
+use crate::settings::check_support;
 use crate::{Settings, values};
 
 /// Where the API is served.
@@ -51,7 +51,7 @@ pub struct Proxies {
     pub except: String,
 }
 
-/// Everything the engine was told, with defaults filled in.
+/// All settings of the engine, with defaults filled in.
 #[derive(Debug, Clone)]
 pub struct Config {
     pub hosts: Vec<Host>,
@@ -59,13 +59,13 @@ pub struct Config {
     pub exec_root: PathBuf,
     pub pidfile: PathBuf,
     pub group: Option<String>,
-    /// What `Access-Control-Allow-Origin` says; browsers are told nothing without it.
+    /// What `Access-Control-Allow-Origin` says; browsers get nothing without it.
     pub cors: Option<String>,
     pub experimental: bool,
     pub debug: bool,
     pub log_level: String,
     pub labels: Vec<String>,
-    /// `None`: tcp sockets speak plainly, which was asked for in so many words.
+    /// `None`: tcp sockets speak plainly, which was requested in so many words.
     pub tls: Option<Tls>,
     /// dockerd's address for `--tlsverify` without `-H`. `--tls` alone has none: any local user could connect.
     pub default_tls_address: Option<&'static str>,
@@ -107,7 +107,7 @@ pub struct Config {
     pub shm_size: u64,
     pub ulimits: Vec<Ulimit>,
     pub no_new_privileges: bool,
-    /// Containers get no filter of system calls unless they ask for the built-in one.
+    /// Containers get no filter of system calls unless they request the built-in one.
     pub seccomp_unconfined: bool,
     /// The file of the profile for containers that name none.
     pub seccomp_profile: Option<PathBuf>,
@@ -134,7 +134,7 @@ impl Config {
     /// # Errors
     /// The engine does not start with them; the text says what to use.
     pub fn new(settings: &Settings, variable: &dyn Fn(&str) -> Option<String>) -> Result<Config, String> {
-        let notes = judge(settings)?;
+        let notes = check_support(settings)?;
         let get = Getter(settings, variable);
         let hosts = read_hosts(&get)?;
         let tls = read_tls(&get, &hosts)?;
@@ -319,9 +319,9 @@ fn read_tls(get: &Getter<'_>, hosts: &[Host]) -> Result<Option<Tls>, String> {
     let verify = get.flag("tlsverify", false);
     let wanted = verify || get.flag("tls", false);
     if !wanted {
-        let plain_asked = get.0.contains_key("tls") || get.0.contains_key("tlsverify");
+        let plain_requested = get.0.contains_key("tls") || get.0.contains_key("tlsverify");
         return match hosts.iter().find(|h| matches!(h, Host::Tcp(_))) {
-            Some(Host::Tcp(address)) if !plain_asked => Err(format!(
+            Some(Host::Tcp(address)) if !plain_requested => Err(format!(
                 "tcp://{address} without TLS gives root on this machine to everyone who reaches it: use --tlsverify with --tlscacert, --tlscert and --tlskey, or say --tls=false if that is what you want"
             )),
             _ => Ok(None),
@@ -363,7 +363,7 @@ fn check_drivers(get: &Getter<'_>) -> Result<(), String> {
             ));
         }
     }
-    // Asks for what is the case anyway.
+    // Requests what is the case anyway.
     let idle = |option: &String| option.starts_with("overlay2.override_kernel_check=");
     match get.list("storage-opts").iter().find(|option| !idle(option)) {
         Some(option) => Err(format!(

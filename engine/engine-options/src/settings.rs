@@ -1,6 +1,6 @@
 //! daemon.json, and how flags and file are merged: as dockerd does it.
 //!
-//! A setting given both ways is an error, and so is a key that nobody knows.
+//! A setting given both ways is an error, and so is an unknown key.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ pub type Settings = BTreeMap<&'static str, Value>;
 /// Reads daemon.json.
 ///
 /// # Errors
-/// It is no JSON, or has a key or a type of value that the engine does not know.
+/// It is not JSON, or has a key or a type of value that the engine does not know.
 pub fn parse(bytes: &[u8]) -> Result<Settings, String> {
     let text = text_input::decode(bytes).map_err(|e| e.to_string())?;
     if text.trim().is_empty() {
@@ -118,7 +118,7 @@ fn go_text(value: &Value) -> String {
 }
 
 /// Refuses what engined cannot do; the rest that has no effect comes back as notes for the log.
-pub(crate) fn judge(settings: &Settings) -> Result<Vec<String>, String> {
+pub(crate) fn check_support(settings: &Settings) -> Result<Vec<String>, String> {
     let mut notes = Vec::new();
     for (key, value) in settings {
         let Some(option) = table::by_key(key) else { continue };
@@ -127,7 +127,7 @@ pub(crate) fn judge(settings: &Settings) -> Result<Vec<String>, String> {
             Support::Idle(_) if is_nothing(value) => {}
             Support::Idle(why) => notes.push(format!("--{} has no effect: {why}", option.flag)),
             Support::Only(good, _) if go_text(value) == good => {}
-            // Nothing asked for.
+            // Nothing requested.
             Support::Only(..) | Support::Refused(_) if is_nothing(value) => {}
             Support::Only(_, why) | Support::Refused(why) => {
                 return Err(format!("--{} is not supported: {why}", option.flag));

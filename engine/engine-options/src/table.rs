@@ -95,7 +95,7 @@ pub const OPTIONS: &[Opt] = &[
         Refused("packets are not let in by their mark; publish the port with -p"),
     ),
     is(
-        opt("cdi-spec-dir", "cdi-spec-dirs", List, "Folders of CDI specifications"),
+        opt("cdi-spec-dir", "cdi-spec-dirs", List, "Directories of CDI specifications"),
         Refused("CDI is not served; give containers their devices with --device"),
     ),
     opt("cgroup-parent", "cgroup-parent", Text, "Parent cgroup of all containers"),
@@ -320,7 +320,7 @@ pub const OPTIONS: &[Opt] = &[
     short(is(opt("daemon", "", Bool, ""), Idle("the daemon is all that engined is")), 'd'),
 ];
 
-/// Keys of daemon.json that are no flags.
+/// Keys of daemon.json that are not flags.
 pub const FILE_ONLY: &[Opt] = &[
     opt("host-gateway-ips", "host-gateway-ips", List, ""),
     is(opt("builder", "builder", Map, ""), Refused("BuildKit is not served; drop the key")),

@@ -158,9 +158,9 @@ fn pool(base: &str, size: &str) -> Result<AddressPool, String> {
         return Err(format!("invalid base prefix {base:?}: write base=10.10.0.0/16,size=24"));
     }
     let Some(prefix) = prefix_length(base) else {
-        return Err(format!("invalid base prefix {base:?}: it is no network, as 10.10.0.0/16 is"));
+        return Err(format!("invalid base prefix {base:?}: it is not a network, as 10.10.0.0/16 is"));
     };
-    let bits: u8 = size.parse().map_err(|_| format!("invalid size value {size:?}: it is no number"))?;
+    let bits: u8 = size.parse().map_err(|_| format!("invalid size value {size:?}: it is not a number"))?;
     // Smaller ones have no room for a bridge and a container.
     let most = if base.contains(':') { 126 } else { 30 };
     if bits < prefix || bits > most {

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
 /// A shim answers anything but `Wait` within this, even on a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) struct Channel {
     pub(crate) socket: UnixStream,
@@ -44,9 +44,9 @@ impl Channel {
         serde_json::from_slice(&payload).map_err(io::Error::other)
     }
 
-    pub(crate) async fn ask(&mut self, request: &Request) -> io::Result<Reply> {
+    pub(crate) async fn call(&mut self, request: &Request) -> io::Result<Reply> {
         self.send(request).await?;
-        tokio::time::timeout(PATIENCE, self.reply()).await.map_err(|_| io::ErrorKind::TimedOut)?
+        tokio::time::timeout(TIMEOUT, self.reply()).await.map_err(|_| io::ErrorKind::TimedOut)?
     }
 }
 

@@ -12,7 +12,7 @@ use engine_shim::wire::{Exit, Reply, Request, STATUS_FILE};
 use tokio::sync::{Mutex, watch};
 
 use crate::cgroup::CgroupSet;
-use crate::channel::{Channel, PATIENCE};
+use crate::channel::{Channel, TIMEOUT};
 use crate::error::{At, RuntimeError};
 use crate::stream::{SessionStream, Streams};
 use engine_types::limits::{Resources, Stats};
@@ -46,7 +46,7 @@ impl Container {
         control: Channel,
         cgroup: CgroupSet,
     ) -> (Self, watch::Sender<Option<Exit>>) {
-        let (tell, exit) = watch::channel(None);
+        let (sender, exit) = watch::channel(None);
         let pid_start = status::start_of(pid).unwrap_or(0);
         let id = spec.id.clone();
         let control = Mutex::new(control);
@@ -54,7 +54,7 @@ impl Container {
             Self {
                 inner: Arc::new(Inner { id, state, pid, pid_start, warnings, spec, cgroup, control, exit }),
             },
-            tell,
+            sender,
         )
     }
 
@@ -74,7 +74,7 @@ impl Container {
         &self.inner.spec
     }
 
-    /// What could not be had as asked, e.g. a ulimit above the engine's own.
+    /// What could not be had as requested, e.g. a ulimit above the engine's own.
     #[must_use]
     pub fn warnings(&self) -> &[String] {
         &self.inner.warnings
@@ -82,12 +82,12 @@ impl Container {
 
     /// Lets the prepared program run. Returns once it was exec'd.
     pub async fn start(&self) -> Result<(), RuntimeError> {
-        self.ask(&Request::Start).await.map(drop)
+        self.call(&Request::Start).await.map(drop)
     }
 
     /// Ends a container that was prepared and never started.
     pub async fn abandon(&self) -> Result<(), RuntimeError> {
-        self.ask(&Request::Abandon).await.map(drop)
+        self.call(&Request::Abandon).await.map(drop)
     }
 
     /// Joins the program's streams from now on. Before `start`, no byte is missed.
@@ -102,7 +102,7 @@ impl Container {
         .map(|(stream, _)| stream)
     }
 
-    /// Runs a further process; its pid and, if any stream was asked for, its streams.
+    /// Runs a further process; its pid and, if any stream was requested, its streams.
     pub async fn exec(
         &self,
         spec: ExecSpec,
@@ -120,7 +120,7 @@ impl Container {
 
     /// How an exec session stands: running, or its exit.
     pub async fn exec_state(&self, id: &str) -> Result<Option<Exit>, RuntimeError> {
-        match self.ask(&Request::ExecState { id: id.into() }).await? {
+        match self.call(&Request::ExecState { id: id.into() }).await? {
             Reply::State { exit, .. } => Ok(exit),
             other => Err(unexpected(&other)),
         }
@@ -128,17 +128,17 @@ impl Container {
 
     /// Sets the terminal's size, of the program or of an exec session.
     pub async fn resize(&self, exec: Option<&str>, rows: u16, columns: u16) -> Result<(), RuntimeError> {
-        self.ask(&Request::Resize { exec: exec.map(Into::into), rows, columns }).await.map(drop)
+        self.call(&Request::Resize { exec: exec.map(Into::into), rows, columns }).await.map(drop)
     }
 
     /// Sends a signal by number, to the program or to an exec session.
     pub async fn signal(&self, exec: Option<&str>, signal: i32) -> Result<(), RuntimeError> {
-        self.ask(&Request::Signal { exec: exec.map(Into::into), signal }).await.map(drop)
+        self.call(&Request::Signal { exec: exec.map(Into::into), signal }).await.map(drop)
     }
 
     /// After the log file was moved away: go on in a new one.
     pub async fn reopen_log(&self) -> Result<(), RuntimeError> {
-        self.ask(&Request::ReopenLog).await.map(drop)
+        self.call(&Request::ReopenLog).await.map(drop)
     }
 
     /// Resolves when the container has ended; for any number of waiters.
@@ -206,7 +206,7 @@ impl Container {
         self.inner.cgroup.pids()
     }
 
-    /// Kills everything in the container's cgroup, whoever its parent is.
+    /// Kills everything in the container's cgroup, whatever its parent is.
     pub fn kill_all(&self) -> Result<(), RuntimeError> {
         self.inner.cgroup.kill_all()
     }
@@ -233,15 +233,15 @@ impl Container {
         PathBuf::from(format!("/proc/{}/ns/{name}", self.inner.pid))
     }
 
-    async fn ask(&self, request: &Request) -> Result<Reply, RuntimeError> {
+    async fn call(&self, request: &Request) -> Result<Reply, RuntimeError> {
         let mut control = self.inner.control.lock().await;
-        let reply = control.ask(request).await.map_err(|source| self.gone(source))?;
+        let reply = control.call(request).await.map_err(|source| self.gone(source))?;
         checked(reply)
     }
 
     async fn stream(&self, request: Request) -> Result<(SessionStream, i32), RuntimeError> {
         let mut channel = Channel::connect(&self.inner.state).await.map_err(|source| self.gone(source))?;
-        match checked(channel.ask(&request).await.map_err(|source| self.gone(source))?)? {
+        match checked(channel.call(&request).await.map_err(|source| self.gone(source))?)? {
             Reply::Started { pid } => Ok((SessionStream::new(channel), pid)),
             other => Err(unexpected(&other)),
         }
@@ -250,7 +250,7 @@ impl Container {
     fn gone(&self, source: io::Error) -> RuntimeError {
         let id = self.inner.id.clone();
         if source.kind() == io::ErrorKind::TimedOut {
-            return RuntimeError::Timeout { id, seconds: PATIENCE.as_secs() };
+            return RuntimeError::Timeout { id, seconds: TIMEOUT.as_secs() };
         }
         if self.inner.state.join(STATUS_FILE).exists() {
             return RuntimeError::NotRunning(id);
@@ -269,12 +269,12 @@ impl std::fmt::Debug for Container {
 }
 
 /// Awaits the container's end on a connection of its own.
-pub(crate) async fn watch_end(mut channel: Channel, state: PathBuf, tell: watch::Sender<Option<Exit>>) {
+pub(crate) async fn watch_end(mut channel: Channel, state: PathBuf, sender: watch::Sender<Option<Exit>>) {
     let exit = match channel.reply().await {
         Ok(Reply::Exited { exit }) => exit,
         _ => lost(&state),
     };
-    tell.send_replace(Some(exit));
+    sender.send_replace(Some(exit));
 }
 
 /// The exit of a container whose shim is gone: what it wrote, or that it was killed.

@@ -1,7 +1,7 @@
 //! The shim's program, sealed in memory.
 //!
 //! A container can get hold of the file behind `/proc/PID/exe` of the process
-//! that enters it. So shims never run from a file somebody could write: the
+//! that enters it. So shims never run from a file that can be written: the
 //! program is copied once into a memory file whose contents are sealed. That is
 //! done when the first one is wanted: an engine that just started has better to do.
 
@@ -24,7 +24,7 @@ pub enum ShimProgram {
     File(PathBuf),
 }
 
-/// The program, and its sealed copy once somebody wanted that.
+/// The program, and its sealed copy once it is needed.
 #[derive(Debug)]
 pub(crate) struct SealedProgram {
     file: File,
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_can_write_to_the_copy() {
+    fn no_client_can_write_to_the_copy() {
         let program = SealedProgram::open(&ShimProgram::File("/bin/true".into())).unwrap();
         let path = program.path().unwrap();
         let written = OpenOptions::new().write(true).open(&path).and_then(|mut file| file.write(b"evil"));

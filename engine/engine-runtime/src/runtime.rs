@@ -19,7 +19,7 @@ use engine_types::limits::Resources;
 
 /// How long a new shim may take to listen, once it was spawned.
 const SHIM_SETUP: Duration = Duration::from_millis(1500);
-const SHIM_LOOK: Duration = Duration::from_millis(20);
+const SHIM_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Where and how.
 #[derive(Debug, Clone)]
@@ -123,7 +123,7 @@ impl Runtime {
         tokio::spawn(async move { drop(child.wait().await) });
         ours.set_nonblocking(true).map_err(failed)?;
         let mut control = Channel::new(UnixStream::from_std(ours).map_err(failed)?);
-        let reply = tokio::time::timeout(crate::channel::PATIENCE, control.reply())
+        let reply = tokio::time::timeout(crate::channel::TIMEOUT, control.reply())
             .await
             .map_err(|_| failed(io::ErrorKind::TimedOut.into()))?
             .map_err(failed)?;
@@ -147,8 +147,8 @@ impl Runtime {
         let mut watcher = Channel::connect(state).await.map_err(gone)?;
         watcher.send(&Request::Wait).await.map_err(gone)?;
         let cgroup = self.cgroups.existing(&spec.cgroup);
-        let (container, tell) = Container::new(state.to_owned(), spec, pid, warnings, control, cgroup);
-        tokio::spawn(watch_end(watcher, state.to_owned(), tell));
+        let (container, sender) = Container::new(state.to_owned(), spec, pid, warnings, control, cgroup);
+        tokio::spawn(watch_end(watcher, state.to_owned(), sender));
         Ok(container)
     }
 
@@ -168,7 +168,7 @@ impl Runtime {
         // A shim that was spawned a moment ago does not listen yet.
         let end = tokio::time::Instant::now() + SHIM_SETUP;
         while !state.join(SOCKET_FILE).exists() && tokio::time::Instant::now() < end {
-            tokio::time::sleep(SHIM_LOOK).await;
+            tokio::time::sleep(SHIM_POLL_INTERVAL).await;
         }
         match self.reconnect(&state, spec.clone()).await {
             Ok(adopted) => Ok(adopted),
@@ -185,7 +185,7 @@ impl Runtime {
     async fn reconnect(&self, state: &Path, spec: Spec) -> Result<Adopted, RuntimeError> {
         let gone = |source| RuntimeError::ShimGone { id: spec.id.clone(), source };
         let mut control = Channel::connect(state).await.map_err(gone)?;
-        match control.ask(&Request::State).await.map_err(gone)? {
+        match control.call(&Request::State).await.map_err(gone)? {
             Reply::State { exit: Some(exit), .. } => Ok(Adopted::Exited(exit)),
             Reply::State { pid, running, .. } => {
                 let container = self.take_over(state, spec.clone(), pid, Vec::new(), control).await?;

@@ -15,7 +15,7 @@ use crate::error::RuntimeError;
 
 /// Where the root file system comes from.
 enum Root {
-    /// Nobody has it mounted.
+    /// It is not mounted.
     Layers(Rootfs),
     /// A running container has: the same layers must not be mounted twice. Its mount namespace.
     Of(PathBuf),

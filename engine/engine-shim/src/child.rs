@@ -1,6 +1,6 @@
 //! The container's first process, from its birth to the exec of its program.
 //!
-//! Runs in the clone. It tells the shim over a packet socket how far it got:
+//! Runs in the clone. It reports to the shim over a packet socket how far it got:
 //! [`PREPARED`] with warnings and the terminal's master, then, after the shim's
 //! go, either nothing (exec closes the socket) or [`FAILED`].
 

@@ -17,7 +17,7 @@ pub(crate) struct Connection {
     sent: usize,
     /// Which session's stream this is, and what of it.
     pub stream: Option<StreamOf>,
-    /// Asked to be told the container's end.
+    /// Waits for the container's end.
     pub waiting: bool,
     /// Nothing more is taken from it; goes when all is sent.
     pub closing: bool,

@@ -63,7 +63,7 @@ pub(crate) fn new_devpts() -> io::Result<OwnedFd> {
     }
 }
 
-/// The nodes asked for with `--device`.
+/// The nodes requested with `--device`.
 pub(crate) fn make_devices(spec: &Spec, root: &SafeRoot) -> Result<(), Failure> {
     for device in &spec.devices {
         make_device(root, device).during(|| format!("error creating device node {}", device.path))?;

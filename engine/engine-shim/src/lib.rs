@@ -3,7 +3,7 @@
 //! `engined` spawns one `engine-shim` per container. It is single-threaded and
 //! small, outlives `engined`, and owns what must not be lost when the daemon
 //! dies: the container's stdio or terminal, its json log file, its exec
-//! sessions and its exit code. [`spec`] is what it is asked to run, [`wire`]
+//! sessions and its exit code. [`spec`] is what it is to run, [`wire`]
 //! how it is spoken to. It knows nothing of images, networks or names.
 //!
 //! The engine runs it from a sealed memory file, so that a container that gets
@@ -80,7 +80,7 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
 /// dump for others to read, adopter of orphans.
 fn prepare_process(state: &Path) -> Result<OwnedFd, (&'static str, std::io::Error)> {
     sys::close_from(3);
-    let control = sys::take_inherited(0).map_err(|e| ("stdin is no control socket", e))?;
+    let control = sys::take_inherited(0).map_err(|e| ("stdin is not a control socket", e))?;
     let null = sys::openat2(sys::CWD, PathBuf::from("/dev/null"), libc::O_RDWR, 0, 0)
         .map_err(|e| ("/dev/null", e))?;
     sys::dup_to(std::os::fd::AsFd::as_fd(&null), 0).map_err(|e| ("stdin", e))?;

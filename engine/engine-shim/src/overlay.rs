@@ -14,7 +14,7 @@ use crate::sys;
 /// made from, and not an attribute that points into a lower one.
 const FIXED_OPTIONS: [(&str, &str); 3] = [("redirect_dir", "off"), ("metacopy", "off"), ("index", "off")];
 
-/// Mounts `lower` (topmost first) under `upper`. `volatile` skips every sync; whoever mounts so again has
+/// Mounts `lower` (topmost first) under `upper`. `volatile` skips every sync; a caller that mounts so again has
 /// had no power cut since, or does not mind.
 pub fn mount(lower: &[PathBuf], upper: &Path, work: &Path, volatile: bool) -> io::Result<OwnedFd> {
     if volatile {
@@ -33,7 +33,7 @@ pub fn mount(lower: &[PathBuf], upper: &Path, work: &Path, volatile: bool) -> io
     }
 }
 
-/// Whether a kernel of this release should; one that does not tell is tried.
+/// Whether a kernel of this release should; one that does not say is tried.
 fn takes_layers_one_by_one(release: &str) -> bool {
     let mut numbers = release.split(['.', '-']).map_while(|word| word.parse::<u32>().ok());
     numbers.next().zip(numbers.next()).is_none_or(|version| version >= (6, 5))

@@ -277,7 +277,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missing_program_is_told_as_docker_tells_it() {
+    fn a_missing_program_is_reported_as_docker_reports_it() {
         let failure = look_up("nosuch", "/bin:/usr/bin").unwrap_err();
         assert_eq!(failure.code, 127);
         assert_eq!(failure.message, "exec: \"nosuch\": executable file not found in $PATH");

@@ -1,4 +1,4 @@
-//! Paths inside a root that somebody else controls.
+//! Paths inside a root that a container controls.
 //!
 //! Every symbolic link, `..` and rename race in a container's file system must
 //! end inside that file system. The kernel does the resolving

@@ -19,7 +19,7 @@ use crate::sys::{self, PollFd};
 use crate::wire::{Kind, Reply, Request};
 
 /// Clients that do not take the last bytes are dropped after this.
-const FAREWELL: Duration = Duration::from_secs(30);
+const LINGER: Duration = Duration::from_secs(30);
 /// Ended exec sessions remembered for their exit code.
 const REMEMBERED: usize = 256;
 /// Moving to another cgroup can take the kernel ten milliseconds, in which a
@@ -39,10 +39,10 @@ pub(crate) struct Server {
     signals: OwnedFd,
     started: bool,
     leave_service_at: Option<Instant>,
-    /// Since when nobody is there to start the program.
+    /// Since when no engine is there to start the program.
     unclaimed_since: Option<Instant>,
     /// Set once the container is over: when to stop waiting for clients.
-    farewell: Option<Instant>,
+    linger_until: Option<Instant>,
     buffer: Vec<u8>,
 }
 
@@ -76,13 +76,13 @@ impl Server {
             started: false,
             leave_service_at: None,
             unclaimed_since: None,
-            farewell: None,
+            linger_until: None,
             buffer: vec![0; BUFFER],
             spec,
         })
     }
 
-    /// Serves until the container has ended and everybody knows.
+    /// Serves until the container has ended and all clients know.
     pub(crate) fn run(&mut self) -> io::Result<()> {
         let warnings = std::mem::take(&mut self.container.warnings);
         self.connections[0].send_json(Kind::Reply, &Reply::Prepared { pid: self.container.pid, warnings });
@@ -109,7 +109,7 @@ impl Server {
     }
 
     fn is_over(&self) -> bool {
-        let Some(deadline) = self.farewell else { return false };
+        let Some(deadline) = self.linger_until else { return false };
         let execs_over = self.sessions.iter().all(|session| session.exit.is_some());
         let sent = self.connections.iter().all(|connection| connection.pending() == 0);
         (execs_over && sent) || Instant::now() > deadline
@@ -117,7 +117,7 @@ impl Server {
 
     fn round(&mut self) -> io::Result<()> {
         let (mut entries, tokens) = self.interests();
-        sys::poll(&mut entries, self.patience())?;
+        sys::poll(&mut entries, self.time_limit())?;
         if self.leave_service_at.is_some_and(|at| at <= Instant::now()) {
             self.leave_service_at = None;
             status::leave_service(&self.spec.cgroup);
@@ -141,9 +141,9 @@ impl Server {
     }
 
     /// Milliseconds until something has to be looked at unasked; -1: never.
-    fn patience(&self) -> i32 {
+    fn time_limit(&self) -> i32 {
         let settling =
-            self.farewell.is_some() || self.sessions.iter().any(|s| !s.is_running() && s.exit.is_none());
+            self.linger_until.is_some() || self.sessions.iter().any(|s| !s.is_running() && s.exit.is_none());
         match (settling, self.leave_service_at) {
             (true, _) => 20,
             (false, Some(_)) => LEAVE_SERVICE_AFTER.as_millis() as i32,
@@ -270,7 +270,7 @@ impl Server {
         self.sessions[index].conclude(exit.clone());
         if index == 0 {
             status::write_exit(&exit);
-            self.farewell = Some(Instant::now() + FAREWELL);
+            self.linger_until = Some(Instant::now() + LINGER);
         }
         let id = self.sessions[index].id.clone();
         for connection in &mut self.connections {

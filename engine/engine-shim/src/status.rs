@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_is_told_from_its_successor() {
+    fn a_process_is_distinguished_from_its_successor() {
         let me = std::process::id() as i32;
         assert!(start_of(me).is_some_and(|start| start > 0));
         assert_eq!(start_of(0), None);

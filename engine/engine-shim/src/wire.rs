@@ -73,7 +73,7 @@ pub fn parse_header(bytes: [u8; HEADER]) -> Result<(Kind, usize), String> {
     Ok((kind, len))
 }
 
-/// What a client may ask.
+/// What a client may request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case")]
 pub enum Request {
@@ -90,7 +90,7 @@ pub enum Request {
         stdout: bool,
         stderr: bool,
     },
-    /// Run a further process. With any stream asked for, the connection
+    /// Run a further process. With any stream requested, the connection
     /// becomes its stream after the reply.
     Exec {
         spec: Box<ExecSpec>,

@@ -45,7 +45,7 @@ pub const NAMES: [&str; 41] = [
     "CHECKPOINT_RESTORE",
 ];
 
-/// What Docker gives a container that asks for nothing else.
+/// What Docker gives a container that requests nothing else.
 pub const DEFAULT: [&str; 14] = [
     "CHOWN",
     "DAC_OVERRIDE",

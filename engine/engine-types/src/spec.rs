@@ -1,4 +1,4 @@
-//! What a shim is asked to run: the container, told in kernel terms.
+//! What a shim is to run: the container, in kernel terms.
 //!
 //! `engined` writes a [`Spec`] as `spec.json` into the container's state
 //! directory. Everything that needs knowledge of images, networks or policy has
@@ -161,7 +161,7 @@ impl Default for Mounts {
     }
 }
 
-/// A mount asked for by the user: bind, volume, tmpfs.
+/// A mount requested by the user: bind, volume, tmpfs.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Mount {
@@ -271,10 +271,10 @@ pub enum Log {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Stdin {
-    /// `/dev/null`, or a terminal nobody types into.
+    /// `/dev/null`, or a terminal without input.
     #[default]
     Closed,
-    /// Stays open whoever comes and goes.
+    /// Stays open as clients come and go.
     Open,
     /// Closes when the first client that attached it leaves.
     Once,

@@ -33,7 +33,7 @@ pub(crate) struct Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        // Somebody may have taken it away already.
+        // Another process may have taken it away already.
         let _ = std::fs::remove_file(&self.pidfile);
     }
 }

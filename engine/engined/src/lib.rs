@@ -33,7 +33,7 @@ const WORKERS: usize = 2;
 /// Threads for file work; each followed log has one. Idle ones end by themselves.
 const BLOCKING: usize = 512;
 
-/// Runs the engine until it is told to stop.
+/// Runs the engine until it is signalled to stop.
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let config = match options::load(args.clone()) {
         Ok(config) => config,

@@ -128,7 +128,7 @@ fn open_unix(path: &Path, group: Option<&str>) -> anyhow::Result<UnixListener> {
     if let Some(dir) = path.parent() {
         std::fs::create_dir_all(dir).with_context(|| format!("could not make {}", dir.display()))?;
     }
-    // Nobody but root may connect before the group is set.
+    // Only root may connect before the group is set.
     let old = nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o177));
     let bound = UnixListener::bind(path);
     nix::sys::stat::umask(old);
@@ -213,7 +213,7 @@ fn read_certs(path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
     Ok(certs)
 }
 
-/// Serves until told to stop, then lets requests in flight end for a moment.
+/// Serves until signalled to stop, then lets requests in flight end for a moment.
 pub(crate) async fn serve(
     listeners: Vec<Listener>,
     api: Arc<Api>,
@@ -271,7 +271,7 @@ async fn accept_unix(listener: UnixListener, api: Arc<Api>, slots: Arc<Semaphore
                 let _ = nix::sys::socket::setsockopt(&stream, SndBufForce, &SEND_ROOM);
                 let api = api.clone();
                 tokio::spawn(async move {
-                    let drained = crate::unread::asker(&stream);
+                    let drained = crate::unread::requester(&stream);
                     let (read, write) = stream.into_split();
                     let _slot = slot;
                     talk(Box::new(read), Box::new(write), api, drained).await;

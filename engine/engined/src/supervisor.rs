@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sockets_are_told_by_what_they_are() {
+    fn sockets_are_detected_by_what_they_are() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("sock");
         let unix = UnixListener::bind(&path).unwrap();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use engine_http::Drained;
 
 /// A question about this socket that outlives the borrow; `None` when there is no descriptor left for it.
-pub(crate) fn asker(socket: &impl AsFd) -> Option<Drained> {
+pub(crate) fn requester(socket: &impl AsFd) -> Option<Drained> {
     let own = socket.as_fd().try_clone_to_owned().ok()?;
     Some(Arc::new(move || unread(&own) == 0))
 }
@@ -16,8 +16,8 @@ pub(crate) fn asker(socket: &impl AsFd) -> Option<Drained> {
 fn unread(socket: &OwnedFd) -> i32 {
     let mut count: libc::c_int = 0;
     // SAFETY: TIOCOUTQ (the same number as SIOCOUTQ) writes one int to the place given, which is ours.
-    let asked = unsafe { libc::ioctl(socket.as_raw_fd(), libc::TIOCOUTQ, &raw mut count) };
-    if asked < 0 { 0 } else { count }
+    let requested = unsafe { libc::ioctl(socket.as_raw_fd(), libc::TIOCOUTQ, &raw mut count) };
+    if requested < 0 { 0 } else { count }
 }
 
 #[cfg(test)]
@@ -29,7 +29,7 @@ mod tests {
     #[test]
     fn what_is_sent_is_unread_until_it_is_read() {
         let (mut near, mut far) = UnixStream::pair().unwrap();
-        let drained = asker(&near).unwrap();
+        let drained = requester(&near).unwrap();
         assert!(drained());
         near.write_all(b"head").unwrap();
         assert!(!drained());

@@ -1,4 +1,4 @@
-//! The part of Go's text/template that `--format` and unit scripts ask for, over JSON values.
+//! The part of Go's text/template that `--format` and unit scripts request, over JSON values.
 //!
 //! Known: text; `{{.Field.Path}}`, `{{.}}`, `{{$}}`, `{{(pipe).Field}}`; pipes; variables (`:=`, `=`);
 //! `if`, `range` (also `$k, $v :=`) and `with`, each with `else` and `else if`; `break`, `continue`; comments
@@ -25,7 +25,7 @@ pub enum TemplateError {
     /// It does not parse.
     #[error("the template does not parse: {0}")]
     Parse(String),
-    /// It asks for what is not there, or treats it as what it is not.
+    /// It requests what is not there, or treats it as what it is not.
     #[error("the template cannot be filled: {0}")]
     Fill(String),
 }

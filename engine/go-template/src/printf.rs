@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::TemplateError;
 use crate::print::print;
 
-/// More is no layout but a mistake.
+/// More is not a layout but a mistake.
 const WIDEST: usize = 4096;
 
 /// Between `%` and the verb: `-`, `0`, width, precision.

@@ -165,7 +165,7 @@ impl Run<'_> {
                     Expr::Field(path) => path.iter().try_fold(self.methods, |map, name| map.get(name)),
                     _ => None,
                 };
-                let unknown = || TemplateError::Fill("what is no method is given arguments".into());
+                let unknown = || TemplateError::Fill("what is not a method is given arguments".into());
                 let (method, arguments) = (method.ok_or_else(unknown)?, self.values(arguments, dot)?);
                 let found = arguments.iter().try_fold(method.clone(), |value, key| index(&value, key))?;
                 Ok(Some(if found.is_null() { String::new().into() } else { found }))

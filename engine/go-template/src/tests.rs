@@ -1,4 +1,4 @@
-//! What templates in the wild ask for.
+//! What templates in the wild request.
 
 use serde_json::{Value, json};
 

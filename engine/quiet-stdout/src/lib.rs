@@ -19,7 +19,7 @@ macro_rules! say {
     ($($words:tt)*) => { $crate::write(format!("{}\n", format_args!($($words)*)).as_bytes()) };
 }
 
-/// Writes at once. Ends the program when nobody reads, or when the words cannot be written.
+/// Writes at once. Ends the program when the reader is gone, or when the words cannot be written.
 pub fn write(bytes: &[u8]) {
     let mut stdout = std::io::stdout().lock();
     match stdout.write_all(bytes).and_then(|()| stdout.flush()) {

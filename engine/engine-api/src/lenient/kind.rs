@@ -4,8 +4,8 @@ use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
-/// Writes down what is asked of it, and then refuses.
-pub(super) struct Asked<'a>(pub(super) &'a mut String);
+/// Writes down what is requested of it, and then refuses.
+pub(super) struct KindProbe<'a>(pub(super) &'a mut String);
 
 /// It is known now; nothing was read.
 #[derive(Debug)]
@@ -13,7 +13,7 @@ pub(super) struct Known;
 
 impl fmt::Display for Known {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("only the type was asked for")
+        f.write_str("only the type was requested")
     }
 }
 
@@ -34,7 +34,7 @@ macro_rules! plain {
     };
 }
 
-impl<'de> Deserializer<'de> for Asked<'_> {
+impl<'de> Deserializer<'de> for KindProbe<'_> {
     type Error = Known;
 
     plain! {
@@ -121,16 +121,16 @@ impl<'de> Deserializer<'de> for Asked<'_> {
     }
 }
 
-impl<'de> SeqAccess<'de> for Asked<'_> {
+impl<'de> SeqAccess<'de> for KindProbe<'_> {
     type Error = Known;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Known> {
-        seed.deserialize(Asked(self.0)).map(Some)
+        seed.deserialize(KindProbe(self.0)).map(Some)
     }
 }
 
 /// The keys of what is read are strings.
-struct Pairs<'a>(Asked<'a>);
+struct Pairs<'a>(KindProbe<'a>);
 
 impl<'de> MapAccess<'de> for Pairs<'_> {
     type Error = Known;
@@ -142,6 +142,6 @@ impl<'de> MapAccess<'de> for Pairs<'_> {
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Known> {
         self.0.0.push_str("map[string]");
-        seed.deserialize(Asked(self.0.0))
+        seed.deserialize(KindProbe(self.0.0))
     }
 }

@@ -8,22 +8,22 @@ use serde::de::{
 };
 use serde_json::{Map, Value};
 
-use super::kind::Asked;
+use super::kind::KindProbe;
 
 const NULL: &Value = &Value::Null;
 
 /// Where a value stands: Go names the fields on the way, and the type of the last one's owner.
-pub(super) enum Place<'a> {
+pub(super) enum FieldPath<'a> {
     Top,
-    Field { of: &'a Place<'a>, owner: &'a str, name: &'a str },
+    Field { of: &'a FieldPath<'a>, owner: &'a str, name: &'a str },
 }
 
-impl Place<'_> {
+impl FieldPath<'_> {
     /// `struct field HostConfig.Memory`, or `value` where there is no field.
     fn text(&self) -> String {
         match self {
-            Place::Top => "value".into(),
-            Place::Field { of, owner, name } => {
+            FieldPath::Top => "value".into(),
+            FieldPath::Field { of, owner, name } => {
                 let short = owner.rsplit_once('.').map_or(*owner, |(_, short)| short);
                 format!("struct field {short}{}.{name}", of.fields())
             }
@@ -32,8 +32,8 @@ impl Place<'_> {
 
     fn fields(&self) -> String {
         match self {
-            Place::Top => String::new(),
-            Place::Field { of, name, .. } => format!("{}.{name}", of.fields()),
+            FieldPath::Top => String::new(),
+            FieldPath::Field { of, name, .. } => format!("{}.{name}", of.fields()),
         }
     }
 }
@@ -53,13 +53,13 @@ enum What {
 }
 
 impl Mismatch {
-    fn at(mut self, place: &Place<'_>) -> Mismatch {
+    fn at(mut self, place: &FieldPath<'_>) -> Mismatch {
         self.place.get_or_insert_with(|| place.text());
         self
     }
 
     /// The sentence; `place` is where the whole stands.
-    pub(super) fn text(self, place: &Place<'_>) -> String {
+    pub(super) fn text(self, place: &FieldPath<'_>) -> String {
         let place = self.place.unwrap_or_else(|| place.text());
         match self.what {
             What::Type { found, wanted } => {
@@ -107,7 +107,7 @@ pub(super) fn find<'a>(object: &'a Map<String, Value>, field: &str) -> Option<&'
 #[derive(Clone, Copy)]
 pub(super) struct Read<'a> {
     pub(super) value: &'a Value,
-    pub(super) place: &'a Place<'a>,
+    pub(super) place: &'a FieldPath<'a>,
 }
 
 impl<'a> Read<'a> {
@@ -116,7 +116,7 @@ impl<'a> Read<'a> {
         let found = match self.value {
             Value::Null => "null".into(),
             Value::Bool(_) => "bool".into(),
-            // Go tells the number only where another one would do.
+            // Go reports the number only where another one would do.
             Value::Number(n) if wanted.contains("int") && !wanted.starts_with(['[', 'm']) => {
                 format!("number {n}")
             }
@@ -260,7 +260,7 @@ impl<'de> Deserializer<'de> for Read<'_> {
             _ => {
                 let mut wanted = String::new();
                 // It refuses by design; what counts is what it wrote down.
-                let _ = Asked(&mut wanted).deserialize_seq(visitor);
+                let _ = KindProbe(&mut wanted).deserialize_seq(visitor);
                 return Err(self.mismatch(wanted));
             }
         };
@@ -299,7 +299,7 @@ impl<'de> Deserializer<'de> for Read<'_> {
             _ => {
                 let mut wanted = String::new();
                 // It refuses by design; what counts is what it wrote down.
-                let _ = Asked(&mut wanted).deserialize_map(visitor);
+                let _ = KindProbe(&mut wanted).deserialize_map(visitor);
                 Err(self.mismatch(wanted))
             }
         }
@@ -339,7 +339,7 @@ impl<'de> Deserializer<'de> for Read<'_> {
 /// The elements of a list.
 struct Items<'a, I> {
     items: I,
-    place: &'a Place<'a>,
+    place: &'a FieldPath<'a>,
 }
 
 impl<'a, 'de, I: Iterator<Item = &'a Value>> SeqAccess<'de> for Items<'a, I> {
@@ -357,15 +357,15 @@ struct Entries<'a> {
     next: Option<(&'a str, &'a Value)>,
     /// Go's name of the struct.
     owner: Option<&'static str>,
-    place: &'a Place<'a>,
+    place: &'a FieldPath<'a>,
 }
 
 impl<'a> Entries<'a> {
-    fn none(place: &'a Place<'a>) -> Entries<'a> {
+    fn none(place: &'a FieldPath<'a>) -> Entries<'a> {
         Entries { rest: Vec::new().into_iter(), next: None, owner: None, place }
     }
 
-    fn all(map: &'a Map<String, Value>, place: &'a Place<'a>) -> Entries<'a> {
+    fn all(map: &'a Map<String, Value>, place: &'a FieldPath<'a>) -> Entries<'a> {
         let all: Vec<_> = map.iter().map(|(k, v)| (k.as_str(), v)).collect();
         Entries { rest: all.into_iter(), next: None, owner: None, place }
     }
@@ -375,7 +375,7 @@ impl<'a> Entries<'a> {
         map: &'a Map<String, Value>,
         owner: &'static str,
         fields: &'static [&'static str],
-        place: &'a Place<'a>,
+        place: &'a FieldPath<'a>,
     ) -> Entries<'a> {
         let known = |key: &str| fields.iter().find(|f| f.eq_ignore_ascii_case(key)).copied();
         let mut found: Vec<(&str, &Value)> = Vec::new();
@@ -405,11 +405,11 @@ impl<'de> MapAccess<'de> for Entries<'_> {
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Mismatch> {
         let Some((name, value)) = self.next.take() else {
-            return Err(Mismatch::custom("a value was asked for before its key"));
+            return Err(Mismatch::custom("a value was requested before its key"));
         };
         match self.owner {
             Some(owner) => {
-                let place = Place::Field { of: self.place, owner, name };
+                let place = FieldPath::Field { of: self.place, owner, name };
                 seed.deserialize(Read { value, place: &place }).map_err(|e| e.at(&place))
             }
             None => seed.deserialize(Read { value, place: self.place }),

@@ -17,8 +17,9 @@ pub(super) fn measure(pair: &Pair, plan: &Plan, report: &mut Report) -> Result<(
     let archive = plan.scratch.join("synthetic.tar");
     let bytes = images::synthetic(&archive, &format!("{name}:latest"), plan.image)?;
     let megabytes = bytes / 1_000_000;
-    let folder = plan.scratch.join("registry");
-    let registries = pair.all().map(|engine| Registry::start(engine, &folder)).collect::<Result<Vec<_>>>()?;
+    let directory = plan.scratch.join("registry");
+    let registries =
+        pair.all().map(|engine| Registry::start(engine, &directory)).collect::<Result<Vec<_>>>()?;
     let load = pair.alternate(0, plan.long_rounds, |engine| {
         forget(engine, &name);
         let mut file = File::open(&archive)?;
@@ -35,9 +36,21 @@ pub(super) fn measure(pair: &Pair, plan: &Plan, report: &mut Report) -> Result<(
         let path = format!("/images/create?fromImage={name}&tag=latest");
         timed(|| client.progress("POST", &path, Body::Nothing)).map(|(took, ())| took)
     })?;
-    let aim = Aim::AtMostOfElder(0.7);
-    report.add(&format!("load, {megabytes} MB, 10 layers"), Unit::Milliseconds, aim, load.elder, load.ours);
-    report.add(&format!("pull, {megabytes} MB, 10 layers"), Unit::Milliseconds, aim, pull.elder, pull.ours);
+    let aim = Aim::AtMostOfDockerd(0.7);
+    report.add(
+        &format!("load, {megabytes} MB, 10 layers"),
+        Unit::Milliseconds,
+        aim,
+        load.reference,
+        load.ours,
+    );
+    report.add(
+        &format!("pull, {megabytes} MB, 10 layers"),
+        Unit::Milliseconds,
+        aim,
+        pull.reference,
+        pull.ours,
+    );
     for engine in pair.all() {
         forget(engine, &name);
     }

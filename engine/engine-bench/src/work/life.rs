@@ -12,19 +12,19 @@ use crate::pair::{Pair, timed};
 pub(super) fn measure(pair: &Pair, plan: &Plan, report: &mut Report) -> Result<()> {
     let [create, start, wait, all, remove] = pair.alternate_many(3, plan.rounds, run_true)?;
     let rows = [
-        ("create+start+wait of true, bridge", Aim::AtMostOfElder(0.15), all),
+        ("create+start+wait of true, bridge", Aim::AtMostOfDockerd(0.15), all),
         ("  of which create", Aim::None, create),
         ("  of which start", Aim::None, start),
         ("  of which wait", Aim::None, wait),
         ("remove after its end", Aim::None, remove),
     ];
     for (name, aim, both) in rows {
-        report.add(name, Unit::Milliseconds, aim, both.elder, both.ours);
+        report.add(name, Unit::Milliseconds, aim, both.reference, both.ours);
     }
     exec(pair, plan, report)?;
     let both = pair.alternate(2, plan.rounds, kill)?;
-    let aim = Aim::AtMostOfElder(0.1);
-    report.add("kill until wait returns", Unit::Milliseconds, aim, both.elder, both.ours);
+    let aim = Aim::AtMostOfDockerd(0.1);
+    report.add("kill until wait returns", Unit::Milliseconds, aim, both.reference, both.ours);
     Ok(())
 }
 
@@ -54,8 +54,8 @@ fn exec(pair: &Pair, plan: &Plan, report: &mut Report) -> Result<()> {
         client.call("GET", "/version", Body::Nothing)?;
         timed(|| exec_true(engine, &mut client, id)).map(|(took, ())| took)
     })?;
-    let aim = Aim::AtMostOfElder(0.2);
-    report.add("exec of true, attached", Unit::Milliseconds, aim, both.elder, both.ours);
+    let aim = Aim::AtMostOfDockerd(0.2);
+    report.add("exec of true, attached", Unit::Milliseconds, aim, both.reference, both.ours);
     for engine in pair.all() {
         if let Some(id) = id_of(engine) {
             engine.remove(&mut engine.client(), id)?;
@@ -65,7 +65,7 @@ fn exec(pair: &Pair, plan: &Plan, report: &mut Report) -> Result<()> {
 }
 
 fn exec_true(engine: &Engine, client: &mut Client, container: &str) -> Result<()> {
-    const LOOKS: usize = 10_000;
+    const POLLS: usize = 10_000;
     let wanted = json!({ "Cmd": ["/bin/true"], "AttachStdout": true, "AttachStderr": true });
     let made = client.call("POST", &format!("/containers/{container}/exec"), Body::Json(&wanted))?;
     let id = made["Id"].as_str().unwrap_or_default();
@@ -74,7 +74,7 @@ fn exec_true(engine: &Engine, client: &mut Client, container: &str) -> Result<()
         &format!("/exec/{id}/start"),
         &json!({ "Detach": false, "Tty": false }),
     )?;
-    for _ in 0..LOOKS {
+    for _ in 0..POLLS {
         let state = client.call("GET", &format!("/exec/{id}/json"), Body::Nothing)?;
         if state["Running"] == false {
             return if state["ExitCode"] == 0 {

@@ -13,8 +13,8 @@ const SETTLE: Duration = Duration::from_secs(6);
 
 pub(super) fn measure(pair: &Pair, report: &mut Report, name: &str, aim: Aim) -> Result<()> {
     std::thread::sleep(SETTLE);
-    let elder: Series = pair.elder.iter().map(memory::of).collect::<Result<_>>()?;
+    let reference: Series = pair.reference.iter().map(memory::of).collect::<Result<_>>()?;
     let ours: Series = [memory::of(&pair.ours)?].into_iter().collect();
-    report.add(name, Unit::Mebibytes, aim, elder, ours);
+    report.add(name, Unit::Mebibytes, aim, reference, ours);
     Ok(())
 }

@@ -30,7 +30,7 @@ pub struct Stage {
     pub commands: Vec<Instruction>,
 }
 
-/// Why a text is no Dockerfile, in Docker's words.
+/// Why a text is not a Dockerfile, in Docker's words.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ParseError {
     #[error("dockerfile parse error line {line}: {reason}")]

@@ -14,8 +14,8 @@ pub(super) fn discard_unsupported(host: &mut HostConfig, system: &dyn System) ->
         host.blkio_weight = 0;
         warnings.push(NO_BLKIO_WEIGHT.to_owned());
     }
-    let mut lacking = |controller: &str, asked: bool, text: &str| {
-        if asked && !system.has_controller(controller) {
+    let mut lacking = |controller: &str, requested: bool, text: &str| {
+        if requested && !system.has_controller(controller) {
             warnings.push(text.to_owned());
         }
     };

@@ -29,7 +29,7 @@ pub(super) fn log(record: &Record, path: PathBuf) -> Log {
             tag.replace("{{.FullID}}", &record.id).replace("{{.ImageName}}", &record.config.image),
         );
     }
-    // The local driver is for those who want bounds without setting them; its files are nobody's business.
+    // The local driver is for those who want bounds without setting them; its files are private.
     let (size, files) = if config.kind == "local" { (20 << 20, 5) } else { (0, 1) };
     Log::JsonFile {
         path,

@@ -17,8 +17,9 @@ pub(super) fn sysctls(
 ) -> Result<BTreeMap<String, String>> {
     const IPC: [&str; 8] =
         ["msgmax", "msgmnb", "msgmni", "sem", "shmall", "shmmax", "shmmni", "shm_rmid_forced"];
-    let asked = host.sysctls.iter().flatten();
-    let mut all: BTreeMap<String, String> = asked.map(|(key, value)| (dotted(key), value.clone())).collect();
+    let requested = host.sysctls.iter().flatten();
+    let mut all: BTreeMap<String, String> =
+        requested.map(|(key, value)| (dotted(key), value.clone())).collect();
     for key in all.keys() {
         let kernel = key.strip_prefix("kernel.");
         let own = match () {

@@ -1,4 +1,4 @@
-//! Which compression a stream has, told by its first bytes, and the stream without it.
+//! Which compression a stream has, detected by its first bytes, and the stream without it.
 
 use std::io::{self, BufRead, BufReader, Read as _};
 
@@ -30,7 +30,7 @@ const BUFFER: usize = 256 * 1024;
 /// The stream again after a look at its first bytes.
 pub(crate) type Peeked<R> = io::Chain<io::Cursor<Vec<u8>>, R>;
 
-/// Tells the compression of a stream, however small its first buffer is.
+/// Detects the compression of a stream, however small its first buffer is.
 pub(crate) fn peek<R: BufRead>(mut inner: R) -> io::Result<(Compression, Peeked<R>)> {
     let mut start = Vec::new();
     inner.by_ref().take(6).read_to_end(&mut start)?;

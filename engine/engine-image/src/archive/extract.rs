@@ -19,11 +19,11 @@ use crate::dirfd;
 /// How to unpack.
 #[derive(Debug, Clone)]
 pub struct ExtractOptions {
-    /// `.wh.` entries become overlay's whiteouts and opaque folders.
+    /// `.wh.` entries become overlay's whiteouts and opaque directories.
     pub layer: bool,
     /// Everything belongs to this user and group instead of the archive's.
     pub owner: Option<(u32, u32)>,
-    /// `docker cp`: refuse to replace a folder by something else, and the reverse.
+    /// `docker cp`: refuse to replace a directory by something else, and the reverse.
     pub keep_folders: bool,
     /// A name that climbs out means the root, as after a chroot, instead of being refused.
     pub rooted: bool,
@@ -56,7 +56,7 @@ pub fn extract<R: io::BufRead, W: Watch>(
     options: &ExtractOptions,
 ) -> io::Result<Extracted> {
     let mut extractor =
-        Extractor { root, options, parent: None, folder_times: Vec::new(), total: Extracted::default() };
+        Extractor { root, options, parent: None, directory_times: Vec::new(), total: Extracted::default() };
     while let Some(entry) = reader.next_entry()? {
         extractor.entry(&entry, reader).map_err(|error| named(&entry, error))?;
     }
@@ -75,9 +75,9 @@ fn named(entry: &Entry, error: io::Error) -> io::Error {
 struct Extractor<'a> {
     root: BorrowedFd<'a>,
     options: &'a ExtractOptions,
-    /// The folder the last entry went to.
+    /// The directory the last entry went to.
     parent: Option<(PathBuf, OwnedFd)>,
-    folder_times: Vec<(PathBuf, Timestamps)>,
+    directory_times: Vec<(PathBuf, Timestamps)>,
     total: Extracted,
 }
 
@@ -95,15 +95,15 @@ impl Extractor<'_> {
         let Some(name) = path.file_name().map(OsStr::to_owned) else {
             return self.root_entry(entry);
         };
-        let folder = path.parent().unwrap_or(Path::new("")).to_owned();
+        let directory = path.parent().unwrap_or(Path::new("")).to_owned();
         if self.options.layer && name.as_bytes().starts_with(WHITEOUT) {
-            return self.whiteout(&folder, &name.as_bytes()[WHITEOUT.len()..]);
+            return self.whiteout(&directory, &name.as_bytes()[WHITEOUT.len()..]);
         }
-        self.enter(&folder)?;
+        self.enter(&directory)?;
         let opaque = self.make_room(&path, &name, entry.kind, reader)?;
         let parent = self.current();
         match entry.kind {
-            Kind::Folder => self.folder(&path, &name, entry, opaque)?,
+            Kind::Folder => self.directory(&path, &name, entry, opaque)?,
             Kind::File => {
                 let file = self.file(&name, entry, reader)?;
                 apply_to_file(&file, entry, self.options.owner)?;
@@ -126,23 +126,23 @@ impl Extractor<'_> {
             let (uid, gid) = self.options.owner.unwrap_or((entry.uid, entry.gid));
             rustix::fs::fchown(self.root, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))?;
             rustix::fs::fchmod(self.root, Mode::from_raw_mode(entry.mode))?;
-            self.folder_times.push((PathBuf::from("."), times(entry)));
+            self.directory_times.push((PathBuf::from("."), times(entry)));
         }
         Ok(())
     }
 
-    /// Makes `folder` the current one, creating what is missing.
-    fn enter(&mut self, folder: &Path) -> io::Result<()> {
-        if self.parent.as_ref().is_some_and(|(path, _)| path == folder) {
+    /// Makes `directory` the current one, creating what is missing.
+    fn enter(&mut self, directory: &Path) -> io::Result<()> {
+        if self.parent.as_ref().is_some_and(|(path, _)| path == directory) {
             return Ok(());
         }
-        let opened = dirfd::make_folders_in(self.root, folder, 0o755, self.options.owner)?;
-        self.parent = Some((folder.to_owned(), opened));
+        let opened = dirfd::make_directories_in(self.root, directory, 0o755, self.options.owner)?;
+        self.parent = Some((directory.to_owned(), opened));
         Ok(())
     }
 
     fn current(&self) -> BorrowedFd<'_> {
-        self.parent.as_ref().map_or(self.root, |(_, folder)| folder.as_fd())
+        self.parent.as_ref().map_or(self.root, |(_, directory)| directory.as_fd())
     }
 
     /// Removes what stands where the entry goes. True if it was a whiteout of this layer.
@@ -158,12 +158,12 @@ impl Extractor<'_> {
             Err(Errno::NOENT) => return Ok(false),
             Err(error) => return Err(error.into()),
         };
-        let was_folder = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
+        let was_directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
         let is_folder = kind == Kind::Folder;
-        if was_folder && is_folder {
+        if was_directory && is_folder {
             return Ok(false);
         }
-        if self.options.keep_folders && was_folder {
+        if self.options.keep_folders && was_directory {
             return Err(io::Error::other(format!("cannot overwrite directory {path:?} with non-directory")));
         }
         if self.options.keep_folders && is_folder {
@@ -171,16 +171,16 @@ impl Extractor<'_> {
         }
         reader.watch.replaced(path, self.current(), name)?;
         dirfd::remove_all(self.current(), name)?;
-        if was_folder {
-            // The current folder may have been reached through what is gone now.
-            let folder = path.parent().unwrap_or(Path::new("")).to_owned();
+        if was_directory {
+            // The current directory may have been reached through what is gone now.
+            let directory = path.parent().unwrap_or(Path::new("")).to_owned();
             self.parent = None;
-            self.enter(&folder)?;
+            self.enter(&directory)?;
         }
         Ok(self.options.layer && dirfd::is_whiteout(&stat))
     }
 
-    fn folder(&mut self, path: &Path, name: &OsStr, entry: &Entry, opaque: bool) -> io::Result<()> {
+    fn directory(&mut self, path: &Path, name: &OsStr, entry: &Entry, opaque: bool) -> io::Result<()> {
         let parent = self.current();
         match rustix::fs::mkdirat(parent, name, Mode::from_raw_mode(0o700)) {
             Ok(()) | Err(Errno::EXIST) => {}
@@ -190,7 +190,7 @@ impl Extractor<'_> {
         if opaque {
             self.make_opaque(path)?;
         }
-        self.folder_times.push((path.to_owned(), times(entry)));
+        self.directory_times.push((path.to_owned(), times(entry)));
         Ok(())
     }
 
@@ -228,8 +228,8 @@ impl Extractor<'_> {
         let Some(target_name) = target.file_name() else {
             return Err(bad(format!("invalid hardlink to {target:?}")));
         };
-        let folder = dirfd::open_folder_in(self.root, target.parent().unwrap_or(Path::new("")))?;
-        Ok(rustix::fs::linkat(&folder, target_name, self.current(), name, AtFlags::empty())?)
+        let directory = dirfd::open_directory_in(self.root, target.parent().unwrap_or(Path::new("")))?;
+        Ok(rustix::fs::linkat(&directory, target_name, self.current(), name, AtFlags::empty())?)
     }
 
     fn device(&self, name: &OsStr, entry: &Entry) -> io::Result<()> {
@@ -253,17 +253,17 @@ impl Extractor<'_> {
         }
         if entry.kind == Kind::Folder && !entry.xattrs.is_empty() {
             let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-            let folder = rustix::fs::openat(parent, name, flags, Mode::empty())?;
-            set_xattrs(&folder, entry)?;
+            let directory = rustix::fs::openat(parent, name, flags, Mode::empty())?;
+            set_xattrs(&directory, entry)?;
         }
         Ok(rustix::fs::utimensat(parent, name, &times(entry), AtFlags::SYMLINK_NOFOLLOW)?)
     }
 
-    /// `.wh.NAME` hides NAME of the layers below; `.wh..wh..opq` all of the folder.
-    fn whiteout(&mut self, folder: &Path, hidden: &[u8]) -> io::Result<()> {
+    /// `.wh.NAME` hides NAME of the layers below; `.wh..wh..opq` all of the directory.
+    fn whiteout(&mut self, directory: &Path, hidden: &[u8]) -> io::Result<()> {
         if hidden == b".wh..opq" {
-            self.enter(folder)?;
-            return self.make_opaque(folder);
+            self.enter(directory)?;
+            return self.make_opaque(directory);
         }
         if hidden.starts_with(WHITEOUT) {
             // Bookkeeping of a union file system long gone.
@@ -272,12 +272,12 @@ impl Extractor<'_> {
         if hidden.is_empty() || hidden == b"." || hidden == b".." {
             return Err(bad("invalid whiteout"));
         }
-        self.enter(folder)?;
+        self.enter(directory)?;
         let name = OsString::from(OsStr::from_bytes(hidden));
         match rustix::fs::statat(self.current(), &name, AtFlags::SYMLINK_NOFOLLOW) {
             // It hides only what is below: something of this layer stays.
             Ok(stat) if FileType::from_raw_mode(stat.st_mode) == FileType::Directory => {
-                self.make_opaque(&folder.join(&name))
+                self.make_opaque(&directory.join(&name))
             }
             Ok(_) => Ok(()),
             Err(Errno::NOENT) => {
@@ -288,16 +288,16 @@ impl Extractor<'_> {
         }
     }
 
-    fn make_opaque(&self, folder: &Path) -> io::Result<()> {
-        let folder = dirfd::open_in(self.root, folder, OFlags::RDONLY | OFlags::DIRECTORY)?;
-        Ok(rustix::fs::fsetxattr(&folder, "trusted.overlay.opaque", b"y", XattrFlags::empty())?)
+    fn make_opaque(&self, directory: &Path) -> io::Result<()> {
+        let directory = dirfd::open_in(self.root, directory, OFlags::RDONLY | OFlags::DIRECTORY)?;
+        Ok(rustix::fs::fsetxattr(&directory, "trusted.overlay.opaque", b"y", XattrFlags::empty())?)
     }
 
-    /// Folders get their times last, as filling them changes them.
+    /// Directories get their times last, as filling them changes them.
     fn finish(&mut self) -> io::Result<()> {
-        for (path, times) in self.folder_times.drain(..).rev() {
+        for (path, times) in self.directory_times.drain(..).rev() {
             match dirfd::open_in(self.root, &path, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW) {
-                Ok(folder) => rustix::fs::futimens(&folder, &times)?,
+                Ok(directory) => rustix::fs::futimens(&directory, &times)?,
                 // Replaced by a later entry.
                 Err(_) => continue,
             }

@@ -18,13 +18,13 @@ use crate::dirfd;
 /// How to pack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PackMode {
-    /// An overlay upper folder: whiteouts and opaque folders become `.wh.` entries.
+    /// An overlay upper directory: whiteouts and opaque directories become `.wh.` entries.
     Layer,
     /// A plain tree.
     Tree,
 }
 
-/// Packs everything below an opened folder, names relative to it.
+/// Packs everything below an opened directory, names relative to it.
 pub fn pack<W: Write>(root: BorrowedFd<'_>, mode: PackMode, out: &mut Writer<W>) -> io::Result<()> {
     pack_announcing(root, mode, out, &mut |_| Ok(()))
 }
@@ -37,10 +37,10 @@ pub(crate) fn pack_announcing<W: Write>(
     announce: &mut dyn FnMut(&Entry) -> io::Result<()>,
 ) -> io::Result<()> {
     let mut packer = Packer { out, mode, links: HashMap::new(), announce };
-    packer.folder(root, b"")
+    packer.directory(root, b"")
 }
 
-/// Packs one entry of a folder (with all below it) under another name: `docker cp` from a container.
+/// Packs one entry of a directory (with all below it) under another name: `docker cp` from a container.
 pub fn pack_entry<W: Write>(
     parent: BorrowedFd<'_>,
     name: &OsStr,
@@ -60,10 +60,10 @@ struct Packer<'a, W> {
 }
 
 impl<W: Write> Packer<'_, W> {
-    fn folder(&mut self, folder: BorrowedFd<'_>, prefix: &[u8]) -> io::Result<()> {
-        for name in dirfd::entries(folder)? {
+    fn directory(&mut self, directory: BorrowedFd<'_>, prefix: &[u8]) -> io::Result<()> {
+        for name in dirfd::entries(directory)? {
             let path = join(prefix, &name);
-            match self.entry(folder, &name, &path) {
+            match self.entry(directory, &name, &path) {
                 // A running container may delete what was just listed.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 other => other?,
@@ -78,7 +78,7 @@ impl<W: Write> Packer<'_, W> {
             return self.whiteout(path);
         }
         match FileType::from_raw_mode(stat.st_mode) {
-            FileType::Directory => self.folder_entry(parent, name, path, &stat),
+            FileType::Directory => self.directory_entry(parent, name, path, &stat),
             FileType::RegularFile => self.file(parent, name, path, &stat),
             FileType::Symlink => {
                 let target = rustix::fs::readlinkat(parent, name, Vec::new())?;
@@ -94,7 +94,7 @@ impl<W: Write> Packer<'_, W> {
         }
     }
 
-    fn folder_entry(
+    fn directory_entry(
         &mut self,
         parent: BorrowedFd<'_>,
         name: &OsStr,
@@ -102,14 +102,14 @@ impl<W: Write> Packer<'_, W> {
         stat: &Stat,
     ) -> io::Result<()> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let folder = rustix::fs::openat(parent, name, flags, Mode::empty())?;
+        let directory = rustix::fs::openat(parent, name, flags, Mode::empty())?;
         let mut entry = describe(&join(path, OsStr::new("")), Kind::Folder, stat);
-        entry.xattrs = capability(folder.as_fd());
+        entry.xattrs = capability(directory.as_fd());
         self.out.entry(&entry)?;
-        if self.mode == PackMode::Layer && is_opaque(folder.as_fd()) {
+        if self.mode == PackMode::Layer && is_opaque(directory.as_fd()) {
             self.out.entry(&Entry::new([path, b"/.wh..wh..opq"].concat(), Kind::File, 0o600))?;
         }
-        self.folder(folder.as_fd(), path)
+        self.directory(directory.as_fd(), path)
     }
 
     fn file(&mut self, parent: BorrowedFd<'_>, name: &OsStr, path: &[u8], stat: &Stat) -> io::Result<()> {
@@ -145,8 +145,8 @@ impl<W: Write> Packer<'_, W> {
 
     fn whiteout(&mut self, path: &[u8]) -> io::Result<()> {
         let at = path.iter().rposition(|&byte| byte == b'/').map_or(0, |slash| slash + 1);
-        let (folder, name) = path.split_at(at);
-        self.out.entry(&Entry::new([folder, b".wh.", name].concat(), Kind::File, 0))
+        let (directory, name) = path.split_at(at);
+        self.out.entry(&Entry::new([directory, b".wh.", name].concat(), Kind::File, 0))
     }
 }
 
@@ -169,9 +169,9 @@ fn capability(file: BorrowedFd<'_>) -> Vec<(Vec<u8>, Vec<u8>)> {
     }
 }
 
-fn is_opaque(folder: BorrowedFd<'_>) -> bool {
+fn is_opaque(directory: BorrowedFd<'_>) -> bool {
     let mut value = [0; 4];
-    rustix::fs::fgetxattr(folder, "trusted.overlay.opaque", &mut value)
+    rustix::fs::fgetxattr(directory, "trusted.overlay.opaque", &mut value)
         .is_ok_and(|length| &value[..length] == b"y")
 }
 

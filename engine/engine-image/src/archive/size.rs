@@ -6,16 +6,16 @@ use std::os::fd::{AsFd, BorrowedFd};
 
 use rustix::fs::{AtFlags, FileType, Mode, OFlags};
 
-/// Sum of the sizes of everything but folders below an opened folder.
+/// Sum of the sizes of everything but directories below an opened directory.
 pub fn tree_size(root: BorrowedFd<'_>) -> io::Result<u64> {
     let mut seen = HashSet::new();
     size_below(root, &mut seen)
 }
 
-fn size_below(folder: BorrowedFd<'_>, seen: &mut HashSet<(u64, u64)>) -> io::Result<u64> {
+fn size_below(directory: BorrowedFd<'_>, seen: &mut HashSet<(u64, u64)>) -> io::Result<u64> {
     let mut sum = 0;
-    for name in crate::dirfd::entries(folder)? {
-        let stat = match rustix::fs::statat(folder, &name, AtFlags::SYMLINK_NOFOLLOW) {
+    for name in crate::dirfd::entries(directory)? {
+        let stat = match rustix::fs::statat(directory, &name, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(stat) => stat,
             // A container may be deleting meanwhile.
             Err(rustix::io::Errno::NOENT) => continue,
@@ -23,7 +23,7 @@ fn size_below(folder: BorrowedFd<'_>, seen: &mut HashSet<(u64, u64)>) -> io::Res
         };
         if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
             let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-            match rustix::fs::openat(folder, &name, flags, Mode::empty()) {
+            match rustix::fs::openat(directory, &name, flags, Mode::empty()) {
                 Ok(child) => sum += size_below(child.as_fd(), seen)?,
                 Err(rustix::io::Errno::NOENT) => {}
                 Err(error) => return Err(error.into()),

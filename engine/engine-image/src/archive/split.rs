@@ -72,7 +72,7 @@ impl Watch for Recorder {
             return Ok(());
         }
         let below = self.files.keys().any(|recorded| recorded != path && recorded.starts_with(path));
-        if below { Err(bad("the layer replaces a folder of its own")) } else { Ok(()) }
+        if below { Err(bad("the layer replaces a directory of its own")) } else { Ok(()) }
     }
 }
 

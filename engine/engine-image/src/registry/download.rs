@@ -11,7 +11,7 @@ use super::session::{bounded, cause};
 use super::{Registry, registry_error, transport};
 use crate::error::Result;
 
-/// How much of a refusal's body is shown.
+/// How much of a rejection's body is shown.
 const SHOWN: usize = 16 << 10;
 
 /// A file on its way.
@@ -27,7 +27,7 @@ pub struct Download {
 }
 
 impl Registry {
-    /// Asks for a file; the answer's head is here when this returns.
+    /// Requests a file; the answer's head is here when this returns.
     pub async fn download(&self, address: &str) -> Result<Download> {
         let url = Url::parse(address)
             .map_err(|error| registry_error(format!("invalid URL {address:?}: {error}"), 400))?;

@@ -95,7 +95,7 @@ pub(super) struct Raw {
 
 impl Session {
     /// The digest of what a tag names, without fetching it: registries count downloads of manifests, and limit
-    /// them. None when the registry does not tell.
+    /// them. None when the registry does not say.
     pub(super) async fn digest_of(&self, name: &str) -> Result<Option<Digest>> {
         let url = self.url(&format!("manifests/{name}"));
         let accept = accepted();
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn types_are_told_by_the_content_where_the_server_does_not() {
+    fn types_are_detected_by_the_content_where_the_server_does_not() {
         for (named, content, expected) in [
             (LIST, "{}", LIST),
             ("application/json", r#"{"mediaType":"application/vnd.oci.image.index.v1+json"}"#, OCI_INDEX),

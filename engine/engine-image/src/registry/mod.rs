@@ -1,6 +1,6 @@
 //! The registry client: pull, push and login over the registry v2 protocol.
 //!
-//! Blobs are verified before anything of them becomes a layer; credentials go only to the host that asked for
+//! Blobs are verified before anything of them becomes a layer; credentials go only to the host that requested
 //! them. Async; unpacking runs on blocking threads.
 
 mod auth;

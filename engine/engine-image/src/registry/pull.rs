@@ -109,19 +109,19 @@ impl Registry {
         let wanted = platform.cloned().unwrap_or_else(Platform::best_here).to_string();
         let pulling = Event::status_of(name.clone(), format!("Pulling from {}", reference.path()));
         // Registries count downloads of manifests, and limit them: what a name still means here costs none.
-        let told = match reference.digest() {
+        let reported = match reference.digest() {
             Some(digest) => Some(*digest),
             None => session.digest_of(&name).await?,
         };
-        let held = told.and_then(|digest| Some((digest, store.pulled(&digest, &wanted)?)));
+        let held = reported.and_then(|digest| Some((digest, store.pulled(&digest, &wanted)?)));
         let (digest, id) = match held {
             Some(held) => {
                 sink.event(pulling);
                 held
             }
             None => {
-                let exact = told.map_or(name, |digest| digest.to_string());
-                let top = session.manifest(&exact, told.as_ref()).await?;
+                let exact = reported.map_or(name, |digest| digest.to_string());
+                let top = session.manifest(&exact, reported.as_ref()).await?;
                 sink.event(pulling);
                 let digest = top.digest;
                 let manifest = session.image_manifest(top, platform).await?;
@@ -222,7 +222,7 @@ impl Session {
     async fn describe(&self, raw: &Raw) -> Result<Resolved> {
         let mut resolved = Resolved::of(raw);
         if !is_index(raw) {
-            // A single image tells its platform in its configuration.
+            // A single image reports its platform in its configuration.
             let config = self.small_blob(&parse(raw)?.config).await?;
             resolved.platforms.extend(serde_json::from_slice::<Platform>(&config));
         }
@@ -342,7 +342,7 @@ impl Fetch {
             StatusCode::OK => offset,
             _ => return Err(failure(response, &url).await),
         };
-        let mut told = Instant::now() - PROGRESS_INTERVAL;
+        let mut reported = Instant::now() - PROGRESS_INTERVAL;
         loop {
             let chunk = response.chunk().await;
             let chunk =
@@ -362,8 +362,8 @@ impl Fetch {
                 // The unpacker gave up; its reason is the better one.
                 return Ok(());
             }
-            if told.elapsed() >= PROGRESS_INTERVAL {
-                told = Instant::now();
+            if reported.elapsed() >= PROGRESS_INTERVAL {
+                reported = Instant::now();
                 let id = Some(layer.digest.short());
                 self.sink.event(Event::Progress {
                     id,

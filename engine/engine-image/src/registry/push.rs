@@ -273,7 +273,7 @@ impl Push {
         }
     }
 
-    /// Has the registry take a layer over from another of its repositories. A refusal is no failure, for the layer
+    /// Has the registry take a layer over from another of its repositories. A rejection is not a failure, for the layer
     /// can be uploaded: this user may not read that repository, or it is gone.
     async fn mount(&self, digest: &Digest, source: &str) -> Mount {
         let url = self.session.url(&format!("blobs/uploads/?mount={digest}&from={source}"));
@@ -389,7 +389,7 @@ impl Push {
 
 fn compress(store: &Store, layer: &Layer) -> Result<(tempfile::NamedTempFile, BlobInfo)> {
     let failed = || ImageError::stream("could not compress a layer");
-    let file = tempfile::NamedTempFile::new_in(store.temporary_folder()).map_err(failed())?;
+    let file = tempfile::NamedTempFile::new_in(store.temporary_directory()).map_err(failed())?;
     let hashing =
         crate::digest::Hashing::new(BufWriter::with_capacity(PIECE, file.reopen().map_err(failed())?));
     let mut gzip = flate2::GzBuilder::new().mtime(0).write(hashing, flate2::Compression::new(5));

@@ -13,7 +13,7 @@ use crate::error::{ImageError, Result};
 const HUB_INDEX: &str = "https://index.docker.io";
 const DEFAULT_LIMIT: i64 = 25;
 const LARGEST: usize = 4 << 20;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A repository that was found, with the index's names of the fields, which are also the API's.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,7 +57,7 @@ impl Registry {
         let query = [("q", wanted), ("n", &limit.to_string())];
         let url = with_query(&format!("{}/v1/search", index.url), &query);
         let response = if auth.identity_token.is_empty() {
-            let request = self.client(&index)?.get(&url).timeout(PATIENCE).header("X-Docker-Token", "true");
+            let request = self.client(&index)?.get(&url).timeout(TIMEOUT).header("X-Docker-Token", "true");
             let request = match auth.username.as_str() {
                 "" => request,
                 user => request.basic_auth(user, Some(&auth.password)),
@@ -65,7 +65,7 @@ impl Registry {
             send(request, &url, "Get").await?
         } else {
             let session = Session::at(self, index, "", auth, "registry:catalog:search").await?;
-            session.request(Method::GET, &url, |request| request.timeout(PATIENCE)).await?
+            session.request(Method::GET, &url, |request| request.timeout(TIMEOUT)).await?
         };
         if response.status() != StatusCode::OK {
             return Err(registry_error(
@@ -86,7 +86,7 @@ impl Registry {
         for endpoint in self.endpoints(domain).await {
             let url = format!("{}/v1/_ping", endpoint.url);
             // Any answer will do: registries of version 2 say 404 here, and again to the search.
-            match send(self.client(&endpoint)?.get(&url).timeout(PATIENCE), &url, "Get").await {
+            match send(self.client(&endpoint)?.get(&url).timeout(TIMEOUT), &url, "Get").await {
                 Ok(_) => return Ok(endpoint),
                 Err(error) => failures.push(error.report()),
             }

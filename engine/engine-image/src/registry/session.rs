@@ -11,7 +11,7 @@ use super::auth::{Auth, Challenge, challenge};
 use super::{Endpoint, Registry, registry_error};
 use crate::error::{ImageError, Result};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const LARGEST_ANSWER: usize = 4 << 20;
 /// Characters shown of an answer that is no registry's.
 const LONGEST_PAGE: usize = 1000;
@@ -115,14 +115,14 @@ impl Session {
     /// and one that throttles may still serve the image.
     async fn ping(&mut self) -> Result<()> {
         let url = format!("{}/v2/", self.endpoint.url);
-        let response = send(self.client.get(&url).timeout(PATIENCE), &url, "Get").await?;
+        let response = send(self.client.get(&url).timeout(TIMEOUT), &url, "Get").await?;
         if response.status() == StatusCode::UNAUTHORIZED {
             self.challenge = challenge_of(&response);
         }
         Ok(())
     }
 
-    /// Asks with the credentials, for `docker login`. What comes back may be kept instead of the password.
+    /// Requests with the credentials, for `docker login`. What comes back may be kept instead of the password.
     pub(super) async fn check_login(&mut self) -> Result<String> {
         self.login = Some(Mutex::default());
         let url = format!("{}/v2/", self.endpoint.url);
@@ -178,7 +178,7 @@ impl Session {
         // Upload locations may be elsewhere; credentials are for the endpoint only.
         let is_ours = url.starts_with(&self.endpoint.url);
         if is_ours && let Some(challenge) = &self.challenge {
-            // Anonymous reading may be allowed where a name and a password are asked for.
+            // Anonymous reading may be allowed where a name and a password are requested.
             if !self.auth.is_anonymous() || matches!(challenge, Challenge::Bearer { .. }) {
                 self.authorize(challenge, source, None).await?;
             }
@@ -248,7 +248,7 @@ impl Session {
                 format!("Bearer {}", self.token(realm, service, scope, source).await?)
             }
         };
-        // The same answer again would get the same refusal.
+        // The same answer again would get the same rejection.
         if sent == Some(&authorization) {
             return Ok(false);
         }
@@ -256,14 +256,14 @@ impl Session {
         Ok(true)
     }
 
-    async fn token(&self, realm: &str, service: &str, asked: &str, source: &str) -> Result<String> {
+    async fn token(&self, realm: &str, service: &str, requested: &str, source: &str) -> Result<String> {
         let mut scopes: Vec<String> = Vec::new();
         if !self.repository.is_empty() {
             scopes.push(format!("repository:{}:{}", self.repository, self.actions));
         } else if !self.actions.is_empty() {
             scopes.push(self.actions.clone());
-        } else if !asked.is_empty() {
-            scopes.push(asked.to_owned());
+        } else if !requested.is_empty() {
+            scopes.push(requested.to_owned());
         }
         if !source.is_empty() {
             scopes.push(format!("repository:{source}:pull"));
@@ -298,7 +298,7 @@ impl Session {
                 .header(header::CONTENT_TYPE, kind)
                 .body(body.trim_start_matches('?').to_owned())
         };
-        let response = send(request.timeout(PATIENCE), realm, "Get").await?;
+        let response = send(request.timeout(TIMEOUT), realm, "Get").await?;
         if !response.status().is_success() {
             return Err(failure(response, realm).await);
         }
@@ -401,7 +401,7 @@ pub(super) async fn bounded(mut response: Response, most: usize, url: &str) -> R
     }
 }
 
-/// What a registry's refusal says: `manifest unknown: manifest unknown`.
+/// What a registry's rejection says: `manifest unknown: manifest unknown`.
 pub(super) async fn failure(response: Response, url: &str) -> ImageError {
     let status = response.status();
     if let Some(Challenge::Bearer { error, .. }) = challenge_of(&response)
@@ -448,7 +448,7 @@ mod tests {
     use crate::registry::{RegistryConfig, transport};
 
     #[tokio::test]
-    async fn a_server_without_tls_is_told_in_the_usual_words() {
+    async fn a_server_without_tls_is_reported_in_the_usual_words() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let url = format!("https://{}/v2/", listener.local_addr().expect("bound"));
         tokio::spawn(async move {

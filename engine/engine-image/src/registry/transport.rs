@@ -71,17 +71,17 @@ fn tls(host: &str, certificates: &Path, verify: bool) -> Result<ClientConfig> {
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .map_err(|error| ImageError::Invalid(format!("TLS cannot be set up: {error}")))?;
-    let folder = certificates.join(host);
+    let directory = certificates.join(host);
     let builder = if verify {
-        builder.with_root_certificates(roots(&folder))
+        builder.with_root_certificates(roots(&directory))
     } else {
         builder.dangerous().with_custom_certificate_verifier(Arc::new(NoVerifier(provider)))
     };
-    match client_identity(&folder) {
+    match client_identity(&directory) {
         Some((chain, key)) => builder.with_client_auth_cert(chain, key).map_err(|error| {
             ImageError::Invalid(format!(
                 "the client certificate in {} is unusable: {error}",
-                folder.display()
+                directory.display()
             ))
         }),
         None => Ok(builder.with_no_client_auth()),
@@ -89,7 +89,7 @@ fn tls(host: &str, certificates: &Path, verify: bool) -> Result<ClientConfig> {
 }
 
 /// The machine's roots (or the built-in ones) and those for this host.
-fn roots(folder: &Path) -> RootCertStore {
+fn roots(directory: &Path) -> RootCertStore {
     let mut store = RootCertStore::empty();
     let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
     let bundle = named.into_iter().chain(BUNDLES.map(PathBuf::from)).find(|path| path.is_file());
@@ -97,7 +97,7 @@ fn roots(folder: &Path) -> RootCertStore {
         Some(path) => add_file(&mut store, &path),
         None => store.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned()),
     }
-    for path in with_extension(folder, "crt") {
+    for path in with_extension(directory, "crt") {
         add_file(&mut store, &path);
     }
     store
@@ -113,16 +113,16 @@ fn add_file(store: &mut RootCertStore, path: &Path) {
 }
 
 /// `NAME.cert` with `NAME.key`, as Docker finds them.
-fn client_identity(folder: &Path) -> Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> {
-    with_extension(folder, "cert").into_iter().find_map(|path| {
+fn client_identity(directory: &Path) -> Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> {
+    with_extension(directory, "cert").into_iter().find_map(|path| {
         let chain: Vec<_> = CertificateDer::pem_file_iter(&path).ok()?.flatten().collect();
         let key = PrivateKeyDer::from_pem_file(path.with_extension("key")).ok()?;
         Some((chain, key))
     })
 }
 
-fn with_extension(folder: &Path, extension: &str) -> Vec<PathBuf> {
-    let Ok(entries) = fs::read_dir(folder) else { return Vec::new() };
+fn with_extension(directory: &Path, extension: &str) -> Vec<PathBuf> {
+    let Ok(entries) = fs::read_dir(directory) else { return Vec::new() };
     let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     paths.retain(|path| path.extension().is_some_and(|found| found == extension));
     paths.sort();

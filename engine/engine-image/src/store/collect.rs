@@ -18,7 +18,7 @@ impl Store {
             .filter_map(|diff_id| index.layers.remove(diff_id))
             .collect();
         let kept_blobs: HashSet<Digest> = if gone.is_empty() { HashSet::new() } else { index.blobs() };
-        // Records and folders go under the lock, so that a twin coming in now finds all of it or nothing.
+        // Records and directories go under the lock, so that a twin coming in now finds all of it or nothing.
         for layer in gone {
             for extension in ["json", "split"] {
                 self.remove_file(&self.layer_file(&layer.diff_id, extension));
@@ -53,8 +53,8 @@ impl Store {
         self.sweep("rw", |name| writables.contains(name));
     }
 
-    fn sweep(&self, folder: &str, keep: impl Fn(&str) -> bool) {
-        let Ok(entries) = fs::read_dir(self.inner.root.join(folder)) else { return };
+    fn sweep(&self, directory: &str, keep: impl Fn(&str) -> bool) {
+        let Ok(entries) = fs::read_dir(self.inner.root.join(directory)) else { return };
         for entry in entries.flatten() {
             let name = entry.file_name();
             let known = name.to_str().is_some_and(|name| keep(name) && !name.ends_with(".new"));
@@ -91,9 +91,12 @@ impl Index {
     }
 }
 
-/// Empties a folder by moving it away and deleting behind the caller's back.
-pub(super) fn empty_in_background(folder: &std::path::Path, aside: &std::path::Path) -> std::io::Result<()> {
-    match fs::rename(folder, aside) {
+/// Empties a directory by moving it away and deleting behind the caller's back.
+pub(super) fn empty_in_background(
+    directory: &std::path::Path,
+    aside: &std::path::Path,
+) -> std::io::Result<()> {
+    match fs::rename(directory, aside) {
         Ok(()) => layers::remove_in_background(aside.to_owned()),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
         Err(error) => return Err(error),

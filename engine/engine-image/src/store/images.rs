@@ -41,7 +41,7 @@ impl Image {
 }
 
 /// The layers to mount, topmost first. One that occurs again below hides its lower self, and overlay takes
-/// no folder twice.
+/// no directory twice.
 pub(super) fn stacked(layers: &[DiffId]) -> impl Iterator<Item = &DiffId> {
     let mut seen = HashSet::new();
     layers.iter().rev().filter(move |layer| seen.insert(**layer))
@@ -83,7 +83,7 @@ impl Store {
         self.index().children(id)
     }
 
-    /// Folders for overlay's `lowerdir`, topmost first.
+    /// Directories for overlay's `lowerdir`, topmost first.
     pub fn lower_dirs(&self, image: &Image) -> Result<Vec<PathBuf>> {
         let index = self.index();
         stacked(&image.config.rootfs.diff_ids)

@@ -1,4 +1,4 @@
-//! Unpacked layers: made in `tmp/`, renamed to their place, held by whoever works with them.
+//! Unpacked layers: made in `tmp/`, renamed to their place, held by the code that works with them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use crate::files;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Layer {
     pub diff_id: DiffId,
-    /// Folder below `l/`.
+    /// Directory below `l/`.
     pub name: String,
     /// Bytes of its files, as `docker images` counts them.
     pub size: u64,
@@ -33,7 +33,7 @@ pub struct Layer {
     pub seen_in: Vec<String>,
 }
 
-/// A layer being made: a folder to fill. Dropped unfinished, it leaves nothing.
+/// A layer being made: a directory to fill. Dropped unfinished, it leaves nothing.
 pub(crate) struct LayerWriter {
     store: Store,
     path: Option<PathBuf>,
@@ -56,16 +56,16 @@ pub(crate) struct LayerFacts {
 }
 
 impl Store {
-    /// A new empty layer folder.
+    /// A new empty layer directory.
     pub(crate) fn new_layer(&self) -> Result<LayerWriter> {
         let path = self.temporary();
         fs::create_dir(&path).map_err(ImageError::file("create", &path))?;
         Ok(LayerWriter { store: self.clone(), path: Some(path) })
     }
 
-    /// A layer of which the folder exists already (a build step's upper folder).
-    pub(crate) fn adopt_layer(&self, folder: PathBuf) -> LayerWriter {
-        LayerWriter { store: self.clone(), path: Some(folder) }
+    /// A layer of which the directory exists already (a build step's upper directory).
+    pub(crate) fn adopt_layer(&self, directory: PathBuf) -> LayerWriter {
+        LayerWriter { store: self.clone(), path: Some(directory) }
     }
 
     /// The layer, held, if it is here.
@@ -81,7 +81,7 @@ impl Store {
         self.index().layers.get(diff_id).cloned()
     }
 
-    /// Folder of an unpacked layer.
+    /// Directory of an unpacked layer.
     pub fn layer_dir(&self, layer: &Layer) -> PathBuf {
         self.path("l", &layer.name)
     }
@@ -111,14 +111,14 @@ impl Store {
 }
 
 impl LayerWriter {
-    /// The folder to fill.
+    /// The directory to fill.
     pub(crate) fn path(&self) -> &Path {
-        self.path.as_deref().expect("a layer writer has its folder until it is finished")
+        self.path.as_deref().expect("a layer writer has its directory until it is finished")
     }
 
-    /// The folder, now the caller's.
+    /// The directory, now the caller's.
     pub(crate) fn into_path(mut self) -> PathBuf {
-        self.path.take().expect("a layer writer has its folder until it is finished")
+        self.path.take().expect("a layer writer has its directory until it is finished")
     }
 
     /// Gives the layer its name and place. If the same content is here already, that one is used.
@@ -175,12 +175,12 @@ impl Store {
         LayerHold { store: self.clone(), layer: entry }
     }
 
-    /// Takes a folder out of sight at once and deletes it in the background.
-    pub(crate) fn discard(&self, folder: &Path) {
+    /// Takes a directory out of sight at once and deletes it in the background.
+    pub(crate) fn discard(&self, directory: &Path) {
         let aside = self.temporary();
-        if let Err(error) = fs::rename(folder, &aside) {
+        if let Err(error) = fs::rename(directory, &aside) {
             if error.kind() != std::io::ErrorKind::NotFound {
-                tracing::warn!(folder = %folder.display(), %error, "could not remove a folder");
+                tracing::warn!(directory = %directory.display(), %error, "could not remove a directory");
             }
             return;
         }
@@ -189,14 +189,14 @@ impl Store {
 }
 
 /// Deletes a tree on a thread of its own, or here if no thread can be had.
-pub(super) fn remove_in_background(folder: PathBuf) {
-    let remove = move |folder: &Path| {
-        if let Err(error) = fs::remove_dir_all(folder) {
-            tracing::warn!(folder = %folder.display(), %error, "could not delete a folder");
+pub(super) fn remove_in_background(directory: PathBuf) {
+    let remove = move |directory: &Path| {
+        if let Err(error) = fs::remove_dir_all(directory) {
+            tracing::warn!(directory = %directory.display(), %error, "could not delete a directory");
         }
     };
-    let again = folder.clone();
-    let thread = std::thread::Builder::new().name("image-remove".into()).spawn(move || remove(&folder));
+    let again = directory.clone();
+    let thread = std::thread::Builder::new().name("image-remove".into()).spawn(move || remove(&directory));
     if thread.is_err() {
         remove(&again);
     }
@@ -244,7 +244,7 @@ pub(super) struct Syncer {
 }
 
 impl Store {
-    /// Asks for the layers written so far to be made durable, without waiting for it.
+    /// Schedules the layers written so far to be made durable, without waiting for it.
     pub(crate) fn sync_later(&self) {
         let syncer = &self.inner.syncer;
         syncer.again.store(true, Ordering::SeqCst);
@@ -300,9 +300,9 @@ impl Store {
 
     /// Makes everything written so far durable.
     pub fn sync_now(&self) -> Result<()> {
-        let folder = self.inner.root.join("unsynced");
-        let markers: Vec<PathBuf> = fs::read_dir(&folder)
-            .map_err(ImageError::file("read", &folder))?
+        let directory = self.inner.root.join("unsynced");
+        let markers: Vec<PathBuf> = fs::read_dir(&directory)
+            .map_err(ImageError::file("read", &directory))?
             .filter_map(|entry| Some(entry.ok()?.path()))
             .collect();
         if markers.is_empty() {
@@ -315,7 +315,7 @@ impl Store {
             files::remove_if_there(&marker).map_err(ImageError::file("remove", marker))?;
         }
         // A marker that came back after a power cut would have its layer dropped.
-        sync_path(&folder)
+        sync_path(&directory)
     }
 
     /// Makes an image outlive a power cut, so that it can be acknowledged. Its names are synced when they are set.

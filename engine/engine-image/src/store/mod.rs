@@ -72,10 +72,10 @@ struct Index {
     references: BTreeMap<Reference, ImageId>,
     pulled: pulled::Pulled,
     layers: HashMap<DiffId, Arc<Layer>>,
-    /// Layers in use by something that is no image yet (or no longer): running pulls and builds.
+    /// Layers in use by something that is not an image yet (or no longer): running pulls and builds.
     holds: HashMap<DiffId, usize>,
     writables: HashMap<String, Arc<Writable>>,
-    /// Folders of mount points made for a stack of layers since the start.
+    /// Directories of mount points made for a stack of layers since the start.
     inits: HashMap<Vec<DiffId>, String>,
 }
 
@@ -83,8 +83,8 @@ impl Store {
     /// Opens or makes the store below `root`, and clears away what an interrupted process left.
     pub fn open(root: &Path) -> Result<Self> {
         IMAGE_STORE.check(root)?;
-        for folder in ["blobs", "l", "layers", "images", "rw", "unsynced"] {
-            let path = root.join(folder);
+        for directory in ["blobs", "l", "layers", "images", "rw", "unsynced"] {
+            let path = root.join(directory);
             // Layers hold setuid programs: other users of the host must not get at them.
             let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&path);
             made.map_err(ImageError::file("create", &path))?;
@@ -114,18 +114,18 @@ impl Store {
         self.inner.index.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
-    fn path(&self, folder: &str, name: &str) -> PathBuf {
-        self.inner.root.join(folder).join(name)
+    fn path(&self, directory: &str, name: &str) -> PathBuf {
+        self.inner.root.join(directory).join(name)
     }
 
-    /// A fresh name in `tmp/`; the caller makes the file or folder, and whatever is there dies with the process.
+    /// A fresh name in `tmp/`; the caller makes the file or directory, and whatever is there dies with the process.
     pub(crate) fn temporary(&self) -> PathBuf {
         let number = self.inner.next_temporary.fetch_add(1, Ordering::Relaxed);
         self.path("tmp", &number.to_string())
     }
 
     /// `tmp/` itself.
-    pub(crate) fn temporary_folder(&self) -> PathBuf {
+    pub(crate) fn temporary_directory(&self) -> PathBuf {
         self.inner.root.join("tmp")
     }
 

@@ -14,9 +14,9 @@ use crate::digest::{DiffId, Digest, ImageId};
 use crate::error::{ImageError, Result};
 use crate::reference::Reference;
 
-/// Makes `tmp/` an empty folder; old content is deleted in the background.
+/// Makes `tmp/` an empty directory; old content is deleted in the background.
 pub(super) fn empty_temporary(root: &Path) -> Result<()> {
-    let folder = root.join("tmp");
+    let directory = root.join("tmp");
     let mut number = 0;
     let aside = loop {
         let aside = root.join(format!("tmp.old.{number}"));
@@ -28,15 +28,15 @@ pub(super) fn empty_temporary(root: &Path) -> Result<()> {
     for stale in (0..number).map(|number| root.join(format!("tmp.old.{number}"))) {
         super::layers::remove_in_background(stale);
     }
-    if fs::read_dir(&folder).is_ok_and(|mut entries| entries.next().is_none()) {
-        // Another folder in its place would take room, of which a full disk has none.
+    if fs::read_dir(&directory).is_ok_and(|mut entries| entries.next().is_none()) {
+        // Another directory in its place would take room, of which a full disk has none.
         return Ok(());
     }
-    collect::empty_in_background(&folder, &aside).map_err(ImageError::file("empty", &folder))?;
-    fs::DirBuilder::new().mode(0o700).create(&folder).map_err(ImageError::file("create", &folder))
+    collect::empty_in_background(&directory, &aside).map_err(ImageError::file("empty", &directory))?;
+    fs::DirBuilder::new().mode(0o700).create(&directory).map_err(ImageError::file("create", &directory))
 }
 
-/// The index as the files tell it, and the first free number for a layer's name.
+/// The index as the files report it, and the first free number for a layer's name.
 pub(super) fn read_index(root: &Path) -> Result<(Index, u64)> {
     let layers = read_layers(root)?;
     let images = read_images(root, &layers)?;
@@ -86,10 +86,10 @@ fn read_layers(root: &Path) -> Result<HashMap<DiffId, Arc<Layer>>> {
 /// Layers written before the last power cut and not synced by then.
 fn damaged(root: &Path) -> Result<HashSet<String>> {
     let boot = boot_id();
-    let folder = root.join("unsynced");
+    let directory = root.join("unsynced");
     let mut damaged = HashSet::new();
-    for name in list(&folder)? {
-        if fs::read_to_string(folder.join(&name)).is_ok_and(|marker| marker != boot) {
+    for name in list(&directory)? {
+        if fs::read_to_string(directory.join(&name)).is_ok_and(|marker| marker != boot) {
             damaged.insert(name);
         }
     }
@@ -148,12 +148,12 @@ fn read_references(root: &Path) -> Result<BTreeMap<Reference, ImageId>> {
     })
 }
 
-fn files_with(root: &Path, folder: &str, extension: &str) -> Result<Vec<(String, std::path::PathBuf)>> {
-    let folder = root.join(folder);
-    let names = list(&folder)?;
+fn files_with(root: &Path, directory: &str, extension: &str) -> Result<Vec<(String, std::path::PathBuf)>> {
+    let directory = root.join(directory);
+    let names = list(&directory)?;
     let matching = names.into_iter().filter_map(|name| {
         let (stem, found) = name.split_once('.')?;
-        (found == extension).then(|| (stem.to_owned(), folder.join(&name)))
+        (found == extension).then(|| (stem.to_owned(), directory.join(&name)))
     });
     Ok(matching.collect())
 }
@@ -162,7 +162,7 @@ fn names(root: &Path) -> Result<Vec<String>> {
     list(&root.join("l"))
 }
 
-pub(super) fn list(folder: &Path) -> Result<Vec<String>> {
-    let entries = fs::read_dir(folder).map_err(ImageError::file("read", folder))?;
+pub(super) fn list(directory: &Path) -> Result<Vec<String>> {
+    let entries = fs::read_dir(directory).map_err(ImageError::file("read", directory))?;
     Ok(entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect())
 }

@@ -34,7 +34,7 @@ struct Conflict {
 }
 
 impl Store {
-    /// Removes what `text` names. `prune` also removes parents nobody else needs.
+    /// Removes what `text` names. `prune` also removes parents no other image needs.
     pub fn remove(&self, text: &str, force: bool, prune: bool, used_by: UsedBy<'_>) -> Result<Vec<Removed>> {
         let image = self.lookup(text)?;
         let mut records = Vec::new();
@@ -193,7 +193,7 @@ impl Store {
         Ok(())
     }
 
-    /// `image prune`: untagged images nobody uses, or with `all` every unused one, as far as `wanted` says.
+    /// `image prune`: untagged images no container uses, or with `all` every unused one, as far as `wanted` says.
     /// Returns what went and the bytes it freed.
     pub fn prune(
         &self,

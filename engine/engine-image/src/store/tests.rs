@@ -26,7 +26,7 @@ fn file<'a>(path: &str, content: &'a str) -> (Entry, &'a [u8]) {
     (Entry::new(path, Kind::File, 0o644), content.as_bytes())
 }
 
-fn folder(path: &str) -> (Entry, &'static [u8]) {
+fn directory(path: &str) -> (Entry, &'static [u8]) {
     (Entry::new(path, Kind::Folder, 0o755), b"")
 }
 
@@ -42,19 +42,19 @@ fn hard_link(path: &str, target: &str) -> (Entry, &'static [u8]) {
     (entry, b"")
 }
 
-struct Place {
-    folder: tempfile::TempDir,
+struct Fixture {
+    directory: tempfile::TempDir,
     store: Store,
 }
 
-fn place() -> Option<Place> {
+fn fixture() -> Option<Fixture> {
     if !rustix::process::geteuid().is_root() {
         must_run::skip("needs root");
         return None;
     }
-    let folder = tempfile::tempdir().expect("temporary folder");
-    let store = Store::open(&folder.path().join("data")).expect("a new store");
-    Some(Place { folder, store })
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let store = Store::open(&directory.path().join("data")).expect("a new store");
+    Some(Fixture { directory, store })
 }
 
 fn image_of(store: &Store, layers: &[Vec<u8>]) -> Arc<Image> {
@@ -67,17 +67,17 @@ fn image_of(store: &Store, layers: &[Vec<u8>]) -> Arc<Image> {
     store.create_image(&config, None).expect("made")
 }
 
-fn names(folder: &Path) -> Vec<String> {
-    let mut names = recover::list(folder).expect("listed");
+fn names(directory: &Path) -> Vec<String> {
+    let mut names = recover::list(directory).expect("listed");
     names.sort();
     names
 }
 
 #[test]
 fn layers_come_back_byte_for_byte() {
-    let Some(place) = place() else { return };
+    let Some(fixture) = fixture() else { return };
     let tar = tar_of(&[
-        folder("d"),
+        directory("d"),
         file("d/a", "first"),
         file("d/a", "second"),
         hard_link("d/b", "d/a"),
@@ -86,12 +86,12 @@ fn layers_come_back_byte_for_byte() {
         file("e/.wh..wh..opq", ""),
         file("empty", ""),
     ]);
-    let hold = place.store.import_layer(&tar[..]).expect("unpacked");
+    let hold = fixture.store.import_layer(&tar[..]).expect("unpacked");
     assert_eq!(*hold.diff_id(), Digest::of(&tar));
     let mut again = Vec::new();
-    place.store.write_layer_tar(hold.layer(), &mut again).expect("written");
+    fixture.store.write_layer_tar(hold.layer(), &mut again).expect("written");
     assert_eq!(again, tar);
-    let root = place.store.layer_dir(hold.layer());
+    let root = fixture.store.layer_dir(hold.layer());
     assert_eq!(fs::read(root.join("d/b")).expect("linked"), b"second");
     let gone = fs::symlink_metadata(root.join("d/gone")).expect("whiteout");
     assert!(gone.file_type().is_char_device() && gone.rdev() == 0);
@@ -99,8 +99,8 @@ fn layers_come_back_byte_for_byte() {
 
 #[test]
 fn unheld_layers_go_and_images_keep_theirs() {
-    let Some(place) = place() else { return };
-    let store = &place.store;
+    let Some(fixture) = fixture() else { return };
+    let store = &fixture.store;
     drop(store.import_layer(&tar_of(&[file("x", "1")])[..]).expect("unpacked"));
     assert!(names(&store.root().join("layers")).is_empty());
     let image = image_of(store, &[tar_of(&[file("x", "1")]), tar_of(&[file("y", "22")])]);
@@ -115,15 +115,15 @@ fn unheld_layers_go_and_images_keep_theirs() {
     assert_eq!(removed[0], Removed::Untagged("app:1".into()));
     assert_eq!(removed[1], Removed::Deleted(image.id));
     assert_eq!(removed.len(), 4);
-    for folder in ["layers", "images", "l"] {
-        assert!(names(&again.root().join(folder)).is_empty(), "{folder} is empty");
+    for directory in ["layers", "images", "l"] {
+        assert!(names(&again.root().join(directory)).is_empty(), "{directory} is empty");
     }
 }
 
 #[test]
 fn removal_conflicts_read_as_dockers() {
-    let Some(place) = place() else { return };
-    let store = &place.store;
+    let Some(fixture) = fixture() else { return };
+    let store = &fixture.store;
     let image = image_of(store, &[tar_of(&[file("x", "1")])]);
     for tag in ["a:1", "b:1"] {
         store.tag(&image.id, &Reference::parse(tag).expect("fine")).expect("tagged");
@@ -157,9 +157,9 @@ fn removal_conflicts_read_as_dockers() {
 
 #[test]
 fn writable_layers_diff_and_commit() {
-    let Some(place) = place() else { return };
-    let store = &place.store;
-    let image = image_of(store, &[tar_of(&[folder("etc"), file("etc/keep", "k"), file("etc/old", "o")])]);
+    let Some(fixture) = fixture() else { return };
+    let store = &fixture.store;
+    let image = image_of(store, &[tar_of(&[directory("etc"), file("etc/keep", "k"), file("etc/old", "o")])]);
     let writable = store.create_writable("c1", Some(&image.id), true).expect("made");
     let root = store.view_writable(&writable).expect("mounted");
     let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&root));
@@ -186,37 +186,39 @@ fn writable_layers_diff_and_commit() {
 
 #[test]
 fn an_interrupted_store_is_clean_at_the_next_start() {
-    let Some(place) = place() else { return };
-    let root = place.store.root().to_owned();
-    let image = image_of(&place.store, &[tar_of(&[file("x", "1")])]);
-    place.store.tag(&image.id, &Reference::parse("a").expect("fine").with_default_tag()).expect("tagged");
-    // Every point at which a kill can leave something: unfinished folders and files, a layer without image, …
+    let Some(fixture) = fixture() else { return };
+    let root = fixture.store.root().to_owned();
+    let image = image_of(&fixture.store, &[tar_of(&[file("x", "1")])]);
+    fixture.store.tag(&image.id, &Reference::parse("a").expect("fine").with_default_tag()).expect("tagged");
+    // Every point at which a kill can leave something: unfinished directories and files, a layer without image, …
     fs::create_dir_all(root.join("tmp/7/half")).expect("made");
     fs::create_dir_all(root.join("l/zz")).expect("made");
     fs::write(root.join("layers").join(format!("{}.split", "b".repeat(64))), "x").expect("made");
     fs::write(root.join("blobs").join("c".repeat(64)), "x").expect("made");
     fs::write(root.join("images").join(format!("{}.json", "d".repeat(64))), "{}").expect("made");
     fs::create_dir_all(root.join("rw/dead/diff")).expect("made");
-    std::mem::forget(place.store.import_layer(&tar_of(&[file("y", "1")])[..]).expect("unpacked"));
+    std::mem::forget(fixture.store.import_layer(&tar_of(&[file("y", "1")])[..]).expect("unpacked"));
     let again = Store::open(&root).expect("opened again");
     assert_eq!(again.images().len(), 1);
-    for (folder, count) in [("tmp", 0), ("l", 1), ("blobs", 0), ("images", 2), ("rw", 0), ("layers", 2)] {
-        let left: Vec<String> =
-            names(&root.join(folder)).into_iter().filter(|name| folder != "tmp" || name.len() > 9).collect();
-        assert_eq!(left.len(), count, "{folder}: {left:?}");
+    for (directory, count) in [("tmp", 0), ("l", 1), ("blobs", 0), ("images", 2), ("rw", 0), ("layers", 2)] {
+        let left: Vec<String> = names(&root.join(directory))
+            .into_iter()
+            .filter(|name| directory != "tmp" || name.len() > 9)
+            .collect();
+        assert_eq!(left.len(), count, "{directory}: {left:?}");
     }
     // A layer that was not synced when the power went.
     let marker = root.join("unsynced").join(image.config.rootfs.diff_ids[0].hex());
     fs::write(&marker, "another boot").expect("made");
     let again = Store::open(&root).expect("opened again");
     assert!(again.images().is_empty() && again.references().is_empty());
-    drop(place.folder);
+    drop(fixture.directory);
 }
 
 #[test]
 fn hostile_layers_reach_nothing_outside() {
-    let Some(place) = place() else { return };
-    let outside = place.folder.path().join("outside");
+    let Some(fixture) = fixture() else { return };
+    let outside = fixture.directory.path().join("outside");
     fs::create_dir(&outside).expect("made");
     fs::write(outside.join("canary"), "alive").expect("made");
     let up = "../".repeat(20);
@@ -230,7 +232,7 @@ fn hostile_layers_reach_nothing_outside() {
         tar_of(&[file(&climbing, "x")]),
         tar_of(&[link("l", &absolute), file("l/pwned", "x")]),
         tar_of(&[link("l", &absolute), file("l/canary", "x")]),
-        tar_of(&[link("l", &format!("{up}{absolute}")), folder("l/sub"), file("l/sub/pwned", "x")]),
+        tar_of(&[link("l", &format!("{up}{absolute}")), directory("l/sub"), file("l/sub/pwned", "x")]),
         tar_of(&[hard_link("h", &format!("{absolute}/canary")), file("h", "x")]),
         tar_of(&[hard_link("h", &format!("{up}{absolute}/canary"))]),
         tar_of(&[link("l", &format!("{absolute}/canary")), file("l", "x")]),
@@ -238,7 +240,7 @@ fn hostile_layers_reach_nothing_outside() {
         tar_of(&[file(&format!("{up}.wh.outside"), "")]),
         tar_of(&[file(".wh...", "")]),
         tar_of(&[file(".wh.", "")]),
-        tar_of(&[folder("a"), link("a/l", &absolute), file("a/l/.wh..wh..opq", "")]),
+        tar_of(&[directory("a"), link("a/l", &absolute), file("a/l/.wh..wh..opq", "")]),
         tar_of(&[link("l", "/proc/self/root"), file("l/pwned", "x")]),
         tar_of(&[(device, b""), file("dev/x", "x")]),
         {
@@ -253,7 +255,7 @@ fn hostile_layers_reach_nothing_outside() {
     ];
     for (number, tar) in attacks.iter().enumerate() {
         // Refused or bent to the inside, both are fine; nothing outside may change.
-        let outcome = place.store.import_layer(&tar[..]).map(|hold| *hold.diff_id());
+        let outcome = fixture.store.import_layer(&tar[..]).map(|hold| *hold.diff_id());
         assert_eq!(
             fs::read(outside.join("canary")).expect("still there"),
             b"alive",
@@ -262,21 +264,21 @@ fn hostile_layers_reach_nothing_outside() {
         assert_eq!(names(&outside), ["canary"], "attack {number}: {outcome:?}");
     }
     let truncated = tar_of(&[file("x", "0123456789")]);
-    assert!(place.store.import_layer(&truncated[..515]).is_err());
-    assert!(names(&place.store.root().join("layers")).is_empty());
-    symlink("/nowhere", outside.join("l")).expect("the folder is still ours");
+    assert!(fixture.store.import_layer(&truncated[..515]).is_err());
+    assert!(names(&fixture.store.root().join("layers")).is_empty());
+    symlink("/nowhere", outside.join("l")).expect("the directory is still ours");
 }
 
 #[test]
 fn saved_archives_load_again() {
-    let Some(place) = place() else { return };
-    let store = &place.store;
+    let Some(fixture) = fixture() else { return };
+    let store = &fixture.store;
     let shared = tar_of(&[file("x", "1")]);
     let one = image_of(store, &[shared.clone(), tar_of(&[file("y", "2")]), shared]);
     store.tag(&one.id, &Reference::parse("one:1").expect("fine")).expect("tagged");
     let mut archive = Vec::new();
     store.save(&store.plan_save(&["one".into()]).expect("known"), &mut archive).expect("saved");
-    let other = Store::open(&place.folder.path().join("other")).expect("opened");
+    let other = Store::open(&fixture.directory.path().join("other")).expect("opened");
     let events = Mutex::new(Vec::new());
     let sink = |event: Event| {
         events.lock().expect("not poisoned").push(serde_json::to_string(&event).expect("plain"))

@@ -36,8 +36,8 @@ impl Store {
     }
 
     fn unpack<W: Watch>(&self, writer: &LayerWriter, tar: impl BufRead, watch: W) -> Result<(W, LayerFacts)> {
-        let folder = writer.path();
-        let root = overlay::open_folder(folder).map_err(ImageError::file("open", folder))?;
+        let directory = writer.path();
+        let root = overlay::open_directory(directory).map_err(ImageError::file("open", directory))?;
         let mut reader = Reader::new(HashedBuf::new(tar), watch);
         let options = ExtractOptions { layer: true, most_bytes: self.room(), ..ExtractOptions::default() };
         let failed = ImageError::stream(NO_TAR);
@@ -59,7 +59,7 @@ impl Store {
     /// Makes a layer of a container's changes; the container keeps them (`docker commit`).
     pub fn commit_writable(&self, writable: &Writable) -> Result<LayerHold> {
         let upper =
-            overlay::open_folder(&writable.upper).map_err(ImageError::file("open", &writable.upper))?;
+            overlay::open_directory(&writable.upper).map_err(ImageError::file("open", &writable.upper))?;
         std::thread::scope(|scope| {
             let (reader, sink) = io::pipe().map_err(ImageError::stream("could not make a pipe"))?;
             let packer = scope.spawn(move || {
@@ -75,17 +75,17 @@ impl Store {
         })
     }
 
-    /// Makes the upper folder itself a layer, without copying: a build step. The writable layer is gone then.
+    /// Makes the upper directory itself a layer, without copying: a build step. The writable layer is gone then.
     pub fn turn_into_layer(&self, writable: &Arc<Writable>) -> Result<LayerHold> {
-        let hold = self.adopt_folder(&writable.upper)?;
+        let hold = self.adopt_directory(&writable.upper)?;
         self.remove_writable(&writable.id);
         Ok(hold)
     }
 
-    /// Makes a folder (an overlay upper folder below the store's root) a layer. The folder is gone then.
-    pub fn adopt_folder(&self, folder: &Path) -> Result<LayerHold> {
-        let writer = self.adopt_layer(folder.to_owned());
-        let upper = overlay::open_folder(folder).map_err(ImageError::file("open", folder))?;
+    /// Makes a directory (an overlay upper directory below the store's root) a layer. The directory is gone then.
+    pub fn adopt_directory(&self, directory: &Path) -> Result<LayerHold> {
+        let writer = self.adopt_layer(directory.to_owned());
+        let upper = overlay::open_directory(directory).map_err(ImageError::file("open", directory))?;
         let recorder = RefCell::new(Recorder::default());
         let sink = RecordingSink { recorder: &recorder, content: Cell::new(0), state: RefCell::default() };
         let mut out = Writer::new(&sink);
@@ -98,6 +98,11 @@ impl Store {
         let split = recorder.into_inner().encode().map_err(failed())?;
         let facts = LayerFacts { diff_id: hasher.finish(), size, tar_size, blob: None, split: Some(split) };
         writer.finish(facts)
+    }
+
+    /// The name of [`Store::adopt_directory`] in earlier releases.
+    pub fn adopt_folder(&self, directory: &Path) -> Result<LayerHold> {
+        self.adopt_directory(directory)
     }
 
     /// Lets `fill` change the files of a stack (topmost first) and makes a layer of the changes.
@@ -117,7 +122,7 @@ impl Store {
         }
         drop(root);
         let path = upper.into_path();
-        self.adopt_folder(&path).map(Ok)
+        self.adopt_directory(&path).map(Ok)
     }
 
     /// Writes the layer's uncompressed tar, byte for byte as it was; fails if that cannot be.
@@ -132,7 +137,7 @@ impl Store {
             let path = self.layer_file(&layer.diff_id, "split");
             let split = File::open(&path).map_err(ImageError::file("open", path))?;
             let root = self.layer_dir(layer);
-            let root = overlay::open_folder(&root).map_err(ImageError::file("open", root))?;
+            let root = overlay::open_directory(&root).map_err(ImageError::file("open", root))?;
             archive::assemble(split, root.as_fd(), &mut out).map_err(failed())?;
         }
         let (_, found, _) = out.finish();

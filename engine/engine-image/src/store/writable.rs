@@ -1,4 +1,4 @@
-//! Containers' writable layers: an upper folder over an image, and what is made of it later.
+//! Containers' writable layers: an upper directory over an image, and what is made of it later.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::{self, DirBuilder};
@@ -65,23 +65,23 @@ pub struct Change {
 const MOUNT_POINTS: &[(&str, Point)] = &[
     (".dockerenv", Point::File),
     ("dev/console", Point::File),
-    ("dev/pts", Point::Folder),
-    ("dev/shm", Point::Folder),
+    ("dev/pts", Point::Directory),
+    ("dev/shm", Point::Directory),
     ("etc/hostname", Point::File),
     ("etc/hosts", Point::File),
     ("etc/mtab", Point::Link("/proc/mounts")),
     ("etc/resolv.conf", Point::File),
-    ("proc", Point::Folder),
-    ("sys", Point::Folder),
+    ("proc", Point::Directory),
+    ("sys", Point::Directory),
 ];
 
-/// Folders of mount points kept for stacks that no container has just now.
+/// Directories of mount points kept for stacks that no container has just now.
 const MOST_INITS: usize = 64;
 
 #[derive(Clone, Copy)]
 enum Point {
     File,
-    Folder,
+    Directory,
     Link(&'static str),
 }
 
@@ -101,16 +101,16 @@ impl Store {
         let names: Vec<String> = holds.iter().map(|hold| hold.layer().name.clone()).collect();
         let init = self.init_layer(&layers, &names)?;
         let lowers: Vec<String> = std::iter::once(init.clone()).chain(names).collect();
-        let folder = self.path("rw", id);
+        let directory = self.path("rw", id);
         let make = |name: &str, mode: u32| {
-            let path = folder.join(name);
+            let path = directory.join(name);
             DirBuilder::new()
                 .recursive(name.is_empty())
                 .mode(mode)
                 .create(&path)
                 .map_err(ImageError::file("create", path))
         };
-        if folder.join("record.json").exists() {
+        if directory.join("record.json").exists() {
             return Err(ImageError::Conflict(format!("the writable layer {id} exists already")));
         }
         let record = Record { image: image.copied(), layers, init, lowers };
@@ -121,7 +121,7 @@ impl Store {
             make("diff", 0o755)?;
             make("work", 0o700)?;
             let bytes = serde_json::to_vec(&Record::of(&writable)).expect("plain value");
-            let path = folder.join("record.json");
+            let path = directory.join("record.json");
             let write = if durable { files::replace } else { files::replace_lazily };
             write(&path, &bytes).map_err(ImageError::file("write", path))
         })();
@@ -136,10 +136,10 @@ impl Store {
         self.index().writables.get(id).cloned()
     }
 
-    /// What to sync before a layer that was not made durable outlives a power cut: its record and the folders above.
+    /// What to sync before a layer that was not made durable outlives a power cut: its record and the directories above.
     pub fn writable_files(&self, id: &str) -> [PathBuf; 3] {
-        let folder = self.path("rw", id);
-        [folder.join("record.json"), folder, self.inner.root.join("rw")]
+        let directory = self.path("rw", id);
+        [directory.join("record.json"), directory, self.inner.root.join("rw")]
     }
 
     /// All writable layers' IDs; what belongs to no container is the caller's to remove.
@@ -157,13 +157,13 @@ impl Store {
     /// The stack as its container sees it (the writable layer on top), read-only, mounted nowhere.
     /// For a container that runs use the runtime's own mount: overlay does not promise to show later changes here.
     pub fn view(&self, writable: &Writable) -> Result<OwnedFd> {
-        let mut folders = vec![writable.upper.clone()];
-        folders.extend(writable.lowers.iter().cloned());
-        overlay::mount_detached(&folders, None, &self.temporary())
+        let mut directories = vec![writable.upper.clone()];
+        directories.extend(writable.lowers.iter().cloned());
+        overlay::mount_detached(&directories, None, &self.temporary())
             .map_err(ImageError::file("look into", &writable.upper))
     }
 
-    /// The stack with its upper folder writable. Only while the container does not run.
+    /// The stack with its upper directory writable. Only while the container does not run.
     pub fn view_writable(&self, writable: &Writable) -> Result<OwnedFd> {
         let upper = Upper { upper: &writable.upper, work: &writable.work };
         overlay::mount_detached(&writable.lowers, Some(upper), &self.temporary())
@@ -175,7 +175,7 @@ impl Store {
         if lowers.is_empty() {
             let empty = self.temporary();
             fs::create_dir(&empty).map_err(ImageError::file("create", &empty))?;
-            return overlay::open_folder(&empty).map_err(ImageError::file("open", empty));
+            return overlay::open_directory(&empty).map_err(ImageError::file("open", empty));
         }
         overlay::mount_detached(lowers, None, &self.temporary())
             .map_err(ImageError::file("look into", &lowers[0]))
@@ -184,7 +184,7 @@ impl Store {
     /// `docker diff`: sorted by path.
     pub fn changes(&self, writable: &Writable) -> Result<Vec<Change>> {
         let upper =
-            overlay::open_folder(&writable.upper).map_err(ImageError::file("open", &writable.upper))?;
+            overlay::open_directory(&writable.upper).map_err(ImageError::file("open", &writable.upper))?;
         let lower = self.view_image(&writable.lowers)?;
         let mut changes = BTreeMap::new();
         changes_below(&upper, &lower, Path::new(""), &mut changes)
@@ -196,11 +196,11 @@ impl Store {
     /// Bytes of the files in the writable layer.
     pub fn writable_size(&self, writable: &Writable) -> Result<u64> {
         let upper =
-            overlay::open_folder(&writable.upper).map_err(ImageError::file("open", &writable.upper))?;
+            overlay::open_directory(&writable.upper).map_err(ImageError::file("open", &writable.upper))?;
         archive::tree_size(upper.as_fd()).map_err(ImageError::file("measure", &writable.upper))
     }
 
-    /// Removes folders of mount points that nothing uses, once there are many (builds make one per step).
+    /// Removes directories of mount points that nothing uses, once there are many (builds make one per step).
     fn trim_inits(&self, newest: &str) {
         let mut index = self.index();
         // Another thread that has just chosen one has not entered its layer yet.
@@ -221,7 +221,7 @@ impl Store {
         }
     }
 
-    /// The name of the folder of mount points for this stack, made when first needed.
+    /// The name of the directory of mount points for this stack, made when first needed.
     fn init_layer(&self, layers: &[DiffId], names: &[String]) -> Result<String> {
         let known = |store: &Self| {
             let index = store.index();
@@ -232,8 +232,8 @@ impl Store {
             return Ok(name);
         }
         let (upper, work) = (self.temporary(), self.temporary());
-        for (folder, mode) in [(&upper, 0o755), (&work, 0o700)] {
-            DirBuilder::new().mode(mode).create(folder).map_err(ImageError::file("create", folder))?;
+        for (directory, mode) in [(&upper, 0o755), (&work, 0o700)] {
+            DirBuilder::new().mode(mode).create(directory).map_err(ImageError::file("create", directory))?;
         }
         let lowers: Vec<PathBuf> = names.iter().map(|name| self.path("l", name)).collect();
         let root =
@@ -277,14 +277,14 @@ fn make_point(root: &OwnedFd, path: &Path, point: Point) -> io::Result<()> {
         return Ok(());
     }
     let parent = path.parent().unwrap_or(Path::new(""));
-    let Ok(folder) = dirfd::make_folders_in(root.as_fd(), parent, 0o755, None) else { return Ok(()) };
+    let Ok(directory) = dirfd::make_directories_in(root.as_fd(), parent, 0o755, None) else { return Ok(()) };
     let Some(name) = path.file_name() else { return Ok(()) };
     let made = match point {
-        Point::Folder => rustix::fs::mkdirat(&folder, name, Mode::from_raw_mode(0o755)),
-        Point::Link(target) => rustix::fs::symlinkat(target, &folder, name),
+        Point::Directory => rustix::fs::mkdirat(&directory, name, Mode::from_raw_mode(0o755)),
+        Point::Link(target) => rustix::fs::symlinkat(target, &directory, name),
         Point::File => {
             let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-            rustix::fs::openat(&folder, name, flags, Mode::from_raw_mode(0o755)).map(drop)
+            rustix::fs::openat(&directory, name, flags, Mode::from_raw_mode(0o755)).map(drop)
         }
     };
     match made {
@@ -296,13 +296,13 @@ fn make_point(root: &OwnedFd, path: &Path, point: Point) -> io::Result<()> {
 fn changes_below(
     upper: &OwnedFd,
     lower: &OwnedFd,
-    folder: &Path,
+    directory: &Path,
     changes: &mut BTreeMap<PathBuf, ChangeKind>,
 ) -> io::Result<()> {
     let opened =
-        dirfd::open_in(upper.as_fd(), folder, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW)?;
+        dirfd::open_in(upper.as_fd(), directory, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW)?;
     for name in dirfd::entries(opened.as_fd())? {
-        let path = folder.join(&name);
+        let path = directory.join(&name);
         let stat = dirfd::lstat_in(upper.as_fd(), &path)?;
         let below = dirfd::lstat_in(lower.as_fd(), &path).ok();
         if dirfd::is_whiteout(&stat) {
@@ -311,12 +311,12 @@ fn changes_below(
             continue;
         }
         let is_folder = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
-        let same_folder = below.is_some_and(|below| {
+        let same_directory = below.is_some_and(|below| {
             is_folder
                 && below.st_mode == stat.st_mode
                 && (below.st_mtime, below.st_mtime_nsec) == (stat.st_mtime, stat.st_mtime_nsec)
         });
-        if !same_folder {
+        if !same_directory {
             let kind = if below.is_some() { ChangeKind::Modified } else { ChangeKind::Added };
             changes.insert(path.clone(), kind);
             mark_parents(&path, changes);
@@ -328,7 +328,7 @@ fn changes_below(
     Ok(())
 }
 
-/// A changed entry's folders count as modified.
+/// A changed entry's directories count as modified.
 fn mark_parents(path: &Path, changes: &mut BTreeMap<PathBuf, ChangeKind>) {
     for parent in path.ancestors().skip(1).filter(|parent| !parent.as_os_str().is_empty()) {
         changes.entry(parent.to_owned()).or_insert(ChangeKind::Modified);
@@ -347,15 +347,15 @@ impl Record {
     }
 
     fn into_writable(self, root: &Path, id: &str) -> Writable {
-        let folder = root.join("rw").join(id);
+        let directory = root.join("rw").join(id);
         Writable {
             id: id.to_owned(),
             image: self.image,
             layers: self.layers,
             init: self.init,
             lowers: self.lowers.iter().map(|name| root.join("l").join(name)).collect(),
-            upper: folder.join("diff"),
-            work: folder.join("work"),
+            upper: directory.join("diff"),
+            work: directory.join("work"),
         }
     }
 }

@@ -133,7 +133,7 @@ impl Store {
             ));
         }
         Err(ImageError::Invalid(
-            "the archive is no image: neither manifest.json nor index.json is in it".into(),
+            "the archive is not an image: neither manifest.json nor index.json is in it".into(),
         ))
     }
 
@@ -233,7 +233,7 @@ fn looks_like_json(name: &Path, start: &[u8], size: u64) -> bool {
     size <= LARGEST_JSON && !is_tar && (brace || named)
 }
 
-/// `ID/VERSION`, `oci-layout` and the like are no layers.
+/// `ID/VERSION`, `oci-layout` and the like are not layers.
 fn looks_like_layer(name: &Path) -> bool {
     oci::blob_digest(name).is_some()
         || name.extension().is_some_and(|extension| extension == "tar" || extension == "gz")

@@ -6,7 +6,7 @@ use engine_image::Reference;
 use engine_image::registry::Auth;
 
 use crate::mock::{Answer, Mock, Request};
-use crate::{image, place, two_layers};
+use crate::{fixture, image, two_layers};
 
 fn count(requests: &[Request], method: &str, part: &str) -> usize {
     requests.iter().filter(|request| request.is(method, part)).count()
@@ -14,77 +14,77 @@ fn count(requests: &[Request], method: &str, part: &str) -> usize {
 
 #[test]
 fn an_unchanged_image_costs_no_download() {
-    let Some(place) = place() else { return };
+    let Some(fixture) = fixture() else { return };
     let mock = Mock::serve(|_| None);
     let (name, anonymous) = (mock.name("app:1"), Auth::default());
-    let one = place.store("one");
+    let one = fixture.store("one");
     let made = image(&one, &two_layers(), &name);
-    place.push(&one, &name, &anonymous).expect("pushed");
-    let two = place.store("two");
-    assert_eq!(place.pull(&two, &name, &anonymous), Ok(made.id));
+    fixture.push(&one, &name, &anonymous).expect("pushed");
+    let two = fixture.store("two");
+    assert_eq!(fixture.pull(&two, &name, &anonymous), Ok(made.id));
     mock.requests();
-    place.told();
+    fixture.reported();
 
     let up_to_date = format!(r#"{{"status":"Status: Image is up to date for {name}"}}"#);
     // The store knows it after a restart too.
     drop(two);
-    let two = place.store("two");
-    assert_eq!(place.pull(&two, &name, &anonymous), Ok(made.id));
-    let told = place.told();
-    assert_eq!((told.len(), told.last()), (3, Some(&up_to_date)), "{told:?}");
+    let two = fixture.store("two");
+    assert_eq!(fixture.pull(&two, &name, &anonymous), Ok(made.id));
+    let reported = fixture.reported();
+    assert_eq!((reported.len(), reported.last()), (3, Some(&up_to_date)), "{reported:?}");
     let requests = mock.requests();
     assert_eq!((count(&requests, "HEAD", "/manifests/1"), requests.len()), (1, 1), "{requests:?}");
 
     // By digest not even that is needed, and after a push neither.
     let digest = two.digests_of(&made.id).remove(0);
-    place.pull(&two, &digest, &anonymous).expect("pulled");
-    place.pull(&one, &name, &anonymous).expect("pulled");
+    fixture.pull(&two, &digest, &anonymous).expect("pulled");
+    fixture.pull(&one, &name, &anonymous).expect("pulled");
     assert_eq!(count(&mock.requests(), "GET", ""), 0);
 
     // Another image under the same name is noticed.
     let newer = image(&one, &two_layers()[..1], &name);
-    place.push(&one, &name, &anonymous).expect("pushed");
-    assert_eq!(place.pull(&two, &name, &anonymous), Ok(newer.id));
+    fixture.push(&one, &name, &anonymous).expect("pushed");
+    assert_eq!(fixture.pull(&two, &name, &anonymous), Ok(newer.id));
 }
 
 #[test]
 fn all_tags_come_with_one_summary() {
-    let Some(place) = place() else { return };
+    let Some(fixture) = fixture() else { return };
     let mock = Mock::serve(|request| {
         let tags = r#"{"name":"app","tags":["1","2"]}"#;
         request.is("GET", "/tags/list").then(|| Answer::Say("200 OK", String::new(), tags.into()))
     });
-    let (one, anonymous) = (place.store("one"), Auth::default());
+    let (one, anonymous) = (fixture.store("one"), Auth::default());
     for tag in ["app:1", "app:2"] {
         image(&one, &two_layers()[..1], &mock.name(tag));
-        place.push(&one, &mock.name(tag), &anonymous).expect("pushed");
+        fixture.push(&one, &mock.name(tag), &anonymous).expect("pushed");
     }
-    place.told();
-    let (two, repository) = (place.store("two"), Reference::parse(&mock.name("app")).expect("fine"));
+    fixture.reported();
+    let (two, repository) = (fixture.store("two"), Reference::parse(&mock.name("app")).expect("fine"));
     for news in ["Downloaded newer image for", "Image is up to date for"] {
-        let sink = place.sink();
-        let pulled = place.client.pull_all(&two, &repository, &anonymous, None, &sink);
-        assert_eq!(place.runtime.block_on(pulled).expect("pulled").len(), 2);
-        let told = place.told();
-        let summaries: Vec<_> = told.iter().filter(|line| line.contains("Status: ")).collect();
-        assert_eq!(summaries, [&format!(r#"{{"status":"Status: {news} {repository}"}}"#)], "{told:?}");
+        let sink = fixture.sink();
+        let pulled = fixture.client.pull_all(&two, &repository, &anonymous, None, &sink);
+        assert_eq!(fixture.runtime.block_on(pulled).expect("pulled").len(), 2);
+        let reported = fixture.reported();
+        let summaries: Vec<_> = reported.iter().filter(|line| line.contains("Status: ")).collect();
+        assert_eq!(summaries, [&format!(r#"{{"status":"Status: {news} {repository}"}}"#)], "{reported:?}");
     }
 }
 
 #[test]
 fn a_mount_that_is_refused_becomes_an_upload() {
-    let Some(place) = place() else { return };
+    let Some(fixture) = fixture() else { return };
     let forbidden = |request: &Request| {
-        let refusal = r#"{"errors":[{"code":"UNAUTHORIZED","message":"authentication required"}]}"#;
+        let rejection = r#"{"errors":[{"code":"UNAUTHORIZED","message":"authentication required"}]}"#;
         let refused = request.is("POST", "from=secret%2Fbase") || request.is("POST", "from=secret/base");
-        refused.then(|| Answer::Say("401 Unauthorized", String::new(), refusal.into()))
+        refused.then(|| Answer::Say("401 Unauthorized", String::new(), rejection.into()))
     };
     let mock = Mock::serve(forbidden);
     let anonymous = Auth::default();
-    let store = place.store("one");
+    let store = fixture.store("one");
     let base = mock.name("secret/base:1");
     let made = image(&store, &two_layers(), &base);
-    place.push(&store, &base, &anonymous).expect("pushed");
+    fixture.push(&store, &base, &anonymous).expect("pushed");
     let blobs: Vec<Request> = mock.requests();
     assert_eq!(count(&blobs, "PUT", "/blobs/"), 3);
 
@@ -101,9 +101,9 @@ fn a_mount_that_is_refused_becomes_an_upload() {
     for name in [&base, &own] {
         store.tag(&made.id, &Reference::parse(name).expect("fine")).expect("tagged");
     }
-    place.push(&store, &base, &anonymous).expect("pushed");
+    fixture.push(&store, &base, &anonymous).expect("pushed");
     strict.requests();
-    place.push(&store, &own, &anonymous).expect("a refused mount does not end the push");
+    fixture.push(&store, &own, &anonymous).expect("a refused mount does not end the push");
     let requests = strict.requests();
     assert_eq!(count(&requests, "POST", "mount="), 2, "{requests:?}");
     assert_eq!(count(&requests, "PUT", "/v2/own/app/blobs/"), 3, "{requests:?}");
@@ -111,7 +111,7 @@ fn a_mount_that_is_refused_becomes_an_upload() {
 
 #[test]
 fn a_broken_upload_is_tried_again() {
-    let Some(place) = place() else { return };
+    let Some(fixture) = fixture() else { return };
     let uploads = AtomicUsize::new(0);
     let mock = Mock::serve(move |request| {
         if !request.is("PUT", "/blobs/") {
@@ -124,47 +124,48 @@ fn a_broken_upload_is_tried_again() {
         }
     });
     let name = mock.name("app:1");
-    let store = place.store("one");
+    let store = fixture.store("one");
     let made = image(&store, &two_layers(), &name);
-    place.push(&store, &name, &Auth::default()).expect("pushed");
+    fixture.push(&store, &name, &Auth::default()).expect("pushed");
     assert_eq!(count(&mock.requests(), "PUT", "/blobs/"), 5);
-    assert_eq!(place.pull(&place.store("two"), &name, &Auth::default()), Ok(made.id));
+    assert_eq!(fixture.pull(&fixture.store("two"), &name, &Auth::default()), Ok(made.id));
 }
 
 #[test]
 fn what_will_not_pass_is_not_tried_again() {
-    let Some(place) = place() else { return };
-    let refusal = r#"{"errors":[{"code":"DENIED","message":"requested access to the resource is denied"}]}"#;
+    let Some(fixture) = fixture() else { return };
+    let rejection =
+        r#"{"errors":[{"code":"DENIED","message":"requested access to the resource is denied"}]}"#;
     let mock = Mock::serve(move |request| {
-        request.is("POST", "").then(|| Answer::Say("403 Forbidden", String::new(), refusal.into()))
+        request.is("POST", "").then(|| Answer::Say("403 Forbidden", String::new(), rejection.into()))
     });
     let name = mock.name("app:1");
-    let store = place.store("one");
+    let store = fixture.store("one");
     image(&store, &two_layers()[..1], &name);
-    let error = place.push(&store, &name, &Auth::default()).expect_err("denied");
+    let error = fixture.push(&store, &name, &Auth::default()).expect_err("denied");
     assert_eq!(error, "denied: requested access to the resource is denied");
     assert_eq!(count(&mock.requests(), "POST", ""), 1);
 }
 
 #[test]
 fn a_registry_may_say_anything_to_the_greeting() {
-    let Some(place) = place() else { return };
+    let Some(fixture) = fixture() else { return };
     for status in ["403 Forbidden", "404 Not Found", "429 Too Many Requests"] {
         let mock = Mock::serve(move |request| {
             (request.target == "/v2/").then(|| Answer::Say(status, String::new(), String::new()))
         });
         let name = mock.name("app:1");
-        let store = place.store(&status[..3]);
+        let store = fixture.store(&status[..3]);
         image(&store, &two_layers()[..1], &name);
-        place.push(&store, &name, &Auth::default()).expect(status);
-        place.pull(&place.store("pulled"), &name, &Auth::default()).expect(status);
+        fixture.push(&store, &name, &Auth::default()).expect(status);
+        fixture.pull(&fixture.store("pulled"), &name, &Auth::default()).expect(status);
     }
 }
 
 /// Some registries hide what they have from those whom they do not know, so that no challenge comes later.
 #[test]
 fn credentials_go_along_from_the_first_request() {
-    let Some(place) = place() else { return };
+    let Some(fixture) = fixture() else { return };
     let mock = Mock::serve(|request| {
         if !request.authorization.is_empty() {
             return None;
@@ -175,40 +176,40 @@ fn credentials_go_along_from_the_first_request() {
         Some(Answer::Say(status, if greeting { challenge } else { String::new() }, String::new()))
     });
     let name = mock.name("app:1");
-    let store = place.store("one");
+    let store = fixture.store("one");
     image(&store, &two_layers()[..1], &name);
     let known = Auth { username: "u".into(), password: "p".into(), ..Auth::default() };
-    place.push(&store, &name, &known).expect("pushed");
-    place.pull(&place.store("two"), &name, &known).expect("pulled");
+    fixture.push(&store, &name, &known).expect("pushed");
+    fixture.pull(&fixture.store("two"), &name, &known).expect("pulled");
 }
 
 #[test]
 fn without_a_login_the_missing_credentials_are_named() {
-    let Some(place) = place() else { return };
+    let Some(fixture) = fixture() else { return };
     let mock = Mock::serve(|request| {
         let challenge = "WWW-Authenticate: Basic realm=\"x\"\r\n".to_owned();
         request.authorization.is_empty().then(|| Answer::Say("401 Unauthorized", challenge, String::new()))
     });
     let name = mock.name("app:1");
-    let store = place.store("one");
+    let store = fixture.store("one");
     image(&store, &two_layers()[..1], &name);
     let anonymous = Auth::default();
-    assert_eq!(place.push(&store, &name, &anonymous), Err("no basic auth credentials".into()));
-    let error = place.pull(&place.store("two"), &name, &anonymous).expect_err("no login");
+    assert_eq!(fixture.push(&store, &name, &anonymous), Err("no basic auth credentials".into()));
+    let error = fixture.pull(&fixture.store("two"), &name, &anonymous).expect_err("no login");
     let url = format!("http://127.0.0.1:{}/v2/app/manifests/1", mock.port);
     assert_eq!(error, format!("Head \"{url}\": no basic auth credentials"));
 }
 
 #[test]
 fn a_private_index_is_searched() {
-    let Some(place) = place() else { return };
+    let Some(fixture) = fixture() else { return };
     let found = r#"{"results":[{"name":"me/app","star_count":7,"is_official":false,"description":null}]}"#;
     let mock = Mock::serve(move |request| {
         let searched = request.is("GET", "/v1/search?q=me%2Fapp&n=25");
         searched.then(|| Answer::Say("200 OK", String::new(), found.into()))
     });
     let known = Auth { username: "u".into(), password: "p".into(), ..Auth::default() };
-    let search = |term: &str| place.runtime.block_on(place.client.search(&mock.name(term), 0, &known));
+    let search = |term: &str| fixture.runtime.block_on(fixture.client.search(&mock.name(term), 0, &known));
     let results = search("me/app").expect("found");
     assert_eq!((results[0].name.as_str(), results[0].star_count, results.len()), ("me/app", 7, 1));
     assert!(mock.requests().last().expect("searched").authorization.starts_with("Basic "));

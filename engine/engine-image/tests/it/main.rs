@@ -29,10 +29,10 @@ impl Drop for Daemon {
 }
 
 /// Debian's registry on a free port, with its own configuration and data.
-fn registry(place: &Path, extra: &str) -> Option<Daemon> {
+fn registry(fixture: &Path, extra: &str) -> Option<Daemon> {
     let port = TcpListener::bind("127.0.0.1:0").ok()?.local_addr().ok()?.port();
-    let data = place.join(format!("registry-{port}"));
-    let config = place.join(format!("registry-{port}.yml"));
+    let data = fixture.join(format!("registry-{port}"));
+    let config = fixture.join(format!("registry-{port}.yml"));
     let text = format!(
         "version: 0.1\nlog:\n  level: error\nstorage:\n  filesystem:\n    rootdirectory: {}\n  delete:\n    enabled: true\nhttp:\n  addr: 127.0.0.1:{port}\n{extra}",
         data.display()
@@ -57,14 +57,14 @@ fn registry(place: &Path, extra: &str) -> Option<Daemon> {
     Some(daemon)
 }
 
-struct Place {
-    folder: tempfile::TempDir,
+struct Fixture {
+    directory: tempfile::TempDir,
     runtime: tokio::runtime::Runtime,
     client: Registry,
     lines: Arc<Mutex<Vec<String>>>,
 }
 
-fn place() -> Option<Place> {
+fn fixture() -> Option<Fixture> {
     if !rustix::process::geteuid().is_root() {
         must_run::skip("needs root");
         return None;
@@ -72,17 +72,17 @@ fn place() -> Option<Place> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("runtime");
     let client = Registry::new(RegistryConfig::default());
-    Some(Place {
-        folder: tempfile::tempdir().expect("temporary folder"),
+    Some(Fixture {
+        directory: tempfile::tempdir().expect("temporary directory"),
         runtime,
         client,
         lines: Arc::default(),
     })
 }
 
-impl Place {
+impl Fixture {
     fn store(&self, name: &str) -> Store {
-        Store::open(&self.folder.path().join(name)).expect("a store")
+        Store::open(&self.directory.path().join(name)).expect("a store")
     }
 
     fn sink(&self) -> Arc<dyn Sink> {
@@ -92,8 +92,8 @@ impl Place {
         })
     }
 
-    /// What was told since the last call, without figures.
-    fn told(&self) -> Vec<String> {
+    /// What was reported since the last call, without figures.
+    fn reported(&self) -> Vec<String> {
         let mut lines = std::mem::take(&mut *self.lines.lock().expect("not poisoned"));
         lines.retain(|line| !line.contains("\"progress\""));
         lines
@@ -142,60 +142,66 @@ fn two_layers() -> Vec<Vec<u8>> {
 
 #[test]
 fn push_and_pull_round_trip() {
-    let Some(place) = place() else { return };
-    let Some(daemon) = registry(place.folder.path(), "") else { return };
+    let Some(fixture) = fixture() else { return };
+    let Some(daemon) = registry(fixture.directory.path(), "") else { return };
     let name = format!("127.0.0.1:{}/zt/app:1", daemon.port);
-    let (one, anonymous) = (place.store("one"), Auth::default());
+    let (one, anonymous) = (fixture.store("one"), Auth::default());
     let made = image(&one, &two_layers(), &name);
     let shorts: Vec<String> = made.config.rootfs.diff_ids.iter().map(Digest::short).collect();
-    place.push(&one, &name, &anonymous).expect("pushed");
-    let told = place.told();
+    fixture.push(&one, &name, &anonymous).expect("pushed");
+    let reported = fixture.reported();
     assert_eq!(
-        told[0],
+        reported[0],
         format!(r#"{{"status":"The push refers to repository [127.0.0.1:{}/zt/app]"}}"#, daemon.port)
     );
-    assert_eq!(told[1], format!(r#"{{"status":"Preparing","progressDetail":{{}},"id":"{}"}}"#, shorts[1]));
-    assert!(
-        told.contains(&format!(r#"{{"status":"Pushed","progressDetail":{{}},"id":"{}"}}"#, shorts[0])),
-        "{told:?}"
+    assert_eq!(
+        reported[1],
+        format!(r#"{{"status":"Preparing","progressDetail":{{}},"id":"{}"}}"#, shorts[1])
     );
-    let [.., summary, aux] = &told[..] else { panic!("{told:?}") };
+    assert!(
+        reported.contains(&format!(r#"{{"status":"Pushed","progressDetail":{{}},"id":"{}"}}"#, shorts[0])),
+        "{reported:?}"
+    );
+    let [.., summary, aux] = &reported[..] else { panic!("{reported:?}") };
     assert!(
         summary.starts_with(r#"{"status":"1: digest: sha256:"#) && aux.contains(r#""aux":{"Digest""#),
-        "{told:?}"
+        "{reported:?}"
     );
 
-    place.push(&one, &name, &anonymous).expect("pushed again");
-    let again = place.told();
+    fixture.push(&one, &name, &anonymous).expect("pushed again");
+    let again = fixture.reported();
     assert_eq!(again.iter().filter(|line| line.contains("Layer already exists")).count(), 2);
     assert_eq!(again[again.len() - 2], *summary, "the same manifest");
     let other = format!("127.0.0.1:{}/other/app:1", daemon.port);
     one.tag(&made.id, &Reference::parse(&other).expect("fine")).expect("tagged");
-    place.push(&one, &other, &anonymous).expect("pushed elsewhere");
-    assert_eq!(place.told().iter().filter(|line| line.contains("Mounted from zt/app")).count(), 2);
+    fixture.push(&one, &other, &anonymous).expect("pushed elsewhere");
+    assert_eq!(fixture.reported().iter().filter(|line| line.contains("Mounted from zt/app")).count(), 2);
 
-    let two = place.store("two");
-    assert_eq!(place.pull(&two, &name, &anonymous), Ok(made.id));
-    let told = place.told();
-    assert_eq!(told[0], r#"{"status":"Pulling from zt/app","id":"1"}"#);
-    assert_eq!(told.iter().filter(|line| line.contains("Pull complete")).count(), 2);
-    assert_eq!(told[told.len() - 1], format!(r#"{{"status":"Status: Downloaded newer image for {name}"}}"#));
-    place.pull(&two, &name, &anonymous).expect("pulled again");
+    let two = fixture.store("two");
+    assert_eq!(fixture.pull(&two, &name, &anonymous), Ok(made.id));
+    let reported = fixture.reported();
+    assert_eq!(reported[0], r#"{"status":"Pulling from zt/app","id":"1"}"#);
+    assert_eq!(reported.iter().filter(|line| line.contains("Pull complete")).count(), 2);
     assert_eq!(
-        place.told().last(),
+        reported[reported.len() - 1],
+        format!(r#"{{"status":"Status: Downloaded newer image for {name}"}}"#)
+    );
+    fixture.pull(&two, &name, &anonymous).expect("pulled again");
+    assert_eq!(
+        fixture.reported().last(),
         Some(&format!(r#"{{"status":"Status: Image is up to date for {name}"}}"#))
     );
 
     // What was pulled is pushed byte for byte.
     let moved = format!("127.0.0.1:{}/moved:2", daemon.port);
     two.tag(&made.id, &Reference::parse(&moved).expect("fine")).expect("tagged");
-    place.push(&two, &moved, &anonymous).expect("pushed");
+    fixture.push(&two, &moved, &anonymous).expect("pushed");
     let digest =
         |lines: &[String]| lines.iter().find_map(|l| l.split("digest: ").nth(1).map(|d| d[..71].to_owned()));
-    assert_eq!(digest(&place.told()), digest(std::slice::from_ref(summary)));
+    assert_eq!(digest(&fixture.reported()), digest(std::slice::from_ref(summary)));
     assert_eq!(two.digests_of(&made.id).len(), 2);
 
-    let missing = place
+    let missing = fixture
         .pull(&two, &format!("127.0.0.1:{}/zt/app:nope", daemon.port), &anonymous)
         .expect_err("no such tag");
     assert_eq!(
@@ -209,25 +215,25 @@ fn push_and_pull_round_trip() {
 
 #[test]
 fn skopeo_agrees() {
-    let Some(place) = place() else { return };
-    let Some(daemon) = registry(place.folder.path(), "") else { return };
+    let Some(fixture) = fixture() else { return };
+    let Some(daemon) = registry(fixture.directory.path(), "") else { return };
     if Command::new("skopeo").arg("--version").stdout(Stdio::null()).status().is_err() {
         must_run::skip("needs skopeo");
         return;
     }
     let skopeo = |args: &[&str]| {
-        let policy = place.folder.path().join("policy.json");
+        let policy = fixture.directory.path().join("policy.json");
         fs::write(&policy, r#"{"default":[{"type":"insecureAcceptAnything"}]}"#).expect("written");
         let done = Command::new("skopeo").arg("--policy").arg(&policy).args(args).output().expect("runs");
         assert!(done.status.success(), "{args:?}: {}", String::from_utf8_lossy(&done.stderr));
     };
     let name = format!("127.0.0.1:{}/app:1", daemon.port);
-    let (one, anonymous) = (place.store("one"), Auth::default());
+    let (one, anonymous) = (fixture.store("one"), Auth::default());
     let made = image(&one, &two_layers(), &name);
-    place.push(&one, &name, &anonymous).expect("pushed");
+    fixture.push(&one, &name, &anonymous).expect("pushed");
     let source = format!("docker://{name}");
-    let archive = place.folder.path().join("archive.tar");
-    let layout = place.folder.path().join("layout.tar");
+    let archive = fixture.directory.path().join("archive.tar");
+    let layout = fixture.directory.path().join("layout.tar");
     skopeo(&[
         "copy",
         "--src-tls-verify=false",
@@ -247,17 +253,17 @@ fn skopeo_agrees() {
     skopeo(&[&format[..], &[&source, &zstd]].concat());
 
     let quiet = |_: Event| {};
-    let two = place.store("two");
+    let two = fixture.store("two");
     let load =
         |path: &Path| two.load(std::io::BufReader::new(fs::File::open(path).expect("there")), true, &quiet);
     assert_eq!(load(&archive).expect("loaded"), [made.id]);
     assert_eq!(two.lookup("app:2").expect("tagged").id, made.id);
     let loaded = load(&layout).expect("loaded")[0];
     assert_eq!(two.image(&loaded).expect("there").config.rootfs, made.config.rootfs);
-    let three = place.store("three");
-    let pulled = place.pull(&three, &zstd.replace("docker://", ""), &anonymous).expect("pulled");
+    let three = fixture.store("three");
+    let pulled = fixture.pull(&three, &zstd.replace("docker://", ""), &anonymous).expect("pulled");
     assert_eq!(three.image(&pulled).expect("there").config.rootfs, made.config.rootfs);
-    let saved = place.folder.path().join("saved.tar");
+    let saved = fixture.directory.path().join("saved.tar");
     let mut out = fs::File::create(&saved).expect("made");
     three.save(&three.plan_save(&[pulled.to_string()]).expect("known"), &mut out).expect("saved");
     skopeo(&["inspect", &format!("docker-archive:{}", saved.display())]);
@@ -267,47 +273,50 @@ fn skopeo_agrees() {
 const PASSWORD_HASH: &str = "$2y$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a";
 
 #[test]
-fn passwords_are_asked_for() {
-    let Some(place) = place() else { return };
-    let file = place.folder.path().join("htpasswd");
+fn passwords_are_requested() {
+    let Some(fixture) = fixture() else { return };
+    let file = fixture.directory.path().join("htpasswd");
     fs::write(&file, format!("user:{PASSWORD_HASH}\n")).expect("written");
     let auth = format!("auth:\n  htpasswd:\n    realm: test\n    path: {}\n", file.display());
-    let Some(daemon) = registry(place.folder.path(), &auth) else { return };
+    let Some(daemon) = registry(fixture.directory.path(), &auth) else { return };
     let name = format!("127.0.0.1:{}/app:1", daemon.port);
-    let store = place.store("one");
+    let store = fixture.store("one");
     image(&store, &two_layers(), &name);
     let server_address = format!("127.0.0.1:{}", daemon.port);
     let good = Auth { username: "user".into(), password: "secret".into(), server_address, ..Auth::default() };
     let bad = Auth { password: "wrong".into(), ..good.clone() };
-    assert!(place.push(&store, &name, &Auth::default()).is_err());
-    assert!(place.push(&store, &name, &bad).is_err());
-    place.push(&store, &name, &good).expect("pushed");
+    assert!(fixture.push(&store, &name, &Auth::default()).is_err());
+    assert!(fixture.push(&store, &name, &bad).is_err());
+    fixture.push(&store, &name, &good).expect("pushed");
     assert!(
-        place.pull(&place.store("two"), &name, &bad).expect_err("refused").starts_with("pull access denied")
+        fixture
+            .pull(&fixture.store("two"), &name, &bad)
+            .expect_err("refused")
+            .starts_with("pull access denied")
     );
-    place.pull(&place.store("three"), &name, &good).expect("pulled");
-    let login = place.runtime.block_on(place.client.login(&good)).expect("good");
+    fixture.pull(&fixture.store("three"), &name, &good).expect("pulled");
+    let login = fixture.runtime.block_on(fixture.client.login(&good)).expect("good");
     assert_eq!((login.status.as_str(), login.identity_token.as_str()), ("Login Succeeded", ""));
-    assert!(place.runtime.block_on(place.client.login(&bad)).is_err());
+    assert!(fixture.runtime.block_on(fixture.client.login(&bad)).is_err());
 }
 
 /// A registry that lies: what it sends is not what its digests promise.
 #[test]
 fn damaged_layers_leave_nothing() {
-    let Some(place) = place() else { return };
-    let Some(daemon) = registry(place.folder.path(), "") else { return };
+    let Some(fixture) = fixture() else { return };
+    let Some(daemon) = registry(fixture.directory.path(), "") else { return };
     let name = format!("127.0.0.1:{}/app:1", daemon.port);
-    let (one, anonymous) = (place.store("one"), Auth::default());
+    let (one, anonymous) = (fixture.store("one"), Auth::default());
     image(&one, &two_layers(), &name);
-    place.push(&one, &name, &anonymous).expect("pushed");
-    damage_blobs(&place.folder.path().join(format!("registry-{}", daemon.port)));
-    let two = place.store("two");
-    let error = place.pull(&two, &name, &anonymous).expect_err("damaged");
+    fixture.push(&one, &name, &anonymous).expect("pushed");
+    damage_blobs(&fixture.directory.path().join(format!("registry-{}", daemon.port)));
+    let two = fixture.store("two");
+    let error = fixture.pull(&two, &name, &anonymous).expect_err("damaged");
     assert!(!error.is_empty());
     assert!(two.images().is_empty() && two.references().is_empty());
-    let left = |folder: &str| fs::read_dir(two.root().join(folder)).expect("listed").count();
+    let left = |directory: &str| fs::read_dir(two.root().join(directory)).expect("listed").count();
     let deadline = Instant::now() + Duration::from_secs(5);
-    while ["tmp", "blobs", "l", "layers"].iter().any(|folder| left(folder) > 0) {
+    while ["tmp", "blobs", "l", "layers"].iter().any(|directory| left(directory) > 0) {
         assert!(Instant::now() < deadline, "left: {:?}", ["tmp", "blobs", "l", "layers"].map(left));
         std::thread::sleep(Duration::from_millis(20));
     }
@@ -315,12 +324,12 @@ fn damaged_layers_leave_nothing() {
 
 /// Turns a byte in the middle of every layer blob.
 fn damage_blobs(root: &Path) {
-    let mut folders = vec![root.to_owned()];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).expect("listed").flatten() {
+    let mut directories = vec![root.to_owned()];
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(directory).expect("listed").flatten() {
             let path = entry.path();
             if path.is_dir() {
-                folders.push(path);
+                directories.push(path);
             } else if path.ends_with("data") {
                 let mut bytes = fs::read(&path).expect("read");
                 if bytes.starts_with(&[0x1f, 0x8b]) {
@@ -347,20 +356,20 @@ fn load_until_killed() {
 
 #[test]
 fn a_kill_at_any_moment_leaves_no_half_image() {
-    let Some(place) = place() else { return };
-    let source = place.store("source");
+    let Some(fixture) = fixture() else { return };
+    let source = fixture.store("source");
     let tars: Vec<Vec<u8>> =
         (0..4u8).map(|n| layer(&[("x", vec![n; 3_000_000]), ("y", vec![n + 9; 70_000])])).collect();
     let made = image(&source, &tars, "app:1");
-    let mut out = fs::File::create(place.folder.path().join("archive.tar")).expect("made");
+    let mut out = fs::File::create(fixture.directory.path().join("archive.tar")).expect("made");
     source.save(&source.plan_save(&["app:1".into()]).expect("known"), &mut out).expect("saved");
     let (mut whole, mut absent) = (0, 0);
     for round in 0..14u64 {
-        let data = place.folder.path().join("data");
+        let data = fixture.directory.path().join("data");
         let _ = fs::remove_dir_all(&data);
         let mut child = Command::new(std::env::current_exe().expect("this program"))
             .args(["--exact", "load_until_killed"])
-            .env(KILL_STORE, place.folder.path())
+            .env(KILL_STORE, fixture.directory.path())
             .stdout(Stdio::null())
             .spawn()
             .expect("runs");

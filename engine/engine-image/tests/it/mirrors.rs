@@ -4,10 +4,10 @@
 use engine_image::registry::{Auth, Registry, RegistryConfig};
 use engine_image::{Digest, Reference, Store};
 
-use crate::{Place, image, place, registry, two_layers};
+use crate::{Fixture, fixture, image, registry, two_layers};
 
 /// Pulls through these mirrors.
-fn pull(place: &Place, store: &Store, name: &str, mirrors: &[String]) -> Result<Digest, String> {
+fn pull(fixture: &Fixture, store: &Store, name: &str, mirrors: &[String]) -> Result<Digest, String> {
     let config = RegistryConfig {
         mirrors: mirrors.to_vec(),
         proxies: engine_image::registry::Proxies {
@@ -20,43 +20,43 @@ fn pull(place: &Place, store: &Store, name: &str, mirrors: &[String]) -> Result<
     };
     let reference = Reference::parse(name).expect("fine");
     let client = Registry::new(config);
-    let (auth, sink) = (Auth::default(), place.sink());
+    let (auth, sink) = (Auth::default(), fixture.sink());
     let pulled = client.pull(store, &reference, &auth, None, &sink);
-    place.runtime.block_on(pulled).map_err(|error| error.report())
+    fixture.runtime.block_on(pulled).map_err(|error| error.report())
 }
 
 #[test]
 fn the_first_mirror_that_has_an_image_gives_it() {
-    let Some(place) = place() else { return };
-    let Some(empty) = registry(place.folder.path(), "") else { return };
-    let Some(full) = registry(place.folder.path(), "") else { return };
-    let (one, anonymous) = (place.store("one"), Auth::default());
+    let Some(fixture) = fixture() else { return };
+    let Some(empty) = registry(fixture.directory.path(), "") else { return };
+    let Some(full) = registry(fixture.directory.path(), "") else { return };
+    let (one, anonymous) = (fixture.store("one"), Auth::default());
     let made = image(&one, &two_layers(), &format!("127.0.0.1:{}/library/app:1", full.port));
-    place.push(&one, &format!("127.0.0.1:{}/library/app:1", full.port), &anonymous).expect("pushed");
-    place.told();
+    fixture.push(&one, &format!("127.0.0.1:{}/library/app:1", full.port), &anonymous).expect("pushed");
+    fixture.reported();
     let url = |port: u16| format!("http://127.0.0.1:{port}");
     // One that is down, one that has it not, one that has it.
     let mirrors = ["http://127.0.0.1:1".to_owned(), url(empty.port), url(full.port)];
-    let two = place.store("two");
-    assert_eq!(pull(&place, &two, "app:1", &mirrors), Ok(made.id));
-    let told = place.told();
-    assert_eq!(told[0], r#"{"status":"Pulling from library/app","id":"1"}"#);
+    let two = fixture.store("two");
+    assert_eq!(pull(&fixture, &two, "app:1", &mirrors), Ok(made.id));
+    let reported = fixture.reported();
+    assert_eq!(reported[0], r#"{"status":"Pulling from library/app","id":"1"}"#);
     assert!(
-        told.contains(&r#"{"status":"Status: Downloaded newer image for app:1"}"#.to_owned()),
-        "{told:?}"
+        reported.contains(&r#"{"status":"Status: Downloaded newer image for app:1"}"#.to_owned()),
+        "{reported:?}"
     );
     assert_eq!(two.lookup("app:1").expect("under the hub's name").id, made.id);
 }
 
 #[test]
 fn without_help_of_mirrors_the_hub_is_asked() {
-    let Some(place) = place() else { return };
-    let Some(empty) = registry(place.folder.path(), "") else { return };
+    let Some(fixture) = fixture() else { return };
+    let Some(empty) = registry(fixture.directory.path(), "") else { return };
     let mirrors = ["http://127.0.0.1:1".to_owned(), format!("http://127.0.0.1:{}", empty.port)];
-    let error = pull(&place, &place.store("one"), "app:1", &mirrors).expect_err("there is no hub");
+    let error = pull(&fixture, &fixture.store("one"), "app:1", &mirrors).expect_err("there is no hub");
     assert!(error.contains("https://registry-1.docker.io/v2/"), "{error}");
     // Mirrors are the hub's alone.
     let other = "127.0.0.1:1/app:1";
-    let error = pull(&place, &place.store("two"), other, &mirrors).expect_err("nobody listens");
+    let error = pull(&fixture, &fixture.store("two"), other, &mirrors).expect_err("nobody listens");
     assert!(error.contains("127.0.0.1:1/v2/"), "{error}");
 }

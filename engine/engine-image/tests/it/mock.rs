@@ -56,7 +56,7 @@ impl Mock {
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let (log, content, hook) = (written.clone(), content.clone(), hook.clone());
-                // A client that leaves in the middle is no failure of the server's.
+                // A client that leaves in the middle is not a failure of the server's.
                 std::thread::spawn(move || talk(stream, &log, &content, &*hook));
             }
         });

@@ -16,13 +16,13 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use engine_image::registry::Auth;
 use serde_json::{Value, json};
 
-use crate::{Daemon, Place, image, place, registry, two_layers};
+use crate::{Daemon, Fixture, fixture, image, registry, two_layers};
 
 const REFRESH: &str = "a-token-instead-of-a-password";
 
-/// What one request to the server asked for.
+/// What one request to the server requested.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Asked {
+struct SeenRequest {
     method: String,
     user: String,
     scopes: Vec<String>,
@@ -31,14 +31,14 @@ struct Asked {
 
 struct Tokens {
     port: u16,
-    asked: Arc<Mutex<Vec<Asked>>>,
+    requested: Arc<Mutex<Vec<SeenRequest>>>,
     certificate: PathBuf,
 }
 
 impl Tokens {
     /// Serves until the test's process ends.
-    fn serve(place: &Path) -> Option<Tokens> {
-        let (key, certificate) = (place.join("key.pem"), place.join("cert.pem"));
+    fn serve(fixture: &Path) -> Option<Tokens> {
+        let (key, certificate) = (fixture.join("key.pem"), fixture.join("cert.pem"));
         let made = Command::new("openssl")
             .args(["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2", "-subj", "/CN=tokens"])
             .arg("-keyout")
@@ -53,29 +53,29 @@ impl Tokens {
         }
         let listener = TcpListener::bind("127.0.0.1:0").ok()?;
         let port = listener.local_addr().ok()?.port();
-        let asked: Arc<Mutex<Vec<Asked>>> = Arc::default();
-        let (log, chain) = (asked.clone(), certificate.clone());
+        let requested: Arc<Mutex<Vec<SeenRequest>>> = Arc::default();
+        let (log, chain) = (requested.clone(), certificate.clone());
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                // A client that leaves in the middle is no failure of the server's.
+                // A client that leaves in the middle is not a failure of the server's.
                 let _ = answer(stream, &key, &chain, &log);
             }
         });
-        Some(Tokens { port, asked, certificate })
+        Some(Tokens { port, requested, certificate })
     }
 
     /// A registry that trusts this server.
-    fn registry(&self, place: &Path) -> Option<Daemon> {
+    fn registry(&self, fixture: &Path) -> Option<Daemon> {
         let auth = format!(
             "auth:\n  token:\n    realm: http://127.0.0.1:{}/token\n    service: the-registry\n    issuer: the-issuer\n    rootcertbundle: {}\n",
             self.port,
             self.certificate.display()
         );
-        registry(place, &auth)
+        registry(fixture, &auth)
     }
 
-    fn asked(&self) -> Vec<Asked> {
-        std::mem::take(&mut self.asked.lock().expect("not poisoned"))
+    fn requested(&self) -> Vec<SeenRequest> {
+        std::mem::take(&mut self.requested.lock().expect("not poisoned"))
     }
 }
 
@@ -83,7 +83,7 @@ fn answer(
     mut stream: TcpStream,
     key: &Path,
     certificate: &Path,
-    log: &Mutex<Vec<Asked>>,
+    log: &Mutex<Vec<SeenRequest>>,
 ) -> std::io::Result<()> {
     let mut reader = BufReader::new(stream.try_clone()?);
     let mut line = String::new();
@@ -116,20 +116,20 @@ fn answer(
         pairs.iter().filter(|(k, _)| k == name).flat_map(|(_, v)| v.split(' ')).map(str::to_owned).collect()
     };
     let refreshed = all("refresh_token") == [REFRESH];
-    let asked = Asked {
+    let requested = SeenRequest {
         method,
         user: user.split(':').next().unwrap_or_default().to_owned(),
         scopes: all("scope"),
         offline: all("offline_token") == ["true"],
     };
-    log.lock().expect("not poisoned").push(asked.clone());
+    log.lock().expect("not poisoned").push(requested.clone());
     let known = user == "user:secret" || refreshed;
     if !known && !user.is_empty() || all("service") != ["the-registry"] {
-        let refusal = r#"{"errors":[{"code":"UNAUTHORIZED","message":"incorrect username or password"}]}"#;
-        return reply(&mut stream, "401 Unauthorized", refusal);
+        let rejection = r#"{"errors":[{"code":"UNAUTHORIZED","message":"incorrect username or password"}]}"#;
+        return reply(&mut stream, "401 Unauthorized", rejection);
     }
-    let mut said = json!({ "token": token(&asked.scopes, known, key, certificate), "expires_in": 60 });
-    if asked.offline {
+    let mut said = json!({ "token": token(&requested.scopes, known, key, certificate), "expires_in": 60 });
+    if requested.offline {
         said["refresh_token"] = REFRESH.into();
     }
     reply(&mut stream, "200 OK", &said.to_string())
@@ -161,7 +161,7 @@ fn decode(text: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// What was asked for, to those who are known; others may pull what is below `open/`.
+/// What was requested, to those who are known; others may pull what is below `open/`.
 fn token(scopes: &[String], known: bool, key: &Path, certificate: &Path) -> String {
     let access: Vec<Value> = scopes
         .iter()
@@ -197,11 +197,11 @@ fn sign(text: &[u8], key: &Path) -> Vec<u8> {
     signer.wait_with_output().expect("ends").stdout
 }
 
-fn set_up() -> Option<(Place, Tokens, Daemon)> {
-    let place = place()?;
-    let tokens = Tokens::serve(place.folder.path())?;
-    let daemon = tokens.registry(place.folder.path())?;
-    Some((place, tokens, daemon))
+fn set_up() -> Option<(Fixture, Tokens, Daemon)> {
+    let fixture = fixture()?;
+    let tokens = Tokens::serve(fixture.directory.path())?;
+    let daemon = tokens.registry(fixture.directory.path())?;
+    Some((fixture, tokens, daemon))
 }
 
 fn good() -> Auth {
@@ -210,74 +210,74 @@ fn good() -> Auth {
 
 #[test]
 fn pushes_and_pulls_get_tokens_for_what_they_do() {
-    let Some((place, tokens, daemon)) = set_up() else { return };
+    let Some((fixture, tokens, daemon)) = set_up() else { return };
     let name = format!("127.0.0.1:{}/team/app:1", daemon.port);
-    let store = place.store("one");
+    let store = fixture.store("one");
     let made = image(&store, &two_layers(), &name);
-    place.push(&store, &name, &good()).expect("pushed");
-    let asked = tokens.asked();
-    assert!(!asked.is_empty());
-    for one in &asked {
-        assert_eq!((one.user.as_str(), one.offline), ("user", false), "{asked:?}");
-        assert_eq!(one.scopes, ["repository:team/app:pull,push"], "{asked:?}");
+    fixture.push(&store, &name, &good()).expect("pushed");
+    let requested = tokens.requested();
+    assert!(!requested.is_empty());
+    for one in &requested {
+        assert_eq!((one.user.as_str(), one.offline), ("user", false), "{requested:?}");
+        assert_eq!(one.scopes, ["repository:team/app:pull,push"], "{requested:?}");
     }
-    let two = place.store("two");
-    assert_eq!(place.pull(&two, &name, &good()), Ok(made.id));
-    let asked = tokens.asked();
-    assert_eq!(asked.len(), 1, "one token is enough for a pull: {asked:?}");
-    assert_eq!(asked[0].scopes, ["repository:team/app:pull"]);
+    let two = fixture.store("two");
+    assert_eq!(fixture.pull(&two, &name, &good()), Ok(made.id));
+    let requested = tokens.requested();
+    assert_eq!(requested.len(), 1, "one token is enough for a pull: {requested:?}");
+    assert_eq!(requested[0].scopes, ["repository:team/app:pull"]);
 
     // A layer is mounted from a repository that the token may be used for as well.
     let other = format!("127.0.0.1:{}/team/other:1", daemon.port);
     store.tag(&made.id, &engine_image::Reference::parse(&other).expect("fine")).expect("tagged");
-    place.told();
-    place.push(&store, &other, &good()).expect("pushed");
-    let told = place.told();
-    assert_eq!(told.iter().filter(|l| l.contains("Mounted from team/app")).count(), 2, "{told:?}");
-    let scopes = tokens.asked().into_iter().flat_map(|a| a.scopes).collect::<Vec<_>>();
+    fixture.reported();
+    fixture.push(&store, &other, &good()).expect("pushed");
+    let reported = fixture.reported();
+    assert_eq!(reported.iter().filter(|l| l.contains("Mounted from team/app")).count(), 2, "{reported:?}");
+    let scopes = tokens.requested().into_iter().flat_map(|a| a.scopes).collect::<Vec<_>>();
     assert!(scopes.contains(&"repository:team/app:pull".to_owned()), "{scopes:?}");
 }
 
 #[test]
 fn what_may_not_be_had_is_refused() {
-    let Some((place, tokens, daemon)) = set_up() else { return };
+    let Some((fixture, tokens, daemon)) = set_up() else { return };
     let (open, closed) =
         (format!("127.0.0.1:{}/open/app:1", daemon.port), format!("127.0.0.1:{}/app:1", daemon.port));
-    let store = place.store("one");
+    let store = fixture.store("one");
     for name in [&open, &closed] {
         image(&store, &two_layers(), name);
-        place.push(&store, name, &good()).expect("pushed");
+        fixture.push(&store, name, &good()).expect("pushed");
     }
     let anonymous = Auth::default();
-    place.pull(&place.store("two"), &open, &anonymous).expect("open to everybody");
-    assert!(tokens.asked().last().expect("asked").user.is_empty());
-    let refused = place.pull(&place.store("three"), &closed, &anonymous).expect_err("closed");
+    fixture.pull(&fixture.store("two"), &open, &anonymous).expect("open to everybody");
+    assert!(tokens.requested().last().expect("requested").user.is_empty());
+    let refused = fixture.pull(&fixture.store("three"), &closed, &anonymous).expect_err("closed");
     let shown = format!("127.0.0.1:{}/app", daemon.port);
     assert!(refused.starts_with(&format!("pull access denied for {shown}, ")), "{refused}");
-    assert!(place.push(&store, &open, &anonymous).is_err(), "open means to pull");
+    assert!(fixture.push(&store, &open, &anonymous).is_err(), "open means to pull");
     let bad = Auth { password: "wrong".into(), ..good() };
-    let refused = place.push(&store, &closed, &bad).expect_err("a wrong password");
+    let refused = fixture.push(&store, &closed, &bad).expect_err("a wrong password");
     assert!(refused.contains("unauthorized: incorrect username or password"), "{refused}");
 }
 
 #[test]
 fn a_login_gives_a_token_instead_of_the_password() {
-    let Some((place, tokens, daemon)) = set_up() else { return };
+    let Some((fixture, tokens, daemon)) = set_up() else { return };
     let server_address = format!("127.0.0.1:{}", daemon.port);
-    let login = |auth: Auth| place.runtime.block_on(place.client.login(&auth));
+    let login = |auth: Auth| fixture.runtime.block_on(fixture.client.login(&auth));
     let found = login(Auth { server_address: server_address.clone(), ..good() }).expect("good");
     assert_eq!((found.status.as_str(), found.identity_token.as_str()), ("Login Succeeded", REFRESH));
-    assert!(tokens.asked().iter().all(|asked| asked.offline));
+    assert!(tokens.requested().iter().all(|requested| requested.offline));
     let wrong = Auth { password: "wrong".into(), server_address, ..good() };
     assert!(login(wrong).expect_err("wrong").report().contains("incorrect username or password"));
-    tokens.asked();
+    tokens.requested();
 
     let name = format!("127.0.0.1:{}/team/app:1", daemon.port);
-    let store = place.store("one");
+    let store = fixture.store("one");
     image(&store, &two_layers(), &name);
     let kept = Auth { identity_token: found.identity_token, ..Auth::default() };
-    place.push(&store, &name, &kept).expect("pushed");
-    assert!(tokens.asked().iter().all(|asked| asked.method == "POST"));
+    fixture.push(&store, &name, &kept).expect("pushed");
+    assert!(tokens.requested().iter().all(|requested| requested.method == "POST"));
     let old = Auth { identity_token: "long ago".into(), ..Auth::default() };
-    assert!(place.push(&store, &name, &old).is_err());
+    assert!(fixture.push(&store, &name, &old).is_err());
 }

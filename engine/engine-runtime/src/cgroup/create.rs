@@ -70,7 +70,7 @@ fn inherit(dir: &Path, file: &str) -> Result<String, RuntimeError> {
 }
 
 /// One by one, as a single refused name would refuse them all. What stays off
-/// shows later, when a limit is asked for that needs it.
+/// shows later, when a limit is requested that needs it.
 fn enable_controllers(dir: &Path) {
     let file = dir.join("cgroup.subtree_control");
     let on = std::fs::read_to_string(&file).unwrap_or_default();

@@ -54,7 +54,7 @@ impl Cgroups {
         Ok(Self { layout, parent: parent.trim_matches('/').to_owned() })
     }
 
-    /// 1 or 2, as `docker info` tells it; hybrid counts as 1.
+    /// 1 or 2, as `docker info` reports it; hybrid counts as 1.
     #[must_use]
     pub fn version(&self) -> u8 {
         if self.layout.v1.is_empty() { 2 } else { 1 }
@@ -145,7 +145,7 @@ impl CgroupSet {
         if self.is_v1() { stats::read_v1(&self.spec) } else { stats::read_v2(&self.spec) }
     }
 
-    /// The unified directory if there is one, else the v1 directory that tells best.
+    /// The unified directory if there is one, else the v1 directory that lists them best.
     fn process_dir(&self) -> Option<&PathBuf> {
         self.spec.v2.as_ref().or_else(|| v1_dir(&self.spec, "pids").or(self.spec.v1.first()))
     }

@@ -135,7 +135,7 @@ const REFUSED: &[(&str, u32, u32, u64)] = &[
 #[cfg(target_arch = "x86_64")]
 const NONE: u32 = u32::MAX;
 
-/// `mseal`; what came after it is told not to exist.
+/// `mseal`; what came after it does not exist for it.
 const NEWEST: u32 = 462;
 
 /// The filter's tables for a container with these capabilities.

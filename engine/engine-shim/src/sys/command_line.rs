@@ -38,7 +38,7 @@ pub fn set_command_line<'a>(args: impl Iterator<Item = &'a str>, env: &[String])
     let start = Box::leak(text.into_boxed_slice()).as_ptr() as u64;
     let stat = std::fs::read_to_string("/proc/self/stat")?;
     let fields = fields(&stat).ok_or(io::ErrorKind::InvalidData)?;
-    // SAFETY: asks for the end of the heap, and moves nothing.
+    // SAFETY: requests the end of the heap, and moves nothing.
     let brk = unsafe { libc::sbrk(0) } as u64;
     let map = MemoryMap {
         start_code: fields[0],

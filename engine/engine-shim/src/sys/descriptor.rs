@@ -36,7 +36,7 @@ pub fn set_nonblocking(fd: BorrowedFd<'_>) -> io::Result<()> {
         .map(drop)
 }
 
-/// Asks for a larger pipe; refusal does not matter.
+/// Requests a larger pipe; rejection does not matter.
 pub fn enlarge_pipe(fd: BorrowedFd<'_>, bytes: i32) {
     // SAFETY: no pointers.
     unsafe { libc::fcntl(fd.as_raw_fd(), libc::F_SETPIPE_SZ, bytes) };
@@ -87,7 +87,7 @@ pub fn close_from(first: u32) {
     unsafe { libc::syscall(libc::SYS_close_range, first, u32::MAX, 0) };
 }
 
-/// A memory file with these contents, which nobody can change or shorten.
+/// A memory file with these contents, which no process can change or shorten.
 pub fn sealed_memory(name: &str, bytes: &[u8]) -> io::Result<OwnedFd> {
     let name = c_string(name)?;
     // SAFETY: name outlives the call.

@@ -33,7 +33,7 @@ pub use terminal::*;
 
 /// The current directory, for the `*at` calls.
 pub const CWD: BorrowedFd<'static> = {
-    // SAFETY: AT_FDCWD is no descriptor that could be closed.
+    // SAFETY: AT_FDCWD is not a descriptor that could be closed.
     unsafe { BorrowedFd::borrow_raw(libc::AT_FDCWD) }
 };
 
@@ -44,7 +44,7 @@ pub fn check(result: c_long) -> io::Result<c_long> {
 
 fn owned(result: c_long) -> io::Result<OwnedFd> {
     let fd = check(result)? as RawFd;
-    // SAFETY: the kernel just gave us this descriptor; nobody else has it.
+    // SAFETY: the kernel just gave us this descriptor; no other code has it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 

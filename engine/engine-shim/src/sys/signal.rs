@@ -60,7 +60,7 @@ pub fn block_all_signals() -> io::Result<SignalSet> {
 
 /// The next blocked signal.
 pub fn wait_signal(set: &SignalSet) -> Option<i32> {
-    // SAFETY: the set is valid, no details are asked for.
+    // SAFETY: the set is valid, no details are requested.
     let signal = unsafe { libc::sigwaitinfo(&raw const set.0, std::ptr::null_mut()) };
     (signal > 0).then_some(signal)
 }

@@ -35,7 +35,7 @@ async fn no_byte_of_a_short_program_is_lost() {
 }
 
 #[tokio::test]
-async fn what_cannot_run_is_told_in_dockers_words() {
+async fn what_cannot_run_is_reported_in_dockers_words() {
     let Some(rig) = rig() else { return };
     let fail = async |spec| start_error(rig.run(spec).await.unwrap_err());
     assert_eq!(
@@ -63,7 +63,7 @@ async fn what_cannot_run_is_told_in_dockers_words() {
 }
 
 #[tokio::test]
-async fn the_container_is_what_was_asked_for() {
+async fn the_container_is_what_was_requested() {
     let Some(rig) = rig() else { return };
     let mut spec =
         rig.shell("id -u; id -g; id -G; echo $HOME; pwd; hostname; echo $$; ls /proc/self/fd | wc -l; umask");
@@ -295,7 +295,7 @@ async fn many_cycles_leave_nothing() {
         rig.run(rig.spec(&["true"])).await.unwrap();
     }
     let deadline = Instant::now() + Duration::from_secs(5);
-    // Fewer is no leak: the first container may not have been done with when it was counted.
+    // Fewer is not a leak: the first container may not have been done with when it was counted.
     while descriptors() > before.0 || mounts() > before.1 {
         assert!(Instant::now() < deadline, "{:?} {before:?}", (descriptors(), mounts()));
         tokio::time::sleep(Duration::from_millis(10)).await;

@@ -1,4 +1,4 @@
-//! Limits hold, are told, and can be changed; everything can be frozen.
+//! Limits hold, are reported, and can be changed; everything can be frozen.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use engine_runtime::spec::Rlimit;
 use crate::rig::rig;
 
 #[tokio::test]
-async fn too_much_memory_is_killed_and_told() {
+async fn too_much_memory_is_killed_and_reported() {
     let Some(rig) = rig() else { return };
     if !rig.runtime.cgroups().has("memory") {
         return must_run::skip("no memory controller");

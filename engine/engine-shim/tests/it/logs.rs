@@ -19,7 +19,7 @@ fn texts(path: &Path) -> Vec<(String, String)> {
 }
 
 #[tokio::test]
-async fn every_line_is_logged_though_nobody_attached() {
+async fn every_line_is_logged_though_no_client_attached() {
     let Some(rig) = rig() else { return };
     let mut spec = rig.shell("seq 1 50000; echo err >&2; printf unfinished");
     spec.log = log_to(&rig, 0, 1);

@@ -40,7 +40,7 @@ async fn volumes_binds_and_tmpfs_are_where_they_should_be() {
 }
 
 #[tokio::test]
-async fn a_missing_source_is_told_with_both_paths() {
+async fn a_missing_source_is_reported_with_both_paths() {
     let Some(rig) = rig() else { return };
     let mut spec = rig.spec(&["true"]);
     spec.mounts = vec![bind(Path::new("/nosuch"), "/data")];

@@ -1,4 +1,4 @@
-//! One API call: what was asked, and the ways to answer it.
+//! One API call: the request, and the ways to answer it.
 
 use engine_api::ApiVersion;
 use engine_api::lenient::{self, Unreadable, WrongType};
@@ -17,9 +17,9 @@ const JSON_LIMIT: usize = 8 << 20;
 /// Why a call failed.
 #[derive(Debug)]
 pub(crate) enum ApiError {
-    /// Told to the client as `{"message": …}`.
+    /// Reported to the client as `{"message": …}`.
     Status(StatusCode, String),
-    /// The connection broke; nobody is left to tell.
+    /// The connection broke; there is no client to answer.
     Disconnected(std::io::Error),
 }
 
@@ -113,7 +113,7 @@ impl Query {
     }
 }
 
-/// Undoes percent-encoding; what is no UTF-8 afterwards is replaced.
+/// Undoes percent-encoding; what is not UTF-8 afterwards is replaced.
 pub(crate) fn decode(text: &str, plus_is_space: bool) -> String {
     let bytes = text.as_bytes();
     let mut out = Vec::with_capacity(bytes.len());

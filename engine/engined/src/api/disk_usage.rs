@@ -10,8 +10,8 @@ use crate::daemon::Daemon;
 
 pub(super) async fn df(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     const TYPES: [&str; 4] = ["container", "image", "volume", "build-cache"];
-    let asked: Vec<String> = call.query.all("type").map(str::to_owned).collect();
-    let wanted = if call.at_least(42) { asked } else { Vec::new() };
+    let requested: Vec<String> = call.query.all("type").map(str::to_owned).collect();
+    let wanted = if call.at_least(42) { requested } else { Vec::new() };
     if let Some(unknown) = wanted.iter().find(|t| !TYPES.contains(&t.as_str())) {
         return Err(ApiError::bad(format!("unknown object type: {unknown}")));
     }

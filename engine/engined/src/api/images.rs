@@ -237,7 +237,7 @@ pub(super) fn emit_removed(d: &Daemon, image: Option<&ImageId>, removed: &[Remov
             (Removed::Untagged(_), Some(id)) => d.emit_image("untag", id, &id.to_string()),
             (Removed::Deleted(id), _) => {
                 let text = id.to_string();
-                // Layers are told with images; only images have been known by an id.
+                // Layers are reported with images; only images have been known by an id.
                 if image.is_none_or(|i| i.to_string() == text) {
                     d.events.emit("image", "delete", &text, attributes([("name", &text)]));
                 }

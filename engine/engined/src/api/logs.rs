@@ -17,7 +17,7 @@ use crate::daemon::logfile::{Entry, Follower, files, find_tail, parse_line};
 /// Frames are sent in pieces of about this size.
 const PIECE: usize = 256 * 1024;
 /// How often a followed file is looked at.
-const LOOK: Duration = Duration::from_millis(25);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// What a client wants to see.
 #[derive(Debug, Clone, Default)]
@@ -137,7 +137,7 @@ fn read(
     }
     let Some(container) = watched else { return sink.flush().map(drop) };
     loop {
-        // Ask first, read then: what was written before the end is not missed.
+        // Check first, read then: what was written before the end is not missed.
         let running = container.record().state.is_running();
         if last.is_none() {
             last = Follower::open(path, 0).ok();
@@ -155,7 +155,7 @@ fn read(
         if !running || out.is_closed() {
             return Ok(());
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -217,7 +217,7 @@ impl Sink<'_> {
         true
     }
 
-    /// Sends what is there. False: nobody listens.
+    /// Sends what is there. False: the client is gone.
     fn flush(&mut self) -> std::io::Result<bool> {
         if self.piece.is_empty() {
             return Ok(true);

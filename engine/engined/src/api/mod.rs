@@ -100,7 +100,7 @@ impl Handler for Api {
     }
 }
 
-/// Sends a client to the path it should have asked for.
+/// Sends a client to the path it should have requested.
 async fn redirect(ex: &mut Exchange, path: &str) -> std::io::Result<()> {
     let query = if ex.head.query.is_empty() { String::new() } else { format!("?{}", ex.head.query) };
     ex.set_header("location", &(call::encode_path(path) + &query));
@@ -131,7 +131,7 @@ async fn answer_failure(call: &mut Call<'_>, done: ApiResult) -> std::io::Result
     }
 }
 
-/// `/v1.41/info` as its version and `/info`. What is no version is left in the path.
+/// `/v1.41/info` as its version and `/info`. What is not a version is left in the path.
 fn split_version(path: &str) -> (Option<ApiVersion>, &str) {
     let Some(after) = path.strip_prefix("/v") else { return (None, path) };
     let (first, rest) = match after.find('/') {

@@ -22,11 +22,11 @@ const RAW: &str = "application/vnd.docker.raw-stream";
 const MULTIPLEXED: &str = "application/vnd.docker.multiplexed-stream";
 
 /// How the two ends of a connection are joined.
-pub(super) struct Joint {
+pub(super) struct StreamOptions {
     /// Output goes as it comes, without frames.
     pub(super) tty: bool,
     stdin: bool,
-    /// The client has not asked for the output: it only waits for the end.
+    /// The client has not requested the output: it only waits for the end.
     silent: bool,
     keys: Option<DetachKeys>,
 }
@@ -67,19 +67,19 @@ async fn attach_plain(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResu
     // What belongs to the request is not input of the program.
     call.ex.body(1 << 20).await?;
     let query = &call.query;
-    let asked =
+    let requested =
         Streams { stdin: query.flag("stdin"), stdout: query.flag("stdout"), stderr: query.flag("stderr") };
-    let attaching = Attaching::prepare(d, &call.query, id, asked).await?;
-    let upgraded = if !attaching.joint.tty && call.at_least(42) { MULTIPLEXED } else { RAW };
+    let attaching = Attaching::prepare(d, &call.query, id, requested).await?;
+    let upgraded = if !attaching.options.tty && call.at_least(42) { MULTIPLEXED } else { RAW };
     let raw = hijack(call, upgraded).await?;
-    attaching.carry(d, raw).await
+    attaching.relay(d, raw).await
 }
 
 /// A client about to be attached: everything was found to be in order.
 pub(super) struct Attaching {
     container: Arc<Container>,
     streams: Streams,
-    pub(super) joint: Joint,
+    pub(super) options: StreamOptions,
     live: bool,
     logs: bool,
     attached: Option<Attached>,
@@ -90,7 +90,7 @@ impl Attaching {
         d: &Arc<Daemon>,
         query: &Query,
         id: &str,
-        asked: Streams,
+        requested: Streams,
     ) -> Result<Attaching, ApiError> {
         let keys = DetachKeys::parse(query.text("detachKeys")).map_err(ApiError::bad)?;
         let container = d.containers.find(id)?;
@@ -113,33 +113,35 @@ impl Attaching {
                 "container {id} is restarting, wait until the container is running"
             )));
         }
-        let streams = Streams { stdin: asked.stdin && open_stdin, ..asked };
+        let streams = Streams { stdin: requested.stdin && open_stdin, ..requested };
         let (live, logs) = (query.flag("stream"), query.flag("logs"));
-        let joint = Joint { tty, stdin: streams.stdin, silent: false, keys: tty.then_some(keys) };
+        let options = StreamOptions { tty, stdin: streams.stdin, silent: false, keys: tty.then_some(keys) };
         let attached = if live { Some(container.attach(streams).await?) } else { None };
-        Ok(Attaching { container, streams, joint, live, logs, attached })
+        Ok(Attaching { container, streams, options, live, logs, attached })
     }
 
     /// Joins the connection and the program until one of them ends.
-    pub(super) async fn carry(self, d: &Arc<Daemon>, mut raw: Raw) -> ApiResult {
-        let Attaching { container, streams, joint, live, logs, attached } = self;
+    pub(super) async fn relay(self, d: &Arc<Daemon>, mut raw: Raw) -> ApiResult {
+        let Attaching { container, streams, options, live, logs, attached } = self;
         if logs {
             raw.head.wait().await;
             if !live {
                 container.first_output().await;
             }
-            super::logs::replay(&container, &mut raw.writer, streams, joint.tty).await?;
+            super::logs::replay(&container, &mut raw.writer, streams, options.tty).await?;
         }
         d.emit_container(&container, "attach");
         let Some(attached) = attached else { return Ok(raw.writer.shutdown().await?) };
         let session = match attached {
             Attached::Now(session) => session,
             Attached::Later(coming) => match until_left(coming, &mut raw).await {
-                Some((session, early)) => return pump_with(d, &container, session, raw, joint, early).await,
+                Some((session, early)) => {
+                    return pump_with(d, &container, session, raw, options, early).await;
+                }
                 None => return Ok(raw.writer.shutdown().await?),
             },
         };
-        pump_with(d, &container, session, raw, joint, Vec::new()).await
+        pump_with(d, &container, session, raw, options, Vec::new()).await
     }
 }
 
@@ -169,13 +171,13 @@ async fn pump_with(
     container: &Arc<Container>,
     mut session: SessionStream,
     raw: Raw,
-    joint: Joint,
+    options: StreamOptions,
     early: Vec<u8>,
 ) -> ApiResult {
-    if !early.is_empty() && joint.stdin {
+    if !early.is_empty() && options.stdin {
         session.input.write(&early).await?;
     }
-    if let End::Detached = pump(session, raw, joint, |_| ()).await {
+    if let End::Detached = pump(session, raw, options, |_| ()).await {
         d.emit_container(container, "detach");
     }
     Ok(())
@@ -183,10 +185,10 @@ async fn pump_with(
 
 /// Carries bytes both ways until the program ends, the client detaches, or it is gone.
 /// `exited` is called before the client sees the end.
-async fn pump(session: SessionStream, raw: Raw, joint: Joint, exited: impl FnOnce(&Exit)) -> End {
+async fn pump(session: SessionStream, raw: Raw, options: StreamOptions, exited: impl FnOnce(&Exit)) -> End {
     let SessionStream { mut output, mut input } = session;
     let Raw { mut reader, mut writer, mut head } = raw;
-    let (tty, silent) = (joint.tty, joint.silent);
+    let (tty, silent) = (options.tty, options.silent);
     let outward = async {
         loop {
             let chunk = match output.next().await {
@@ -208,14 +210,14 @@ async fn pump(session: SessionStream, raw: Raw, joint: Joint, exited: impl FnOnc
         }
     };
     let inward = async {
-        let mut keys = joint.keys;
+        let mut keys = options.keys;
         let mut buffer = vec![0; 32 * 1024];
         loop {
             let n = match reader.read(&mut buffer).await {
                 Ok(0) | Err(_) => break,
                 Ok(n) => n,
             };
-            if !joint.stdin {
+            if !options.stdin {
                 continue;
             }
             let (bytes, detach) = match &mut keys {
@@ -229,7 +231,7 @@ async fn pump(session: SessionStream, raw: Raw, joint: Joint, exited: impl FnOnc
                 return End::Detached;
             }
         }
-        if joint.stdin {
+        if options.stdin {
             // A program that has ended needs no end of input.
             let _ = input.finish().await;
         }
@@ -303,7 +305,8 @@ pub(super) async fn exec_start(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -
     let wanted = if silent { Streams { stdin: streams.stdin, ..Streams::OUTPUT } } else { streams };
     let keys = DetachKeys::parse(&config.detach_keys).map_err(ApiError::bad)?;
     // Frames are as the start says, which need not be what the session is; Docker's Python SDK counts on it.
-    let joint = Joint { tty: start.tty, stdin: streams.stdin, silent, keys: config.tty.then_some(keys) };
+    let options =
+        StreamOptions { tty: start.tty, stdin: streams.stdin, silent, keys: config.tty.then_some(keys) };
     let upgraded = if !start.tty && call.at_least(42) { MULTIPLEXED } else { RAW };
     let mut raw = hijack(call, upgraded).await?;
     let stream = match d.start_exec(&container, &session, wanted).await {
@@ -316,7 +319,7 @@ pub(super) async fn exec_start(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -
             return Ok(raw.writer.shutdown().await?);
         }
     };
-    run_exec(d, &container, &session, stream, raw, joint).await
+    run_exec(d, &container, &session, stream, raw, options).await
 }
 
 async fn run_exec(
@@ -325,29 +328,29 @@ async fn run_exec(
     session: &Arc<crate::daemon::exec::ExecSession>,
     stream: SessionStream,
     raw: Raw,
-    joint: Joint,
+    options: StreamOptions,
 ) -> ApiResult {
     // The exit code must be known when the client sees the end of the stream: it is noted first.
-    let noting = Noting { d: d.clone(), container: container.clone(), session: session.clone() };
-    if !matches!(pump(stream, raw, joint, |exit| noting.exited(exit)).await, End::Exited(_)) {
-        noting.follow_up();
+    let reporter = ExecExit { d: d.clone(), container: container.clone(), session: session.clone() };
+    if !matches!(pump(stream, raw, options, |exit| reporter.exited(exit)).await, End::Exited(_)) {
+        reporter.follow_up();
     }
     Ok(())
 }
 
 /// Notes the end of an exec session.
-struct Noting {
+struct ExecExit {
     d: Arc<Daemon>,
     container: Arc<Container>,
     session: Arc<crate::daemon::exec::ExecSession>,
 }
 
-impl Noting {
+impl ExecExit {
     fn exited(&self, exit: &Exit) {
         self.d.note_exec_end(&self.container, &self.session, exit.code);
     }
 
-    /// The client left before the end: somebody must still notice it.
+    /// The client left before the end: a task must still notice it.
     fn follow_up(self) {
         tokio::spawn(async move {
             let Some(program) = self.container.program() else { return };

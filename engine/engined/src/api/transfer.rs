@@ -29,7 +29,7 @@ pub(super) async fn body_pipe(call: &mut Call<'_>) -> Result<engine_image::pipe:
             match body.read(&mut buffer).await {
                 Ok(0) => return sender.finish().await,
                 Ok(n) if sender.send(bytes::Bytes::copy_from_slice(&buffer[..n])).await => {}
-                // What nobody wants is read away, so that the client gets its answer.
+                // The unwanted rest is read away, so that the client gets its answer.
                 Ok(_) => {
                     // The connection may break meanwhile.
                     let _ = tokio::io::copy(&mut body, &mut tokio::io::sink()).await;

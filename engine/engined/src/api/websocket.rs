@@ -34,16 +34,18 @@ const NORMAL: [u8; 2] = [0x03, 0xe8];
 
 pub(super) async fn attach(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let streams = {
-        let asked = |name: &str| call.query.flag(name) || !call.at_least(42);
-        Streams { stdin: asked("stdin"), stdout: asked("stdout"), stderr: asked("stderr") }
+        let requested = |name: &str| call.query.flag(name) || !call.at_least(42);
+        Streams { stdin: requested("stdin"), stdout: requested("stdout"), stderr: requested("stderr") }
     };
     let mut attaching = Attaching::prepare(d, &call.query, id, streams).await?;
     let key = call.ex.head.header("sec-websocket-key").unwrap_or_default().trim().to_owned();
     let upgrades = call.ex.head.header("upgrade").is_some_and(|u| u.eq_ignore_ascii_case("websocket"));
     if key.is_empty() || !upgrades {
-        return Err(ApiError::bad("this is no WebSocket handshake: Upgrade or Sec-WebSocket-Key is missing"));
+        return Err(ApiError::bad(
+            "this is not a WebSocket handshake: Upgrade or Sec-WebSocket-Key is missing",
+        ));
     }
-    attaching.joint.tty = true;
+    attaching.options.tty = true;
     // Text it was before 1.28, whatever the bytes.
     let opcode = if call.at_least(28) { BINARY } else { TEXT };
     let accepted = accept(&key);
@@ -53,15 +55,15 @@ pub(super) async fn attach(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Ap
     let (from_client, to_client) = tokio::io::split(ours);
     let raw = Raw { reader: Box::new(from_client), writer: Box::new(to_client), head };
     let (program, bytes) = tokio::io::split(theirs);
-    let carrying = carry(reader, writer, program, bytes, opcode);
-    tokio::pin!(carrying);
+    let relaying = relay(reader, writer, program, bytes, opcode);
+    tokio::pin!(relaying);
     tokio::select! {
-        done = attaching.carry(d, raw) => {
+        done = attaching.relay(d, raw) => {
             // What was written last, and the goodbye. The client may be gone.
-            let _ = carrying.await;
+            let _ = relaying.await;
             done
         }
-        _ = &mut carrying => Ok(()),
+        _ = &mut relaying => Ok(()),
     }
 }
 
@@ -72,7 +74,7 @@ fn accept(key: &str) -> String {
 }
 
 /// Carries frames on one side and bytes on the other until either side ends.
-async fn carry(
+async fn relay(
     reader: BoxRead,
     writer: BoxWrite,
     mut output: impl tokio::io::AsyncRead + Unpin,
@@ -196,7 +198,7 @@ mod tests {
         let (reader, writer) = tokio::io::split(server);
         let (program, ours) = tokio::io::duplex(1 << 20);
         let (output, input) = tokio::io::split(ours);
-        let carried = tokio::spawn(carry(Box::new(reader), Box::new(writer), output, input, BINARY));
+        let carried = tokio::spawn(relay(Box::new(reader), Box::new(writer), output, input, BINARY));
         let (mut program_in, mut program_out) = tokio::io::split(program);
         let (mut from, mut to) = tokio::io::split(client);
         // "hello" in two fragments, a ping between them.

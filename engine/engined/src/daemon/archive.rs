@@ -25,7 +25,7 @@ const LONGEST_LIST: u64 = 1 << 20;
 
 /// How an archive is unpacked into a container.
 pub(crate) struct Extract {
-    /// Refuse to replace a folder by something else, and the reverse.
+    /// Refuse to replace a directory by something else, and the reverse.
     pub(crate) keep_folders: bool,
     /// Everything belongs to the container's user, whatever the archive says.
     pub(crate) as_user: bool,
@@ -72,7 +72,7 @@ fn go_mode(mode: u32) -> u32 {
 impl Daemon {
     /// The container's file system with its volumes, running or not, in which `path` is looked up. Blocking.
     ///
-    /// What the runtime mounts is no part of it: `/proc` and `/sys` are empty, as in Docker.
+    /// What the runtime mounts is not part of it: `/proc` and `/sys` are empty, as in Docker.
     fn root_of(&self, container: &Container, path: &str) -> Result<SafeRoot> {
         let place = container.dir.join("mounts");
         if let Some(program) = container.program() {
@@ -91,7 +91,7 @@ impl Daemon {
         )?)
     }
 
-    /// Volumes, folders of the host, and the files that tell a container about its network, once it has run.
+    /// Volumes, directories of the host, and the files that describe its network, once it has run.
     fn kept_mounts(&self, container: &Container) -> Vec<Mount> {
         let record = container.record().clone();
         let there = record.mounts.iter().filter(|m| m.kind != "tmpfs" && m.source.exists());
@@ -123,23 +123,23 @@ impl Daemon {
         out: impl Write,
     ) -> Result<()> {
         let root = self.root_of(container, path)?;
-        let asked = Asked::new(path);
+        let requested = RequestedPath::new(path);
         let mut tar = Writer::new(out);
         let wrong = |e: std::io::Error| not_found(&e, path, shown);
-        let (parent, name) = if asked.through {
-            real_place(&root, &asked.absolute).map_err(wrong)?
+        let (parent, name) = if requested.through {
+            real_place(&root, &requested.absolute).map_err(wrong)?
         } else {
-            let (parent, name) = split(&asked.absolute);
+            let (parent, name) = split(&requested.absolute);
             (parent.to_owned(), name.to_owned())
         };
-        let folder = open_dir(&root, &parent).map_err(wrong)?;
+        let directory = open_dir(&root, &parent).map_err(wrong)?;
         let own = if name.as_os_str().is_empty() { OsStr::new(".") } else { name.as_os_str() };
-        pack_entry(folder.as_fd(), own, OsStr::new(&asked.name), &mut tar)?;
+        pack_entry(directory.as_fd(), own, OsStr::new(&requested.name), &mut tar)?;
         tar.finish()?;
         Ok(())
     }
 
-    /// Unpacks below a path, which must be a folder.
+    /// Unpacks below a path, which must be a directory.
     pub(crate) fn extract_into(
         &self,
         container: &Container,
@@ -151,21 +151,21 @@ impl Daemon {
         let Extract { keep_folders, as_user } = how;
         let root = self.root_of(container, path)?;
         let absolute = mounts::clean(path);
-        let folder = match open_dir(&root, Path::new(&absolute)) {
-            Ok(folder) => folder,
+        let directory = match open_dir(&root, Path::new(&absolute)) {
+            Ok(directory) => directory,
             Err(e) if e.raw_os_error() == Some(libc::ENOTDIR) => {
                 return Err(Error::bad("extraction point is not a directory"));
             }
             Err(e) => return Err(not_found(&e, path, shown)),
         };
-        check_writable(&root, folder.as_fd(), container.record().host.readonly_rootfs)?;
+        check_writable(&root, directory.as_fd(), container.record().host.readonly_rootfs)?;
         let (_, plain) = decompress(archive).map_err(|e| Error::bad(e.to_string()))?;
         let user = container.record().config.user.clone();
         // Without a user of the container's, the archive says whose the files are.
         let owner = if as_user && !user.is_empty() { Some(owner_in(&root, &user)?) } else { None };
         let options = ExtractOptions { keep_folders, owner, ..ExtractOptions::default() };
-        extract(folder.as_fd(), &mut Reader::new(plain, NoWatch), &options).map_err(|e| {
-            // A folder in place of a file, or the reverse, is the client's mistake.
+        extract(directory.as_fd(), &mut Reader::new(plain, NoWatch), &options).map_err(|e| {
+            // A directory in place of a file, or the reverse, is the client's mistake.
             if keep_folders { Error::bad(e.to_string()) } else { Error::internal(e.to_string()) }
         })?;
         self.emit_container(container, "extract-to-dir");
@@ -218,18 +218,18 @@ fn meets_runtime(live: &SafeRoot, path: &str) -> bool {
     is_top || matches!(kind, PROC | SYSFS) || found("/dev").is_some_and(|dev| dev.1 == device)
 }
 
-/// Whether a client may write into a folder, wherever a link has led to it.
-fn check_writable(root: &SafeRoot, folder: BorrowedFd<'_>, readonly_rootfs: bool) -> Result<()> {
+/// Whether a client may write into a directory, wherever a link has led to it.
+fn check_writable(root: &SafeRoot, directory: BorrowedFd<'_>, readonly_rootfs: bool) -> Result<()> {
     let top = open_dir(root, Path::new("/"))?;
     let device =
         |fd: BorrowedFd<'_>| rustix::fs::fstat(fd).map(|stat| stat.st_dev).map_err(std::io::Error::from);
-    if device(folder)? == device(top.as_fd())? {
+    if device(directory)? == device(top.as_fd())? {
         return match readonly_rootfs {
             true => Err(Error::forbidden("container rootfs is marked read-only")),
             false => Ok(()),
         };
     }
-    let mount = rustix::fs::fstatvfs(folder).map_err(std::io::Error::from)?;
+    let mount = rustix::fs::fstatvfs(directory).map_err(std::io::Error::from)?;
     match mount.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY) {
         true => Err(Error::forbidden("mounted volume is marked read-only")),
         false => Ok(()),
@@ -241,7 +241,7 @@ fn owner_in(root: &SafeRoot, user: &str) -> Result<(u32, u32)> {
     let text = |path: &str| {
         let file = root.open_file(Path::new(path), libc::O_RDONLY | libc::O_NONBLOCK, 0).ok();
         let mut text = String::new();
-        // One that cannot be read names nobody.
+        // One that cannot be read names no user.
         file.and_then(|f| std::fs::File::from(f).take(LONGEST_LIST).read_to_string(&mut text).ok());
         text
     };
@@ -250,25 +250,25 @@ fn owner_in(root: &SafeRoot, user: &str) -> Result<(u32, u32)> {
 }
 
 /// A path in a container as a client writes it. A slash or a dot at its end says: what a link leads to.
-struct Asked {
+struct RequestedPath {
     absolute: String,
     through: bool,
     /// What the archive calls it.
     name: String,
 }
 
-impl Asked {
-    fn new(path: &str) -> Asked {
+impl RequestedPath {
+    fn new(path: &str) -> RequestedPath {
         let absolute = mounts::clean(path);
         let bare = path.trim_end_matches('/');
         let is_dot = bare == "." || bare.ends_with("/.");
         let name = match split(&absolute).1.to_string_lossy() {
-            // Its contents are meant, not the folder by its name.
+            // Its contents are meant, not the directory by its name.
             _ if is_dot => ".".into(),
             name if name.is_empty() => "/".into(),
             name => name.into_owned(),
         };
-        Asked { through: is_dot || path.ends_with('/'), absolute, name }
+        RequestedPath { through: is_dot || path.ends_with('/'), absolute, name }
     }
 }
 
@@ -282,7 +282,7 @@ fn not_found(error: &std::io::Error, path: &str, shown: &str) -> Error {
     }
 }
 
-/// The folder and the last part of a clean absolute path.
+/// The directory and the last part of a clean absolute path.
 fn split(path: &str) -> (&Path, &Path) {
     let path = Path::new(path);
     let name = path.file_name().map_or(Path::new(""), Path::new);
@@ -293,7 +293,7 @@ fn open_dir(root: &SafeRoot, path: &Path) -> std::io::Result<OwnedFd> {
     root.open_file(path, libc::O_RDONLY | libc::O_DIRECTORY, 0)
 }
 
-/// Where a link at the end of a path leads, seen from inside: folder and name.
+/// Where a link at the end of a path leads, seen from inside: directory and name.
 fn real_place(root: &SafeRoot, path: &str) -> std::io::Result<(PathBuf, PathBuf)> {
     let mut path = path.to_owned();
     for _ in 0..40 {
@@ -316,7 +316,7 @@ fn follow(link: &OwnedFd, path: &str) -> std::io::Result<String> {
 }
 
 fn stat_in(root: &SafeRoot, path: &str) -> std::io::Result<PathStat> {
-    let Asked { absolute, through, name } = Asked::new(path);
+    let RequestedPath { absolute, through, name } = RequestedPath::new(path);
     let handle = if through { root.handle(&absolute)? } else { root.handle_nofollow(&absolute)? };
     let stat = rustix::fs::fstat(&handle)?;
     if through && stat.st_mode & libc::S_IFMT != libc::S_IFDIR {

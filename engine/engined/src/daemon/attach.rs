@@ -34,7 +34,7 @@ impl Container {
         Ok(Attached::Now(program.attach(streams).await?))
     }
 
-    /// Connects everybody who waits.
+    /// Connects the waiting clients.
     pub(crate) async fn serve_attachers(&self, program: &engine_runtime::Container) {
         let waiting = std::mem::take(&mut *self.attachers.0.lock().expect("no code panics holding it"));
         for (streams, client) in waiting {

@@ -2,8 +2,8 @@
 //!
 //! Between the start of a program and the moment a client learns of it, Docker takes tens of milliseconds; before
 //! it removes a container of `--rm`, it takes more. Scripts and test suites have come to count on both: they read
-//! the log right after the start, or ask for a container that has just removed itself. Nobody waits here who
-//! asked to be told of the end, or who wants what such a container still has.
+//! the log right after the start, or request a container that has just removed itself. No client is delayed that
+//! waits for the end, or who wants what such a container still has.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,7 +18,7 @@ use crate::clock;
 
 /// How old a program is before its output is expected to be there.
 const OUTPUT: Duration = Duration::from_millis(40);
-/// How old a container of `--rm` gets, unless somebody waits for its removal.
+/// How old a container of `--rm` gets, unless a client waits for its removal.
 const SHORTEST_LIFE: Duration = Duration::from_millis(300);
 
 /// How long a client waits for the removal of what is in its way.
@@ -64,7 +64,7 @@ impl Container {
         }
     }
 
-    /// Holds an automatic removal back for those who have yet to ask for the output.
+    /// Holds an automatic removal back for those who have yet to request the output.
     pub(crate) async fn before_removal(&self) {
         let mut joined = std::pin::pin!(self.removal_waiters.joined.notified());
         // From here on no one who joins is missed.

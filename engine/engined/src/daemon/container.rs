@@ -33,7 +33,7 @@ pub(crate) struct Container {
     pub(crate) removal_waiters: super::compat_delay::RemovalWaiters,
     /// Clients that wait for the next program.
     pub(crate) attachers: super::attach::Attachers,
-    /// How often the running program was short of memory, as far as clients were told.
+    /// How often the running program was short of memory, as far as clients were notified.
     pub(crate) shortages: AtomicU64,
     /// Ends the health check of the running program.
     pub(crate) health_task: Mutex<Option<tokio::task::AbortHandle>>,

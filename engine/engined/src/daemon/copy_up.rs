@@ -29,7 +29,7 @@ impl Daemon {
         let Some(writable) = self.store.writable(id).filter(|_| is_empty) else { return Ok(false) };
         let root = self.store.view(&writable)?;
         let inside = Path::new(mount.target.trim_start_matches('/'));
-        let source = match dirfd::open_folder_in(root.as_fd(), inside) {
+        let source = match dirfd::open_directory_in(root.as_fd(), inside) {
             Ok(source) => source,
             Err(error) if error.kind() == std::io::ErrorKind::NotADirectory && mount.anonymous => {
                 return Err(Error::internal(format!(
@@ -45,12 +45,12 @@ impl Daemon {
     }
 }
 
-/// A folder in a volume, whatever links there lead to it.
+/// A directory in a volume, whatever links there lead to it.
 fn part_of(volume: OwnedFd, subpath: &str) -> Option<OwnedFd> {
     if subpath.is_empty() {
         return Some(volume);
     }
-    let part = dirfd::open_folder_in(volume.as_fd(), Path::new(subpath)).ok()?;
+    let part = dirfd::open_directory_in(volume.as_fd(), Path::new(subpath)).ok()?;
     rustix::fs::openat(part, ".", OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty()).ok()
 }
 
@@ -69,7 +69,7 @@ fn copy_tree(source: OwnedFd, target: OwnedFd) -> std::io::Result<()> {
         let packed = packer.join().map_err(|_| std::io::Error::other("the packer panicked"))?;
         extracted.and(packed)
     })?;
-    // The folder itself takes the owner and mode of the image's.
+    // The directory itself takes the owner and mode of the image's.
     let stat = rustix::fs::fstat(&source)?;
     let owner = (rustix::fs::Uid::from_raw(stat.st_uid), rustix::fs::Gid::from_raw(stat.st_gid));
     rustix::fs::chownat(&target, "", Some(owner.0), Some(owner.1), AtFlags::EMPTY_PATH)?;
@@ -87,7 +87,7 @@ mod tests {
         std::fs::write(from.path().join("d/f"), "hi").unwrap();
         std::os::unix::fs::symlink("/nowhere", from.path().join("l")).unwrap();
         let flags = OFlags::RDONLY | OFlags::DIRECTORY;
-        let open = |folder: &Path, how| rustix::fs::open(folder, flags | how, Mode::empty()).unwrap();
+        let open = |directory: &Path, how| rustix::fs::open(directory, flags | how, Mode::empty()).unwrap();
         copy_tree(open(from.path(), OFlags::PATH), open(to.path(), OFlags::empty())).unwrap();
         assert_eq!(std::fs::read(to.path().join("d/f")).unwrap(), b"hi");
         assert_eq!(std::fs::read_link(to.path().join("l")).unwrap(), Path::new("/nowhere"));

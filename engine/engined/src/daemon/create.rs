@@ -23,7 +23,7 @@ use crate::clock;
 /// volumes that were filled from it.
 const DATA_SYNC: Duration = Duration::from_secs(5);
 
-/// A container, and what could not be had as asked.
+/// A container, and what could not be had as requested.
 pub(crate) struct Created {
     pub(crate) container: Arc<Container>,
     pub(crate) warnings: Vec<String>,
@@ -82,17 +82,17 @@ impl Daemon {
         Ok(Some(image))
     }
 
-    pub(super) fn reserve_name(&self, asked: &str, id: &str) -> Result<String> {
-        let shown = asked;
-        let asked = asked.strip_prefix('/').unwrap_or(asked);
+    pub(super) fn reserve_name(&self, requested: &str, id: &str) -> Result<String> {
+        let shown = requested;
+        let requested = requested.strip_prefix('/').unwrap_or(requested);
         if !shown.is_empty() {
-            if !names::is_valid(asked) {
+            if !names::is_valid(requested) {
                 return Err(Error::bad(format!(
                     "Invalid container name ({shown}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed"
                 )));
             }
-            self.containers.reserve(asked, id)?;
-            return Ok(asked.to_owned());
+            self.containers.reserve(requested, id)?;
+            return Ok(requested.to_owned());
         }
         for attempt in 0..10 {
             let name = random::name(attempt);
@@ -160,7 +160,7 @@ impl Daemon {
         let dir = self.container_dir(id);
         std::fs::create_dir_all(dir.join("mounts"))?;
         let container = Arc::new(Container::new(dir, record));
-        // The names of both folders must survive as well.
+        // The names of both directories must survive as well.
         container.save_new(&self.store.writable_files(id), &self.config.data_root.join("containers"))?;
         self.containers.insert(container.clone());
         self.emit_container(&container, "create");

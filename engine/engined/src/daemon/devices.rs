@@ -8,7 +8,7 @@ use engine_core::{Error, Result, spec};
 use engine_runtime::spec::Device;
 use engine_runtime::{BlkioDevice, DeviceRule, Resources};
 
-/// How deep folders of devices are looked through.
+/// How deep directories of devices are looked through.
 const DEPTH: u32 = 4;
 
 /// The nodes to make.

@@ -50,14 +50,14 @@ pub(crate) fn write_all<T: Serialize>(dir: &Path, values: &[(String, T)]) -> io:
 }
 
 /// Writes a new file at `path` that outlives a power cut, and what it relies on with it: `before` is synced before the
-/// file gets its name, `folders` along with the file's own folder after.
+/// file gets its name, `directories` along with the file's own directory after.
 ///
 /// Each sync makes the disk empty its cache, and syncs at the same time share that: so they run together.
 pub(crate) fn write_new<T: Serialize>(
     path: &Path,
     value: &T,
     before: &[PathBuf],
-    folders: &[&Path],
+    directories: &[&Path],
 ) -> io::Result<()> {
     let temporary = path.with_extension("new");
     let mut file = File::create(&temporary)?;
@@ -69,8 +69,8 @@ pub(crate) fn write_new<T: Serialize>(
     sync_together(&files)?;
     std::fs::rename(&temporary, path)?;
     let own = path.parent().unwrap_or(Path::new("/"));
-    let folders = [own].iter().chain(folders).map(File::open).collect::<io::Result<Vec<_>>>()?;
-    sync_together(&folders)
+    let directories = [own].iter().chain(directories).map(File::open).collect::<io::Result<Vec<_>>>()?;
+    sync_together(&directories)
 }
 
 fn sync_together(files: &[File]) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! What happens in the engine, told as it happens and kept for a while for those who ask later.
+//! What happens in the engine, reported as it happens and kept for a while for those who subscribe later.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
@@ -14,7 +14,7 @@ use super::Daemon;
 use super::container::Container;
 use crate::clock;
 
-/// Past events that can be asked for, as in dockerd.
+/// Past events that can be requested, as in dockerd.
 const KEPT: usize = 256;
 /// Events a slow listener may lag behind before it loses some.
 const LAG: usize = 1024;
@@ -53,16 +53,16 @@ impl Event {
     }
 }
 
-/// Where events are told and heard.
+/// Where events are emitted and received.
 pub(crate) struct Events {
     past: Mutex<VecDeque<Event>>,
     live: broadcast::Sender<Event>,
-    told: AtomicU64,
+    reported: AtomicU64,
 }
 
 impl Default for Events {
     fn default() -> Events {
-        Events { past: Mutex::default(), live: broadcast::channel(LAG).0, told: AtomicU64::new(0) }
+        Events { past: Mutex::default(), live: broadcast::channel(LAG).0, reported: AtomicU64::new(0) }
     }
 }
 
@@ -85,7 +85,7 @@ impl Events {
         id: String,
         attributes: BTreeMap<String, String>,
     ) {
-        self.told.fetch_add(1, Ordering::Relaxed);
+        self.reported.fetch_add(1, Ordering::Relaxed);
         let mut past = self.past.lock().expect("no code panics holding it");
         // The clock is read under the lock, so that events are in the order of their times.
         let event = Event { scope, kind, action, id, attributes, at: clock::now() };
@@ -93,7 +93,7 @@ impl Events {
         if past.len() > KEPT {
             past.pop_front();
         }
-        // Nobody may be listening.
+        // There may be no subscriber.
         let _ = self.live.send(event);
     }
 
@@ -108,8 +108,8 @@ impl Events {
     }
 
     /// How many since the engine runs.
-    pub(crate) fn told(&self) -> u64 {
-        self.told.load(Ordering::Relaxed)
+    pub(crate) fn reported(&self) -> u64 {
+        self.reported.load(Ordering::Relaxed)
     }
 
     pub(crate) fn listeners(&self) -> usize {

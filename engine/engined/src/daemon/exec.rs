@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::container::Container;
 use super::{Daemon, random};
 
-/// How many finished sessions of a container can be asked about.
+/// How many finished sessions of a container can be inspected.
 const KEPT: usize = 128;
 
 /// One exec session.
@@ -229,9 +229,9 @@ impl Daemon {
         let mut execs = container.execs.lock().expect("no code panics holding it");
         let sessions: Vec<_> = execs.values().cloned().collect();
         let mut all = self.execs.lock().expect("no code panics holding it");
-        for unborn in sessions.iter().filter(|session| !session.state().started) {
-            execs.remove(&unborn.id);
-            all.remove(&unborn.id);
+        for unstarted in sessions.iter().filter(|session| !session.state().started) {
+            execs.remove(&unstarted.id);
+            all.remove(&unstarted.id);
         }
         drop((execs, all));
         for session in sessions {

@@ -71,7 +71,7 @@ impl Daemon {
         };
         let program = container.program();
         let mut kept = Vec::new();
-        // One byte more tells that there was more.
+        // One byte more shows that there was more.
         let run = self.run_exec(container, &session, health::KEPT_OUTPUT + 1, &mut kept);
         let done = tokio::time::timeout(limit, run).await;
         let output = health::shown(&kept);

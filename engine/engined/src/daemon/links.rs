@@ -1,4 +1,4 @@
-//! Links of the old kind, on the default bridge: names, variables and doors to one other container each.
+//! Links of the old kind, on the default bridge: names, variables and firewall rules to one other container each.
 //!
 //! A container keeps its links as `ID:ALIAS`, so that the other one may be renamed. Seen from outside, a
 //! linked container has one more name: `/PARENT/ALIAS`.

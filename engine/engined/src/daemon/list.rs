@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::Daemon;
 use crate::clock;
 
-/// What `GET /containers/json` was asked.
+/// What `GET /containers/json` was requested.
 #[derive(Default)]
 pub(crate) struct ListOptions {
     pub(crate) all: bool,

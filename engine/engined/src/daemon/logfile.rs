@@ -25,7 +25,7 @@ impl Entry {
     }
 }
 
-/// Takes a line apart into `entry`, reusing its buffers. False: it is no entry (cut short by a power cut).
+/// Takes a line apart into `entry`, reusing its buffers. False: it is not an entry (cut short by a power cut).
 pub(crate) fn parse_line(line: &[u8], entry: &mut Entry) -> bool {
     entry.text.clear();
     entry.time.clear();

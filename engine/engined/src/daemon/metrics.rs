@@ -116,7 +116,7 @@ impl Daemon {
             "engine_daemon_events_total",
             "counter",
             "The number of events logged",
-            self.events.told(),
+            self.events.reported(),
         );
         let name = "engine_daemon_health_checks_failed_total";
         single(
@@ -179,7 +179,7 @@ impl Daemon {
     }
 }
 
-/// What Prometheus' own collectors tell of a process.
+/// What Prometheus' own collectors report of a process.
 fn write_process(out: &mut String) {
     let open = host::open_files();
     single(out, "process_open_fds", "gauge", "Number of open file descriptors.", open);

@@ -65,7 +65,7 @@ use exec::ExecSession;
 /// As of `nice`.
 const LOWEST_PRIORITY: i32 = 19;
 
-/// How long an engine that just started serves before it makes networks that nobody asked for.
+/// How long an engine that just started serves before it makes networks that no client requested.
 const FIRST_CALLS: Duration = Duration::from_secs(1);
 
 /// One engine.
@@ -96,7 +96,7 @@ impl Daemon {
         let root = &config.data_root;
         let id = host::engine_id(root)?;
         std::fs::create_dir_all(root.join("containers"))
-            .context("could not make the folder of containers")?;
+            .context("could not make the directory of containers")?;
         let store = Store::open(&root.join("image"))
             .map_err(|e| anyhow::anyhow!("could not open the image store: {}", e.report()))?;
         if let Err(error) = layout::make_links(root) {
@@ -128,7 +128,7 @@ impl Daemon {
             config,
         });
         // Bridges and rules take as long to make as all the rest, and an engine without containers has
-        // nobody who needs them yet.
+        // no need for them yet.
         let later = daemon.is_new()?;
         if !later {
             daemon.make_bridges();
@@ -140,7 +140,7 @@ impl Daemon {
         if later {
             let daemon = daemon.clone();
             tokio::spawn(async move {
-                // Whoever waited for the engine to serve goes first.
+                // A client that waited for the engine to serve goes first.
                 let _ = tokio::time::timeout(FIRST_CALLS, daemon.networks.are_wanted()).await;
                 let maker = daemon.clone();
                 let thread = std::thread::Builder::new().name("networks".to_owned());
@@ -186,7 +186,7 @@ impl Daemon {
         }
     }
 
-    /// Puts the firewall back when somebody flushed it. Ends with the process.
+    /// Puts the firewall back when another program flushed it. Ends with the process.
     fn guard_firewall(self: Arc<Self>) {
         if !self.config.firewall {
             return;

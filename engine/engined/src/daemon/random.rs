@@ -1,6 +1,6 @@
 //! Random ids and names.
 
-/// 64 hexadecimal digits that are no number alone, so that a short id cannot be taken for one.
+/// 64 hexadecimal digits that are not all decimal, so that a short id cannot be taken for one.
 pub(crate) fn id() -> String {
     loop {
         let id = hex::encode(rand::random::<[u8; 32]>());

@@ -62,7 +62,7 @@ impl Daemon {
         *self.live.write().expect("no code panics holding it") = Arc::new(Live::of(config));
         let live = self.live();
         let list = |items: &[String]| json!(items).to_string();
-        let told = attributes([
+        let reported = attributes([
             ("name", &host::name()),
             ("debug", &live.debug.to_string()),
             ("insecure-registries", &list(&live.insecure_registries)),
@@ -74,7 +74,7 @@ impl Daemon {
             ("registry-mirrors", &list(&live.mirrors)),
             ("shutdown-timeout", &live.shutdown_timeout.to_string()),
         ]);
-        self.events.emit("daemon", "reload", self.id.clone(), told);
+        self.events.emit("daemon", "reload", self.id.clone(), reported);
         tracing::info!("settings reloaded");
     }
 }

@@ -55,7 +55,7 @@ impl Daemon {
         Ok(())
     }
 
-    /// The volumes nobody named and nobody else uses.
+    /// The anonymous volumes that no other container uses.
     fn remove_anonymous(&self, container: &Container) {
         let mounts = container.record().mounts.clone();
         for mount in mounts.iter().filter(|m| m.kind == "volume" && m.anonymous) {

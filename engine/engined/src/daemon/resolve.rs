@@ -124,7 +124,7 @@ impl Daemon {
         let volume = self.volumes.get(&mount.name);
         let volume = volume.ok_or_else(|| Error::missing(format!("get {}: no such volume", mount.name)))?;
         match volume.backing() {
-            Backing::Folder => {}
+            Backing::Directory => {}
             Backing::Bind(path) if !path.exists() => {
                 let at = self.volumes.data_dir(&mount.name);
                 return Err(Error::internal(format!(

@@ -25,13 +25,15 @@ impl Daemon {
             .into_iter()
             .filter(|container| container.record().state.is_running())
             .collect();
-        let patience =
-            patience(live.shutdown_timeout, running.iter().map(|c| c.record().config.stop_timeout));
+        let time_limit =
+            time_limit(live.shutdown_timeout, running.iter().map(|c| c.record().config.stop_timeout));
         let mut stops = JoinSet::new();
         for container in running {
             stops.spawn(self.clone().stop_with_engine(container));
         }
-        if tokio::time::timeout(patience, async { while stops.join_next().await.is_some() {} }).await.is_err()
+        if tokio::time::timeout(time_limit, async { while stops.join_next().await.is_some() {} })
+            .await
+            .is_err()
         {
             tracing::warn!("some containers did not end in time; the next start of the engine ends them");
         }
@@ -46,7 +48,7 @@ impl Daemon {
 }
 
 /// How long the engine waits for all, which have their own stop timeouts; negative is for ever.
-fn patience(own: i64, containers: impl Iterator<Item = Option<i64>>) -> Duration {
+fn time_limit(own: i64, containers: impl Iterator<Item = Option<i64>>) -> Duration {
     let mut longest = own;
     for timeout in containers.flatten() {
         if longest < 0 || timeout < 0 {
@@ -64,9 +66,9 @@ mod tests {
 
     #[test]
     fn the_most_patient_container_counts() {
-        assert_eq!(patience(15, [None, Some(3)].into_iter()), Duration::from_secs(15));
-        assert_eq!(patience(15, [Some(30)].into_iter()), Duration::from_secs(35));
-        assert_eq!(patience(15, [Some(-1), Some(3)].into_iter()), Duration::MAX);
-        assert_eq!(patience(-1, std::iter::empty()), Duration::MAX);
+        assert_eq!(time_limit(15, [None, Some(3)].into_iter()), Duration::from_secs(15));
+        assert_eq!(time_limit(15, [Some(30)].into_iter()), Duration::from_secs(35));
+        assert_eq!(time_limit(15, [Some(-1), Some(3)].into_iter()), Duration::MAX);
+        assert_eq!(time_limit(-1, std::iter::empty()), Duration::MAX);
     }
 }

@@ -152,7 +152,7 @@ impl Daemon {
     }
 }
 
-/// Any other wish goes to the host's ps, if it has one.
+/// Any other argument goes to the host's ps, if it has one.
 fn run_ps(args: &str, pids: &[i32]) -> Result<Value> {
     // Another column under the title PID would be taken for it.
     let renamed =
@@ -167,7 +167,7 @@ fn run_ps(args: &str, pids: &[i32]) -> Result<Value> {
     };
     let mut output = ps(Some(format!("-q{}", list.join(","))))?;
     if !output.status.success() {
-        // Some wishes do not go with a choice of processes.
+        // Some arguments do not go with a choice of processes.
         output = ps(None)?;
     }
     if !output.status.success() {

@@ -1,7 +1,7 @@
-//! What interrupted work leaves behind, taken away when the engine starts: shims and namespaces of nobody's,
+//! What interrupted work leaves behind, taken away when the engine starts: shims and namespaces without a container,
 //! build steps, writable layers.
 //!
-//! Everything here is named by an id of ours or lies in a folder of ours; what others made is never touched.
+//! Everything here is named by an id of ours or lies in a directory of ours; what others made is never touched.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -16,13 +16,13 @@ use engine_types::error::chain;
 use super::Daemon;
 
 /// How long a killed stray may take to be gone.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Daemon {
     /// Before the containers are taken over.
     pub(crate) async fn sweep(self: &Arc<Self>) {
         let builds = self.config.data_root.join("build");
-        let mut strays = folders(&builds);
+        let mut strays = directories(&builds);
         let shims = self.runtime.list().unwrap_or_default();
         strays.extend(shims.into_iter().filter(|id| self.containers.find(id).is_err()));
         for id in strays {
@@ -44,7 +44,7 @@ impl Daemon {
                 // It may end by itself in this moment.
                 let _ = program.kill_all();
                 let _ = program.signal(None, libc::SIGKILL).await;
-                let _ = tokio::time::timeout(PATIENCE, program.wait()).await;
+                let _ = tokio::time::timeout(TIMEOUT, program.wait()).await;
             }
             // What is left of it goes below.
             Ok(Adopted::Exited(_)) | Err(_) => {}
@@ -67,7 +67,7 @@ impl Daemon {
             }
         }
         let dir = self.config.exec_root.join("netns");
-        for name in folders(&dir).into_iter().filter(|name| !used.contains(name)) {
+        for name in directories(&dir).into_iter().filter(|name| !used.contains(name)) {
             if let Err(error) = Netns::remove(&dir.join(&name)) {
                 tracing::warn!(namespace = %name, %error, "could not remove an unused network namespace");
             }
@@ -75,8 +75,8 @@ impl Daemon {
     }
 }
 
-/// The names in a folder; none when it is not there.
-fn folders(dir: &Path) -> Vec<String> {
+/// The names in a directory; none when it is not there.
+fn directories(dir: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().into_string().ok()).collect()
 }

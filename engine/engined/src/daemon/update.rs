@@ -31,7 +31,7 @@ impl Daemon {
     }
 }
 
-/// What `POST /commit` asks for.
+/// What `POST /commit` requests.
 pub(crate) struct Commit {
     pub(crate) reference: Option<Reference>,
     pub(crate) author: String,

@@ -1,4 +1,4 @@
-//! Volumes of the local driver: folders below the data root that outlive containers.
+//! Volumes of the local driver: directories below the data root that outlive containers.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -130,14 +130,14 @@ impl Volumes {
         // Without its description the rest is swept at the next start.
         let removed = fs::remove_file(dir.join("volume.json")).and_then(|()| fs::remove_dir_all(&dir));
         match removed {
-            // Somebody was faster.
+            // Another process was faster.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             done => done.map_err(|source| VolumeError::Write { name: name.to_owned(), source }),
         }
     }
 }
 
-/// The local driver's options: a tmpfs, or a folder of the host by another name.
+/// The local driver's options: a tmpfs, or a directory of the host by another name.
 fn check_options(volume: &Volume) -> Result<(), VolumeError> {
     let Some(options) = volume.options.as_ref().filter(|o| !o.is_empty()) else { return Ok(()) };
     for key in options.keys() {
@@ -161,11 +161,11 @@ fn check_options(volume: &Volume) -> Result<(), VolumeError> {
     Ok(())
 }
 
-/// What a volume's options ask to be mounted in place of its folder.
+/// What a volume's options ask to be mounted in place of its directory.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Backing {
-    Folder,
-    /// A folder of the host, `type=none,o=bind,device=/path`.
+    Directory,
+    /// A directory of the host, `type=none,o=bind,device=/path`.
     Bind(PathBuf),
     /// `type=tmpfs`, with mount options.
     Tmpfs(String),
@@ -175,13 +175,15 @@ pub(crate) enum Backing {
 
 impl Volume {
     pub(crate) fn backing(&self) -> Backing {
-        let Some(options) = self.options.as_ref().filter(|o| !o.is_empty()) else { return Backing::Folder };
+        let Some(options) = self.options.as_ref().filter(|o| !o.is_empty()) else {
+            return Backing::Directory;
+        };
         let get = |key: &str| options.get(key).map_or("", String::as_str);
         let is_bind = get("o").split(',').any(|o| matches!(o, "bind" | "rbind"));
         match get("type") {
             "tmpfs" => Backing::Tmpfs(get("o").to_owned()),
             "none" | "" if is_bind => Backing::Bind(get("device").into()),
-            "" => Backing::Folder,
+            "" => Backing::Directory,
             other => Backing::Other(other.to_owned()),
         }
     }
@@ -197,7 +199,7 @@ impl From<VolumeError> for Error {
     }
 }
 
-/// Bytes of the files below a folder; what cannot be read counts nothing.
+/// Bytes of the files below a directory; what cannot be read counts nothing.
 pub(crate) fn directory_size(path: &Path) -> u64 {
     use std::os::fd::AsFd;
     std::fs::File::open(path).and_then(|dir| engine_image::archive::tree_size(dir.as_fd())).unwrap_or(0)

@@ -1,6 +1,6 @@
-//! What the engine was told: flags and daemon.json, merged as dockerd merges them.
+//! The engine's settings: flags and daemon.json, merged as dockerd merges them.
 //!
-//! A setting given both ways is an error, and so is a key that nobody knows. Nothing is opened here
+//! A setting given both ways is an error, and so is an unknown key. Nothing is opened here
 //! but the configuration file.
 
 mod flags;
@@ -19,7 +19,7 @@ const DEFAULT_FILE: &str = "/etc/docker/daemon.json";
 /// Why the engine does not start. The text is what the user sees.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OptionsError {
-    /// Help or version was asked for, or the command line is wrong; clap knows what to print.
+    /// Help or version was requested, or the command line is wrong; clap knows what to print.
     #[error(transparent)]
     Usage(#[from] clap::Error),
     #[error("{0}\nSee 'engined --help'.")]

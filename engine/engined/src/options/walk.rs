@@ -188,7 +188,7 @@ fn try_load(flags: &[String], file: &Value) -> Result<Config, String> {
     load(args.into_iter().map(Into::into).collect()).map_err(|e| e.to_string())
 }
 
-fn judge_outcome(what: &str, got: Result<Config, String>, wanted: &Outcome) {
+fn check_outcome(what: &str, got: Result<Config, String>, wanted: &Outcome) {
     match (got, wanted) {
         (Ok(config), Effect(there)) => assert!(there(&config), "{what}: no effect"),
         (Ok(config), Note(text)) => {
@@ -208,7 +208,7 @@ fn judge_outcome(what: &str, got: Result<Config, String>, wanted: &Outcome) {
 #[test]
 fn every_flag_works_or_says_what_to_use() {
     for (flag, value, wanted) in WALK {
-        judge_outcome(
+        check_outcome(
             &format!("--{flag}={value}"),
             try_load(&[format!("--{flag}={value}")], &json!({})),
             wanted,
@@ -221,14 +221,14 @@ fn every_key_of_the_file_does_as_its_flag() {
     let option = |flag: &str| OPTIONS.iter().find(|o| o.flag == flag).unwrap();
     for (flag, value, wanted) in WALK {
         let option = option(flag);
-        // What is wrong with a flag is told otherwise; the words for it are the flag's.
+        // What is wrong with a flag is reported otherwise; the words for it are the flag's.
         let own_words =
             matches!(wanted, Refused(text) if text.contains("flag:") || text.contains("name=key"));
         if option.key.is_empty() || own_words {
             continue;
         }
         let file = json!({ option.key: in_file(option, value) });
-        judge_outcome(&file.to_string(), try_load(&[], &file), wanted);
+        check_outcome(&file.to_string(), try_load(&[], &file), wanted);
     }
 }
 
@@ -271,7 +271,7 @@ fn keys_that_are_no_flags() {
         ),
     ];
     for (file, wanted) in cases {
-        judge_outcome(&file.to_string(), try_load(&[], &file), &wanted);
+        check_outcome(&file.to_string(), try_load(&[], &file), &wanted);
     }
 }
 

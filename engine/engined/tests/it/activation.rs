@@ -99,7 +99,7 @@ fn a_socket_unit_alone_is_enough() {
     assert!(ping(UnixStream::connect(&own).expect("it is the engine's")).ends_with("OK"));
 }
 
-/// As with Docker's `docker.socket` and an engine that was told of the same path.
+/// As with Docker's `docker.socket` and an engine configured with the same path.
 #[test]
 fn a_path_that_is_taken_by_the_service_manager_is_served() {
     if !can_run() {

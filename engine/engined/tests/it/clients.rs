@@ -77,11 +77,11 @@ fn hostile_archives_stay_inside() {
     run_suite("test_attacks");
 }
 
-/// docker-compose in a project's folder.
+/// docker-compose in a project's directory.
 struct Project<'a> {
     engine: &'a Engine,
     packages: PathBuf,
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 impl Project<'_> {
@@ -92,7 +92,7 @@ impl Project<'_> {
             .arg(program)
             .args(["-p", "proj"])
             .args(words)
-            .current_dir(&self.folder)
+            .current_dir(&self.directory)
             .output()
             .expect("python3 runs");
         let text = [done.stdout, done.stderr].map(|b| String::from_utf8_lossy(&b).into_owned());
@@ -124,7 +124,7 @@ impl Project<'_> {
 #[test]
 fn compose_runs_a_project_with_everything() {
     let Some((engine, packages)) = set_up() else { return };
-    let project = Project { engine: &engine, packages, folder: clients().join("gated") };
+    let project = Project { engine: &engine, packages, directory: clients().join("gated") };
     project.must(&["up", "-d"]);
     let listed = project.must(&["ps"]);
     assert!(listed.contains("Up (healthy)") && listed.contains("0.0.0.0:8081->80/tcp"), "{listed}");
@@ -160,14 +160,14 @@ fn compose_runs_a_project_with_everything() {
 #[test]
 fn compose_makes_a_changed_service_anew() {
     let Some((engine, packages)) = set_up() else { return };
-    let folder = engine.dir.path().join("changing");
-    std::fs::create_dir(&folder).expect("it is ours");
-    let project = Project { engine: &engine, packages, folder: folder.clone() };
+    let directory = engine.dir.path().join("changing");
+    std::fs::create_dir(&directory).expect("it is ours");
+    let project = Project { engine: &engine, packages, directory: directory.clone() };
     for value in ["1", "2"] {
         let service =
             format!("{{image: busybox, command: sleep 999, environment: [\"A={value}\"], volumes: [/kept]}}");
         std::fs::write(
-            folder.join("docker-compose.yml"),
+            directory.join("docker-compose.yml"),
             format!("version: '2.4'\nservices: {{web: {service}}}\n"),
         )
         .expect("it is ours");
@@ -181,7 +181,7 @@ fn compose_makes_a_changed_service_anew() {
 #[test]
 fn compose_balances_by_links() {
     let Some((engine, packages)) = set_up() else { return };
-    let project = Project { engine: &engine, packages, folder: clients().join("linked") };
+    let project = Project { engine: &engine, packages, directory: clients().join("linked") };
     project.must(&["up", "-d"]);
     let mut seen = std::collections::BTreeSet::new();
     for _ in 0..60 {

@@ -14,18 +14,18 @@ fn the_stock_client_reaches_the_engine_over_ssh() {
     }
     let Some(own) = program() else { return must_run::skip("engine-cli is not built") };
     let engine = engine();
-    let folder = tempfile::tempdir().expect("a folder");
-    let (socket, bin) = (engine.socket(), folder.path().join("bin"));
-    fs::create_dir(&bin).expect("the folder is new");
-    std::os::unix::fs::symlink(own, bin.join("docker")).expect("the folder is new");
-    let ssh = folder.path().join("ssh");
+    let directory = tempfile::tempdir().expect("a directory");
+    let (socket, bin) = (engine.socket(), directory.path().join("bin"));
+    fs::create_dir(&bin).expect("the directory is new");
+    std::os::unix::fs::symlink(own, bin.join("docker")).expect("the directory is new");
+    let ssh = directory.path().join("ssh");
     // As on a machine, `docker` is found in PATH there and speaks to the usual socket.
     let script = format!(
         "#!/bin/sh\nwhile [ \"$1\" != machine ]; do shift; done; shift\nexport PATH={}:$PATH DOCKER_HOST=unix://{}\nexec sh -c \"$*\"\n",
         bin.display(),
         socket.display()
     );
-    fs::write(&ssh, script).expect("the folder is there");
+    fs::write(&ssh, script).expect("the directory is there");
     fs::set_permissions(&ssh, fs::Permissions::from_mode(0o755)).expect("it is ours");
     for (line, expected) in [
         ("docker version -f '{{.Server.Os}}'", "linux\n"),
@@ -39,8 +39,9 @@ fn the_stock_client_reaches_the_engine_over_ssh() {
         ("docker save busybox | tar t | grep -c manifest.json", "1\n"),
         ("docker run --rm busybox sh -c 'exit 7'; echo $?", "7\n"),
     ] {
-        let line = format!("cd {}; export DOCKER_HOST=ssh://core@machine; {line}", folder.path().display());
-        let done = engine.shell_with(&line, Some(folder.path()));
+        let line =
+            format!("cd {}; export DOCKER_HOST=ssh://core@machine; {line}", directory.path().display());
+        let done = engine.shell_with(&line, Some(directory.path()));
         let text = String::from_utf8_lossy(&done.stdout);
         assert_eq!(text, expected, "{line}: {}", String::from_utf8_lossy(&done.stderr));
     }

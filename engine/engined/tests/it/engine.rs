@@ -1,4 +1,4 @@
-//! An engine in a network and mount namespace of its own, with its own folders; it leaves nothing behind.
+//! An engine in a network and mount namespace of its own, with its own directories; it leaves nothing behind.
 //!
 //! A process that only sleeps holds the namespaces, so that an engine that was killed can be started again.
 
@@ -62,7 +62,7 @@ impl Engine {
         Engine::start_in(tempfile::tempdir()?, program, flags, settings)
     }
 
-    /// The same in a folder whose `root` may be a data root already.
+    /// The same in a directory whose `root` may be a data root already.
     pub(crate) fn start_in(
         dir: tempfile::TempDir,
         program: &Path,
@@ -189,14 +189,14 @@ impl Engine {
         self.shell_with(line, None)
     }
 
-    /// The same with the programs of a folder before those in PATH.
+    /// The same with the programs of a directory before those in PATH.
     pub(crate) fn shell_with(&self, line: &str, programs: Option<&Path>) -> Output {
         let mut command = Command::new("timeout");
         command.args(["60", "sh", "-c", line]);
         if let Some(programs) = programs {
             let usual = std::env::var_os("PATH").unwrap_or_default();
             let all = std::iter::once(programs.to_owned()).chain(std::env::split_paths(&usual));
-            command.env("PATH", std::env::join_paths(all).expect("no folder of ours has a colon"));
+            command.env("PATH", std::env::join_paths(all).expect("no directory of ours has a colon"));
         }
         self.point_at_engine(&mut command);
         command.output().expect("timeout and sh are there")
@@ -249,7 +249,7 @@ fn launch(holder: &Child, dir: &Path, program: &Path, flags: &[String]) -> io::R
     let path = format!(
         "{}:/usr/sbin:/sbin:{}",
         program.parent().unwrap_or(Path::new("/")).display(),
-        path_with_elders(program)
+        path_with_siblings(program)
     );
     let log = fs::File::options().create(true).append(true).open(dir.join("log"))?;
     let at = |name: &str| dir.join(name);
@@ -293,7 +293,7 @@ fn end(mut child: Child) {
 }
 
 /// dockerd finds its containerd in the bin beside its sbin.
-fn path_with_elders(program: &Path) -> String {
+fn path_with_siblings(program: &Path) -> String {
     let beside = program.parent().and_then(Path::parent).map(|p| p.join("bin")).unwrap_or_default();
     format!("{}:{}", beside.display(), std::env::var("PATH").unwrap_or_default())
 }

@@ -59,7 +59,7 @@ fn script(name: &str) -> Vec<Step> {
     steps
 }
 
-/// Output, errors and exit code of a line, as text; with the programs of a folder before others.
+/// Output, errors and exit code of a line, as text; with the programs of a directory before others.
 pub(crate) fn perform(engine: &Engine, line: &str, programs: Option<&Path>) -> String {
     let done = engine.shell_with(line, programs);
     let dir = engine.dir.path().display().to_string();
@@ -77,7 +77,7 @@ pub(crate) fn perform(engine: &Engine, line: &str, programs: Option<&Path>) -> S
 
 fn write(path: &Path, outcomes: &[(String, String)]) {
     let text: String = outcomes.iter().map(|(line, outcome)| format!("$ {line}\n{outcome}\n")).collect();
-    std::fs::write(path, text).expect("the folder is there");
+    std::fs::write(path, text).expect("the directory is there");
 }
 
 /// The n-th outcome of each line, because a line may occur several times.
@@ -142,7 +142,7 @@ fn dockerfiles_are_built_as_dockerd_does() {
     compare(&BUILDS, &perform_there);
 }
 
-/// In the engine's folder, because some lines leave files behind.
+/// In the engine's directory, because some lines leave files behind.
 fn perform_there(engine: &Engine, line: &str) -> String {
     perform(engine, &format!("cd {}; {line}", engine.dir.path().display()), None)
 }

@@ -202,7 +202,7 @@ fn times(few: usize) -> usize {
 fn cycles_leak_nothing() {
     let Some(engine) = set_up(&["busybox", "nsenter"]) else { return };
     let cycle = "docker run --name cycle -p 127.0.0.1:8084:80 -v /anonymous --tmpfs /t busybox true && docker start -a cycle && docker rm -v cycle";
-    // The first one makes what stays: folders, tables.
+    // The first one makes what stays: directories, tables.
     engine.must(cycle);
     eventually("the first is cleaned up", || engine.shell("docker ps -aq").stdout.is_empty());
     let before = things(&engine);

@@ -3,19 +3,19 @@
 //! Needs root, namespaces, busybox and docker's client; without one of them a test calls `must_run::skip`.
 
 mod activation;
-mod again;
 mod clients;
 mod dial;
 mod engine;
 mod golden;
 mod killed;
-mod lasting;
 mod mirrors;
 mod networks;
 mod normal;
 mod own_client;
+mod persistence;
 mod registries;
 mod released;
+mod restart;
 mod search;
 mod seccomp;
 mod settings;

@@ -19,7 +19,7 @@ struct World {
 }
 
 impl World {
-    /// An engine that was told of its mirror by these flags, or by this daemon.json.
+    /// An engine configured with its mirror by these flags, or by this daemon.json.
     fn new(program: &Path, flags: &[&str], settings: &str) -> World {
         let engine = Engine::start_with(program, flags, settings).expect("the engine starts");
         let dir = engine.dir.path();
@@ -68,23 +68,23 @@ impl World {
         self.forget();
     }
 
-    /// Everything that was asked so far was no part of the story.
+    /// Everything that was requested so far was no part of the story.
     fn forget(&self) {
-        self.hub.asked();
-        self.mirror.iter().for_each(|mirror| drop(mirror.asked()));
+        self.hub.requested();
+        self.mirror.iter().for_each(|mirror| drop(mirror.requested()));
     }
 
-    /// Pulls, and tells what the hub and the mirror were asked for.
+    /// Pulls, and reports what the hub and the mirror were requested.
     fn pull(&self, name: &str) -> (Vec<String>, Vec<String>) {
         self.forget();
-        let told = self.engine.must(&format!("docker pull {name}"));
-        assert!(told.contains("Status: Downloaded newer image for"), "{told}");
-        (self.hub.asked(), self.mirror.as_ref().map(Registry::asked).unwrap_or_default())
+        let reported = self.engine.must(&format!("docker pull {name}"));
+        assert!(reported.contains("Status: Downloaded newer image for"), "{reported}");
+        (self.hub.requested(), self.mirror.as_ref().map(Registry::requested).unwrap_or_default())
     }
 }
 
-fn blobs(asked: &[String]) -> usize {
-    asked.iter().filter(|request| request.starts_with("GET ") && request.contains("/blobs/")).count()
+fn blobs(requested: &[String]) -> usize {
+    requested.iter().filter(|request| request.starts_with("GET ") && request.contains("/blobs/")).count()
 }
 
 /// The same story, however the engine came to know its mirror.
@@ -114,8 +114,8 @@ fn mirrors_are_tried_first(program: &Path, flags: &[&str], settings: &str) {
     // A push goes past mirrors.
     world.forget();
     world.engine.must("docker tag hubonly:1 pushed:1 && docker push pushed:1");
-    assert_eq!(world.mirror().asked(), Vec::<String>::new());
-    assert!(world.hub.asked().contains(&"PUT /v2/library/pushed/manifests/1".to_owned()));
+    assert_eq!(world.mirror().requested(), Vec::<String>::new());
+    assert!(world.hub.requested().contains(&"PUT /v2/library/pushed/manifests/1".to_owned()));
 
     world.mirror().lose_layers();
     let (hub, mirror) = world.pull("broken:1");
@@ -130,7 +130,7 @@ fn mirrors_are_tried_first(program: &Path, flags: &[&str], settings: &str) {
     assert!(said.contains("manifest for nosuch:1 not found: manifest unknown: manifest unknown"), "{said}");
 }
 
-/// With `GOLDEN_RECORD=/path/to/dockerd` the story is told of that.
+/// With `GOLDEN_RECORD=/path/to/dockerd` the story runs against that.
 fn elder() -> Option<PathBuf> {
     std::env::var_os("GOLDEN_RECORD").map(Into::into)
 }

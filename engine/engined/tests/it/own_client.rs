@@ -67,15 +67,15 @@ fn in_any_order(outcome: &str) -> String {
         .collect()
 }
 
-/// A folder in which `docker` is the own client; nothing if it is not built.
+/// A directory in which `docker` is the own client; nothing if it is not built.
 pub(crate) fn programs() -> Option<tempfile::TempDir> {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let Some(program) = program() else {
         must_run::skip("engine-cli is not built: cargo build -p engine-cli");
         return None;
     };
-    symlink(program, folder.path().join("docker")).expect("the folder is new");
-    Some(folder)
+    symlink(program, directory.path().join("docker")).expect("the directory is new");
+    Some(directory)
 }
 
 /// An engine with busybox.
@@ -90,9 +90,9 @@ fn the_own_client_prints_what_the_stock_client_prints() {
     if let Some(reason) = engine::missing() {
         return must_run::skip(reason);
     }
-    let Some(folder) = programs() else { return };
+    let Some(directory) = programs() else { return };
     let engine = Path::new(env!("CARGO_BIN_EXE_engined"));
-    let own = |engine: &Engine, line: &str| perform(engine, line, Some(folder.path()));
+    let own = |engine: &Engine, line: &str| perform(engine, line, Some(directory.path()));
     let outcomes = run_all(engine, &CLIENT, &own, is_absent);
     let wanted = wanted(&CLIENT).into_iter().filter(|(line, _)| !is_absent(line));
     let mut wrong = String::new();
@@ -112,13 +112,13 @@ fn signals_to_the_client_reach_the_container() {
     if let Err(reason) = engine::needs(&["busybox"]) {
         return must_run::skip(&reason);
     }
-    let Some(folder) = programs() else { return };
+    let Some(directory) = programs() else { return };
     let engine = engine();
     // What systemd does to a unit whose ExecStart is `docker run`.
     let unit = "docker run --name sig busybox sh -c 'trap \"echo got it; exit 3\" TERM; echo up; while :; do sleep 0.1; done' >out &
         for n in $(seq 100); do grep -q up out && break; sleep 0.1; done; kill -TERM $!; wait $!; echo \"[$?]\"; cat out";
     let unit = format!("cd {}; {unit}", engine.dir.path().display());
-    let done = engine.shell_with(&unit, Some(folder.path()));
+    let done = engine.shell_with(&unit, Some(directory.path()));
     assert_eq!(String::from_utf8_lossy(&done.stdout), "[3]\nup\ngot it\n");
 }
 
@@ -127,11 +127,11 @@ fn a_reader_that_has_had_enough_ends_the_client_quietly() {
     if let Err(reason) = engine::needs(&["busybox"]) {
         return must_run::skip(&reason);
     }
-    let Some(folder) = programs() else { return };
+    let Some(directory) = programs() else { return };
     let engine = engine();
     engine.must("docker run --name long busybox seq 100000");
     for line in ["docker info | true", "docker logs long | head -n 1 >/dev/null", "docker --help | true"] {
-        let done = engine.shell_with(line, Some(folder.path()));
+        let done = engine.shell_with(line, Some(directory.path()));
         assert_eq!(String::from_utf8_lossy(&done.stderr), "", "{line}");
     }
 }
@@ -141,12 +141,12 @@ fn a_person_at_a_terminal_can_work_and_detach() {
     if let Err(reason) = engine::needs(&["busybox", "python3"]) {
         return must_run::skip(&reason);
     }
-    let Some(folder) = programs() else { return };
+    let Some(directory) = programs() else { return };
     let engine = engine();
     let person = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients/at_a_terminal.py");
     let person = |rest: &str| {
         let line = format!("python3 {} {rest}", person.display());
-        String::from_utf8_lossy(&engine.shell_with(&line, Some(folder.path())).stdout).into_owned()
+        String::from_utf8_lossy(&engine.shell_with(&line, Some(directory.path())).stdout).into_owned()
     };
     let shown = person("'docker run -it --rm busybox sh' '#' 'stty size\\n' '30 100' 'exit 5\\n'");
     assert!(shown.contains("\n30 100\n") && shown.ends_with("[5]\n"), "{shown}");

@@ -28,8 +28,9 @@ impl Registry {
             let (certificate, key) = (certificate.display(), key.display());
             text += &format!("  tls:\n    certificate: {certificate}\n    key: {key}\n");
         }
-        fs::write(&config, text).expect("the folder is there");
-        let written = fs::File::options().create(true).append(true).open(&log).expect("the folder is there");
+        fs::write(&config, text).expect("the directory is there");
+        let written =
+            fs::File::options().create(true).append(true).open(&log).expect("the directory is there");
         let process = Command::new("nsenter")
             .arg(format!("--net={}", engine.net().display()))
             .arg(engine::find("docker-registry").expect("it was there a moment ago"))
@@ -56,8 +57,8 @@ impl Registry {
         }
     }
 
-    /// What it was asked for since the last call, by its own log: `METHOD PATH`, without the first greeting.
-    pub(crate) fn asked(&self) -> Vec<String> {
+    /// What it was requested since the last call, by its own log: `METHOD PATH`, without the first greeting.
+    pub(crate) fn requested(&self) -> Vec<String> {
         let text = fs::read_to_string(&self.log).expect("it writes a log");
         fs::write(&self.log, "").expect("it is ours");
         let request = |line: &str| {

@@ -1,6 +1,6 @@
 //! Data that a release has stored opens whole in this one: images, containers, logs, volumes and networks.
 //!
-//! The data is no part of the repository. It is looked for beside the checkout, or where `RELEASED_DATA` says.
+//! The data is not part of the repository. It is looked for beside the checkout, or where `RELEASED_DATA` says.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ fn stored() -> Option<PathBuf> {
 #[test]
 fn what_a_release_stored_opens_whole() {
     let Some(stored) = stored() else {
-        // Nothing can install it, so this is no failure anywhere.
+        // Nothing can install it, so this is not a failure anywhere.
         println!("skipped: no data of release {RELEASE} beside the checkout or in RELEASED_DATA");
         return;
     };
@@ -79,7 +79,7 @@ fn archived(dir: &Path) -> String {
     String::from_utf8_lossy(&done.stdout).into_owned()
 }
 
-/// What was stored and is not found, or is another. More than was stored is no fault.
+/// What was stored and is not found, or is another. More than was stored is not a fault.
 fn differences(stored: &Value, found: &Value, place: &str, wrong: &mut Vec<String>) {
     match (stored, found) {
         (Value::Null, _) => {}

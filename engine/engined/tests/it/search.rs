@@ -31,8 +31,8 @@ fn a_registry_is_searched() {
     let Some(own) = programs() else { return };
     let engine = engine();
     let pages = engine.dir.path().join("index");
-    fs::create_dir_all(pages.join("v1")).expect("the folder is new");
-    fs::write(pages.join("v1/search"), FOUND).expect("the folder is there");
+    fs::create_dir_all(pages.join("v1")).expect("the directory is new");
+    fs::write(pages.join("v1/search"), FOUND).expect("the directory is there");
     let server = Command::new("nsenter")
         .arg(format!("--net={}", engine.net().display()))
         .args(["busybox", "httpd", "-f", "-p", "127.0.0.1:5010", "-h"])

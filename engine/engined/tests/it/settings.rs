@@ -113,8 +113,8 @@ fn sighup_reads_the_settings_anew() {
         let shown = engine.must(shown);
         shown.starts_with("[a=2] true") && shown.contains("reg.test:5000")
     });
-    let told = engine.must("docker events --since 0 --until $(date +%s.%N) --filter type=daemon");
-    assert!(told.contains("daemon reload") && told.contains(r#"labels=["a=2"]"#), "{told}");
+    let reported = engine.must("docker events --since 0 --until $(date +%s.%N) --filter type=daemon");
+    assert!(reported.contains("daemon reload") && reported.contains(r#"labels=["a=2"]"#), "{reported}");
     reload("{");
     eventually("the mistake is in the log", || engine.log().contains("the settings stay as they are"));
     assert!(engine.must(shown).starts_with("[a=2] true"));
@@ -149,7 +149,7 @@ fn containers_end_with_the_engine_where_they_shall() {
 /// Neither takes a data root nor opens a socket.
 #[test]
 fn settings_can_be_checked_without_starting() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("daemon.json");
     let check = |text: &str, flags: &[&str]| {
         std::fs::write(&file, text).expect("it is ours");

@@ -15,7 +15,7 @@ use serde_json::{Map, Value};
 use crate::engine::Engine;
 use crate::normal::normalise;
 
-/// Sends a line's request and tells what came back.
+/// Sends a line's request and reports what came back.
 pub(crate) fn perform(engine: &Engine, line: &str) -> String {
     let (line, shaped) = line.strip_prefix("shape ").map_or((line, false), |line| (line, true));
     let mut words = line.splitn(3, ' ');

@@ -1,14 +1,14 @@
-//! The verbs. Those for containers and images are here, the rest is below.
+//! The subcommands. Those for containers and images are here, the rest is below.
 
 mod more;
 
 use clap::Arg;
 
 use crate::flags::{Options, flag, list, one};
-use crate::http::{Client, Failure};
+use crate::http::{CliError, Client};
 use crate::{build, config, cp, describe, images, life, lists, objects, run, streams};
 
-/// How many arguments a verb takes besides its flags.
+/// How many arguments a subcommand takes besides its flags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Takes {
     Nothing,
@@ -18,7 +18,7 @@ pub(crate) enum Takes {
 }
 
 /// One thing to do.
-pub(crate) struct Verb {
+pub(crate) struct Subcommand {
     /// With its group, if it has no short form: `network create`.
     pub(crate) name: &'static str,
     pub(crate) about: &'static str,
@@ -26,18 +26,18 @@ pub(crate) struct Verb {
     pub(crate) usage: &'static str,
     pub(crate) takes: Takes,
     pub(crate) flags: Vec<Arg>,
-    pub(crate) act: fn(&Client, &Options<'_>) -> Result<u8, Failure>,
+    pub(crate) act: fn(&Client, &Options<'_>) -> Result<u8, CliError>,
 }
 
-fn verb(
+fn subcommand(
     name: &'static str,
     about: &'static str,
     usage: &'static str,
     takes: Takes,
     flags: Vec<Arg>,
-    act: fn(&Client, &Options<'_>) -> Result<u8, Failure>,
-) -> Verb {
-    Verb { name, about, usage, takes, flags, act }
+    act: fn(&Client, &Options<'_>) -> Result<u8, CliError>,
+) -> Subcommand {
+    Subcommand { name, about, usage, takes, flags, act }
 }
 
 const CONTAINERS: &str = "CONTAINER [CONTAINER...]";
@@ -76,12 +76,12 @@ fn timeout() -> Arg {
     one("timeout", Some('t'), "Seconds to wait before killing the container").alias("time")
 }
 
-/// All verbs.
-pub(crate) fn verbs() -> Vec<Verb> {
+/// All subcommands.
+pub(crate) fn subcommands() -> Vec<Subcommand> {
     use Takes::{AtLeast, AtMost, Exactly, Nothing};
     let signal = || one("signal", Some('s'), "Signal to send to the container");
-    let mut verbs = vec![
-        verb(
+    let mut subcommands = vec![
+        subcommand(
             "attach",
             "Attach local standard input, output, and error streams to a running container",
             "CONTAINER",
@@ -89,7 +89,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             run::attach_flags(),
             run::attach,
         ),
-        verb(
+        subcommand(
             "build",
             "Build an image from a Dockerfile",
             "PATH | URL | -",
@@ -97,7 +97,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             build::flags(),
             build::build,
         ),
-        verb(
+        subcommand(
             "commit",
             "Create a new image from a container's changes",
             "CONTAINER [REPOSITORY[:TAG]]",
@@ -110,7 +110,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             ],
             images::commit,
         ),
-        verb(
+        subcommand(
             "cp",
             "Copy files/folders between a container and the local filesystem",
             "SRC_PATH DEST_PATH",
@@ -118,7 +118,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             cp::flags(),
             cp::cp,
         ),
-        verb(
+        subcommand(
             "create",
             "Create a new container",
             "IMAGE [COMMAND] [ARG...]",
@@ -126,7 +126,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             run::flags(),
             run::create,
         ),
-        verb(
+        subcommand(
             "diff",
             "Inspect changes to files or directories on a container's filesystem",
             "CONTAINER",
@@ -134,7 +134,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             vec![],
             describe::diff,
         ),
-        verb(
+        subcommand(
             "exec",
             "Execute a command in a running container",
             "CONTAINER COMMAND [ARG...]",
@@ -142,7 +142,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             run::exec_flags(),
             run::exec,
         ),
-        verb(
+        subcommand(
             "export",
             "Export a container's filesystem as a tar archive",
             "CONTAINER",
@@ -150,7 +150,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             vec![one("output", Some('o'), "Write to a file, instead of STDOUT")],
             images::export,
         ),
-        verb(
+        subcommand(
             "history",
             "Show the history of an image",
             "IMAGE",
@@ -158,7 +158,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             vec![quiet("Only show image IDs"), no_trunc(), format()],
             lists::history,
         ),
-        verb(
+        subcommand(
             "images",
             "List images",
             "[REPOSITORY[:TAG]]",
@@ -173,7 +173,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             ],
             lists::images,
         ),
-        verb(
+        subcommand(
             "import",
             "Import the contents from a tarball to create a filesystem image",
             "file|URL|- [REPOSITORY[:TAG]]",
@@ -185,7 +185,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             ],
             images::import,
         ),
-        verb(
+        subcommand(
             "inspect",
             "Return low-level information on Docker objects",
             "NAME|ID [NAME|ID...]",
@@ -197,7 +197,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             ],
             objects::inspect,
         ),
-        verb(
+        subcommand(
             "kill",
             "Kill one or more running containers",
             CONTAINERS,
@@ -205,7 +205,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             vec![signal()],
             life::kill,
         ),
-        verb(
+        subcommand(
             "load",
             "Load an image from a tar archive or STDIN",
             "",
@@ -216,7 +216,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             ],
             images::load,
         ),
-        verb(
+        subcommand(
             "login",
             "Authenticate to a registry",
             "[SERVER]",
@@ -228,8 +228,8 @@ pub(crate) fn verbs() -> Vec<Verb> {
             ],
             images::login,
         ),
-        verb("logout", "Log out from a registry", "[SERVER]", AtMost(1), vec![], images::logout),
-        verb(
+        subcommand("logout", "Log out from a registry", "[SERVER]", AtMost(1), vec![], images::logout),
+        subcommand(
             "logs",
             "Fetch the logs of a container",
             "CONTAINER",
@@ -244,7 +244,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             ],
             streams::logs,
         ),
-        verb(
+        subcommand(
             "pause",
             "Pause all processes within one or more containers",
             CONTAINERS,
@@ -252,7 +252,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             vec![],
             life::pause,
         ),
-        verb(
+        subcommand(
             "port",
             "List port mappings or a specific mapping for the container",
             "CONTAINER [PRIVATE_PORT[/PROTO]]",
@@ -260,7 +260,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             vec![],
             describe::port,
         ),
-        verb(
+        subcommand(
             "ps",
             "List containers",
             "",
@@ -277,7 +277,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             ],
             lists::containers,
         ),
-        verb(
+        subcommand(
             "pull",
             "Download an image from a registry",
             "NAME[:TAG|@DIGEST]",
@@ -290,7 +290,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             ],
             images::pull,
         ),
-        verb(
+        subcommand(
             "push",
             "Upload an image to a registry",
             "NAME[:TAG]",
@@ -302,8 +302,8 @@ pub(crate) fn verbs() -> Vec<Verb> {
             ],
             images::push,
         ),
-        verb("rename", "Rename a container", "CONTAINER NEW_NAME", Exactly(2), vec![], life::rename),
-        verb(
+        subcommand("rename", "Rename a container", "CONTAINER NEW_NAME", Exactly(2), vec![], life::rename),
+        subcommand(
             "restart",
             "Restart one or more containers",
             CONTAINERS,
@@ -311,7 +311,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             vec![signal(), timeout()],
             life::restart,
         ),
-        verb(
+        subcommand(
             "rm",
             "Remove one or more containers",
             CONTAINERS,
@@ -323,7 +323,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             ],
             life::rm,
         ),
-        verb(
+        subcommand(
             "rmi",
             "Remove one or more images",
             IMAGES,
@@ -334,7 +334,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             ],
             images::rmi,
         ),
-        verb(
+        subcommand(
             "run",
             "Create and run a new container from an image",
             "IMAGE [COMMAND] [ARG...]",
@@ -342,7 +342,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             run::flags(),
             run::run,
         ),
-        verb(
+        subcommand(
             "save",
             "Save one or more images to a tar archive (streamed to STDOUT by default)",
             IMAGES,
@@ -350,7 +350,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             vec![one("output", Some('o'), "Write to a file, instead of STDOUT")],
             images::save,
         ),
-        verb(
+        subcommand(
             "start",
             "Start one or more stopped containers",
             CONTAINERS,
@@ -358,7 +358,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             run::start_flags(),
             run::start,
         ),
-        verb(
+        subcommand(
             "stop",
             "Stop one or more running containers",
             CONTAINERS,
@@ -366,7 +366,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             vec![signal(), timeout()],
             life::stop,
         ),
-        verb(
+        subcommand(
             "tag",
             "Create a tag TARGET_IMAGE that refers to SOURCE_IMAGE",
             "SOURCE_IMAGE[:TAG] TARGET_IMAGE[:TAG]",
@@ -374,7 +374,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             vec![],
             images::tag,
         ),
-        verb(
+        subcommand(
             "top",
             "Display the running processes of a container",
             "CONTAINER [ps OPTIONS]",
@@ -382,7 +382,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             vec![],
             describe::top,
         ),
-        verb(
+        subcommand(
             "unpause",
             "Unpause all processes within one or more containers",
             CONTAINERS,
@@ -390,7 +390,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             vec![],
             life::unpause,
         ),
-        verb(
+        subcommand(
             "update",
             "Update configuration of one or more containers",
             CONTAINERS,
@@ -398,7 +398,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             config::update_flags(),
             life::update,
         ),
-        verb(
+        subcommand(
             "wait",
             "Block until one or more containers stop, then print their exit codes",
             CONTAINERS,
@@ -407,7 +407,7 @@ pub(crate) fn verbs() -> Vec<Verb> {
             life::wait,
         ),
     ];
-    verbs.extend(more::verbs());
-    verbs.sort_by_key(|verb| verb.name);
-    verbs
+    subcommands.extend(more::subcommands());
+    subcommands.sort_by_key(|subcommand| subcommand.name);
+    subcommands
 }

@@ -9,10 +9,10 @@ use crate::killed::set_up;
 
 /// A descriptor of the running engine's lock, as a child has it that was being started when the engine was killed.
 fn inherited_lock(engine: &Engine) -> OwnedFd {
-    let folder = format!("/proc/{}/fd", engine.pid());
+    let directory = format!("/proc/{}/fd", engine.pid());
     let is_lock =
         |path: &std::path::Path| std::fs::read_link(path).is_ok_and(|to| to.ends_with("engined.lock"));
-    let descriptors = std::fs::read_dir(folder).expect("the engine runs").flatten();
+    let descriptors = std::fs::read_dir(directory).expect("the engine runs").flatten();
     let lock = descriptors.map(|entry| entry.path()).find(|path| is_lock(path)).expect("it holds a lock");
     let number = lock.file_name().and_then(|name| name.to_str()?.parse().ok()).expect("a number");
     let pid = Pid::from_raw(i32::try_from(engine.pid()).expect("a pid fits")).expect("it runs");

@@ -1,8 +1,8 @@
-//! The verbs for networks, volumes and the engine as a whole, and those that clean up.
+//! The subcommands for networks, volumes and the engine as a whole, and those that clean up.
 
 use clap::Arg;
 
-use super::{Takes, Verb, filter, force, format, format_of_objects, no_trunc, quiet, verb};
+use super::{Subcommand, Takes, filter, force, format, format_of_objects, no_trunc, quiet, subcommand};
 use crate::flags::{flag, list, one};
 use crate::{describe, df, dial, events, lists, objects, prune, search, stats};
 
@@ -19,10 +19,10 @@ fn system_prune_flags() -> Vec<Arg> {
     flags
 }
 
-pub(super) fn verbs() -> Vec<Verb> {
+pub(super) fn subcommands() -> Vec<Subcommand> {
     use Takes::{AtLeast, AtMost, Exactly, Nothing};
     vec![
-        verb(
+        subcommand(
             "container inspect",
             "Display detailed information on one or more containers",
             "CONTAINER [CONTAINER...]",
@@ -30,7 +30,7 @@ pub(super) fn verbs() -> Vec<Verb> {
             vec![format_of_objects(), flag("size", Some('s'), "Display total file sizes")],
             objects::container_inspect,
         ),
-        verb(
+        subcommand(
             "container prune",
             "Remove all stopped containers",
             "",
@@ -38,7 +38,7 @@ pub(super) fn verbs() -> Vec<Verb> {
             prune_flags(None),
             prune::containers,
         ),
-        verb(
+        subcommand(
             "events",
             "Get real time events from the server",
             "",
@@ -51,7 +51,7 @@ pub(super) fn verbs() -> Vec<Verb> {
             ],
             events::events,
         ),
-        verb(
+        subcommand(
             "image inspect",
             "Display detailed information on one or more images",
             "IMAGE [IMAGE...]",
@@ -59,7 +59,7 @@ pub(super) fn verbs() -> Vec<Verb> {
             vec![format_of_objects()],
             objects::image_inspect,
         ),
-        verb(
+        subcommand(
             "image prune",
             "Remove unused images",
             "",
@@ -67,7 +67,7 @@ pub(super) fn verbs() -> Vec<Verb> {
             prune_flags(Some(flag("all", Some('a'), "Remove all unused images, not just dangling ones"))),
             prune::images,
         ),
-        verb(
+        subcommand(
             "info",
             "Display system-wide information",
             "",
@@ -75,7 +75,7 @@ pub(super) fn verbs() -> Vec<Verb> {
             vec![format_of_objects()],
             describe::info,
         ),
-        verb(
+        subcommand(
             "search",
             "Search Docker Hub for images",
             "TERM",
@@ -83,7 +83,7 @@ pub(super) fn verbs() -> Vec<Verb> {
             vec![filter(), format(), one("limit", None, "Max number of search results"), no_trunc()],
             search::search,
         ),
-        verb(
+        subcommand(
             "system dial-stdio",
             "Proxy the stdio stream to the daemon connection. Should not be invoked manually.",
             "",
@@ -91,7 +91,7 @@ pub(super) fn verbs() -> Vec<Verb> {
             vec![],
             dial::dial_stdio,
         ),
-        verb(
+        subcommand(
             "network connect",
             "Connect a container to a network",
             "NETWORK CONTAINER",
@@ -103,7 +103,7 @@ pub(super) fn verbs() -> Vec<Verb> {
             ],
             objects::network_connect,
         ),
-        verb(
+        subcommand(
             "network create",
             "Create a network",
             "NETWORK",
@@ -111,7 +111,7 @@ pub(super) fn verbs() -> Vec<Verb> {
             objects::network_flags(),
             objects::network_create,
         ),
-        verb(
+        subcommand(
             "network disconnect",
             "Disconnect a container from a network",
             "NETWORK CONTAINER",
@@ -119,7 +119,7 @@ pub(super) fn verbs() -> Vec<Verb> {
             vec![force("Force the container to disconnect from a network")],
             objects::network_disconnect,
         ),
-        verb(
+        subcommand(
             "network inspect",
             "Display detailed information on one or more networks",
             "NETWORK [NETWORK...]",
@@ -127,7 +127,7 @@ pub(super) fn verbs() -> Vec<Verb> {
             vec![format_of_objects()],
             objects::network_inspect,
         ),
-        verb(
+        subcommand(
             "network ls",
             "List networks",
             "",
@@ -135,8 +135,15 @@ pub(super) fn verbs() -> Vec<Verb> {
             vec![filter(), format(), no_trunc(), quiet("Only display network IDs")],
             lists::networks,
         ),
-        verb("network prune", "Remove all unused networks", "", Nothing, prune_flags(None), prune::networks),
-        verb(
+        subcommand(
+            "network prune",
+            "Remove all unused networks",
+            "",
+            Nothing,
+            prune_flags(None),
+            prune::networks,
+        ),
+        subcommand(
             "network rm",
             "Remove one or more networks",
             "NETWORK [NETWORK...]",
@@ -144,7 +151,7 @@ pub(super) fn verbs() -> Vec<Verb> {
             vec![force("Do not error if the network does not exist")],
             objects::network_rm,
         ),
-        verb(
+        subcommand(
             "stats",
             "Display a live stream of container(s) resource usage statistics",
             "[CONTAINER...]",
@@ -157,7 +164,7 @@ pub(super) fn verbs() -> Vec<Verb> {
             ],
             stats::stats,
         ),
-        verb(
+        subcommand(
             "system df",
             "Show docker disk usage",
             "",
@@ -165,8 +172,8 @@ pub(super) fn verbs() -> Vec<Verb> {
             vec![format(), flag("verbose", Some('v'), "Show detailed information on space usage")],
             df::df,
         ),
-        verb("system prune", "Remove unused data", "", Nothing, system_prune_flags(), prune::system),
-        verb(
+        subcommand("system prune", "Remove unused data", "", Nothing, system_prune_flags(), prune::system),
+        subcommand(
             "version",
             "Show the Docker version information",
             "",
@@ -174,7 +181,7 @@ pub(super) fn verbs() -> Vec<Verb> {
             vec![format_of_objects()],
             describe::version,
         ),
-        verb(
+        subcommand(
             "volume create",
             "Create a volume",
             "[VOLUME]",
@@ -187,7 +194,7 @@ pub(super) fn verbs() -> Vec<Verb> {
             ],
             objects::volume_create,
         ),
-        verb(
+        subcommand(
             "volume inspect",
             "Display detailed information on one or more volumes",
             "VOLUME [VOLUME...]",
@@ -195,7 +202,7 @@ pub(super) fn verbs() -> Vec<Verb> {
             vec![format_of_objects()],
             objects::volume_inspect,
         ),
-        verb(
+        subcommand(
             "volume ls",
             "List volumes",
             "",
@@ -203,7 +210,7 @@ pub(super) fn verbs() -> Vec<Verb> {
             vec![filter(), format(), quiet("Only display volume names")],
             lists::volumes,
         ),
-        verb(
+        subcommand(
             "volume prune",
             "Remove unused local volumes",
             "",
@@ -211,7 +218,7 @@ pub(super) fn verbs() -> Vec<Verb> {
             prune_flags(Some(flag("all", Some('a'), "Remove all unused volumes, not just anonymous ones"))),
             prune::volumes,
         ),
-        verb(
+        subcommand(
             "volume rm",
             "Remove one or more volumes",
             "VOLUME [VOLUME...]",
