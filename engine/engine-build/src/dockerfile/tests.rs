@@ -20,6 +20,16 @@ fn stages_and_instructions() {
 }
 
 #[test]
+fn flags_of_recent_dockerfiles_are_read() {
+    let command = |line: &str| {
+        Dockerfile::parse(&format!("FROM a\n{line}")).expect(line).stages.remove(0).commands.remove(0).command
+    };
+    assert_eq!(command("COPY --link a /b"), command("COPY a /b"));
+    let health = command("HEALTHCHECK --start-interval=1m1.5s CMD x");
+    assert!(matches!(health, Command::Healthcheck(check) if check.start_interval == 61_500_000_000));
+}
+
+#[test]
 fn errors_are_dockers() {
     let cases = [
         ("FOO x", "dockerfile parse error line 1: unknown instruction: FOO"),

@@ -258,6 +258,10 @@ fn networks_of_both_families() {
     engine.must("docker network create --ipv6 chosen");
     assert!(engine.must("docker network inspect -f '{{json .IPAM.Config}}' chosen").contains("\"fd"));
     engine.must("DOCKER_API_VERSION=1.48 docker network create --ipv4=false --ipv6 six");
+    assert_eq!(
+        engine.must("DOCKER_API_VERSION=1.48 docker network inspect -f '{{.EnableIPv4}}' six bridge"),
+        "false\ntrue"
+    );
     let shown = engine.must("docker run --rm --network six busybox ip addr show eth0");
     assert!(shown.contains("inet6 fd") && !shown.contains("inet "), "{shown}");
 }
