@@ -10,7 +10,7 @@ fn a_loaded_image_outlives_a_power_cut_right_after_the_reply() {
     engine.must(&format!("{cd} && docker save -o image.tar busybox"));
     engine.kill();
     engine.mounted(&format!(
-        "{cd} && truncate -s 32M disk && mkfs.ext4 -q disk && mount -o loop,commit=600 disk root"
+        "{cd} && truncate -s 500M disk && mkfs.ext4 -q disk && mount -o loop,commit=600 disk root"
     ));
     engine.start_again().unwrap();
     engine.must(&format!("{cd} && docker load -i image.tar && cp disk cut"));
