@@ -14,7 +14,7 @@ pub struct UnitSpec {
     pub name: UnitName,
     /// Where it may run.
     pub placement: Placement,
-    /// What its user wishes.
+    /// Its target state.
     pub target: TargetState,
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct UnitEntry {
     pub(crate) lost_machine: Option<MachineId>,
 }
 
-/// What the scheduler knows. Feed it every change; [`crate::reconcile`] tells what to do about them.
+/// What the scheduler knows. Feed it every change; [`crate::reconcile`] returns what to do about them.
 #[derive(Debug, Default)]
 pub struct Cluster {
     pub(crate) slots: Vec<Option<MachineEntry>>,
@@ -142,9 +142,11 @@ impl Cluster {
         self.by_id.insert(id.clone(), slot);
         self.index_load(slot);
         self.index_metadata(slot);
+        // A unit whose machine is lost stays dirty until a pass takes it off that machine.
         let returning: Vec<UnitName> = self
-            .units
-            .values()
+            .dirty
+            .iter()
+            .filter_map(|name| self.units.get(name))
             .filter(|unit| unit.lost_machine.as_ref() == Some(&id))
             .map(|unit| unit.spec.name.clone())
             .collect();
@@ -182,12 +184,12 @@ impl Cluster {
         self.remove_unit(&name);
         for glob in &spec.placement.conflicts {
             if self.conflicts.declare(glob) {
-                Self::tell_matches(&mut self.conflicts, &self.units, glob);
+                Self::index_matches(&mut self.conflicts, &self.units, glob);
             }
         }
         for glob in &spec.placement.replaces {
             if self.replaces.declare(glob) {
-                Self::tell_matches(&mut self.replaces, &self.units, glob);
+                Self::index_matches(&mut self.replaces, &self.units, glob);
             }
         }
         for peer in &spec.placement.machine_of {
@@ -200,7 +202,7 @@ impl Cluster {
         self.touch(&name);
     }
 
-    fn tell_matches(index: &mut GlobIndex, units: &BTreeMap<UnitName, UnitEntry>, glob: &str) {
+    fn index_matches(index: &mut GlobIndex, units: &BTreeMap<UnitName, UnitEntry>, glob: &str) {
         for (name, unit) in units {
             if let Some(slot) = unit.slot
                 && fleet_unit::glob_matches(glob, name.as_str())

@@ -26,7 +26,7 @@ pub(crate) struct GlobIndex {
 
 impl GlobIndex {
     /// A unit that declares `glob` exists. Returns whether the glob is new: its matches must then be
-    /// told with [`Self::place`] for every unit that has a machine.
+    /// recorded with [`Self::place`] for every unit that has a machine.
     pub(crate) fn declare(&mut self, glob: &str) -> bool {
         let entry = self.globs.entry(glob.to_owned()).or_default();
         entry.declared_by += 1;
@@ -89,6 +89,9 @@ impl GlobIndex {
 
     /// The globs in the index that match a name.
     pub(crate) fn matching(&self, name: &str) -> Vec<String> {
+        if self.globs.is_empty() {
+            return Vec::new();
+        }
         let ends = name.char_indices().map(|(at, _)| at).chain([name.len()]);
         ends.filter_map(|end| self.by_prefix.get(&name[..end]))
             .flatten()

@@ -1,4 +1,4 @@
-//! All units that something changed for: what to write so that the cluster is as its users wish.
+//! All units that something changed for: what to write so that the cluster is in its target state.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -39,7 +39,7 @@ pub enum Action {
 /// Why a unit leaves its machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// Its user wishes it inactive.
+    /// Its target state is inactive.
     Inactive,
     /// Globals are no business of the scheduler.
     Global,

@@ -1,5 +1,7 @@
 //! One unit: which machines will do, and which of them it gets.
 
+use std::collections::BTreeSet;
+
 use fleet_unit::{Placement, Strategy, UnitName};
 
 use crate::cluster::{Cluster, UnitSpec};
@@ -133,16 +135,12 @@ fn few_candidates<'a>(cluster: &'a Cluster, placement: &Placement) -> Option<Vec
         let slot = cluster.units.get(&name)?.slot?;
         return Some(vec![&cluster.entry(slot).machine.id]);
     }
-    let machines_with =
-        |(key, values): (&String, &std::collections::BTreeSet<String>)| -> Vec<&'a MachineId> {
-            values
-                .iter()
-                .filter_map(|value| cluster.by_pair.get(&(key.clone(), value.clone())))
-                .flatten()
-                .collect()
-        };
-    let fewest = placement.metadata.any_of.iter().map(machines_with).min_by_key(Vec::len)?;
-    (fewest.len() * 16 <= cluster.by_id.len()).then_some(fewest)
+    let sets_of = |(key, values): (&String, &BTreeSet<String>)| -> Vec<&'a BTreeSet<MachineId>> {
+        values.iter().filter_map(|value| cluster.by_pair.get(&(key.clone(), value.clone()))).collect()
+    };
+    let size = |sets: &Vec<&BTreeSet<MachineId>>| sets.iter().map(|set| set.len()).sum::<usize>();
+    let fewest = placement.metadata.any_of.iter().map(sets_of).min_by_key(size)?;
+    (size(&fewest) * 16 <= cluster.by_id.len()).then(|| fewest.into_iter().flatten().collect())
 }
 
 fn best_of<'a>(
