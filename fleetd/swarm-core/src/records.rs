@@ -150,6 +150,8 @@ pub struct TaskRecord {
     pub status: TaskStatus,
     /// Set once, on assignment.
     pub machine: Option<String>,
+    /// The expanded host name, if the spec sets one: it resolves in the task's networks.
+    pub hostname: String,
     /// By network id; emptied when the task has stopped.
     pub addresses: BTreeMap<String, Ipv4Addr>,
     pub generic_resources: Vec<GenericResource>,

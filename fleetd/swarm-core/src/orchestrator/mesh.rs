@@ -87,6 +87,7 @@ impl<'a> Mesh<'a> {
             endpoint.aliases.extend(
                 status.container_status.iter().filter_map(|container| short_id(&container.container_id)),
             );
+            endpoint.aliases.extend((!task.hostname.is_empty()).then(|| task.hostname.clone()));
             self.add_balancer(network, machine);
         }
     }

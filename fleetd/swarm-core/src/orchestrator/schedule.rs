@@ -63,11 +63,14 @@ fn assign_one(
     let addresses = mesh.allocate(task, placed.machine)?;
     let task = task.to_mut();
     task.machine = Some(placed.machine.to_owned());
-    if let Err(err) = assignment::container(pass.state, task) {
-        task.machine = None;
-        task.status = TaskStatus { err, ..status(pass.now, TaskState::Rejected, "preparing") };
-        return Ok(());
-    }
+    task.hostname = match assignment::container(pass.state, task) {
+        Ok(container) => container.hostname,
+        Err(err) => {
+            task.machine = None;
+            task.status = TaskStatus { err, ..status(pass.now, TaskState::Rejected, "preparing") };
+            return Ok(());
+        }
+    };
     task.addresses = addresses;
     task.generic_resources = placed.generic_resources;
     task.status = status(pass.now, TaskState::Assigned, "scheduler assigned task to node");

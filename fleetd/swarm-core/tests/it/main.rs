@@ -1,0 +1,8 @@
+//! The orchestrator in a simulated swarm with a virtual clock. The checker runs after every write of every test.
+
+mod checker;
+mod faults;
+mod lifecycle;
+mod placement;
+mod updates;
+mod world;

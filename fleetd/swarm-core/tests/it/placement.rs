@@ -1,0 +1,79 @@
+//! Where tasks go, and the reasons when they go nowhere.
+
+use serde_json::json;
+use swarm_api::TaskState::Pending;
+use swarm_api::agent::AttachRequest;
+use swarm_core::Change;
+use swarm_core::placement::Reservation;
+
+use crate::world::{GIB, World, replicas};
+
+#[test]
+fn a_preference_spreads_over_labels_before_machines() {
+    let mut world = World::new(3);
+    world.edit_node("m2", json!({ "Labels.zone": "b" }));
+    let zones = json!([{ "Spread": { "SpreadDescriptor": "node.labels.zone" } }]);
+    world.create("web", &[replicas(8), json!({ "TaskTemplate.Placement.Preferences": zones })]);
+    world.run(1);
+    assert_eq!(["m0", "m1", "m2"].map(|machine| world.running("web").matches(machine).count()), [2, 2, 4]);
+}
+
+#[test]
+fn each_machine_has_its_reason_and_units_count() {
+    let mut world = World::new(4);
+    world.edit_node("m0", json!({ "Availability": "pause" }));
+    world.fleet.reserved.insert("m1".into(), Reservation { memory: 3 << 30, nano_cpus: 0 });
+    let needs = json!({
+        "TaskTemplate.Resources.Reservations.MemoryBytes": 2 * GIB,
+        "TaskTemplate.Placement.Constraints": ["node.hostname!=m2"],
+        "EndpointSpec.Ports": [{ "TargetPort": 80, "PublishedPort": 80, "PublishMode": "host" }],
+    });
+    world.create("web", &[replicas(2), needs]);
+    world.run(1);
+    let expected = [
+        "1 of 2 tasks running",
+        "web.1: running on m3",
+        "web.2: pending: no suitable node (1 node not available for new tasks; insufficient resources on 1 node; \
+         scheduling constraints not satisfied on 1 node; host-mode port already in use on 1 node)",
+        "  m0 has availability pause",
+        "  m1 has 1024 MiB unreserved, 2048 MiB are needed",
+        "  m2 does not satisfy node.hostname!=m2",
+        "  m3 has another task on port 80/tcp",
+    ];
+    assert_eq!(world.why("web"), expected);
+}
+
+#[test]
+fn generic_resources_are_handed_out_once() {
+    let mut world = World::new(1);
+    let mut presence = world.state.presences["m0"].clone();
+    let gpus = ["a", "b", "c"].map(|id| json!({ "NamedResourceSpec": { "Kind": "gpu", "Value": id } }));
+    presence.description.resources.generic_resources = serde_json::from_value(json!(gpus)).unwrap();
+    world.write([Change::Presence("m0".into(), Some(presence))]);
+    let two = json!([{ "DiscreteResourceSpec": { "Kind": "gpu", "Value": 2 } }]);
+    world.create("s", &[replicas(2), json!({ "TaskTemplate.Resources.Reservations.GenericResources": two })]);
+    world.run(1);
+    let env: Vec<_> = world.assignments.values().flat_map(|assignment| &assignment.container.env).collect();
+    assert_eq!(env, ["DOCKER_RESOURCE_GPU=a,b"]);
+}
+
+#[test]
+fn a_task_waits_for_an_address_in_a_full_network() {
+    let mut world = World::new(1);
+    let network_id = world.create_network(
+        json!({ "Name": "net", "Attachable": true, "IPAM.Config": [{ "Subnet": "10.9.0.0/29" }] }),
+    );
+    let key = ("m0".to_owned(), "container".to_owned());
+    world.write([Change::AttachRequest(
+        key.clone(),
+        Some(AttachRequest { network_id, ..Default::default() }),
+    )]);
+    world.run(1);
+    assert_eq!(world.state.grants[&key].grant, Ok([10, 9, 0, 2].into()));
+    world.create("web", &[replicas(3), json!({ "Networks": [{ "Target": "net" }] })]);
+    world.run(1);
+    assert_eq!(world.tasks("web", Pending)[0].status.err, "could not find an available IP in network net");
+    world.write([Change::AttachRequest(key, None)]);
+    world.run(1);
+    crate::checker::check_converged(&world, "web", 3);
+}

@@ -1,0 +1,244 @@
+//! A store, a leader and machines that run containers only in name.
+//!
+//! The image decides what a container does: `crash` fails and `batch` completes after running for one tick,
+//! `missing` is rejected, `unhealthy` fails while starting, and any other keeps running.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+use swarm_api::agent::{Assignment, Presence};
+use swarm_api::{NodeSpec, SECOND, Swarm, TaskState, TaskStatus, Timestamp, UpdateState, format_id};
+use swarm_core::admit::{find, networks, services};
+use swarm_core::{Change, Fleet, Inputs, Orchestrator, ServiceRecord, State, TaskRecord, render};
+
+use crate::checker;
+
+pub(crate) const GIB: i64 = 1 << 30;
+pub(crate) const MEMORY: i64 = 4 * GIB;
+
+pub(crate) struct World {
+    pub(crate) state: State,
+    pub(crate) now: Timestamp,
+    pub(crate) fleet: Fleet,
+    /// By machine and task, as are `containers`.
+    pub(crate) assignments: BTreeMap<(String, String), Box<Assignment>>,
+    pub(crate) containers: BTreeMap<(String, String), TaskState>,
+    /// Machines that keep their lease but do nothing.
+    pub(crate) stalled: BTreeSet<String>,
+    /// The leader dies after writing so many more steps.
+    pub(crate) leader_dies_after: Option<usize>,
+    pub(crate) revision: u64,
+    leader: Orchestrator,
+    /// As in the daemon, a pass runs only after a change or at the time that the last one named.
+    wake_at: Option<Timestamp>,
+    ids: u128,
+}
+
+fn next_id(counter: &mut u128) -> String {
+    *counter += 1;
+    format_id(counter.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835))
+}
+
+pub(crate) fn replicas(count: u64) -> Value {
+    json!({ "Mode.Replicated.Replicas": count })
+}
+
+pub(crate) fn image(name: &str) -> Value {
+    json!({ "TaskTemplate.ContainerSpec.Image": name })
+}
+
+/// Sets fields, given by dotted paths.
+fn patched<T: serde::de::DeserializeOwned>(mut value: Value, patches: &[Value]) -> T {
+    for (path, field) in patches.iter().flat_map(|patch| patch.as_object().unwrap()) {
+        *path.split('.').fold(&mut value, |value, key| &mut value[key]) = field.clone();
+    }
+    serde_json::from_value(value).unwrap()
+}
+
+impl World {
+    /// With the machines `m0`, `m1`, and so on.
+    pub(crate) fn new(machines: usize) -> Self {
+        let now = Timestamp(1000 * SECOND);
+        let mut world = Self {
+            state: State::default(),
+            now,
+            fleet: Fleet::default(),
+            assignments: BTreeMap::new(),
+            containers: BTreeMap::new(),
+            stalled: BTreeSet::new(),
+            leader_dies_after: None,
+            revision: 0,
+            leader: Orchestrator::new(now),
+            wake_at: None,
+            ids: 0,
+        };
+        let initial = networks::initial(&Swarm::default(), &mut || next_id(&mut world.ids), now);
+        world.write(initial.unwrap());
+        (0..machines).for_each(|number| world.connect(&format!("m{number}")));
+        world.lead();
+        world
+    }
+
+    pub(crate) fn write(&mut self, changes: impl IntoIterator<Item = Change>) {
+        self.revision += 1;
+        self.wake_at = Some(self.now);
+        for change in changes {
+            match change {
+                Change::Assignment(key, Some(assignment)) => drop(self.assignments.insert(key, assignment)),
+                Change::Assignment(key, None) => drop(self.assignments.remove(&key)),
+                change => self.state.apply(change, self.revision),
+            }
+        }
+    }
+
+    pub(crate) fn connect(&mut self, machine: &str) {
+        let mut presence = Presence::default();
+        presence.description.hostname = machine.to_owned();
+        presence.description.resources.memory_bytes = MEMORY;
+        self.write([Change::Presence(machine.to_owned(), Some(presence))]);
+    }
+
+    /// Its lease expires; its containers go on.
+    pub(crate) fn disconnect(&mut self, machine: &str) {
+        self.write([Change::Presence(machine.to_owned(), None)]);
+    }
+
+    pub(crate) fn edit_node(&mut self, machine: &str, patch: Value) {
+        let mut node = self.state.nodes[machine].clone();
+        node.spec = patched::<NodeSpec>(json!(node.spec), &[patch]);
+        self.write([Change::Node(machine.to_owned(), Some(node))]);
+    }
+
+    pub(crate) fn create_network(&mut self, spec: Value) -> String {
+        let id = next_id(&mut self.ids);
+        self.write(networks::create(&self.state, id.clone(), patched(json!({}), &[spec]), self.now).unwrap());
+        id
+    }
+
+    pub(crate) fn create(&mut self, name: &str, patches: &[Value]) {
+        let spec = patched(patched(json!({ "Name": name }), &[image("v1")]), patches);
+        let service = services::create(&self.state, next_id(&mut self.ids), spec, String::new(), self.now);
+        self.store(service.unwrap());
+    }
+
+    pub(crate) fn update(&mut self, name: &str, patches: &[Value]) {
+        let old = self.service(name);
+        self.store(
+            services::update(&self.state, old, patched(json!(old.spec), patches), String::new(), self.now)
+                .unwrap(),
+        );
+    }
+
+    pub(crate) fn store(&mut self, service: ServiceRecord) {
+        self.write([Change::Service(service.id.clone(), Some(Box::new(service)))]);
+    }
+
+    pub(crate) fn remove(&mut self, name: &str) {
+        self.write([Change::Service(self.service(name).id.clone(), None)]);
+    }
+
+    pub(crate) fn service(&self, name: &str) -> &ServiceRecord {
+        find::service(&self.state, name).unwrap()
+    }
+
+    pub(crate) fn update_state(&self, name: &str) -> Option<UpdateState> {
+        render::update_status(&self.state, self.service(name)).map(|status| status.state)
+    }
+
+    /// By slot, oldest first.
+    pub(crate) fn tasks(&self, name: &str, state: TaskState) -> Vec<&TaskRecord> {
+        let tasks = self
+            .state
+            .tasks
+            .values()
+            .filter(|task| task.service_name == name && self.state.status(task).state == state);
+        let mut tasks: Vec<_> = tasks.map(Box::as_ref).collect();
+        tasks.sort_by_key(|task| (&task.slot, task.created_at));
+        tasks
+    }
+
+    /// The containers that run, sorted: `IMAGE@MACHINE ...`.
+    pub(crate) fn running(&self, name: &str) -> String {
+        let describe = |task: &TaskRecord| {
+            format!("{}@{}", task.spec.container_spec.as_ref().unwrap().image, task.machine.as_ref().unwrap())
+        };
+        let mut running: Vec<_> = self.tasks(name, TaskState::Running).into_iter().map(describe).collect();
+        running.sort();
+        running.join(" ")
+    }
+
+    pub(crate) fn why(&self, name: &str) -> Vec<String> {
+        swarm_core::explain::explain(&self.state, name, &self.fleet.reserved, self.now).unwrap().lines
+    }
+
+    pub(crate) fn run(&mut self, seconds: usize) {
+        self.run_checking(seconds, |_| ());
+    }
+
+    /// Four ticks a second; in each, a container advances by one state.
+    pub(crate) fn run_checking(&mut self, seconds: usize, mut check: impl FnMut(&mut Self)) {
+        for _ in 0..seconds * 4 {
+            self.now = self.now + SECOND / 4;
+            self.lead();
+            self.run_machines();
+            check(self);
+        }
+    }
+
+    fn lead(&mut self) {
+        for _ in 0..20 {
+            if self.wake_at.is_none_or(|time| time > self.now) {
+                return;
+            }
+            let inputs = Inputs { now: self.now, fleet: &self.fleet, new_id: &mut || next_id(&mut self.ids) };
+            let plan = self.leader.plan(&self.state, inputs);
+            self.wake_at = plan.wake_at;
+            for step in plan.steps {
+                checker::check_step(&self.state, &step);
+                self.write(step);
+                checker::check_state(self);
+                if self.leader_dies_after.take_if(|steps| *steps == 0).is_some() {
+                    self.leader = Orchestrator::new(self.now);
+                    return;
+                }
+                self.leader_dies_after = self.leader_dies_after.map(|steps| steps - 1);
+            }
+        }
+        panic!("the leader never comes to rest");
+    }
+
+    fn run_machines(&mut self) {
+        let works =
+            |machine: &String| self.state.presences.contains_key(machine) && !self.stalled.contains(machine);
+        self.containers.retain(|key, _| !works(&key.0) || self.assignments.contains_key(key));
+        let mut reports = Vec::new();
+        for (key, assignment) in self.assignments.iter().filter(|(key, _)| works(&key.0)) {
+            let state = self.containers.entry(key.clone()).or_insert(TaskState::Assigned);
+            *state = next_state(*state, assignment);
+            if self.state.status(&self.state.tasks[&key.1]).state < *state {
+                reports.push(Change::Report(
+                    key.clone(),
+                    Some(TaskStatus { state: *state, ..TaskStatus::default() }),
+                ));
+            }
+        }
+        if !reports.is_empty() {
+            self.write(reports);
+        }
+    }
+}
+
+fn next_state(state: TaskState, assignment: &Assignment) -> TaskState {
+    use TaskState::*;
+    match (state, assignment.desired, assignment.container.image.as_str()) {
+        _ if state.is_terminal() => state,
+        (_, Shutdown, _) => Shutdown,
+        (Assigned, _, "missing") => Rejected,
+        (Assigned, ..) => Ready,
+        (Ready, Running, _) => Starting,
+        (Starting, _, "unhealthy") | (Running, _, "crash") => Failed,
+        (Starting, ..) => Running,
+        (Running, _, "batch") => Complete,
+        _ => state,
+    }
+}
