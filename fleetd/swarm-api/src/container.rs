@@ -99,7 +99,7 @@ pub struct SecurityProfile {
 
 keyword! {
     /// What is mounted.
-    MountType, "invalid MountType": Bind = "bind", Volume = "volume", Tmpfs = "tmpfs", Image = "image"
+    MountType, "invalid MountType: {:?}": Bind = "bind", Volume = "volume", Tmpfs = "tmpfs", Image = "image"
 }
 
 /// A mount, in the shape of a container's `HostConfig.Mounts`.

@@ -16,10 +16,11 @@ pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     }
     let value = serde_json::from_slice(body)
         .map_err(|error| ApiError::bad_request(format!("invalid JSON: {error}")))?;
-    T::deserialize(Lenient(value)).map_err(ApiError::bad_request)
+    T::deserialize(Lenient(value, "")).map_err(ApiError::bad_request)
 }
 
-struct Lenient(Value);
+/// A value and, for errors, the name of its field.
+struct Lenient(Value, &'static str);
 
 impl IntoDeserializer<'_, Error> for Lenient {
     type Deserializer = Self;
@@ -33,11 +34,17 @@ impl<'de> Deserializer<'de> for Lenient {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        match self.0 {
-            Value::Array(items) => visitor.visit_seq(SeqDeserializer::new(items.into_iter().map(Self))),
-            Value::Object(map) => visitor
-                .visit_map(MapDeserializer::new(map.into_iter().map(|(key, value)| (key, Self(value))))),
-            scalar => scalar.deserialize_any(visitor),
+        let Self(value, field) = self;
+        match value {
+            Value::Array(items) => {
+                visitor.visit_seq(SeqDeserializer::new(items.into_iter().map(|item| Self(item, field))))
+            }
+            Value::Object(map) => visitor.visit_map(MapDeserializer::new(
+                map.into_iter().map(|(key, value)| (key, Self(value, field))),
+            )),
+            scalar => scalar
+                .deserialize_any(visitor)
+                .map_err(|error| serde::de::Error::custom(format!("invalid JSON in field {field}: {error}"))),
         }
     }
 
@@ -78,7 +85,7 @@ fn known_fields(
     let take = |field: &&'static str| {
         let (_, value) =
             map.iter_mut().find(|(key, value)| key.eq_ignore_ascii_case(field) && !value.is_null())?;
-        Some((*field, Lenient(value.take())))
+        Some((*field, Lenient(value.take(), field)))
     };
     Ok(fields.iter().filter_map(take).collect())
 }

@@ -1,6 +1,6 @@
 //! Enums that are a word on the wire.
 
-/// Declares such an enum. The first variant is the default and also stands for the empty string; `$error` begins
+/// Declares such an enum. The first variant is the default and also stands for the empty string; `$error` formats
 /// Docker's message for any other word.
 macro_rules! keyword {
     ($(#[$doc:meta])* $name:ident, $error:literal: $first:ident = $first_word:literal $(, $variant:ident = $word:literal)*) => {
@@ -35,7 +35,7 @@ macro_rules! keyword {
                 match word.to_ascii_lowercase().as_str() {
                     "" | $first_word => Ok(Self::$first),
                     $($word => Ok(Self::$variant),)*
-                    _ => Err(format!("{}: {word:?}", $error)),
+                    _ => Err(format!($error, word)),
                 }
             }
         }

@@ -15,7 +15,7 @@ pub struct EndpointSpec {
 
 keyword! {
     /// Whether a service's name resolves to one virtual address or to all its tasks.
-    EndpointMode, "invalid resolution mode": Vip = "vip", Dnsrr = "dnsrr"
+    EndpointMode, "invalid resolution mode: {:?}": Vip = "vip", Dnsrr = "dnsrr"
 }
 
 /// A published port.
@@ -34,12 +34,12 @@ pub struct PortConfig {
 
 keyword! {
     /// The transport of a port.
-    Protocol, "invalid protocol": Tcp = "tcp", Udp = "udp", Sctp = "sctp"
+    Protocol, "invalid protocol: {:?}": Tcp = "tcp", Udp = "udp", Sctp = "sctp"
 }
 
 keyword! {
     /// Whether a port answers on every node or only beside its task.
-    PublishMode, "invalid publish mode": Ingress = "ingress", Host = "host"
+    PublishMode, "invalid publish mode: {:?}": Ingress = "ingress", Host = "host"
 }
 
 /// The ports and addresses allocated to a service.

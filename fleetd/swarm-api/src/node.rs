@@ -33,12 +33,12 @@ pub struct NodeSpec {
 
 keyword! {
     /// Whether a node takes part in managing the cluster.
-    NodeRole, "invalid Role": Worker = "worker", Manager = "manager"
+    NodeRole, "invalid Role: {:?}": Worker = "worker", Manager = "manager"
 }
 
 keyword! {
     /// Whether a node takes new tasks, only keeps its tasks, or gives them up.
-    Availability, "invalid Availability": Active = "active", Pause = "pause", Drain = "drain"
+    Availability, "invalid Availability: {:?}": Active = "active", Pause = "pause", Drain = "drain"
 }
 
 /// What a node reports about itself.
@@ -142,7 +142,7 @@ pub struct NodeStatus {
 
 keyword! {
     /// See [`NodeStatus`].
-    NodeState, "invalid node state": Unknown = "unknown", Ready = "ready", Down = "down"
+    NodeState, "invalid node state: {:?}": Unknown = "unknown", Ready = "ready", Down = "down"
 }
 
 /// A manager's part in the store.
@@ -158,6 +158,6 @@ pub struct ManagerStatus {
 
 keyword! {
     /// Whether a manager answers its peers.
-    Reachability, "invalid reachability":
+    Reachability, "invalid reachability: {:?}":
     Unknown = "unknown", Reachable = "reachable", Unreachable = "unreachable"
 }

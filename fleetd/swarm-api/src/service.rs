@@ -116,18 +116,18 @@ impl Serialize for Ratio {
 
 keyword! {
     /// What happens when too many updated tasks fail.
-    FailureAction, "unrecognized update failure action":
+    FailureAction, "unrecognized update failure action {}":
     Pause = "pause", Continue = "continue", Rollback = "rollback"
 }
 
 keyword! {
     /// Whether the old task stops before the new one starts.
-    UpdateOrder, "unrecognized update order": StopFirst = "stop-first", StartFirst = "start-first"
+    UpdateOrder, "unrecognized update order {}": StopFirst = "stop-first", StartFirst = "start-first"
 }
 
 keyword! {
     /// How far an update has come.
-    UpdateState, "invalid update state": Updating = "updating", Paused = "paused", Completed = "completed",
+    UpdateState, "invalid update state: {:?}": Updating = "updating", Paused = "paused", Completed = "completed",
     RollbackStarted = "rollback_started", RollbackPaused = "rollback_paused",
     RollbackCompleted = "rollback_completed"
 }

@@ -95,7 +95,7 @@ pub struct RestartPolicy {
 
 keyword! {
     /// Which ends of a task lead to a new one.
-    RestartCondition, "invalid RestartCondition": Any = "any", OnFailure = "on-failure", None = "none"
+    RestartCondition, "invalid RestartCondition: {:?}": Any = "any", OnFailure = "on-failure", None = "none"
 }
 
 /// Where tasks may run.
@@ -128,7 +128,7 @@ pub struct Spread {
 
 keyword! {
     /// The life of a task, in order: a state never goes back.
-    TaskState, "invalid task state": New = "new", Pending = "pending", Assigned = "assigned",
+    TaskState, "invalid task state: {:?}": New = "new", Pending = "pending", Assigned = "assigned",
     Accepted = "accepted", Preparing = "preparing", Ready = "ready", Starting = "starting", Running = "running",
     Complete = "complete", Shutdown = "shutdown", Failed = "failed", Rejected = "rejected", Remove = "remove",
     Orphaned = "orphaned"
