@@ -3,4 +3,7 @@
 mod authority;
 mod failures;
 mod membership;
+mod scheduling;
+mod sdk;
+mod transcript;
 mod workers;
