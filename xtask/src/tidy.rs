@@ -77,6 +77,7 @@ const PURE: &[&str] = &[
     "machine-core",
     "machine-types",
     "unit-file",
+    "units-core",
     "update-core",
 ];
 const IMPURE: &[&str] =

@@ -1,22 +1,33 @@
 //! Output of processes on its way to the journal: one pipe for each command, so that every line
 //! has the right process id, also when the command is long gone.
 
+use std::collections::HashMap;
 use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd, RawFd};
 
-use crate::clock::{Moment, wall_clock};
-use crate::journal::{Entry, Transport};
-use crate::poll::Source;
+use unit_file::UnitName;
+use units_core::config::exec::ExecConfig;
+
+use crate::journal::Transport;
+use crate::log::Log;
+use crate::poll::{Poller, Source};
 use crate::spawn::pipe;
-use crate::supervisor::Supervisor;
-use crate::unit::{Detail, UnitId};
+
+/// The pipes of all processes.
+#[derive(Debug, Default)]
+pub(crate) struct Captures {
+    captures: HashMap<RawFd, Capture>,
+    pending: Vec<Capture>,
+}
 
 #[derive(Debug)]
-pub(crate) struct Capture {
+struct Capture {
     fd: OwnedFd,
-    pub(crate) unit: UnitId,
+    unit: UnitName,
     pid: u32,
     identifier: String,
     level: u8,
+    max_level: u8,
+    prefixed: bool,
     console: bool,
     line: Vec<u8>,
 }
@@ -26,64 +37,52 @@ const LONGEST_LINE: usize = 48 * 1024;
 /// So much is read from one process before others get their turn.
 const TURN: usize = 64 * 1024;
 
-impl Supervisor {
-    /// A pipe for output; returns the end for the process. It counts from the next
-    /// [`Supervisor::adopt_captures`] on.
-    pub(crate) fn capture(
+impl Captures {
+    /// A pipe for output; returns the end for the process. It is read from the next [`Captures::adopt`] on.
+    /// Without `exec` the process is the supervisor's own, which writes only errors.
+    pub(crate) fn open(
         &mut self,
-        unit: UnitId,
+        unit: &UnitName,
         identifier: &str,
-        level: u8,
+        exec: Option<&ExecConfig>,
         console: bool,
     ) -> Option<OwnedFd> {
         let (read, write) = pipe().ok()?;
-        let identifier = identifier.to_owned();
-        self.pending_captures.push(Capture {
+        self.pending.push(Capture {
             fd: read,
-            unit,
+            unit: unit.clone(),
             pid: 0,
-            identifier,
-            level,
+            identifier: identifier.to_owned(),
+            level: exec.map_or(3, |exec| exec.log_level),
+            max_level: exec.map_or(7, |exec| exec.log_level_max),
+            prefixed: exec.is_none_or(|exec| exec.log_level_prefix),
             console,
             line: Vec::new(),
         });
         Some(write)
     }
 
-    pub(crate) fn adopt_captures(&mut self, pid: i32) {
-        for mut capture in std::mem::take(&mut self.pending_captures) {
-            capture.pid = u32::try_from(pid).unwrap_or(0);
-            if self.poller.add(&capture.fd, Source::Capture).is_ok() {
+    /// Assigns the new pipes to the process that was started, or closes them if none was.
+    pub(crate) fn adopt(&mut self, pid: Option<&i32>, poller: &mut Poller) {
+        for mut capture in std::mem::take(&mut self.pending) {
+            let Some(pid) = pid else { continue };
+            capture.pid = pid.unsigned_abs();
+            if poller.add(&capture.fd, Source::Capture).is_ok() {
                 self.captures.insert(capture.fd.as_raw_fd(), capture);
             }
         }
     }
 
-    /// The process that was to write into them was not made.
-    pub(crate) fn forget_pending_captures(&mut self) {
-        self.pending_captures.clear();
-    }
-
-    pub(crate) fn kernel_messages_came(&mut self) {
-        let Some(mut log) = self.kernel_log.take() else { return };
-        // So many at a time; the rest makes the descriptor ready again.
-        for _ in 0..256 {
-            let Some(entry) = crate::journal::next_kernel_message(&mut log) else { break };
-            self.journal.append(&entry);
-        }
-        self.kernel_log = Some(log);
-    }
-
-    pub(crate) fn drain_captures_of(&mut self, pid: i32) {
+    pub(crate) fn drain(&mut self, pid: i32, poller: &mut Poller, log: &mut Log) {
         let pid = u32::try_from(pid).unwrap_or(0);
         let fds: Vec<_> =
             self.captures.iter().filter(|(_, capture)| capture.pid == pid).map(|(fd, _)| *fd).collect();
         for fd in fds {
-            self.output_came(fd);
+            self.read(fd, poller, log);
         }
     }
 
-    pub(crate) fn output_came(&mut self, fd: RawFd) {
+    pub(crate) fn read(&mut self, fd: RawFd, poller: &mut Poller, log: &mut Log) {
         let Some(mut capture) = self.captures.remove(&fd) else { return };
         let mut buffer = [0; 8192];
         let mut total = 0;
@@ -91,7 +90,7 @@ impl Supervisor {
             match nix::unistd::read(&capture.fd, &mut buffer) {
                 Ok(0) => break false,
                 Ok(count) => {
-                    self.take_output(&mut capture, &buffer[..count]);
+                    capture.take_output(log, &buffer[..count]);
                     total += count;
                     if total >= TURN {
                         break true;
@@ -107,57 +106,43 @@ impl Supervisor {
         } else {
             let rest = std::mem::take(&mut capture.line);
             if !rest.is_empty() {
-                self.write_line(&capture, &rest);
+                capture.write_line(log, &rest);
             }
-            self.poller.remove(capture.fd.as_fd());
+            poller.remove(capture.fd.as_fd());
         }
     }
+}
 
-    fn take_output(&mut self, capture: &mut Capture, bytes: &[u8]) {
+impl Capture {
+    fn take_output(&mut self, log: &mut Log, bytes: &[u8]) {
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
-            capture.line.extend_from_slice(piece);
-            let whole = capture.line.ends_with(b"\n");
+            self.line.extend_from_slice(piece);
+            let whole = self.line.ends_with(b"\n");
             if whole {
-                capture.line.pop();
+                self.line.pop();
             }
-            if whole || capture.line.len() >= LONGEST_LINE {
-                let line = std::mem::take(&mut capture.line);
-                self.write_line(capture, &line);
+            if whole || self.line.len() >= LONGEST_LINE {
+                let line = std::mem::take(&mut self.line);
+                self.write_line(log, &line);
             }
         }
     }
 
-    fn write_line(&mut self, capture: &Capture, line: &[u8]) {
+    fn write_line(&self, log: &mut Log, line: &[u8]) {
         let text = String::from_utf8_lossy(line);
         let text = text.trim_end_matches(['\r', '\0']);
         if text.is_empty() {
             return;
         }
-        let (most, prefixed) = match &self.unit(capture.unit).detail {
-            Detail::Service(service) => {
-                (service.config.exec.log_level_max, service.config.exec.log_level_prefix)
-            }
-            _ => (7, true),
-        };
-        let own = if prefixed { level_prefix(text) } else { None };
-        let (priority, text) = own.unwrap_or((capture.level, text));
-        if priority > most {
+        let own = if self.prefixed { level_prefix(text) } else { None };
+        let (priority, text) = own.unwrap_or((self.level, text));
+        if priority > self.max_level {
             return;
         }
-        if capture.console {
-            self.to_console(&capture.identifier, text);
+        if self.console {
+            log.to_console(&self.identifier, text);
         }
-        let unit = self.unit(capture.unit).name.to_string();
-        self.journal.append(&Entry {
-            realtime: wall_clock(),
-            monotonic: Moment::now().0,
-            priority,
-            transport: Transport::Stdout,
-            pid: capture.pid,
-            unit,
-            identifier: capture.identifier.clone(),
-            message: text.to_owned(),
-        });
+        log.append(Transport::Stdout, self.pid, self.unit.as_str(), &self.identifier, priority, text);
     }
 }
 

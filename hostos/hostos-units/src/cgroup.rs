@@ -7,8 +7,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify, WatchDescriptor};
-
-use crate::unit::UnitId;
+use units_core::UnitId;
+use units_core::config::resources::slices_above;
 
 #[derive(Debug)]
 pub(crate) struct Cgroups {
@@ -38,11 +38,6 @@ impl Cgroups {
             enabled: HashSet::new(),
             default_tasks: tasks.max(64).to_string(),
         })
-    }
-
-    /// The folder, if there is one that can be used.
-    pub(crate) fn root(&self) -> Option<&Path> {
-        self.root.as_deref()
     }
 
     /// Moves this process out of the way of the rule that a cgroup has either processes or limits.
@@ -153,16 +148,6 @@ impl Cgroups {
     }
 }
 
-/// The slices that a slice is in, and itself: `a-b.slice` is below `a.slice`.
-pub(crate) fn slices_above(slice: &str) -> Vec<String> {
-    let stem = slice.trim_end_matches(".slice");
-    if stem == "-" {
-        return Vec::new();
-    }
-    let parts: Vec<_> = stem.split('-').collect();
-    (1..=parts.len()).map(|count| format!("{}.slice", parts[..count].join("-"))).collect()
-}
-
 fn write_settings(path: &Path, settings: &[(&'static str, String)]) -> Vec<String> {
     let failed = |(file, value): &(&'static str, String)| {
         let error = fs::write(path.join(file), value).err()?;
@@ -208,4 +193,15 @@ pub(crate) fn processes(path: &Path) -> Vec<i32> {
 /// SIGKILL to all of it at once, also to what is being forked. False on kernels that cannot.
 pub(crate) fn kill_all(path: &Path) -> bool {
     fs::write(path.join("cgroup.kill"), "1").is_ok()
+}
+
+/// Lets a user manage what is below a cgroup.
+pub(crate) fn delegate(path: &Path, user: &str) {
+    let Some(user) = crate::host::find_user(&fs::read_to_string("/etc/passwd").unwrap_or_default(), user)
+    else {
+        return;
+    };
+    for file in ["", "cgroup.procs", "cgroup.subtree_control", "cgroup.threads"] {
+        let _ = std::os::unix::fs::chown(path.join(file), Some(user.uid), Some(user.gid));
+    }
 }

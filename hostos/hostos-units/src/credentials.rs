@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
-use crate::config::credentials::Credentials;
+use units_core::config::credentials::Credentials;
 
 /// Where the credentials of a unit are.
 pub(crate) fn directory(runtime: &Path, unit: &str) -> PathBuf {

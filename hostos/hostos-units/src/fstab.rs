@@ -8,8 +8,7 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use unit_file::escape_path;
-
-use crate::config::mounts::is_remote_kind;
+use units_core::config::mounts::is_remote_kind;
 
 /// A unit that a line stands for.
 #[derive(Debug, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-pub(crate) use unit_file::glob::{is_pattern, matches};
+use unit_file::glob::{is_pattern, matches};
 
 /// Does any path match the absolute pattern?
 pub(crate) fn any_exists(pattern: &str) -> bool {

@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 
 use unit_file::{Specifiers, UnitFile, UnitName};
 use units_api::{ErrorKind, UnitFileState, WireError};
+use units_core::Options;
+use units_core::config::Section;
+use units_core::config::general::InstallConfig;
+use units_core::host::Fragment;
 
-use crate::config::Section;
-use crate::config::general::InstallConfig;
-use crate::lookup::{self, Fragment};
-use crate::options::Options;
+use crate::lookup;
 
 fn failed(what: String) -> impl FnOnce(io::Error) -> WireError {
     move |error| WireError { kind: ErrorKind::Io, message: format!("{what}: {error}") }
@@ -256,7 +257,7 @@ impl PresetRule {
 
     fn is_for(&self, name: &UnitName) -> bool {
         if self.instances.is_empty() {
-            return crate::glob::matches(&self.pattern, name.as_str());
+            return unit_file::glob::matches(&self.pattern, name.as_str());
         }
         let own = |instance: &str| self.instances.iter().any(|known| known == instance);
         name.template().is_some_and(|template| template.as_str() == self.pattern)

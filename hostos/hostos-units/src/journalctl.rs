@@ -215,7 +215,7 @@ impl Call {
             let boots = Reader::new(&self.dir).boots();
             for (index, (boot, first, last)) in boots.iter().enumerate() {
                 let offset = index.cast_signed() - boots.len().cast_signed() + 1;
-                let (first, last) = (crate::show::timestamp(*first), crate::show::timestamp(*last));
+                let (first, last) = (units_core::timestamp(*first), units_core::timestamp(*last));
                 writeln!(out, "{offset:>3} {boot} {first}\u{2014}{last}")?;
             }
             return out.flush();
@@ -415,7 +415,7 @@ fn moment(text: &str) -> Option<u64> {
     let full = match (text.contains('-'), text.contains(':')) {
         (true, _) => text.replacen('T', " ", 1).trim_end_matches(['Z']).trim_end_matches(" UTC").to_owned(),
         (false, true) => {
-            let date = crate::show::timestamp(now);
+            let date = units_core::timestamp(now);
             format!("{} {text}", date.split(' ').nth(1)?)
         }
         (false, false) => return None,

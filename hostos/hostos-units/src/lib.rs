@@ -1,5 +1,5 @@
-//! The unit supervisor: loads systemd's units, queues jobs with systemd's rules, runs and watches
-//! processes, keeps the journal, answers `systemctl` and other clients on a socket.
+//! The unit supervisor: runs and watches the processes that `units-core` decides on,
+//! keeps the journal, answers `systemctl` and other clients on a socket.
 //!
 //! One thread and one loop (epoll, signalfd); no runtime. As PID 1 of a machine it is driven by
 //! `hostos-init`; with [`Options::below`] it is an ordinary process that keeps to one folder.
@@ -19,66 +19,49 @@
 //! It does not mount, load modules or set up networks: that is for who runs it. It never reads NSS.
 
 mod arguments;
-mod arrivals;
 mod background;
-mod builtin;
-mod capability;
 mod capture;
 mod cgroup;
 mod clock;
 mod conditions;
-mod config;
 mod containers;
 mod control;
 mod credentials;
-mod device;
-mod event;
-mod exit;
+mod error;
 mod fstab;
 mod glob;
 mod host;
 mod install;
-mod jobs;
 mod journal;
 mod journalctl;
 mod launch;
-mod load;
+mod log;
 mod lookup;
 mod mount;
 mod mounts;
 mod notify;
-mod options;
 mod path;
 mod poll;
-mod relations;
 mod remote;
 mod sandbox;
 mod seccomp;
-mod service;
-mod service_events;
-mod show;
-mod shutdown;
 mod signals;
 mod socket;
+mod sources;
 mod spawn;
-mod state_changes;
-mod states;
 mod supervisor;
 mod swap;
 mod syslog;
+mod system;
 mod systemctl;
-mod timer;
-mod transaction;
-mod unit;
 mod virtualization;
 mod wall;
-mod words;
 
-pub use event::{Event, SupervisorError};
+pub use error::SupervisorError;
 pub use install::apply_presets;
 pub use journalctl::journalctl;
-pub use options::Options;
 pub use remote::Remote;
 pub use supervisor::Supervisor;
 pub use systemctl::systemctl;
 pub use units_api::{ShutdownAction, UnitState, WireError};
+pub use units_core::{Event, Options};

@@ -5,23 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use unit_file::UnitName;
-
-use crate::options::Options;
-
-/// What there is for a name.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Fragment {
-    /// Nothing.
-    Missing,
-    /// A link to /dev/null, or an empty file.
-    Masked(PathBuf),
-    /// A link to another unit's file: the name is an alias.
-    Alias(UnitName),
-    /// A file.
-    File(PathBuf),
-    /// One that every machine has, without a file.
-    Builtin(&'static str),
-}
+use units_core::Options;
+use units_core::host::Fragment;
 
 /// The fragment of a unit.
 pub(crate) fn fragment(options: &Options, name: &UnitName) -> Fragment {
@@ -34,8 +19,8 @@ pub(crate) fn fragment(options: &Options, name: &UnitName) -> Fragment {
             }
         }
     }
-    let builtin = crate::builtin::text(name.as_str());
-    let builtin = builtin.or_else(|| crate::builtin::text(template.as_ref()?.as_str()));
+    let builtin = units_core::builtin::text(name.as_str());
+    let builtin = builtin.or_else(|| units_core::builtin::text(template.as_ref()?.as_str()));
     builtin.map_or(Fragment::Missing, Fragment::Builtin)
 }
 

@@ -1,4 +1,4 @@
-//! Mount units at run time: the kernel's mounts, made with system calls, without a helper program.
+//! Mounts and unmounts with system calls, without a helper program.
 
 use std::fs;
 use std::io;
@@ -7,88 +7,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::mount::{MntFlags, MsFlags, umount2};
-
-use crate::background::{Work, WorkResult};
-use crate::config::mounts::MountConfig;
-use crate::jobs::StartError;
-use crate::states::{ActiveState, JobResult};
-use crate::supervisor::Supervisor;
-use crate::unit::{Detail, UnitId};
+use units_core::config::mounts::MountConfig;
 
 /// So often it is looked whether a device is there now.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-
-#[derive(Debug)]
-pub(crate) struct MountUnit {
-    pub(crate) config: MountConfig,
-    pub(crate) work: Work,
-}
-
-impl MountUnit {
-    pub(crate) fn new(config: MountConfig) -> Self {
-        Self { config, work: Work::default() }
-    }
-}
-
-impl Supervisor {
-    fn mount_config(&self, id: UnitId) -> MountConfig {
-        match &self.unit(id).detail {
-            Detail::Mount(mount) => mount.config.clone(),
-            _ => unreachable!("only asked of mounts"),
-        }
-    }
-
-    pub(crate) fn mount_start(&mut self, id: UnitId) -> Result<(), StartError> {
-        if self.unit(id).active == ActiveState::Deactivating {
-            return Err(StartError::Wait);
-        }
-        self.new_invocation(id);
-        let config = self.mount_config(id);
-        if crate::mounts::is_mount_point(&config.place) {
-            self.set_state(id, ActiveState::Active, "mounted");
-            return Ok(());
-        }
-        let limit = config.limit;
-        let place = config.place.clone();
-        let work = move || {
-            mount(&config).map_err(|error| format!("could not mount {} at {place}: {error}", config.what))
-        };
-        if !self.start_work(id, limit, work) {
-            self.set_state(id, ActiveState::Failed, "failed");
-            return Err(StartError::Ends(JobResult::Failed));
-        }
-        self.set_state(id, ActiveState::Activating, "mounting");
-        Ok(())
-    }
-
-    pub(crate) fn mount_stop(&mut self, id: UnitId) {
-        let config = self.mount_config(id);
-        self.cancel_work(id);
-        if crate::mounts::is_mount_point(&config.place)
-            && self.start_work(id, config.limit, move || unmount(&config.place))
-        {
-            return self.set_state(id, ActiveState::Deactivating, "unmounting");
-        }
-        self.set_state(id, ActiveState::Inactive, "dead");
-    }
-
-    pub(crate) fn mount_work_ended(&mut self, id: UnitId, result: WorkResult) {
-        let place = self.mount_config(id).place;
-        let mounted = crate::mounts::is_mount_point(&place);
-        match (self.unit(id).active, mounted) {
-            (ActiveState::Activating, true) => self.set_state(id, ActiveState::Active, "mounted"),
-            (ActiveState::Activating, false) => self.set_state(id, ActiveState::Failed, "failed"),
-            (_, false) => self.set_state(id, ActiveState::Inactive, "dead"),
-            (_, true) => {
-                if result == WorkResult::TimedOut {
-                    // Whoever uses it keeps it; for all others it is gone.
-                    let _ = umount2(place.as_str(), MntFlags::MNT_DETACH);
-                }
-                self.set_state(id, ActiveState::Failed, "failed");
-            }
-        }
-    }
-}
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Waits until a device is there; the process is ended when that takes too long.
 pub(crate) fn wait_for_device(name: &str) -> PathBuf {
@@ -96,14 +18,14 @@ pub(crate) fn wait_for_device(name: &str) -> PathBuf {
         if let Some(device) = block_devices::find(name) {
             return device;
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-fn mount(config: &MountConfig) -> io::Result<()> {
+pub(crate) fn mount(config: &MountConfig) -> io::Result<()> {
     let Options { flags, propagation, data } = Options::parse(&config.options);
-    if !Path::new(&config.place).exists() {
-        fs::DirBuilder::new().recursive(true).mode(config.directory_mode).create(&config.place)?;
+    if !Path::new(&config.mount_point).exists() {
+        fs::DirBuilder::new().recursive(true).mode(config.directory_mode).create(&config.mount_point)?;
     }
     let what = match block_devices::is_device_name(&config.what) {
         true => wait_for_device(&config.what),
@@ -116,22 +38,30 @@ fn mount(config: &MountConfig) -> io::Result<()> {
         kind => Some(kind.to_owned()),
     };
     let data = (!data.is_empty()).then_some(data.as_str());
-    nix::mount::mount(Some(&what), config.place.as_str(), kind.as_deref(), flags, data).map_err(|error| {
-        let hint = match error {
-            nix::Error::ENOTBLK => "; an image file needs a loop device, which mount units do not set up",
-            nix::Error::ENODEV => "; the kernel does not know this filesystem",
-            nix::Error::EINVAL => "; check Type= and Options=",
-            _ => "",
-        };
-        io::Error::other(format!("{}{hint}", error.desc()))
-    })?;
+    nix::mount::mount(Some(&what), config.mount_point.as_str(), kind.as_deref(), flags, data).map_err(
+        |error| {
+            let hint = match error {
+                nix::Error::ENOTBLK => "; an image file needs a loop device, which mount units do not set up",
+                nix::Error::ENODEV => "; the kernel does not know this filesystem",
+                nix::Error::EINVAL => "; check Type= and Options=",
+                _ => "",
+            };
+            io::Error::other(format!("{}{hint}", error.desc()))
+        },
+    )?;
     if flags.contains(MsFlags::MS_BIND) && flags.intersects(CHANGEABLE) {
         // A bind mount takes further flags only in a second step.
         let again = flags | MsFlags::MS_REMOUNT;
-        nix::mount::mount(None::<&str>, config.place.as_str(), None::<&str>, again, None::<&str>)?;
+        nix::mount::mount(None::<&str>, config.mount_point.as_str(), None::<&str>, again, None::<&str>)?;
     }
     if !propagation.is_empty() {
-        nix::mount::mount(None::<&str>, config.place.as_str(), None::<&str>, propagation, None::<&str>)?;
+        nix::mount::mount(
+            None::<&str>,
+            config.mount_point.as_str(),
+            None::<&str>,
+            propagation,
+            None::<&str>,
+        )?;
     }
     Ok(())
 }
@@ -149,12 +79,12 @@ fn found_on(device: &Path) -> io::Result<String> {
     }
 }
 
-fn unmount(place: &str) -> Result<(), String> {
-    match umount2(place, MntFlags::empty()) {
+pub(crate) fn unmount(mount_point: &str) -> Result<(), String> {
+    match umount2(mount_point, MntFlags::empty()) {
         Ok(()) => Ok(()),
         // For new users it is gone at once, and for the kernel when the last one lets go.
-        Err(error) => umount2(place, MntFlags::MNT_DETACH)
-            .map_err(|_| format!("could not unmount {place}: {}", error.desc())),
+        Err(error) => umount2(mount_point, MntFlags::MNT_DETACH)
+            .map_err(|_| format!("could not unmount {mount_point}: {}", error.desc())),
     }
 }
 

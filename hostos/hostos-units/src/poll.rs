@@ -1,14 +1,11 @@
-//! What the loop waits for: file descriptors through epoll, and a set of deadlines.
+//! What the loop waits for: file descriptors through epoll.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, RawFd};
 
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
-
-use crate::clock::Moment;
-use crate::jobs::JobId;
-use crate::unit::UnitId;
+use units_core::UnitId;
 
 /// Whose descriptor is ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,66 +74,5 @@ impl Poller {
             self.sources.get(&raw).map(|source| (raw, *source))
         });
         Ok(ready.collect())
-    }
-}
-
-/// Whose time has come.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Timeout {
-    /// The step a service is in takes too long, or its restart is due.
-    Service(UnitId),
-    Watchdog(UnitId),
-    Timer(UnitId),
-    Job(JobIdKey),
-    /// Mounting and the like takes too long.
-    Work(UnitId),
-    /// Look at a forking service's PID file again.
-    PidFile(UnitId),
-    Shutdown,
-    JournalSync,
-}
-
-/// The number of a job, as a key.
-pub(crate) type JobIdKey = u32;
-
-impl From<JobId> for Timeout {
-    fn from(job: JobId) -> Self {
-        Self::Job(job.0)
-    }
-}
-
-/// At most one deadline each.
-#[derive(Debug, Default)]
-pub(crate) struct Deadlines {
-    queue: BTreeSet<(Moment, Timeout)>,
-}
-
-impl Deadlines {
-    pub(crate) fn set(&mut self, timeout: Timeout, at: Moment) {
-        self.clear(timeout);
-        self.queue.insert((at, timeout));
-    }
-
-    pub(crate) fn clear(&mut self, timeout: Timeout) {
-        if let Some(entry) = self.queue.iter().find(|(_, known)| *known == timeout).copied() {
-            self.queue.remove(&entry);
-        }
-    }
-
-    pub(crate) fn get(&self, timeout: Timeout) -> Option<Moment> {
-        self.queue.iter().find(|(_, known)| *known == timeout).map(|(at, _)| *at)
-    }
-
-    pub(crate) fn first(&self) -> Option<Moment> {
-        self.queue.first().map(|(at, _)| *at)
-    }
-
-    /// The first one that is due, taken out.
-    pub(crate) fn take_due(&mut self, now: Moment) -> Option<Timeout> {
-        let (at, timeout) = self.queue.first().copied()?;
-        (at <= now).then(|| {
-            self.queue.pop_first();
-            timeout
-        })
     }
 }

@@ -7,7 +7,7 @@ use nix::sys::eventfd::{EfdFlags, EventFd};
 use units_api::ShutdownAction;
 
 #[derive(Debug)]
-pub(crate) enum Order {
+pub(crate) enum Command {
     Start(String),
     Stop(String),
     Shutdown(ShutdownAction, String),
@@ -19,7 +19,7 @@ pub(crate) enum Order {
 #[derive(Clone, Debug)]
 pub struct Remote {
     wake: Arc<EventFd>,
-    orders: Arc<Mutex<Vec<Order>>>,
+    orders: Arc<Mutex<Vec<Command>>>,
 }
 
 impl Remote {
@@ -30,35 +30,35 @@ impl Remote {
 
     /// Starts a unit and what it needs.
     pub fn start(&self, unit: &str) {
-        self.send(Order::Start(unit.to_owned()));
+        self.send(Command::Start(unit.to_owned()));
     }
 
     /// Stops a unit and what requires it.
     pub fn stop(&self, unit: &str) {
-        self.send(Order::Stop(unit.to_owned()));
+        self.send(Command::Stop(unit.to_owned()));
     }
 
     /// Stops everything and ends the loop.
     pub fn shutdown(&self, action: ShutdownAction, reason: &str) {
-        self.send(Order::Shutdown(action, reason.to_owned()));
+        self.send(Command::Shutdown(action, reason.to_owned()));
     }
 
     /// Sets a variable for processes that are started from now on.
     pub fn set_environment(&self, name: &str, value: &str) {
-        self.send(Order::Environment(name.to_owned(), value.to_owned()));
+        self.send(Command::Environment(name.to_owned(), value.to_owned()));
     }
 
     /// Reads all unit files again.
     pub fn reload(&self) {
-        self.send(Order::Reload);
+        self.send(Command::Reload);
     }
 
-    fn send(&self, order: Order) {
+    fn send(&self, order: Command) {
         self.orders.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push(order);
         let _ = self.wake.write(1);
     }
 
-    pub(crate) fn take(&self) -> Vec<Order> {
+    pub(crate) fn take(&self) -> Vec<Command> {
         let _ = self.wake.read();
         std::mem::take(&mut self.orders.lock().unwrap_or_else(std::sync::PoisonError::into_inner))
     }

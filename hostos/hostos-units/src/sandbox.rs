@@ -8,9 +8,8 @@ use nix::fcntl::{OFlag, open};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::stat::Mode;
-
-use crate::config::sandbox::Sandbox;
-use crate::exit;
+use units_core::config::sandbox::Sandbox;
+use units_core::exit;
 
 const NONE: Option<&str> = None;
 

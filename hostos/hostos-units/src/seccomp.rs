@@ -12,50 +12,8 @@ use seccompiler::{
     BackendError, BpfProgram, SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition, SeccompFilter,
     SeccompRule, TargetArch, sock_filter,
 };
-use syscalls::Sysno;
-
-use crate::config::confinement::{Choice, Confinement, NAMESPACES, Stop};
-
-const GROUPS: &str = include_str!("seccomp-groups.txt");
-
-/// What the name of a system call, or of a group of them, stands for.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Named {
-    Numbers(Vec<i64>),
-    /// It is one of another architecture.
-    Elsewhere,
-}
-
-/// The calls of a name or of a group (`@clock`); nothing if there is none.
-pub(crate) fn resolve(name: &str) -> Option<Named> {
-    if name.starts_with('@') {
-        let mut numbers = Vec::new();
-        for member in group(name)? {
-            if let Some(Named::Numbers(found)) = resolve(member) {
-                numbers.extend(found);
-            }
-        }
-        return Some(Named::Numbers(numbers));
-    }
-    match name.parse::<Sysno>() {
-        Ok(call) => Some(Named::Numbers(vec![i64::from(call.id())])),
-        Err(()) => {
-            let mut all = GROUPS.lines().filter_map(|line| line.split_once(": "));
-            let known = all.any(|(_, members)| members.split(' ').any(|member| member == name));
-            known.then_some(Named::Elsewhere)
-        }
-    }
-}
-
-fn group(name: &str) -> Option<impl Iterator<Item = &'static str>> {
-    let mut lines = GROUPS.lines().filter_map(|line| line.split_once(": "));
-    lines.find(|(known, _)| *known == name).map(|(_, members)| members.split(' '))
-}
-
-/// The number of an error by its name, such as `EPERM`.
-pub(crate) fn errno(name: &str) -> Option<u16> {
-    (1..=133).find(|number| syscalls::Errno::new(i32::from(*number)).name() == Some(name))
-}
+use units_core::config::confinement::{Choice, Confinement, NAMESPACES, Stop};
+use units_core::config::syscalls::{Named, resolve};
 
 /// The filters for a unit's processes, in the order in which to install them.
 ///
@@ -249,27 +207,25 @@ fn listed(calls: &Choice<(i64, Option<Stop>)>, stop: Stop) -> Result<Vec<BpfProg
             by_answer.entry(answer).or_default().push(*number);
         }
     }
-    let seccomp = i64::from(Sysno::seccomp.id());
+    let seccomp = libc::SYS_seccomp;
     let mut filters = Vec::new();
     for (answer, numbers) in by_answer {
         let last = numbers.contains(&seccomp);
-        filters.push((last, program(all(&mut numbers.into_iter()), SeccompAction::Allow, answer.into())?));
+        filters.push((last, program(all(&mut numbers.into_iter()), SeccompAction::Allow, action(answer))?));
     }
     if calls.allow {
         let last = !calls.items.iter().any(|(number, _)| *number == seccomp);
         let rules = all(&mut calls.items.iter().map(|(number, _)| *number));
-        filters.push((last, program(rules, stop.into(), SeccompAction::Allow)?));
+        filters.push((last, program(rules, action(stop), SeccompAction::Allow)?));
     }
     filters.sort_by_key(|(last, _)| *last);
     Ok(filters.into_iter().map(|(_, filter)| filter).collect())
 }
 
-impl From<Stop> for SeccompAction {
-    fn from(stop: Stop) -> Self {
-        match stop {
-            Stop::Kill => Self::KillProcess,
-            Stop::Errno(number) => Self::Errno(number.into()),
-        }
+fn action(stop: Stop) -> SeccompAction {
+    match stop {
+        Stop::Kill => SeccompAction::KillProcess,
+        Stop::Errno(number) => SeccompAction::Errno(number.into()),
     }
 }
 
@@ -298,34 +254,4 @@ fn refuse_x32() -> Option<BpfProgram> {
             step(RETURN, 0, 0, libc::SECCOMP_RET_ALLOW),
         ]
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn names_and_groups_are_resolved() {
-        let number = |name: &str| match resolve(name) {
-            Some(Named::Numbers(numbers)) => numbers,
-            other => panic!("{name}: {other:?}"),
-        };
-        assert_eq!(number("getpid"), [libc::SYS_getpid]);
-        assert!(number("@system-service").contains(&libc::SYS_openat), "groups hold groups");
-        assert_eq!(resolve("_newselect"), Some(Named::Elsewhere));
-        assert_eq!(resolve("nonsense"), None);
-        assert_eq!(resolve("@nonsense"), None);
-        assert_eq!((errno("EPERM"), errno("EAFNOSUPPORT"), errno("EWHAT")), (Some(1), Some(97), None));
-    }
-
-    /// Every member of a group is a call, a group, or one of another architecture.
-    #[test]
-    fn groups_hold_nothing_unknown() {
-        for line in GROUPS.lines().filter(|line| !line.starts_with('#')) {
-            let (name, members) = line.split_once(": ").expect("a name and its members");
-            for member in members.split(' ') {
-                assert!(resolve(member).is_some(), "{name}: {member}");
-            }
-        }
-    }
 }

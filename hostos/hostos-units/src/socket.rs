@@ -1,202 +1,74 @@
-//! Socket units at run time: listen, and start the service when someone comes.
+//! Opens and holds the sockets of socket units.
 #![allow(unsafe_code, reason = "descriptors that arrive by number are taken over")]
 
+use std::collections::{BTreeMap, HashMap};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::os::fd::{AsFd as _, AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
 use std::path::{Path, PathBuf};
 
 use nix::sys::socket::{
     AddressFamily, Backlog, SockFlag, SockType, SockaddrLike, SockaddrStorage, UnixAddr, VsockAddr, bind,
     listen, setsockopt, socket, sockopt,
 };
-use units_api::JobMode;
+use unit_file::UnitName;
+use units_core::UnitId;
+use units_core::config::triggers::{Address, Ipv6Only, Listen, SocketConfig};
+use units_core::host::Launch;
 
-use crate::config::exec::ExecConfig;
-use crate::config::general::Relation;
-use crate::config::triggers::{Address, Ipv6Only, Listen, SocketConfig};
-use crate::jobs::StartError;
-use crate::poll::Source;
-use crate::spawn::Plan;
-use crate::states::{ActiveState, JobKind, JobResult};
-use crate::supervisor::Supervisor;
-use crate::unit::{Detail, UnitId};
-
-#[derive(Debug)]
-pub(crate) struct SocketUnit {
-    pub(crate) config: SocketConfig,
-    fds: Vec<OwnedFd>,
-    accepted: u32,
+/// The open sockets of all socket units.
+#[derive(Debug, Default)]
+pub(crate) struct Sockets {
+    listeners: HashMap<UnitId, Vec<OwnedFd>>,
+    /// With `Accept=yes`: the connection of each instance.
+    pub(crate) connections: BTreeMap<UnitName, OwnedFd>,
 }
 
-impl SocketUnit {
-    pub(crate) fn new(config: SocketConfig, _exec: ExecConfig) -> Self {
-        Self { config, fds: Vec::new(), accepted: 0 }
-    }
-}
-
-impl Supervisor {
-    fn socket(&self, id: UnitId) -> &SocketUnit {
-        match &self.unit(id).detail {
-            Detail::Socket(socket) => socket,
-            _ => unreachable!("only asked of sockets"),
-        }
-    }
-
-    fn socket_mut(&mut self, id: UnitId) -> &mut SocketUnit {
-        match &mut self.unit_mut(id).detail {
-            Detail::Socket(socket) => socket,
-            _ => unreachable!("only asked of sockets"),
-        }
+impl Sockets {
+    /// Opens all sockets of a unit or none; returns warnings.
+    pub(crate) fn open(&mut self, id: UnitId, config: &SocketConfig) -> Result<Vec<String>, String> {
+        let one = |address| {
+            open(address, config).map_err(|error| format!("could not listen on {address}: {error}"))
+        };
+        self.listeners.insert(id, config.listen.iter().map(one).collect::<Result<_, _>>()?);
+        let Some(path) = config.listen.iter().find_map(Listen::path) else { return Ok(Vec::new()) };
+        let link = |link: &PathBuf| {
+            let _ = std::fs::remove_file(link);
+            let error = std::os::unix::fs::symlink(path, link).err()?;
+            Some(format!("could not make link {}: {error}", link.display()))
+        };
+        Ok(config.links.iter().filter_map(link).collect())
     }
 
-    pub(crate) fn socket_start(&mut self, id: UnitId) -> Result<(), StartError> {
-        self.new_invocation(id);
-        let config = self.socket(id).config.clone();
-        let mut fds = Vec::new();
-        for address in &config.listen {
-            match open(address, &config) {
-                Ok(fd) => fds.push(fd),
-                Err(error) => {
-                    self.log_unit(id, 3, &format!("could not listen on {address}: {error}"));
-                    self.set_state(id, ActiveState::Failed, "failed");
-                    return Err(StartError::Ends(JobResult::Failed));
-                }
-            }
-        }
-        self.socket_mut(id).fds = fds;
-        if let Some(path) = config.listen.iter().find_map(Listen::path) {
-            for link in &config.links {
-                let _ = std::fs::remove_file(link);
-                if let Err(error) = std::os::unix::fs::symlink(path, link) {
-                    self.log_unit(id, 4, &format!("could not make link {}: {error}", link.display()));
-                }
-            }
-        }
-        self.listen_again(id);
-        self.set_state(id, ActiveState::Active, "listening");
-        Ok(())
+    pub(crate) fn of(&self, id: UnitId) -> &[OwnedFd] {
+        self.listeners.get(&id).map_or(&[], Vec::as_slice)
     }
 
-    fn listen_again(&mut self, id: UnitId) {
-        for index in 0..self.socket(id).fds.len() {
-            let copy = self.socket(id).fds[index].as_raw_fd();
-            // SAFETY: the descriptor is owned by this unit and stays open during the call.
-            let fd = unsafe { std::os::fd::BorrowedFd::borrow_raw(copy) };
-            let _ = self.poller.add(fd, Source::Socket(id));
-        }
+    pub(crate) fn close(&mut self, id: UnitId) {
+        self.listeners.remove(&id);
     }
 
-    fn pause_listening(&mut self, id: UnitId) {
-        for index in 0..self.socket(id).fds.len() {
-            let copy = self.socket(id).fds[index].as_raw_fd();
-            // SAFETY: as above.
-            let fd = unsafe { std::os::fd::BorrowedFd::borrow_raw(copy) };
-            self.poller.remove(fd);
-        }
+    /// At most one new connection from each socket of a unit.
+    pub(crate) fn accept(&self, id: UnitId) -> Vec<OwnedFd> {
+        let accept = |fd: &OwnedFd| {
+            let accepted = nix::sys::socket::accept4(fd.as_raw_fd(), SockFlag::SOCK_CLOEXEC).ok()?;
+            // SAFETY: accept4 has just created it, so it has no other owner.
+            Some(unsafe { OwnedFd::from_raw_fd(accepted) })
+        };
+        self.of(id).iter().filter_map(accept).collect()
     }
 
-    pub(crate) fn socket_stop(&mut self, id: UnitId) {
-        self.pause_listening(id);
-        let config = self.socket(id).config.clone();
-        self.socket_mut(id).fds.clear();
-        let files =
-            config.listen.iter().filter_map(Listen::path).chain(config.links.iter().map(PathBuf::as_path));
-        for path in files.filter(|_| config.remove_on_stop) {
-            let _ = std::fs::remove_file(path);
-        }
-        self.set_state(id, ActiveState::Inactive, "dead");
-    }
-
-    pub(crate) fn socket_ready(&mut self, id: UnitId) {
-        if self.socket(id).config.accept {
-            return self.accept_one(id);
-        }
-        self.pause_listening(id);
-        self.set_state(id, ActiveState::Active, "running");
-        // Others that get this socket by `Sockets=` are not started by it.
-        let own = self.socket(id).config.unit.clone();
-        for other in [self.load(&own)] {
-            if let Err(error) = self.enqueue(other, JobKind::Start, JobMode::Replace) {
-                self.log_unit(id, 4, &format!("could not start its service: {error}"));
-                self.socket_failed(id);
-            }
-        }
-    }
-
-    fn socket_failed(&mut self, id: UnitId) {
-        self.pause_listening(id);
-        self.socket_mut(id).fds.clear();
-        self.set_state(id, ActiveState::Failed, "failed");
-    }
-
-    /// `Accept=yes`: one instance of the service for each connection.
-    fn accept_one(&mut self, id: UnitId) {
-        let fds: Vec<RawFd> = self.socket(id).fds.iter().map(std::os::fd::AsRawFd::as_raw_fd).collect();
-        for fd in fds {
-            let flags = SockFlag::SOCK_CLOEXEC;
-            let Ok(accepted) = nix::sys::socket::accept4(fd, flags) else { continue };
-            // SAFETY: accept4 has just made it, and nobody else knows it.
-            let connection = unsafe { OwnedFd::from_raw_fd(accepted) };
-            self.socket_mut(id).accepted += 1;
-            let number = self.socket(id).accepted;
-            let template = format!("{}@{number}.service", self.unit(id).name.stem());
-            let Ok(name) = template.parse() else { continue };
-            let service = self.load(&name);
-            if let Detail::Service(service) = &mut self.unit_mut(service).detail {
-                service.stored_fds = vec![("connection".into(), connection)];
-            }
-            if let Err(error) = self.enqueue(service, JobKind::Start, JobMode::Replace) {
-                self.log_unit(id, 4, &format!("could not start {name}: {error}"));
-            }
-        }
-    }
-
-    pub(crate) fn socket_triggered_changed(&mut self, id: UnitId, triggered: UnitId) {
-        let sub = self.unit(id).sub;
-        if self.unit(triggered).active == ActiveState::Active
-            && sub == "listening"
-            && !self.socket(id).config.accept
-        {
-            // Its service was started by hand, and takes the connections now.
-            self.pause_listening(id);
-            self.set_state(id, ActiveState::Active, "running");
-        }
-        if self.unit(triggered).active.is_down() && sub == "running" {
-            if self.unit(triggered).start_limit_hit {
-                return self.socket_failed(id);
-            }
-            self.listen_again(id);
-            self.set_state(id, ActiveState::Active, "listening");
-        }
-    }
-
-    /// Descriptors that a service's main process gets: of its sockets, and of its connection.
-    pub(crate) fn pass_sockets(
-        &self,
-        id: UnitId,
-        plan: &mut Plan,
-        environment: &mut std::collections::BTreeMap<String, String>,
-    ) {
-        let mut names = Vec::new();
-        if let Detail::Service(service) = &self.unit(id).detail {
-            for (name, fd) in &service.stored_fds {
-                plan.passed.extend(fd.try_clone());
-                names.push(name.clone());
-            }
-        }
-        for trigger in self.unit(id).related(Relation::TriggeredBy) {
-            let unit = self.unit(trigger);
-            let Detail::Socket(socket) = &unit.detail else { continue };
-            let name = socket.config.descriptor_name.clone().unwrap_or_else(|| unit.name.to_string());
-            for fd in &socket.fds {
-                plan.passed.extend(fd.as_fd().try_clone_to_owned());
-                names.push(name.clone());
-            }
-        }
-        if !plan.passed.is_empty() {
-            environment.insert("LISTEN_FDS".into(), plan.passed.len().to_string());
-            environment.insert("LISTEN_FDNAMES".into(), names.join(":"));
-        }
+    /// The descriptors that a main process gets, by name: its connection, then its sockets.
+    pub(crate) fn passed_to<'a>(&self, launch: &'a Launch<'_>) -> (Vec<&'a str>, Vec<OwnedFd>) {
+        let connection = self.connections.get(launch.name).map(|fd| ("connection", fd));
+        let listeners = launch
+            .sockets
+            .iter()
+            .flat_map(|(id, name)| self.of(*id).iter().map(move |fd| (name.as_str(), fd)));
+        connection
+            .into_iter()
+            .chain(listeners)
+            .filter_map(|(name, fd)| Some((name, fd.try_clone().ok()?)))
+            .unzip()
     }
 }
 
@@ -318,7 +190,7 @@ fn set_owner(path: &Path, config: &SocketConfig) -> std::io::Result<()> {
     let passwd = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
     let groups = std::fs::read_to_string("/etc/group").unwrap_or_default();
     let user = config.user.as_deref().and_then(|user| crate::host::find_user(&passwd, user));
-    let group = config.group.as_deref().and_then(|group| crate::host::find_group(&groups, group));
+    let group = config.group.as_deref().and_then(|group| passwd_file::gid(&groups, group));
     let gid = group.or(user.as_ref().map(|user| user.gid));
     if user.is_some() || gid.is_some() {
         std::os::unix::fs::chown(path, user.map(|user| user.uid), gid)?;

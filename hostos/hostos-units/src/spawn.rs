@@ -11,10 +11,10 @@ use std::io;
 use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
 use std::path::{Path, PathBuf};
 
-use crate::config::confinement::Confinement;
-use crate::config::exec::ExecConfig;
-use crate::config::sandbox::Sandbox;
-use crate::exit;
+use units_core::config::confinement::Confinement;
+use units_core::config::exec::ExecConfig;
+use units_core::config::sandbox::Sandbox;
+use units_core::exit;
 
 /// All that a child needs to know.
 #[derive(Debug, Default)]
@@ -78,7 +78,8 @@ impl Plan {
         self.ambient = exec.ambient;
         let lost = exec.confinement.lost_capabilities();
         if lost != 0 {
-            self.bounding_set = Some(exec.bounding_set.unwrap_or(crate::capability::ALL) & !lost);
+            self.bounding_set =
+                Some(exec.bounding_set.unwrap_or(units_core::config::capability::all()) & !lost);
             self.ambient &= !lost;
         }
         self.confinement = exec.confinement.needs_filter().then(|| exec.confinement.clone());
@@ -328,7 +329,7 @@ pub(crate) fn kill(pid: i32, signal: i32) -> bool {
 }
 
 /// Signal to every process but this one: the end of a machine.
-pub(crate) fn kill_everyone(signal: i32) {
+pub(crate) fn kill_all_processes(signal: i32) {
     if std::process::id() == 1 {
         // SAFETY: plain system call; only the first process of a machine (or container) does it.
         unsafe { libc::kill(-1, signal) };
@@ -382,7 +383,7 @@ pub(crate) fn become_reaper() {
 }
 
 /// The next child that has ended, if one has.
-pub(crate) fn reap() -> Option<(i32, crate::exit::Exit)> {
+pub(crate) fn reap() -> Option<(i32, units_core::exit::Exit)> {
     let mut status = 0;
     // SAFETY: the status is a variable of this function.
     let pid = unsafe { libc::waitpid(-1, &raw mut status, libc::WNOHANG) };
@@ -390,11 +391,11 @@ pub(crate) fn reap() -> Option<(i32, crate::exit::Exit)> {
         return None;
     }
     let exit = if libc::WIFEXITED(status) {
-        crate::exit::Exit::Code(libc::WEXITSTATUS(status))
+        units_core::exit::Exit::Code(libc::WEXITSTATUS(status))
     } else if libc::WCOREDUMP(status) {
-        crate::exit::Exit::Dumped(libc::WTERMSIG(status))
+        units_core::exit::Exit::Dumped(libc::WTERMSIG(status))
     } else {
-        crate::exit::Exit::Signal(libc::WTERMSIG(status))
+        units_core::exit::Exit::Signal(libc::WTERMSIG(status))
     };
     Some((pid, exit))
 }

@@ -1,61 +1,27 @@
-//! The supervisor: what it holds, how it is made, and its loop. What the loop does is in [`crate::arrivals`]
-//! and [`crate::state_changes`].
+//! The supervisor: what it holds, how it is made, and its loop. What the loop does is in [`crate::sources`].
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::HashMap;
 use std::io;
 use std::os::fd::{AsFd as _, OwnedFd, RawFd};
 use std::time::Duration;
 
 use nix::sys::signalfd::{SfdFlags, SignalFd};
-use unit_file::{Specifiers, UnitName};
 use units_api::{JobMode, ShutdownAction, UnitState, WireError};
+use units_core::{Event, JobKind, Options, Units, parse_name};
 
-use crate::capture::Capture;
 use crate::cgroup::Cgroups;
-use crate::clock::Moment;
-use crate::control::Control;
-use crate::event::{Event, SupervisorError};
-use crate::jobs::{Job, JobId};
-use crate::journal::Writer;
+use crate::control::clients::Control;
+use crate::error::SupervisorError;
 use crate::notify::NotifySocket;
-use crate::options::Options;
-use crate::poll::{Deadlines, Poller, Source, Timeout};
+use crate::poll::{Poller, Source};
 use crate::remote::Remote;
-use crate::shutdown::Shutdown;
-use crate::states::{JobKind, LoadState};
-use crate::unit::{Unit, UnitId};
+use crate::system::System;
 
 /// Supervises units. One thread, one loop: [`Supervisor::run`].
 pub struct Supervisor {
-    pub(crate) options: Options,
-    pub(crate) specifiers: Specifiers,
-    pub(crate) environment: BTreeMap<String, String>,
-    pub(crate) units: Vec<Unit>,
-    pub(crate) names: BTreeMap<UnitName, UnitId>,
-    pub(crate) load_queue: VecDeque<UnitId>,
-    /// Units whose file was removed, to be forgotten.
-    pub(crate) removed: Vec<UnitId>,
-    /// Places of units that were forgotten.
-    pub(crate) free: Vec<UnitId>,
-    pub(crate) jobs: BTreeMap<JobId, Job>,
-    pub(crate) last_job: u32,
-    pub(crate) run_queue: VecDeque<JobId>,
-    /// Jobs were queued since the last [`Event::Idle`].
-    pub(crate) busy: bool,
-    pub(crate) idle_waiting: Vec<UnitId>,
-    pub(crate) bound_queue: VecDeque<UnitId>,
-    pub(crate) pids: HashMap<i32, UnitId>,
-    pub(crate) poller: Poller,
-    pub(crate) deadlines: Deadlines,
-    pub(crate) cgroups: Cgroups,
-    pub(crate) journal: Writer,
-    pub(crate) captures: HashMap<RawFd, Capture>,
-    pub(crate) pending_captures: Vec<Capture>,
-    pub(crate) control: Control,
-    pub(crate) shutdown: Option<Shutdown>,
-    pub(crate) finished: Option<ShutdownAction>,
-    pub(crate) started: Moment,
-    pub(crate) path_watches: crate::path::Watches,
+    pub(crate) units: Units<System>,
+    /// Set once the shutdown is complete and the clients know.
+    finished: Option<ShutdownAction>,
     pub(crate) signals: SignalFd,
     pub(crate) children: OwnedFd,
     pub(crate) notify: NotifySocket,
@@ -64,7 +30,6 @@ pub struct Supervisor {
     pub(crate) clock_change: Option<OwnedFd>,
     pub(crate) kernel_log: Option<std::fs::File>,
     pub(crate) extra: HashMap<RawFd, Extra>,
-    listener: Option<Box<dyn FnMut(&Event)>>,
 }
 
 /// A descriptor that the supervisor's owner watches.
@@ -75,10 +40,7 @@ pub(crate) struct Extra {
 
 impl std::fmt::Debug for Supervisor {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Supervisor")
-            .field("units", &self.units.len())
-            .field("jobs", &self.jobs.len())
-            .finish_non_exhaustive()
+        f.debug_struct("Supervisor").field("units", &self.units.system_properties()).finish_non_exhaustive()
     }
 }
 
@@ -127,34 +89,12 @@ impl Supervisor {
         if options.pid1 {
             cgroups.enter_own_scope();
         }
-        let journal = Writer::open(options.journal_dir.as_deref(), options.journal_max);
-        let mut this = Self {
-            specifiers: crate::host::specifiers(&options),
-            environment: options.environment.iter().cloned().collect(),
-            options,
-            units: Vec::new(),
-            names: BTreeMap::new(),
-            load_queue: VecDeque::new(),
-            removed: Vec::new(),
-            free: Vec::new(),
-            jobs: BTreeMap::new(),
-            last_job: 0,
-            run_queue: VecDeque::new(),
-            busy: false,
-            idle_waiting: Vec::new(),
-            bound_queue: VecDeque::new(),
-            pids: HashMap::new(),
-            poller,
-            deadlines: Deadlines::default(),
-            cgroups,
-            journal,
-            captures: HashMap::new(),
-            pending_captures: Vec::new(),
-            control,
-            shutdown: None,
+        let mut system = System::new(options.clone(), poller, cgroups, control, path_watches);
+        system.read_fstab();
+        let specifiers = crate::host::specifiers(&options);
+        Ok(Self {
+            units: Units::new(system, options, specifiers),
             finished: None,
-            started: Moment::now(),
-            path_watches,
             signals,
             children,
             notify,
@@ -163,27 +103,12 @@ impl Supervisor {
             clock_change,
             kernel_log,
             extra: HashMap::new(),
-            listener: None,
-        };
-        this.read_fstab();
-        for name in ["-.slice", "system.slice", "init.scope", "-.mount"] {
-            this.load(&name.parse().expect("a valid name"));
-        }
-        Ok(this)
-    }
-
-    pub(crate) fn read_fstab(&mut self) {
-        let Some((fstab, into)) = &self.options.fstab else { return };
-        let warnings = crate::fstab::generate(fstab, into)
-            .unwrap_or_else(|error| vec![format!("could not read {}: {error}", fstab.display())]);
-        for warning in warnings {
-            self.log(4, &warning);
-        }
+        })
     }
 
     /// Called for every event, from inside the loop.
     pub fn on_event(&mut self, listener: impl FnMut(&Event) + 'static) {
-        self.listener = Some(Box::new(listener));
+        self.units.host.listener = Some(Box::new(listener));
     }
 
     /// A handle that other threads may use.
@@ -198,7 +123,7 @@ impl Supervisor {
     /// The kernel cannot wait for it.
     pub fn watch(&mut self, fd: OwnedFd, ready: impl FnMut(&mut Self, &OwnedFd) + 'static) -> io::Result<()> {
         use std::os::fd::AsRawFd as _;
-        self.poller.add(&fd, Source::Extra)?;
+        self.units.host.poller.add(&fd, Source::Extra)?;
         self.extra.insert(fd.as_raw_fd(), Extra { fd, ready: Box::new(ready) });
         Ok(())
     }
@@ -220,32 +145,33 @@ impl Supervisor {
     }
 
     fn queue(&mut self, unit: &str, kind: JobKind) -> Result<(), WireError> {
-        let name = crate::control::parse_name(unit)?;
-        let id = self.load(&name);
-        self.enqueue(id, kind, JobMode::Replace).map(drop)
+        let name = parse_name(unit)?;
+        let id = self.units.load(&name);
+        self.units.enqueue(id, kind, JobMode::Replace).map(drop)
     }
 
     /// State of a unit, loading it if need be.
     #[must_use]
     pub fn state(&mut self, unit: &str) -> Option<UnitState> {
-        let name = crate::control::parse_name(unit).ok()?;
-        let id = self.load(&name);
-        Some(self.describe(id))
+        let name = parse_name(unit).ok()?;
+        let id = self.units.load(&name);
+        Some(self.units.describe(id))
     }
 
     /// Sets a variable that every process started from now on gets.
     pub fn set_environment(&mut self, name: &str, value: &str) {
-        self.environment.insert(name.to_owned(), value.to_owned());
+        self.units.host.environment.insert(name.to_owned(), value.to_owned());
     }
 
     /// Reads all unit files again.
     pub fn reload(&mut self) {
-        self.daemon_reload();
+        self.units.host.read_fstab();
+        self.units.daemon_reload();
     }
 
     /// Writes a line to the journal, as the supervisor's own.
     pub fn log(&mut self, priority: u8, message: &str) {
-        self.write_entry(priority, "", "units", message, 1);
+        self.units.host.log.write(priority, "", message);
     }
 
     /// Runs until a shutdown is complete; returns what is to come after it.
@@ -255,7 +181,7 @@ impl Supervisor {
     pub fn run(&mut self) -> Result<ShutdownAction, SupervisorError> {
         loop {
             if let Some(action) = self.finished {
-                self.journal.sync();
+                self.units.host.log.journal.sync();
                 return Ok(action);
             }
             self.turn(Duration::from_secs(3600))?;
@@ -267,79 +193,35 @@ impl Supervisor {
     /// # Errors
     /// Waiting for events failed.
     pub fn turn(&mut self, longest: Duration) -> Result<(), SupervisorError> {
-        self.settle();
-        let now = Moment::now();
-        let until_deadline = self.deadlines.first().map_or(longest, |at| at.since(now)).min(longest);
+        self.dispatch();
+        let now = crate::clock::now();
+        let deadline = self.units.next_deadline().into_iter().chain(self.units.host.log.sync_at).min();
+        let until_deadline = deadline.map_or(longest, |at| at.since(now)).min(longest);
         // Rounded up, so that the deadline has passed when the wait is over.
         let millis = i32::try_from(until_deadline.as_micros().div_ceil(1000)).unwrap_or(i32::MAX);
-        for (fd, source) in self.poller.wait(millis).map_err(SupervisorError::Wait)? {
+        for (fd, source) in self.units.host.poller.wait(millis).map_err(SupervisorError::Wait)? {
             self.handle(fd, source);
         }
-        while let Some(timeout) = self.deadlines.take_due(Moment::now()) {
-            self.timed_out(timeout);
-        }
-        self.settle();
+        self.units.run_timeouts();
+        self.dispatch();
         Ok(())
     }
 
-    /// Works off what follows from what happened.
-    pub(crate) fn settle(&mut self) {
-        loop {
-            self.run_jobs();
-            let Some(id) = self.bound_queue.pop_front() else { break };
-            self.stop_if_unbound(id);
+    /// Runs what follows from the last events, and ends the supervisor's work if that completes a shutdown.
+    pub(crate) fn dispatch(&mut self) {
+        self.units.dispatch();
+        if self.finished.is_none()
+            && let Some(action) = self.units.finished()
+        {
+            self.units.host.close();
+            self.finished = Some(action);
         }
-        if !self.removed.is_empty() {
-            self.collect_garbage();
-        }
-        self.check_shutdown();
-        if self.journal.is_dirty() && self.deadlines.get(Timeout::JournalSync).is_none() {
-            self.deadlines.set(Timeout::JournalSync, Moment::now().after(self.journal.sync_after()));
-        }
+        self.units.host.log.sync_if_due();
     }
 
-    pub(crate) fn unit(&self, id: UnitId) -> &Unit {
-        &self.units[id.0 as usize]
-    }
-
-    pub(crate) fn unit_mut(&mut self, id: UnitId) -> &mut Unit {
-        &mut self.units[id.0 as usize]
-    }
-
-    pub(crate) fn new_invocation(&mut self, id: UnitId) {
-        self.unit_mut(id).invocation = crate::host::random_id();
-    }
-
-    pub(crate) fn emit(&mut self, event: &Event) {
-        if let Some(mut listener) = self.listener.take() {
-            listener(event);
-            self.listener = Some(listener);
-        }
-    }
-
-    pub(crate) fn emit_state(&mut self, id: UnitId) {
-        if self.listener.is_some() || self.control.has_subscribers() {
-            let state = self.describe(id);
-            self.tell_subscribers(&state);
-            self.emit(&Event::UnitChanged(Box::new(state)));
-        }
-    }
-
-    /// Ids of all loaded units whose name matches.
-    pub(crate) fn matching(&self, pattern: &str) -> Vec<UnitId> {
-        let mut ids: Vec<_> = self
-            .names
-            .iter()
-            .filter(|(name, id)| {
-                let unit = self.unit(**id);
-                unit.load != LoadState::Stub
-                    && unit.name == **name
-                    && crate::glob::matches(pattern, name.as_str())
-            })
-            .map(|(_, id)| *id)
-            .collect();
-        ids.sort_unstable();
-        ids
+    /// Begins to stop everything; a second call changes nothing but the action.
+    pub fn begin_shutdown(&mut self, action: ShutdownAction, reason: &str) {
+        self.units.begin_shutdown(action, reason);
     }
 }
 

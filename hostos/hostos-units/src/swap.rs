@@ -1,4 +1,4 @@
-//! Swap units at run time.
+//! Turns swap space on and off.
 #![allow(unsafe_code, reason = "swapon and swapoff have no safe form")]
 
 use std::ffi::CString;
@@ -6,69 +6,7 @@ use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::background::{Work, WorkResult};
-use crate::config::mounts::SwapConfig;
-use crate::jobs::StartError;
-use crate::states::{ActiveState, JobResult};
-use crate::supervisor::Supervisor;
-use crate::unit::{Detail, UnitId};
-
-#[derive(Debug)]
-pub(crate) struct SwapUnit {
-    pub(crate) config: SwapConfig,
-    pub(crate) work: Work,
-}
-
-impl SwapUnit {
-    pub(crate) fn new(config: SwapConfig) -> Self {
-        Self { config, work: Work::default() }
-    }
-}
-
-impl Supervisor {
-    fn swap_config(&self, id: UnitId) -> SwapConfig {
-        match &self.unit(id).detail {
-            Detail::Swap(swap) => swap.config.clone(),
-            _ => unreachable!("only asked of swap units"),
-        }
-    }
-
-    pub(crate) fn swap_start(&mut self, id: UnitId) -> Result<(), StartError> {
-        if self.unit(id).active == ActiveState::Deactivating {
-            return Err(StartError::Wait);
-        }
-        self.new_invocation(id);
-        let config = self.swap_config(id);
-        let limit = config.limit;
-        let work =
-            move || swap_on(&config).map_err(|error| format!("could not swap to {}: {error}", config.what));
-        if !self.start_work(id, limit, work) {
-            self.set_state(id, ActiveState::Failed, "failed");
-            return Err(StartError::Ends(JobResult::Failed));
-        }
-        self.set_state(id, ActiveState::Activating, "activating");
-        Ok(())
-    }
-
-    pub(crate) fn swap_stop(&mut self, id: UnitId) {
-        let config = self.swap_config(id);
-        self.cancel_work(id);
-        // At the end of a machine nothing has to come back into memory.
-        let leave = self.shutdown.is_some() && self.options.pid1;
-        if !leave && self.start_work(id, config.limit, move || swap_off(&config)) {
-            return self.set_state(id, ActiveState::Deactivating, "deactivating");
-        }
-        self.set_state(id, ActiveState::Inactive, "dead");
-    }
-
-    pub(crate) fn swap_work_ended(&mut self, id: UnitId, result: WorkResult) {
-        match (self.unit(id).active, result) {
-            (ActiveState::Activating, WorkResult::Done) => self.set_state(id, ActiveState::Active, "active"),
-            (_, WorkResult::Done) => self.set_state(id, ActiveState::Inactive, "dead"),
-            _ => self.set_state(id, ActiveState::Failed, "failed"),
-        }
-    }
-}
+use units_core::config::mounts::SwapConfig;
 
 fn path_of(config: &SwapConfig) -> PathBuf {
     match block_devices::is_device_name(&config.what) {
@@ -77,7 +15,7 @@ fn path_of(config: &SwapConfig) -> PathBuf {
     }
 }
 
-fn swap_on(config: &SwapConfig) -> io::Result<()> {
+pub(crate) fn swap_on(config: &SwapConfig) -> io::Result<()> {
     const PREFER: i32 = 0x8000;
     const DISCARD: i32 = 0x10000;
     let path = path_of(config);
@@ -102,7 +40,7 @@ fn swap_on(config: &SwapConfig) -> io::Result<()> {
     }
 }
 
-fn swap_off(config: &SwapConfig) -> Result<(), String> {
+pub(crate) fn swap_off(config: &SwapConfig) -> Result<(), String> {
     let failed = |error: io::Error| format!("could not stop swapping to {}: {error}", config.what);
     let name = to_c(&path_of(config)).map_err(failed)?;
     // SAFETY: as above.

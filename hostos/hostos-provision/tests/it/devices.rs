@@ -53,7 +53,7 @@ fn files_go_to_the_filesystems_of_the_config() {
         return;
     }
     let Some(disk) = Loop::attach(image(64 * MIB)) else {
-        println!("skipped: no loop device is free");
+        must_run::skip("no loop device is free");
         return;
     };
     let directory = tempfile::tempdir().expect("a temporary directory");
@@ -92,7 +92,7 @@ fn the_kernel_sees_new_partitions_under_their_labels() {
         return;
     }
     let Some(disk) = Loop::attach(image(64 * MIB)) else {
-        println!("skipped: no loop device is free");
+        must_run::skip("no loop device is free");
         return;
     };
     let directory = tempfile::tempdir().expect("a temporary directory");
@@ -113,7 +113,7 @@ fn the_kernel_sees_new_partitions_under_their_labels() {
     match apply(&config, &root) {
         Ok(_) => {}
         Err(error) if !first.exists() => {
-            println!("skipped: this kernel shows no partitions of loop devices ({error})");
+            must_run::skip(format!("this kernel shows no partitions of loop devices ({error})"));
             return;
         }
         Err(error) => panic!("{error:?}"),
@@ -131,7 +131,7 @@ fn a_config_drive_is_found_and_read() {
     let label = Marks { label: Some("config-2"), uuid: None };
     make_filesystem(drive.path(), Format::Ext4, &label).expect("it is made");
     let Some(drive) = Loop::attach(drive) else {
-        println!("skipped: no loop device is free");
+        must_run::skip("no loop device is free");
         return;
     };
     write_user_data(&drive.device, br#"{"ignition":{"version":"3.0.0"}}"#);

@@ -33,26 +33,20 @@ impl Rights {
     }
 
     pub(super) fn allow(self, method: &Method) -> bool {
-        self == Self::Change || only_asks(method)
+        self == Self::Change || is_read_only(method)
     }
 }
 
 /// Whether a user is in one of the groups, by its own group or by being listed.
 fn is_member(passwd: &str, group: &str, groups: &[String], uid: u32, gid: u32) -> bool {
-    let name = passwd.lines().find_map(|line| {
-        let mut fields = line.split(':');
-        let name = fields.next()?;
-        (fields.nth(1)?.parse() == Ok(uid)).then_some(name)
-    });
-    group.lines().any(|line| {
-        let fields: Vec<&str> = line.split(':').collect();
-        let [group, _, number, members] = fields.as_slice() else { return false };
-        let listed = name.is_some_and(|name| members.split(',').any(|member| member == name));
-        groups.iter().any(|wanted| wanted == group) && (number.parse() == Ok(gid) || listed)
+    let name = passwd_file::name(passwd, uid);
+    passwd_file::groups(group).any(|group| {
+        let listed = group.members.iter().any(|member| Some(member.as_str()) == name);
+        groups.contains(&group.name) && (group.gid == gid || listed)
     })
 }
 
-fn only_asks(method: &Method) -> bool {
+fn is_read_only(method: &Method) -> bool {
     match method {
         Method::Ping
         | Method::Status { .. }

@@ -5,7 +5,7 @@ use std::io::Read as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 
 use super::record::{Entry, Transport};
-use crate::clock::{Moment, wall_clock};
+use crate::clock::wall_clock;
 
 /// The log, from its beginning on.
 pub(crate) fn open() -> Option<File> {
@@ -40,7 +40,7 @@ fn parse(text: &str) -> Option<Entry> {
         return None;
     }
     let message = message.lines().next().unwrap_or_default().to_owned();
-    let age = Moment::now().0.saturating_sub(monotonic);
+    let age = crate::clock::now().0.saturating_sub(monotonic);
     Some(Entry {
         realtime: wall_clock().saturating_sub(age),
         monotonic,

@@ -41,7 +41,7 @@ pub(crate) struct Filter {
 impl Filter {
     pub(crate) fn accepts(&self, boot: &str, entry: &Entry) -> bool {
         let any = |patterns: &[String], text: &str| {
-            patterns.is_empty() || patterns.iter().any(|pattern| crate::glob::matches(pattern, text))
+            patterns.is_empty() || patterns.iter().any(|pattern| unit_file::glob::matches(pattern, text))
         };
         self.boot.as_deref().is_none_or(|wanted| wanted == boot)
             && any(&self.units, &entry.unit)

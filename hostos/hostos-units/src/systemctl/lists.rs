@@ -1,11 +1,11 @@
 //! Verbs that list.
 
+use unit_file::glob;
 use units_api::{ClientError, Method, UnitState};
+use units_core::timestamp;
 
 use super::{Call, out};
 use crate::clock::wall_clock;
-use crate::glob;
-use crate::show::timestamp;
 
 impl Call {
     /// Rows under a header, columns as wide as their longest cell.

@@ -1,10 +1,10 @@
 //! Verbs that tell about single units.
 
 use units_api::{ClientError, Method, UnitState};
+use units_core::timestamp;
 
 use super::{Call, err, out};
 use crate::journal::{Filter, Reader};
-use crate::show::timestamp;
 
 impl Call {
     fn states_of(&self, units: &[String]) -> Result<Vec<UnitState>, ClientError> {

@@ -15,22 +15,35 @@
 //! reload-or-restart reset-failed kill` and their like go to systemctl and show its exit code;
 //! `state UNIT…`, `exit UNIT`, `restarts UNIT`, `log`, `wait UNIT SUB`, `sleep MS`, `touch`, `rm`, `write`.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::world::World;
+/// Also valid in the tests of units-core, which include this file.
+const CASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../hostos-units/tests/it/cases");
+
+/// What a script is played on: systemd, our supervisor, or its core on a fake host.
+pub(crate) trait Subject {
+    /// Returns the exit code.
+    fn systemctl(&mut self, arguments: &[&str]) -> i32;
+    fn property(&mut self, unit: &str, key: &str) -> String;
+    fn sleep(&mut self, span: Duration);
+    /// Empty if there is no such file.
+    fn read(&self, path: &Path) -> String;
+    fn write(&mut self, path: &Path, text: &str);
+    fn remove(&mut self, path: &Path);
+}
 
 pub(crate) struct Case {
     pub(crate) name: String,
-    units: Vec<(String, String)>,
+    pub(crate) units: Vec<(String, String)>,
     script: Vec<String>,
 }
 
 impl Case {
     pub(crate) fn all() -> Vec<Self> {
-        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/cases");
-        let mut found: Vec<_> = fs::read_dir(dir)
+        let mut found: Vec<_> = fs::read_dir(CASES)
             .expect("the folder of cases")
             .flatten()
             .filter(|entry| entry.path().extension().is_some_and(|extension| extension == "case"))
@@ -45,7 +58,7 @@ impl Case {
         let name = path.file_stem().expect("has a name").to_string_lossy().into_owned();
         let mut case = Self { name, units: Vec::new(), script: Vec::new() };
         let mut in_script = false;
-        for line in text.lines() {
+        for line in case.fill_in(&text).lines() {
             if let Some(unit) = line.strip_prefix("== unit ") {
                 case.units.push((unit.to_owned(), String::new()));
             } else if line == "== run" {
@@ -62,11 +75,7 @@ impl Case {
         case
     }
 
-    pub(crate) fn unit_count(&self) -> usize {
-        self.units.len()
-    }
-
-    fn dir(&self) -> PathBuf {
+    pub(crate) fn dir(&self) -> PathBuf {
         PathBuf::from("/tmp/units-cases").join(&self.name)
     }
 
@@ -75,93 +84,81 @@ impl Case {
         text.replace("@SAY@", &format!("{dir}/say")).replace("@D@", &dir)
     }
 
-    /// Plays the script; returns what was seen, a line each.
-    pub(crate) fn play(&self, world: &World) -> Vec<String> {
-        let dir = self.dir();
-        let _ = fs::remove_dir_all(&dir);
-        fs::create_dir_all(&dir).expect("a folder for the case");
-        let say = format!("#!/bin/sh\necho \"$@\" >> {}/log\n", dir.display());
-        fs::write(dir.join("say"), say).expect("write");
-        fs::set_permissions(dir.join("say"), std::os::unix::fs::PermissionsExt::from_mode(0o755))
-            .expect("chmod");
-        for (name, text) in &self.units {
-            let path = world.units.join(name);
-            fs::create_dir_all(path.parent().expect("has one")).expect("a folder for units");
-            fs::write(path, self.fill_in(text)).expect("write");
-        }
-        world.systemctl(&["daemon-reload"]);
+    /// Plays the script; returns the observations, a line each.
+    pub(crate) fn play(&self, subject: &mut impl Subject) -> Vec<String> {
         let mut seen = Vec::new();
         for line in &self.script {
-            self.step(world, &self.fill_in(line), &mut seen);
+            self.step(subject, line, &mut seen);
         }
-        self.clean(world);
         seen
     }
 
-    fn clean(&self, world: &World) {
-        let names: Vec<&str> =
-            self.units.iter().map(|(name, _)| name.as_str()).filter(|name| !name.contains('/')).collect();
-        for name in &names {
-            world.systemctl(&["kill", "-s", "KILL", name]);
-            world.systemctl(&["stop", name]);
-        }
-        for (name, _) in &self.units {
-            let _ = fs::remove_file(world.units.join(name));
-        }
-        for name in names {
-            world.systemctl(&["reset-failed", name]);
-        }
-        world.systemctl(&["daemon-reload"]);
-        let _ = fs::remove_dir_all(self.dir());
+    /// The file with what systemd did.
+    pub(crate) fn recording(&self) -> PathBuf {
+        Path::new(CASES).join(format!("{}.expected", self.name))
     }
 
-    fn step(&self, world: &World, line: &str, seen: &mut Vec<String>) {
+    /// Differences from systemd that `differences.txt` does not list, and listed ones that are gone.
+    pub(crate) fn check(&self, seen: &[String]) -> Vec<String> {
+        let recorded = fs::read_to_string(self.recording()).expect("the case was recorded");
+        let recorded: Vec<_> = recorded.lines().collect();
+        let difference = |index: usize| {
+            let (theirs, ours) =
+                (*recorded.get(index).unwrap_or(&"-"), seen.get(index).map_or("-", String::as_str));
+            (theirs != ours).then(|| format!("{}:{}: systemd: {theirs} | ours: {ours}", self.name, index + 1))
+        };
+        let found: BTreeSet<_> = (0..recorded.len().max(seen.len())).filter_map(difference).collect();
+        let own = |line: &&str| line.split(':').next() == Some(&self.name);
+        let listed: BTreeSet<_> =
+            include_str!("cases/differences.txt").lines().filter(own).map(str::to_owned).collect();
+        let unknown = found.difference(&listed).map(|line| format!("not listed: {line}"));
+        unknown.chain(listed.difference(&found).map(|line| format!("no longer so: {line}"))).collect()
+    }
+
+    fn step(&self, subject: &mut impl Subject, line: &str, seen: &mut Vec<String>) {
         let words: Vec<&str> = line.split_whitespace().collect();
         let path = |index: usize| PathBuf::from(words[index]);
         match words[0] {
             "state" => {
                 for unit in &words[1..] {
                     let properties = ["LoadState", "ActiveState", "SubState", "Result"]
-                        .map(|key| world.property(unit, key));
+                        .map(|key| subject.property(unit, key));
                     seen.push(format!("{unit} {}", properties.join(" ")));
                 }
             }
             "exit" => {
-                let properties = ["ExecMainCode", "ExecMainStatus"].map(|key| world.property(words[1], key));
+                let properties =
+                    ["ExecMainCode", "ExecMainStatus"].map(|key| subject.property(words[1], key));
                 seen.push(format!("{} exit {}", words[1], properties.join(" ")));
             }
             "restarts" => {
-                seen.push(format!("{} restarts {}", words[1], world.property(words[1], "NRestarts")))
+                seen.push(format!("{} restarts {}", words[1], subject.property(words[1], "NRestarts")))
             }
-            "get" => seen.push(format!("{} {}={}", words[1], words[2], world.property(words[1], words[2]))),
+            "get" => seen.push(format!("{} {}={}", words[1], words[2], subject.property(words[1], words[2]))),
             "log" => {
-                let log = fs::read_to_string(self.dir().join("log")).unwrap_or_default();
+                let log = subject.read(&self.dir().join("log"));
                 seen.extend(log.lines().map(|line| format!("log {line}")));
-                let _ = fs::write(self.dir().join("log"), "");
+                subject.write(&self.dir().join("log"), "");
             }
-            "wait" => seen.push(wait(world, words[1], words[2])),
-            "sleep" => std::thread::sleep(Duration::from_millis(words[1].parse().expect("milliseconds"))),
-            "touch" => fs::write(path(1), "").expect("touch"),
-            "write" => fs::write(path(1), words[2..].join(" ")).expect("write"),
-            "rm" => drop(fs::remove_file(path(1))),
+            "wait" => seen.push(wait(subject, words[1], words[2])),
+            "sleep" => subject.sleep(Duration::from_millis(words[1].parse().expect("milliseconds"))),
+            "touch" => subject.write(&path(1), ""),
+            "write" => subject.write(&path(1), &words[2..].join(" ")),
+            "rm" => subject.remove(&path(1)),
             _ => {
-                let (code, _) = world.systemctl(&words);
+                let code = subject.systemctl(&words);
                 seen.push(format!("{line} -> {code}").replace(&self.dir().display().to_string(), "@D@"));
             }
         }
     }
 }
 
-fn wait(world: &World, unit: &str, wanted: &str) -> String {
-    let start = Instant::now();
-    loop {
-        let sub = world.property(unit, "SubState");
-        if sub == wanted {
+fn wait(subject: &mut impl Subject, unit: &str, wanted: &str) -> String {
+    for _ in 0..400 {
+        if subject.property(unit, "SubState") == wanted {
             return format!("{unit} reached {wanted}");
         }
-        if start.elapsed() > Duration::from_secs(8) {
-            return format!("{unit} never reached {wanted}, it is {sub}");
-        }
-        std::thread::sleep(Duration::from_millis(20));
+        subject.sleep(Duration::from_millis(20));
     }
+    format!("{unit} never reached {wanted}, it is {}", subject.property(unit, "SubState"))
 }

@@ -21,7 +21,7 @@ impl Disk {
         let made = Command::new("mke2fs").args(["-q", "-t", "ext4", "-L", &label]).arg(image.path()).status();
         let output = Command::new("losetup").args(["-f", "--show"]).arg(image.path()).output().ok()?;
         if !made.is_ok_and(|status| status.success()) || !output.status.success() {
-            eprintln!("skipped: needs mke2fs and a free loop device");
+            must_run::skip("needs mke2fs and a free loop device");
             return None;
         }
         let device = PathBuf::from(String::from_utf8_lossy(&output.stdout).trim());

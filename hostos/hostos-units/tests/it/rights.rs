@@ -29,7 +29,7 @@ fn everybody_looks_and_administrators_change() {
         fs::set_permissions(dir, fs::Permissions::from_mode(0o755)).expect("ours");
     }
     let Some(looked) = systemctl(&world, NOBODY, &["is-active", "basic.target"]) else {
-        eprintln!("skipped: other users cannot run programs of this folder");
+        must_run::skip("other users cannot run programs of this folder");
         return;
     };
     assert_eq!(String::from_utf8_lossy(&looked.stdout).trim(), "active", "{looked:?}");
@@ -62,7 +62,7 @@ fn asking_for_what_is_not_there_fills_no_memory() {
         let mut args = vec!["is-active"];
         args.extend(names.iter().map(String::as_str));
         if systemctl(&world, NOBODY, &args).is_none() {
-            eprintln!("skipped: other users cannot run programs of this folder");
+            must_run::skip("other users cannot run programs of this folder");
             return;
         }
     }

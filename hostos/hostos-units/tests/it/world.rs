@@ -40,7 +40,7 @@ impl World {
     /// The same with further arguments.
     pub(crate) fn ours_with(tag: &str, arguments: &[&str]) -> Option<Self> {
         let Some(root) = cgroup_root() else {
-            eprintln!("skipped: needs root and a cgroup v2 that can be written");
+            must_run::skip("needs root and a cgroup v2 that can be written");
             return None;
         };
         let cgroup = root.join(format!("units-{tag}-{}", std::process::id()));
@@ -61,7 +61,7 @@ impl World {
             command
         };
         if !own(&["true"]).status().is_ok_and(|status| status.success()) {
-            eprintln!("skipped: needs a mount namespace");
+            must_run::skip("needs a mount namespace");
             return None;
         }
         let cgroup = tempfile::tempdir().expect("temp dir");
@@ -73,7 +73,7 @@ impl World {
         let arguments = ["--pid", "--fork", "--mount-proc", "--kill-child"];
         if !Command::new("unshare").args(arguments).arg("true").status().is_ok_and(|status| status.success())
         {
-            eprintln!("skipped: needs a PID namespace");
+            must_run::skip("needs a PID namespace");
             return None;
         }
         let cgroup = tempfile::tempdir().expect("temp dir");
@@ -112,11 +112,11 @@ impl World {
     /// systemd as PID 1 of new pid, mount, cgroup, ipc and uts namespaces.
     pub(crate) fn systemd() -> Option<Self> {
         let root = cgroup_root()?;
-        let cgroup = root.join(format!("units-elder-{}", std::process::id()));
+        let cgroup = root.join(format!("units-systemd-{}", std::process::id()));
         fs::create_dir_all(&cgroup).expect("a cgroup");
         let dir = tempfile::tempdir().expect("temp dir");
         let script = dir.path().join("boot");
-        fs::write(&script, include_str!("elder-boot.sh")).expect("write");
+        fs::write(&script, include_str!("systemd-boot.sh")).expect("write");
         let command = format!(
             "echo 0 > {}/cgroup.procs; exec unshare -pmCiu --fork --mount-proc --kill-child sh {}",
             cgroup.display(),

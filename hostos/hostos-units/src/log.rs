@@ -1,0 +1,74 @@
+//! Where messages go: to the journal, and warnings to the console too.
+
+use std::path::PathBuf;
+
+use units_core::{Moment, Options};
+
+use crate::clock::wall_clock;
+use crate::journal::{Entry, Transport, Writer};
+
+pub(crate) struct Log {
+    pub(crate) journal: Writer,
+    console: Option<PathBuf>,
+    /// When what was written is to be synced.
+    pub(crate) sync_at: Option<Moment>,
+}
+
+impl Log {
+    pub(crate) fn open(options: &Options) -> Self {
+        let journal = Writer::open(options.journal_dir.as_deref(), options.journal_max);
+        Self { journal, console: options.console.clone(), sync_at: None }
+    }
+
+    /// A message of the supervisor, about a unit unless that is empty.
+    pub(crate) fn write(&mut self, priority: u8, unit: &str, message: &str) {
+        let message =
+            if message.starts_with(unit) { message.to_owned() } else { format!("{unit}: {message}") };
+        tracing::debug!(unit, priority, message, "journal");
+        if priority <= 4 {
+            self.to_console("units", &message);
+        }
+        self.append(Transport::Supervisor, std::process::id(), unit, "units", priority, &message);
+    }
+
+    /// An entry with the present time.
+    pub(crate) fn append(
+        &mut self,
+        transport: Transport,
+        pid: u32,
+        unit: &str,
+        identifier: &str,
+        priority: u8,
+        message: &str,
+    ) {
+        self.journal.append(&Entry {
+            realtime: wall_clock(),
+            monotonic: crate::clock::now().0,
+            priority,
+            transport,
+            pid,
+            unit: unit.to_owned(),
+            identifier: identifier.to_owned(),
+            message: message.to_owned(),
+        });
+    }
+
+    /// Syncs the journal if that is due, or else schedules it.
+    pub(crate) fn sync_if_due(&mut self) {
+        let now = crate::clock::now();
+        if self.sync_at.take_if(|at| *at <= now).is_some() {
+            self.journal.sync();
+        }
+        if self.journal.is_dirty() && self.sync_at.is_none() {
+            self.sync_at = Some(now.after(self.journal.sync_after()));
+        }
+    }
+
+    pub(crate) fn to_console(&self, identifier: &str, message: &str) {
+        use std::io::Write as _;
+        let Some(path) = &self.console else { return };
+        if let Ok(mut console) = std::fs::OpenOptions::new().write(true).open(path) {
+            let _ = console.write_all(format!("{identifier}: {message}\r\n").as_bytes());
+        }
+    }
+}

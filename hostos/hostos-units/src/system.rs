@@ -1,0 +1,298 @@
+//! Linux as the host of `units-core`: the descriptors and files behind units. Nothing here decides a state.
+
+use std::collections::{BTreeMap, HashMap};
+use std::fs;
+use std::io;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::path::{Path, PathBuf};
+
+use unit_file::UnitName;
+use units_api::JobState;
+use units_core::config::Capacity;
+use units_core::config::conditions::ConditionKind;
+use units_core::config::general::InstallConfig;
+use units_core::config::resources::Setting;
+use units_core::config::service::{OomPolicy, ServiceConfig};
+use units_core::config::triggers::{PathConfig, SocketConfig};
+use units_core::host::{Fragment, Host, Launch, Processes, Task, Triggers, UnitFiles};
+use units_core::{Event, JobId, Moment, Options, UnitId};
+
+use crate::capture::Captures;
+use crate::cgroup::{self, Cgroups};
+use crate::control::clients::Control;
+use crate::log::Log;
+use crate::path::Watches;
+use crate::poll::{Poller, Source};
+use crate::socket::Sockets;
+use crate::{clock, host, lookup, spawn};
+
+pub(crate) struct System {
+    pub(crate) options: Options,
+    /// What every process gets.
+    pub(crate) environment: BTreeMap<String, String>,
+    pub(crate) poller: Poller,
+    pub(crate) cgroups: Cgroups,
+    pub(crate) control: Control,
+    pub(crate) path_watches: Watches,
+    pub(crate) log: Log,
+    pub(crate) captures: Captures,
+    pub(crate) sockets: Sockets,
+    /// For `Type=exec`: a pipe that a successful `execve` closes.
+    pub(crate) exec_reports: HashMap<UnitId, OwnedFd>,
+    /// The directories made for `PrivateTmp=`.
+    pub(crate) private_tmp: BTreeMap<UnitName, PathBuf>,
+    pub(crate) listener: Option<Box<dyn FnMut(&Event)>>,
+}
+
+impl System {
+    pub(crate) fn new(
+        options: Options,
+        poller: Poller,
+        cgroups: Cgroups,
+        control: Control,
+        path_watches: Watches,
+    ) -> Self {
+        Self {
+            environment: options.environment.iter().cloned().collect(),
+            log: Log::open(&options),
+            options,
+            poller,
+            cgroups,
+            control,
+            path_watches,
+            captures: Captures::default(),
+            sockets: Sockets::default(),
+            exec_reports: HashMap::new(),
+            private_tmp: BTreeMap::new(),
+            listener: None,
+        }
+    }
+
+    pub(crate) fn read_fstab(&mut self) {
+        let Some((fstab, into)) = &self.options.fstab else { return };
+        let warnings = crate::fstab::generate(fstab, into)
+            .unwrap_or_else(|error| vec![format!("could not read {}: {error}", fstab.display())]);
+        self.warn("", &warnings);
+    }
+
+    /// The last step of a shutdown.
+    pub(crate) fn close(&mut self) {
+        if self.options.pid1 {
+            spawn::kill_all_processes(libc::SIGKILL);
+        }
+        let _ = fs::remove_file(&self.options.control_socket);
+        self.control.flush_clients(&mut self.poller);
+    }
+
+    fn warn(&mut self, unit: &str, warnings: &[String]) {
+        for warning in warnings {
+            self.log.write(4, unit, warning);
+        }
+    }
+
+    fn stamp_file(&self, timer: &UnitName) -> PathBuf {
+        self.options.state_dir.join(format!("units/timers/stamp-{timer}"))
+    }
+}
+
+impl Host for System {
+    fn now(&self) -> Moment {
+        clock::now()
+    }
+
+    fn wall_clock(&self) -> u64 {
+        clock::wall_clock()
+    }
+
+    fn random_id(&mut self) -> String {
+        host::random_id()
+    }
+
+    fn capacity(of: Capacity) -> Option<u64> {
+        match of {
+            Capacity::Memory => host::memory_total(),
+            Capacity::Tasks => host::tasks_total(),
+        }
+    }
+
+    fn test(&self, kind: ConditionKind, parameter: &str) -> bool {
+        crate::conditions::test(kind, parameter)
+    }
+
+    fn is_device_name(name: &str) -> bool {
+        block_devices::is_device_name(name)
+    }
+
+    fn log(&mut self, priority: u8, unit: &str, message: &str) {
+        self.log.write(priority, unit, message);
+    }
+
+    fn emit(&mut self, event: &Event) {
+        if let Event::UnitChanged(state) = event {
+            self.control.notify_subscribers(&mut self.poller, state);
+        }
+        if let Some(listener) = &mut self.listener {
+            listener(event);
+        }
+    }
+
+    fn job_ended(&mut self, job: JobId, state: &JobState) {
+        self.control.job_ended(&mut self.poller, job, state);
+    }
+}
+
+impl UnitFiles for System {
+    fn fragment(&self, name: &UnitName) -> Fragment {
+        lookup::fragment(&self.options, name)
+    }
+
+    fn drop_ins(&self, name: &UnitName) -> Vec<PathBuf> {
+        lookup::drop_ins(&self.options, name)
+    }
+
+    fn links(&self, name: &UnitName, suffix: &str) -> Vec<UnitName> {
+        lookup::links(&self.options, name, suffix)
+    }
+
+    fn file_state(&self, name: &UnitName, path: &Path, install: &InstallConfig) -> String {
+        crate::install::state(&self.options, name, path, install)
+    }
+
+    fn read(&self, path: &Path) -> io::Result<String> {
+        text_input::read(path)
+    }
+}
+
+impl Processes for System {
+    fn spawn(&mut self, launch: &Launch<'_>) -> Result<i32, String> {
+        self.launch(launch)
+    }
+
+    fn spawn_task(&mut self, unit: &UnitName, task: Task) -> Result<i32, String> {
+        let output = self.captures.open(unit, "units", None, false).ok_or("could not create a pipe")?;
+        let pid = crate::background::spawn(&output, task);
+        self.captures.adopt(pid.as_ref().ok(), &mut self.poller);
+        pid
+    }
+
+    fn kill(&mut self, pid: i32, signal: i32) -> bool {
+        spawn::kill(pid, signal)
+    }
+
+    fn is_alive(&self, pid: i32) -> bool {
+        spawn::is_alive(pid)
+    }
+
+    fn parent_of(&self, pid: i32) -> Option<i32> {
+        spawn::parent_of(pid)
+    }
+
+    fn own_pid(&self) -> i32 {
+        std::process::id().cast_signed()
+    }
+
+    fn containers(&self) -> Vec<i32> {
+        crate::containers::that_can_stop()
+    }
+
+    fn create_cgroup(
+        &mut self,
+        id: UnitId,
+        name: &UnitName,
+        config: &ServiceConfig,
+        slices: &[(String, Vec<Setting>)],
+    ) -> Option<PathBuf> {
+        let mut warnings: Vec<_> =
+            slices.iter().flat_map(|(slice, limits)| self.cgroups.limit_slice(slice, limits)).collect();
+        let (resources, together) = (&config.resources, config.oom_policy == OomPolicy::Kill);
+        let (path, rejected) =
+            self.cgroups.create(id, name.as_str(), resources.slice(), &resources.settings, together).unzip();
+        warnings.extend(rejected.into_iter().flatten());
+        self.warn(name.as_str(), &warnings);
+        if let (Some(path), Some(user), true) = (&path, &config.exec.user, resources.delegate) {
+            cgroup::delegate(path, user);
+        }
+        path
+    }
+
+    fn remove_cgroup(&mut self, id: UnitId, cgroup: &Path) -> bool {
+        self.cgroups.remove(id, cgroup)
+    }
+
+    fn processes(&self, cgroup: &Path) -> Vec<i32> {
+        cgroup::processes(cgroup)
+    }
+
+    fn is_populated(&self, cgroup: &Path) -> bool {
+        cgroup::is_populated(cgroup)
+    }
+
+    fn oom_kills(&self, cgroup: &Path) -> u64 {
+        cgroup::oom_kills(cgroup)
+    }
+
+    fn kill_all(&mut self, cgroup: &Path) -> bool {
+        cgroup::kill_all(cgroup)
+    }
+
+    fn clean_up(&mut self, name: &UnitName, config: &ServiceConfig, restarts: bool) {
+        if !restarts {
+            self.sockets.connections.remove(name);
+        }
+        self.remove_service_files(name, config, restarts);
+    }
+
+    fn detach(&mut self, mount_point: &str) {
+        let _ = nix::mount::umount2(mount_point, nix::mount::MntFlags::MNT_DETACH);
+    }
+}
+
+impl Triggers for System {
+    fn open_sockets(&mut self, id: UnitId, name: &UnitName, config: &SocketConfig) -> Result<(), String> {
+        self.sockets.open(id, config).map(|warnings| self.warn(name.as_str(), &warnings))
+    }
+
+    fn poll_sockets(&mut self, id: UnitId, enabled: bool) {
+        for fd in self.sockets.of(id) {
+            if enabled {
+                let _ = self.poller.add(fd, Source::Socket(id));
+            } else {
+                self.poller.remove(fd.as_fd());
+            }
+        }
+    }
+
+    fn close_sockets(&mut self, id: UnitId, remove: &[&Path]) {
+        self.poll_sockets(id, false);
+        self.sockets.close(id);
+        for path in remove {
+            let _ = fs::remove_file(path);
+        }
+    }
+
+    fn make_directory(&mut self, path: &str) {
+        let _ = fs::create_dir_all(path);
+    }
+
+    fn watch_paths(&mut self, id: UnitId, config: &PathConfig) {
+        self.path_watches.watch(id, config);
+    }
+
+    fn unwatch_paths(&mut self, id: UnitId) {
+        self.path_watches.unwatch(id);
+    }
+
+    fn timer_stamp(&self, name: &UnitName) -> Option<u64> {
+        let modified = fs::metadata(self.stamp_file(name)).ok()?.modified().ok()?;
+        modified.duration_since(std::time::UNIX_EPOCH).ok().map(units_core::micros)
+    }
+
+    fn touch_timer_stamp(&mut self, name: &UnitName) {
+        let path = self.stamp_file(name);
+        if let Some(parent) = path.parent() {
+            let _ = std::fs::create_dir_all(parent);
+        }
+        // A write, even of nothing new, sets the time.
+        let _ = std::fs::write(path, "");
+    }
+}

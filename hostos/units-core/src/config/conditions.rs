@@ -1,0 +1,109 @@
+//! `Condition*=` and `Assert*=`, and how several combine. The host evaluates each.
+
+use super::Section;
+
+/// One condition.
+#[derive(Clone, Debug)]
+pub(crate) struct Condition {
+    kind: ConditionKind,
+    /// It is an assert: failing it fails the start.
+    pub(crate) assert: bool,
+    /// `|`: one of all of these is enough.
+    trigger: bool,
+    /// `!`.
+    negate: bool,
+    parameter: String,
+}
+
+macro_rules! kinds {
+    ($($kind:ident),* $(,)?) => {
+        /// What is tested: the key without `Condition` or `Assert`.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum ConditionKind { $($kind),* }
+        pub(super) const KEYS: &str = concat!($("Condition", stringify!($kind), " Assert", stringify!($kind), " "),*);
+        const KINDS: &[(&str, ConditionKind)] = &[$((stringify!($kind), ConditionKind::$kind)),*];
+    };
+}
+
+kinds!(
+    PathExists,
+    PathExistsGlob,
+    PathIsDirectory,
+    PathIsSymbolicLink,
+    PathIsMountPoint,
+    PathIsReadWrite,
+    DirectoryNotEmpty,
+    FileNotEmpty,
+    FileIsExecutable,
+    KernelCommandLine,
+    KernelVersion,
+    Architecture,
+    Virtualization,
+    Host,
+    ACPower,
+    NeedsUpdate,
+    FirstBoot,
+    Environment,
+    User,
+    Group,
+    Memory,
+    CPUs,
+    Capability,
+    Security,
+    ControlGroupController,
+    OSRelease,
+);
+
+impl Condition {
+    pub(crate) fn parse_all(section: &Section<'_>) -> Vec<Self> {
+        let mut found: Vec<Self> = Vec::new();
+        for assignment in section.file.assignments.iter().filter(|a| a.section == section.name) {
+            let (assert, name) = match assignment.key.strip_prefix("Condition") {
+                Some(name) => (false, name),
+                None => match assignment.key.strip_prefix("Assert") {
+                    Some(name) => (true, name),
+                    None => continue,
+                },
+            };
+            let Some((_, kind)) = KINDS.iter().find(|(known, _)| *known == name) else { continue };
+            if assignment.value.is_empty() {
+                // An empty one forgets all conditions (or asserts), of every kind.
+                found.retain(|condition| condition.assert != assert);
+                continue;
+            }
+            let value = assignment.value.as_str();
+            let (trigger, value) = value.strip_prefix('|').map_or((false, value), |rest| (true, rest));
+            let (negate, value) = value.strip_prefix('!').map_or((false, value), |rest| (true, rest));
+            found.push(Self {
+                kind: *kind,
+                assert,
+                trigger,
+                negate,
+                parameter: section.expand(value.trim()),
+            });
+        }
+        found
+    }
+
+    /// As written, for messages.
+    pub(crate) fn describe(&self) -> String {
+        let word = if self.assert { "Assert" } else { "Condition" };
+        let negate = if self.negate { "!" } else { "" };
+        format!("{word}{:?}={negate}{}", self.kind, self.parameter)
+    }
+}
+
+/// The first condition (or assert) that keeps the unit from starting; nothing if all hold.
+pub(crate) fn first_failed(
+    conditions: &[Condition],
+    assert: bool,
+    test: impl Fn(ConditionKind, &str) -> bool,
+) -> Option<&Condition> {
+    let holds = |condition: &Condition| test(condition.kind, &condition.parameter) != condition.negate;
+    let all = || conditions.iter().filter(|condition| condition.assert == assert);
+    if let Some(failed) = all().find(|condition| !condition.trigger && !holds(condition)) {
+        return Some(failed);
+    }
+    let any_trigger_holds = all().filter(|c| c.trigger).any(holds);
+    all().find(|condition| condition.trigger).filter(|_| !any_trigger_holds)
+}

@@ -1,0 +1,45 @@
+//! `LoadCredential=` and `SetCredential=`: secrets for one unit, as files that only its processes read.
+
+use std::path::PathBuf;
+
+use super::Section;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Credentials {
+    /// Name, and the file or folder to copy.
+    pub files: Vec<(String, PathBuf)>,
+    /// Name and text, for those that no file gives.
+    pub texts: Vec<(String, String)>,
+}
+
+impl Credentials {
+    pub(crate) fn parse(section: &Section<'_>) -> Self {
+        let mut found = Self::default();
+        for value in section.list("LoadCredential") {
+            match value.split_once(':') {
+                Some((name, path)) if valid(name) && path.starts_with('/') => {
+                    found.files.push((name.to_owned(), path.into()));
+                }
+                // Without a path it would come from the machine's own credentials, of which there are none.
+                None if valid(&value) => {}
+                _ => section.warn("LoadCredential", &value),
+            }
+        }
+        for value in section.list("SetCredential") {
+            match value.split_once(':') {
+                Some((name, text)) if valid(name) => found.texts.push((name.to_owned(), text.to_owned())),
+                _ => section.warn("SetCredential", &value),
+            }
+        }
+        found
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.files.is_empty() && self.texts.is_empty()
+    }
+}
+
+/// A name is a file name.
+fn valid(name: &str) -> bool {
+    !name.is_empty() && !matches!(name, "." | "..") && !name.contains('/') && name.len() <= 255
+}

@@ -1,0 +1,175 @@
+//! Options of unit files as typed values. What cannot be read keeps its default and leaves a
+//! warning, as systemd does; what makes the unit unusable is an error of its `parse`.
+
+pub mod capability;
+pub mod conditions;
+pub mod confinement;
+pub mod credentials;
+pub mod exec;
+pub mod general;
+pub(crate) mod keys;
+pub(crate) mod kill;
+pub mod mounts;
+pub mod resources;
+pub mod sandbox;
+pub mod service;
+pub mod syscalls;
+mod table;
+pub mod triggers;
+
+#[cfg(test)]
+mod settings;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use unit_file::{Specifiers, TimeSpan, UnitFile, UnitName, parse_bool, parse_span};
+
+/// The files that a unit was read from: each with the index of its first assignment, in their order.
+pub(crate) type Origins = [(usize, PathBuf)];
+
+/// `FILE:LINE` of an assignment; a built-in unit has no file.
+pub(crate) fn place(file: &UnitFile, origins: &Origins, index: usize) -> String {
+    let line = file.assignments.get(index).map_or(0, |assignment| assignment.line);
+    match origins.iter().rfind(|(first, _)| *first <= index) {
+        Some((_, path)) => format!("{}:{line}", path.display()),
+        None => format!("line {line}"),
+    }
+}
+
+/// A total of the host that a limit may be a percentage of.
+#[derive(Clone, Copy, Debug)]
+pub enum Capacity {
+    /// In bytes.
+    Memory,
+    /// Processes and threads.
+    Tasks,
+}
+
+/// One section of a unit file, with what is needed to read its values.
+pub struct Section<'a> {
+    pub(crate) file: &'a UnitFile,
+    pub(crate) name: &'a str,
+    pub(crate) unit: &'a UnitName,
+    pub(crate) host: &'a Specifiers,
+    pub(crate) origins: &'a Origins,
+    pub(crate) capacity: fn(Capacity) -> Option<u64>,
+    pub(crate) warnings: std::cell::RefCell<Vec<String>>,
+}
+
+impl<'a> Section<'a> {
+    /// The section `name` in the file of `unit`.
+    pub fn new(file: &'a UnitFile, name: &'a str, unit: &'a UnitName, host: &'a Specifiers) -> Self {
+        Self {
+            file,
+            name,
+            unit,
+            host,
+            origins: &[],
+            capacity: |_| None,
+            warnings: std::cell::RefCell::default(),
+        }
+    }
+
+    /// With the files that the assignments are from, for warnings.
+    pub(crate) fn with_origins(self, origins: &'a Origins) -> Self {
+        Self { origins, ..self }
+    }
+
+    pub(crate) fn warn(&self, key: &str, value: &str) {
+        self.note(key, value, &format!("could not read {key}={value}, ignoring"));
+    }
+
+    /// A warning about a value (or a word of it), with the place where it stands.
+    pub(crate) fn note(&self, key: &str, value: &str, message: &str) {
+        let own = |a: &unit_file::Assignment| a.section == self.name && a.key == key;
+        let all = || self.file.assignments.iter().enumerate().filter(|(_, a)| own(a));
+        let exact = all().filter(|(_, a)| a.value.contains(value) || self.expand(&a.value).contains(value));
+        let place = exact
+            .last()
+            .or_else(|| all().next_back())
+            .map(|(index, _)| place(self.file, self.origins, index));
+        let place = place.unwrap_or_else(|| self.unit.to_string());
+        self.warnings.borrow_mut().push(format!("{place}: {message}"));
+    }
+
+    pub(crate) fn expand(&self, text: &str) -> String {
+        unit_file::expand(text, self.unit, self.host)
+    }
+
+    /// The last value, unless empty; specifiers replaced.
+    pub(crate) fn text(&self, key: &str) -> Option<String> {
+        self.file.last(self.name, key).filter(|value| !value.is_empty()).map(|value| self.expand(value))
+    }
+
+    /// The values of a list, with resets; specifiers replaced.
+    pub(crate) fn list(&self, key: &str) -> Vec<String> {
+        self.file.list(self.name, key).into_iter().map(|value| self.expand(value)).collect()
+    }
+
+    /// The values of a list as written, in their order; nothing for an empty one, which forgets those before it.
+    pub(crate) fn list_with_resets(&self, key: &str) -> Vec<Option<String>> {
+        let one = |value: &str| Some(self.expand(value)).filter(|value| !value.is_empty());
+        self.file.values(self.name, key).map(one).collect()
+    }
+
+    /// All words of a list, with resets; specifiers replaced in each.
+    pub(crate) fn words(&self, key: &str) -> Vec<String> {
+        self.file.words(self.name, key).iter().map(|word| self.expand(word)).collect()
+    }
+
+    /// All unit names of a list, with resets; specifiers replaced in each.
+    pub(crate) fn names(&self, key: &str) -> Vec<String> {
+        self.file.names(self.name, key).iter().map(|name| self.expand(name)).collect()
+    }
+
+    /// Those words of a list that `read` understands; others leave a warning.
+    pub(crate) fn parsed_words<T>(&self, key: &str, read: impl Fn(&str) -> Option<T>) -> Vec<T> {
+        let mut found = Vec::new();
+        for word in self.words(key) {
+            match read(&word) {
+                Some(value) => found.push(value),
+                None => self.warn(key, &word),
+            }
+        }
+        found
+    }
+
+    /// The last value that `read` understands; others leave a warning.
+    pub(crate) fn parsed<T>(&self, key: &str, read: impl Fn(&str) -> Option<T>) -> Option<T> {
+        let mut found = None;
+        for value in self.file.values(self.name, key) {
+            if value.is_empty() {
+                found = None;
+                continue;
+            }
+            match read(&self.expand(value)) {
+                Some(value) => found = Some(value),
+                None => self.warn(key, value),
+            }
+        }
+        found
+    }
+
+    pub(crate) fn flag(&self, key: &str, default: bool) -> bool {
+        self.parsed(key, parse_bool).unwrap_or(default)
+    }
+
+    /// A span in seconds; 0 and `infinity` mean no limit.
+    pub(crate) fn limit(&self, key: &str, default: Option<Duration>) -> Option<Duration> {
+        match self.parsed(key, |value| parse_span(value, Duration::from_secs(1))) {
+            None => default,
+            Some(TimeSpan::Infinite | TimeSpan::Finite(Duration::ZERO)) => None,
+            Some(TimeSpan::Finite(span)) => Some(span),
+        }
+    }
+
+    /// A span in seconds; `infinity` is a very long one.
+    pub(crate) fn span(&self, key: &str, default: Duration) -> Duration {
+        match self.parsed(key, |value| parse_span(value, Duration::from_secs(1))) {
+            None => default,
+            Some(TimeSpan::Infinite) => Duration::MAX,
+            Some(TimeSpan::Finite(span)) => span,
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Everything that is to happen at a certain time, in order.
+
+use std::collections::BTreeSet;
+
+use crate::ids::{JobId, UnitId};
+use crate::moment::Moment;
+
+/// What a deadline is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Timeout {
+    /// The step a service is in takes too long, or its restart is due.
+    Service(UnitId),
+    Watchdog(UnitId),
+    Timer(UnitId),
+    Job(JobId),
+    /// Mounting and the like takes too long.
+    Work(UnitId),
+    /// Look at a forking service's PID file again.
+    PidFile(UnitId),
+    Shutdown,
+}
+
+impl From<JobId> for Timeout {
+    fn from(job: JobId) -> Self {
+        Self::Job(job)
+    }
+}
+
+/// At most one deadline each.
+#[derive(Debug, Default)]
+pub(crate) struct Deadlines {
+    queue: BTreeSet<(Moment, Timeout)>,
+}
+
+impl Deadlines {
+    pub(crate) fn set(&mut self, timeout: Timeout, at: Moment) {
+        self.clear(timeout);
+        self.queue.insert((at, timeout));
+    }
+
+    pub(crate) fn clear(&mut self, timeout: Timeout) {
+        if let Some(entry) = self.queue.iter().find(|(_, known)| *known == timeout).copied() {
+            self.queue.remove(&entry);
+        }
+    }
+
+    pub(crate) fn get(&self, timeout: Timeout) -> Option<Moment> {
+        self.queue.iter().find(|(_, known)| *known == timeout).map(|(at, _)| *at)
+    }
+
+    pub(crate) fn first(&self) -> Option<Moment> {
+        self.queue.first().map(|(at, _)| *at)
+    }
+
+    /// The first one that is due, taken out.
+    pub(crate) fn take_due(&mut self, now: Moment) -> Option<Timeout> {
+        let (at, timeout) = self.queue.first().copied()?;
+        (at <= now).then(|| {
+            self.queue.pop_first();
+            timeout
+        })
+    }
+}

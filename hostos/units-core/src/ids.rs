@@ -1,0 +1,9 @@
+//! The numbers by which units and jobs are known.
+
+/// Index of a unit in its supervisor. It is reused once the unit is forgotten.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct UnitId(pub(crate) u32);
+
+/// Number of a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct JobId(pub(crate) u32);

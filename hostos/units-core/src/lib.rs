@@ -1,0 +1,51 @@
+//! The decisions of the unit supervisor, by systemd's rules: which jobs a request needs, when each may run, and how
+//! a unit goes from state to state.
+//!
+//! [`Units`] holds all state. It reads no clock or file and starts no process: it calls a [`host::Host`], which is
+//! Linux in `hostos-units` and a simulation in this crate's tests. `libc` supplies constants only.
+//!
+//! ```text
+//! requests → transaction → jobs → activation → service, socket, timer, path, mount, swap, device
+//!                            ↑                        │         ↑
+//!                            └──── state_changes ←────┘         └── processes, deadlines
+//! ```
+
+mod activation;
+pub mod builtin;
+pub mod config;
+mod deadlines;
+mod device;
+mod event;
+pub mod exit;
+pub mod host;
+mod ids;
+mod jobs;
+mod load;
+mod moment;
+mod mount;
+mod options;
+mod path;
+mod processes;
+mod relations;
+mod requests;
+mod service;
+mod show;
+mod shutdown;
+mod socket;
+mod state_changes;
+mod states;
+mod swap;
+mod timer;
+mod transaction;
+mod unit;
+mod units;
+mod work;
+
+pub use event::Event;
+pub use ids::{JobId, UnitId};
+pub use moment::{Moment, micros};
+pub use options::Options;
+pub use requests::parse_name;
+pub use show::timestamp;
+pub use states::JobKind;
+pub use units::Units;

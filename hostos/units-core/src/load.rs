@@ -1,0 +1,350 @@
+//! Bringing units into memory: read, parse, take over. Units named by others are read too.
+
+use std::path::{Path, PathBuf};
+
+use unit_file::{UnitFile, UnitKind, UnitName};
+
+use crate::config::general::{InstallConfig, UnitConfig};
+use crate::config::mounts::{MountConfig, SwapConfig};
+use crate::config::service::ServiceConfig;
+use crate::config::triggers::{PathConfig, SocketConfig, TimerConfig};
+use crate::config::{Section, place};
+use crate::deadlines::Timeout;
+use crate::device::DeviceUnit;
+use crate::host::{Fragment, Host, UnitFiles};
+use crate::ids::UnitId;
+use crate::mount::MountUnit;
+use crate::service::Service;
+use crate::states::{ActiveState, LoadState};
+use crate::swap::SwapUnit;
+use crate::unit::{Detail, Unit};
+use crate::units::Units;
+
+impl<H: Host> Units<H> {
+    /// The unit of this name, read from disk if it is new.
+    pub fn load(&mut self, name: &UnitName) -> UnitId {
+        let id = self.reference(name);
+        // What failed to load may be there by now.
+        let unit = self.unit(id);
+        if unit.job.is_none()
+            && matches!(unit.load, LoadState::NotFound | LoadState::Error | LoadState::BadSetting)
+        {
+            self.forget_relations(id);
+            self.unit_mut(id).load = LoadState::Stub;
+            self.load_queue.push_back(id);
+        }
+        self.drain_load_queue();
+        // An alias may have led to another unit meanwhile.
+        self.names.get(name).copied().unwrap_or(id)
+    }
+
+    /// The unit of this name; if new, it is read later.
+    pub(crate) fn reference(&mut self, name: &UnitName) -> UnitId {
+        if let Some(id) = self.names.get(name) {
+            return *id;
+        }
+        let name = match self.host.fragment(name) {
+            Fragment::Alias(other) if other != *name => {
+                let id = self.reference_plain(&other);
+                self.names.insert(name.clone(), id);
+                return id;
+            }
+            _ => name,
+        };
+        self.reference_plain(name)
+    }
+
+    fn reference_plain(&mut self, name: &UnitName) -> UnitId {
+        if let Some(id) = self.names.get(name) {
+            return *id;
+        }
+        let id = match self.free.pop() {
+            Some(id) => {
+                *self.unit_mut(id) = Unit::new(name.clone());
+                id
+            }
+            None => {
+                self.units.push(Unit::new(name.clone()));
+                UnitId(u32::try_from(self.units.len() - 1).expect("fewer units than 2^32"))
+            }
+        };
+        self.names.insert(name.clone(), id);
+        self.load_queue.push_back(id);
+        id
+    }
+
+    pub(crate) fn drain_load_queue(&mut self) {
+        let mut fresh = Vec::new();
+        while let Some(id) = self.load_queue.pop_front() {
+            if self.unit(id).load == LoadState::Stub {
+                self.load_one(id);
+                fresh.push(id);
+            }
+        }
+        for id in fresh {
+            self.order_targets(id);
+        }
+    }
+
+    fn load_one(&mut self, id: UnitId) {
+        self.read_one(id);
+        let unit = self.unit(id);
+        let state = match (&unit.fragment, unit.load) {
+            (_, LoadState::Masked) => "masked".into(),
+            (None, _) => String::new(),
+            (Some(path), _) => self.host.file_state(&unit.name, path, &unit.install),
+        };
+        self.unit_mut(id).file_state = state;
+    }
+
+    fn read_one(&mut self, id: UnitId) {
+        let name = self.unit(id).name.clone();
+        if name.is_template() {
+            return self.set_load_error(
+                id,
+                LoadState::Error,
+                format!("Unit name {name} is missing the instance name."),
+            );
+        }
+        let (text, fragment) = match self.host.fragment(&name) {
+            Fragment::File(path) => match self.host.read(&path) {
+                Ok(text) => (text, Some(path)),
+                Err(error) => {
+                    let message = format!("could not read {}: {error}", path.display());
+                    return self.set_load_error(id, LoadState::Error, message);
+                }
+            },
+            Fragment::Builtin(text) => (text.to_owned(), None),
+            Fragment::Masked(path) => {
+                self.unit_mut(id).fragment = Some(path);
+                return self.set_load_error(id, LoadState::Masked, format!("Unit {name} is masked."));
+            }
+            Fragment::Alias(_) | Fragment::Missing => match kernel_made(&name) {
+                Some(text) => (text, None),
+                None => {
+                    return self.set_load_error(id, LoadState::NotFound, format!("Unit {name} not found."));
+                }
+            },
+        };
+        let drop_ins = self.host.drop_ins(&name);
+        match read(&self.host, &text, fragment.as_deref(), &drop_ins) {
+            Ok(read) => self.adopt(id, read, fragment, drop_ins),
+            Err(message) => self.set_load_error(id, LoadState::Error, message),
+        }
+    }
+
+    fn set_load_error(&mut self, id: UnitId, state: LoadState, message: String) {
+        if matches!(state, LoadState::Error | LoadState::BadSetting) && self.unit(id).load_error != message {
+            self.log_unit(id, 3, &message);
+        }
+        let unit = self.unit_mut(id);
+        unit.load = state;
+        unit.load_error = message;
+    }
+
+    /// Logs what a unit's files say without effect: once, however often they are read.
+    fn set_warnings(&mut self, id: UnitId, warnings: Vec<String>) {
+        let known = std::mem::take(&mut self.unit_mut(id).warnings);
+        for warning in warnings.iter().filter(|warning| !known.contains(warning)) {
+            self.log_unit(id, 4, warning);
+        }
+        self.unit_mut(id).warnings = warnings;
+    }
+
+    /// Takes over what a file says. The state of a unit that runs stays.
+    fn adopt(&mut self, id: UnitId, read: Parsed, fragment: Option<PathBuf>, drop_ins: Vec<PathBuf>) {
+        let Parsed { file, origins, mut warnings } = read;
+        let name = self.unit(id).name.clone();
+        let mut host = self.specifiers.clone();
+        host.fragment = fragment.as_ref().map(|path| path.display().to_string()).unwrap_or_default();
+        let general = Section::new(&file, "Unit", &name, &host).with_origins(&origins);
+        let config = UnitConfig::parse(&general);
+        let install = InstallConfig::parse(&Section::new(&file, "Install", &name, &host));
+        let own =
+            Section::new(&file, name.kind().section().unwrap_or("Unit"), &name, &host).with_origins(&origins);
+        let own = Section { capacity: H::capacity, ..own };
+        let detail = self.parse_detail(&own);
+        warnings.extend(crate::config::keys::ignored(&file, &|index| place(&file, &origins, index)));
+        warnings.extend(general.warnings.take());
+        warnings.extend(own.warnings.take());
+        self.set_warnings(id, warnings);
+        let unit = self.unit_mut(id);
+        (unit.config, unit.install, unit.fragment, unit.drop_ins) = (config, install, fragment, drop_ins);
+        unit.file = file;
+        match detail {
+            Ok(detail) => {
+                unit.load = LoadState::Loaded;
+                unit.load_error.clear();
+                unit.replace_detail(detail);
+            }
+            Err(message) => self.set_load_error(id, LoadState::BadSetting, message),
+        }
+        if crate::builtin::is_perpetual(name.as_str()) {
+            let unit = self.unit_mut(id);
+            unit.active = ActiveState::Active;
+            unit.sub = if name.kind() == UnitKind::Scope {
+                "running"
+            } else if name.kind() == UnitKind::Mount {
+                "mounted"
+            } else {
+                "active"
+            };
+        }
+        if self.unit(id).load == LoadState::Loaded {
+            self.relate(id);
+        }
+    }
+
+    fn parse_detail(&self, section: &Section<'_>) -> Result<Detail, String> {
+        Ok(match section.unit.kind() {
+            UnitKind::Service => {
+                let config = ServiceConfig::parse(section, &self.options)?;
+                Detail::Service(Box::new(Service::new(config)))
+            }
+            UnitKind::Timer => {
+                Detail::Timer(Box::new(crate::timer::Timer::new(TimerConfig::parse(section)?)))
+            }
+            UnitKind::Path => Detail::Path(Box::new(crate::path::PathUnit::new(PathConfig::parse(section)?))),
+            UnitKind::Socket => {
+                Detail::Socket(Box::new(crate::socket::SocketUnit::new(SocketConfig::parse(section)?)))
+            }
+            UnitKind::Mount if section.unit.as_str() != "-.mount" => {
+                Detail::Mount(Box::new(MountUnit::new(MountConfig::parse(section, &self.options)?)))
+            }
+            UnitKind::Swap => {
+                Detail::Swap(Box::new(SwapUnit::new(SwapConfig::parse(section, &self.options)?)))
+            }
+            UnitKind::Device => Detail::Device(Box::new(DeviceUnit::new(section.unit))),
+            UnitKind::Slice => Detail::Slice(crate::config::resources::Resources::parse(section).settings),
+            UnitKind::Automount => {
+                return Err(format!(
+                    "Automount units are not supported: enable {} instead, which is mounted at boot.",
+                    section.unit.with_kind(UnitKind::Mount)
+                ));
+            }
+            _ => Detail::Plain,
+        })
+    }
+
+    /// Forgets units whose file is gone, once nothing of them is left and nobody names them.
+    pub(crate) fn collect_garbage(&mut self) {
+        for id in std::mem::take(&mut self.removed) {
+            let unit = self.unit(id);
+            if unit.load != LoadState::NotFound {
+                continue;
+            }
+            let busy = unit.job.is_some()
+                || unit.active == ActiveState::Activating
+                || !(unit.active.is_down())
+                || unit.cgroup.is_some()
+                || self.pids.values().any(|owner| *owner == id);
+            if busy || !unit.relations.is_empty() {
+                self.removed.push(id);
+                continue;
+            }
+            for timeout in [
+                Timeout::Service(id),
+                Timeout::Watchdog(id),
+                Timeout::Timer(id),
+                Timeout::PidFile(id),
+                Timeout::Work(id),
+            ] {
+                self.deadlines.clear(timeout);
+            }
+            self.names.retain(|_, known| *known != id);
+            self.bound_queue.retain(|known| *known != id);
+            self.free.push(id);
+        }
+    }
+
+    /// Reads one unit again, as its file has changed.
+    pub fn reload_one(&mut self, name: &UnitName) {
+        let id = self.reference(name);
+        if self.unit(id).load != LoadState::Stub {
+            self.forget_relations(id);
+            self.unit_mut(id).load = LoadState::Stub;
+            self.load_queue.push_back(id);
+        }
+        self.drain_load_queue();
+    }
+
+    /// Reads every unit again. What runs goes on, by the new rules.
+    pub fn daemon_reload(&mut self) {
+        for unit in &mut self.units {
+            unit.relations.clear();
+            unit.own_relations.clear();
+            unit.load = LoadState::Stub;
+        }
+        // Names that were aliases may be units of their own now, and the other way round.
+        let units = &self.units;
+        self.names.retain(|name, id| units[id.0 as usize].name == *name);
+        self.load_queue.extend(self.names.values());
+        self.drain_load_queue();
+        self.rearm_timers();
+    }
+}
+
+impl Unit {
+    /// Takes over a new configuration and keeps what is going on.
+    fn replace_detail(&mut self, new: Detail) {
+        match (&mut self.detail, new) {
+            (Detail::Service(old), Detail::Service(new)) => old.config = new.config,
+            (Detail::Timer(old), Detail::Timer(new)) => old.config = new.config,
+            (Detail::Path(old), Detail::Path(new)) => old.config = new.config,
+            (Detail::Socket(old), Detail::Socket(new)) => old.config = new.config,
+            (Detail::Mount(old), Detail::Mount(new)) => old.config = new.config,
+            (Detail::Swap(old), Detail::Swap(new)) => old.config = new.config,
+            (Detail::Device(_), Detail::Device(_)) => {}
+            (detail, new) => *detail = new,
+        }
+    }
+}
+
+/// Slices and devices need no file.
+fn kernel_made(name: &UnitName) -> Option<String> {
+    match name.kind() {
+        UnitKind::Slice => Some(format!("[Unit]\nDescription=Slice {name}\n")),
+        UnitKind::Device => Some(format!(
+            "[Unit]\nDescription={}\n",
+            unit_file::unescape_path(name.stem()).replace('%', "%%")
+        )),
+        _ => None,
+    }
+}
+
+/// The text of a unit as assignments.
+struct Parsed {
+    file: UnitFile,
+    /// Which of the files the assignments are from.
+    origins: Vec<(usize, PathBuf)>,
+    warnings: Vec<String>,
+}
+
+fn read(
+    files: &impl UnitFiles,
+    text: &str,
+    fragment: Option<&Path>,
+    drop_ins: &[PathBuf],
+) -> Result<Parsed, String> {
+    let mut read = Parsed { file: UnitFile::default(), origins: Vec::new(), warnings: Vec::new() };
+    read.add(text, fragment)?;
+    for path in drop_ins {
+        let text = files.read(path).map_err(|error| format!("could not read {}: {error}", path.display()))?;
+        read.add(&text, Some(path))?;
+    }
+    Ok(read)
+}
+
+impl Parsed {
+    fn add(&mut self, text: &str, path: Option<&Path>) -> Result<(), String> {
+        let shown = path.map_or_else(|| "built-in unit".into(), |path| path.display().to_string());
+        let file = UnitFile::parse(text).map_err(|error| format!("{shown}: {error}"))?;
+        let problems = file.problems.iter();
+        self.warnings.extend(
+            problems.map(|problem| format!("{shown}:{}: {}, ignoring", problem.line, problem.message)),
+        );
+        self.origins.extend(path.map(|path| (self.file.assignments.len(), path.to_owned())));
+        self.file.merge(file);
+        Ok(())
+    }
+}

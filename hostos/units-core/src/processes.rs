@@ -1,0 +1,67 @@
+//! What the kernel reports about processes and cgroups, routed to the unit concerned.
+
+use std::path::Path;
+
+use crate::exit::Exit;
+use crate::host::Host;
+use crate::ids::UnitId;
+use crate::unit::Detail;
+use crate::units::Units;
+
+impl<H: Host> Units<H> {
+    /// A child of the supervisor was reaped.
+    pub fn process_exited(&mut self, pid: i32, exit: Exit) {
+        let Some(id) = self.pids.remove(&pid) else { return };
+        if !self.is_service(id) {
+            return self.work_process_ended(id, pid, exit);
+        }
+        self.service_process_ended(id, pid, exit);
+        // Without cgroups, a unit is empty when its known processes have ended.
+        if self.unit(id).cgroup.is_none() && !self.has_processes(id) {
+            self.service_is_empty(id);
+        }
+    }
+
+    /// A unit's cgroup became empty or populated, or lost a process to the OOM killer. Report exits first.
+    pub fn cgroup_changed(&mut self, id: UnitId) {
+        if !self.is_service(id) {
+            return;
+        }
+        self.check_oom_kills(id);
+        if self.unit(id).cgroup.as_deref().is_some_and(|path| !self.host.is_populated(path)) {
+            self.service_is_empty(id);
+            if self.unit(id).active.is_down() {
+                self.clean_up_service(id);
+            }
+        }
+    }
+
+    /// A process of this unit sent a message by `sd_notify`.
+    pub fn notified(&mut self, id: UnitId, pid: i32, message: &str) {
+        if self.is_service(id) {
+            self.service_notified(id, pid, message);
+        }
+    }
+
+    /// The unit that started a process, or whose cgroup it is in.
+    pub fn unit_of_process(&self, pid: i32) -> Option<UnitId> {
+        if let Some(id) = self.pids.get(&pid) {
+            return Some(*id);
+        }
+        let root = self.options.cgroup_root.as_deref()?;
+        let text = self.host.read(Path::new(&format!("/proc/{pid}/cgroup"))).ok()?;
+        let own = text.lines().find_map(|line| line.strip_prefix("0::"))?;
+        let (index, _) = self.units.iter().enumerate().find(|(_, unit)| {
+            let below = unit.cgroup.as_deref().and_then(|path| path.strip_prefix(root).ok());
+            below.is_some_and(|below| {
+                let below = below.display().to_string();
+                own.split_once(&below).is_some_and(|(_, rest)| rest.is_empty() || rest.starts_with('/'))
+            })
+        })?;
+        u32::try_from(index).ok().map(UnitId)
+    }
+
+    pub(crate) fn is_service(&self, id: UnitId) -> bool {
+        matches!(self.unit(id).detail, Detail::Service(_))
+    }
+}

@@ -1,0 +1,172 @@
+//! What clients may request of units: jobs, signals, a reset. Errors are those that go on the wire.
+
+use unit_file::{UnitName, glob};
+use units_api::{ErrorKind, JobRequest, JobState, WireError};
+
+use crate::config::general::Relation;
+use crate::host::Host;
+use crate::ids::{JobId, UnitId};
+use crate::states::{ActiveState, JobKind, LoadState, ServiceResult, ServiceState};
+use crate::transaction::refuse;
+use crate::unit::Detail;
+use crate::units::Units;
+
+impl<H: Host> Units<H> {
+    /// Queues a job for each unit that needs one, and returns them.
+    pub fn request(
+        &mut self,
+        request: &JobRequest,
+        kind: JobKind,
+    ) -> Result<Vec<(JobId, JobState)>, WireError> {
+        if self.shutdown.is_some() && !matches!(kind, JobKind::Stop) {
+            return Err(refuse(ErrorKind::ShuttingDown, "the machine is going down".into()));
+        }
+        let units = self.resolve(&request.units)?;
+        let mut jobs = Vec::new();
+        for unit in units {
+            self.check_manual(unit, kind)?;
+            if kind == JobKind::Stop
+                && self.unit(unit).load == LoadState::NotFound
+                && self.unit(unit).active.is_down()
+            {
+                let message = format!("Unit {} not loaded.", self.unit(unit).name);
+                return Err(refuse(ErrorKind::NotFound, message));
+            }
+            // What cannot reload is restarted.
+            let kind = match kind {
+                JobKind::ReloadOrStart if !self.can_reload(unit) => JobKind::Restart,
+                kind => kind,
+            };
+            if let Some(job) = self.enqueue(unit, kind, request.mode)? {
+                let unit = self.unit(unit).name.to_string();
+                let state = JobState {
+                    job: job.0,
+                    unit,
+                    kind: kind.name().into(),
+                    state: "waiting".into(),
+                    result: String::new(),
+                };
+                jobs.push((job, state));
+            }
+        }
+        Ok(jobs)
+    }
+
+    /// Units by name; globs match loaded ones.
+    pub fn resolve(&mut self, names: &[String]) -> Result<Vec<UnitId>, WireError> {
+        let mut found = Vec::new();
+        for name in names {
+            let ids = if glob::is_pattern(name) {
+                self.matching(name)
+            } else {
+                vec![self.load(&parse_name(name)?)]
+            };
+            found.extend(ids.into_iter().filter(|id| !found.contains(id)).collect::<Vec<_>>());
+        }
+        Ok(found)
+    }
+
+    fn check_manual(&self, id: UnitId, kind: JobKind) -> Result<(), WireError> {
+        let unit = self.unit(id);
+        let refused = match kind {
+            JobKind::Stop => unit.config.refuse_manual_stop,
+            _ => unit.config.refuse_manual_start,
+        };
+        if !refused {
+            return Ok(());
+        }
+        let message = format!(
+            "Operation refused, unit {} may be requested by dependency only (it is configured to refuse manual start/stop).",
+            unit.name
+        );
+        Err(refuse(ErrorKind::NotApplicable, message))
+    }
+
+    /// Signals the `main`, the `control` or `all` processes of services.
+    pub fn kill(&mut self, names: &[String], signal: i32, whom: &str) -> Result<(), WireError> {
+        for id in self.resolve(names)? {
+            let Detail::Service(service) = &self.unit(id).detail else { continue };
+            let (main, control) = (service.main_pid, service.control_pid);
+            let pids: Vec<i32> = match whom {
+                "main" => main.into_iter().collect(),
+                "control" => control.into_iter().collect(),
+                _ => {
+                    let group = self.unit(id).cgroup.as_deref().map(|path| self.host.processes(path));
+                    group
+                        .filter(|pids| !pids.is_empty())
+                        .unwrap_or_else(|| main.into_iter().chain(control).collect())
+                }
+            };
+            if pids.is_empty() && whom != "all" {
+                let message = format!("No {whom} process to kill for {}", self.unit(id).name);
+                return Err(refuse(ErrorKind::NotApplicable, message));
+            }
+            for pid in pids {
+                self.host.kill(pid, signal);
+            }
+        }
+        Ok(())
+    }
+
+    /// Clears the failed state and the start counter; of all units if none is named.
+    pub fn reset_failed(&mut self, names: &[String]) -> Result<(), WireError> {
+        let ids = if names.is_empty() { self.matching("*") } else { self.resolve(names)? };
+        for id in ids {
+            let unit = self.unit_mut(id);
+            unit.starts.clear();
+            unit.start_limit_hit = false;
+            let failed = unit.active == ActiveState::Failed;
+            if let Detail::Service(service) = &mut unit.detail {
+                service.restarts = 0;
+                service.result = ServiceResult::Success;
+                if failed {
+                    service.state = ServiceState::Dead;
+                }
+            }
+            if failed {
+                self.set_state(id, ActiveState::Inactive, "dead");
+            }
+        }
+        Ok(())
+    }
+
+    /// A unit was enabled. That only adds relations, so nothing else is read again.
+    pub fn enabled(&mut self, name: &UnitName) {
+        let id = self.load(name);
+        let install = self.unit(id).install.clone();
+        for (targets, relation) in
+            [(install.wanted_by, Relation::Wants), (install.required_by, Relation::Requires)]
+        {
+            for target in targets.iter().filter_map(|target| target.parse().ok()) {
+                let target = self.load(&target);
+                self.add_relation(target, relation, name);
+                self.order_targets(target);
+            }
+        }
+        self.reload_one(name);
+    }
+
+    /// A unit's file was removed; the unit is forgotten once nothing needs it.
+    pub fn file_removed(&mut self, name: &UnitName) {
+        if let Some(id) = self.names.get(name).copied().filter(|_| !name.is_template()) {
+            self.reload_one(name);
+            self.removed.push(id);
+        }
+    }
+
+    /// Queries for units that do not exist must not fill the memory of the first process.
+    pub fn forget_missing_units(&mut self) {
+        let unknown = self.names.values().copied().filter(|id| {
+            let unit = self.unit(*id);
+            unit.load == LoadState::NotFound && unit.relations.is_empty() && !self.removed.contains(id)
+        });
+        let unknown: Vec<_> = unknown.collect();
+        self.removed.extend(unknown);
+    }
+}
+
+/// A name as clients give it; a missing suffix means a service.
+pub fn parse_name(text: &str) -> Result<UnitName, WireError> {
+    UnitName::from_operator(text)
+        .map_err(|error| WireError { kind: ErrorKind::BadName, message: error.to_string() })
+}

@@ -1,0 +1,126 @@
+//! The states of a socket unit: it listens, and starts its service for the first client or for each.
+
+use std::path::PathBuf;
+
+use unit_file::UnitName;
+use units_api::JobMode;
+
+use crate::config::general::Relation;
+use crate::config::triggers::{Listen, SocketConfig};
+use crate::host::Host;
+use crate::ids::UnitId;
+use crate::states::{ActiveState, JobKind, JobResult, StartError};
+use crate::unit::Detail;
+use crate::units::Units;
+
+#[derive(Debug)]
+pub(crate) struct SocketUnit {
+    pub(crate) config: SocketConfig,
+    accepted: u32,
+}
+
+impl SocketUnit {
+    pub(crate) fn new(config: SocketConfig) -> Self {
+        Self { config, accepted: 0 }
+    }
+}
+
+impl<H: Host> Units<H> {
+    fn socket(&self, id: UnitId) -> &SocketUnit {
+        match &self.unit(id).detail {
+            Detail::Socket(socket) => socket,
+            _ => unreachable!("only called for sockets"),
+        }
+    }
+
+    fn socket_mut(&mut self, id: UnitId) -> &mut SocketUnit {
+        match &mut self.unit_mut(id).detail {
+            Detail::Socket(socket) => socket,
+            _ => unreachable!("only called for sockets"),
+        }
+    }
+
+    pub(crate) fn socket_start(&mut self, id: UnitId) -> Result<(), StartError> {
+        self.new_invocation(id);
+        let config = self.socket(id).config.clone();
+        if let Err(message) = self.host.open_sockets(id, &self.units[id.0 as usize].name, &config) {
+            self.log_unit(id, 3, &message);
+            self.set_state(id, ActiveState::Failed, "failed");
+            return Err(StartError::Ends(JobResult::Failed));
+        }
+        self.host.poll_sockets(id, true);
+        self.set_state(id, ActiveState::Active, "listening");
+        Ok(())
+    }
+
+    pub(crate) fn socket_stop(&mut self, id: UnitId) {
+        let config = self.socket(id).config.clone();
+        let files =
+            config.listen.iter().filter_map(Listen::path).chain(config.links.iter().map(PathBuf::as_path));
+        self.host.close_sockets(id, &files.filter(|_| config.remove_on_stop).collect::<Vec<_>>());
+        self.set_state(id, ActiveState::Inactive, "dead");
+    }
+
+    /// Whether the host accepts connections and reports each, instead of calling [`Units::socket_ready`].
+    pub fn accepts(&self, id: UnitId) -> bool {
+        self.socket(id).config.accept
+    }
+
+    /// There is traffic on a socket that the service itself reads.
+    pub fn socket_ready(&mut self, id: UnitId) {
+        self.host.poll_sockets(id, false);
+        self.set_state(id, ActiveState::Active, "running");
+        // Others that get this socket by `Sockets=` are not started by it.
+        let service = self.load(&self.socket(id).config.unit.clone());
+        if let Err(error) = self.enqueue(service, JobKind::Start, JobMode::Replace) {
+            self.log_unit(id, 4, &format!("could not start its service: {error}"));
+            self.socket_failed(id);
+        }
+    }
+
+    fn socket_failed(&mut self, id: UnitId) {
+        self.host.close_sockets(id, &[]);
+        self.set_state(id, ActiveState::Failed, "failed");
+    }
+
+    /// Queues the start of a new instance for an accepted connection, and returns its name.
+    pub fn connection_accepted(&mut self, id: UnitId) -> Option<UnitName> {
+        self.socket_mut(id).accepted += 1;
+        let name = format!("{}@{}.service", self.unit(id).name.stem(), self.socket(id).accepted);
+        let service = self.load(&name.parse().ok()?);
+        if let Err(error) = self.enqueue(service, JobKind::Start, JobMode::Replace) {
+            self.log_unit(id, 4, &format!("could not start {name}: {error}"));
+            return None;
+        }
+        Some(self.unit(service).name.clone())
+    }
+
+    pub(crate) fn socket_triggered_changed(&mut self, id: UnitId, triggered: UnitId) {
+        let sub = self.unit(id).sub;
+        if self.unit(triggered).active == ActiveState::Active
+            && sub == "listening"
+            && !self.socket(id).config.accept
+        {
+            // Its service was started by hand, and takes the connections now.
+            self.host.poll_sockets(id, false);
+            self.set_state(id, ActiveState::Active, "running");
+        }
+        if self.unit(triggered).active.is_down() && sub == "running" {
+            if self.unit(triggered).start_limit_hit {
+                return self.socket_failed(id);
+            }
+            self.host.poll_sockets(id, true);
+            self.set_state(id, ActiveState::Active, "listening");
+        }
+    }
+
+    /// The socket units of a service, each with the name of its descriptors.
+    pub(crate) fn sockets_of(&self, id: UnitId) -> Vec<(UnitId, String)> {
+        let named = |trigger| {
+            let unit = self.unit(trigger);
+            let Detail::Socket(socket) = &unit.detail else { return None };
+            Some((trigger, socket.config.descriptor_name.clone().unwrap_or_else(|| unit.name.to_string())))
+        };
+        self.unit(id).related(Relation::TriggeredBy).filter_map(named).collect()
+    }
+}

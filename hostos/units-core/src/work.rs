@@ -1,0 +1,87 @@
+//! The process that performs a [`Task`] for a mount, swap or device unit, and its deadline.
+
+use std::time::Duration;
+
+use crate::deadlines::Timeout;
+use crate::exit::Exit;
+use crate::host::{Host, Task};
+use crate::ids::UnitId;
+use crate::unit::Detail;
+use crate::units::Units;
+
+/// The process that a mount, swap or device unit waits for.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Work {
+    pub(crate) pid: Option<i32>,
+}
+
+/// How such a process ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WorkResult {
+    Done,
+    Failed,
+    TimedOut,
+}
+
+impl<H: Host> Units<H> {
+    /// Starts the task; `end_work` follows within the limit. False if there is no process.
+    pub(crate) fn start_work(&mut self, id: UnitId, limit: Option<Duration>, task: Task) -> bool {
+        let spawned = self.host.spawn_task(&self.units[id.0 as usize].name, task);
+        let Ok(pid) = spawned.inspect_err(|message| self.log_unit(id, 3, message)) else { return false };
+        self.pids.insert(pid, id);
+        if let Some(work) = self.work_mut(id) {
+            work.pid = Some(pid);
+        }
+        match limit {
+            Some(limit) => self.deadlines.set(Timeout::Work(id), self.host.now().after(limit)),
+            None => self.deadlines.clear(Timeout::Work(id)),
+        }
+        true
+    }
+
+    fn work_mut(&mut self, id: UnitId) -> Option<&mut Work> {
+        match &mut self.unit_mut(id).detail {
+            Detail::Mount(mount) => Some(&mut mount.work),
+            Detail::Swap(swap) => Some(&mut swap.work),
+            Detail::Device(device) => Some(&mut device.work),
+            _ => None,
+        }
+    }
+
+    /// Ends the work of a unit before its time; nothing follows from it.
+    pub(crate) fn cancel_work(&mut self, id: UnitId) {
+        self.deadlines.clear(Timeout::Work(id));
+        if let Some(pid) = self.work_mut(id).and_then(|work| work.pid.take()) {
+            self.host.kill(pid, libc::SIGKILL);
+        }
+    }
+
+    pub(crate) fn work_process_ended(&mut self, id: UnitId, pid: i32, exit: Exit) {
+        if self.work_mut(id).is_some_and(|work| work.pid == Some(pid)) {
+            let result = if exit == Exit::Code(0) { WorkResult::Done } else { WorkResult::Failed };
+            self.end_work(id, result);
+        }
+    }
+
+    pub(crate) fn work_timed_out(&mut self, id: UnitId) {
+        if let Some(pid) = self.work_mut(id).and_then(|work| work.pid) {
+            // One that waits for a dead server may stay; the unit does not wait for it.
+            self.host.kill(pid, libc::SIGKILL);
+            self.log_unit(id, 4, &format!("State '{}' timed out.", self.unit(id).sub));
+            self.end_work(id, WorkResult::TimedOut);
+        }
+    }
+
+    fn end_work(&mut self, id: UnitId, result: WorkResult) {
+        self.deadlines.clear(Timeout::Work(id));
+        if let Some(work) = self.work_mut(id) {
+            work.pid = None;
+        }
+        match self.unit(id).detail {
+            Detail::Mount(_) => self.mount_work_ended(id, result),
+            Detail::Swap(_) => self.swap_work_ended(id, result),
+            Detail::Device(_) => self.device_work_ended(id, result),
+            _ => {}
+        }
+    }
+}
