@@ -59,6 +59,12 @@ impl<H: Host> Units<H> {
             Detail::Timer(_) => self.timer_start(id),
             Detail::Path(_) => self.path_start(id),
             Detail::Socket(_) => self.socket_start(id),
+            // The task of an earlier job is still running.
+            Detail::Mount(_) | Detail::Swap(_) | Detail::Device(_)
+                if self.unit(id).active == ActiveState::Activating =>
+            {
+                Ok(())
+            }
             Detail::Mount(_) => self.mount_start(id),
             Detail::Swap(_) => self.swap_start(id),
             Detail::Device(_) => self.device_start(id),
@@ -95,7 +101,8 @@ impl<H: Host> Units<H> {
     pub(crate) fn reload_unit(&mut self, id: UnitId) -> Result<(), StartError> {
         match self.unit(id).active {
             ActiveState::Reloading | ActiveState::Activating => Err(StartError::Wait),
-            ActiveState::Active => {
+            // The job may have been propagated, or queued before the file changed.
+            ActiveState::Active if self.can_reload(id) => {
                 self.service_reload(id);
                 Ok(())
             }

@@ -21,6 +21,10 @@ pub(crate) struct Job {
 impl<H: Host> Units<H> {
     /// Queues what is needed for a wish; returns the job of the unit itself.
     pub fn enqueue(&mut self, id: UnitId, kind: JobKind, mode: JobMode) -> Result<Option<JobId>, WireError> {
+        // A timer or socket must not undo the stop of its service.
+        if self.unit(id).name.as_str() != "shutdown.target" {
+            self.check_not_shutting_down(kind)?;
+        }
         if kind == JobKind::Reload && !self.can_reload(id) {
             let message = format!("Job type reload is not applicable for unit {}.", self.unit(id).name);
             return Err(WireError { kind: ErrorKind::NotApplicable, message });
@@ -170,6 +174,10 @@ impl<H: Host> Units<H> {
         }
         if matches!(result, JobResult::Timeout | JobResult::Dependency) && kind == JobKind::Start {
             self.trigger(unit, Relation::OnFailure);
+        }
+        if kind != JobKind::Stop {
+            // `BindsTo=` is not enforced while either unit has a job, and a job can end without a change of state.
+            self.bound_queue.extend(self.units[unit.0 as usize].related(Relation::BoundBy).chain([unit]));
         }
         self.wake_neighbours(unit);
     }

@@ -18,9 +18,7 @@ impl<H: Host> Units<H> {
         request: &JobRequest,
         kind: JobKind,
     ) -> Result<Vec<(JobId, JobState)>, WireError> {
-        if self.shutdown.is_some() && !matches!(kind, JobKind::Stop) {
-            return Err(refuse(ErrorKind::ShuttingDown, "the machine is going down".into()));
-        }
+        self.check_not_shutting_down(kind)?;
         let units = self.resolve(&request.units)?;
         let mut jobs = Vec::new();
         for unit in units {

@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use units_api::{JobMode, ShutdownAction};
+use units_api::{ErrorKind, JobMode, ShutdownAction, WireError};
 
 use crate::deadlines::Timeout;
 use crate::event::Event;
 use crate::host::Host;
 use crate::ids::UnitId;
 use crate::moment::Moment;
-use crate::states::JobKind;
+use crate::states::{JobKind, JobResult};
 use crate::unit::Detail;
 use crate::units::Units;
 
@@ -50,6 +50,7 @@ impl<H: Host> Units<H> {
         // From here on each unit has its limit for shutdowns.
         self.shutdown =
             Some(Shutdown { action, began: now, has_explicit_timeout, forced: false, containers: None });
+        self.cancel_starts();
         let target = self.load(&"shutdown.target".parse().expect("a valid name"));
         // Everything conflicts with this target by default; the rest is stopped one by one.
         let _ = self.enqueue(target, JobKind::Start, JobMode::Replace);
@@ -65,6 +66,25 @@ impl<H: Host> Units<H> {
         }
         let limit = self.options.shutdown_deadline.saturating_sub(KILL_GRACE);
         self.deadlines.set(Timeout::Shutdown, now.after(limit));
+    }
+
+    /// A unit that started from now on would have no job to stop it.
+    fn cancel_starts(&mut self) {
+        let starts: Vec<_> =
+            self.jobs.iter().filter(|(_, job)| job.kind != JobKind::Stop).map(|(id, _)| *id).collect();
+        for job in starts {
+            self.finish_job(job, JobResult::Canceled, false);
+        }
+    }
+
+    pub(crate) fn check_not_shutting_down(&self, kind: JobKind) -> Result<(), WireError> {
+        if self.shutdown.is_some() && kind != JobKind::Stop {
+            return Err(WireError {
+                kind: ErrorKind::ShuttingDown,
+                message: "the machine is going down".into(),
+            });
+        }
+        Ok(())
     }
 
     fn has_stop_timeout(&self, id: UnitId) -> bool {

@@ -9,6 +9,9 @@ use crate::states::{ActiveState, JobKind};
 use crate::unit::Detail;
 use crate::units::Units;
 
+/// A handler that pulls in the unit that failed can fail again without any process, and so without end.
+const MAX_TRIGGERS_PER_DISPATCH: u32 = 16;
+
 impl<H: Host> Units<H> {
     /// Changes the state of a unit, and does what follows from it.
     pub(crate) fn set_state(&mut self, id: UnitId, active: ActiveState, sub: &'static str) {
@@ -147,6 +150,15 @@ impl<H: Host> Units<H> {
         };
         let mode = if isolate { JobMode::Isolate } else { JobMode::Replace };
         let others: Vec<_> = self.unit(id).related(relation).collect();
+        let count = self.triggered.entry(id).or_default();
+        *count += u32::from(!others.is_empty());
+        if *count > MAX_TRIGGERS_PER_DISPATCH {
+            return self.log_unit(
+                id,
+                4,
+                &format!("{relation:?}= dependencies form a loop, not triggering them again."),
+            );
+        }
         for other in others {
             let name = self.unit(other).name.to_string();
             self.log_unit(id, 6, &format!("Triggering {relation:?}= dependency {name}."));

@@ -190,6 +190,7 @@ impl<H: Host> Units<H> {
         let triggers: Vec<_> = self.unit(id).related(Relation::TriggeredBy).collect();
         for trigger in triggers {
             match (&self.unit(trigger).detail, self.unit(trigger).active) {
+                (Detail::Timer(_), ActiveState::Active) if self.is_last_run_starting(trigger, id) => {}
                 (Detail::Timer(_), ActiveState::Active) => self.arm_timer(trigger, false),
                 (Detail::Path(_), ActiveState::Active) => self.path_triggered_changed(trigger, id),
                 (Detail::Socket(_), ActiveState::Active) => self.socket_triggered_changed(trigger, id),
@@ -198,7 +199,14 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// A unit was not let start, and is down as before: a timer that waits for its end must not wait on.
+    /// A timer is not `elapsed` while what it started for the last time is still activating.
+    fn is_last_run_starting(&self, timer: UnitId, triggered: UnitId) -> bool {
+        self.unit(timer).sub == "running"
+            && self.unit(triggered).active == ActiveState::Activating
+            && self.next_elapse(timer, self.host.now(), false).is_none()
+    }
+
+    /// A unit was not allowed to start, and is down as before: a timer that waits for its end must not wait on.
     pub(crate) fn notify_timers(&mut self, id: UnitId) {
         let triggers: Vec<_> = self.unit(id).related(Relation::TriggeredBy).collect();
         for trigger in triggers {

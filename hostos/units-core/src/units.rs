@@ -36,6 +36,8 @@ pub struct Units<H> {
     pub(crate) busy: bool,
     pub(crate) idle_waiting: Vec<UnitId>,
     pub(crate) bound_queue: VecDeque<UnitId>,
+    /// How often each unit triggered `OnFailure=` or `OnSuccess=` since the last dispatch ended.
+    pub(crate) triggered: BTreeMap<UnitId, u32>,
     pub(crate) pids: BTreeMap<i32, UnitId>,
     pub(crate) deadlines: Deadlines,
     pub(crate) shutdown: Option<Shutdown>,
@@ -62,6 +64,7 @@ impl<H: Host> Units<H> {
             busy: false,
             idle_waiting: Vec::new(),
             bound_queue: VecDeque::new(),
+            triggered: BTreeMap::new(),
             pids: BTreeMap::new(),
             deadlines: Deadlines::default(),
             shutdown: None,
@@ -80,6 +83,7 @@ impl<H: Host> Units<H> {
             let Some(id) = self.bound_queue.pop_front() else { break };
             self.stop_if_unbound(id);
         }
+        self.triggered.clear();
         if !self.removed.is_empty() {
             self.collect_garbage();
         }

@@ -1,0 +1,32 @@
+//! What systemd 252 did in the recorded cases, replayed on the fake host. The recordings and the list of differences
+//! are the ones that the real supervisor is held to.
+
+use crate::case::{Case, Subject as _};
+use crate::simulation::Simulation;
+
+/// These are about what a real process sees. Every other case, also a new one, is replayed here.
+const NEED_LINUX: [&str; 9] = [
+    "command-lines",
+    "confinement",
+    "environment-files",
+    "everyday",
+    "exec-context",
+    "fleet-shells",
+    "fleet-style",
+    "processes",
+    "sockets",
+];
+
+#[test]
+fn the_core_does_what_systemd_does() {
+    let cases: Vec<_> =
+        Case::all().into_iter().filter(|case| !NEED_LINUX.contains(&case.name.as_str())).collect();
+    let replay = |case: &Case| {
+        let mut simulation = Simulation::new(&case.units);
+        assert_eq!(simulation.systemctl(&["start", "basic.target"]), 0);
+        case.check(&case.play(&mut simulation))
+    };
+    let problems: Vec<_> = cases.iter().flat_map(replay).collect();
+    assert!(problems.is_empty(), "{problems:#?}");
+    assert!(cases.len() >= 18, "only {} cases", cases.len());
+}

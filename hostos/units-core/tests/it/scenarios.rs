@@ -1,0 +1,77 @@
+//! Single stories that would take minutes or special hardware on a real host.
+
+use std::path::Path;
+use std::time::Duration;
+
+use crate::case::Subject as _;
+use crate::simulation::Simulation;
+
+const STUBBORN: &str = "[Service]\nExecStart=/bin/sh -c 'trap \"\" TERM; sleep 9000'\n";
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+#[test]
+fn a_shutdown_waits_as_long_as_a_unit_requests_up_to_half_an_hour() {
+    for (setting, seconds) in [("", 9), ("TimeoutStopSec=5min", 300), ("TimeoutStopSec=infinity", 1800)] {
+        let mut simulation = Simulation::new(&[("a.service", format!("{STUBBORN}{setting}"))]);
+        simulation.systemctl(&["start", "a.service"]);
+        simulation.sleep(Duration::from_secs(1));
+        assert_eq!(simulation.shut_down().as_secs(), seconds, "{setting}");
+    }
+}
+
+#[test]
+fn a_persistent_timer_makes_up_once_for_what_it_missed() {
+    let mut simulation = Simulation::new(&[
+        ("a.timer", "[Timer]\nOnCalendar=*-*-* 00:00 UTC\nPersistent=yes"),
+        ("a.service", "[Service]\nType=oneshot\nExecStart=/say run"),
+    ]);
+    for (command, span, runs) in [("start", 2 * DAY, 2), ("stop", 5 * DAY, 2), ("start", DAY / 1000, 3)] {
+        simulation.systemctl(&[command, "a.timer"]);
+        simulation.sleep(span);
+        assert_eq!(simulation.read(Path::new("/log")).lines().count(), runs);
+    }
+}
+
+#[test]
+fn a_service_needs_the_disk_of_its_working_directory() {
+    let mut simulation = Simulation::new(&[
+        ("data.mount", "[Mount]\nWhat=/dev/vdb"),
+        ("a.service", "[Service]\nWorkingDirectory=/data\nExecStart=/bin/sleep 9000"),
+    ]);
+    assert_eq!(simulation.systemctl(&["start", "a.service"]), 1);
+    assert_eq!(simulation.property("data.mount", "SubState"), "failed");
+    simulation.write(Path::new("/dev/vdb"), "");
+    assert_eq!(simulation.systemctl(&["start", "a.service"]), 0);
+    simulation.systemctl(&["stop", "data.mount"]);
+    assert_eq!(simulation.property("a.service", "SubState"), "dead");
+}
+
+#[test]
+fn a_reload_is_not_propagated_to_units_that_cannot_reload() {
+    let first = format!("[Unit]\nPropagatesReloadTo=b.service basic.target\n{STUBBORN}ExecReload=/bin/true");
+    let mut simulation = Simulation::new(&[("a.service", first.as_str()), ("b.service", STUBBORN)]);
+    simulation.systemctl(&["start", "basic.target", "a.service", "b.service"]);
+    assert_eq!(simulation.systemctl(&["reload", "a.service"]), 0);
+    assert_eq!(simulation.property("b.service", "SubState"), "running");
+}
+
+#[test]
+fn a_failure_handler_that_wants_the_failed_unit_does_not_loop() {
+    let mut simulation = Simulation::new(&[
+        ("a.target", "[Unit]\nRequisite=c.target\nOnFailure=b.target"),
+        ("b.target", "[Unit]\nWants=a.target"),
+        ("c.target", "[Unit]"),
+    ]);
+    assert_eq!(simulation.systemctl(&["start", "a.target"]), 1);
+    assert!(simulation.units.host.journal.iter().any(|line| line.contains("form a loop")));
+}
+
+#[test]
+fn units_of_the_shutdown_target_still_run() {
+    let mut simulation = Simulation::new(&[
+        ("shutdown.target.d/a.conf", "[Unit]\nWants=a.service"),
+        ("a.service", "[Unit]\nDefaultDependencies=no\n[Service]\nType=oneshot\nExecStart=/say bye"),
+    ]);
+    simulation.shut_down();
+    assert_eq!(simulation.read(Path::new("/log")), "bye\n");
+}
