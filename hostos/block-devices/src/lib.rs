@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn tags_and_paths_are_told_from_other_sources() {
+    fn tags_and_paths_are_distinguished_from_other_sources() {
         assert_eq!(tag("LABEL=\"my data\""), Some(("label", "my data".to_owned())));
         assert_eq!(tag("server:/export=1"), None);
         for name in ["/dev/vdb", "/dev/disk/by-label/a", "UUID=12AB-34CD", "PARTLABEL=x"] {

@@ -1,7 +1,7 @@
 //! Makes an empty ext4 filesystem on a disk or in a file, as `mke2fs -t ext4` would: journal, extents
 //! and checksums on everything.
 //!
-//! Only what the kernel needs is written: groups nobody uses yet are marked so, and the kernel fills
+//! Only what the kernel needs is written: groups not yet in use are marked so, and the kernel fills
 //! them in. Time and identity come from the caller, so equal arguments give equal bytes. There is no
 //! reading, repairing or resizing here; the kernel grows a mounted filesystem by itself.
 
@@ -70,7 +70,7 @@ pub fn format<D: Device>(device: &mut D, size: u64, options: &Options) -> Result
     }
     let geometry = Geometry::of(size)?;
     let seed = crc32c::update(!0, &options.uuid);
-    // Of block 0 only what a superblock covers: the first 1024 bytes are nobody's.
+    // Of block 0 only what a superblock covers: the first 1024 bytes are reserved.
     device.write_at(&[0; BLOCK_SIZE as usize - SUPERBLOCK as usize], SUPERBLOCK)?;
     inode::write_table(device, &geometry, options, seed)?;
     directory::write(device, &geometry, seed)?;

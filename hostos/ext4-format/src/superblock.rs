@@ -60,7 +60,7 @@ fn superblock(geometry: &Geometry, options: &Options, group: u64) -> [u8; 1024] 
     sb.bytes(0xEC, &options.uuid);
     sb.u8(0xFC, 1);
     sb.u8(0xFD, 1);
-    // Extended attributes and access lists without being asked for.
+    // Extended attributes and access lists without being requested.
     sb.u32(0x100, 0x000C);
     sb.u32(0x108, options.time);
     // A second copy of what leads to the journal: its extents and its size.

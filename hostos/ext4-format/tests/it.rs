@@ -1,4 +1,4 @@
-//! Has e2fsck, the elder's own judge, look at filesystems of many sizes.
+//! Has e2fsck check filesystems of many sizes.
 
 use std::fs::File;
 use std::process::Command;

@@ -22,7 +22,7 @@ pub enum DataUrlError {
     #[error("it has no comma, which separates the type from the content")]
     NoComma,
     /// A type that is none.
-    #[error("`{0}` is no media type")]
+    #[error("`{0}` is not a valid media type")]
     MediaType(String),
     /// A character that a URL cannot hold.
     #[error("it holds the character `{0}`, which a URL must escape")]

@@ -1,7 +1,7 @@
 //! Ignition configs, spec 3.0 to 3.5: parse, validate with line and column, merge and plan.
 //!
 //! Everything here is a function from values to values: no file, no network, no clock. What a config
-//! asks for is done by `hostos-provision`; programs that write configs build [`Config`] and call
+//! requests is done by `hostos-provision`; programs that write configs build [`Config`] and call
 //! [`Config::to_json`].
 
 pub mod data_url;

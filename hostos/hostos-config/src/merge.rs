@@ -152,13 +152,17 @@ impl Merge for Ignition {
 
 impl Merge for Storage {
     fn merged(&self, child: &Self) -> Self {
-        let elsewhere = |list: Place| move |path: &str| child.declares(path, list);
+        let elsewhere = |list: NodeList| move |path: &str| child.declares(path, list);
         Self {
-            directories: keyed_without(&self.directories, &child.directories, elsewhere(Place::Directories)),
+            directories: keyed_without(
+                &self.directories,
+                &child.directories,
+                elsewhere(NodeList::Directories),
+            ),
             disks: keyed(&self.disks, &child.disks),
-            files: keyed_without(&self.files, &child.files, elsewhere(Place::Files)),
+            files: keyed_without(&self.files, &child.files, elsewhere(NodeList::Files)),
             filesystems: keyed(&self.filesystems, &child.filesystems),
-            links: keyed_without(&self.links, &child.links, elsewhere(Place::Links)),
+            links: keyed_without(&self.links, &child.links, elsewhere(NodeList::Links)),
             luks: keyed(&self.luks, &child.luks),
             raid: keyed(&self.raid, &child.raid),
         }
@@ -167,7 +171,7 @@ impl Merge for Storage {
 
 /// The lists that share one space of paths.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum NodeList {
     Directories,
     Files,
     Links,
@@ -175,10 +179,10 @@ enum Place {
 
 impl Storage {
     /// Whether another list than that one has the path.
-    fn declares(&self, path: &str, except: Place) -> bool {
-        except != Place::Directories && self.directories.iter().any(|directory| directory.path == path)
-            || except != Place::Files && self.files.iter().any(|file| file.path == path)
-            || except != Place::Links && self.links.iter().any(|link| link.path == path)
+    fn declares(&self, path: &str, except: NodeList) -> bool {
+        except != NodeList::Directories && self.directories.iter().any(|directory| directory.path == path)
+            || except != NodeList::Files && self.files.iter().any(|file| file.path == path)
+            || except != NodeList::Links && self.links.iter().any(|link| link.path == path)
     }
 }
 

@@ -15,7 +15,7 @@ pub fn parse(source: &[u8], name: &str) -> Result<(Config, Vec<Diagnostic>), Rej
     let reject = |diagnostic: Diagnostic| Rejected::new(vec![diagnostic.in_file(name)]);
     let decoded = match text_input::decode(source) {
         Ok(text) => text,
-        // Bytes that are no UTF-8 are replaced, as in every JSON text that Go reads.
+        // Bytes that are not UTF-8 are replaced, as in every JSON text that Go reads.
         Err(DecodeError::NotUtf8 { .. } | DecodeError::Binary { .. }) => String::from_utf8_lossy(source),
         Err(error) => {
             return Err(reject(Diagnostic::error("", error.to_string()).at(Position { line: 1, column: 1 })));

@@ -1,10 +1,10 @@
-//! What a valid config may ask for that machines of this release cannot do. They refuse it before they
+//! What a valid config may request that machines of this release cannot do. They refuse it before they
 //! touch anything, and `rmachine` can refuse it before there is a machine.
 
 use crate::diagnostic::Diagnostic;
 use crate::types::{Config, Filesystem, Resource};
 
-/// One error for each wish that cannot be fulfilled; places are not known.
+/// One error for each unsupported setting; positions are not known.
 #[must_use]
 pub fn unsupported(config: &Config) -> Vec<Diagnostic> {
     let mut found = Vec::new();
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn each_wish_beyond_us_has_its_sentence() {
+    fn each_unsupported_setting_has_its_error() {
         for (sections, message) in [
             (r#"{"raid":[{"name":"a","level":"1","devices":["/dev/a"]}]}"#, "software arrays such as `a`"),
             (r#"{"luks":[{"name":"a","device":"/dev/a"}]}"#, "encrypted volumes such as `a`"),

@@ -1,4 +1,4 @@
-//! Which schema reads a config: its version, and a clear word for what is no Ignition 3 config at all.
+//! Which schema reads a config: its version, and a clear word for what is not an Ignition 3 config at all.
 
 use crate::diagnostic::Diagnostic;
 use crate::json::{Spanned, Value};

@@ -25,7 +25,7 @@ use crate::write_out::Stats;
 type Sent = UnsyncBoxBody<Bytes, std::io::Error>;
 
 /// Sends `request` and returns the head of the answer, its body still to come.
-pub(crate) async fn ask(
+pub(crate) async fn send_request(
     options: &Options,
     config: &Arc<ClientConfig>,
     url: &Url,
@@ -114,7 +114,7 @@ pub(crate) fn failed(error: &hyper::Error) -> CurlError {
     let mut text = error.to_string();
     let mut cause = std::error::Error::source(error);
     while let Some(inner) = cause {
-        // A server may only judge our certificate after the handshake looked done.
+        // A server may only check our certificate after the handshake looked done.
         if let Some(error) = inner.downcast_ref::<std::io::Error>()
             && error.get_ref().is_some_and(|inner| inner.is::<rustls::Error>())
         {

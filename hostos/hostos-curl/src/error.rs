@@ -10,13 +10,13 @@ pub enum CurlError {
     /// A scheme that is not spoken here.
     #[error("Protocol \"{0}\" not supported or disabled in libcurl")]
     Protocol(String),
-    /// Something that is no URL.
+    /// Something that is not a URL.
     #[error("URL using bad/illegal format or missing URL")]
     Url,
     /// A name without an address.
     #[error("Could not resolve host: {0}")]
     Resolve(String),
-    /// Nobody there.
+    /// The connection failed.
     #[error("Failed to connect to {host} port {port} after {} ms: Couldn't connect to server", after.as_millis())]
     Connect {
         /// Where.
@@ -75,7 +75,7 @@ pub enum CurlError {
     },
     /// A certificate that is not accepted.
     #[error(
-        "SSL certificate problem: {0}\nadd its authority with --cacert or below /etc/ssl/certs, or trust anyone with --insecure"
+        "SSL certificate problem: {0}\nadd its authority with --cacert or below /etc/ssl/certs, or skip verification with --insecure"
     )]
     Untrusted(String),
     /// The file of authorities.

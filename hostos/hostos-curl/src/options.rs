@@ -45,13 +45,13 @@ pub(crate) struct Options {
     pub(crate) data: Vec<Data>,
 }
 
-/// What to ask for.
+/// What to request.
 #[derive(Debug, Args)]
 pub(crate) struct RequestOptions {
     /// Use this method
     #[arg(short = 'X', long = "request", value_name = "METHOD")]
     pub(crate) method: Option<String>,
-    /// Ask for the headers only
+    /// Request the headers only
     #[arg(short = 'I', long)]
     pub(crate) head: bool,
     /// Put the data into the URL and GET it
@@ -69,7 +69,7 @@ pub(crate) struct RequestOptions {
     /// Send this escaped: CONTENT, =CONTENT, NAME=CONTENT, @FILE, NAME@FILE
     #[arg(long, value_name = "DATA", allow_hyphen_values = true)]
     data_urlencode: Vec<String>,
-    /// Send this as JSON, and ask for JSON
+    /// Send this as JSON, and request JSON
     #[arg(long, value_name = "DATA", allow_hyphen_values = true)]
     json: Vec<String>,
     /// PUT this file; - is the standard input
@@ -99,7 +99,7 @@ pub(crate) struct RequestOptions {
     /// At most so many
     #[arg(long, value_name = "NUMBER", default_value_t = 50, allow_negative_numbers = true)]
     pub(crate) max_redirs: i32,
-    /// Ask for a compressed answer (none is asked for here)
+    /// Request a compressed answer (none is requested here)
     #[arg(long, hide = true)]
     compressed: bool,
     #[arg(long = "http1.1", hide = true)]
@@ -156,10 +156,10 @@ pub(crate) struct OutputOptions {
     /// Write to a file named as the URL ends
     #[arg(short = 'O', long)]
     pub(crate) remote_name: bool,
-    /// Write files into this folder
-    #[arg(long, value_name = "FOLDER")]
+    /// Write files into this directory
+    #[arg(long, value_name = "DIRECTORY")]
     pub(crate) output_dir: Option<PathBuf>,
-    /// Make missing folders
+    /// Make missing directories
     #[arg(long)]
     pub(crate) create_dirs: bool,
     /// Say nothing

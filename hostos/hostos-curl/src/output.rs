@@ -44,7 +44,7 @@ impl Output {
         }
         let Some(out) = &mut self.open else { return Ok(()) };
         out.write_all(bytes).map_err(CurlError::Write)?;
-        // Whoever reads a stream of events wants each when it comes.
+        // The reader of a stream of events wants each when it comes.
         if self.path.is_none() { self.flush() } else { Ok(()) }
     }
 

@@ -154,7 +154,7 @@ impl Request {
     }
 }
 
-/// Headers that are sent without being asked for, and give way to the user's.
+/// Headers that are sent without being requested, and give way to the user's.
 fn is_default(name: &str) -> bool {
     ["user-agent", "accept", "content-type", "authorization", "host"]
         .iter()

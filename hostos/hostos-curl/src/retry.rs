@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use crate::error::CurlError;
 use crate::options::Options;
 
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(600);
+const FIRST_RETRY_DELAY: Duration = Duration::from_secs(1);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(600);
 
 /// Counts the tries of one URL.
 pub(crate) struct Retry {
@@ -18,11 +18,11 @@ pub(crate) struct Retry {
 
 impl Retry {
     pub(crate) fn new(options: &Options) -> Self {
-        Self { left: options.retry, pause: FIRST_PAUSE, start: Instant::now() }
+        Self { left: options.retry, pause: FIRST_RETRY_DELAY, start: Instant::now() }
     }
 
     /// How long to wait before the next try; nothing if this outcome stands. `after` is what the
-    /// server asked for.
+    /// server requested.
     pub(crate) fn next(
         &mut self,
         options: &Options,
@@ -34,7 +34,7 @@ impl Retry {
             return None;
         }
         let pause = options.retry_delay.filter(|delay| !delay.is_zero()).unwrap_or(self.pause);
-        let pause = pause.max(after.unwrap_or_default().min(LONGEST_PAUSE));
+        let pause = pause.max(after.unwrap_or_default().min(MAX_RETRY_DELAY));
         let limit = options.retry_max_time.filter(|limit| !limit.is_zero());
         if limit.is_some_and(|limit| self.start.elapsed() + pause > limit) {
             return None;
@@ -52,7 +52,7 @@ impl Retry {
             );
         }
         self.left -= 1;
-        self.pause = (self.pause * 2).min(LONGEST_PAUSE);
+        self.pause = (self.pause * 2).min(MAX_RETRY_DELAY);
         Some(pause)
     }
 }

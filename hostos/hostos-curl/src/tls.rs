@@ -22,7 +22,7 @@ pub(crate) fn config(options: &ConnectionOptions) -> Result<Arc<ClientConfig>, C
         .with_protocol_versions(versions)
         .expect("ring has both versions");
     let builder = if options.insecure {
-        builder.dangerous().with_custom_certificate_verifier(Arc::new(Anyone(provider)))
+        builder.dangerous().with_custom_certificate_verifier(Arc::new(AcceptAnyCert(provider)))
     } else {
         builder.with_root_certificates(roots(options)?)
     };
@@ -83,9 +83,9 @@ fn reason(why: &CertificateError) -> String {
 
 /// Believes any certificate of which the server has the key.
 #[derive(Debug)]
-struct Anyone(Arc<CryptoProvider>);
+struct AcceptAnyCert(Arc<CryptoProvider>);
 
-impl ServerCertVerifier for Anyone {
+impl ServerCertVerifier for AcceptAnyCert {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

@@ -12,7 +12,7 @@ use rustls::ClientConfig;
 use tokio::time::{sleep, timeout};
 use url::Url;
 
-use crate::client::{ask, failed, title};
+use crate::client::{failed, send_request, title};
 use crate::error::CurlError;
 use crate::options::Options;
 use crate::output::Output;
@@ -98,7 +98,7 @@ async fn follow(
     loop {
         stats.url = url.to_string();
         stats.method.clone_from(&request.method);
-        let response = ask(options, config, &url, &request, stats).await?;
+        let response = send_request(options, config, &url, &request, stats).await?;
         note(&response, stats);
         *after = retry_after(response.headers());
         let status = stats.status;
@@ -180,7 +180,7 @@ fn head(response: &Response<Incoming>) -> Vec<u8> {
     head
 }
 
-/// Writes the head of an answer wherever it was asked for.
+/// Writes the head of an answer wherever it was requested.
 fn heads(
     options: &Options,
     response: &Response<Incoming>,

@@ -1,4 +1,4 @@
-//! Makes programs on the machine notice what changed on the workstation. The kernel tells them of changes that pass
+//! Makes programs on the machine notice what changed on the workstation. The kernel notifies them of changes that pass
 //! through it, so each file is given a time of change, which the server on the workstation knows to ignore.
 
 use std::io::ErrorKind;

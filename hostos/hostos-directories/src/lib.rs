@@ -56,7 +56,7 @@ fn watch() -> io::Result<()> {
         }
         look_after_new(&mut served, &decided);
     }
-    // Outside of a unit nobody waits for it.
+    // Outside of a unit nothing waits for it.
     let _ = sd_notify::notify(&[NotifyState::Ready]);
     loop {
         // The kernel learns a port's name a moment after it has made the device.

@@ -1,4 +1,4 @@
-//! One virtio-serial port as a stream of bytes. It belongs to one program at a time, and says when nobody is at its
+//! One virtio-serial port as a stream of bytes. It belongs to one program at a time, and reports when no peer is at its
 //! other end.
 
 use std::fs::{File, OpenOptions};
@@ -126,7 +126,7 @@ impl Port {
     }
 }
 
-/// Waits until a port can be used. An error if nobody is at its other end.
+/// Waits until a port can be used. An error if no peer is at its other end.
 fn wait(fd: BorrowedFd<'_>, wanted: PollFlags) -> io::Result<()> {
     let mut fds = [PollFd::new(fd, wanted)];
     poll(&mut fds, PollTimeout::NONE)?;

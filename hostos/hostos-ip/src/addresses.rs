@@ -9,8 +9,8 @@ use serde::Serialize;
 
 use crate::IpError;
 use crate::call::{Call, Family, Form};
+use crate::display;
 use crate::links::{Link, LinkJson};
-use crate::words;
 
 const FOREVER: u32 = u32::MAX;
 
@@ -81,12 +81,12 @@ pub(crate) async fn show(call: &Call, handle: &Handle, links: &[Link]) -> Result
         found.sort_by_key(|address| address.address.is_ipv6());
         found
     };
-    // Without an address of the family that is asked for, a link is not shown.
+    // Without an address of the family that is requested, a link is not shown.
     let filtered = call.family.is_some() || call.scope.is_some();
     let wanted: Vec<&Link> =
         links.iter().filter(|link| link.is_wanted(call) && (!filtered || !of(link).is_empty())).collect();
     Ok(match call.form {
-        Form::Json => words::json(
+        Form::Json => display::json(
             &wanted
                 .iter()
                 .map(|link| LinkAddresses {
@@ -95,7 +95,7 @@ pub(crate) async fn show(call: &Call, handle: &Handle, links: &[Link]) -> Result
                 })
                 .collect::<Vec<_>>(),
         ),
-        Form::BriefJson => words::json(
+        Form::BriefJson => display::json(
             &wanted
                 .iter()
                 .map(|link| Brief {

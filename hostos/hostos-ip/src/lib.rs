@@ -5,10 +5,10 @@
 
 mod addresses;
 mod call;
+mod display;
 mod links;
 mod neighbours;
 mod routes;
-mod words;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -49,7 +49,7 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
     match shown {
         Ok(text) => {
             use std::io::Write as _;
-            // Whoever reads may have seen enough.
+            // The reader may have seen enough.
             let _ = std::io::stdout().write_all(text.as_bytes());
             ExitCode::SUCCESS
         }

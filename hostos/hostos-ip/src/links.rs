@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::IpError;
 use crate::call::{Call, Form};
-use crate::words;
+use crate::display;
 
 /// An interface, as far as it is shown.
 #[derive(Clone, Debug)]
@@ -101,7 +101,7 @@ fn read(message: LinkMessage) -> Link {
             LinkAttribute::IfName(name) => link.name = name,
             LinkAttribute::Mtu(mtu) => link.mtu = mtu,
             LinkAttribute::Qdisc(queue) => link.queue = queue,
-            LinkAttribute::OperState(state) => link.state = words::state(state),
+            LinkAttribute::OperState(state) => link.state = display::state(state),
             LinkAttribute::TxQueueLen(length) => {
                 link.queue_length = Some(length).filter(|length| *length > 0)
             }
@@ -155,7 +155,7 @@ impl Link {
             "{}: {}: <{}> mtu {} qdisc {} ",
             self.index,
             self.full_name(links),
-            words::flags(self.flags).join(","),
+            display::flags(self.flags).join(","),
             self.mtu,
             self.queue
         );
@@ -175,13 +175,13 @@ impl Link {
 
     /// The line about its hardware.
     pub(crate) fn hardware_line(&self) -> String {
-        let mut text = format!("    link/{} ", words::layer(self.layer));
+        let mut text = format!("    link/{} ", display::layer(self.layer));
         if !self.hardware.is_empty() {
-            text.push_str(&words::hardware(&self.hardware, self.layer));
+            text.push_str(&display::hardware(&self.hardware, self.layer));
         }
         if !self.broadcast.is_empty() {
             let word = if self.flags.contains(LinkFlags::Pointopoint) { "peer" } else { "brd" };
-            text.push_str(&format!(" {word} {}", words::hardware(&self.broadcast, self.layer)));
+            text.push_str(&format!(" {word} {}", display::hardware(&self.broadcast, self.layer)));
         }
         if let Some(id) = self.peer_namespace {
             text.push_str(&format!(" link-netnsid {id}"));
@@ -204,7 +204,7 @@ impl Link {
             link_index: other.filter(|_| self.peer_namespace.is_some()),
             link: other.filter(|_| self.peer_namespace.is_none()).map(|index| name_of(links, index)),
             ifname: self.name.clone(),
-            flags: words::flags(self.flags),
+            flags: display::flags(self.flags),
             mtu: self.mtu,
             qdisc: self.queue.clone(),
             master: self.controller.map(|index| name_of(links, index)),
@@ -212,11 +212,11 @@ impl Link {
             linkmode: with_mode.then_some("DEFAULT"),
             group: "default",
             txqlen: self.queue_length,
-            link_type: with_hardware.then(|| words::layer(self.layer)),
+            link_type: with_hardware.then(|| display::layer(self.layer)),
             address: (with_hardware && !self.hardware.is_empty())
-                .then(|| words::hardware(&self.hardware, self.layer)),
+                .then(|| display::hardware(&self.hardware, self.layer)),
             broadcast: (with_hardware && !self.broadcast.is_empty())
-                .then(|| words::hardware(&self.broadcast, self.layer)),
+                .then(|| display::hardware(&self.broadcast, self.layer)),
             link_netnsid: self.peer_namespace.filter(|_| with_hardware),
         }
     }
@@ -226,22 +226,22 @@ pub(crate) fn show(call: &Call, links: &[Link]) -> String {
     let wanted: Vec<&Link> = links.iter().filter(|link| link.is_wanted(call)).collect();
     match call.form {
         Form::Json => {
-            words::json(&wanted.iter().map(|link| link.json(links, true, true)).collect::<Vec<_>>())
+            display::json(&wanted.iter().map(|link| link.json(links, true, true)).collect::<Vec<_>>())
         }
         Form::BriefJson => {
             let brief = wanted.iter().map(|link| BriefJson {
                 ifname: link.name.clone(),
                 operstate: link.state,
-                address: words::hardware(&link.hardware, link.layer),
-                flags: words::flags(link.flags),
+                address: display::hardware(&link.hardware, link.layer),
+                flags: display::flags(link.flags),
             });
-            words::json(&brief.collect::<Vec<_>>())
+            display::json(&brief.collect::<Vec<_>>())
         }
         Form::Brief => wanted
             .iter()
             .map(|link| {
-                let hardware = words::hardware(&link.hardware, link.layer);
-                let flags = words::flags(link.flags).join(",");
+                let hardware = display::hardware(&link.hardware, link.layer);
+                let flags = display::flags(link.flags).join(",");
                 format!("{}{hardware} <{flags}> \n", link.brief(links))
             })
             .collect(),

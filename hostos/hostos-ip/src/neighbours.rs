@@ -12,8 +12,8 @@ use serde::Serialize;
 
 use crate::IpError;
 use crate::call::{Call, Family, Form};
+use crate::display;
 use crate::links::{Link, name_of};
-use crate::words;
 
 #[derive(Serialize)]
 struct Neighbour {
@@ -35,7 +35,7 @@ pub(crate) async fn show(call: &Call, handle: &Handle, links: &[Link]) -> Result
         call.takes(family) && call.dev.as_ref().is_none_or(|dev| *dev == neighbour.dev)
     });
     if matches!(call.form, Form::Json | Form::BriefJson) {
-        return Ok(words::json(&found));
+        return Ok(display::json(&found));
     }
     Ok(found.iter().map(|neighbour| neighbour.line(call.dev.is_none())).collect())
 }
@@ -59,7 +59,7 @@ fn read(message: NeighbourMessage, links: &[Link]) -> Option<Neighbour> {
             NeighbourAttribute::Destination(NeighbourAddress::Inet(v4)) => dst = Some(IpAddr::V4(v4)),
             NeighbourAttribute::Destination(NeighbourAddress::Inet6(v6)) => dst = Some(IpAddr::V6(v6)),
             NeighbourAttribute::LinkLayerAddress(bytes) => {
-                hardware = Some(words::hardware(&bytes, LinkLayerType::Ether));
+                hardware = Some(display::hardware(&bytes, LinkLayerType::Ether));
             }
             _ => {}
         }

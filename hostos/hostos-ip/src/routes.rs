@@ -13,8 +13,8 @@ use serde::Serialize;
 
 use crate::IpError;
 use crate::call::{Call, Family, Form};
+use crate::display;
 use crate::links::{Link, name_of};
-use crate::words;
 
 #[derive(Default, Serialize)]
 struct Route {
@@ -70,7 +70,7 @@ pub(crate) async fn show(call: &Call, handle: &Handle, links: &[Link]) -> Result
         }
     }
     if matches!(call.form, Form::Json | Form::BriefJson) {
-        return Ok(words::json(&routes));
+        return Ok(display::json(&routes));
     }
     let end = if call.form == Form::OneLine { "\\" } else { "\n" };
     Ok(routes.iter().map(|route| route.line(end, call.get.is_some())).collect())

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use crate::file::{LinkFacts, NetworkFile};
 use crate::links::Link;
 
-/// Where files are looked for; of two with the same name the later folder's counts.
-const FOLDERS: &[&str] = &["/usr/lib/systemd/network", "/run/systemd/network", "/etc/systemd/network"];
+/// Where files are looked for; of two with the same name the later directory's counts.
+const DIRECTORIES: &[&str] = &["/usr/lib/systemd/network", "/run/systemd/network", "/etc/systemd/network"];
 
 /// Every file, sorted by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,22 +20,22 @@ impl Configuration {
     /// That of this machine, and what is wrong with it in sentences.
     #[must_use]
     pub fn read() -> (Self, Vec<String>) {
-        Self::below(&FOLDERS.iter().map(PathBuf::from).collect::<Vec<_>>())
+        Self::below(&DIRECTORIES.iter().map(PathBuf::from).collect::<Vec<_>>())
     }
 
-    /// That of these folders.
+    /// That of these directories.
     #[must_use]
-    pub fn below(folders: &[PathBuf]) -> (Self, Vec<String>) {
+    pub fn below(directories: &[PathBuf]) -> (Self, Vec<String>) {
         let mut paths: BTreeMap<String, PathBuf> = BTreeMap::new();
-        for folder in folders {
-            paths.extend(list(folder, "network"));
+        for directory in directories {
+            paths.extend(list(directory, "network"));
         }
         let mut files = Vec::new();
         let mut warnings = Vec::new();
         for (name, path) in paths {
             let mut drop_ins: BTreeMap<String, PathBuf> = BTreeMap::new();
-            for folder in folders {
-                drop_ins.extend(list(&folder.join(format!("{name}.d")), "conf"));
+            for directory in directories {
+                drop_ins.extend(list(&directory.join(format!("{name}.d")), "conf"));
             }
             let mut texts = Vec::new();
             for path in [path].iter().chain(drop_ins.values()) {
@@ -44,7 +44,7 @@ impl Configuration {
                     Err(error) => warnings.push(format!("{}: {error}", path.display())),
                 }
             }
-            // An empty file, or a link to /dev/null, takes away the one of a lesser folder.
+            // An empty file, or a link to /dev/null, takes away the one of a lesser directory.
             if texts.iter().all(|text| text.trim().is_empty()) {
                 continue;
             }
@@ -64,8 +64,8 @@ impl Configuration {
     }
 }
 
-fn list(folder: &Path, kind: &str) -> Vec<(String, PathBuf)> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+fn list(directory: &Path, kind: &str) -> Vec<(String, PathBuf)> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let paths =
         entries.map(|entry| entry.path()).filter(|path| path.extension().is_some_and(|it| it == kind));
     paths.filter_map(|path| Some((path.file_name()?.to_str()?.to_owned(), path))).collect()
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_name_that_fits_counts_and_later_folders_replace() {
+    fn the_first_name_that_fits_counts_and_later_directories_replace() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (usr, etc) = (dir.path().join("usr"), dir.path().join("etc"));
         let write = |path: PathBuf, text: &str| {
@@ -94,14 +94,14 @@ mod tests {
         write(usr.join("10-a.network"), "[Match]\nName=eth*\n[Network]\nDHCP=yes\n");
         write(usr.join("20-b.network"), "[Match]\nName=*\n[Network]\nDNS=1.1.1.1\n");
         let link = |name: &str| Link { name: name.into(), ..Link::default() };
-        let folders = [usr, etc.clone()];
-        let (configuration, warnings) = Configuration::below(&folders);
+        let directories = [usr, etc.clone()];
+        let (configuration, warnings) = Configuration::below(&directories);
         assert!(warnings.is_empty(), "{warnings:?}");
         assert_eq!(configuration.find(&link("eth0")).map(|file| file.name.as_str()), Some("10-a.network"));
         assert_eq!(configuration.find(&link("ens3")).map(|file| file.name.as_str()), Some("20-b.network"));
         write(etc.join("10-a.network"), "");
         write(etc.join("20-b.network.d/more.conf"), "[Network]\nNope=1\n");
-        let (configuration, warnings) = Configuration::below(&folders);
+        let (configuration, warnings) = Configuration::below(&directories);
         assert_eq!(configuration.find(&link("eth0")).map(|file| file.name.as_str()), Some("20-b.network"));
         assert_eq!(warnings.len(), 1, "{warnings:?}");
     }

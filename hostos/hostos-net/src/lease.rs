@@ -38,9 +38,9 @@ pub struct Lease {
     pub granted: u64,
     /// For how long, from the moment it was granted.
     pub duration: Duration,
-    /// Ask again after this long.
+    /// Renew after this long.
     pub renew_after: Duration,
-    /// Ask anyone after this long.
+    /// Rebind with any server after this long.
     pub rebind_after: Duration,
 }
 
@@ -107,7 +107,7 @@ impl LeaseStore {
 
     /// Forgets the lease of the link `name`: its server has taken it back.
     pub fn forget(&self, name: &str) {
-        // A lease that stays is asked for once more, and refused.
+        // A lease that stays is requested once more, and refused.
         let _ = fs::remove_file(self.path(name));
     }
 

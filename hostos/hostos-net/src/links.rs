@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 
 use crate::file::StaticAddress;
 
-/// Why the network is not as wished.
+/// Why the network is not as configured.
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {
     /// No netlink.
@@ -43,7 +43,7 @@ pub struct Link {
     /// Whether it is an Ethernet device made of hardware (or of a hypervisor), not of software.
     pub physical: bool,
     /// Whether the interface is up and has a carrier: packets can be sent. The kernel's own word that it is
-    /// running comes up to a second later, as it gathers such news.
+    /// running comes up to a second later, as it batches such events.
     pub carrier: bool,
 }
 

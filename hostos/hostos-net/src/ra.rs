@@ -57,7 +57,7 @@ impl Advertisement {
     }
 }
 
-/// What an ICMPv6 message says of names; nothing if it is no advertisement or says nothing.
+/// What an ICMPv6 message says of names; nothing if it is not an advertisement or says nothing.
 #[must_use]
 pub fn parse(message: &[u8]) -> Option<Names> {
     if *message.first()? != ADVERTISEMENT {

@@ -1,4 +1,4 @@
-//! Routes: those that leases and files ask for.
+//! Routes: those that leases and files request.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
@@ -136,8 +136,8 @@ fn with_mtu(mut message: RouteMessage, mtu: Option<u32>) -> RouteMessage {
     message
 }
 
-/// Tells the gateway about the machine with one packet, so that whoever waits behind it need not ask for
-/// the machine's hardware address first. It goes to the discard port: nobody listens, the neighbours'
+/// Announces the machine to the gateway with one packet, so that a client behind it need not request
+/// the machine's hardware address first. It goes to the discard port: nothing listens, the neighbours'
 /// tables are what counts.
 pub(crate) fn greet(from: IpAddr, router: IpAddr) {
     if let Ok(socket) = UdpSocket::bind(SocketAddr::from((from, 0))) {

@@ -65,7 +65,7 @@ pub enum ApplyError {
     /// A file, directory, link or unit.
     #[error(transparent)]
     Node(#[from] NodeError),
-    /// Something of the target that is no node of the config.
+    /// Something of the target that is not a node of the config.
     #[error("cannot {what}")]
     Target {
         /// What was attempted.
@@ -130,7 +130,7 @@ pub fn apply(config: &Config, root: &Root) -> Result<Report, ApplyError> {
 }
 
 /// Whether a kernel that runs with these arguments is the one the config wants. Nothing in a machine can
-/// change them: they come from whoever starts it.
+/// change them: they come from what starts it.
 ///
 /// # Errors
 /// The arguments that it should be started with.

@@ -5,7 +5,7 @@ use std::io;
 use hostos_config::PasswdUser;
 
 use crate::accounts::{Accounts, NewHome, User};
-use crate::root::{Access, Kind, Place, Root};
+use crate::root::{Access, Kind, OpenedPath, Root};
 
 /// Where the keys of the config go; keys that others manage keep their own files.
 const KEYS: &str = ".ssh/authorized_keys.d/ignition";
@@ -52,12 +52,12 @@ fn make(root: &Root, accounts: &Accounts, user: &User) -> io::Result<()> {
     unfinished.rename_to(&home)
 }
 
-fn is_directory(place: &Place) -> bool {
+fn is_directory(place: &OpenedPath) -> bool {
     matches!(place.kind(), Ok(Some(Kind::Directory)))
 }
 
 /// Copies what is below a directory; the copies belong to the user.
-fn copy_below(from: &Place, to: &Place, user: &User) -> io::Result<()> {
+fn copy_below(from: &OpenedPath, to: &OpenedPath, user: &User) -> io::Result<()> {
     for name in from.names()? {
         let (from, to) = (from.child(&name)?, to.child(&name)?);
         let mode = from.access()?.map_or(0o600, |access| access.mode);
@@ -82,7 +82,7 @@ fn copy_below(from: &Place, to: &Place, user: &User) -> io::Result<()> {
 }
 
 /// Changes the owner of what belonged to the old numbers, there and below.
-fn hand_over(place: &Place, old: (u32, u32), new: (u32, u32)) -> io::Result<()> {
+fn hand_over(place: &OpenedPath, old: (u32, u32), new: (u32, u32)) -> io::Result<()> {
     if place.kind()? == Some(Kind::Directory) {
         for name in place.names()? {
             hand_over(&place.child(&name)?, old, new)?;

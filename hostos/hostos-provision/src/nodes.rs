@@ -7,7 +7,7 @@ use hostos_config::{Directory, File, Link, Owner, Storage};
 use crate::accounts::Accounts;
 use crate::fetch::Content;
 use crate::prepare::FileContents;
-use crate::root::{Access, Kind, Place, Root};
+use crate::root::{Access, Kind, OpenedPath, Root};
 
 const FILE_MODE: u32 = 0o644;
 const DIRECTORY_MODE: u32 = 0o755;
@@ -100,14 +100,14 @@ impl Writer<'_> {
 
     /// Whether all owners are known, before anything is written.
     pub(crate) fn check_owners(&self, storage: &Storage) -> Result<()> {
-        let nobody = Access { uid: 0, gid: 0, mode: 0 };
+        let unset = Access { uid: 0, gid: 0, mode: 0 };
         let directories = storage.directories.iter().map(|node| (&node.path, &node.user, &node.group));
         let files = storage.files.iter().map(|node| (&node.path, &node.user, &node.group));
         let links = storage.links.iter().map(|node| (&node.path, &node.user, &node.group));
         directories
             .chain(files)
             .chain(links)
-            .try_for_each(|(path, user, group)| self.access(path, user, group, None, nobody).map(|_| ()))
+            .try_for_each(|(path, user, group)| self.access(path, user, group, None, unset).map(|_| ()))
     }
 
     fn write(&self, node: &Node<'_>) -> Result<()> {
@@ -250,7 +250,7 @@ fn owner(
     }
 }
 
-fn current(place: &Place) -> io::Result<Access> {
+fn current(place: &OpenedPath) -> io::Result<Access> {
     Ok(place.access()?.unwrap_or(Access { uid: 0, gid: 0, mode: FILE_MODE }))
 }
 

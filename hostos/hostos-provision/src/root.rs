@@ -39,7 +39,7 @@ pub(crate) struct Access {
 
 /// A name in a directory of the tree; what it names need not exist.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct OpenedPath {
     directory: OwnedFd,
     name: OsString,
 }
@@ -72,7 +72,7 @@ impl Root {
     }
 
     /// The place of an absolute path, with its parents made where they are missing.
-    pub(crate) fn place(&self, path: &str) -> io::Result<Place> {
+    pub(crate) fn place(&self, path: &str) -> io::Result<OpenedPath> {
         let place = self.resolve(path, true)?;
         let device = nix::sys::stat::fstat(&place.directory)?.st_dev;
         let mut filesystems = self.filesystems.lock().unwrap_or_else(PoisonError::into_inner);
@@ -83,7 +83,7 @@ impl Root {
     }
 
     /// The place of an absolute path, if its parents exist.
-    pub(crate) fn find(&self, path: &str) -> io::Result<Option<Place>> {
+    pub(crate) fn find(&self, path: &str) -> io::Result<Option<OpenedPath>> {
         match self.resolve(path, false) {
             Ok(place) => Ok(Some(place)),
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
@@ -121,7 +121,7 @@ impl Root {
         self.filesystems.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
-    fn resolve(&self, path: &str, make: bool) -> io::Result<Place> {
+    fn resolve(&self, path: &str, make: bool) -> io::Result<OpenedPath> {
         let mut components: Vec<&str> = path.split('/').filter(|component| !component.is_empty()).collect();
         let name = components.pop().unwrap_or(".");
         let mut parent = String::from("/");
@@ -141,7 +141,7 @@ impl Root {
                 other => other?,
             };
         }
-        Ok(Place { directory, name: name.into() })
+        Ok(OpenedPath { directory, name: name.into() })
     }
 
     fn directory(&self, path: &str) -> nix::Result<OwnedFd> {
@@ -154,7 +154,7 @@ fn chmod_path(directory: &OwnedFd, mode: u32) -> nix::Result<()> {
     fchmod(directory, Mode::from_bits_truncate(mode))
 }
 
-impl Place {
+impl OpenedPath {
     /// What is there, links not followed.
     pub(crate) fn kind(&self) -> io::Result<Option<Kind>> {
         Ok(self.stat()?.map(|stat| match SFlag::from_bits_truncate(stat.st_mode & SFlag::S_IFMT.bits()) {
@@ -277,13 +277,13 @@ impl Place {
     }
 
     /// Gives the file of another place a second name here.
-    pub(crate) fn hard_link(&self, to: &Place) -> io::Result<()> {
+    pub(crate) fn hard_link(&self, to: &OpenedPath) -> io::Result<()> {
         let (from, here) = (to.name.as_os_str(), self.name.as_os_str());
         Ok(linkat(&to.directory, from, &self.directory, here, AtFlags::empty())?)
     }
 
     /// Gives what is there another name, in the place of what has that name.
-    pub(crate) fn rename_to(&self, to: &Place) -> io::Result<()> {
+    pub(crate) fn rename_to(&self, to: &OpenedPath) -> io::Result<()> {
         Ok(renameat(&self.directory, self.name.as_os_str(), &to.directory, to.name.as_os_str())?)
     }
 
@@ -295,8 +295,8 @@ impl Place {
     }
 
     /// A place in the directory there.
-    pub(crate) fn child(&self, name: &OsStr) -> io::Result<Place> {
-        Ok(Place { directory: self.open_directory()?, name: name.to_owned() })
+    pub(crate) fn child(&self, name: &OsStr) -> io::Result<OpenedPath> {
+        Ok(OpenedPath { directory: self.open_directory()?, name: name.to_owned() })
     }
 
     fn open_directory(&self) -> nix::Result<OwnedFd> {

@@ -53,7 +53,7 @@ pub(crate) enum Control {
 pub(crate) struct Request {
     pub(crate) account: Arc<Account>,
     pub(crate) task: Task,
-    /// What the client asked for, if its key allows one command only.
+    /// What the client requested, if its key allows one command only.
     pub(crate) instead_of: Option<Task>,
     /// What the client sets.
     pub(crate) environment: Vec<(String, String)>,
@@ -256,7 +256,7 @@ fn obey(order: Control, pid: Option<u32>, terminal: Option<&Terminal>) {
     }
 }
 
-/// The client is gone: tell the program as a modem would have.
+/// The client is gone: send the program SIGHUP.
 fn hang_up(pid: Option<u32>) {
     if let Some(group) = group(pid) {
         let _ = killpg(group, Signal::SIGHUP);

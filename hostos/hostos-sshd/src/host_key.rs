@@ -15,7 +15,7 @@ use russh::keys::ssh_key::{LineEnding, PrivateKey};
 pub(crate) enum HostKeyError {
     #[error("cannot read the host key {}", path.display())]
     Read { path: PathBuf, source: io::Error },
-    #[error("the host key {} is no OpenSSH private key without a passphrase", path.display())]
+    #[error("the host key {} is not a valid OpenSSH private key without a passphrase", path.display())]
     Format { path: PathBuf, source: russh::keys::ssh_key::Error },
     #[error("cannot write the host key {}", path.display())]
     Write { path: PathBuf, source: io::Error },

@@ -10,7 +10,7 @@ use tracing::warn;
 
 use crate::rights::{self, Rights};
 
-/// More than this is no list of keys.
+/// More than this is not a list of keys.
 const LARGEST: u64 = 1024 * 1024;
 
 /// What `offered` allows a client at `peer`; nothing if it is not among the keys in the home directory `home`.

@@ -25,7 +25,7 @@ pub(crate) async fn open(addresses: &[SocketAddr]) -> Result<Vec<TcpListener>, S
 
 fn passed() -> io::Result<Vec<TcpListener>> {
     let take = |fd| {
-        // SAFETY: the supervisor opened it for this process, and nobody else here knows its number.
+        // SAFETY: the supervisor opened it for this process, and nothing else here knows its number.
         let listener = unsafe { std::net::TcpListener::from_raw_fd(fd) };
         listener.set_nonblocking(true)?;
         TcpListener::from_std(listener)

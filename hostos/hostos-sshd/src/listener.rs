@@ -25,14 +25,14 @@ const LISTENERS: usize = 64;
 
 /// What a client asked to listen on, in its own words: it cancels a forwarding by them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Place {
+pub(crate) enum ListenAddress {
     Port(String, u32),
     Socket(String),
 }
 
 /// Everything that a client has listening on this machine. Closed when dropped.
 #[derive(Default)]
-pub(crate) struct Listeners(HashMap<Place, Vec<AbortHandle>>);
+pub(crate) struct Listeners(HashMap<ListenAddress, Vec<AbortHandle>>);
 
 impl Listeners {
     /// Opens a port on loopback, any free one for 0, and returns its number.
@@ -58,7 +58,7 @@ impl Listeners {
         let tasks = [Some(first), second].into_iter().flatten().map(|listener| {
             tokio::spawn(serve_port(listener, address.to_owned(), port.into(), client.clone())).abort_handle()
         });
-        self.0.insert(Place::Port(address.to_owned(), port.into()), tasks.collect());
+        self.0.insert(ListenAddress::Port(address.to_owned(), port.into()), tasks.collect());
         Ok(port.into())
     }
 
@@ -81,12 +81,12 @@ impl Listeners {
         listener.set_nonblocking(true)?;
         let listener = UnixListener::from_std(listener)?;
         let task = tokio::spawn(serve_socket(listener, path.to_owned(), client.clone())).abort_handle();
-        self.0.insert(Place::Socket(path.to_owned()), vec![task]);
+        self.0.insert(ListenAddress::Socket(path.to_owned()), vec![task]);
         Ok(())
     }
 
     /// Whether there was such a listener.
-    pub(crate) fn close(&mut self, place: &Place) -> bool {
+    pub(crate) fn close(&mut self, place: &ListenAddress) -> bool {
         let tasks = self.0.remove(place);
         tasks.iter().flatten().for_each(AbortHandle::abort);
         tasks.is_some()

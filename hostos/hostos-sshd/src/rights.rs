@@ -9,16 +9,16 @@ use jiff::tz::TimeZone;
 /// What a client may do. A key without options allows everything.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Rights {
-    /// Runs instead of whatever the client asks for.
+    /// Runs instead of whatever the client requests.
     pub(crate) command: Option<String>,
     pub(crate) terminal: bool,
     /// Connections and listeners, of ports and sockets.
     pub(crate) forwarding: bool,
     pub(crate) agent: bool,
     /// The only places that connections may go to.
-    pub(crate) open: Option<Vec<Place>>,
+    pub(crate) open: Option<Vec<HostPortPattern>>,
     /// The only places to listen on.
-    pub(crate) listen: Option<Vec<Place>>,
+    pub(crate) listen: Option<Vec<HostPortPattern>>,
 }
 
 impl Default for Rights {
@@ -29,7 +29,7 @@ impl Default for Rights {
 
 /// `HOST:PORT`; either may be `*`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct HostPortPattern {
     host: String,
     port: Option<u32>,
 }
@@ -66,7 +66,7 @@ impl Rights {
         let invalid =
             || OptionError::Value { name: name.clone(), value: value.unwrap_or_default().to_owned() };
         let text = || value.and_then(unquoted).ok_or_else(invalid);
-        let place = || text().and_then(|text| Place::read(&text).ok_or_else(invalid));
+        let place = || text().and_then(|text| HostPortPattern::read(&text).ok_or_else(invalid));
         match name.as_str() {
             "restrict" => {
                 (self.terminal, self.forwarding, self.agent) = (false, false, false);
@@ -104,14 +104,14 @@ impl Rights {
     }
 }
 
-fn allows(places: Option<&[Place]>, host: &str, port: u32) -> bool {
+fn allows(places: Option<&[HostPortPattern]>, host: &str, port: u32) -> bool {
     let Some(places) = places else { return true };
     places.iter().any(|place| {
         place.port.is_none_or(|allowed| allowed == port) && (place.host == "*" || place.host == host)
     })
 }
 
-impl Place {
+impl HostPortPattern {
     /// `permitlisten` may leave the host out.
     fn read(text: &str) -> Option<Self> {
         let (host, port) = text.rsplit_once(':').unwrap_or(("localhost", text));

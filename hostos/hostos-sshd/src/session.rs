@@ -1,4 +1,4 @@
-//! One client's connection: who it is, and what it asks for on each channel.
+//! One client's connection: who it is, and what it requests on each channel.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tracing::{info, warn};
 use crate::accounts::{self, Account};
 use crate::agent::Agent;
 use crate::child::{self, Control, Task};
-use crate::listener::{Listeners, Place};
+use crate::listener::{ListenAddress, Listeners};
 use crate::options::Options;
 use crate::rights::Rights;
 use crate::terminal::{self, Size};
@@ -237,7 +237,7 @@ impl Handler for Connection {
         port: u32,
         _session: &mut Session,
     ) -> Result<bool, Self::Error> {
-        Ok(self.listeners.close(&Place::Port(address.to_owned(), port)))
+        Ok(self.listeners.close(&ListenAddress::Port(address.to_owned(), port)))
     }
 
     async fn streamlocal_forward(&mut self, path: &str, session: &mut Session) -> Result<bool, Self::Error> {
@@ -258,7 +258,7 @@ impl Handler for Connection {
         path: &str,
         _session: &mut Session,
     ) -> Result<bool, Self::Error> {
-        Ok(self.listeners.close(&Place::Socket(path.to_owned())))
+        Ok(self.listeners.close(&ListenAddress::Socket(path.to_owned())))
     }
 
     async fn agent_request(&mut self, id: ChannelId, session: &mut Session) -> Result<bool, Self::Error> {

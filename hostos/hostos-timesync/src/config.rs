@@ -1,21 +1,21 @@
-//! `timesyncd.conf` and its drop-ins: which servers to ask.
+//! `timesyncd.conf` and its drop-ins: which servers to query.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use unit_file::UnitFile;
 
-/// Asked when nobody names a server.
+/// Queried when no server is configured.
 pub const FALLBACK: &[&str] = &["time.cloudflare.com", "pool.ntp.org"];
 
-const FOLDERS: &[&str] = &["/usr/lib/systemd", "/run/systemd", "/etc/systemd"];
+const DIRECTORIES: &[&str] = &["/usr/lib/systemd", "/run/systemd", "/etc/systemd"];
 
 /// What the files say.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Config {
-    /// `NTP=`: asked first.
+    /// `NTP=`: queried first.
     pub servers: Vec<String>,
-    /// `FallbackNTP=`: asked when there is no other.
+    /// `FallbackNTP=`: queried when there is no other.
     pub fallback: Option<Vec<String>>,
 }
 
@@ -23,16 +23,19 @@ impl Config {
     /// The config of this machine.
     #[must_use]
     pub fn read() -> Self {
-        Self::below(&FOLDERS.iter().map(PathBuf::from).collect::<Vec<_>>())
+        Self::below(&DIRECTORIES.iter().map(PathBuf::from).collect::<Vec<_>>())
     }
 
-    fn below(folders: &[PathBuf]) -> Self {
+    fn below(directories: &[PathBuf]) -> Self {
         let mut merged = UnitFile::default();
-        // The main file of the last folder counts, drop-ins of all add to it.
-        let main =
-            folders.iter().rev().map(|folder| folder.join("timesyncd.conf")).find(|path| path.exists());
+        // The main file of the last directory counts, drop-ins of all add to it.
+        let main = directories
+            .iter()
+            .rev()
+            .map(|directory| directory.join("timesyncd.conf"))
+            .find(|path| path.exists());
         let mut drop_ins: Vec<PathBuf> =
-            folders.iter().flat_map(|folder| list(&folder.join("timesyncd.conf.d"))).collect();
+            directories.iter().flat_map(|directory| list(&directory.join("timesyncd.conf.d"))).collect();
         drop_ins.sort_by(|a, b| a.file_name().cmp(&b.file_name()));
         for path in main.into_iter().chain(drop_ins) {
             match text_input::read(&path).map(|text| UnitFile::parse(&text)) {
@@ -46,7 +49,7 @@ impl Config {
         Self { servers: merged.words("Time", "NTP"), fallback: given.then_some(fallback) }
     }
 
-    /// Whom to ask, in this order; `network` are the servers that the network named.
+    /// The servers to query, in this order; `network` are the servers that the network named.
     #[must_use]
     pub fn choose(&self, network: &[String]) -> Vec<String> {
         let mut chosen: Vec<String> = self.servers.iter().chain(network).cloned().collect();
@@ -60,8 +63,8 @@ impl Config {
     }
 }
 
-fn list(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+fn list(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     entries
         .map(|entry| entry.path())
         .filter(|path| path.extension().is_some_and(|kind| kind == "conf"))

@@ -1,4 +1,4 @@
-//! The loop: asks, sets, waits.
+//! The loop: queries, sets, waits.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,18 +7,18 @@ use std::time::{Duration, SystemTime};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
-use crate::ask::{AskError, Sample, ask_name, ask_politely};
 use crate::clock::Clock;
 use crate::follower::{Action, Follower};
 use crate::kiss::Kisses;
+use crate::query::{QueryError, Sample, query_name, query_rate_limited};
 use crate::standstill::{Reading, Standstill};
 
-const ASK_LIMIT: Duration = Duration::from_secs(10);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a clock may be wrong after the machine stood still.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Says whom to ask, anew each time: the network may have learnt of others.
+/// Says which servers to query, anew each time: the network may have learnt of others.
 pub trait Servers {
     /// Names or addresses, the best first.
     fn servers(&self) -> Vec<String>;
@@ -30,7 +30,7 @@ impl<F: Fn() -> Vec<String>> Servers for F {
     }
 }
 
-/// Asks every server until one answers, and sets the clock by it, all within `limit`.
+/// Queries every server until one answers, and sets the clock by it, all within `limit`.
 ///
 /// # Errors
 /// None had an answer in time; the last one's reason.
@@ -39,15 +39,15 @@ pub async fn set_once(
     clock: &mut impl Clock,
     floor: SystemTime,
     limit: Duration,
-) -> Result<Sample, AskError> {
+) -> Result<Sample, QueryError> {
     let end = Instant::now() + limit;
-    let mut last = AskError::Name("none is known".to_owned());
+    let mut last = QueryError::Name("none is known".to_owned());
     for name in servers {
         let left = end.saturating_duration_since(Instant::now());
         if left.is_zero() {
             break;
         }
-        match ask_name(name, clock, floor, left).await {
+        match query_name(name, clock, floor, left).await {
             Ok(sample) => {
                 change(clock, &sample, Follower::default().answered(&sample));
                 return Ok(sample);
@@ -89,24 +89,24 @@ pub async fn follow(
                 after(&sample);
             }
             // The clock was right a moment ago, and a question will be welcome again.
-            Err(AskError::Resting { .. }) if known => {}
+            Err(QueryError::Resting { .. }) if known => {}
             Err(error) => {
                 follower.failed();
                 // Once is enough for a network without a way out.
                 if known {
-                    warn!(%error, "the clock is not compared with anyone's");
+                    warn!(%error, "the clock is not compared with any server");
                 }
                 known = false;
             }
         }
         let pause = follower.pause();
-        // Many machines that start together must not ask together for ever.
+        // Many machines that start together must not query together for ever.
         let end = Instant::now() + pause + pause.mul_f64(rand::random::<f64>() / 10.0);
         while Instant::now() < end {
             if catch_up(&mut clock, &mut standstill, start) {
                 break;
             }
-            sleep(LOOK_EVERY.min(end.saturating_duration_since(Instant::now()))).await;
+            sleep(POLL_INTERVAL.min(end.saturating_duration_since(Instant::now()))).await;
         }
     }
 }
@@ -128,10 +128,10 @@ async fn first_answer(
     clock: &impl Clock,
     floor: SystemTime,
     kisses: &mut Kisses,
-) -> Result<Sample, AskError> {
-    let mut last = AskError::Name("none is known".to_owned());
+) -> Result<Sample, QueryError> {
+    let mut last = QueryError::Name("none is known".to_owned());
     for name in servers {
-        match ask_politely(name, clock, floor, ASK_LIMIT, kisses).await {
+        match query_rate_limited(name, clock, floor, QUERY_TIMEOUT, kisses).await {
             Ok(sample) => return Ok(sample),
             Err(error) => {
                 debug!(server = name, %error, "no time");

@@ -1,8 +1,8 @@
-//! What an answer does to the clock, and when to ask again. Pure.
+//! What an answer does to the clock, and when to query again. Pure.
 
 use std::time::Duration;
 
-use crate::ask::Sample;
+use crate::query::Sample;
 
 /// More than this, and waiting for the clock to drift right would take too long.
 const STEP_FROM: Duration = Duration::from_millis(400);
@@ -31,7 +31,7 @@ impl Follower {
     /// What to do about an answer.
     pub fn answered(&mut self, sample: &Sample) -> Action {
         self.failures = 0;
-        // An error within half the delay is no error that could be known.
+        // An error within half the delay is not an error that could be known.
         let steps = sample.offset > STEP_FROM.max(sample.delay / 2);
         self.pause = Some(match self.pause {
             None => SHORTEST,
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_good_clock_is_asked_about_ever_less_and_a_silent_server_too() {
+    fn a_good_clock_is_checked_ever_less_and_a_silent_server_too() {
         let mut follower = Follower::default();
         follower.answered(&sample(1, 1));
         assert_eq!(follower.pause(), Duration::from_secs(32));

@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 
 /// What a server that says RATE for the first time is given.
 const FIRST_INTERVAL: Duration = Duration::from_secs(64);
-const LONGEST_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+const MAX_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
-/// What servers have asked for.
+/// What servers have requested.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Kisses(BTreeMap<SocketAddr, Wish>);
+pub(crate) struct Kisses(BTreeMap<SocketAddr, RateLimit>);
 
 #[derive(Clone, Copy, Debug)]
-enum Wish {
+enum RateLimit {
     /// DENY or RSTR.
     Never,
     /// RATE: at least this long between two questions.
@@ -21,12 +21,12 @@ enum Wish {
 }
 
 impl Kisses {
-    /// Whether the server may be asked now; if so, it counts as asked.
-    pub(crate) fn may_ask(&mut self, server: SocketAddr, now: Instant) -> bool {
+    /// Whether the server may be queried now; if so, it counts as queried.
+    pub(crate) fn may_query(&mut self, server: SocketAddr, now: Instant) -> bool {
         match self.0.get_mut(&server) {
             None => true,
-            Some(Wish::Never) => false,
-            Some(Wish::Interval { length, last }) => {
+            Some(RateLimit::Never) => false,
+            Some(RateLimit::Interval { length, last }) => {
                 let over = now.saturating_duration_since(*last) >= *length;
                 if over {
                     *last = now;
@@ -38,15 +38,15 @@ impl Kisses {
 
     /// Takes note of the code that a server sent instead of a time. Others than the three mean nothing here.
     pub(crate) fn note(&mut self, server: SocketAddr, code: [u8; 4], now: Instant) {
-        let wish = match (&code, self.0.get(&server)) {
-            (b"DENY" | b"RSTR", _) => Wish::Never,
-            (b"RATE", Some(Wish::Interval { length, .. })) => {
-                Wish::Interval { length: (*length * 2).min(LONGEST_INTERVAL), last: now }
+        let limit = match (&code, self.0.get(&server)) {
+            (b"DENY" | b"RSTR", _) => RateLimit::Never,
+            (b"RATE", Some(RateLimit::Interval { length, .. })) => {
+                RateLimit::Interval { length: (*length * 2).min(MAX_INTERVAL), last: now }
             }
-            (b"RATE", None) => Wish::Interval { length: FIRST_INTERVAL, last: now },
+            (b"RATE", None) => RateLimit::Interval { length: FIRST_INTERVAL, last: now },
             _ => return,
         };
-        self.0.insert(server, wish);
+        self.0.insert(server, limit);
     }
 }
 
@@ -55,25 +55,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_is_asked_as_often_as_it_allows() {
+    fn a_server_is_queried_as_often_as_it_allows() {
         let server = ([192, 0, 2, 1], 123).into();
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let mut kisses = Kisses::default();
-        assert!(kisses.may_ask(server, start) && kisses.may_ask(server, start));
+        assert!(kisses.may_query(server, start) && kisses.may_query(server, start));
         kisses.note(server, *b"RATE", start);
-        assert!(!kisses.may_ask(server, at(63)));
-        assert!(kisses.may_ask(server, at(64)));
+        assert!(!kisses.may_query(server, at(63)));
+        assert!(kisses.may_query(server, at(64)));
         // Each RATE makes it less.
         kisses.note(server, *b"RATE", at(64));
-        assert!(!kisses.may_ask(server, at(64 + 127)));
-        assert!(kisses.may_ask(server, at(64 + 128)));
+        assert!(!kisses.may_query(server, at(64 + 127)));
+        assert!(kisses.may_query(server, at(64 + 128)));
         kisses.note(server, *b"DENY", at(200));
         kisses.note(server, *b"RATE", at(201));
-        assert!(!kisses.may_ask(server, at(1_000_000)));
+        assert!(!kisses.may_query(server, at(1_000_000)));
         // A server that has just started is no reason.
         let other = ([192, 0, 2, 2], 123).into();
         kisses.note(other, *b"INIT", start);
-        assert!(kisses.may_ask(other, start));
+        assert!(kisses.may_query(other, start));
     }
 }

@@ -1,14 +1,13 @@
 //! Keeps a machine's clock right by SNTP (RFC 4330), as systemd-timesyncd does.
 //!
-//! [`packet`] turns packets into values and back, [`ask`] asks one server once, [`Follower`] decides
-//! what an answer does to a clock and when to ask again, and [`follow`] is the loop around it. No
+//! [`packet`] turns packets into values and back, [`query`] queries one server once, [`Follower`] decides
+//! what an answer does to a clock and when to query again, and [`follow`] is the loop around it. No
 //! answer is believed that shows a time before [`floor`]: a machine cannot live before it was built.
-//! A machine that stood still is told by its hardware for how long, without any server ([`Standstill`]).
+//! A machine that stood still learns from its hardware for how long, without any server ([`Standstill`]).
 //!
 //! It does not discipline the clock's rate beyond what the kernel does with offsets, and serves no
 //! time to others.
 
-mod ask;
 mod clock;
 mod config;
 mod floor;
@@ -17,13 +16,16 @@ mod follower;
 mod kiss;
 mod local;
 pub mod packet;
+mod query;
 mod standstill;
 
-pub use ask::{AskError, Sample, ask, ask_name};
+pub use query::{QueryError, Sample, query, query_name};
+// The names in earlier releases.
 pub use clock::{Clock, SystemClock};
 pub use config::{Config, FALLBACK};
 pub use floor::{floor, keep_floor};
 pub use follow::{Servers, follow, set_once};
 pub use follower::{Action, Follower};
 pub use local::keep_zone;
+pub use query::{QueryError as AskError, query as ask, query_name as ask_name};
 pub use standstill::{Reading, Standstill};

@@ -25,21 +25,21 @@ pub struct Reply {
     pub stratum: u8,
 }
 
-/// Why a packet is no answer to be believed.
+/// Why a packet is not an answer to be believed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadReply {
     /// Too short, of another protocol, or to another question.
-    #[error("it is no answer to what was asked")]
+    #[error("it is not a response to the query")]
     Foreign,
     /// The server has no time itself.
     #[error("the server's own clock is not set")]
     Unsynchronized,
-    /// The server does not want to be asked, or not so often.
+    /// The server does not want to be queried, or not so often.
     #[error("the server refuses: {}", String::from_utf8_lossy(.0))]
     Refused([u8; 4]),
 }
 
-/// A question that carries `cookie`, which the answer repeats. What the asker's clock shows is nobody's
+/// A question that carries `cookie`, which the answer repeats. What the client's clock shows is not the server's
 /// business, so it is not in it.
 #[must_use]
 pub fn question(cookie: u64) -> [u8; LENGTH] {

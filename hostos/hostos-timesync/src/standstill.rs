@@ -30,7 +30,7 @@ impl Standstill {
         let passed = now.hardware.duration_since(before.hardware).ok()?;
         let missing = passed.checked_sub(now.running.checked_sub(before.running)?)?;
         let apart = now.hardware.duration_since(now.shown).unwrap_or_else(|error| error.duration());
-        // Where both agree, the kernel has just set one by the other, or somebody was faster.
+        // Where both agree, the kernel has just set one by the other, or another process was faster.
         (missing >= LEAST && apart >= LEAST).then_some(missing)
     }
 }
@@ -66,7 +66,7 @@ mod tests {
         // By the machine's own clock, as the kernel does every eleven minutes.
         assert_eq!(second_of(reading(1000, 10, 4600), reading(4605, 15, 4605)), None);
         assert_eq!(second_of(reading(4600, 10, 1000), reading(1005, 15, 1005)), None);
-        // Somebody noticed the pause first.
+        // Another process noticed the pause first.
         assert_eq!(second_of(reading(1000, 10, 1000), reading(4605, 15, 4605)), None);
     }
 }

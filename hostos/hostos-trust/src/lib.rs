@@ -8,17 +8,17 @@ use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
-/// The folder where a config puts further authorities, one or more in each `.pem` or `.crt` file.
-const FOLDER: &str = "/etc/ssl/certs";
+/// The directory where a config puts further authorities, one or more in each `.pem` or `.crt` file.
+const DIRECTORY: &str = "/etc/ssl/certs";
 
-/// The authority of whoever made the machine, which signed its engine's certificate.
+/// The authority of the machine's creator, which signed its engine's certificate.
 const MAKER: &str = "/etc/docker/ca.pem";
 
-/// Everyone a program on this machine trusts unless it is told otherwise.
+/// The authorities a program on this machine trusts by default.
 #[must_use]
 pub fn roots() -> RootCertStore {
     let mut roots = RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() };
-    add_below(&mut roots, Path::new(FOLDER));
+    add_below(&mut roots, Path::new(DIRECTORY));
     add_file(&mut roots, Path::new(MAKER));
     roots
 }
@@ -30,8 +30,8 @@ pub fn add_pem(roots: &mut RootCertStore, pem: &[u8]) -> usize {
     added
 }
 
-fn add_below(roots: &mut RootCertStore, folder: &Path) {
-    let Ok(entries) = fs::read_dir(folder) else { return };
+fn add_below(roots: &mut RootCertStore, directory: &Path) {
+    let Ok(entries) = fs::read_dir(directory) else { return };
     let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     paths.retain(|path| path.extension().is_some_and(|kind| kind == "pem" || kind == "crt"));
     paths.sort();
@@ -40,7 +40,7 @@ fn add_below(roots: &mut RootCertStore, folder: &Path) {
     }
 }
 
-/// A file that does not read adds nobody: what it would have vouched for then fails by itself, and in
+/// A file that does not read adds no authority: what it would have vouched for then fails by itself, and in
 /// words about the certificate.
 fn add_file(roots: &mut RootCertStore, path: &Path) {
     if let Ok(pem) = fs::read(path) {
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_pem_file_of_the_folder_counts_and_noise_does_not() {
+    fn every_pem_file_of_the_directory_counts_and_noise_does_not() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let key = rcgen::KeyPair::generate().expect("a key");
         let params = rcgen::CertificateParams::new(vec!["ca.test".to_owned()]).expect("parameters");

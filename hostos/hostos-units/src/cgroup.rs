@@ -15,7 +15,7 @@ pub(crate) struct Cgroups {
     root: Option<PathBuf>,
     pub(crate) events: Inotify,
     watches: HashMap<WatchDescriptor, UnitId>,
-    /// Folders and the controllers their children have.
+    /// Directories and the controllers their children have.
     enabled: HashSet<(PathBuf, &'static str)>,
     default_tasks: String,
 }
@@ -23,7 +23,7 @@ pub(crate) struct Cgroups {
 const CONTROLLERS: [&str; 5] = ["cpu", "memory", "pids", "io", "cpuset"];
 
 impl Cgroups {
-    /// Uses the folder if it is a cgroup v2 that can be written.
+    /// Uses the directory if it is a cgroup v2 that can be written.
     pub(crate) fn new(root: Option<&Path>) -> io::Result<Self> {
         let usable = |root: &&Path| {
             root.join("cgroup.procs").exists() && fs::create_dir_all(root.join("system.slice")).is_ok()
@@ -122,7 +122,7 @@ impl Cgroups {
         self.enabled.extend(wanted.iter().map(|controller| (parent.clone(), *controller)));
     }
 
-    /// Units whose cgroup lost its last process, got its first, or lost one for want of memory.
+    /// Units whose cgroup lost its last process, got its first, or lost one for lack of memory.
     pub(crate) fn changed(&self) -> Vec<UnitId> {
         let mut units = Vec::new();
         while let Ok(events) = self.events.read_events() {
@@ -171,7 +171,7 @@ pub(crate) fn is_populated(path: &Path) -> bool {
     events.lines().any(|line| line == "populated 1")
 }
 
-/// Has the kernel killed a process in it for want of memory?
+/// Has the kernel killed a process in it for lack of memory?
 pub(crate) fn oom_kills(path: &Path) -> u64 {
     let events = fs::read_to_string(path.join("memory.events")).unwrap_or_default();
     let count = events.lines().find_map(|line| line.strip_prefix("oom_kill "));

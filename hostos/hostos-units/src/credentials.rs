@@ -1,4 +1,4 @@
-//! The folder with a unit's credentials, which is there while the unit runs.
+//! The directory with a unit's credentials, which is there while the unit runs.
 
 use std::fs;
 use std::io;
@@ -12,7 +12,7 @@ pub(crate) fn directory(runtime: &Path, unit: &str) -> PathBuf {
     runtime.join("credentials").join(unit)
 }
 
-/// Makes the folder anew. Only its owner may read it, and nobody may write to it.
+/// Makes the directory anew. Only its owner may read it, and it is read-only.
 pub(crate) fn write(credentials: &Credentials, into: &Path, owner: Option<(u32, u32)>) -> io::Result<()> {
     remove(into);
     fs::DirBuilder::new().recursive(true).mode(0o700).create(into)?;
@@ -51,9 +51,9 @@ fn write_one(into: &Path, name: &str, secret: &[u8], owner: Option<(u32, u32)>) 
     owner.map_or(Ok(()), |(uid, gid)| chown(&path, Some(uid), Some(gid)))
 }
 
-pub(crate) fn remove(folder: &Path) {
-    let _ = fs::set_permissions(folder, fs::Permissions::from_mode(0o700));
-    let _ = fs::remove_dir_all(folder);
+pub(crate) fn remove(directory: &Path) {
+    let _ = fs::set_permissions(directory, fs::Permissions::from_mode(0o700));
+    let _ = fs::remove_dir_all(directory);
 }
 
 #[cfg(test)]

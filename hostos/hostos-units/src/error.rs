@@ -3,7 +3,7 @@
 /// Something went wrong in the supervisor itself; a unit's failure is no such thing.
 #[derive(Debug, thiserror::Error)]
 pub enum SupervisorError {
-    /// A socket or folder it needs could not be made.
+    /// A socket or directory it needs could not be made.
     #[error("could not set up {what}")]
     Setup {
         /// What it is for, with its path.

@@ -19,7 +19,7 @@ struct Generated {
     link_in: Vec<String>,
 }
 
-/// Writes the units of a file into a folder of their own, and removes those of before. Returns lines without effect;
+/// Writes the units of a file into a directory of their own, and removes those of before. Returns lines without effect;
 /// without the file nothing is done.
 pub(crate) fn generate(fstab: &Path, into: &Path) -> io::Result<Vec<String>> {
     if into.exists() {
@@ -52,10 +52,10 @@ fn is_comment(line: &str) -> bool {
 fn write(unit: &Generated, into: &Path) -> io::Result<()> {
     fs::create_dir_all(into)?;
     fs::write(into.join(&unit.name), &unit.text)?;
-    for folder in &unit.link_in {
-        let folder = into.join(folder);
-        fs::create_dir_all(&folder)?;
-        let link = folder.join(&unit.name);
+    for directory in &unit.link_in {
+        let directory = into.join(directory);
+        fs::create_dir_all(&directory)?;
+        let link = directory.join(&unit.name);
         if !link.is_symlink() {
             symlink(Path::new("..").join(&unit.name), link)?;
         }
@@ -114,11 +114,12 @@ fn unit_of(line: &str, fstab: &Path) -> Result<(Generated, Vec<String>), String>
     if let Some(limit) = limits.iter().flat_map(|option| options.values(option)).next() {
         let _ = writeln!(text, "TimeoutSec={}", quoted(limit));
     }
-    let folder = |target: &str, how: &str| format!("{target}.{how}");
-    let mut link_in: Vec<_> = options.values("x-systemd.wanted-by=").map(|by| folder(by, "wants")).collect();
-    link_in.extend(options.values("x-systemd.required-by=").map(|by| folder(by, "requires")));
+    let directory = |target: &str, how: &str| format!("{target}.{how}");
+    let mut link_in: Vec<_> =
+        options.values("x-systemd.wanted-by=").map(|by| directory(by, "wants")).collect();
+    link_in.extend(options.values("x-systemd.required-by=").map(|by| directory(by, "requires")));
     if link_in.is_empty() && !options.has("noauto") {
-        link_in.push(folder(target, if options.has("nofail") { "wants" } else { "requires" }));
+        link_in.push(directory(target, if options.has("nofail") { "wants" } else { "requires" }));
     }
     let ignored = options.0.iter().filter(|option| {
         ["x-systemd.automount", "x-systemd.growfs", "x-systemd.makefs"]

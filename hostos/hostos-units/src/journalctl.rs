@@ -84,7 +84,7 @@ pub fn journalctl(args: &[OsString]) -> ExitCode {
         }
     };
     match call.run() {
-        // Whoever reads us may have seen enough.
+        // The reader may have seen enough.
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
             let _ = writeln!(std::io::stderr(), "journalctl: {error}");
             ExitCode::FAILURE
@@ -411,7 +411,7 @@ fn moment(text: &str) -> Option<u64> {
     if let Some(ahead) = text.strip_prefix('+') {
         return Some(now.saturating_add(span(ahead)?));
     }
-    // A date alone is its midnight, a time alone is today's: what calendars need to be told.
+    // A date alone is its midnight, a time alone is today's: what calendars need spelled out.
     let full = match (text.contains('-'), text.contains(':')) {
         (true, _) => text.replacen('T', " ", 1).trim_end_matches(['Z']).trim_end_matches(" UTC").to_owned(),
         (false, true) => {

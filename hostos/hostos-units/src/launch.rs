@@ -1,4 +1,4 @@
-//! From a command of a unit to a running process: environment, arguments, output, user, folders.
+//! From a command of a unit to a running process: environment, arguments, output, user, directories.
 
 use std::collections::BTreeMap;
 use std::ffi::CString;

@@ -2,7 +2,7 @@
 //! keeps the journal, answers `systemctl` and other clients on a socket.
 //!
 //! One thread and one loop (epoll, signalfd); no runtime. As PID 1 of a machine it is driven by
-//! `hostos-init`; with [`Options::below`] it is an ordinary process that keeps to one folder.
+//! `hostos-init`; with [`Options::below`] it is an ordinary process that keeps to one directory.
 //!
 //! ```no_run
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -13,7 +13,7 @@ pub(crate) fn fragment(options: &Options, name: &UnitName) -> Fragment {
     let template = name.template();
     for candidate in [Some(name), template.as_ref()].into_iter().flatten() {
         for dir in &options.unit_dirs {
-            match look_at(&dir.join(candidate.as_str()), candidate, name) {
+            match inspect(&dir.join(candidate.as_str()), candidate, name) {
                 Fragment::Missing => {}
                 found => return found,
             }
@@ -24,7 +24,7 @@ pub(crate) fn fragment(options: &Options, name: &UnitName) -> Fragment {
     builtin.map_or(Fragment::Missing, Fragment::Builtin)
 }
 
-fn look_at(path: &Path, candidate: &UnitName, wanted: &UnitName) -> Fragment {
+fn inspect(path: &Path, candidate: &UnitName, wanted: &UnitName) -> Fragment {
     let Ok(meta) = fs::symlink_metadata(path) else { return Fragment::Missing };
     if meta.is_symlink() {
         let Ok(target) = fs::read_link(path) else { return Fragment::Missing };
@@ -53,9 +53,9 @@ fn look_at(path: &Path, candidate: &UnitName, wanted: &UnitName) -> Fragment {
 /// Drop-ins in the order in which to apply them.
 pub(crate) fn drop_ins(options: &Options, name: &UnitName) -> Vec<PathBuf> {
     let mut by_file_name: BTreeMap<String, PathBuf> = BTreeMap::new();
-    for folder in drop_in_folders(name) {
+    for directory in drop_in_directories(name) {
         for dir in &options.unit_dirs {
-            let Ok(entries) = fs::read_dir(dir.join(format!("{folder}.d"))) else { continue };
+            let Ok(entries) = fs::read_dir(dir.join(format!("{directory}.d"))) else { continue };
             for entry in entries.flatten() {
                 let file = entry.file_name().to_string_lossy().into_owned();
                 if file.ends_with(".conf") && !file.starts_with('.') {
@@ -69,23 +69,23 @@ pub(crate) fn drop_ins(options: &Options, name: &UnitName) -> Vec<PathBuf> {
 }
 
 /// Most particular first: `a-b@c.service`, `a-b@.service`, `a-.service`, `service`.
-fn drop_in_folders(name: &UnitName) -> Vec<String> {
+fn drop_in_directories(name: &UnitName) -> Vec<String> {
     let kind = name.kind().suffix();
-    let mut folders = vec![name.as_str().to_owned()];
-    folders.extend(name.template().map(|template| template.as_str().to_owned()));
+    let mut directories = vec![name.as_str().to_owned()];
+    directories.extend(name.template().map(|template| template.as_str().to_owned()));
     let mut prefix = name.prefix();
     while let Some((shorter, _)) = prefix.trim_end_matches('-').rsplit_once('-') {
         if shorter.is_empty() {
             break;
         }
-        folders.push(format!("{shorter}-.{kind}"));
+        directories.push(format!("{shorter}-.{kind}"));
         prefix = shorter;
     }
-    folders.push(kind.to_owned());
-    folders
+    directories.push(kind.to_owned());
+    directories
 }
 
-/// Names in `NAME.wants/` (or another such folder) of all unit folders.
+/// Names in `NAME.wants/` (or another such directory) of all unit directories.
 pub(crate) fn links(options: &Options, name: &UnitName, suffix: &str) -> Vec<UnitName> {
     let mut found = Vec::new();
     for owner in [Some(name.clone()), name.template()].into_iter().flatten() {
@@ -146,7 +146,7 @@ mod tests {
         );
         assert_eq!(links(&options, &name("x.target"), "wants"), [name("t@1.service")]);
         assert_eq!(
-            drop_in_folders(&name("a-b-c@i.service")),
+            drop_in_directories(&name("a-b-c@i.service")),
             ["a-b-c@i.service", "a-b-c@.service", "a-b-.service", "a-.service", "service"]
         );
     }

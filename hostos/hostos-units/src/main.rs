@@ -1,4 +1,4 @@
-//! Runs a supervisor as an ordinary process below one folder, or one of its applets: for trying
+//! Runs a supervisor as an ordinary process below one directory, or one of its applets: for trying
 //! units out, and for tests. On a machine, `hostos-init` drives the library instead.
 
 use std::ffi::OsString;

@@ -1,4 +1,4 @@
-//! What is mounted where, as the kernel tells it.
+//! What is mounted where, as the kernel reports it.
 
 /// Is something mounted exactly there?
 pub(crate) fn is_mount_point(path: &str) -> bool {

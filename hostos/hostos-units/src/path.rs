@@ -23,7 +23,7 @@ impl Watches {
         })
     }
 
-    /// Watches each path, and the nearest folder above it that exists, to see it come.
+    /// Watches each path, and the nearest directory above it that exists, to see it come.
     pub(crate) fn watch(&mut self, id: UnitId, config: &PathConfig) {
         use AddWatchFlags as F;
         let structure = F::IN_CREATE

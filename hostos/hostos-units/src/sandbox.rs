@@ -52,7 +52,7 @@ pub(crate) fn enter(sandbox: &Sandbox, private_tmp: Option<&Path>, _uid: u32) ->
         apply(path, access, optional)?;
     }
     if let Some(dir) = private_tmp {
-        // The folder is in /tmp itself, so that one is covered last.
+        // The directory is in /tmp itself, so that one is covered last.
         for (own, place) in [("var-tmp", "/var/tmp"), ("tmp", "/tmp")] {
             bind(&dir.join(own).display().to_string(), place)?;
             set_read_only(place, false)?;

@@ -1,7 +1,7 @@
 //! Filters of the kernel for system calls, made from a unit's [`Confinement`] and installed by the child right
 //! before it becomes the program.
 //!
-//! The kernel asks every filter and does what the strictest one says, so each idea has a filter of its own.
+//! The kernel runs every filter and does what the strictest one says, so each idea has a filter of its own.
 #![allow(unsafe_code, reason = "installing a filter has no safe form")]
 
 use std::collections::BTreeMap;
@@ -142,7 +142,7 @@ fn forbidden(confinement: &Confinement) -> Result<Rules, BackendError> {
         rules.with_bits("shmat", 2, libc::SHM_EXEC)?;
     }
     if confinement.fixed_personality {
-        // Asking for it stays allowed, and setting what it is anyway.
+        // Requesting it stays allowed, and setting what it is anyway.
         rules.when("personality", &[(0, SeccompCmpOp::Ne, -1), (0, SeccompCmpOp::Ne, 0)])?;
     }
     if confinement.no_suid_sgid {

@@ -201,7 +201,7 @@ fn set_owner(path: &Path, config: &SocketConfig) -> std::io::Result<()> {
 /// Closes descriptors that came with a message and are not wanted.
 pub(crate) fn close_all(fds: &[RawFd]) {
     for fd in fds {
-        // SAFETY: the kernel has just made them for this process, and nobody else knows them.
+        // SAFETY: the kernel has just made them for this process, and they have no other owner.
         drop(unsafe { OwnedFd::from_raw_fd(*fd) });
     }
 }

@@ -44,7 +44,7 @@ pub(crate) struct Plan {
     pub(crate) working_directory: Option<(PathBuf, bool)>,
     pub(crate) root: Option<PathBuf>,
     pub(crate) sandbox: Option<Sandbox>,
-    /// Folder with `tmp` and `var-tmp` to mount over /tmp and /var/tmp.
+    /// Directory with `tmp` and `var-tmp` to mount over /tmp and /var/tmp.
     pub(crate) private_tmp: Option<PathBuf>,
     pub(crate) umask: u32,
     pub(crate) nice: Option<i32>,
@@ -353,7 +353,7 @@ fn status_field(pid: i32, key: &str) -> Option<String> {
 /// A pipe; both ends are closed by exec. The first end does not block.
 pub(crate) fn pipe() -> io::Result<(OwnedFd, OwnedFd)> {
     let mut ends = [0; 2];
-    // SAFETY: the array has room for the two descriptors, which are new and owned by nobody else.
+    // SAFETY: the array has room for the two descriptors, which are new and have no other owner.
     unsafe {
         if libc::pipe2(ends.as_mut_ptr(), libc::O_CLOEXEC) < 0 {
             return Err(io::Error::last_os_error());

@@ -49,7 +49,7 @@ impl Supervisor {
     /// through the loop only, and inherits orphans of its children.
     ///
     /// # Errors
-    /// A socket or folder could not be made.
+    /// A socket or directory could not be made.
     pub fn new(options: Options) -> Result<Self, SupervisorError> {
         crate::spawn::become_reaper();
         let signals = watch_signals().map_err(setup("signals"))?;

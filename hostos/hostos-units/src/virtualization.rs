@@ -1,7 +1,7 @@
 //! What this machine runs on, in the words of `ConditionVirtualization=`.
 //!
-//! Some hypervisors use KVM and have a name of their own, which only the firmware's tables tell; for the others the
-//! processor's own word counts more than those tables, which anybody can set.
+//! Some hypervisors use KVM and have a name of their own, which only the firmware's tables show; for the others the
+//! processor's own word counts more than those tables, which are freely configurable.
 
 use std::fs;
 

@@ -31,13 +31,13 @@ struct Tar {
     /// The archive; - and nothing mean standard input or output
     #[arg(short = 'f', long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Go to this folder first
-    #[arg(short = 'C', long, value_name = "FOLDER")]
+    /// Go to this directory first
+    #[arg(short = 'C', long, value_name = "DIRECTORY")]
     directory: Option<PathBuf>,
     /// Name what is packed or unpacked
     #[arg(short = 'v', long)]
     verbose: bool,
-    /// Leave out so many folders of each name
+    /// Leave out so many directories of each name
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     strip_components: usize,
     /// Keep the permissions as they are
@@ -130,13 +130,13 @@ fn unpack(call: &Tar) -> io::Result<()> {
         }
         if call.strip_components == 0 {
             if !entry.unpack_in(&into)? {
-                let message = format!("{}: it leads out of the folder", path.display());
+                let message = format!("{}: it leads out of the directory", path.display());
                 return Err(io::Error::new(io::ErrorKind::InvalidData, message));
             }
             continue;
         }
         if parts.components().any(|part| part == std::path::Component::ParentDir) {
-            let message = format!("{}: it leads out of the folder", path.display());
+            let message = format!("{}: it leads out of the directory", path.display());
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
         let target = into.join(parts);
@@ -161,12 +161,12 @@ fn list(call: &Tar) -> io::Result<()> {
     missing(call, &found)
 }
 
-/// Whether the call names this entry, or a folder that it is in, or nothing at all.
+/// Whether the call names this entry, or a directory that it is in, or nothing at all.
 fn wanted(call: &Tar, path: &Path, found: &mut [bool]) -> bool {
     let plain = path.strip_prefix(".").unwrap_or(path);
     let mut any = call.paths.is_empty();
-    for (wish, found) in call.paths.iter().zip(found) {
-        if plain.starts_with(wish.strip_prefix(".").unwrap_or(wish)) {
+    for (requested, found) in call.paths.iter().zip(found) {
+        if plain.starts_with(requested.strip_prefix(".").unwrap_or(requested)) {
             (*found, any) = (true, true);
         }
     }
@@ -200,7 +200,7 @@ fn pack(call: &Tar) -> io::Result<()> {
     };
     builder.follow_symlinks(false);
     for path in &call.paths {
-        let from = call.directory.as_ref().map_or_else(|| path.clone(), |folder| folder.join(path));
+        let from = call.directory.as_ref().map_or_else(|| path.clone(), |directory| directory.join(path));
         let name = path.strip_prefix("/").unwrap_or(path);
         if call.verbose {
             eprintln!("{}", name.display());

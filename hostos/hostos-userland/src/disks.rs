@@ -138,7 +138,7 @@ pub(crate) fn lsblk(args: Vec<OsString>) -> ExitCode {
     }
     for disk in disks() {
         let named = wanted.is_empty() || wanted.contains(&disk.name);
-        // An empty slot or loop device is no disk.
+        // An empty slot or loop device is not a disk.
         if named && (disk.bytes() > 0 || !wanted.is_empty()) {
             rows.push(row(&disk, "", &columns, &call));
         }

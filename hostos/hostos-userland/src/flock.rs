@@ -19,7 +19,7 @@ struct Call {
     /// Others may hold it too, if they say this
     #[arg(short = 's', long)]
     shared: bool,
-    /// Nobody else may hold it, which is so anyway
+    /// Take an exclusive lock (the default)
     #[arg(short = 'x', visible_short_alias = 'e', long, overrides_with = "shared")]
     exclusive: bool,
     /// Give it back
@@ -37,7 +37,7 @@ struct Call {
     /// The command does not get the descriptor
     #[arg(short = 'o', long)]
     close: bool,
-    /// A file, made if it is missing, a folder, or the number of an open descriptor
+    /// A file, made if it is missing, a directory, or the number of an open descriptor
     lock: String,
     /// What to run
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -90,7 +90,7 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
 
 fn open(path: &str) -> std::io::Result<File> {
     let made = OpenOptions::new().read(true).create(true).append(true).mode(0o666).open(path);
-    // A folder, or a file that may only be read, can be locked as well.
+    // A directory, or a file that may only be read, can be locked as well.
     made.or_else(|_| File::open(path))
 }
 
@@ -138,13 +138,13 @@ mod tests {
         let path = std::env::temp_dir().join(format!("hostos-flock-{}", std::process::id()));
         let name = path.to_str().expect("text");
         let held = open(name).expect("it opens");
-        crate::system::flock(held.as_raw_fd(), libc::LOCK_EX).expect("nobody else has it");
+        crate::system::flock(held.as_raw_fd(), libc::LOCK_EX).expect("it is free");
         assert_eq!(flock(&["-n", name]), 1);
         assert_eq!(flock(&["-w", "0.05", "-E", "7", name]), 7);
         drop(held);
         assert_eq!(flock(&["-n", name]), 0);
         let shared = open(name).expect("it opens");
-        crate::system::flock(shared.as_raw_fd(), libc::LOCK_SH).expect("nobody else has it");
+        crate::system::flock(shared.as_raw_fd(), libc::LOCK_SH).expect("it is free");
         assert_eq!(flock(&["-s", "-n", name]), 0);
         assert_eq!(flock(&["-n", name]), 1);
         std::fs::remove_file(path).expect("it was there");

@@ -1,4 +1,4 @@
-//! `modprobe` and `lsmod`. The kernel calls the first itself, for what a program needs and nobody has
+//! `modprobe` and `lsmod`. The kernel calls the first itself, for what a program needs and is not yet
 //! loaded yet.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -146,7 +146,7 @@ fn remove(call: &Call, name: &str) -> Result<(), String> {
     if call.dry_run {
         return Ok(());
     }
-    let text = CString::new(name).map_err(|_| format!("FATAL: {name:?} is no name"))?;
+    let text = CString::new(name).map_err(|_| format!("FATAL: {name:?} is not a valid name"))?;
     match delete_module(&text, DeleteModuleFlags::O_NONBLOCK) {
         Ok(()) => Ok(()),
         Err(Errno::ENOENT) if !call.first_time => Ok(()),
@@ -156,7 +156,7 @@ fn remove(call: &Call, name: &str) -> Result<(), String> {
     }
 }
 
-/// The modules of a kernel, as depmod's tables tell of them.
+/// The modules of a kernel, as depmod's tables list them.
 #[derive(Default)]
 struct Tree {
     base: PathBuf,

@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flags_are_told_from_a_filesystems_own_options() {
+    fn flags_are_distinguished_from_a_filesystems_own_options() {
         let (flags, rest) = options(&["ro,noatime".into(), "size=1m,mode=700".into()]);
         assert_eq!(flags, MsFlags::MS_RDONLY | MsFlags::MS_NOATIME);
         assert_eq!(rest, "size=1m,mode=700");

@@ -1,4 +1,4 @@
-//! `nologin`: the shell of accounts that nobody logs in to.
+//! `nologin`: the shell of accounts without a login.
 
 use std::ffi::OsString;
 use std::process::ExitCode;

@@ -10,7 +10,7 @@ use clap::Parser;
 
 const LOG: &str = "/dev/log";
 
-/// Tell the supervisor how a service is
+/// Notify the supervisor of a service's state
 #[derive(Debug, Parser)]
 #[command(name = "systemd-notify")]
 struct Notify {
@@ -55,7 +55,7 @@ pub(crate) fn notify(args: Vec<OsString>) -> ExitCode {
     }
     lines.extend(call.variables);
     if lines.is_empty() {
-        return crate::failed("systemd-notify", "say what to tell, such as --ready");
+        return crate::failed("systemd-notify", "give a state to report, such as --ready");
     }
     let Some(path) = std::env::var("NOTIFY_SOCKET").ok().filter(|path| !path.is_empty()) else {
         return crate::failed("systemd-notify", "NOTIFY_SOCKET is not set: the unit has no NotifyAccess=");

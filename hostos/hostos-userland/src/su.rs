@@ -1,5 +1,5 @@
 //! `su` and `runuser`: a shell or a command as another user. Root becomes it at once; for others it is what `sudo`
-//! makes of it, since nobody has a password.
+//! makes of it, since no account has a password.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;

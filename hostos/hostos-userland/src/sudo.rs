@@ -40,7 +40,7 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
         }
     };
     if call.command.is_empty() {
-        // `sudo -v` and the like: nothing is asked for here.
+        // `sudo -v` and the like: nothing is requested here.
         return ExitCode::SUCCESS;
     }
     if nix::unistd::geteuid().is_root() {

@@ -8,7 +8,7 @@ use nix::errno::Errno;
 
 use crate::zone;
 
-/// flock(2). A number that is no open descriptor is an error like any other.
+/// flock(2). A number that is not an open descriptor is an error like any other.
 pub(crate) fn flock(descriptor: RawFd, operation: i32) -> nix::Result<()> {
     // SAFETY: two numbers are passed; no memory is involved, and nothing is opened or closed.
     Errno::result(unsafe { libc::flock(descriptor, operation) }).map(drop)

@@ -81,7 +81,7 @@ impl ModuleOptions {
         own.map(|(_, options)| options.as_str()).collect::<Vec<_>>().join(" ")
     }
 
-    /// A module that is loaded only when it is asked for by its own name.
+    /// A module that is loaded only when it is requested by its own name.
     #[must_use]
     pub fn is_blacklisted(&self, module: &str) -> bool {
         self.blacklist.contains(&normal(module))

@@ -24,7 +24,7 @@ pub struct Calendar {
     utc: bool,
 }
 
-/// Why a text is no calendar expression.
+/// Why a text is not a calendar expression.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("calendar expression `{expression}` is not valid: {reason}")]
 pub struct CalendarError {

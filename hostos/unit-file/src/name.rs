@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// The kind of a unit, told by its suffix.
+/// The kind of a unit, given by its suffix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum UnitKind {
     /// A supervised process.
@@ -86,7 +86,7 @@ impl UnitKind {
     }
 }
 
-/// Why a text is no unit name.
+/// Why a text is not a unit name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     /// Empty or over 255 characters.

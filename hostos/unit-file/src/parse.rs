@@ -34,7 +34,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Why a text is no unit file.
+/// Why a text is not a unit file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {message}")]
 pub struct ParseError {

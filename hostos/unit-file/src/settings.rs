@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn names_for_other_programs_are_not_judged() {
+    fn names_for_other_programs_are_not_checked() {
         assert_eq!(spelling("X-Fleet", "Global"), Spelling::Known);
         assert_eq!(spelling("Unit", "X-Own"), Spelling::Known);
     }

@@ -65,7 +65,7 @@ pub fn parse_span(text: &str, default_unit: Duration) -> Option<TimeSpan> {
         let behind = rest.trim_start_matches(SPACES);
         let unit = UNITS.iter().find_map(|(name, factor)| Some((behind.strip_prefix(name)?, *factor)));
         let (tail, factor) = match unit {
-            // `12.34.56` is no span, `12.34 .56` and `12.34s.56` are.
+            // `12.34.56` is not a span, `12.34 .56` and `12.34s.56` are.
             None if behind.len() == rest.len() && !rest.is_empty() => return None,
             None => (behind, default_unit),
             Some(found) => found,
@@ -210,7 +210,7 @@ mod tests {
         assert_eq!(format_span(Duration::from_micros(61_234_567), SECOND), "1min 1s");
     }
     #[test]
-    fn long_spans_are_told_roughly() {
+    fn long_spans_are_shown_roughly() {
         for (seconds, expected) in [
             (0, "now"),
             (59, "59s"),

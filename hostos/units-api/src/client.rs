@@ -22,7 +22,7 @@ pub struct Client {
 /// Why a request had no answer.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// Nobody listens.
+    /// No supervisor listens.
     #[error("could not reach the unit supervisor at `{path}`")]
     Connect {
         /// The socket.
@@ -34,8 +34,8 @@ pub enum ClientError {
     /// The connection broke, or the deadline passed.
     #[error("lost the connection to the unit supervisor")]
     Connection(#[from] std::io::Error),
-    /// A line that is no answer.
-    #[error("the unit supervisor sent a line that is no answer")]
+    /// A line that is not an answer.
+    #[error("the unit supervisor sent a line that is not an answer")]
     Answer(#[source] serde_json::Error),
     /// The supervisor refused.
     #[error(transparent)]
@@ -46,7 +46,7 @@ impl Client {
     /// Connects; every later read waits for at most `deadline`.
     ///
     /// # Errors
-    /// Nobody listens there.
+    /// No supervisor listens there.
     pub fn connect(path: &Path, deadline: Option<Duration>) -> Result<Self, ClientError> {
         let lost = |source| ClientError::Connect { path: path.display().to_string(), source };
         let stream = UnixStream::connect(path).map_err(lost)?;
@@ -146,7 +146,7 @@ impl Client {
         self.call(Method::Enable(request)).map(|answer| answer.changes.unwrap_or_default())
     }
 
-    /// Asks for events; read them with [`Client::next_event`].
+    /// Requests events; read them with [`Client::next_event`].
     ///
     /// # Errors
     /// As [`Client::call`].

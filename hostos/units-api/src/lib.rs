@@ -1,5 +1,5 @@
 //! The wire between the unit supervisor and its clients (`systemctl`, `journalctl`, fleetd): JSON
-//! lines on the unix socket [`SOCKET`]. Everybody may ask; only root and administrators may change things.
+//! lines on the unix socket [`SOCKET`]. Every user may query; only root and administrators may change things.
 //!
 //! A client writes one [`Request`] a line; the supervisor answers each with one [`Answer`] of the
 //! same `id`, in any order. After [`Method::Subscribe`] lines with an [`Answer::Event`] come at any
@@ -57,7 +57,7 @@ pub enum JobMode {
     IgnoreDependencies,
 }
 
-/// What a client asks for.
+/// What a client requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "method", rename_all = "kebab-case")]
 pub enum Method {
@@ -153,7 +153,7 @@ pub enum Method {
     Shutdown {
         /// What comes after.
         action: ShutdownAction,
-        /// Who asked and why, for the log.
+        /// The reason, for the log.
         #[serde(default)]
         reason: String,
     },
@@ -258,7 +258,7 @@ pub struct WireError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ErrorKind {
-    /// The line is no request.
+    /// The line is not a request.
     BadRequest,
     /// No such unit.
     NotFound,
@@ -268,7 +268,7 @@ pub enum ErrorKind {
     BadUnit,
     /// The jobs contradict each other or queued ones.
     Conflict,
-    /// A name is no unit name, or a template where an instance is needed.
+    /// A name is not a unit name, or a template where an instance is needed.
     BadName,
     /// The unit cannot do that (reload without `ExecReload=`, …).
     NotApplicable,
@@ -276,7 +276,7 @@ pub enum ErrorKind {
     ShuttingDown,
     /// Reading or writing files failed.
     Io,
-    /// Whoever asks may not do that.
+    /// The client may not do that.
     AccessDenied,
     /// A kind this version does not know.
     #[serde(other)]

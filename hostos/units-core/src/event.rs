@@ -1,4 +1,4 @@
-//! What a supervisor tells the program that runs it.
+//! What a supervisor reports to the program that runs it.
 
 use units_api::{ShutdownAction, UnitState};
 
@@ -22,7 +22,7 @@ pub enum Event {
     ShuttingDown {
         /// What comes after.
         action: ShutdownAction,
-        /// Who asked and why.
+        /// The reason.
         reason: String,
     },
 }

@@ -19,7 +19,7 @@ pub(crate) struct Job {
 }
 
 impl<H: Host> Units<H> {
-    /// Queues what is needed for a wish; returns the job of the unit itself.
+    /// Queues what is needed for a request; returns the job of the unit itself.
     pub fn enqueue(&mut self, id: UnitId, kind: JobKind, mode: JobMode) -> Result<Option<JobId>, WireError> {
         // A timer or socket must not undo the stop of its service.
         if self.unit(id).name.as_str() != "shutdown.target" {
@@ -69,7 +69,7 @@ impl<H: Host> Units<H> {
             let (old_kind, running) =
                 self.jobs.get(&old).map_or((kind, false), |job| (job.kind, job.running));
             match merge_kinds(old_kind, kind) {
-                // A running start that is asked for again just goes on.
+                // A running start that is requested again just goes on.
                 Some(merged) if !running || merged == old_kind => {
                     if let Some(job) = self.jobs.get_mut(&old) {
                         job.kind = merged;
@@ -253,7 +253,7 @@ impl<H: Host> Units<H> {
         self.finish_job(id, JobResult::Timeout, true);
     }
 
-    /// What a change of state means for the unit's job; true if no job asked for it.
+    /// What a change of state means for the unit's job; true if no job requested it.
     pub(crate) fn advance_job(&mut self, id: UnitId, new: ActiveState, reload_failed: bool) -> bool {
         let Some((job_id, job)) = self.unit(id).job.and_then(|job| Some((job, self.jobs.get(&job)?.clone())))
         else {

@@ -226,7 +226,7 @@ impl<H: Host> Units<H> {
         })
     }
 
-    /// Forgets units whose file is gone, once nothing of them is left and nobody names them.
+    /// Forgets units whose file is gone, once nothing of them is left and no unit names them.
     pub(crate) fn collect_garbage(&mut self) {
         for id in std::mem::take(&mut self.removed) {
             let unit = self.unit(id);

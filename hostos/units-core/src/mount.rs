@@ -67,7 +67,7 @@ impl<H: Host> Units<H> {
             (_, false) => self.set_state(id, ActiveState::Inactive, "dead"),
             (_, true) => {
                 if result == WorkResult::TimedOut {
-                    // Whoever uses it keeps it; for all others it is gone.
+                    // Processes that use it keep it; for all others it is gone.
                     self.host.detach(&mount_point);
                 }
                 self.set_state(id, ActiveState::Failed, "failed");

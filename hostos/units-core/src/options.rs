@@ -1,5 +1,5 @@
 //! Where a supervisor finds its units and leaves its traces. [`Options::system`] is a machine's;
-//! [`Options::below`] keeps everything under one folder, for tests and for trying units out.
+//! [`Options::below`] keeps everything under one directory, for tests and for trying units out.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -7,15 +7,15 @@ use std::time::Duration;
 /// Settings of a supervisor.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Folders of unit files, first found wins; drop-ins are looked up in all.
+    /// Directories of unit files, first found wins; drop-ins are looked up in all.
     pub unit_dirs: Vec<PathBuf>,
-    /// Folder for links of `enable` (the first of `unit_dirs` on a machine).
+    /// Directory for links of `enable` (the first of `unit_dirs` on a machine).
     pub persistent_dir: PathBuf,
-    /// Folder for submitted units and links of `enable --runtime`.
+    /// Directory for submitted units and links of `enable --runtime`.
     pub transient_dir: PathBuf,
-    /// A table of filesystems, and the folder (one of `unit_dirs`) for the units made from it.
+    /// A table of filesystems, and the directory (one of `unit_dirs`) for the units made from it.
     pub fstab: Option<(PathBuf, PathBuf)>,
-    /// Folders of `*.preset` files, first found of a name wins.
+    /// Directories of `*.preset` files, first found of a name wins.
     pub preset_dirs: Vec<PathBuf>,
     /// `%t`, where `RuntimeDirectory=` goes.
     pub runtime_dir: PathBuf,
@@ -29,16 +29,16 @@ pub struct Options {
     pub config_dir: PathBuf,
     /// Control socket.
     pub control_socket: PathBuf,
-    /// Groups whose members may change units, beside root. Everybody may look.
+    /// Groups whose members may change units, beside root. Every user may query.
     pub admin_groups: Vec<String>,
     /// Socket of syslog(3), if messages that come there are wanted.
     pub syslog_socket: Option<PathBuf>,
     /// Socket of `sd_notify`.
     pub notify_socket: PathBuf,
-    /// cgroup v2 folder to put `system.slice` into; without one, processes are tracked by their
+    /// cgroup v2 directory to put `system.slice` into; without one, processes are tracked by their
     /// group only and limits are not applied.
     pub cgroup_root: Option<PathBuf>,
-    /// Folder of the journal; without one nothing is kept.
+    /// Directory of the journal; without one nothing is kept.
     pub journal_dir: Option<PathBuf>,
     /// Most bytes the journal may take.
     pub journal_max: u64,
@@ -104,7 +104,7 @@ impl Options {
         }
     }
 
-    /// Everything below one folder: `units/`, `run/`, `lib/`, `cache/`, `log/`, `etc/`; no cgroups.
+    /// Everything below one directory: `units/`, `run/`, `lib/`, `cache/`, `log/`, `etc/`; no cgroups.
     #[must_use]
     pub fn below(dir: &Path) -> Self {
         Self {

@@ -1,4 +1,4 @@
-//! What clients are told about a unit, in systemd's words.
+//! The properties of a unit, by systemd's names.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -143,7 +143,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// True while containers that were told to stop still do.
+    /// True while containers that were signalled to stop still do.
     fn containers_are_stopping(&mut self) -> bool {
         if !self.options.pid1 {
             return false;

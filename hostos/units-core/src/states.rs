@@ -1,4 +1,4 @@
-//! The words for states, as systemd has them.
+//! The names of states, as systemd has them.
 
 /// Whether a unit's file could be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

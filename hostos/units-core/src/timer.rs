@@ -178,7 +178,7 @@ impl<H: Host> Units<H> {
             if let Err(error) = self.enqueue(other, JobKind::Start, JobMode::Replace) {
                 self.log_unit(id, 4, &format!("could not start {}: {error}", self.unit(other).name.clone()));
             }
-            // A unit that stays active will not tell of its end.
+            // A unit that stays active will not report its end.
             if self.unit(other).active.is_active() {
                 self.arm_timer(id, false);
             }

@@ -1,4 +1,4 @@
-//! From one wish ("start this") to the set of jobs that fulfils it: dependencies are followed,
+//! From one request ("start this") to the set of jobs that fulfils it: dependencies are followed,
 //! contradictions and ordering cycles are resolved by dropping what does not matter, what is
 //! already so is left out. Nothing is changed here; see `jobs` for what happens next.
 
@@ -15,13 +15,13 @@ use crate::unit::Unit;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Planned {
     pub(crate) kind: JobKind,
-    /// The wish fails without it.
+    /// The request fails without it.
     matters: bool,
     /// It stops a unit because another one conflicts.
     conflict: bool,
 }
 
-/// The jobs for one wish.
+/// The jobs for one request.
 pub(crate) struct Transaction<'a> {
     units: &'a [Unit],
     planned: BTreeMap<UnitId, Vec<Planned>>,
@@ -88,7 +88,7 @@ impl<'a> Transaction<'a> {
         &self.units[id.0 as usize]
     }
 
-    /// What a wish comes down to in the unit's present state; nothing if it has no effect.
+    /// What a request comes down to in the unit's present state; nothing if it has no effect.
     fn collapse(&self, kind: JobKind, id: UnitId) -> Option<JobKind> {
         let active = self.unit(id).active.is_active_or_activating();
         match kind {

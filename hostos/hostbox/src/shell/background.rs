@@ -18,7 +18,7 @@ use tokio::sync::watch;
 
 use super::{rewrite, script, signals};
 
-/// How a shell is told where its state is.
+/// How a shell finds its state.
 const RESUME: &str = "--state-in-descriptor=";
 /// Above what scripts use.
 const DESCRIPTORS_FROM: i32 = 200;
@@ -29,8 +29,8 @@ pub(super) struct Child {
     pub(super) pid: u32,
     /// How it ended, once it has.
     pub(super) code: watch::Receiver<Option<u8>>,
-    /// Its end was told: it is not the next one any more.
-    pub(super) told: bool,
+    /// Its exit was reported: it is not the next one any more.
+    pub(super) reported: bool,
 }
 
 /// All that were started, oldest first.
@@ -41,10 +41,10 @@ pub(super) fn children() -> Vec<Child> {
     CHILDREN.lock().unwrap_or_else(PoisonError::into_inner).clone()
 }
 
-/// Its end was told.
-pub(super) fn told(pid: u32) {
+/// Its exit was reported.
+pub(super) fn reported(pid: u32) {
     let mut children = CHILDREN.lock().unwrap_or_else(PoisonError::into_inner);
-    children.iter_mut().filter(|child| child.pid == pid).for_each(|child| child.told = true);
+    children.iter_mut().filter(|child| child.pid == pid).for_each(|child| child.reported = true);
 }
 
 /// The command [`rewrite::START`].
@@ -84,7 +84,7 @@ fn spawn(context: &ExecutionContext<'_>, mut part: Value) -> Result<u32, String>
         .and_then(|()| file.rewind())
         .map_err(|error| text(&error))?;
     let inherited = fcntl(&file, FcntlArg::F_DUPFD(DESCRIPTORS_FROM)).map_err(|error| text(&error))?;
-    // SAFETY: this descriptor was made on the line above, and belongs to nobody else.
+    // SAFETY: this descriptor was made on the line above, and has no other owner.
     let inherited = unsafe { OwnedFd::from_raw_fd(inherited) };
     let argument = format!("{RESUME}{}", inherited.as_raw_fd());
     let mut command = commands::compose_std_command(context, "/proc/self/exe", "bash", &[argument], false)
@@ -100,7 +100,7 @@ fn spawn(context: &ExecutionContext<'_>, mut part: Value) -> Result<u32, String>
         };
         ended.send_replace(Some(u8::try_from(code).unwrap_or(1)));
     });
-    CHILDREN.lock().unwrap_or_else(PoisonError::into_inner).push(Child { pid, code, told: false });
+    CHILDREN.lock().unwrap_or_else(PoisonError::into_inner).push(Child { pid, code, reported: false });
     Ok(pid)
 }
 
@@ -159,19 +159,19 @@ fn as_process(part: &mut Value, shell: &Shell) {
     }
 }
 
-/// The other side of [`spawn`], if `words` say so: takes the state up and runs what it is told.
+/// The other side of [`spawn`], if `words` say so: takes the state up and runs the given command.
 pub(super) fn resume(words: &[String]) -> Option<ExitCode> {
     let descriptor: i32 = words.get(1)?.strip_prefix(RESUME)?.parse().ok()?;
     if descriptor < DESCRIPTORS_FROM {
         return None;
     }
     // Before there are descriptors of our own.
-    let is_folder =
+    let is_directory =
         |number: &i32| std::fs::metadata(format!("/proc/self/fd/{number}")).is_ok_and(|file| file.is_dir());
     let inherited: Vec<_> = brush_core::sys::fd::try_iter_open_fds()
-        .filter(|(number, _)| (3..10).contains(number) && !is_folder(number))
+        .filter(|(number, _)| (3..10).contains(number) && !is_directory(number))
         .collect();
-    // SAFETY: whoever started this process put the state there for us; nothing else knows of it.
+    // SAFETY: the parent process put the state there for us; nothing else knows of it.
     let file = unsafe { std::fs::File::from_raw_fd(descriptor) };
     let mut state: Value = serde_json::from_reader(file).ok()?;
     let shell: Shell = serde_json::from_value(state["shell"].take()).ok()?;

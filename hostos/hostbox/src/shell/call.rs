@@ -1,4 +1,4 @@
-//! What the arguments of `sh` and `bash` ask for.
+//! What the arguments of `sh` and `bash` request.
 
 /// A call that can be obeyed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -33,15 +33,15 @@ pub(super) enum Work {
     Command(String),
     /// A file.
     Script(String),
-    /// Tell how it is called.
+    /// Print the usage.
     Help,
-    /// Tell which it is.
+    /// Print the version.
     Version,
 }
 
 /// What is wrong with the arguments, in bash's words.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Misuse {
+pub(super) enum UsageError {
     #[error("{0}: invalid option")]
     Unknown(String),
     #[error("{0}: option requires an argument")]
@@ -73,13 +73,13 @@ const LETTERS: &[(char, &str)] = &[
 
 impl Call {
     /// Reads the words of a command line, the shell's own name first.
-    pub(super) fn read(words: &[String]) -> Result<Self, Misuse> {
+    pub(super) fn read(words: &[String]) -> Result<Self, UsageError> {
         let own = words.first().cloned().unwrap_or_default();
         let mut call = Self { login: own.starts_with('-'), name: own, ..Self::default() };
         let (mut command, mut from_input) = (false, false);
         let mut rest = words.iter().skip(1).peekable();
         while let Some(word) = rest.next_if(|word| word.len() > 1 && word.starts_with(['-', '+'])) {
-            let mut value = || rest.next().cloned().ok_or_else(|| Misuse::Incomplete(word.clone()));
+            let mut value = || rest.next().cloned().ok_or_else(|| UsageError::Incomplete(word.clone()));
             match word.as_str() {
                 "--" => break,
                 "--help" => return Ok(Self { work: Work::Help, ..call }),
@@ -90,7 +90,7 @@ impl Call {
                 "--verbose" => call.on.push("verbose".to_owned()),
                 "--login" => call.login = true,
                 "--rcfile" | "--init-file" => call.rc_file = Some(value()?),
-                long if long.starts_with("--") => return Err(Misuse::Unknown(long.to_owned())),
+                long if long.starts_with("--") => return Err(UsageError::Unknown(long.to_owned())),
                 letters => {
                     let set = letters.starts_with('-');
                     for letter in letters.chars().skip(1) {
@@ -104,7 +104,7 @@ impl Call {
                             'O' => call.shopt_off.push(value()?),
                             letter => {
                                 let known = LETTERS.iter().find(|(known, _)| *known == letter);
-                                let (_, name) = known.ok_or_else(|| Misuse::Unknown(word.clone()))?;
+                                let (_, name) = known.ok_or_else(|| UsageError::Unknown(word.clone()))?;
                                 call.options(set).push((*name).to_owned());
                             }
                         }
@@ -113,7 +113,7 @@ impl Call {
             }
         }
         if command {
-            let text = rest.next().ok_or_else(|| Misuse::Incomplete("-c".to_owned()))?;
+            let text = rest.next().ok_or_else(|| UsageError::Incomplete("-c".to_owned()))?;
             call.work = Work::Command(text.clone());
             call.name = rest.next().cloned().unwrap_or(call.name);
         } else if let Some(script) = rest.next_if(|_| !from_input) {
@@ -133,7 +133,7 @@ impl Call {
 mod tests {
     use super::*;
 
-    fn read(line: &str) -> Result<Call, Misuse> {
+    fn read(line: &str) -> Result<Call, UsageError> {
         Call::read(&line.split(' ').map(str::to_owned).collect::<Vec<_>>())
     }
 
@@ -162,9 +162,9 @@ mod tests {
 
     #[test]
     fn what_is_wrong_is_named() {
-        assert_eq!(read("bash --foo"), Err(Misuse::Unknown("--foo".into())));
-        assert_eq!(read("bash -eZ"), Err(Misuse::Unknown("-eZ".into())));
-        assert_eq!(read("sh -c"), Err(Misuse::Incomplete("-c".into())));
-        assert_eq!(read("sh -o"), Err(Misuse::Incomplete("-o".into())));
+        assert_eq!(read("bash --foo"), Err(UsageError::Unknown("--foo".into())));
+        assert_eq!(read("bash -eZ"), Err(UsageError::Unknown("-eZ".into())));
+        assert_eq!(read("sh -c"), Err(UsageError::Incomplete("-c".into())));
+        assert_eq!(read("sh -o"), Err(UsageError::Incomplete("-o".into())));
     }
 }

@@ -1,6 +1,6 @@
 //! Lines from a terminal: keys come in byte by byte, the line goes out as it is typed. Any terminal will do,
 //! a serial line too: what is asked of it is to go back to the line's start and to erase to its end.
-#![allow(unsafe_code, reason = "a terminal's width is asked for by ioctl")]
+#![allow(unsafe_code, reason = "a terminal's width is requested by ioctl")]
 
 use std::io::{self, Write as _};
 use std::os::fd::AsFd;
@@ -11,8 +11,8 @@ use nix::sys::termios::{
 
 use super::line::{Key, Line, Outcome};
 
-/// What somebody at a terminal said.
-pub(super) enum Said {
+/// What the user typed.
+pub(super) enum UserInput {
     Line(String),
     Interrupted,
     End,
@@ -35,7 +35,11 @@ impl Editor {
     ///
     /// # Errors
     /// The terminal is gone.
-    pub(super) fn read(&mut self, prompt: &str, mut complete: impl FnMut(&str) -> Ways) -> io::Result<Said> {
+    pub(super) fn read(
+        &mut self,
+        prompt: &str,
+        mut complete: impl FnMut(&str) -> Ways,
+    ) -> io::Result<UserInput> {
         let _raw = Raw::enter()?;
         // Only a prompt's last line is drawn again.
         let (above, prompt) = prompt.rsplit_once('\n').map_or(("", prompt), |(above, last)| (above, last));
@@ -46,7 +50,7 @@ impl Editor {
         loop {
             let Some(key) = read_key()? else {
                 self.line.drop_text();
-                return Ok(Said::End);
+                return Ok(UserInput::End);
             };
             // What is typed at the end of a line that has room needs nothing drawn anew.
             let only = self.echo(&key, prompt);
@@ -63,16 +67,16 @@ impl Editor {
                         self.draw(prompt)?;
                     }
                     show("\n")?;
-                    return Ok(Said::Line(self.line.finish()));
+                    return Ok(UserInput::Line(self.line.finish()));
                 }
                 Outcome::Interrupted => {
                     show("^C\n")?;
                     self.line.drop_text();
-                    return Ok(Said::Interrupted);
+                    return Ok(UserInput::Interrupted);
                 }
                 Outcome::End => {
                     show("\n")?;
-                    return Ok(Said::End);
+                    return Ok(UserInput::End);
                 }
                 Outcome::Clear => {
                     show("\x1b[H\x1b[2J")?;
@@ -167,8 +171,8 @@ fn width() -> usize {
     use std::os::fd::AsRawFd as _;
     let mut size = libc::winsize { ws_row: 0, ws_col: 0, ws_xpixel: 0, ws_ypixel: 0 };
     // SAFETY: the kernel fills in the structure that it is given.
-    let told = unsafe { libc::ioctl(io::stdin().as_raw_fd(), libc::TIOCGWINSZ, &raw mut size) };
-    if told == 0 && size.ws_col > 0 { size.ws_col.into() } else { USUAL_WIDTH }
+    let status = unsafe { libc::ioctl(io::stdin().as_raw_fd(), libc::TIOCGWINSZ, &raw mut size) };
+    if status == 0 && size.ws_col > 0 { size.ws_col.into() } else { USUAL_WIDTH }
 }
 
 /// How many columns a prompt takes: colours take none.

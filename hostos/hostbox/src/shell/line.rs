@@ -39,7 +39,7 @@ pub(super) enum Outcome {
     Clear,
 }
 
-/// More than that nobody looks through.
+/// More than a user would look through.
 const REMEMBERED: usize = 1000;
 
 #[derive(Default)]

@@ -16,8 +16,8 @@ mod rewrite;
 mod script;
 mod session;
 mod signals;
+mod splitting;
 mod wait;
-mod words;
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;

@@ -17,7 +17,7 @@ use tokio::io::unix::AsyncFd;
 use tokio::time::{Instant, timeout_at};
 
 use super::signals;
-use super::words::{Char, Field, fields, text};
+use super::splitting::{Char, Field, fields, text};
 
 const USAGE: &str = "read: usage: read [-ers] [-a array] [-d delim] [-i text] [-n nchars] [-N nchars] [-p prompt] \
                      [-t timeout] [-u fd] [name ...]";
@@ -34,7 +34,7 @@ pub(super) fn replace(shell: &mut Shell) {
     }
 }
 
-/// What the words of a call ask for.
+/// What the words of a call request.
 #[derive(Debug, PartialEq)]
 struct Call {
     array: Option<String>,
@@ -46,7 +46,7 @@ struct Call {
     prompt: String,
     raw: bool,
     silent: bool,
-    patience: Option<Duration>,
+    timeout: Option<Duration>,
     descriptor: i32,
     names: Vec<String>,
 }
@@ -61,7 +61,7 @@ impl Call {
             prompt: String::new(),
             raw: false,
             silent: false,
-            patience: None,
+            timeout: None,
             descriptor: 0,
             names: Vec::new(),
         };
@@ -105,7 +105,7 @@ impl Call {
             't' => {
                 let invalid = || format!("{value}: invalid timeout specification");
                 let seconds: f64 = value.parse().map_err(|_| invalid())?;
-                self.patience = Some(Duration::try_from_secs_f64(seconds).map_err(|_| invalid())?);
+                self.timeout = Some(Duration::try_from_secs_f64(seconds).map_err(|_| invalid())?);
             }
             'u' => {
                 let invalid = || format!("{value}: invalid file descriptor specification");
@@ -149,12 +149,12 @@ fn run(
             Ok(taken) => taken,
             Err(error) => return fail(1, &format!("read error: {}: {error}", call.descriptor)),
         };
-        if call.patience == Some(Duration::ZERO) {
+        if call.timeout == Some(Duration::ZERO) {
             return Ok(ExecutionResult::new(u8::from(!input.is_ready())));
         }
         let mut line = Line::default();
         let (end, traps) =
-            (call.patience.map(|patience| Instant::now() + patience), !context.shell.is_subshell());
+            (call.timeout.map(|timeout| Instant::now() + timeout), !context.shell.is_subshell());
         let ended = loop {
             tokio::select! {
                 biased;
@@ -396,7 +396,7 @@ mod tests {
     fn options_may_be_joined_and_carry_their_values() {
         let read = call("-rsn1 -t.5 -p > x y").expect("it is plain");
         assert!(read.raw && read.silent);
-        assert_eq!((read.count, read.patience), (Some(1), Some(Duration::from_millis(500))));
+        assert_eq!((read.count, read.timeout), (Some(1), Some(Duration::from_millis(500))));
         assert_eq!((read.prompt.as_str(), read.names), (">", vec!["x".to_owned(), "y".to_owned()]));
         assert_eq!(call("-d").expect_err("it is half"), "-d: option requires an argument");
         assert_eq!(call("-t -1 x").expect_err("no time"), "-1: invalid timeout specification");

@@ -1,5 +1,5 @@
 //! `$!` and the processes that it names. The crate runs what stands before `&` as a task of the shell itself,
-//! which has no process to name; so before it sees a text that asks for `$!`, each `A &` in it is replaced
+//! which has no process to name; so before it sees a text that requests `$!`, each `A &` in it is replaced
 //! by a call of our own command [`START`], and each `$!` by the variable that this command sets.
 //!
 //! The crate's syntax tree is public as serde writes it, and it is changed in that form: lists are arrays
@@ -45,12 +45,12 @@ pub(super) async fn run(
                 Ok(error.into_result(shell))
             }
         },
-        // A text that does not parse is told of by the crate.
+        // A text that does not parse is reported by the crate.
         None => shell.run_string(text, source, params).await,
     }
 }
 
-/// Part `number`, as [`START`] is told it.
+/// Part `number`, as [`START`] receives it.
 pub(super) fn part(number: &str) -> Option<Value> {
     PARTS.lock().unwrap_or_else(PoisonError::into_inner).get(number.parse::<usize>().ok()?).cloned()
 }

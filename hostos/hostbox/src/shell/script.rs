@@ -22,12 +22,12 @@ use super::{background, printf, read, rewrite, signals, wait};
 /// The crate's own.
 static EVAL: OnceLock<CommandExecuteFunc<DefaultShellExtensions>> = OnceLock::new();
 
-/// Misuse, as bash says it.
+/// UsageError, as bash says it.
 pub(super) const MISUSED: u8 = 2;
 
 /// A command has so long to end after a signal came that asks the shell to end; a subshell, which is a task
 /// of this process, does not get it.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn run(mut call: Call) -> ExitCode {
     // The crate runs scripts from their files; one that is to be rewritten is read here.
@@ -62,7 +62,7 @@ pub(super) fn in_runtime(name: &str, work: impl Future<Output = u8>) -> ExitCode
         }
     };
     let code = runtime.block_on(work);
-    // What runs in the background may go on; nobody waits for it.
+    // What runs in the background may go on; nothing waits for it.
     runtime.shutdown_background();
     ExitCode::from(code)
 }
@@ -76,7 +76,7 @@ async fn start(call: &Call) -> Result<Shell, Error> {
 /// A shell as the call wants it, with its commands, before it has read any settings.
 pub(super) async fn build(call: &Call, interactive: bool) -> Result<Shell, Error> {
     // The crate enters the working directory for each program, which would start none where `sudo -u` or `su` has
-    // left a directory to somebody who may not enter it.
+    // left a directory to a user who may not enter it.
     if std::env::set_current_dir(".").is_err() {
         std::env::set_current_dir("/")?;
     }
@@ -118,7 +118,7 @@ pub(super) fn equip(shell: &mut Shell) {
     for (name, builtin) in brush_builtins::default_builtins(BuiltinSet::BashMode) {
         shell.register_builtin(name, builtin);
     }
-    // The built-in one ends processes with SIGKILL unless told otherwise, and knows one at a time.
+    // The built-in one ends processes with SIGKILL by default, and knows one at a time.
     if let Some(kill) = shell.builtin_mut("kill") {
         kill.disabled = true;
     }
@@ -146,7 +146,7 @@ pub(super) fn equip(shell: &mut Shell) {
     }
 }
 
-/// `eval` of a text that asks for `$!`.
+/// `eval` of a text that requests `$!`.
 fn rewritten_eval(
     context: ExecutionContext<'_>,
     args: Vec<CommandArg>,
@@ -161,7 +161,7 @@ fn rewritten_eval(
     )
 }
 
-/// Does `work`, and what signals ask for.
+/// Does `work`, and what signals request.
 pub(super) async fn to_the_end(
     shell: &mut Shell,
     work: impl AsyncFnOnce(&mut Shell) -> Result<ExecutionResult, Error>,
@@ -169,7 +169,7 @@ pub(super) async fn to_the_end(
     let given_up = tokio::select! {
         biased;
         result = work(shell) => Err(result),
-        code = nobody_takes_a_signal() => Ok(code),
+        code = unhandled_signal() => Ok(code),
     };
     match given_up {
         Err(Ok(_)) => {
@@ -208,13 +208,13 @@ async fn perform(shell: &mut Shell, work: Work, args: Vec<String>) -> Result<Exe
 
 /// Ends when a signal came that asks the shell to end, and the command that runs does not end of itself. The
 /// code is that of the signal.
-async fn nobody_takes_a_signal() -> u8 {
+async fn unhandled_signal() -> u8 {
     loop {
         let code = signals::arrived().await;
         let began = tokio::time::Instant::now();
         while signals::waiting().is_some() {
             tokio::time::sleep(Duration::from_millis(20)).await;
-            if matches!(code, 130 | 131 | 143) && began.elapsed() > PATIENCE && signals::waiting().is_some() {
+            if matches!(code, 130 | 131 | 143) && began.elapsed() > TIMEOUT && signals::waiting().is_some() {
                 return code;
             }
         }

@@ -13,7 +13,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::block_in_place;
 
 use super::call::Call;
-use super::editor::{Editor, Said, Ways, read_byte};
+use super::editor::{Editor, UserInput, Ways, read_byte};
 use super::{rewrite, script};
 
 /// `core@host ~ $`.
@@ -60,14 +60,14 @@ async fn serve(shell: &mut Shell) -> Result<(), Error> {
     shell.start_interactive_session()?;
     let mut editor = Editor::default();
     loop {
-        let said = if is_typed { ask(shell, &mut editor).await? } else { read_command(shell) };
+        let said = if is_typed { prompt_user(shell, &mut editor).await? } else { read_command(shell) };
         let text = match said {
-            Said::Line(text) => text,
-            Said::Interrupted => {
+            UserInput::Line(text) => text,
+            UserInput::Interrupted => {
                 shell.set_last_exit_status(INTERRUPTED);
                 continue;
             }
-            Said::End => {
+            UserInput::End => {
                 if interactive {
                     let _ = writeln!(shell.stderr(), "exit");
                 }
@@ -112,7 +112,7 @@ async fn execute(shell: &mut Shell, text: &str, interactive: bool) -> Result<Exe
 }
 
 /// One whole command from the terminal.
-async fn ask(shell: &mut Shell, editor: &mut Editor) -> Result<Said, Error> {
+async fn prompt_user(shell: &mut Shell, editor: &mut Editor) -> Result<UserInput, Error> {
     shell.check_for_completed_jobs()?;
     if let Some(command) = shell.env_str("PROMPT_COMMAND").map(|command| command.into_owned()) {
         let status = shell.last_exit_status();
@@ -125,19 +125,19 @@ async fn ask(shell: &mut Shell, editor: &mut Editor) -> Result<Said, Error> {
     loop {
         let said = block_in_place(|| editor.read(&prompt, |before| ways(shell, before)))?;
         match said {
-            Said::Line(line) => text.push_str(&format!("{line}\n")),
-            Said::End if !text.is_empty() => return Ok(Said::Line(text)),
+            UserInput::Line(line) => text.push_str(&format!("{line}\n")),
+            UserInput::End if !text.is_empty() => return Ok(UserInput::Line(text)),
             other => return Ok(other),
         }
         if is_whole(shell, &text) {
-            return Ok(Said::Line(text));
+            return Ok(UserInput::Line(text));
         }
         prompt = shell.compose_continuation_prompt().await?;
     }
 }
 
 /// One whole command from a pipe or a file, and not a byte more: the rest may be for the command.
-fn read_command(shell: &Shell) -> Said {
+fn read_command(shell: &Shell) -> UserInput {
     let mut text = Vec::new();
     while let Ok(Some(byte)) = read_byte() {
         text.push(byte);
@@ -145,7 +145,11 @@ fn read_command(shell: &Shell) -> Said {
             break;
         }
     }
-    if text.is_empty() { Said::End } else { Said::Line(String::from_utf8_lossy(&text).into_owned()) }
+    if text.is_empty() {
+        UserInput::End
+    } else {
+        UserInput::Line(String::from_utf8_lossy(&text).into_owned())
+    }
 }
 
 /// Whether nothing that was begun is still open.

@@ -26,17 +26,17 @@ const WAITING: usize = 16;
 pub(super) const DELIVER: &str = "__run_traps";
 
 /// A signal that a trap is set for.
-struct Arrival {
+struct PendingSignal {
     signal: TrapSignal,
     /// How the shell ends because of it, unless the trap says otherwise.
     code: u8,
 }
 
-static ARRIVED: Mutex<VecDeque<Arrival>> = Mutex::new(VecDeque::new());
+static ARRIVED: Mutex<VecDeque<PendingSignal>> = Mutex::new(VecDeque::new());
 static ARRIVAL: Notify = Notify::const_new();
 static TRAP: OnceLock<CommandExecuteFunc<DefaultShellExtensions>> = OnceLock::new();
 
-/// Waits for a signal that nobody has taken up, and says how a command ends that it interrupts.
+/// Waits for a signal that is not handled yet, and says how a command ends that it interrupts.
 pub(super) async fn arrived() -> u8 {
     loop {
         let next = ARRIVAL.notified();
@@ -47,16 +47,16 @@ pub(super) async fn arrived() -> u8 {
     }
 }
 
-/// A signal that nobody has taken up, and how a shell ends because of it.
+/// A signal that is not handled yet, and how a shell ends because of it.
 pub(super) fn waiting() -> Option<u8> {
     ARRIVED.lock().unwrap_or_else(PoisonError::into_inner).front().map(|arrival| arrival.code)
 }
 
-fn take() -> Option<Arrival> {
+fn take() -> Option<PendingSignal> {
     ARRIVED.lock().unwrap_or_else(PoisonError::into_inner).pop_front()
 }
 
-/// Makes `trap` of this shell tell us.
+/// Makes `trap` of this shell notify us.
 pub(super) fn watch_traps(shell: &mut Shell) {
     if let Some(trap) = shell.builtin_mut("trap") {
         let _ = TRAP.set(trap.execute_func);
@@ -147,7 +147,7 @@ fn list(context: &ExecutionContext<'_>, names: &[String]) {
     }
 }
 
-/// Tells the kernel. Whether a signal is to be waited for.
+/// Sets the disposition. Whether a signal is to be waited for.
 fn arm(words: &[String]) -> bool {
     let (handler, names) = match words {
         [first, ..] if first.starts_with('-') && first.len() > 1 => return false,
@@ -159,7 +159,7 @@ fn arm(words: &[String]) -> bool {
     for name in names {
         let Ok(trap) = name.parse::<TrapSignal>() else { continue };
         let Ok(number) = i32::try_from(trap) else { continue };
-        // EXIT counts as 0 and is no signal.
+        // EXIT counts as 0 and is not a signal.
         let Ok(kind) = Signal::try_from(number) else { continue };
         match handler {
             "-" => dispose(kind, SigHandler::SigDfl),
@@ -186,7 +186,7 @@ fn forward(trap: TrapSignal, number: i32) {
             let mut arrived = ARRIVED.lock().unwrap_or_else(PoisonError::into_inner);
             // One of a kind that waits already is enough, as it is to the kernel.
             if arrived.len() < WAITING && !arrived.iter().any(|arrival| arrival.signal == trap) {
-                arrived.push_back(Arrival { signal: trap, code });
+                arrived.push_back(PendingSignal { signal: trap, code });
             }
             drop(arrived);
             ARRIVAL.notify_waiters();

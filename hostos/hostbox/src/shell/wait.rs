@@ -67,7 +67,7 @@ async fn wait(context: ExecutionContext<'_>, args: Vec<CommandArg>) -> Result<Ex
     }
     if next {
         let wanted =
-            |child: &Child| !child.told && (names.is_empty() || names.contains(&child.pid.to_string()));
+            |child: &Child| !child.reported && (names.is_empty() || names.contains(&child.pid.to_string()));
         return Ok(ExecutionResult::new(first(children.into_iter().filter(wanted).collect()).await));
     }
     let mut code = 0;
@@ -91,7 +91,7 @@ async fn tasks(context: ExecutionContext<'_>, args: Vec<CommandArg>) -> Result<E
 /// How a child ended.
 async fn ended(mut child: Child) -> u8 {
     let code = child.code.wait_for(Option::is_some).await.ok().and_then(|code| *code);
-    background::told(child.pid);
+    background::reported(child.pid);
     code.unwrap_or(UNKNOWN)
 }
 

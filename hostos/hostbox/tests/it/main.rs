@@ -1,4 +1,4 @@
-//! The image's programs as one executable, judged by the elders of this workstation.
+//! The image's programs as one executable, compared with this workstation's programs.
 
 mod session;
 mod shell;

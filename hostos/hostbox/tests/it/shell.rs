@@ -18,7 +18,7 @@ struct Run {
 }
 
 fn run(mut shell: Command, text: &str) -> Run {
-    let place = tempfile::tempdir().expect("a folder");
+    let place = tempfile::tempdir().expect("a directory");
     let out = std::fs::File::create(place.path().join(".out")).expect("a file");
     let mut child = shell
         .args(["-c", text])

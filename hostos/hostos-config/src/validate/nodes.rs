@@ -53,7 +53,7 @@ fn mode(findings: &mut Findings, at: &str, mode: Option<i64>) {
     let at = format!("{at}.mode");
     if !(0..=MAX_MODE).contains(&mode) {
         let hint = "JSON has no octal numbers: 0644 is written 420, 0755 is 493";
-        findings.error_with(at, format!("{mode} is no file mode"), hint);
+        findings.error_with(at, format!("{mode} is not a valid file mode"), hint);
     } else if mode & SPECIAL_BITS != 0 {
         findings.warning(at, "setuid, setgid and sticky bits are ignored before spec 3.6.0");
     }

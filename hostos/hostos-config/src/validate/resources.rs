@@ -63,7 +63,7 @@ fn hash(findings: &mut Findings, at: &str, resource: &Resource) {
     let Some((function, sum)) = hash.split_once('-') else {
         return findings.error_with(
             at,
-            format!("`{hash}` is no hash"),
+            format!("`{hash}` is not a valid hash"),
             "write sha256- or sha512- and the digits",
         );
     };

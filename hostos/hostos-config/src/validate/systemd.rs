@@ -30,7 +30,7 @@ fn unit(findings: &mut Findings, at: &str, unit: &Unit) {
         unit.name.rsplit('/').next().and_then(|name| name.rsplit_once('.')).map_or("", |(_, suffix)| suffix);
     if !SUFFIXES.contains(&suffix) {
         let hint = "unit names end in .service, .socket, .timer, .target, .path, .mount and the like";
-        findings.error_with(format!("{at}.name"), format!("`{}` is no name of a unit", unit.name), hint);
+        findings.error_with(format!("{at}.name"), format!("`{}` is not a valid unit name", unit.name), hint);
     }
     for (index, dropin) in unit.dropins.iter().enumerate() {
         let at = format!("{at}.dropins.{index}");

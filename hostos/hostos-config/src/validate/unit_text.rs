@@ -1,8 +1,8 @@
 //! Just enough of unit syntax to see whether a text can be read, and which sections have options.
 //!
-//! Which texts are refused is Ignition's judgement: it skips all that stands before the first section.
+//! Which texts are refused is Ignition's decision: it skips all that stands before the first section.
 
-/// Why a text is no unit.
+/// Why a text is not a unit.
 pub(super) struct Fault {
     pub(super) line: usize,
     pub(super) message: String,
@@ -13,7 +13,7 @@ pub(super) struct Fault {
 pub(super) struct Outline {
     /// The sections with at least one option, once for each option.
     pub(super) sections: Vec<String>,
-    /// The first line before any section that is no comment.
+    /// The first line before any section that is not a comment.
     pub(super) stray: Option<usize>,
 }
 

@@ -74,7 +74,7 @@ fn escapes_are_whole(text: &str) -> bool {
     })
 }
 
-/// A version that is asked for has to be named.
+/// A version that is requested has to be named.
 fn s3_fault(url: &str) -> Option<String> {
     let query = url.split('#').next()?.split_once('?')?.1;
     let mut versions = query.split('&').filter_map(|pair| pair.strip_prefix("versionId"));

@@ -1,7 +1,7 @@
-//! Verdicts over the corpus: ours against what is written down, and what is written down for the elder
-//! against the elder itself where it is installed (`ignition-validate`, Debian's package `ignition`).
+//! Verdicts over the corpus: ours against what is written down, and what is written down for Ignition
+//! against Ignition itself where it is installed (`ignition-validate`, Debian's package `ignition`).
 //!
-//! A case is `=== NAME`, lines `elder: VERDICT`, `why: …` where the two differ, `ours: VERDICT [PATH]`,
+//! A case is `=== NAME`, lines `reference: VERDICT`, `why: …` where the two differ, `ours: VERDICT [PATH]`,
 //! and after `---` the config, byte for byte but for its last line break. `BLESS=1` writes our verdicts
 //! into the corpus; look at the difference before it is committed.
 
@@ -14,7 +14,7 @@ use hostos_config::{Diagnostic, parse};
 
 struct Case {
     name: String,
-    elder: String,
+    reference: String,
     why: Option<String>,
     ours: String,
     config: String,
@@ -39,19 +39,19 @@ fn our_verdicts_are_those_written_down() {
 }
 
 #[test]
-fn a_different_verdict_than_the_elders_has_a_reason() {
+fn a_different_verdict_than_the_reference_has_a_reason() {
     let mut count = 0;
     let mut wrong = Vec::new();
     for (path, cases) in corpus() {
         for case in cases {
             count += 1;
             let ours = case.ours.split(' ').next().unwrap_or_default();
-            if (ours != case.elder) != case.why.is_some() {
+            if (ours != case.reference) != case.why.is_some() {
                 wrong.push(format!(
-                    "{}: {}: elder {}, ours {}",
+                    "{}: {}: reference {}, ours {}",
                     file_name(&path),
                     case.name,
-                    case.elder,
+                    case.reference,
                     case.ours
                 ));
             }
@@ -62,7 +62,7 @@ fn a_different_verdict_than_the_elders_has_a_reason() {
 }
 
 #[test]
-fn the_elder_says_what_is_written_down() {
+fn the_reference_says_what_is_written_down() {
     if Command::new("ignition-validate").arg("-h").stderr(Stdio::null()).status().is_err() {
         must_run::skip("ignition-validate is not installed (apt-get install ignition)");
         return;
@@ -70,9 +70,9 @@ fn the_elder_says_what_is_written_down() {
     let mut wrong = Vec::new();
     for (path, cases) in corpus() {
         for case in cases {
-            let verdict = elders_verdict(&case.config);
-            if verdict != case.elder {
-                wrong.push(format!("{}: {}: {verdict}, not {}", file_name(&path), case.name, case.elder));
+            let verdict = reference_verdict(&case.config);
+            if verdict != case.reference {
+                wrong.push(format!("{}: {}: {verdict}, not {}", file_name(&path), case.name, case.reference));
             }
         }
     }
@@ -96,7 +96,7 @@ fn our_verdict(config: &str) -> String {
     }
 }
 
-fn elders_verdict(config: &str) -> &'static str {
+fn reference_verdict(config: &str) -> &'static str {
     let mut child = Command::new("ignition-validate")
         .arg("-")
         .stdin(Stdio::piped())
@@ -138,14 +138,14 @@ fn read(path: &Path) -> Vec<Case> {
         let name = lines.next().unwrap_or_default().to_owned();
         let mut case = Case {
             name,
-            elder: String::new(),
+            reference: String::new(),
             why: None,
             ours: String::new(),
             config: config.strip_suffix('\n').unwrap_or(config).to_owned(),
         };
         for line in lines {
             match line.split_once(": ") {
-                Some(("elder", verdict)) => case.elder = verdict.into(),
+                Some(("reference", verdict)) => case.reference = verdict.into(),
                 Some(("why", reason)) => case.why = Some(reason.into()),
                 Some(("ours", verdict)) => case.ours = verdict.into(),
                 _ => panic!("{}: what is `{line}`?", case.name),
@@ -161,9 +161,9 @@ fn read(path: &Path) -> Vec<Case> {
 
 fn render(cases: &[Case]) -> String {
     let mut text = String::new();
-    for Case { name, elder, why, ours, config } in cases {
+    for Case { name, reference, why, ours, config } in cases {
         let why = why.as_ref().map_or(String::new(), |why| format!("why: {why}\n"));
-        write!(text, "=== {name}\nelder: {elder}\n{why}ours: {ours}\n---\n{config}\n")
+        write!(text, "=== {name}\nreference: {reference}\n{why}ours: {ours}\n---\n{config}\n")
             .expect("a string grows");
     }
     text

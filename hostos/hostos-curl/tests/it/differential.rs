@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use crate::server::Server;
 
 /// Words of a call (`$P` is the server's port, `$T` its TLS port, `$C` a closed one, `$Q` a silent one, `$D` the
-/// server's folder, `$O` a folder of the call's own), the exit code, and the standard output.
+/// server's directory, `$O` a directory of the call's own), the exit code, and the standard output.
 const CALLS: &[(&str, u8, &str)] = &[
     ("-s http://127.0.0.1:$P/hello", 0, "hello\n"),
     ("-s 127.0.0.1:$P/hello", 0, "hello\n"),
@@ -78,7 +78,7 @@ struct Outcome {
     code: Option<i32>,
     out: String,
     /// Requests as the server saw them, without what tells the programs apart.
-    asked: Vec<String>,
+    received: Vec<String>,
     files: Vec<(PathBuf, Vec<u8>)>,
 }
 
@@ -93,7 +93,7 @@ fn call(program: &str, server: &Server, words: &str) -> Outcome {
         .replace("$O", &own.path().display().to_string());
     // The pieces of one call are separated by blanks; a word with one is written with `~`.
     let args = replaced.split(' ').map(|word| word.replace('~', " "));
-    server.asked.lock().expect("no panic").clear();
+    server.received.lock().expect("no panic").clear();
     let output = Command::new(program)
         .args(args)
         .current_dir(own.path())
@@ -101,11 +101,11 @@ fn call(program: &str, server: &Server, words: &str) -> Outcome {
         .stdin(Stdio::null())
         .output()
         .expect("it runs");
-    let asked = std::mem::take(&mut *server.asked.lock().expect("no panic"));
+    let received = std::mem::take(&mut *server.received.lock().expect("no panic"));
     Outcome {
         code: output.status.code(),
         out: String::from_utf8_lossy(&output.stdout).into_owned(),
-        asked: asked.iter().map(|request| comparable(request)).collect(),
+        received: received.iter().map(|request| comparable(request)).collect(),
         files: files_below(own.path(), own.path()),
     }
 }
@@ -118,7 +118,7 @@ fn comparable(request: &str) -> String {
     let mut headers: Vec<_> = lines
         .filter_map(|line| line.split_once(':'))
         .map(|(name, value)| format!("{}: {}", name.to_ascii_lowercase(), value.trim()))
-        // Who asks; and that curl asks for leave before it sends a file, which ours does not.
+        // The user agent; and that curl expects 100 Continue before it sends a file, which ours does not.
         .filter(|line| !line.starts_with("user-agent: curl/") && !line.starts_with("expect: "))
         .collect();
     headers.sort();
@@ -143,8 +143,8 @@ fn files_below(root: &Path, dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 #[test]
 fn ours_does_what_curl_does() {
     let server = Server::start();
-    let elder = Path::new("/usr/bin/curl").exists().then_some("/usr/bin/curl");
-    if elder.is_none() {
+    let reference = Path::new("/usr/bin/curl").exists().then_some("/usr/bin/curl");
+    if reference.is_none() {
         eprintln!("curl is not installed: ours is checked against the table only");
     }
     let mut problems = Vec::new();
@@ -154,14 +154,14 @@ fn ours_does_what_curl_does() {
         if ours.code != Some((*code).into()) || ours.out != out {
             problems.push(format!("{words}: ours gave {:?} {:?}", ours.code, ours.out));
         }
-        let Some(elder) = elder else { continue };
-        let theirs = call(elder, &server, words);
+        let Some(reference) = reference else { continue };
+        let theirs = call(reference, &server, words);
         if theirs.code != Some((*code).into()) || theirs.out != out {
             problems
                 .push(format!("{words}: the table is wrong, curl gave {:?} {:?}", theirs.code, theirs.out));
         }
-        if ours.asked != theirs.asked {
-            problems.push(format!("{words}: asked {:?}, curl {:?}", ours.asked, theirs.asked));
+        if ours.received != theirs.received {
+            problems.push(format!("{words}: received {:?}, curl {:?}", ours.received, theirs.received));
         }
         if ours.files != theirs.files {
             problems.push(format!("{words}: wrote {:?}, curl {:?}", names(&ours), names(&theirs)));

@@ -13,19 +13,19 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 pub(crate) struct Server {
     pub(crate) port: u16,
     pub(crate) tls_port: u16,
-    /// A port on which nobody listens.
+    /// A port on which nothing listens.
     pub(crate) closed_port: u16,
     /// A port that takes connections and never says a word.
     pub(crate) silent_port: u16,
     pub(crate) dir: tempfile::TempDir,
-    pub(crate) asked: Arc<Mutex<Vec<String>>>,
+    pub(crate) received: Arc<Mutex<Vec<String>>>,
     _silent: TcpListener,
 }
 
 impl Server {
     pub(crate) fn start() -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let asked = Arc::new(Mutex::new(Vec::new()));
+        let received = Arc::new(Mutex::new(Vec::new()));
         let hits = Arc::new(AtomicUsize::new(0));
         let tcp = listener();
         let tls = listener();
@@ -34,7 +34,7 @@ impl Server {
         let [port, tls_port, silent_port, closed_port] =
             [&tcp, &tls, &silent, &closed].map(|socket| socket.local_addr().expect("bound").port());
         drop(closed);
-        let (log, count) = (asked.clone(), hits.clone());
+        let (log, count) = (received.clone(), hits.clone());
         std::thread::spawn(move || {
             for stream in tcp.incoming().flatten() {
                 let (log, count) = (log.clone(), count.clone());
@@ -42,7 +42,7 @@ impl Server {
             }
         });
         let config = Arc::new(tls_config(&dir));
-        let (log, count) = (asked.clone(), hits.clone());
+        let (log, count) = (received.clone(), hits.clone());
         std::thread::spawn(move || {
             for stream in tls.incoming().flatten() {
                 let connection = ServerConnection::new(config.clone()).expect("a session");
@@ -50,13 +50,13 @@ impl Server {
             }
         });
         let unix = UnixListener::bind(dir.path().join("socket")).expect("a socket");
-        let log = asked.clone();
+        let log = received.clone();
         std::thread::spawn(move || {
             for stream in unix.incoming().flatten() {
                 serve(stream, 0, &log, &hits);
             }
         });
-        Self { port, tls_port, closed_port, silent_port, dir, asked, _silent: silent }
+        Self { port, tls_port, closed_port, silent_port, dir, received, _silent: silent }
     }
 }
 
@@ -130,7 +130,7 @@ fn read_request(stream: &mut (impl Read + Write)) -> Option<(String, String)> {
     let mut byte = [0];
     while !head.ends_with(b"\r\n\r\n") {
         stream.read_exact(&mut byte).ok()?;
-        // Someone speaks TLS to the plain port: told off in plain words, as servers do.
+        // Someone speaks TLS to the plain port: rejected in plain text, as servers do.
         if head.is_empty() && byte[0] == 0x16 {
             let _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n");
             return None;

@@ -107,7 +107,7 @@ fn ours_shows_what_iproute_shows() {
         }
     }
     let dir = std::env::temp_dir().join(format!("hostos-ip-{}", std::process::id()));
-    std::fs::create_dir_all(&dir).expect("a folder");
+    std::fs::create_dir_all(&dir).expect("a directory");
     let run = Command::new("unshare")
         .args(["-n", "sh", "-ec", &script])
         .env("DIR", &dir)

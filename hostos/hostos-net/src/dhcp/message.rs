@@ -34,7 +34,7 @@ impl Kind {
     }
 }
 
-/// What the client asks.
+/// A client's request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
     kind: Kind,
@@ -49,7 +49,7 @@ pub struct Request {
 }
 
 impl Request {
-    /// Asks everyone for an address.
+    /// Broadcasts a request for an address.
     #[must_use]
     pub fn discover(mac: &[u8]) -> Self {
         Self::new(Kind::Discover, mac)
@@ -68,7 +68,7 @@ impl Request {
         Self { wanted: Some(address), ..Self::new(Kind::Request, mac) }
     }
 
-    /// Asks `server` for more time.
+    /// Renews the lease with `server`.
     #[must_use]
     pub fn renew(mac: &[u8], address: Ipv4Addr, server: Ipv4Addr) -> Self {
         Self { current: address, server: Some(server), ..Self::new(Kind::Request, mac) }
@@ -86,7 +86,7 @@ impl Request {
         }
     }
 
-    /// Tells the server what the machine is called.
+    /// Sends the host name to the server.
     #[must_use]
     pub fn named(mut self, name: Option<&str>) -> Self {
         // Longer ones would not fit an option.
@@ -347,7 +347,7 @@ mod tests {
         assert_eq!(both.routes, [metadata, route([172, 16, 0, 0], 12, [0, 0, 0, 0])]);
         // Without a default route there, there is none.
         assert_eq!(lease(&[router, (option::CLASSLESS_ROUTES, &[8, 10, 10, 0, 2, 1])]).router, None);
-        // What does not add up is no list of routes.
+        // What does not add up is not a list of routes.
         let broken = lease(&[router, (option::CLASSLESS_ROUTES, &[33, 10, 10, 0, 2, 1])]);
         assert_eq!((broken.router, broken.routes), (Some(Ipv4Addr::new(10, 0, 2, 2)), vec![]));
         let old = lease(&[router, (option::STATIC_ROUTES, &[192, 0, 2, 0, 10, 0, 2, 9])]);

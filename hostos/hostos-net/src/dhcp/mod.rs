@@ -1,8 +1,8 @@
-//! A DHCPv4 client (RFC 2131): it asks for the last address it knows, else discovers one, and keeps
+//! A DHCPv4 client (RFC 2131): it requests the last address it knows, else discovers one, and keeps
 //! it by renewing.
 //!
 //! [`message`] turns packets into values and back; [`acquire`] and [`keep`] do the talking. Answers
-//! are asked for as broadcasts, so a plain UDP socket on the interface is enough.
+//! are requested as broadcasts, so a plain UDP socket on the interface is enough.
 
 pub mod message;
 mod socket;
@@ -28,7 +28,7 @@ pub enum DhcpError {
         /// Why.
         source: std::io::Error,
     },
-    /// Nobody answers.
+    /// No server responds.
     #[error("no DHCP server answered on {link} within {} s", limit.as_secs())]
     NoAnswer {
         /// The interface.
@@ -38,7 +38,7 @@ pub enum DhcpError {
     },
 }
 
-/// A lease for `link` within `limit`, the address of `known` if the server agrees. The server is told
+/// A lease for `link` within `limit`, the address of `known` if the server agrees. The server is sent
 /// that the machine is called `name`.
 pub async fn acquire(
     link: &Link,
@@ -93,7 +93,7 @@ pub enum LeaseLostError {
     /// The server gives it to someone else.
     #[error("the server has taken the address back")]
     Refused,
-    /// Nobody has renewed it in time.
+    /// No server has renewed it in time.
     #[error("the lease has run out")]
     Expired,
 }
@@ -121,11 +121,11 @@ pub async fn hold(
         let answer = if now < lease.rebind_after {
             // The server that granted it.
             let request = Request::renew(&link.mac, lease.address, lease.server).named(name);
-            ask(link, lease.address, &request, limit).await
+            send_request(link, lease.address, &request, limit).await
         } else {
             // Any server.
             let request = Request::reboot(&link.mac, lease.address).named(name);
-            ask(link, Ipv4Addr::UNSPECIFIED, &request, limit).await
+            send_request(link, Ipv4Addr::UNSPECIFIED, &request, limit).await
         };
         match answer {
             Ok(Some(Answer::Granted(fresh))) => {
@@ -141,7 +141,7 @@ pub async fn hold(
     }
 }
 
-async fn ask(
+async fn send_request(
     link: &Link,
     from: Ipv4Addr,
     request: &Request,

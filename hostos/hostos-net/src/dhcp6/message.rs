@@ -32,7 +32,7 @@ pub(crate) enum Kind {
     InformationRequest = 11,
 }
 
-/// What the client asks.
+/// A client's request.
 #[derive(Clone, Debug)]
 pub(crate) struct Question<'a> {
     pub(crate) kind: Kind,

@@ -23,28 +23,28 @@ const SERVER_PORT: u16 = 547;
 const SERVERS: Ipv6Addr = Ipv6Addr::new(0xFF02, 0, 0, 0, 0, 0, 1, 2);
 
 /// How long to wait between two tries: as RFC 8415 has it, but for its longest, which is two minutes.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+const FIRST_RETRY_DELAY: Duration = Duration::from_secs(1);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 
-/// Asks for addresses until a server has granted some.
+/// Requests addresses until a server has granted some.
 pub(crate) async fn acquire(link: &Link) -> io::Result<Answer> {
     let socket = open(link)?;
     loop {
         let question = new(Kind::Solicit, link);
-        let offer = ask(&socket, link, &question, Kind::Advertise, None).await;
+        let offer = send_request(&socket, link, &question, Kind::Advertise, None).await;
         let Some(offer) = offer.filter(|offer| !offer.addresses.is_empty()) else { continue };
         let addresses: Vec<Ipv6Addr> = offer.addresses.iter().map(|granted| granted.address).collect();
         let question =
             Question { server: Some(&offer.server), addresses: &addresses, ..new(Kind::Request, link) };
         let end = Instant::now() + Duration::from_secs(30);
-        let granted = ask(&socket, link, &question, Kind::Reply, Some(end)).await;
+        let granted = send_request(&socket, link, &question, Kind::Reply, Some(end)).await;
         if let Some(granted) = granted.filter(|granted| !granted.addresses.is_empty()) {
             return Ok(granted);
         }
     }
 }
 
-/// Asks for more time for the addresses in `last`, of which `server` says whom: the one that granted them, or any.
+/// Requests more time for the addresses in `last`, of which `server` says whom: the one that granted them, or any.
 /// Nothing if none agrees before `end`.
 pub(crate) async fn extend(
     link: &Link,
@@ -56,15 +56,15 @@ pub(crate) async fn extend(
     let addresses: Vec<Ipv6Addr> = last.addresses.iter().map(|granted| granted.address).collect();
     let (kind, server) = if any { (Kind::Rebind, None) } else { (Kind::Renew, Some(last.server.as_slice())) };
     let question = Question { server, addresses: &addresses, ..new(kind, link) };
-    Ok(ask(&socket, link, &question, Kind::Reply, Some(end)).await)
+    Ok(send_request(&socket, link, &question, Kind::Reply, Some(end)).await)
 }
 
-/// Asks for name and time servers only.
+/// Requests name and time servers only.
 pub(crate) async fn inform(link: &Link) -> io::Result<Answer> {
     let socket = open(link)?;
     loop {
         let question = new(Kind::InformationRequest, link);
-        if let Some(answer) = ask(&socket, link, &question, Kind::Reply, None).await {
+        if let Some(answer) = send_request(&socket, link, &question, Kind::Reply, None).await {
             return Ok(answer);
         }
     }
@@ -76,7 +76,7 @@ fn new(kind: Kind, link: &Link) -> Question<'_> {
 }
 
 /// Sends the question again and again, ever more slowly, until a good answer comes or `end`.
-async fn ask(
+async fn send_request(
     socket: &UdpSocket,
     link: &Link,
     question: &Question<'_>,
@@ -85,7 +85,7 @@ async fn ask(
 ) -> Option<Answer> {
     let start = Instant::now();
     let to = std::net::SocketAddrV6::new(SERVERS, SERVER_PORT, 0, link.index);
-    let mut pause = FIRST_PAUSE;
+    let mut pause = FIRST_RETRY_DELAY;
     while end.is_none_or(|end| Instant::now() < end) {
         // A link whose own address is still being probed cannot send; there is a next time.
         if let Err(error) = socket.send_to(&question.encode(start.elapsed()), to).await {
@@ -100,7 +100,7 @@ async fn ask(
                 return answer;
             }
         }
-        pause = (pause * 2).min(LONGEST_PAUSE);
+        pause = (pause * 2).min(MAX_RETRY_DELAY);
     }
     None
 }

@@ -24,7 +24,7 @@ pub struct Match {
     macs: Vec<Vec<u8>>,
     drivers: Vec<String>,
     kinds: Vec<String>,
-    /// An option that cannot be judged here: the file is for no link.
+    /// An option that cannot be evaluated here: the file is for no link.
     impossible: bool,
 }
 

@@ -47,7 +47,7 @@ pub struct NetworkFile {
     pub mtu: Option<u32>,
     /// `MACAddress=` of `[Link]`.
     pub mac: Option<Vec<u8>>,
-    /// Whether to ask for an IPv4 address.
+    /// Whether to request an IPv4 address.
     pub dhcp4: bool,
     /// Addresses of their own.
     pub addresses: Vec<StaticAddress>,
@@ -63,7 +63,7 @@ pub struct NetworkFile {
     pub link_local: bool,
     /// Whether routers may give it addresses; nothing leaves it as the kernel has it.
     pub accept_ra: Option<bool>,
-    /// What is taken from, and told to, a DHCP server.
+    /// What is taken from, and sent to, a DHCP server.
     pub dhcp: DhcpSettings,
     /// What is taken from routers.
     pub ra_dns: bool,
@@ -118,7 +118,7 @@ pub struct DhcpSettings {
     pub use_mtu: bool,
     /// Metric of its routes.
     pub route_metric: Option<u32>,
-    /// Tell it the machine's name.
+    /// Send it the machine's name.
     pub send_hostname: bool,
     /// This name instead of the machine's.
     pub hostname: Option<String>,
@@ -142,7 +142,7 @@ impl Default for DhcpSettings {
 }
 
 impl NetworkFile {
-    /// What becomes of a link that no file is for: it asks for an address.
+    /// What becomes of a link that no file is for: it requests an address.
     #[must_use]
     pub fn automatic() -> Self {
         Self {

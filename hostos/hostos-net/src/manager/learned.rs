@@ -10,7 +10,7 @@ use super::Places;
 use crate::resolver;
 
 /// glibc's resolver reads no more.
-const MOST_SERVERS: usize = 3;
+const MAX_SERVERS: usize = 3;
 
 /// What one source on one link says.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -69,7 +69,7 @@ impl Learned {
 
 fn text(all: &BTreeMap<(Source, String), Facts>) -> String {
     let mut servers = unique(all.values().flat_map(|facts| facts.dns.iter().copied()));
-    servers.truncate(MOST_SERVERS);
+    servers.truncate(MAX_SERVERS);
     let domains = unique(all.values().flat_map(|facts| facts.domains.iter().cloned()));
     resolver::text(&servers, &domains)
 }

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::learned::{Facts, Learned, Source};
-use super::{NetworkUpError, News, Online, Places};
+use super::{LinkEvent, NetworkUpError, Online, Places};
 use crate::dhcp;
 use crate::file::{NetworkFile, Prefix, StaticRoute};
 use crate::links::{Link, Links, NetworkError};
@@ -22,7 +22,7 @@ use crate::{Lease, LeaseRoute, LeaseStore};
 
 /// How long a cable may take.
 const CARRIER: Duration = Duration::from_secs(10);
-/// The same once nobody waits for it: the longer it may take, the less often it is looked for.
+/// The same once nothing waits for it: the longer it may take, the less often it is looked for.
 const FURTHER_CARRIER: Duration = Duration::from_secs(1000);
 /// How long a server may take before the last lease, or nothing, has to do.
 const LEASE: Duration = Duration::from_secs(30);
@@ -39,7 +39,7 @@ pub(super) struct Managed {
     pub(super) file: NetworkFile,
     pub(super) learned: Arc<Learned>,
     leases: LeaseStore,
-    tell: mpsc::Sender<News>,
+    sender: mpsc::Sender<LinkEvent>,
 }
 
 /// Runs for ever.
@@ -48,23 +48,23 @@ pub(super) async fn run(
     file: NetworkFile,
     learned: Arc<Learned>,
     places: Places,
-    tell: mpsc::Sender<News>,
+    sender: mpsc::Sender<LinkEvent>,
 ) {
     let links = match Links::connect() {
         Ok(links) => links,
-        Err(error) => return drop(tell.send(News::Problem(error.into())).await),
+        Err(error) => return drop(sender.send(LinkEvent::Problem(error.into())).await),
     };
     let leases = LeaseStore::new(&places.leases);
-    let mut managed = Managed { links, link, file, learned, leases, tell };
+    let mut managed = Managed { links, link, file, learned, leases, sender };
     // Before the link is up, so that the first advertisement is heard.
     let routers = if managed.listens() { Listener::open(&managed.link.name).ok() } else { None };
     while let Err(error) = managed.prepare().await {
         warn!(link = managed.link.name, %error, "link not prepared");
-        managed.say(News::Problem(error.into())).await;
+        managed.say(LinkEvent::Problem(error.into())).await;
         sleep(BETWEEN_TRIES).await;
     }
     if !managed.wait_for_carrier(CARRIER).await {
-        managed.say(News::Problem(NetworkUpError::NoCarrier(managed.link.name.clone()))).await;
+        managed.say(LinkEvent::Problem(NetworkUpError::NoCarrier(managed.link.name.clone()))).await;
         // A cable that is plugged in later is as good.
         while !managed.wait_for_carrier(FURTHER_CARRIER).await {}
     }
@@ -77,14 +77,14 @@ impl Managed {
         self.file.accept_ra != Some(false)
     }
 
-    /// Nobody may be listening any more.
-    async fn say(&self, news: News) {
-        let _ = self.tell.send(news).await;
+    /// The receiver may be gone.
+    async fn say(&self, news: LinkEvent) {
+        let _ = self.sender.send(news).await;
     }
 
     pub(super) async fn online(&self, address: IpAddr, prefix: u8) {
         let link = self.link.name.clone();
-        self.say(News::Online(Online { link, address, prefix })).await;
+        self.say(LinkEvent::Online(Online { link, address, prefix })).await;
     }
 
     async fn prepare(&mut self) -> Result<(), NetworkError> {
@@ -128,7 +128,7 @@ impl Managed {
             .collect()
     }
 
-    /// What the file declares, whoever else says what.
+    /// What the file declares, whatever servers and routers announce.
     async fn declared(&self) {
         let file = &self.file;
         let facts = Facts {
@@ -185,7 +185,7 @@ impl Managed {
                         }
                         Err(error) => {
                             warn!(link = self.link.name, %error, "lease not applied");
-                            self.say(News::Problem(error.into())).await;
+                            self.say(LinkEvent::Problem(error.into())).await;
                             sleep(BETWEEN_TRIES).await;
                         }
                     }
@@ -204,7 +204,7 @@ impl Managed {
                     Err(lost) => break lost,
                 }
             };
-            // Somebody else may have it now.
+            // Another host may have it now.
             warn!(link = self.link.name, address = %lease.address, reason = %lost, "address given up");
             self.leases.forget(&self.link.name);
             routes.clear();
@@ -229,7 +229,7 @@ impl Managed {
                 }
                 (Err(error), _) => {
                     warn!(link = self.link.name, %error, "no lease yet");
-                    self.say(News::Problem(error.into())).await;
+                    self.say(LinkEvent::Problem(error.into())).await;
                     sleep(BETWEEN_TRIES).await;
                 }
             }

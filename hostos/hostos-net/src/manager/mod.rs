@@ -1,6 +1,6 @@
 //! Brings a machine's network up as its `.network` files declare, and keeps it so.
 //!
-//! A link that no file is for asks for an address, if it is made of hardware. Each link has a task of
+//! A link that no file is for requests an address, if it is made of hardware. Each link has a task of
 //! its own, which never gives up: a server that is away comes back, a cable is plugged in again.
 
 mod learned;
@@ -51,7 +51,7 @@ pub enum NetworkUpError {
     /// The kernel.
     #[error(transparent)]
     Links(#[from] NetworkError),
-    /// A link that asked for an address in vain, and no other has one.
+    /// A link that requested an address in vain, and no other has one.
     #[error(transparent)]
     Dhcp(#[from] DhcpError),
     /// Nothing to make a network of.
@@ -77,7 +77,7 @@ pub struct Online {
 }
 
 /// What a link's task says.
-pub(crate) enum News {
+pub(crate) enum LinkEvent {
     Online(Online),
     /// It has none, and goes on trying.
     Problem(NetworkUpError),
@@ -89,10 +89,10 @@ pub struct Network {
     online: Option<Online>,
     learned: Arc<Learned>,
     /// Until the first address is known: a full queue would stop the links' tasks.
-    news: Option<mpsc::Receiver<News>>,
+    news: Option<mpsc::Receiver<LinkEvent>>,
     /// Links that must have an address and did not report a problem yet.
     hopes: usize,
-    /// Links that ask for a lease.
+    /// Links that request a lease.
     leased: BTreeSet<String>,
     /// An IPv6 address of a link whose lease is still to come.
     fallback: Option<Online>,
@@ -128,21 +128,21 @@ impl Network {
         let managed: Vec<(Link, NetworkFile)> =
             all.into_iter().filter_map(|link| plan(configuration, link)).collect();
         let learned = Arc::new(Learned::new(places.clone()));
-        let (tell, news) = mpsc::channel(64);
+        let (sender, news) = mpsc::channel(64);
         let mut tasks = JoinSet::new();
         let hopes = managed.iter().filter(|(_, file)| !file.unmanaged && file.required).count();
         let none = managed.is_empty();
         let leased: BTreeSet<String> =
             managed.iter().filter(|(_, file)| file.dhcp4).map(|(link, _)| link.name.clone()).collect();
         if none {
-            let _ = tell.try_send(News::Problem(NetworkUpError::NoLink));
+            let _ = sender.try_send(LinkEvent::Problem(NetworkUpError::NoLink));
         }
         for (link, file) in managed {
             if file.unmanaged {
                 continue;
             }
             info!(link = link.name, file = file.name, "link is configured");
-            tasks.spawn(link::run(link, file, learned.clone(), places.clone(), tell.clone()));
+            tasks.spawn(link::run(link, file, learned.clone(), places.clone(), sender.clone()));
         }
         Ok(Self {
             online: None,
@@ -167,14 +167,14 @@ impl Network {
             let Some(news) = &mut self.news else { break };
             match timeout_at(end, news.recv()).await {
                 // Where a lease may still come, IPv6 alone is only better than nothing.
-                Ok(Some(News::Online(online)))
+                Ok(Some(LinkEvent::Online(online)))
                     if online.address.is_ipv6() && self.leased.contains(&online.link) =>
                 {
                     end = end.min(Instant::now() + LEASE_AFTER_IPV6);
                     self.fallback.get_or_insert(online);
                 }
-                Ok(Some(News::Online(online))) => self.online = Some(online),
-                Ok(Some(News::Problem(error))) => {
+                Ok(Some(LinkEvent::Online(online))) => self.online = Some(online),
+                Ok(Some(LinkEvent::Problem(error))) => {
                     self.hopes -= 1;
                     problem = Some(error);
                 }
@@ -198,8 +198,8 @@ impl Network {
         while self.online.is_none() {
             match self.news.as_mut() {
                 Some(news) => match news.recv().await {
-                    Some(News::Online(online)) => self.online = Some(online),
-                    Some(News::Problem(_)) => {}
+                    Some(LinkEvent::Online(online)) => self.online = Some(online),
+                    Some(LinkEvent::Problem(_)) => {}
                     None => self.news = None,
                 },
                 // No link is left that could get one.

@@ -18,10 +18,10 @@ use crate::ra::Listener;
 /// An address is looked for only while a boot may wait for it.
 const ADDRESS: Duration = Duration::from_secs(30);
 const BETWEEN_TRIES: Duration = Duration::from_secs(10);
-/// Name servers of a server without addresses are asked for again after this time (RFC 8415, section 7.6).
+/// Name servers of a server without addresses are requested again after this time (RFC 8415, section 7.6).
 const INFORMATION: Duration = Duration::from_secs(24 * 3600);
 
-/// What a DHCPv6 server is asked for.
+/// What is requested from a DHCPv6 server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Wanted {
     Nothing,
@@ -77,7 +77,7 @@ impl Managed {
                     Facts { dns: names.servers, domains: names.domains, ..Facts::default() }
                 }
                 Ok(Err(error)) => return warn!(link = self.link.name, %error, "routers are not heard"),
-                // What nobody repeats does not hold any more.
+                // What no router repeats does not hold any more.
                 Err(_) => {
                     end = None;
                     Facts::default()

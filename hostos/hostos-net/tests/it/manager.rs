@@ -16,11 +16,11 @@ fn places(dir: &Path) -> Places {
 }
 
 fn configuration(dir: &Path, text: &str) -> Configuration {
-    let folder = dir.join("network");
-    let _ = fs::remove_dir_all(&folder);
-    fs::create_dir_all(&folder).expect("made");
-    fs::write(folder.join("10-test.network"), text).expect("written");
-    let (configuration, warnings) = Configuration::below(&[folder]);
+    let directory = dir.join("network");
+    let _ = fs::remove_dir_all(&directory);
+    fs::create_dir_all(&directory).expect("made");
+    fs::write(directory.join("10-test.network"), text).expect("written");
+    let (configuration, warnings) = Configuration::below(&[directory]);
     assert_eq!(warnings, Vec::<String>::new());
     configuration
 }
@@ -74,9 +74,9 @@ fn a_lease_is_taken_kept_over_a_reboot_and_over_a_servers_absence() {
         assert_eq!(option(&requests[0], 53), Some(&[1][..]), "it discovers first");
         assert_eq!(option(&requests[0], 12), Some(&b"our-name"[..]));
 
-        // A reboot: it asks for what it had.
+        // A reboot: it requests what it had.
         ip("addr flush dev veth0");
-        neighbour.asked.lock().expect("no panic").clear();
+        neighbour.received.lock().expect("no panic").clear();
         up(dir.path(), DHCP, async |_| {}).expect("it comes up");
         let requests = neighbour.requests();
         assert_eq!(option(&requests[0], 53), Some(&[3][..]), "it requests at once");
@@ -170,7 +170,8 @@ fn a_network_that_comes_late_is_taken_all_the_same() {
         neighbour.mute.store(true, Ordering::SeqCst);
         let dir = tempfile::tempdir().expect("a temporary directory");
         start(dir.path(), DHCP, async |mut network| {
-            let error = network.wait_online(Duration::from_millis(200)).await.expect_err("nobody answers");
+            let error =
+                network.wait_online(Duration::from_millis(200)).await.expect_err("no server responds");
             assert!(matches!(error, NetworkUpError::TooLate(_)), "{error}");
             assert!(network.is_waiting());
             neighbour.mute.store(false, Ordering::SeqCst);

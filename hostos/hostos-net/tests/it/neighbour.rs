@@ -15,7 +15,7 @@ use nix::sys::socket::{
     setsockopt, socket,
 };
 
-/// What a test can tell the other end, and learn from it.
+/// What a test can set at the other end, and learn from it.
 #[derive(Clone, Default)]
 pub(crate) struct Neighbour {
     /// The DHCP server says nothing.
@@ -29,7 +29,7 @@ pub(crate) struct Neighbour {
     /// Addresses of IPv6 come from a server, not from the router.
     pub(crate) managed: Arc<AtomicBool>,
     /// The requests so far, each as its options.
-    pub(crate) asked: Arc<Mutex<Vec<Vec<(u8, Vec<u8>)>>>>,
+    pub(crate) received: Arc<Mutex<Vec<Vec<(u8, Vec<u8>)>>>>,
     ended: Arc<AtomicBool>,
 }
 
@@ -61,18 +61,18 @@ pub(crate) fn with_neighbour(test: impl FnOnce(&Neighbour) + Send + 'static) -> 
             return must_run::skip("no network namespace can be made");
         }
         ip("link add veth0 type veth peer name veth1");
-        let (tell, told) = mpsc::channel();
+        let (sender, receiver) = mpsc::channel();
         let (go, gone) = mpsc::channel();
         let server = theirs.clone();
         let other = std::thread::spawn(move || {
             unshare(CloneFlags::CLONE_NEWNET).expect("the first one could be made");
-            tell.send(nix::unistd::gettid()).expect("somebody waits");
+            sender.send(nix::unistd::gettid()).expect("the receiver exists");
             gone.recv().expect("the cable is laid");
             server.serve();
         });
-        let tid = told.recv().expect("the other end is there");
+        let tid = receiver.recv().expect("the other end is there");
         ip(&format!("link set veth1 netns {tid}"));
-        go.send(()).expect("somebody waits");
+        go.send(()).expect("the receiver exists");
         test(&theirs);
         theirs.ended.store(true, Ordering::SeqCst);
         other.join().expect("the other end ends");
@@ -91,7 +91,7 @@ pub(crate) fn ip(words: &str) -> String {
 
 impl Neighbour {
     pub(crate) fn requests(&self) -> Vec<Vec<(u8, Vec<u8>)>> {
-        self.asked.lock().expect("no panic").clone()
+        self.received.lock().expect("no panic").clone()
     }
 
     fn serve(&self) {
@@ -122,7 +122,7 @@ impl Neighbour {
             let Ok(length) = socket.recv(&mut packet) else { continue };
             let options = options(&packet[240..length]);
             let kind = options.iter().find(|(code, _)| *code == 53).map_or(0, |(_, value)| value[0]);
-            self.asked.lock().expect("no panic").push(options);
+            self.received.lock().expect("no panic").push(options);
             if self.mute.load(Ordering::SeqCst) {
                 continue;
             }
@@ -188,7 +188,7 @@ fn reply(request: &[u8], kind: u8, seconds: u32, more: Vec<(u8, Vec<u8>)>) -> Ve
     packet
 }
 
-/// Tells everyone on the cable about fd00:77::/64 and a name server in it. Where addresses are managed, none is to be
+/// Advertises fd00:77::/64 and a name server in it. Where addresses are managed, none is to be
 /// made from that network.
 fn advertise(managed: bool) {
     let (flags, prefix) = if managed { (0x80, 0x80) } else { (0, 0xC0) };

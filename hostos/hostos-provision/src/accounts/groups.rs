@@ -79,7 +79,7 @@ impl Accounts {
     }
 }
 
-/// No password is a password nobody can have.
+/// Without a password the entry is locked.
 fn locked_if_empty(hash: &str) -> String {
     if hash.is_empty() { "*".into() } else { hash.into() }
 }

@@ -61,7 +61,7 @@ pub enum AccountError {
         /// Which.
         id: i64,
     },
-    /// A number that somebody else has.
+    /// A number that is already in use.
     #[error("the number {id} wanted for `{name}` belongs to `{other}`")]
     IdTaken {
         /// Who wants it.
@@ -82,7 +82,7 @@ pub enum AccountError {
         /// Which.
         group: String,
     },
-    /// A group cannot go while it is somebody's primary one.
+    /// A group cannot go while it is a user's primary one.
     #[error("group `{group}` cannot be removed: it is the primary group of user `{user}`")]
     GroupInUse {
         /// Which.
@@ -93,8 +93,8 @@ pub enum AccountError {
     /// A user that is not there.
     #[error("there is no user `{0}` in the target")]
     NoUser(String),
-    /// A home that is no absolute path.
-    #[error("the home directory `{home}` of `{name}` is no absolute path")]
+    /// A home that is not an absolute path.
+    #[error("the home directory `{home}` of `{name}` is not an absolute path")]
     BadHome {
         /// Whose.
         name: String,

@@ -228,7 +228,7 @@ fn check_fields(wanted: &PasswdUser) -> Result<(), AccountError> {
     }
 }
 
-/// What `/etc/shadow` holds: without a hash, nobody logs in by password.
+/// What `/etc/shadow` holds: without a hash, password login is disabled.
 fn password(hash: Option<&str>) -> String {
     match hash {
         None | Some("") => "*".into(),

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::DiskError;
 
 const APPEARS_WITHIN: Duration = Duration::from_secs(10);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The device of that name, which must be there.
 pub(super) fn find(name: &str) -> Result<PathBuf, DiskError> {
@@ -18,7 +18,7 @@ pub(super) fn wait_for(name: &str) -> Result<PathBuf, DiskError> {
     let until = Instant::now() + APPEARS_WITHIN;
     loop {
         match find(name) {
-            Err(_) if Instant::now() < until => std::thread::sleep(LOOK_EVERY),
+            Err(_) if Instant::now() < until => std::thread::sleep(POLL_INTERVAL),
             result => return result,
         }
     }

@@ -16,7 +16,7 @@ pub(super) enum Verdict {
 }
 
 /// What is to be done, or why nothing can be.
-pub(super) fn judge(wanted: &Filesystem, device: &Path) -> Result<Verdict, DiskError> {
+pub(super) fn evaluate(wanted: &Filesystem, device: &Path) -> Result<Verdict, DiskError> {
     let format = wanted.format.as_deref().unwrap_or_default();
     if format.is_empty() {
         return Ok(Verdict::Keep);
@@ -58,7 +58,7 @@ fn matches(wanted: &Filesystem, found: &Found) -> bool {
 
 /// Makes the filesystem if it is not there as wanted.
 pub(super) fn make(wanted: &Filesystem, device: &Path) -> Result<(), DiskError> {
-    match judge(wanted, device)? {
+    match evaluate(wanted, device)? {
         Verdict::Keep => Ok(()),
         Verdict::Wipe => wipe(device),
         Verdict::Make => {

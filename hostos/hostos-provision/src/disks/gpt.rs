@@ -45,7 +45,7 @@ pub(super) fn plan(disk: &Disk, device: &Path) -> Result<Change, DiskError> {
     Ok(Change { device: device.into(), gpt: changed.then_some(gpt), wipe })
 }
 
-/// A disk without a table of ours may still hold something that somebody misses.
+/// A disk without a table of ours may still hold valuable data.
 fn refuse_to_overwrite(device: &Path) -> Result<(), DiskError> {
     let found = probe(device).map_err(failed("read", device))?.format;
     let mbr = gpt_format::has_mbr_partitions(device).map_err(failed("read", device))?;
@@ -94,9 +94,13 @@ fn sector_size(device: &Path) -> u64 {
     text.trim().parse().ok().filter(|size| matches!(size, 512 | 4096)).unwrap_or(512)
 }
 
-/// Makes the kernel read the table of a block device; an image file has nobody to tell.
+/// Makes the kernel read the table of a block device; an image file needs nothing.
 fn reread(file: &File) -> io::Result<()> {
-    if file.metadata()?.file_type().is_block_device() { request::tell_kernel(file.as_fd()) } else { Ok(()) }
+    if file.metadata()?.file_type().is_block_device() {
+        request::reread_partitions(file.as_fd())
+    } else {
+        Ok(())
+    }
 }
 
 #[allow(unsafe_code, reason = "the request to read a partition table is an ioctl that no crate wraps")]
@@ -106,7 +110,7 @@ mod request {
 
     nix::ioctl_none!(read_table, 0x12, 95);
 
-    pub(super) fn tell_kernel(device: BorrowedFd<'_>) -> io::Result<()> {
+    pub(super) fn reread_partitions(device: BorrowedFd<'_>) -> io::Result<()> {
         // SAFETY: the descriptor is borrowed for the whole call, and the request takes no argument.
         unsafe { read_table(device.as_raw_fd()) }?;
         Ok(())

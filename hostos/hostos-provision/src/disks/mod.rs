@@ -79,10 +79,10 @@ pub(crate) fn plan(storage: &Storage) -> Result<DiskPlan, DiskError> {
     for disk in &storage.disks {
         plan.tables.push(gpt::plan(disk, &devices::find(&disk.device)?)?);
     }
-    // A filesystem on a disk that keeps its table can be judged now; one on a new partition cannot.
+    // A filesystem on a disk that keeps its table can be evaluated now; one on a new partition cannot.
     if storage.disks.is_empty() {
         for filesystem in &storage.filesystems {
-            filesystems::judge(filesystem, &devices::find(&filesystem.device)?)?;
+            filesystems::evaluate(filesystem, &devices::find(&filesystem.device)?)?;
         }
     }
     Ok(plan)

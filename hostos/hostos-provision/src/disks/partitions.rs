@@ -41,29 +41,30 @@ pub(super) struct Fault {
     pub(super) why: String,
 }
 
-/// The table with all wishes fulfilled.
-pub(super) fn arrange(old: &Table, wishes: &[Partition], room: Room) -> Result<Table, Fault> {
+/// The table with all desired partitions.
+pub(super) fn arrange(old: &Table, partitions: &[Partition], room: Room) -> Result<Table, Fault> {
     let mut disk = Arrangement { table: old.clone(), room };
-    let resolved: Vec<(u32, &Partition)> = wishes.iter().map(|wish| (existing(old, wish), wish)).collect();
+    let resolved: Vec<(u32, &Partition)> =
+        partitions.iter().map(|desired| (existing(old, desired), desired)).collect();
     // Removals first: they make room. Then those with numbers, so that the others see which are free.
-    for (number, wish) in &resolved {
-        disk.remove(*number, wish)?;
+    for (number, desired) in &resolved {
+        disk.remove(*number, desired)?;
     }
     let (numbered, free): (Vec<_>, Vec<_>) = resolved.into_iter().partition(|(number, _)| *number != 0);
-    for (number, wish) in numbered.into_iter().chain(free) {
-        if wish.should_exist != Some(false) && !disk.table.contains_key(&number) {
-            disk.create(number, wish)?;
+    for (number, desired) in numbered.into_iter().chain(free) {
+        if desired.should_exist != Some(false) && !disk.table.contains_key(&number) {
+            disk.create(number, desired)?;
         }
     }
     Ok(disk.table)
 }
 
-/// The number of a wish, found by its label if it has none; 0 if no partition is meant yet.
-fn existing(old: &Table, wish: &Partition) -> u32 {
-    if wish.number > 0 {
-        return u32::try_from(wish.number).unwrap_or(u32::MAX);
+/// The number of a desired partition, found by its label if it has none; 0 if no partition is meant yet.
+fn existing(old: &Table, desired: &Partition) -> u32 {
+    if desired.number > 0 {
+        return u32::try_from(desired.number).unwrap_or(u32::MAX);
     }
-    let label = wish.label.as_deref().unwrap_or_default();
+    let label = desired.label.as_deref().unwrap_or_default();
     let found = old.iter().find(|(_, entry)| !label.is_empty() && entry.label == label);
     found.map_or(0, |(number, _)| *number)
 }
@@ -82,48 +83,48 @@ struct Difference {
 
 impl Arrangement {
     /// Takes away what should not be there, and what has to be made anew.
-    fn remove(&mut self, number: u32, wish: &Partition) -> Result<(), Fault> {
+    fn remove(&mut self, number: u32, desired: &Partition) -> Result<(), Fault> {
         let Some(entry) = self.table.get(&number).cloned() else { return Ok(()) };
-        let wipe = wish.wipe_partition_entry == Some(true);
-        if wish.should_exist == Some(false) {
+        let wipe = desired.wipe_partition_entry == Some(true);
+        if desired.should_exist == Some(false) {
             if !wipe {
-                return Err(fault(wish, "it exists, and wipePartitionEntry does not allow to remove it"));
+                return Err(fault(desired, "it exists, and wipePartitionEntry does not allow to remove it"));
             }
             self.table.remove(&number);
             return Ok(());
         }
-        let Some(difference) = self.difference(number, &entry, wish) else { return Ok(()) };
-        if difference.size_only && wish.resize == Some(true) {
-            return self.resize(number, entry, wish);
+        let Some(difference) = self.difference(number, &entry, desired) else { return Ok(()) };
+        if difference.size_only && desired.resize == Some(true) {
+            return self.resize(number, entry, desired);
         }
         if !wipe {
             let why = format!(
                 "it exists with another {}, and wipePartitionEntry does not allow to replace it",
                 difference.what
             );
-            return Err(fault(wish, &why));
+            return Err(fault(desired, &why));
         }
         self.table.remove(&number);
         Ok(())
     }
 
-    fn difference(&self, number: u32, entry: &Entry, wish: &Partition) -> Option<Difference> {
+    fn difference(&self, number: u32, entry: &Entry, desired: &Partition) -> Option<Difference> {
         let differs = |what, size_only| Some(Difference { what, size_only });
         let given = |wanted: &Option<String>| wanted.clone().filter(|wanted| !wanted.is_empty());
-        if given(&wish.label).is_some_and(|label| label != entry.label) {
+        if given(&desired.label).is_some_and(|label| label != entry.label) {
             return differs("label", false);
         }
-        if given(&wish.type_guid).is_some_and(|guid| !guid.eq_ignore_ascii_case(&entry.type_guid)) {
+        if given(&desired.type_guid).is_some_and(|guid| !guid.eq_ignore_ascii_case(&entry.type_guid)) {
             return differs("type", false);
         }
-        if given(&wish.guid).is_some_and(|guid| !guid.eq_ignore_ascii_case(&entry.guid)) {
+        if given(&desired.guid).is_some_and(|guid| !guid.eq_ignore_ascii_case(&entry.guid)) {
             return differs("GUID", false);
         }
-        if self.mib(wish.start_mib).is_some_and(|start| start != entry.first) {
+        if self.mib(desired.start_mib).is_some_and(|start| start != entry.first) {
             return differs("start", false);
         }
         let length = entry.last - entry.first + 1;
-        let size_differs = match (wish.size_mib, self.mib(wish.size_mib)) {
+        let size_differs = match (desired.size_mib, self.mib(desired.size_mib)) {
             (_, Some(size)) => size != length,
             // All that is free behind it, but for less than a MiB.
             (Some(0), _) => self.end_of_gap(number, entry.first) - entry.last >= self.room.per_mib,
@@ -132,7 +133,7 @@ impl Arrangement {
         if size_differs { differs("size", true) } else { None }
     }
 
-    /// A wish in sectors; nothing if it is 0 or not there.
+    /// A requested size or offset in sectors; nothing if it is 0 or not there.
     fn mib(&self, mib: Option<i64>) -> Option<u64> {
         let mib = mib.and_then(|mib| u64::try_from(mib).ok()).filter(|mib| *mib > 0)?;
         Some(mib.saturating_mul(self.room.per_mib))
@@ -144,57 +145,58 @@ impl Arrangement {
         others.filter(|start| *start > first).min().map_or(self.room.last, |start| start - 1)
     }
 
-    fn resize(&mut self, number: u32, mut entry: Entry, wish: &Partition) -> Result<(), Fault> {
+    fn resize(&mut self, number: u32, mut entry: Entry, desired: &Partition) -> Result<(), Fault> {
         let end = self.end_of_gap(number, entry.first);
-        entry.last = match self.mib(wish.size_mib) {
+        entry.last = match self.mib(desired.size_mib) {
             Some(size) => entry.first + size - 1,
             None => end,
         };
         if entry.last > end {
-            return Err(fault(wish, "there is not enough room behind it to grow"));
+            return Err(fault(desired, "there is not enough room behind it to grow"));
         }
         self.table.insert(number, entry);
         Ok(())
     }
 
-    fn create(&mut self, number: u32, wish: &Partition) -> Result<(), Fault> {
+    fn create(&mut self, number: u32, desired: &Partition) -> Result<(), Fault> {
         let number = match number {
             0 => (1..=MAX_PARTITIONS).find(|number| !self.table.contains_key(number)),
             number => Some(number).filter(|number| *number <= MAX_PARTITIONS),
         };
-        let number = number.ok_or_else(|| fault(wish, "a table has at most 128 partitions"))?;
-        let (first, last) = self.extent(wish)?;
+        let number = number.ok_or_else(|| fault(desired, "a table has at most 128 partitions"))?;
+        let (first, last) = self.extent(desired)?;
         let entry = Entry {
             first,
             last,
             flags: 0,
-            label: wish.label.clone().unwrap_or_default(),
-            type_guid: or(&wish.type_guid, LINUX_DATA).to_ascii_uppercase(),
-            guid: or(&wish.guid, "").to_ascii_uppercase(),
+            label: desired.label.clone().unwrap_or_default(),
+            type_guid: or(&desired.type_guid, LINUX_DATA).to_ascii_uppercase(),
+            guid: or(&desired.guid, "").to_ascii_uppercase(),
         };
         self.table.insert(number, entry);
         Ok(())
     }
 
-    fn extent(&self, wish: &Partition) -> Result<(u64, u64), Fault> {
-        let size = self.mib(wish.size_mib);
-        let (first, end) = match self.mib(wish.start_mib) {
+    fn extent(&self, desired: &Partition) -> Result<(u64, u64), Fault> {
+        let size = self.mib(desired.size_mib);
+        let (first, end) = match self.mib(desired.start_mib) {
             Some(first) => {
                 let gap = self.gaps().into_iter().find(|(start, end)| (*start..=*end).contains(&first));
-                let (_, end) = gap.ok_or_else(|| fault(wish, "its start is taken or outside of the disk"))?;
+                let (_, end) =
+                    gap.ok_or_else(|| fault(desired, "its start is taken or outside of the disk"))?;
                 (first, end)
             }
             None => {
                 let largest =
                     self.gaps().into_iter().max_by_key(|(start, end)| (end - start, u64::MAX - start));
-                largest.ok_or_else(|| fault(wish, "there is no room left on the disk"))?
+                largest.ok_or_else(|| fault(desired, "there is no room left on the disk"))?
             }
         };
         let last = size.map_or(end, |size| first.saturating_add(size) - 1);
         if last > end {
             let have = (end + 1 - first) / self.room.per_mib;
-            let want = wish.size_mib.unwrap_or_default();
-            return Err(fault(wish, &format!("it needs {want} MiB, there are {have} MiB free")));
+            let want = desired.size_mib.unwrap_or_default();
+            return Err(fault(desired, &format!("it needs {want} MiB, there are {have} MiB free")));
         }
         Ok((first, last))
     }
@@ -221,8 +223,8 @@ fn or<'a>(value: &'a Option<String>, fallback: &'a str) -> &'a str {
     value.as_deref().filter(|value| !value.is_empty()).unwrap_or(fallback)
 }
 
-fn fault(wish: &Partition, why: &str) -> Fault {
-    let partition = match (wish.number, wish.label.as_deref()) {
+fn fault(desired: &Partition, why: &str) -> Fault {
+    let partition = match (desired.number, desired.label.as_deref()) {
         (0, Some(label)) => format!("`{label}`"),
         (number, _) => number.to_string(),
     };
@@ -235,7 +237,7 @@ mod tests {
 
     const ROOM: Room = Room { first: 34, last: 2048 * 100 - 34, per_mib: 2048 };
 
-    fn wish(number: i64, start_mib: Option<i64>, size_mib: Option<i64>) -> Partition {
+    fn desired(number: i64, start_mib: Option<i64>, size_mib: Option<i64>) -> Partition {
         Partition { number, start_mib, size_mib, label: Some(format!("p{number}")), ..Partition::default() }
     }
 
@@ -248,23 +250,24 @@ mod tests {
 
     #[test]
     fn an_empty_disk_is_filled_in_order() {
-        let wishes = [wish(1, None, Some(10)), wish(3, Some(20), Some(5)), wish(0, None, Some(0))];
-        let table = arrange(&Table::new(), &wishes, ROOM).expect("it fits");
+        let partitions =
+            [desired(1, None, Some(10)), desired(3, Some(20), Some(5)), desired(0, None, Some(0))];
+        let table = arrange(&Table::new(), &partitions, ROOM).expect("it fits");
         assert_eq!(extents(&table), [(1, 1, 11), (2, 25, 100), (3, 20, 25)]);
         assert_eq!(table[&1].type_guid, LINUX_DATA);
     }
 
     #[test]
     fn what_is_as_wanted_stays_as_it_is() {
-        let wishes = [wish(1, None, Some(10)), wish(0, None, Some(0))];
-        let table = arrange(&Table::new(), &wishes, ROOM).expect("it fits");
-        assert_eq!(arrange(&table, &wishes, ROOM), Ok(table));
+        let partitions = [desired(1, None, Some(10)), desired(0, None, Some(0))];
+        let table = arrange(&Table::new(), &partitions, ROOM).expect("it fits");
+        assert_eq!(arrange(&table, &partitions, ROOM), Ok(table));
     }
 
     #[test]
     fn a_difference_stops_unless_wiping_is_allowed() {
-        let old = arrange(&Table::new(), &[wish(1, None, Some(10))], ROOM).expect("it fits");
-        let mut larger = wish(1, None, Some(20));
+        let old = arrange(&Table::new(), &[desired(1, None, Some(10))], ROOM).expect("it fits");
+        let mut larger = desired(1, None, Some(20));
         let fault = arrange(&old, std::slice::from_ref(&larger), ROOM).expect_err("it differs");
         assert!(fault.why.contains("another size"), "{}", fault.why);
         larger.resize = Some(true);
@@ -279,7 +282,7 @@ mod tests {
 
     #[test]
     fn removal_needs_permission() {
-        let old = arrange(&Table::new(), &[wish(1, None, Some(10))], ROOM).expect("it fits");
+        let old = arrange(&Table::new(), &[desired(1, None, Some(10))], ROOM).expect("it fits");
         let mut gone = Partition { number: 1, should_exist: Some(false), ..Partition::default() };
         assert!(arrange(&old, std::slice::from_ref(&gone), ROOM).is_err());
         gone.wipe_partition_entry = Some(true);
@@ -288,9 +291,9 @@ mod tests {
 
     #[test]
     fn what_does_not_fit_says_how_much_there_is() {
-        let fault = arrange(&Table::new(), &[wish(1, None, Some(1000))], ROOM).expect_err("too large");
+        let fault = arrange(&Table::new(), &[desired(1, None, Some(1000))], ROOM).expect_err("too large");
         assert_eq!(fault.why, "it needs 1000 MiB, there are 98 MiB free");
-        let taken = [wish(1, Some(1), Some(10)), wish(2, Some(5), Some(1))];
+        let taken = [desired(1, Some(1), Some(10)), desired(2, Some(5), Some(1))];
         assert!(arrange(&Table::new(), &taken, ROOM).expect_err("taken").why.contains("its start is taken"));
     }
 }

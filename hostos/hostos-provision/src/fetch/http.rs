@@ -12,8 +12,8 @@ use super::address::Address;
 use super::settings::Settings;
 use super::stream::Connection;
 
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(100);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 const MAX_REDIRECTS: u32 = 10;
 /// A certificate that is not accepted may be so for a clock that is about to be set, not for long.
 const TRUST_TRIES: u32 = 4;
@@ -22,7 +22,7 @@ const TRUST_TRIES: u32 = 4;
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
     /// A URL without a host or with a broken port.
-    #[error("the URL names no host that could be asked")]
+    #[error("the URL has no valid host")]
     Url,
     /// The server said no.
     #[error("the server answered {status}{}", meaning(*status))]
@@ -41,13 +41,13 @@ pub enum HttpError {
         /// What it said.
         status: u16,
     },
-    /// A certificate that nobody we trust has signed, or that is not of this host or this time.
+    /// A certificate that no trusted authority has signed, or that is not of this host or this time.
     #[error("the server's certificate is not accepted")]
     Trust(#[source] io::Error),
     /// The connection.
     #[error("no answer from {authority}")]
     Connection {
-        /// Whom we asked.
+        /// The server.
         authority: String,
         /// Why.
         #[source]
@@ -97,7 +97,7 @@ pub(super) struct Request<'r> {
     pub(super) headers: &'r [HttpHeader],
     pub(super) settings: &'r Settings,
     /// The longest time to try, where the config sets none.
-    pub(super) patience: Duration,
+    pub(super) timeout: Duration,
 }
 
 impl Request<'_> {
@@ -107,8 +107,8 @@ impl Request<'_> {
         mut receive: impl FnMut(Response<Connection>) -> Result<T, super::unpack::UnpackError>,
     ) -> Result<T, HttpError> {
         let start = Instant::now();
-        let end = start + self.settings.total.unwrap_or(self.patience);
-        let mut pause = FIRST_PAUSE;
+        let end = start + self.settings.total.unwrap_or(self.timeout);
+        let mut pause = FIRST_RETRY_DELAY;
         for attempt in 1.. {
             let error = match self.attempt(end) {
                 Ok(body) => match receive(body) {
@@ -127,7 +127,7 @@ impl Request<'_> {
             }
             tracing::warn!(url = self.url, attempt, error = %chain(&error), "fetch failed, trying again");
             std::thread::sleep(pause);
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            pause = (pause * 2).min(MAX_RETRY_DELAY);
         }
         Err(HttpError::Redirects)
     }
@@ -137,7 +137,7 @@ impl Request<'_> {
         HttpError::Connection { authority, source: io::Error::other(error) }
     }
 
-    /// One attempt: the body of the first response that is no redirect.
+    /// One attempt: the body of the first response that is not a redirect.
     fn attempt(&self, end: Instant) -> Result<Response<Connection>, HttpError> {
         let mut address = Address::parse(self.url).ok_or(HttpError::Url)?;
         let mut headers = self.headers;

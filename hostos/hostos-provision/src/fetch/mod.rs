@@ -25,14 +25,14 @@ pub use tftp::TftpError;
 pub use unpack::UnpackError;
 
 /// How long a server may stay silent where the config sets no bound.
-const PATIENCE: Duration = Duration::from_secs(30 * 60);
+const TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const TFTP_LIMIT: usize = 256 << 20;
 
 /// Why a resource cannot be had.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
     /// No scheme that we know.
-    #[error("`{0}` is no source that this machine can fetch from: use http, https, tftp or data")]
+    #[error("`{0}` is not a source that this machine can fetch from: use http, https, tftp or data")]
     Scheme(String),
     /// A data URL that is none.
     #[error("the data URL cannot be read")]
@@ -73,7 +73,7 @@ pub enum FetchError {
 #[derive(Debug, Clone)]
 pub struct Fetcher {
     settings: Settings,
-    patience: Duration,
+    timeout: Duration,
     spool: PathBuf,
 }
 
@@ -86,7 +86,7 @@ impl Fetcher {
         let plain = |source| FetchError::Authority { url: "of the image".into(), source };
         let mut fetcher = Self {
             settings: Settings::new(config, &[]).map_err(plain)?,
-            patience: PATIENCE,
+            timeout: TIMEOUT,
             spool: std::env::temp_dir(),
         };
         let authorities = &config.ignition.security.tls.certificate_authorities;
@@ -106,8 +106,8 @@ impl Fetcher {
 
     /// The same, with another bound on how long a server may stay silent where the config sets none.
     #[must_use]
-    pub fn with_patience(mut self, patience: Duration) -> Self {
-        self.patience = patience;
+    pub fn with_patience(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
         self
     }
 
@@ -134,7 +134,7 @@ impl Fetcher {
                     url: source,
                     headers: &resource.http_headers,
                     settings: &self.settings,
-                    patience: self.patience,
+                    timeout: self.timeout,
                 };
                 let got = request.get(|body| unpack::unpack(body, resource, spool()));
                 got.map_err(|source| FetchError::Http { url: shown(resource), source })
@@ -151,7 +151,7 @@ impl Fetcher {
     fn tftp(&self, url: &str) -> Result<Vec<u8>, TftpError> {
         let address = Address::parse(url)
             .ok_or_else(|| TftpError::Transfer(std::io::Error::from(std::io::ErrorKind::InvalidInput)))?;
-        tftp::read(&address, TFTP_LIMIT, Instant::now() + self.settings.total.unwrap_or(self.patience))
+        tftp::read(&address, TFTP_LIMIT, Instant::now() + self.settings.total.unwrap_or(self.timeout))
     }
 }
 

@@ -36,7 +36,7 @@ pub enum AuthorityError {
     #[error("it holds no certificate")]
     Empty,
     /// No certificate.
-    #[error("it holds something that is no certificate")]
+    #[error("it holds something that is not a certificate")]
     Certificate(#[source] rustls::Error),
 }
 

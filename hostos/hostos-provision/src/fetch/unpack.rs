@@ -27,7 +27,7 @@ pub enum UnpackError {
     #[error("the content is larger than {MAX_UNPACKED} bytes")]
     TooLarge,
     /// A compression that the spec does not have.
-    #[error("`{0}` is no compression that the spec has")]
+    #[error("`{0}` is not a compression that the spec has")]
     Compression(String),
     /// Not what was promised.
     #[error("the content has the hash {found}, not {wanted}")]
@@ -38,7 +38,7 @@ pub enum UnpackError {
         wanted: String,
     },
     /// A hash that is none.
-    #[error("`{0}` is no hash: it needs sha256- or sha512- and hexadecimal digits")]
+    #[error("`{0}` is not a valid hash: it needs sha256- or sha512- and hexadecimal digits")]
     BadHash(String),
 }
 
@@ -61,7 +61,7 @@ pub(super) fn unpack(mut raw: impl Read, resource: &Resource, spool: Spool) -> R
     Ok(sink.spool.finish())
 }
 
-/// Errors of the source pass through the decoder marked, so that they can be told from broken gzip.
+/// Errors of the source pass through the decoder marked, so that they can be distinguished from broken gzip.
 fn gunzip(raw: impl Read, sink: &mut Sink) -> Result<(), UnpackError> {
     let mut source = Marked { inner: raw, error: None };
     let result = copy(&mut MultiGzDecoder::new(&mut source), sink, UnpackError::Gzip);

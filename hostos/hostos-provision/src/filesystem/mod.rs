@@ -19,7 +19,7 @@ use uuid::Uuid;
 pub enum Format {
     /// With a journal and metadata checksums.
     Ext4,
-    /// FAT12, FAT16 or FAT32, as the size asks for.
+    /// FAT12, FAT16 or FAT32, as the size requires.
     Vfat,
     /// Swap space.
     Swap,
@@ -57,7 +57,7 @@ pub enum FilesystemError {
         format: &'static str,
     },
     /// A UUID that is none.
-    #[error("`{uuid}` is no UUID for {format}")]
+    #[error("`{uuid}` is not a valid UUID for {format}")]
     BadUuid {
         /// Which.
         uuid: String,

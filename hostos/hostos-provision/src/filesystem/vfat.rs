@@ -20,23 +20,23 @@ pub(super) fn make(file: &File, device: &str, marks: &Marks<'_>) -> Result<(), F
     io::Write::flush(&mut buffered).map_err(failed)
 }
 
-/// fatfs reads and writes fields one by one; they are gathered here.
-fn fscommon_buffer(file: &File) -> io::Result<Gathered> {
-    Ok(Gathered { inner: io::BufWriter::with_capacity(64 * 1024, file.try_clone()?) })
+/// fatfs reads and writes fields one by one; they are buffered here.
+fn fscommon_buffer(file: &File) -> io::Result<Buffered> {
+    Ok(Buffered { inner: io::BufWriter::with_capacity(64 * 1024, file.try_clone()?) })
 }
 
-struct Gathered {
+struct Buffered {
     inner: io::BufWriter<File>,
 }
 
-impl io::Read for Gathered {
+impl io::Read for Buffered {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         io::Write::flush(&mut self.inner)?;
         self.inner.get_mut().read(buffer)
     }
 }
 
-impl io::Write for Gathered {
+impl io::Write for Buffered {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.inner.write(bytes)
     }
@@ -46,7 +46,7 @@ impl io::Write for Gathered {
     }
 }
 
-impl io::Seek for Gathered {
+impl io::Seek for Buffered {
     fn seek(&mut self, to: io::SeekFrom) -> io::Result<u64> {
         self.inner.seek(to)
     }

@@ -83,7 +83,7 @@ fn files_go_to_the_filesystems_of_the_config() {
     .expect("the kernel takes it");
     let content = std::fs::read_to_string(directory.path().join("var/data/deep/file")).expect("it is there");
     assert_eq!(content, "on the disk");
-    nix::mount::umount(&directory.path().join("var/data")).expect("nobody uses it");
+    nix::mount::umount(&directory.path().join("var/data")).expect("it is not in use");
 }
 
 #[test]
@@ -152,5 +152,5 @@ fn write_user_data(device: &Path, content: &[u8]) {
     let latest = directory.path().join("openstack/latest");
     std::fs::create_dir_all(&latest).expect("there is room");
     std::fs::write(latest.join("user_data"), content).expect("there is room");
-    nix::mount::umount(directory.path()).expect("nobody uses it");
+    nix::mount::umount(directory.path()).expect("it is not in use");
 }

@@ -40,7 +40,7 @@ fn chain(error: &ApplyError) -> String {
 }
 
 #[test]
-fn a_server_in_trouble_is_asked_again() {
+fn a_server_in_trouble_is_queried_again() {
     let mut half = b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\n".to_vec();
     half.extend_from_slice(HI);
     let chunked = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n".to_vec();
@@ -141,7 +141,7 @@ fn a_server_is_trusted_by_the_authority_of_the_config_only() {
 
     let (server, _) = Server::start_tls((0..9).map(|_| reply("200 OK", "", b"unsafe")).collect());
     let error =
-        fetch(Resource::url(format!("https://{}/a", server.address)), |_| {}).expect_err("nobody knows it");
+        fetch(Resource::url(format!("https://{}/a", server.address)), |_| {}).expect_err("it is not trusted");
     assert!(error.contains("the server's certificate is not accepted"), "{error}");
     assert!(server.heads().is_empty(), "it was asked all the same");
 }

@@ -76,7 +76,7 @@ impl Server {
     }
 
     pub(crate) fn heads(&self) -> Vec<String> {
-        self.heads.lock().expect("nobody panics").clone()
+        self.heads.lock().expect("no thread panics").clone()
     }
 }
 
@@ -89,7 +89,7 @@ fn serve(stream: impl Read + Write, reply: Reply, seen: &Mutex<Vec<String>>) {
             Ok(_) => {}
         }
     }
-    seen.lock().expect("nobody panics").push(head);
+    seen.lock().expect("no thread panics").push(head);
     match reply {
         Reply::Bytes(bytes) => {
             let _ = stream.get_mut().write_all(&bytes);

@@ -1,9 +1,9 @@
-//! Trees that a config leaves behind: ours against what is written down, which comes from the elder, and
-//! the elder against it again where it is installed (Debian's package `ignition`, and busybox for its `id`).
+//! Trees that a config leaves behind: ours against what is written down, which comes from Ignition, and
+//! Ignition against it again where it is installed (Debian's package `ignition`, and busybox for its `id`).
 //!
 //! A case is `=== NAME`, the config, `---`, and the lines of what changed below the root, or `error`. A line
 //! `ours:` begins what we leave where we mean to differ; the line `why:` before it says why.
-//! `BLESS=1` asks the elder and writes down what it leaves.
+//! `BLESS=1` runs Ignition and writes down what it leaves.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,14 +14,14 @@ use std::process::Command;
 use hostos_provision::{Root, apply, load};
 use nix::unistd::geteuid;
 
-/// Below the `usr` of whatever folder the package was unpacked to.
-const ELDER: &str = "lib/dracut/modules.d/30ignition/ignition";
+/// Below the `usr` of whatever directory the package was unpacked to.
+const REFERENCE: &str = "lib/dracut/modules.d/30ignition/ignition";
 const CASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/trees/trees.txt");
 
 struct Case {
     name: String,
     config: String,
-    elder: String,
+    reference: String,
     /// Why we differ, and what we leave.
     ours: Option<(String, String)>,
 }
@@ -36,7 +36,7 @@ fn our_trees_are_those_written_down() {
     let cases = read_cases();
     assert!(cases.len() >= 30, "only {} cases", cases.len());
     for case in &cases {
-        let wanted = case.ours.as_ref().map_or(&case.elder, |(_, ours)| ours);
+        let wanted = case.ours.as_ref().map_or(&case.reference, |(_, ours)| ours);
         let left = our_tree(&case.config);
         if left != *wanted {
             wrong.push(format!("=== {}\n{}", case.name, difference(wanted, &left)));
@@ -51,7 +51,8 @@ fn a_second_run_changes_nothing() {
         must_run::skip("files get owners, which needs root");
         return;
     }
-    for case in read_cases().iter().filter(|case| case.elder != "error\n" && !case.config.contains("append"))
+    for case in
+        read_cases().iter().filter(|case| case.reference != "error\n" && !case.config.contains("append"))
     {
         let root = fixture();
         let before = tree(root.path());
@@ -64,19 +65,19 @@ fn a_second_run_changes_nothing() {
 }
 
 #[test]
-fn the_elder_leaves_what_is_written_down() {
-    let elder = elder().filter(|_| geteuid().is_root() && Path::new("/usr/bin/busybox").exists());
-    let Some(elder) = elder else {
+fn the_reference_leaves_what_is_written_down() {
+    let reference = reference().filter(|_| geteuid().is_root() && Path::new("/usr/bin/busybox").exists());
+    let Some(reference) = reference else {
         must_run::skip("needs root, and `apt-get install ignition busybox-static`");
         return;
     };
     let mut cases = read_cases();
     let mut wrong = Vec::new();
     for case in &mut cases {
-        let left = elders_tree(&elder, &case.config);
-        if left != case.elder {
-            wrong.push(format!("=== {}\n{}", case.name, difference(&case.elder, &left)));
-            case.elder = left;
+        let left = reference_tree(&reference, &case.config);
+        if left != case.reference {
+            wrong.push(format!("=== {}\n{}", case.name, difference(&case.reference, &left)));
+            case.reference = left;
         }
     }
     if std::env::var_os("BLESS").is_some() {
@@ -104,13 +105,15 @@ fn run(config: &str, root: &Path) -> Result<(), String> {
     apply(&loaded.config, &root).map(|_| ()).map_err(|error| error.to_string())
 }
 
-/// The elder, of the same package as a program in PATH.
-fn elder() -> Option<PathBuf> {
+/// Ignition, of the same package as a program in PATH.
+fn reference() -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
-    std::env::split_paths(&path).filter_map(|dir| Some(dir.parent()?.join(ELDER))).find(|file| file.exists())
+    std::env::split_paths(&path)
+        .filter_map(|dir| Some(dir.parent()?.join(REFERENCE)))
+        .find(|file| file.exists())
 }
 
-fn elders_tree(elder: &Path, config: &str) -> String {
+fn reference_tree(reference: &Path, config: &str) -> String {
     let root = fixture();
     let before = tree(root.path());
     let scratch = tempfile::tempdir().expect("a temporary directory");
@@ -123,7 +126,7 @@ fn elders_tree(elder: &Path, config: &str) -> String {
     for stage in ["fetch", "files"] {
         let status = Command::new("unshare")
             .arg("-n")
-            .arg(elder)
+            .arg(reference)
             .args(["-platform", "file", "-stage", stage, "-log-to-stdout"])
             .args([Path::new("-root"), root.path(), Path::new("-config-cache"), &at("cache")])
             .args([Path::new("-state-file"), &at("state"), Path::new("-neednet"), &at("neednet")])
@@ -264,7 +267,7 @@ fn describe(path: &Path, shown: &Path, metadata: &fs::Metadata) -> String {
     format!("file {mode:04o} {owner}{names} {:?}", plain(shown, &text))
 }
 
-/// A text without the date of today and without the order that the elder draws at random.
+/// A text without the date of today and without the order that Ignition draws at random.
 fn plain(path: &Path, text: &str) -> String {
     if path.ends_with("20-ignition.preset") {
         let mut lines: Vec<&str> = text.lines().collect();
@@ -309,19 +312,19 @@ fn read_cases() -> Vec<Case> {
             let (name, rest) = part.split_once('\n').expect("a case has a name");
             let (config, left) = rest.split_once("\n---\n").expect("a case has a config and a tree");
             let left = left.strip_suffix('\n').unwrap_or(left);
-            let (elder, ours) = match left.split_once("why: ") {
-                Some((elder, rest)) => {
+            let (reference, ours) = match left.split_once("why: ") {
+                Some((reference, rest)) => {
                     let (why, ours) = rest.split_once("\nours:\n").expect("a reason is followed by `ours:`");
-                    (elder, Some((why.to_owned(), ours.to_owned())))
+                    (reference, Some((why.to_owned(), ours.to_owned())))
                 }
                 None => (left, None),
             };
-            Case { name: name.into(), config: config.into(), elder: elder.into(), ours }
+            Case { name: name.into(), config: config.into(), reference: reference.into(), ours }
         })
         .collect()
 }
 
 fn render(case: &Case) -> String {
     let ours = case.ours.as_ref().map_or(String::new(), |(why, ours)| format!("why: {why}\nours:\n{ours}"));
-    format!("=== {}\n{}\n---\n{}{ours}\n", case.name, case.config, case.elder)
+    format!("=== {}\n{}\n---\n{}{ours}\n", case.name, case.config, case.reference)
 }

@@ -92,7 +92,7 @@ impl Sink {
         times: Option<FileTimes>,
     ) -> io::Result<()> {
         let is_new = fs::symlink_metadata(path).is_err();
-        // Nobody else reads a private file while it arrives.
+        // No other user reads a private file while it arrives.
         let opened = OpenOptions::new().write(true).create(true).mode(self.mode(entry) & 0o777).open(path);
         let mut file = match opened {
             Ok(file) => file,

@@ -9,7 +9,7 @@ use crate::server::{Server, output, stdout};
 #[test]
 fn a_slow_reader_gets_every_byte_of_a_program_that_has_ended() {
     let Some(server) = Server::start() else { return };
-    // Nobody reads, so everything between the two fills up until dd waits. Then it is ended, and says what it wrote.
+    // The client does not read, so everything between the two fills up until dd waits. Then it is ended, and says what it wrote.
     let text = "timeout -s INT 1 dd if=/dev/zero bs=4096 2>written; exit 7";
     let mut client = server.ssh(&[]).arg(text).stdout(Stdio::piped()).spawn().expect("ssh starts");
     let written = || {
@@ -31,7 +31,7 @@ fn a_slow_reader_gets_every_byte_of_a_program_that_has_ended() {
 }
 
 #[test]
-fn what_a_child_writes_after_its_parent_arrives_and_a_daemon_holds_nobody_up() {
+fn what_a_child_writes_after_its_parent_arrives_and_a_daemon_holds_nothing_up() {
     let Some(server) = Server::start() else { return };
     let late = stdout(server.ssh(&[]).arg("(sleep 1; echo late; echo error >&2) & echo early"));
     assert_eq!(late, "early\nlate\n");

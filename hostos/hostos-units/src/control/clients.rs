@@ -15,7 +15,7 @@ use crate::poll::{Poller, Source};
 /// Most clients at a time.
 const MAX_CLIENTS: usize = 256;
 
-/// Most of them that may only ask: they must not keep others out.
+/// Most of them that may only query: they must not keep others out.
 const MAX_READERS: usize = 64;
 
 #[derive(Debug)]
@@ -49,7 +49,7 @@ impl Control {
         }
         let _ = std::fs::remove_file(path);
         let listener = UnixListener::bind(path)?;
-        // Everybody may connect; what a client may do is decided for each.
+        // Every user may connect; what a client may do is decided for each.
         std::fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o666))?;
         listener.set_nonblocking(true)?;
         Ok(Self { listener, clients: HashMap::new(), waiters: Vec::new() })
@@ -121,7 +121,7 @@ impl Control {
         line.push(b'\n');
         client.output.extend_from_slice(&line);
         let broken = client.flush().is_err();
-        // Who does not read what it asked for is let go.
+        // A client that does not read its responses is disconnected.
         if broken || client.output.len() > 2 * LONGEST_LINE {
             return self.drop_client(poller, fd);
         }

@@ -76,7 +76,7 @@ impl Supervisor {
                 ok()
             }
             Method::Shutdown { action, reason } => {
-                let reason = if reason.is_empty() { "asked through the control socket" } else { &reason };
+                let reason = if reason.is_empty() { "requested through the control socket" } else { &reason };
                 self.begin_shutdown(action, reason);
                 ok()
             }

@@ -1,4 +1,4 @@
-//! Who may do what: everybody may ask, root and the administrators' groups may change things.
+//! Who may do what: every user may query, root and the administrators' groups may change things.
 //!
 //! The kernel says who is at the other end of a connection, as of the moment when it was made. Groups
 //! are looked up in /etc/group then, as there is no NSS on a machine.
@@ -15,12 +15,12 @@ use units_api::Method;
 pub(super) enum Rights {
     /// Everything.
     Change,
-    /// Ask.
+    /// Query.
     Read,
 }
 
 impl Rights {
-    /// Of whoever made this connection.
+    /// Of the peer of this connection.
     pub(super) fn of(stream: &UnixStream, groups: &[String]) -> Self {
         let Ok(peer) = getsockopt(stream, PeerCredentials) else { return Self::Read };
         // A supervisor that an ordinary user runs for trying things out is that user's.

@@ -1,7 +1,7 @@
 //! The journal: what units print, what the kernel says, what the supervisor does. Structured,
 //! bounded, and readable up to the last whole record after a crash.
 //!
-//! Files `NNNNNNNNNNNNNNNN.journal` (16 hexadecimal digits, ascending) in one folder, one at least
+//! Files `NNNNNNNNNNNNNNNN.journal` (16 hexadecimal digits, ascending) in one directory, one at least
 //! for each boot. A file begins with [`MAGIC`] and the boot id (32 hexadecimal digits); records
 //! follow, numbers little-endian:
 //!

@@ -105,7 +105,7 @@ impl Reader {
 /// May the caller read the journal? [`Reader`] passes over what it cannot open.
 ///
 /// # Errors
-/// The folder, or every file in it, cannot be opened.
+/// The directory, or every file in it, cannot be opened.
 pub(crate) fn check_access(dir: &Path) -> std::io::Result<()> {
     std::fs::read_dir(dir)?;
     let mut refused = None;

@@ -1,11 +1,11 @@
-//! Verbs that change something.
+//! Subcommands that change something.
 
 use units_api::{ClientError, InstallRequest, JobMode, JobRequest, Method, ShutdownAction};
 
 use super::{Call, err, out};
 
 impl Call {
-    pub(super) fn jobs(&self, verb: &str) -> Result<u8, ClientError> {
+    pub(super) fn jobs(&self, subcommand: &str) -> Result<u8, ClientError> {
         if self.units.is_empty() {
             err("Too few arguments.");
             return Ok(1);
@@ -14,9 +14,9 @@ impl Call {
         let mut code = 0;
         // One by one, so that one that is refused does not hold up the others.
         for unit in &self.units {
-            let mode = if verb == "isolate" { JobMode::Isolate } else { self.mode };
+            let mode = if subcommand == "isolate" { JobMode::Isolate } else { self.mode };
             let request = JobRequest { units: vec![unit.clone()], mode, wait: !self.no_block };
-            let method = match verb {
+            let method = match subcommand {
                 "start" | "isolate" => Method::Start(request),
                 "stop" => Method::Stop(request),
                 "restart" => Method::Restart(request),
@@ -31,10 +31,10 @@ impl Call {
                     }
                 }
                 Err(ClientError::Refused(error)) => {
-                    err(&format!("Failed to {verb} {unit}: {error}"));
+                    err(&format!("Failed to {subcommand} {unit}: {error}"));
                     code = code.max(match error.kind {
                         units_api::ErrorKind::NotFound => 5,
-                        units_api::ErrorKind::NotApplicable if verb == "reload" => 3,
+                        units_api::ErrorKind::NotApplicable if subcommand == "reload" => 3,
                         units_api::ErrorKind::AccessDenied => 4,
                         _ => 1,
                     });
@@ -64,14 +64,14 @@ impl Call {
         1
     }
 
-    pub(super) fn install(&self, verb: &str) -> Result<u8, ClientError> {
+    pub(super) fn install(&self, subcommand: &str) -> Result<u8, ClientError> {
         if self.units.is_empty() {
             err("Too few arguments.");
             return Ok(1);
         }
         let mut client = self.connect()?;
         let request = InstallRequest { units: self.units.clone(), runtime: self.runtime };
-        let methods = match verb {
+        let methods = match subcommand {
             "enable" | "preset" => vec![Method::Enable(request)],
             "disable" => vec![Method::Disable(request)],
             "reenable" => vec![Method::Disable(request.clone()), Method::Enable(request)],
@@ -88,18 +88,18 @@ impl Call {
         if !self.now {
             return Ok(0);
         }
-        match verb {
+        match subcommand {
             "enable" => self.jobs("start"),
             "disable" | "mask" => self.jobs("stop"),
             _ => Ok(0),
         }
     }
 
-    pub(super) fn environment(&self, verb: &str) -> Result<u8, ClientError> {
+    pub(super) fn environment(&self, subcommand: &str) -> Result<u8, ClientError> {
         let mut set = std::collections::BTreeMap::new();
         let mut unset = Vec::new();
         for word in &self.units {
-            match (verb, word.split_once('=')) {
+            match (subcommand, word.split_once('=')) {
                 ("set-environment", Some((name, value))) => {
                     drop(set.insert(name.to_owned(), value.to_owned()))
                 }
@@ -122,14 +122,14 @@ impl Call {
         Ok(0)
     }
 
-    pub(super) fn shutdown(&self, verb: &str) -> Result<u8, ClientError> {
-        let action = match verb {
+    pub(super) fn shutdown(&self, subcommand: &str) -> Result<u8, ClientError> {
+        let action = match subcommand {
             "reboot" => ShutdownAction::Reboot,
             "halt" => ShutdownAction::Halt,
             "kexec" => ShutdownAction::Kexec,
             "exit" => ShutdownAction::Exit,
             _ => ShutdownAction::Poweroff,
         };
-        self.simple(Method::Shutdown { action, reason: format!("systemctl {verb}") })
+        self.simple(Method::Shutdown { action, reason: format!("systemctl {subcommand}") })
     }
 }

@@ -1,4 +1,4 @@
-//! Verbs that list.
+//! Subcommands that list.
 
 use unit_file::glob;
 use units_api::{ClientError, Method, UnitState};

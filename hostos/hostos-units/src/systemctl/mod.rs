@@ -1,4 +1,4 @@
-//! The `systemctl` applet: systemd's verbs, outputs and exit codes over the supervisor's socket.
+//! The `systemctl` applet: systemd's subcommands, outputs and exit codes over the supervisor's socket.
 //!
 //! Exit codes of `is-active` and `status`: 0 active, 3 not, 4 no such unit; of `is-enabled`: 0 or 1.
 
@@ -18,7 +18,7 @@ use crate::arguments::{Argument, split};
 /// What the command line says.
 #[derive(Debug, Default)]
 struct Call {
-    verb: String,
+    subcommand: String,
     units: Vec<String>,
     socket: PathBuf,
     quiet: bool,
@@ -62,7 +62,7 @@ const TAKE_VALUE: [&str; 18] = [
 ];
 
 const HELP: &str = "\
-systemctl VERB [UNIT...]
+systemctl COMMAND [UNIT...]
 
   start stop restart try-restart reload reload-or-restart isolate kill UNIT...
   status is-active is-failed is-enabled show cat list-dependencies [UNIT...]
@@ -76,7 +76,7 @@ systemctl VERB [UNIT...]
   -s --signal=SIGNAL  -o --output=json
 ";
 
-/// Runs the applet; `args[0]` is the program's name (`reboot` and its like are verbs by themselves).
+/// Runs the applet; `args[0]` is the program's name (`reboot` and its like are subcommands by themselves).
 #[must_use]
 pub fn systemctl(args: &[OsString]) -> ExitCode {
     let program =
@@ -92,17 +92,17 @@ pub fn systemctl(args: &[OsString]) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let verb = match program.as_deref() {
+    let subcommand = match program.as_deref() {
         Some(name @ ("poweroff" | "reboot" | "halt")) => name.to_owned(),
-        _ => call.verb.clone(),
+        _ => call.subcommand.clone(),
     };
-    match call.run(&verb) {
+    match call.run(&subcommand) {
         Ok(code) => ExitCode::from(code),
         Err(error) => {
-            err(&call.explain(&verb, &error));
+            err(&call.explain(&subcommand, &error));
             ExitCode::from(match &error {
                 ClientError::Refused(error)
-                    if error.kind == units_api::ErrorKind::NotFound && verb != "enable" =>
+                    if error.kind == units_api::ErrorKind::NotFound && subcommand != "enable" =>
                 {
                     5
                 }
@@ -125,11 +125,11 @@ fn parse(args: &[OsString]) -> Result<Option<Call>, String> {
     };
     for argument in split(args, &TAKE_VALUE)? {
         match argument {
-            Argument::Word(word) if call.verb.is_empty() => call.verb = word,
+            Argument::Word(word) if call.subcommand.is_empty() => call.subcommand = word,
             Argument::Word(word) => call.units.push(word),
             Argument::Option(name, value) => match name.as_str() {
                 "-h" | "--help" => return Ok(None),
-                "--version" => call.verb = "version".into(),
+                "--version" => call.subcommand = "version".into(),
                 "-q" | "--quiet" => call.quiet = true,
                 "--no-block" => call.no_block = true,
                 "--now" => call.now = true,
@@ -170,8 +170,8 @@ fn parse(args: &[OsString]) -> Result<Option<Call>, String> {
             },
         }
     }
-    if call.verb.is_empty() {
-        call.verb = "list-units".into();
+    if call.subcommand.is_empty() {
+        call.subcommand = "list-units".into();
     }
     Ok(Some(call))
 }
@@ -182,8 +182,8 @@ impl Call {
         Client::connect(&self.socket, Some(Duration::from_secs(24 * 3600)))
     }
 
-    fn run(&self, verb: &str) -> Result<u8, ClientError> {
-        match verb {
+    fn run(&self, subcommand: &str) -> Result<u8, ClientError> {
+        match subcommand {
             "start"
             | "stop"
             | "restart"
@@ -193,7 +193,7 @@ impl Call {
             | "reload-or-restart"
             | "force-reload"
             | "reload-or-try-restart"
-            | "isolate" => self.jobs(verb),
+            | "isolate" => self.jobs(subcommand),
             "kill" => self.simple(Method::Kill {
                 units: self.units.clone(),
                 signal: self.signal,
@@ -201,10 +201,10 @@ impl Call {
             }),
             "reset-failed" => self.simple(Method::ResetFailed { units: self.units.clone() }),
             "daemon-reload" | "daemon-reexec" => self.simple(Method::DaemonReload),
-            "enable" | "disable" | "mask" | "unmask" | "reenable" | "preset" => self.install(verb),
-            "set-environment" | "unset-environment" | "import-environment" => self.environment(verb),
+            "enable" | "disable" | "mask" | "unmask" | "reenable" | "preset" => self.install(subcommand),
+            "set-environment" | "unset-environment" | "import-environment" => self.environment(subcommand),
             "show-environment" => self.show_environment(),
-            "poweroff" | "reboot" | "halt" | "kexec" | "exit" => self.shutdown(verb),
+            "poweroff" | "reboot" | "halt" | "kexec" | "exit" => self.shutdown(subcommand),
             "is-active" => self.is_active(),
             "is-failed" => self.is_failed(),
             "is-enabled" => self.is_enabled(),
@@ -234,7 +234,7 @@ impl Call {
                 Ok(0)
             }
             other => {
-                err(&format!("Unknown command verb {other}."));
+                err(&format!("Unknown command subcommand {other}."));
                 Ok(1)
             }
         }
@@ -244,13 +244,13 @@ impl Call {
         self.connect()?.call(method).map(|_| 0)
     }
 
-    fn explain(&self, verb: &str, error: &ClientError) -> String {
+    fn explain(&self, subcommand: &str, error: &ClientError) -> String {
         match error {
             ClientError::Refused(refused) => {
                 let units = self.units.join(", ");
-                match verb {
+                match subcommand {
                     "start" | "stop" | "restart" | "reload" | "kill" => {
-                        format!("Failed to {verb} {units}: {refused}")
+                        format!("Failed to {subcommand} {units}: {refused}")
                     }
                     _ => refused.to_string(),
                 }
@@ -264,7 +264,7 @@ impl Call {
     }
 }
 
-/// Data, to standard output. A reader that went away is no error.
+/// Data, to standard output. A reader that went away is not an error.
 fn out(text: &str) {
     use std::io::Write as _;
     let _ = std::io::stdout().write_all(text.as_bytes());

@@ -1,4 +1,4 @@
-//! Verbs that tell about single units.
+//! Subcommands that report on single units.
 
 use units_api::{ClientError, Method, UnitState};
 use units_core::timestamp;

@@ -10,7 +10,7 @@
 //! log
 //! ```
 //!
-//! `@D@` is a folder of the case, the same for both supervisors; `@SAY@` a program there that
+//! `@D@` is a directory of the case, the same for both supervisors; `@SAY@` a program there that
 //! appends its arguments to the log. Script lines: `start stop restart reload try-restart
 //! reload-or-restart reset-failed kill` and their like go to systemctl and show its exit code;
 //! `state UNIT…`, `exit UNIT`, `restarts UNIT`, `log`, `wait UNIT SUB`, `sleep MS`, `touch`, `rm`, `write`.
@@ -44,7 +44,7 @@ pub(crate) struct Case {
 impl Case {
     pub(crate) fn all() -> Vec<Self> {
         let mut found: Vec<_> = fs::read_dir(CASES)
-            .expect("the folder of cases")
+            .expect("the directory of cases")
             .flatten()
             .filter(|entry| entry.path().extension().is_some_and(|extension| extension == "case"))
             .map(|entry| Self::parse(&entry.path()))

@@ -42,13 +42,13 @@ fn selected() -> Vec<Case> {
 fn play(case: &Case, world: &World) -> Vec<String> {
     let dir = case.dir();
     let _ = fs::remove_dir_all(&dir);
-    fs::create_dir_all(&dir).expect("a folder for the case");
+    fs::create_dir_all(&dir).expect("a directory for the case");
     let say = format!("#!/bin/sh\necho \"$@\" >> {}/log\n", dir.display());
     fs::write(dir.join("say"), say).expect("write");
     fs::set_permissions(dir.join("say"), std::os::unix::fs::PermissionsExt::from_mode(0o755)).expect("chmod");
     for (name, text) in &case.units {
         let path = world.units.join(name);
-        fs::create_dir_all(path.parent().expect("has one")).expect("a folder for units");
+        fs::create_dir_all(path.parent().expect("has one")).expect("a directory for units");
         fs::write(path, text).expect("write");
     }
     world.systemctl(&["daemon-reload"]);

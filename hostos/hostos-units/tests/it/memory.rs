@@ -1,4 +1,4 @@
-//! What becomes of a service when the kernel kills one of its processes for want of memory.
+//! What becomes of a service when the kernel kills one of its processes for lack of memory.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Who may ask, and who may change things.
+//! Who may query, and who may change things.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -21,7 +21,7 @@ fn systemctl(world: &World, uid: u32, args: &[&str]) -> Option<Output> {
 }
 
 #[test]
-fn everybody_looks_and_administrators_change() {
+fn all_users_query_and_administrators_change() {
     let Some(world) = World::ours_with("rights", &["--admins", "daemon"]) else { return };
     world.write_unit("a.service", "[Service]\nExecStart=/bin/sleep 1000\n");
     let socket = world.socket();
@@ -29,7 +29,7 @@ fn everybody_looks_and_administrators_change() {
         fs::set_permissions(dir, fs::Permissions::from_mode(0o755)).expect("ours");
     }
     let Some(looked) = systemctl(&world, NOBODY, &["is-active", "basic.target"]) else {
-        must_run::skip("other users cannot run programs of this folder");
+        must_run::skip("other users cannot run programs of this directory");
         return;
     };
     assert_eq!(String::from_utf8_lossy(&looked.stdout).trim(), "active", "{looked:?}");
@@ -39,8 +39,8 @@ fn everybody_looks_and_administrators_change() {
     let said = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert!(said.starts_with("Failed to start a.service: Access denied"), "{said}");
     assert_eq!(world.property("a.service", "ActiveState"), "inactive");
-    for verb in ["daemon-reload", "reset-failed", "poweroff"] {
-        assert!(!run(NOBODY, &[verb]).status.success(), "{verb}");
+    for subcommand in ["daemon-reload", "reset-failed", "poweroff"] {
+        assert!(!run(NOBODY, &[subcommand]).status.success(), "{subcommand}");
     }
     assert_eq!(run(ADMIN, &["start", "a.service"]).status.code(), Some(0));
     assert_eq!(world.property("a.service", "ActiveState"), "active");
@@ -62,7 +62,7 @@ fn asking_for_what_is_not_there_fills_no_memory() {
         let mut args = vec!["is-active"];
         args.extend(names.iter().map(String::as_str));
         if systemctl(&world, NOBODY, &args).is_none() {
-            must_run::skip("other users cannot run programs of this folder");
+            must_run::skip("other users cannot run programs of this directory");
             return;
         }
     }

@@ -135,7 +135,7 @@ fn fleet_style_clients_submit_watch_and_remove() {
     client.submit("far.service", text).expect("submits");
     client.enable("far.service", true).expect("enables");
     client.start("far.service", true).expect("starts");
-    let state = &client.status(&["far.service"]).expect("tells")[0];
+    let state = &client.status(&["far.service"]).expect("a status")[0];
     assert_eq!(
         (state.load.as_str(), state.active.as_str(), state.sub.as_str()),
         ("loaded", "active", "running")
@@ -150,7 +150,7 @@ fn fleet_style_clients_submit_watch_and_remove() {
     assert_eq!(seen.main_pid, state.main_pid);
     client.stop("far.service", true).expect("stops");
     client.remove("far.service").expect("removes");
-    assert_eq!(client.status(&["far.service"]).expect("tells")[0].load, "not-found");
+    assert_eq!(client.status(&["far.service"]).expect("a status")[0].load, "not-found");
     assert!(client.start("far.service", true).is_err());
     assert!(client.call(Method::Ping).expect("still answers").ok);
 }

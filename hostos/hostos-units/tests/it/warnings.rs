@@ -1,4 +1,4 @@
-//! What a unit's files say without effect is told with file and line, in the journal and by `systemctl status`.
+//! What a unit's files say without effect is reported with file and line, in the journal and by `systemctl status`.
 
 use std::fs;
 

@@ -213,7 +213,7 @@ impl World {
     }
 
     pub(crate) fn write_unit(&self, name: &str, text: &str) {
-        fs::create_dir_all(&self.units).expect("a folder for units");
+        fs::create_dir_all(&self.units).expect("a directory for units");
         fs::write(self.units.join(name), text).expect("write");
     }
 

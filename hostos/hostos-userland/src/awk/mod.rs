@@ -160,7 +160,7 @@ fn execute(call: &Call) -> Result<i32, String> {
     let flushed = out.flush();
     match code {
         Ok(code) => Ok(code),
-        // Whoever read has seen enough.
+        // The reader has seen enough.
         Err(_) if flushed.is_err_and(|error| error.kind() == io::ErrorKind::BrokenPipe) => Ok(0),
         Err(error) => Err(error.to_string()),
     }

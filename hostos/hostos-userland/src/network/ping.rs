@@ -21,7 +21,7 @@ struct Call {
     interval: f64,
     /// Seconds to wait for an answer
     #[arg(short = 'W', value_name = "SECONDS", default_value_t = 10.0)]
-    patience: f64,
+    timeout: f64,
     /// Stop after so many seconds
     #[arg(short = 'w', value_name = "SECONDS")]
     deadline: Option<f64>,
@@ -53,7 +53,7 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
         Err(usage) => return crate::misused(&usage),
     };
     let seconds = |value: f64| Duration::try_from_secs_f64(value).ok();
-    let (Some(interval), Some(patience)) = (seconds(call.interval), seconds(call.patience)) else {
+    let (Some(interval), Some(timeout)) = (seconds(call.interval), seconds(call.timeout)) else {
         return trouble(&call.host, &"times are seconds from 0");
     };
     let found = match hostos_names::lookup(&call.host, Instant::now() + Duration::from_secs(15)) {
@@ -74,7 +74,7 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
     let is_over = |now: Instant| end.is_some_and(|end| now >= end);
     while call.count.is_none_or(|count| run.sent < count) && !is_over(Instant::now()) {
         let next = Instant::now() + interval;
-        if let Err(error) = run.once(patience) {
+        if let Err(error) = run.once(timeout) {
             eprintln!("ping: {address}: {error}");
         }
         if call.count.is_none_or(|count| run.sent < count) {
@@ -114,7 +114,7 @@ struct Run<'a> {
 
 impl Run<'_> {
     /// One request and its answer, if one comes.
-    fn once(&mut self, patience: Duration) -> io::Result<()> {
+    fn once(&mut self, timeout: Duration) -> io::Result<()> {
         self.sent += 1;
         // The kernel fills in checksum and identifier.
         let kind = if self.address.is_ipv4() { 8 } else { 128 };
@@ -126,7 +126,7 @@ impl Run<'_> {
         self.socket.send(&packet)?;
         let mut buffer = vec![0; packet.len() + 1];
         loop {
-            let left = patience.saturating_sub(sent.elapsed());
+            let left = timeout.saturating_sub(sent.elapsed());
             if left.is_zero() {
                 return Ok(());
             }

@@ -173,7 +173,8 @@ fn look(program: &str, mut args: Vec<OsString>) -> Result<(Call, Vec<Process>), 
     let text = call.pattern.clone().unwrap_or_default();
     let text = if call.exact { format!("^(?:{text})$") } else { text };
     let text = if call.ignore_case { format!("(?i){text}") } else { text };
-    let pattern = Regex::new(&text).map_err(|_| misused(&format!("`{text}` is no regular expression")))?;
+    let pattern =
+        Regex::new(&text).map_err(|_| misused(&format!("`{text}` is not a valid regular expression")))?;
     let own = nix::unistd::getpid().as_raw();
     let mut found = table::all();
     found.retain(|process| {

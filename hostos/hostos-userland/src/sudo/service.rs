@@ -1,4 +1,4 @@
-//! A command that the supervisor runs for somebody else's `sudo`.
+//! A command that the supervisor runs for another user's `sudo`.
 
 use std::io;
 use std::os::fd::AsFd as _;
@@ -116,8 +116,8 @@ fn unit(call: &Call, own: u32) -> String {
          [Service]\nType=exec\nExecStart=-:/usr/bin/sudo {EXECUTE} {own} {user} {}\n",
         command.join(" ")
     );
-    if let Ok(folder) = std::env::current_dir() {
-        text.push_str(&format!("WorkingDirectory=-{}\n", folder.display().to_string().replace('%', "%%")));
+    if let Ok(directory) = std::env::current_dir() {
+        text.push_str(&format!("WorkingDirectory=-{}\n", directory.display().to_string().replace('%', "%%")));
     }
     // A login's environment begins with what the machine sets for everyone. By `EnvironmentFile=` it would have the
     // last word, before the caller's own variables.

@@ -1,3 +1,3 @@
-//! The text tools that units use, given the same lines as the elders' and compared.
+//! The text tools that units use, given the same lines as the reference programs and compared.
 
 mod text;

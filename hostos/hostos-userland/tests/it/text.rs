@@ -92,13 +92,13 @@ fn run(command: &mut Command) -> Option<(Option<i32>, String)> {
 }
 
 #[test]
-fn the_text_tools_do_what_the_elders_do() {
+fn the_text_tools_do_what_the_references_do() {
     let mut compared = 0;
     let mut problems = Vec::new();
     for (program, args) in CALLS {
-        let elder = ["/usr/bin", "/bin"].map(|dir| Path::new(dir).join(program));
-        let Some(elder) = elder.iter().find(|path| path.exists()) else { continue };
-        let theirs = run(Command::new(elder).args(*args)).expect("the elder runs");
+        let reference = ["/usr/bin", "/bin"].map(|dir| Path::new(dir).join(program));
+        let Some(reference) = reference.iter().find(|path| path.exists()) else { continue };
+        let theirs = run(Command::new(reference).args(*args)).expect("the reference runs");
         let ours = run(Command::new(env!("CARGO_BIN_EXE_hostos-userland")).arg(program).args(*args))
             .expect("it runs");
         compared += 1;

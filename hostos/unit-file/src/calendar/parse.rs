@@ -24,7 +24,7 @@ const SHORTHANDS: [(&str, &str); 12] = [
 ];
 
 /// What may be said of one field is bounded.
-const MOST_PARTS: usize = 240;
+const MAX_PARTS: usize = 240;
 
 impl FromStr for Calendar {
     type Err = CalendarError;
@@ -175,7 +175,7 @@ impl Reader<'_> {
             field.push(self.part(seconds)?);
             match self.rest.strip_prefix(',') {
                 None => return Ok(field),
-                Some(_) if field.len() == MOST_PARTS => return Err("it has too many parts"),
+                Some(_) if field.len() == MAX_PARTS => return Err("it has too many parts"),
                 Some(rest) => self.rest = rest,
             }
         }

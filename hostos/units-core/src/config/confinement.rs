@@ -53,7 +53,9 @@ const FAMILIES: [(&str, i32); 26] = [
 /// A list that either names what is allowed or what is not.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Choice<T: Ord> {
+    /// The items are allowed and all others denied, or else the reverse.
     pub allow: bool,
+    /// What the unit lists.
     pub items: BTreeSet<T>,
 }
 
@@ -93,6 +95,7 @@ directives! {
 }
 
 impl Confinement {
+    /// Whether any system call is restricted.
     pub fn needs_filter(&self) -> bool {
         *self != Self { stop: self.stop, ..Self::default() }
     }

@@ -4,9 +4,10 @@ use std::path::PathBuf;
 
 use super::Section;
 
+/// The credentials of one service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Credentials {
-    /// Name, and the file or folder to copy.
+    /// Name, and the file or directory to copy.
     pub files: Vec<(String, PathBuf)>,
     /// Name and text, for those that no file gives.
     pub texts: Vec<(String, String)>,
@@ -34,6 +35,7 @@ impl Credentials {
         found
     }
 
+    /// Whether the service needs no directory of credentials.
     pub fn is_empty(&self) -> bool {
         self.files.is_empty() && self.texts.is_empty()
     }

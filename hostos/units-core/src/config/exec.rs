@@ -67,7 +67,9 @@ impl Output {
 /// `RuntimeDirectory=` and its like.
 #[derive(Clone, Debug, Default)]
 pub struct Directories {
+    /// Relative to the base directory of their kind.
     pub names: Vec<String>,
+    /// Permissions.
     pub mode: u32,
 }
 
@@ -81,7 +83,7 @@ directives! {
     "Group" => pub group: Option<String> = section.text(key);
     "SupplementaryGroups" => pub supplementary_groups: Vec<String> = section.words(key);
     "DynamicUser" => pub dynamic_user: bool = section.flag(key, false);
-    /// The folder and whether it may be missing; `~` is the user's home.
+    /// The directory and whether it may be missing; `~` is the user's home.
     "WorkingDirectory" => pub working_directory: Option<(String, bool)> =
         section.parsed(key, working_directory);
     "RootDirectory" => pub root_directory: Option<PathBuf> = section.text(key).map(PathBuf::from);
@@ -151,7 +153,7 @@ const LIMITS: [(&str, u32); 16] = [
     ("LimitRTTIME", libc::RLIMIT_RTTIME),
 ];
 
-/// A relative path that stays below its folder.
+/// A relative path that stays below its directory.
 fn inside(name: &str) -> bool {
     !name.starts_with('/') && name.split('/').all(|part| !part.is_empty() && part != "." && part != "..")
 }

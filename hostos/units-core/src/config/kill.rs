@@ -12,7 +12,7 @@ pub(crate) enum KillMode {
     Mixed,
     /// Only the main process.
     Process,
-    /// Nobody.
+    /// No process.
     None,
 }
 

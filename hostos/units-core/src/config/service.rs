@@ -97,7 +97,7 @@ pub(crate) enum NotifyAccess {
     All,
 }
 
-/// What becomes of a service when the kernel kills one of its processes for want of memory.
+/// What becomes of a service when the kernel kills one of its processes for lack of memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OomPolicy {
     /// Only a warning.

@@ -70,7 +70,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Has the kernel killed a process of the unit for want of memory since the last look?
+    /// Has the kernel killed a process of the unit for lack of memory since the last look?
     fn note_oom_kills(&mut self, id: UnitId) -> bool {
         let Some(kills) = self.unit(id).cgroup.as_deref().map(|path| self.host.oom_kills(path)) else {
             return false;
@@ -215,7 +215,7 @@ impl<H: Host> Units<H> {
         };
         let service = self.service(id);
         if service.main_pid.is_some() || service.control_pid.is_some() {
-            // Its exit has not been reaped yet, and will be; an foreign's never will.
+            // Its exit has not been reaped yet, and will be; a foreign's never will.
             if !(service.main_is_foreign && service.control_pid.is_none()) {
                 return;
             }

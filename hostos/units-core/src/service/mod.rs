@@ -42,7 +42,7 @@ pub(crate) struct Service {
     pub(crate) result: ServiceResult,
     pub(crate) reload_result: ServiceResult,
     pub(crate) main_pid: Option<i32>,
-    /// The main process is no child of ours.
+    /// The main process is not our child.
     pub(crate) main_is_foreign: bool,
     /// A main process is (or was) known; without one the cgroup decides.
     pub(crate) main_known: bool,

@@ -1,4 +1,4 @@
-//! Words that iproute2 has for numbers, and the JSON of a list.
+//! Names that iproute2 has for numbers, and the JSON of a list.
 
 use rtnetlink::packet_route::link::{LinkFlags, LinkLayerType, State};
 use serde::Serialize;

@@ -30,16 +30,16 @@ pub struct Sample {
 
 /// Why nothing was learnt.
 #[derive(Debug, thiserror::Error)]
-pub enum AskError {
+pub enum QueryError {
     /// The socket.
-    #[error("cannot ask {server}")]
+    #[error("cannot query {server}")]
     Socket {
         /// Whom.
         server: SocketAddr,
         /// Why.
         source: io::Error,
     },
-    /// Nobody answers.
+    /// No server responds.
     #[error("{server} does not answer")]
     Silent {
         /// Whom.
@@ -59,8 +59,8 @@ pub enum AskError {
         /// Whom.
         server: SocketAddr,
     },
-    /// It has asked for fewer questions, or none.
-    #[error("{server} does not want to be asked now")]
+    /// It has requested fewer questions, or none.
+    #[error("{server} rejects queries for now")]
     Resting {
         /// Whom.
         server: SocketAddr,
@@ -70,27 +70,27 @@ pub enum AskError {
     Name(String),
 }
 
-/// Asks the server called `name`, at each of its addresses in turn. `HOST:PORT` is understood too.
+/// Queries the server called `name`, at each of its addresses in turn. `HOST:PORT` is understood too.
 ///
 /// # Errors
 /// None of them has an answer.
-pub async fn ask_name(
+pub async fn query_name(
     name: &str,
     clock: &impl Clock,
     floor: SystemTime,
     limit: Duration,
-) -> Result<Sample, AskError> {
-    ask_politely(name, clock, floor, limit, &mut Kisses::default()).await
+) -> Result<Sample, QueryError> {
+    query_rate_limited(name, clock, floor, limit, &mut Kisses::default()).await
 }
 
 /// The same, but each server only as often as it allows.
-pub(crate) async fn ask_politely(
+pub(crate) async fn query_rate_limited(
     name: &str,
     clock: &impl Clock,
     floor: SystemTime,
     limit: Duration,
     kisses: &mut Kisses,
-) -> Result<Sample, AskError> {
+) -> Result<Sample, QueryError> {
     let deadline = Instant::now() + limit;
     let servers: Vec<SocketAddr> = match name.parse::<SocketAddr>() {
         Ok(server) => vec![server],
@@ -101,18 +101,18 @@ pub(crate) async fn ask_politely(
             found.into_iter().map(|address| SocketAddr::new(address, PORT)).collect()
         }
     };
-    let mut last = AskError::Name(name.to_owned());
+    let mut last = QueryError::Name(name.to_owned());
     // A pool has many; three show whether it can be reached.
     for server in servers.into_iter().take(3) {
-        if !kisses.may_ask(server, Instant::now()) {
-            last = AskError::Resting { server };
+        if !kisses.may_query(server, Instant::now()) {
+            last = QueryError::Resting { server };
             continue;
         }
         let left = deadline.saturating_duration_since(Instant::now());
-        match ask(server, clock, floor, left.min(Duration::from_secs(3))).await {
+        match query(server, clock, floor, left.min(Duration::from_secs(3))).await {
             Ok(sample) => return Ok(sample),
             Err(error) => {
-                if let AskError::Bad { reason: BadReply::Refused(code), .. } = error {
+                if let QueryError::Bad { reason: BadReply::Refused(code), .. } = error {
                     kisses.note(server, code, Instant::now());
                 }
                 last = error;
@@ -122,17 +122,17 @@ pub(crate) async fn ask_politely(
     Err(last)
 }
 
-/// Asks one server, twice if the first question is lost.
+/// Queries one server, twice if the first question is lost.
 ///
 /// # Errors
 /// It has no answer, or none to be believed.
-pub async fn ask(
+pub async fn query(
     server: SocketAddr,
     clock: &impl Clock,
     floor: SystemTime,
     limit: Duration,
-) -> Result<Sample, AskError> {
-    let failed = |source| AskError::Socket { server, source };
+) -> Result<Sample, QueryError> {
+    let failed = |source| QueryError::Socket { server, source };
     let any: IpAddr =
         if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).await.map_err(failed)?;
@@ -144,7 +144,7 @@ pub async fn ask(
         let (wall, start) = (clock.now(), Instant::now());
         if let Err(error) = socket.send(&packet::question(cookie)).await {
             // A router may say only to the next question that the last one went nowhere.
-            tracing::debug!(%server, %error, "time not asked");
+            tracing::debug!(%server, %error, "time query failed");
             sleep_until(until).await;
             continue;
         }
@@ -158,28 +158,28 @@ pub async fn ask(
             match packet::reply(&buffer[..length], cookie, floor) {
                 // Of an earlier question, or of someone who guesses.
                 Err(BadReply::Foreign) => {}
-                Err(reason) => return Err(AskError::Bad { server, reason }),
-                Ok(reply) => return judge(server, reply, wall, round, floor),
+                Err(reason) => return Err(QueryError::Bad { server, reason }),
+                Ok(reply) => return evaluate(server, reply, wall, round, floor),
             }
         }
     }
-    Err(AskError::Silent { server })
+    Err(QueryError::Silent { server })
 }
 
-/// `wall` is what the clock showed when it was asked, `round` how long that is ago.
-fn judge(
+/// `wall` is what the clock showed when it was queried, `round` how long that is ago.
+fn evaluate(
     server: SocketAddr,
     reply: packet::Reply,
     wall: SystemTime,
     round: Duration,
     floor: SystemTime,
-) -> Result<Sample, AskError> {
+) -> Result<Sample, QueryError> {
     let inside = reply.sent.duration_since(reply.received).unwrap_or_default().min(round);
     let delay = round - inside;
     // As long there as back is the best guess.
     let time = reply.sent + delay / 2;
     if time < floor {
-        return Err(AskError::Early { server });
+        return Err(QueryError::Early { server });
     }
     let shown = wall + round;
     let (offset, ahead) = match time.duration_since(shown) {
