@@ -87,6 +87,7 @@ fn files_go_to_the_filesystems_of_the_config() {
 }
 
 #[test]
+#[ignore = "needs a kernel with CONFIG_EFI_PARTITION"]
 fn the_kernel_sees_new_partitions_under_their_labels() {
     if !own_mounts() {
         return;
@@ -110,14 +111,7 @@ fn the_kernel_sees_new_partitions_under_their_labels() {
         ..Filesystem::default()
     });
     let first = PathBuf::from(format!("{}p1", disk.device.display()));
-    match apply(&config, &root) {
-        Ok(_) => {}
-        Err(error) if !first.exists() => {
-            must_run::skip(format!("this kernel shows no partitions of loop devices ({error})"));
-            return;
-        }
-        Err(error) => panic!("{error:?}"),
-    }
+    apply(&config, &root).expect("the partition is made and formatted");
     assert_eq!(hostos_provision::probe(&first).expect("it can be read").format, "vfat");
 }
 

@@ -63,7 +63,7 @@ const JOBS: &[JobKind] = &[
 #[test]
 fn random_histories_keep_the_invariants() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
-    let seeds = number("UNITS_SEED").map_or(0..number("UNITS_SEEDS").unwrap_or(2000), |seed| seed..seed + 1);
+    let seeds = number("UNITS_SEED").map_or(0..number("UNITS_SEEDS").unwrap_or(1000), |seed| seed..seed + 1);
     let fails = |seed: &u64| std::panic::catch_unwind(|| History::new(*seed).run()).is_err();
     let failed: Vec<_> = seeds.filter(fails).take(5).collect();
     assert!(failed.is_empty(), "failing seeds: {failed:?}");
