@@ -280,6 +280,8 @@ impl<H: Host> Units<H> {
         self.names.retain(|name, id| units[id.0 as usize].name == *name);
         self.load_queue.extend(self.names.values());
         self.drain_load_queue();
+        // The order that a job waited for may be gone.
+        self.run_queue.extend(self.jobs.keys());
         self.rearm_timers();
     }
 }

@@ -195,6 +195,7 @@ impl<H: Host> Units<H> {
 
     /// Undoes what this unit's own file made; what others say about it stays.
     pub(crate) fn forget_relations(&mut self, id: UnitId) {
+        self.wake_neighbours(id);
         for (relation, other) in std::mem::take(&mut self.unit_mut(id).own_relations) {
             let theirs = (relation.inverse(), id);
             if !self.unit(other).own_relations.contains(&theirs) {

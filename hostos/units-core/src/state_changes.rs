@@ -134,7 +134,8 @@ impl<H: Host> Units<H> {
                 .flat_map(|relation| unit.related(*relation))
                 .all(|other| self.unit(other).active.is_down() && self.unit(other).job.is_none());
         if unbound || unneeded {
-            let _ = self.enqueue(id, JobKind::Stop, JobMode::Fail);
+            let mode = if unbound { JobMode::Replace } else { JobMode::Fail };
+            let _ = self.enqueue(id, JobKind::Stop, mode);
         }
     }
 
