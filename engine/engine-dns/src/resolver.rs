@@ -53,8 +53,10 @@ impl Resolver {
         }
         let send =
             |state: &State| state.connection.as_ref().map_or(Ok(None), |to| to.send(key, entry.clone()));
-        let mut reply =
-            state.connection.as_ref().ok_or(io::ErrorKind::NotConnected.into()).and_then(|_| send(&state));
+        let mut reply = match state.connection {
+            Some(_) => send(&state),
+            None => Err(io::ErrorKind::NotConnected.into()),
+        };
         // The first attempt may reach a process that is just exiting.
         for _ in 0..2 {
             reply = reply.or_else(|_| self.connect(&mut state).and_then(|()| send(&state)));

@@ -234,6 +234,7 @@ pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     for network in all {
         let in_use = d.containers.all().iter().any(|c| c.record().networks.contains_key(&network.name));
         let wanted = !network.is_predefined()
+            && network.role == Role::Local
             && !in_use
             && until.is_none_or(|u| network.created < u)
             && filters.labels("label", &network.labels)

@@ -127,9 +127,10 @@ impl Daemon {
         let found = self.networks.find(name);
         let _alive = container.lifecycle.lock().await;
         let record = container.record().clone();
-        if found.is_err() && !record.state.is_alive() && record.networks.contains_key(name) {
-            // The network was removed while the container was down.
-            container.record().networks.remove(name);
+        let listed = record.networks.iter().find(|(own, it)| *own == name || it.network_id == name);
+        if let (Err(_), Some((own, _)), false) = (&found, listed, record.state.is_alive()) {
+            // The network was removed, or is an overlay that this machine does not use at present.
+            container.record().networks.remove(own);
             return Ok(container.save(Survive::PowerCut)?);
         }
         let network = found?;

@@ -11,6 +11,7 @@ use engine_runtime::spec::Mount;
 
 use super::Daemon;
 use super::container::Container;
+use super::networks::Role;
 
 impl Daemon {
     /// Written in place, because running containers have them mounted.
@@ -66,13 +67,14 @@ impl Daemon {
             },
             domain => format!("{0}.{domain} {0}", record.config.hostname),
         };
-        // The gateway bridge is not listed.
-        let is_listed = |network: &String| record.networks.values().any(|it| it.network_id == *network);
-        let own = record
-            .endpoints
-            .iter()
-            .filter(|endpoint| is_listed(&endpoint.network))
-            .flat_map(|endpoint| endpoint.addresses());
+        // Programs advertise the address of their host name, which peers can reach neither on the gateway bridge
+        // nor in the ingress network.
+        let is_ingress = |id: &str| self.networks.find(id).is_ok_and(|network| network.role == Role::Ingress);
+        let is_named = |id: &str| {
+            record.networks.values().any(|it| it.network_id == id)
+                && (record.networks.len() == 1 || !is_ingress(id))
+        };
+        let own = record.endpoints.iter().filter(|it| is_named(&it.network)).flat_map(|it| it.addresses());
         entries.extend(own.map(|(address, _)| (address.to_string(), name.clone())));
         entries
     }

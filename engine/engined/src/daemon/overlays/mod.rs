@@ -26,6 +26,7 @@ use super::networks::Role;
 pub(crate) use ingress::GATEWAY_BRIDGE;
 
 const NETWORKS_FILE: &str = "networks.json";
+const STILL_IN_USE: &str = "it is removed once its containers have stopped";
 
 #[derive(Default)]
 pub(crate) struct Overlays {
@@ -114,8 +115,9 @@ impl Daemon {
                 errors.insert(id.clone(), error.message);
             }
         }
-        for (id, error) in errors.iter().filter(|(id, error)| previous.errors.get(*id) != Some(error)) {
-            tracing::warn!(%id, %error, "a swarm network or port is not as desired");
+        let failures = errors.iter().filter(|(_, error)| *error != STILL_IN_USE);
+        for (id, error) in failures.filter(|(id, error)| previous.errors.get(*id) != Some(error)) {
+            tracing::warn!(%id, %error, "could not set up a swarm network or port");
         }
         overlays.applied.send_replace(Some(Arc::new(Applied { networks: desired, errors: errors.clone() })));
         errors
@@ -168,7 +170,7 @@ impl Daemon {
                 previous.networks.get(&id).filter(|old| !is_replaced(old) && !self.members(&id).is_empty())
             {
                 desired.networks.insert(id.clone(), old.clone());
-                errors.insert(id, "it is removed once its containers have stopped".into());
+                errors.insert(id, STILL_IN_USE.into());
             } else if let Err(error) = self.remove_swarm_network(kernel, &id) {
                 errors.insert(id, error.message);
             }
