@@ -102,6 +102,18 @@ pub fn of_request(container: &Value) -> PublishedPorts {
     all
 }
 
+/// What the services of `GET /_node/ports` publish through the routing mesh.
+#[must_use]
+pub fn of_ingress(ports: &Value) -> PublishedPorts {
+    let mut all = PublishedPorts::new();
+    for port in ports.as_array().into_iter().flatten() {
+        let protocol = if port["udp"] == true { "udp" } else { "tcp" };
+        let number = port["published"].as_u64().and_then(|port| u16::try_from(port).ok());
+        add(&mut all, protocol, number.unwrap_or_default(), "", port["service"].as_str().unwrap_or_default());
+    }
+    all
+}
+
 /// Adds a port, unless it has no number or cannot be forwarded. Of several addresses the one that is easiest to reach
 /// counts.
 fn add(all: &mut PublishedPorts, protocol: &str, port: u16, address: &str, container: &str) {

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use machine_core::published::{PublishedPorts, of_list, of_request};
+use machine_core::published::{PublishedPorts, of_ingress, of_list, of_request};
 use reqwest::{Client, Response};
 use serde_json::Value;
 use tokio::sync::mpsc::Sender;
@@ -20,7 +20,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const MAX_PAUSE: Duration = Duration::from_secs(5);
 /// A container that starts has its network before its program runs: time to open its ports.
 const EVENTS: &str =
-    r#"{"type":["container","network"],"event":["start","die","rename","connect","disconnect"]}"#;
+    r#"{"type":["container","network"],"event":["start","die","rename","connect","disconnect","update"]}"#;
 /// An event is some hundred bytes.
 const MAX_EVENT: usize = 1 << 20;
 
@@ -57,9 +57,15 @@ impl Engine {
         Ok(Self { client, url: url.replacen("tcp://", "https://", 1) })
     }
 
-    /// What running containers publish.
+    /// What running containers and swarm services publish.
     pub(super) async fn published(&self) -> reqwest::Result<PublishedPorts> {
-        Ok(of_list(&self.ask("/containers/json").await?))
+        let mut ports = of_list(&self.ask("/containers/json").await?);
+        match self.ask("/_node/ports").await {
+            // An engine of an earlier release.
+            Err(error) if error.is_status() => {}
+            ingress => ports.extend(of_ingress(&ingress?)),
+        }
+        Ok(ports)
     }
 
     /// What a container will publish that does not run yet.
