@@ -3,7 +3,9 @@
 mod authority;
 mod failures;
 mod membership;
+mod networks;
 mod scheduling;
 mod sdk;
+mod tasks;
 mod transcript;
 mod workers;
