@@ -1,5 +1,7 @@
 //! The input from which a driver configures a new machine.
 
+use std::path::PathBuf;
+
 use clap::ArgMatches;
 use machine_core::directory::Directory;
 use machine_core::driver::{DriverError, MachineDir};
@@ -27,6 +29,15 @@ pub struct CreateRequest<'a> {
 pub trait Workstation {
     /// Adds the requested release, or the default one, to the store and returns its id.
     fn release(&self, requested: Option<&str>) -> Result<String, DriverError>;
+
+    /// A bootable qcow2 image of that release, relative to the store. Its file name identifies the release.
+    fn disk_image(&self, requested: Option<&str>) -> Result<PathBuf, DriverError>;
+
+    /// Where the disk image of this version is published, if a release server is configured.
+    fn disk_image_url(&self) -> Option<String>;
+
+    /// The program with the daemons, to be installed on other systems.
+    fn hostbox(&self) -> Option<PathBuf>;
 
     /// The directories to share with a machine whose login is `user`.
     fn shared_directories(&self, user: &str) -> Result<Vec<Directory>, DriverError>;

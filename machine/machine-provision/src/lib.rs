@@ -8,6 +8,6 @@ mod member;
 mod shell;
 
 pub use install::{check_engine, find_hostbox, provision, require_hostbox};
-pub use login::{generate_login_key, wait_for_login};
+pub use login::{generate_login_key, read_private_key, replace_login_key, wait_for_login};
 pub use member::{install_member_units, write_member_files};
 pub use shell::Shell;

@@ -1,12 +1,12 @@
 //! The key to log in with, and the first login on a host that is still booting.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use machine_core::driver::{DriverError, MachineDir, Session};
 use machine_core::files::{LOGIN_KEY, LOGIN_PUBLIC_KEY};
-use machine_ssh::KeyPair;
+use machine_ssh::{KeyPair, LoginKey};
 use machine_store::write_atomic;
 
 use crate::Shell;
@@ -30,13 +30,39 @@ pub fn generate_login_key(machine: &MachineDir) -> Result<String, DriverError> {
         return Ok(line.trim().to_owned());
     }
     let failed = || DriverError::failed("could not create an ssh key");
-    let pair =
-        KeyPair::generate(&format!("rmachine {}", machine.name)).map_err(|error| failed().source(error))?;
-    let line = pair.public.trim();
-    write_atomic(&machine.dir.join(LOGIN_KEY), pair.private.as_bytes(), 0o600)
-        .and_then(|()| write_atomic(&public, format!("{line}\n").as_bytes(), 0o644))
-        .map_err(|error| failed().source(error))?;
-    Ok(line.to_owned())
+    let private = machine.dir.join(LOGIN_KEY);
+    let line = match std::fs::read_to_string(&private).map(|text| LoginKey::parse(&text)) {
+        Ok(Ok(LoginKey::Open(key))) => key.public_key().to_string(),
+        Ok(Ok(LoginKey::Locked(Some(key)))) => key.to_string(),
+        // The provider has the public half already, or rejects the empty one.
+        Ok(_) => return Ok(String::new()),
+        Err(_) => {
+            let pair = KeyPair::generate(&format!("rmachine {}", machine.name))
+                .map_err(|error| failed().source(error))?;
+            replace_login_key(machine, pair.private.as_bytes())?;
+            pair.public.trim().to_owned()
+        }
+    };
+    write_atomic(&public, format!("{line}\n").as_bytes(), 0o644).map_err(|error| failed().source(error))?;
+    Ok(line)
+}
+
+/// Makes this private key the one to log in with.
+pub fn replace_login_key(machine: &MachineDir, key: &[u8]) -> Result<(), DriverError> {
+    // It may be missing.
+    let _ = std::fs::remove_file(machine.dir.join(LOGIN_PUBLIC_KEY));
+    write_atomic(&machine.dir.join(LOGIN_KEY), key, 0o600)
+        .map_err(|error| DriverError::failed("could not store the ssh key").source(error))
+}
+
+/// Reads and validates a private key file.
+pub fn read_private_key(path: &Path) -> Result<Vec<u8>, DriverError> {
+    let unusable = || DriverError::check(format!("{} is not a usable private key", path.display()));
+    let text = text_input::read(path).map_err(|error| unusable().source(error))?;
+    match LoginKey::parse(&text).map_err(|error| unusable().source(error))? {
+        LoginKey::Agent => Err(unusable().source("it is empty")),
+        _ => Ok(text.into_bytes()),
+    }
 }
 
 /// Logs in as soon as the host allows it. A cloud image accepts connections before it has the user's key.

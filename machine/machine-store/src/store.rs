@@ -146,6 +146,11 @@ impl Store {
         self.lock("downloads", "an image that is being fetched", limit, give_up)
     }
 
+    /// Waits until no other create imports a disk image at a provider.
+    pub fn lock_disk_images(&self, limit: Duration, give_up: &dyn Fn() -> bool) -> Result<Lock, StoreError> {
+        self.lock("disk-images", "the import of a disk image", limit, give_up)
+    }
+
     /// Waits until no other machine is joining this cluster.
     pub fn lock_joins(
         &self,

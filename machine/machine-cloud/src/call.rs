@@ -1,0 +1,156 @@
+//! The context of one operation at a provider: its deadlines, retries, polling and cancellation.
+
+use std::time::{Duration, Instant};
+
+use machine_core::driver::{Cancel, DriverError, ErrorKind, Event, MachineDir, Observer, Session};
+use machine_store::{Lock, Store};
+
+use crate::retry::Backoff;
+use crate::{ApiError, ApiResult};
+
+pub(crate) const CANCEL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Timeouts and intervals.
+#[derive(Clone, Copy, Debug)]
+pub struct Timing {
+    /// One request.
+    pub request: Duration,
+    /// All attempts of one call.
+    pub call: Duration,
+    /// The first delay between attempts.
+    pub pause: Duration,
+    /// The longest interval between two polls.
+    pub poll: Duration,
+    /// How long a new resource may be missing from lists.
+    pub settle: Duration,
+    /// How long a server may take to change its state.
+    pub boot: Duration,
+}
+
+impl Timing {
+    /// The values for real providers.
+    pub const DEFAULT: Self = Self {
+        request: Duration::from_secs(30),
+        call: Duration::from_secs(180),
+        pause: Duration::from_millis(500),
+        poll: Duration::from_secs(3),
+        settle: Duration::from_secs(20),
+        boot: Duration::from_secs(300),
+    };
+
+    /// How long a server may take to shut down before it is powered off.
+    #[must_use]
+    pub fn shutdown(&self) -> Duration {
+        self.call / 3
+    }
+
+    /// How long the upload or import of a disk image may take.
+    #[must_use]
+    pub fn import(&self) -> Duration {
+        self.boot * 6
+    }
+}
+
+impl Default for Timing {
+    fn default() -> Self {
+        Self::DEFAULT
+    }
+}
+
+/// The context of one operation.
+#[derive(Clone, Copy)]
+pub struct Call<'a> {
+    /// Ends every wait.
+    pub cancel: &'a Cancel,
+    /// Receives progress, if that is displayed.
+    pub observer: Option<&'a dyn Observer>,
+    /// Its timeouts.
+    pub timing: Timing,
+}
+
+impl<'a> Call<'a> {
+    /// For a driver's call.
+    #[must_use]
+    pub fn of(session: &Session<'a>, timing: Timing) -> Self {
+        Self { cancel: session.cancel, observer: Some(session.observer), timing }
+    }
+
+    /// Reports progress.
+    pub fn step(&self, text: impl Into<String>) {
+        if let Some(observer) = self.observer {
+            observer.notice(Event::Step(text.into()));
+        }
+    }
+
+    /// Reports a problem that does not end the operation.
+    pub fn warn(&self, text: impl Into<String>) {
+        if let Some(observer) = self.observer {
+            observer.notice(Event::Warning(text.into()));
+        }
+    }
+
+    /// Repeats an idempotent request while the provider is busy or its response is lost.
+    pub fn retry<T>(&self, mut request: impl FnMut() -> ApiResult<T>) -> ApiResult<T> {
+        let backoff = Backoff { first: self.timing.pause, most: self.timing.pause * 32 };
+        let (start, mut attempt) = (Instant::now(), 0);
+        loop {
+            let result = request();
+            let requested = match &result {
+                Err(ApiError::Busy { retry_after, .. }) => retry_after.unwrap_or_default(),
+                Err(ApiError::Lost(_)) => Duration::ZERO,
+                _ => return result,
+            };
+            let delay = requested.saturating_add(backoff.pause(attempt, rand::random()));
+            if delay >= self.timing.call.saturating_sub(start.elapsed()) {
+                return result;
+            }
+            if let (2, Err(ApiError::Lost(message) | ApiError::Busy { message, .. })) = (attempt, &result) {
+                self.step(format!("retrying: {message}"));
+            }
+            self.sleep(delay)?;
+            attempt += 1;
+        }
+    }
+
+    /// Polls at least once, until there is a value or `limit` has passed.
+    pub fn poll<T>(
+        &self,
+        limit: Duration,
+        mut query: impl FnMut() -> ApiResult<Option<T>>,
+    ) -> ApiResult<Option<T>> {
+        let (start, mut interval) = (Instant::now(), self.timing.poll / 8);
+        loop {
+            let is_last = start.elapsed() >= limit;
+            match query()? {
+                None if !is_last => self.sleep(interval)?,
+                value => return Ok(value),
+            }
+            interval = (interval * 2).min(self.timing.poll);
+        }
+    }
+
+    /// Polls for up to [`Timing::boot`]. `what` completes "waiting for".
+    pub fn wait_for<T>(&self, what: &str, query: impl FnMut() -> ApiResult<Option<T>>) -> ApiResult<T> {
+        self.poll(self.timing.boot, query)?.ok_or_else(|| {
+            let message = format!("timed out after {} s waiting for {what}", self.timing.boot.as_secs());
+            DriverError::new(ErrorKind::TimedOut, message).hint("look at the provider's console").into()
+        })
+    }
+
+    /// Waits until no other create of this store imports a disk image, so that each is imported once.
+    pub fn lock_imports(&self, machine: &MachineDir) -> Result<Lock, DriverError> {
+        let lock = Store::at(&machine.store)
+            .and_then(|store| store.lock_disk_images(self.timing.import(), &|| self.cancel.is_cancelled()));
+        self.cancel.check()?;
+        lock.map_err(|error| DriverError::failed("could not import the disk image").source(error))
+    }
+
+    fn sleep(&self, delay: Duration) -> Result<(), DriverError> {
+        let start = Instant::now();
+        while let Some(left) = delay.checked_sub(start.elapsed()) {
+            self.cancel.check()?;
+            std::thread::sleep(left.min(CANCEL_INTERVAL));
+        }
+        Ok(())
+    }
+}

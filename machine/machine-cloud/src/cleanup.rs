@@ -1,0 +1,111 @@
+//! Creating a resource exactly once, and removing all of a machine's resources.
+//!
+//! The cleanup list records which kinds of resource were requested, and when. Providers list new resources late, so for a
+//! while after a request an empty list proves nothing.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use machine_core::driver::{DriverError, ErrorKind, MachineDir};
+use machine_driver::Resource;
+use machine_store::write_atomic;
+
+use crate::{ApiError, ApiResult, Call, Cloud};
+
+const FILE: &str = "cleanup.json";
+
+/// Returns what `find` finds, and otherwise calls `create`, which sends one request.
+pub fn create_once<T>(
+    call: &Call<'_>,
+    machine: &MachineDir,
+    kind: &str,
+    find: impl Fn() -> ApiResult<Option<T>>,
+    create: impl Fn() -> ApiResult<T>,
+) -> ApiResult<T> {
+    let mut list = CleanupList::load(machine);
+    call.retry(|| {
+        if let Some(found) = call.poll(list.may_appear_within(call, kind), &find)? {
+            return Ok(found);
+        }
+        let earlier = list.requested.get(kind).copied();
+        list.set(kind, Some(SystemTime::now()))?;
+        let result = create();
+        match result {
+            // The first attempt had an effect after all.
+            Err(ApiError::Exists(message)) if earlier.is_some() => return Err(ApiError::Lost(message)),
+            Ok(_) | Err(ApiError::Lost(_)) => list.set(kind, Some(SystemTime::now()))?,
+            Err(ApiError::Fatal(DriverError { kind: ErrorKind::Cancelled, .. })) => {}
+            Err(_) => list.set(kind, earlier)?,
+        }
+        result
+    })
+}
+
+/// Deletes the machine's resources until the provider lists none.
+pub fn remove_all(call: &Call<'_>, machine: &MachineDir, cloud: &impl Cloud) -> ApiResult<()> {
+    let mut list = CleanupList::load(machine);
+    if !list.path.exists() {
+        return Ok(());
+    }
+    let mut deleted: Vec<Resource> = Vec::new();
+    call.wait_for("the machine's resources to disappear", || {
+        let mut recent: Vec<String> = list.requested.keys().cloned().collect();
+        recent.retain(|kind| !list.may_appear_within(call, kind).is_zero());
+        let mut resources = cloud.resources(call, Some(machine.id))?;
+        // Never rely on the provider's filter alone.
+        resources.retain(|resource| resource.machine == machine.id);
+        // A server that is not listed yet would block the deletion of what it uses.
+        if recent.iter().any(|kind| resources.iter().all(|resource| resource.kind != *kind)) {
+            return Ok(None);
+        }
+        for resource in &resources {
+            if !deleted.contains(resource) {
+                cloud.delete(call, resource)?;
+                list.requested.remove(&resource.kind);
+                deleted.push(resource.clone());
+            }
+        }
+        Ok(resources.is_empty().then_some(()))
+    })?;
+    if deleted.is_empty() && !list.requested.is_empty() {
+        call.warn("the account has nothing of this machine; if it is in another account, run `rmachine gc -d` there");
+    }
+    // Nothing is written during a removal, so that it works on a full disk.
+    let removed = std::fs::remove_file(&list.path);
+    Ok(removed.map_err(|error| DriverError::failed("could not delete the cleanup list").source(error))?)
+}
+
+/// Records that the driver has deleted a temporary resource.
+pub fn forget(machine: &MachineDir, kind: &str) -> Result<(), DriverError> {
+    CleanupList::load(machine).set(kind, None)
+}
+
+struct CleanupList {
+    path: PathBuf,
+    requested: BTreeMap<String, SystemTime>,
+}
+
+impl CleanupList {
+    /// A damaged list counts as empty: resources are still found by their tags.
+    fn load(machine: &MachineDir) -> Self {
+        let path = machine.dir.join(FILE);
+        let requested = serde_json::from_slice(&std::fs::read(&path).unwrap_or_default()).unwrap_or_default();
+        Self { path, requested }
+    }
+
+    fn may_appear_within(&self, call: &Call<'_>, kind: &str) -> Duration {
+        let age = self.requested.get(kind).and_then(|time| time.elapsed().ok());
+        call.timing.settle.saturating_sub(age.unwrap_or(Duration::MAX))
+    }
+
+    fn set(&mut self, kind: &str, time: Option<SystemTime>) -> Result<(), DriverError> {
+        match time {
+            Some(time) => self.requested.insert(kind.to_owned(), time),
+            None => self.requested.remove(kind),
+        };
+        let text = serde_json::to_vec_pretty(&self.requested).expect("the clock is past 1970");
+        write_atomic(&self.path, &text, 0o600)
+            .map_err(|error| DriverError::failed("could not update the cleanup list").source(error))
+    }
+}

@@ -1,0 +1,50 @@
+//! Secrets that later commands need. They are stored beside `config.json`, for the owner only, so `inspect` never prints
+//! them. A secret that came from a variable is not stored: later commands read the variable again.
+
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+use machine_core::driver::{DriverError, MachineDir};
+use serde_json::{Map, Value};
+
+const FILE: &str = "credentials.json";
+
+/// Secrets by name.
+pub type Secrets = Map<String, Value>;
+
+/// The secrets that were typed as flags. `flags` are pairs of a flag's id and the name to store it under.
+#[must_use]
+pub fn from_command_line(matches: &ArgMatches, flags: &[(&str, &str)]) -> Secrets {
+    let typed = flags.iter().filter(|(id, _)| matches.value_source(id) == Some(ValueSource::CommandLine));
+    typed.map(|(id, name)| ((*name).to_owned(), matches.get_one::<String>(id).cloned().into())).collect()
+}
+
+/// Stores secrets, if there are any.
+pub fn save(machine: &MachineDir, secrets: &Secrets) -> Result<(), DriverError> {
+    if secrets.is_empty() {
+        return Ok(());
+    }
+    let text = serde_json::to_vec_pretty(secrets).expect("a map is plain JSON");
+    machine_store::write_atomic(&machine.dir.join(FILE), &text, 0o600)
+        .map_err(|error| DriverError::failed("could not store the credentials").source(error))
+}
+
+/// The stored secrets, if there are any.
+pub fn load(machine: &MachineDir) -> Result<Secrets, DriverError> {
+    let path = machine.dir.join(FILE);
+    if !path.exists() {
+        return Ok(Secrets::new());
+    }
+    let failed = || DriverError::failed(format!("could not read {}", path.display()));
+    let text = text_input::read(&path).map_err(|error| failed().source(error))?;
+    serde_json::from_str(&text).map_err(|error| failed().source(error))
+}
+
+/// The given secret, or that of the first variable that is set.
+pub fn or_from_env(given: Option<&String>, what: &str, variables: &[&str]) -> Result<String, DriverError> {
+    let from_env = variables.iter().filter_map(|name| std::env::var(name).ok());
+    let secret =
+        given.cloned().into_iter().chain(from_env).map(|it| it.trim().to_owned()).find(|it| !it.is_empty());
+    secret.ok_or_else(|| {
+        DriverError::check(format!("there is no {what}")).hint(format!("set {}", variables.join(" or ")))
+    })
+}

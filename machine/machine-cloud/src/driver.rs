@@ -1,0 +1,263 @@
+//! The life cycle of a machine on any [`Provider`].
+
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use machine_core::driver::{Cancel, Driver, DriverError, ErrorKind, MachineDir, Session, SshEndpoint};
+use machine_core::ports::CLUSTER_PORTS;
+use machine_driver::CreateRequest;
+use machine_provision::{
+    Shell, check_engine, generate_login_key, provision, require_hostbox, wait_for_login,
+};
+use machine_types::State;
+use serde_json::Value;
+
+use crate::credentials::{self, Secrets};
+use crate::record::ServerRecord;
+use crate::{ApiResult, Call, Launch, Owner, Power, Provider, Server, System, Timing};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A machine that is a server at a provider.
+pub struct ServerDriver {
+    name: &'static str,
+    provider: Box<dyn Provider>,
+    record: ServerRecord,
+    timing: Timing,
+    /// To be stored before the first resource is created.
+    secrets: Secrets,
+    /// The programs to install; `None` keeps those that the server has.
+    hostbox: Option<PathBuf>,
+}
+
+impl ServerDriver {
+    /// For a new machine. `settings` go into `config.json`; see [`crate::stored_settings`].
+    pub fn new(
+        name: &'static str,
+        provider: impl Provider + 'static,
+        request: &CreateRequest<'_>,
+        settings: Value,
+        secrets: Secrets,
+    ) -> Self {
+        let (record, hostbox) = (ServerRecord::new(request.machine, settings), request.workstation.hostbox());
+        Self { name, provider: Box::new(provider), record, timing: Timing::DEFAULT, secrets, hostbox }
+    }
+
+    /// For a stored machine.
+    pub fn load(
+        name: &'static str,
+        provider: impl Provider + 'static,
+        data: Value,
+    ) -> Result<Self, DriverError> {
+        let (provider, record) = (Box::new(provider), ServerRecord::load(data)?);
+        Ok(Self { name, provider, record, timing: Timing::DEFAULT, secrets: Secrets::new(), hostbox: None })
+    }
+
+    /// Changes its timeouts.
+    #[must_use]
+    pub fn with_timing(self, timing: Timing) -> Self {
+        Self { timing, ..self }
+    }
+
+    fn launch(&mut self, session: &Session<'_>, ignition: Option<&str>) -> Result<(), DriverError> {
+        if self.record.has_server() {
+            return Ok(());
+        }
+        let (call, machine) = (Call::of(session, self.timing), session.place);
+        credentials::save(machine, &self.secrets)?;
+        let public_key = &generate_login_key(machine)?;
+        call.step("creating the server");
+        self.provider.create(&call, &Launch { machine, owner: Owner::of(machine)?, public_key, ignition })?;
+        call.wait_for("the new server to be listed", || self.provider.server(&call, machine))?;
+        self.start(session)?;
+        call.step(format!("the server runs at {}", self.record.address));
+        Ok(())
+    }
+
+    fn server(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<Server> {
+        self.provider.server(call, machine)?.ok_or_else(|| {
+            DriverError::failed(format!("the provider has no server of machine `{}`", machine.name))
+                .hint(format!(
+                    "check that the credentials are of its account, or run `rmachine rm {}`",
+                    machine.name
+                ))
+                .into()
+        })
+    }
+
+    /// Reads the state before each attempt, because an attempt whose response was lost may have worked.
+    fn request(&self, call: &Call<'_>, machine: &MachineDir, power: Power) -> ApiResult<()> {
+        call.retry(|| {
+            let server = self.server(call, machine)?;
+            match (power, server.state) {
+                (Power::On, State::Running | State::Starting)
+                | (Power::Shutdown, State::Stopped | State::Stopping)
+                | (Power::Off, State::Stopped) => Ok(()),
+                _ => self.provider.power(call, machine, &server, power),
+            }
+        })
+    }
+
+    fn stopped(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<Option<()>> {
+        Ok((self.server(call, machine)?.state == State::Stopped).then_some(()))
+    }
+
+    fn login(&self, session: &Session<'_>) -> Result<Shell, DriverError> {
+        let address = self.record.ssh().ok_or_else(|| DriverError::failed("the server has no address"))?;
+        wait_for_login(session, address, &self.record.ssh_user)
+    }
+
+    fn boot_id(&self, machine: &MachineDir) -> Option<String> {
+        let shell = Shell::connect(machine, self.record.ssh()?, &self.record.ssh_user).ok()?;
+        shell.run("cat /proc/sys/kernel/random/boot_id").ok().filter(|id| !id.is_empty())
+    }
+
+    fn probe_engine(&self, shell: &Shell, machine: &MachineDir) -> Result<(), DriverError> {
+        match self.provider.system() {
+            System::Linux => check_engine(shell, machine)?,
+            System::Hostos => drop(shell.run("systemctl is-active docker.service")?),
+        }
+        let address = self.record.engine().ok_or_else(|| DriverError::failed("the server has no address"))?;
+        TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).map(drop).map_err(|error| {
+            DriverError::new(ErrorKind::TimedOut, format!("the engine is not reachable at {address}"))
+                .source(error)
+                .hint("allow that port in the provider's firewall")
+        })
+    }
+}
+
+impl Driver for ServerDriver {
+    fn name(&self) -> &'static str {
+        self.name
+    }
+
+    fn data(&self) -> Value {
+        serde_json::to_value(&self.record).expect("a record is plain JSON")
+    }
+
+    fn check(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
+        // A mistyped endpoint should not take minutes to report.
+        let call = Call::of(session, Timing { call: self.timing.call / 3, ..self.timing });
+        self.provider.check(&call, session.place).map_err(|error| match DriverError::from(error) {
+            error if error.kind == ErrorKind::Cancelled => error,
+            error => DriverError { kind: ErrorKind::Check, ..error },
+        })?;
+        if self.has_own_ssh() { require_hostbox(self.hostbox.as_deref()) } else { Ok(()) }
+    }
+
+    fn allocate(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
+        if self.has_own_ssh() { self.launch(session, None) } else { Ok(()) }
+    }
+
+    fn create(&mut self, session: &Session<'_>, ignition: &[u8]) -> Result<(), DriverError> {
+        if self.provider.system() == System::Hostos {
+            return self.launch(session, Some(&String::from_utf8_lossy(ignition)));
+        }
+        self.launch(session, None)?;
+        provision(&self.login(session)?, self.hostbox.as_deref(), ignition, session)
+    }
+
+    fn start(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
+        let (call, machine) = (Call::of(session, self.timing), session.place);
+        let mut requested = false;
+        let mut server = call.wait_for("the server to run and have an address", || {
+            let server = self.server(&call, machine)?;
+            if !requested && matches!(server.state, State::Stopped | State::Paused | State::Saved) {
+                self.request(&call, machine, Power::On)?;
+                requested = true;
+            }
+            Ok((server.state == State::Running && server.address.is_some()).then_some(server))
+        })?;
+        if !self.has_own_ssh() {
+            server.ssh_user = self.login_user().to_owned();
+        }
+        self.record.update(server);
+        Ok(())
+    }
+
+    fn wait_ready(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
+        let mut last = Ok(());
+        Call::of(session, self.timing).poll(session.ready_limit, || {
+            last = self.probe_engine(&self.login(session)?, session.place);
+            Ok(last.is_ok().then_some(()))
+        })?;
+        last
+    }
+
+    fn stop(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
+        let (call, limit) = (Call::of(session, self.timing), self.timing.shutdown());
+        self.request(&call, session.place, Power::Shutdown)?;
+        if call.poll(limit, || self.stopped(&call, session.place))?.is_some() {
+            return Ok(());
+        }
+        call.warn(format!("the server did not shut down within {} s and is powered off", limit.as_secs()));
+        self.kill(session)
+    }
+
+    fn kill(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
+        let call = Call::of(session, self.timing);
+        self.request(&call, session.place, Power::Off)?;
+        Ok(call.wait_for("the server to power off", || self.stopped(&call, session.place))?)
+    }
+
+    fn restart(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
+        let (call, before) = (Call::of(session, self.timing), self.boot_id(session.place));
+        if !self.provider.reboot(&call, session.place)? {
+            self.stop(session)?;
+        }
+        self.start(session)?;
+        // A reboot is only queued, and the old engine still answers for a while.
+        let went_down = || Ok((before.is_none() || self.boot_id(session.place) != before).then_some(()));
+        if call.poll(self.timing.shutdown(), went_down)?.is_none() {
+            call.warn("the server has not rebooted yet");
+        }
+        Ok(())
+    }
+
+    fn remove(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
+        self.provider.remove(&Call::of(session, self.timing), session.place)?;
+        self.record.provider_id = None;
+        Ok(())
+    }
+
+    fn state(&self, machine: &MachineDir, limit: Duration) -> Result<State, DriverError> {
+        // The shortest limits are meant for local machines; a provider needs a round trip and a retry.
+        let limit = limit.max(self.timing.request / 6);
+        let timing = Timing { request: self.timing.request.min(limit), call: limit, ..self.timing };
+        let call = Call { cancel: &Cancel::default(), observer: None, timing };
+        if self.record.has_server() {
+            return Ok(self.server(&call, machine)?.state);
+        }
+        Ok(self.provider.server(&call, machine)?.map_or(State::Stopped, |server| server.state))
+    }
+
+    fn address(&self) -> Option<String> {
+        Some(self.record.address.clone()).filter(|address| !address.is_empty())
+    }
+
+    fn private_address(&self) -> Option<String> {
+        Some(self.record.private_address.clone()).filter(|address| !address.is_empty())
+    }
+
+    fn open_cluster_ports(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
+        Ok(self.provider.open_ports(&Call::of(session, self.timing), session.place, &CLUSTER_PORTS)?)
+    }
+
+    fn engine_url(&self) -> Option<String> {
+        self.record.engine().map(|address| format!("tcp://{address}"))
+    }
+
+    fn ssh(&self) -> Option<SshEndpoint> {
+        let (address, user) = (self.record.ssh()?, self.record.ssh_user.clone());
+        Some(SshEndpoint { host: address.ip().to_string(), port: address.port(), user })
+    }
+
+    fn certificate_names(&self) -> Vec<String> {
+        [Some("localhost".to_owned()), self.address(), self.private_address()].into_iter().flatten().collect()
+    }
+
+    fn has_own_ssh(&self) -> bool {
+        self.provider.system() == System::Linux
+    }
+}

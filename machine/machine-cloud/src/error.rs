@@ -1,0 +1,57 @@
+//! Errors of a provider, classified by what the caller may do next.
+
+use std::time::Duration;
+
+use machine_core::driver::DriverError;
+
+/// The result of a call to a provider.
+pub type ApiResult<T> = Result<T, ApiError>;
+
+/// Why a call to a provider failed.
+#[derive(Debug)]
+pub enum ApiError {
+    /// The resource does not exist, or is not visible yet.
+    NotFound(String),
+    /// The resource or its name exists already.
+    Exists(String),
+    /// The request had no effect and may be repeated: a rate limit, or a locked resource.
+    Busy {
+        /// What the provider returned.
+        message: String,
+        /// The delay that it requested.
+        retry_after: Option<Duration>,
+    },
+    /// It is unknown whether the request had an effect.
+    Lost(String),
+    /// Repeating does not help.
+    Fatal(DriverError),
+}
+
+impl From<DriverError> for ApiError {
+    fn from(error: DriverError) -> Self {
+        Self::Fatal(error)
+    }
+}
+
+impl From<ApiError> for DriverError {
+    fn from(error: ApiError) -> Self {
+        match error {
+            ApiError::NotFound(message) | ApiError::Exists(message) => Self::failed(message),
+            ApiError::Busy { message, retry_after: Some(delay) } => {
+                Self::failed(message).hint(format!("try again in {} s", delay.as_secs()))
+            }
+            ApiError::Busy { message, .. } | ApiError::Lost(message) => {
+                Self::failed(message).hint("try again: what exists already is found by its tag")
+            }
+            ApiError::Fatal(error) => error,
+        }
+    }
+}
+
+/// Turns [`ApiError::NotFound`] into `None`.
+pub fn optional<T>(result: ApiResult<T>) -> ApiResult<Option<T>> {
+    match result {
+        Err(ApiError::NotFound(_)) => Ok(None),
+        other => other.map(Some),
+    }
+}

@@ -1,0 +1,231 @@
+//! One blocking, cancellable HTTP request with a deadline. Retries are in [`crate::Call`].
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use machine_core::driver::DriverError;
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use serde::de::DeserializeOwned;
+use tokio::runtime::{Builder, Runtime};
+use url::{Host, Url};
+
+use crate::call::CANCEL_INTERVAL;
+use crate::retry::requested_delay;
+use crate::{ApiError, ApiResult, Call, Fingerprint, tls};
+
+const MAX_RESPONSE: usize = 64 << 20;
+
+/// A client of one API.
+pub struct Http {
+    provider: &'static str,
+    endpoint: String,
+    client: reqwest::Client,
+    runtime: Runtime,
+}
+
+/// An HTTP request.
+pub struct Request<'a> {
+    /// Names the request in error messages.
+    pub operation: &'a str,
+    /// In upper case.
+    pub method: &'a str,
+    /// Path and query, below the endpoint.
+    pub path: &'a str,
+    /// Names and values.
+    pub headers: &'a [(&'static str, String)],
+    /// May be empty.
+    pub body: &'a [u8],
+}
+
+/// An HTTP response.
+pub struct Response {
+    /// The status code.
+    pub status: u16,
+    /// The text of the status line.
+    pub reason: String,
+    /// The body.
+    pub body: String,
+    retry_after: Option<Duration>,
+    context: String,
+}
+
+impl Http {
+    /// With a `fingerprint`, that certificate is trusted and no other.
+    pub fn new(
+        provider: &'static str,
+        endpoint: &str,
+        fingerprint: Option<Fingerprint>,
+    ) -> Result<Self, DriverError> {
+        let failed = || DriverError::failed(format!("could not set up the client for {provider}"));
+        Ok(Self {
+            provider,
+            endpoint: endpoint.trim_end_matches('/').to_owned(),
+            client: http_client(endpoint, fingerprint).map_err(|error| failed().source(error))?,
+            runtime: Builder::new_current_thread()
+                .enable_all()
+                .build()
+                .map_err(|error| failed().source(error))?,
+        })
+    }
+
+    /// Sends a request once. Every status code is a response.
+    pub fn send(&self, call: &Call<'_>, request: &Request<'_>) -> ApiResult<Response> {
+        call.cancel.check()?;
+        tracing::debug!(provider = self.provider, operation = request.operation, "sending request");
+        let cancelled = async {
+            while !call.cancel.is_cancelled() {
+                tokio::time::sleep(CANCEL_INTERVAL).await;
+            }
+        };
+        self.runtime.block_on(async {
+            tokio::select! {
+                response = self.exchange(request, call.timing.request) => response,
+                () = cancelled => Err(DriverError::cancelled().into()),
+            }
+        })
+    }
+
+    async fn exchange(&self, request: &Request<'_>, timeout: Duration) -> ApiResult<Response> {
+        let context = format!("{}: {}", self.provider, request.operation);
+        let method = request.method.parse().expect("methods are constants");
+        let mut builder = self.client.request(method, format!("{}{}", self.endpoint, request.path));
+        for (name, value) in request.headers {
+            builder = builder.header(*name, value);
+        }
+        if ["POST", "PUT"].contains(&request.method) {
+            builder = builder.header("content-length", request.body.len()).body(request.body.to_vec());
+        }
+        let failed = |error| self.transport_error(&context, &error);
+        let mut response = builder.timeout(timeout).send().await.map_err(failed)?;
+        let retry_after =
+            requested_delay(|name| response.headers().get(name)?.to_str().ok(), SystemTime::now());
+        let reason = match response.extensions().get::<hyper::ext::ReasonPhrase>() {
+            Some(reason) => String::from_utf8_lossy(reason.as_bytes()).into_owned(),
+            None => response.status().canonical_reason().unwrap_or_default().to_owned(),
+        };
+        let mut body = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(failed)? {
+            body.extend_from_slice(&chunk);
+            if body.len() > MAX_RESPONSE {
+                return Err(ApiError::Lost(format!("{context}: the response is too large")));
+            }
+        }
+        let body = String::from_utf8_lossy(&body).into_owned();
+        Ok(Response { status: response.status().as_u16(), reason, body, retry_after, context })
+    }
+
+    fn transport_error(&self, context: &str, error: &reqwest::Error) -> ApiError {
+        let mut cause: &dyn std::error::Error = error;
+        while let Some(next) = cause.source() {
+            cause = next;
+        }
+        let message = format!("{context}: no response from {}: {cause}", self.endpoint);
+        if error.is_builder() {
+            DriverError::failed(format!("{context}: {cause}"))
+                .hint("check the endpoint and the credentials")
+                .into()
+        } else if cause.to_string().contains("certificate") {
+            let hint = "check the endpoint; a self-signed certificate needs the driver's fingerprint flag";
+            DriverError::failed(format!("{} is not trusted: {cause}", self.endpoint)).hint(hint).into()
+        } else if error.is_connect() {
+            ApiError::Busy { message, retry_after: None }
+        } else {
+            ApiError::Lost(message)
+        }
+    }
+}
+
+impl Response {
+    /// Whether the status is 2xx.
+    #[must_use]
+    pub fn is_success(&self) -> bool {
+        (200..300).contains(&self.status)
+    }
+
+    /// The body as JSON. An unreadable response counts as lost.
+    pub fn json<T: DeserializeOwned>(&self) -> ApiResult<T> {
+        serde_json::from_str(if self.status == 204 { "null" } else { &self.body })
+            .map_err(|error| ApiError::Lost(self.describe(&format!("invalid response: {error}"))))
+    }
+
+    /// One field of a JSON body.
+    pub fn field<T: DeserializeOwned>(&self, name: &str) -> ApiResult<T> {
+        T::deserialize(&self.json::<serde_json::Value>()?[name]).map_err(|error| {
+            ApiError::Lost(self.describe(&format!("invalid `{name}` in the response: {error}")))
+        })
+    }
+
+    /// An error message with the provider and the operation.
+    #[must_use]
+    pub fn describe(&self, reason: &str) -> String {
+        format!("{}: {reason}", self.context)
+    }
+
+    /// The error for a request that may be repeated later.
+    #[must_use]
+    pub fn busy(&self, reason: &str) -> ApiError {
+        ApiError::Busy { message: self.describe(reason), retry_after: self.retry_after }
+    }
+
+    /// The error that the status code alone implies. `reason` may be empty; `hint` is for a final rejection.
+    #[must_use]
+    pub fn error(&self, reason: &str, hint: &str) -> ApiError {
+        let reason = format!("{} ({})", if reason.is_empty() { &self.reason } else { reason }, self.status);
+        match self.status {
+            429 => self.busy(&reason),
+            408 | 500.. => ApiError::Lost(self.describe(&reason)),
+            _ => DriverError::failed(self.describe(&reason)).hint(hint).into(),
+        }
+    }
+}
+
+/// The asynchronous client below [`Http`].
+pub fn http_client(endpoint: &str, fingerprint: Option<Fingerprint>) -> reqwest::Result<reqwest::Client> {
+    let builder = reqwest::Client::builder()
+        .tls_backend_preconfigured(tls::config(fingerprint))
+        .dns_resolver(Arc::new(Resolver))
+        .user_agent(concat!("rmachine/", env!("CARGO_PKG_VERSION")))
+        .redirect(reqwest::redirect::Policy::none())
+        // An idle connection that the server closed would look like a lost response.
+        .pool_max_idle_per_host(0);
+    // A proxy would see the credentials in plain HTTP.
+    let may_use_proxy = Url::parse(endpoint).is_ok_and(|url| url.scheme() == "https" && !is_loopback(&url));
+    if may_use_proxy { builder.build() } else { builder.no_proxy().build() }
+}
+
+/// Rejects an endpoint to which credentials would travel unencrypted.
+pub fn check_endpoint(endpoint: &str) -> Result<(), DriverError> {
+    let problem = match Url::parse(endpoint) {
+        Ok(url) if url.scheme() == "https" || url.scheme() == "http" && is_loopback(&url) => return Ok(()),
+        Ok(url) if url.scheme() == "http" => "would receive the credentials unencrypted",
+        _ => "is not a valid URL",
+    };
+    Err(DriverError::check(format!("`{endpoint}` {problem}"))
+        .hint("use https://, or http:// on this workstation"))
+}
+
+fn is_loopback(url: &Url) -> bool {
+    url.host().is_some_and(|host| match host {
+        Host::Domain(name) => name == "localhost",
+        Host::Ipv4(address) => address.is_loopback(),
+        Host::Ipv6(address) => address.is_loopback(),
+    })
+}
+
+/// Encodes a query or a form.
+pub fn form<K: AsRef<str>, V: AsRef<str>>(pairs: &[(K, V)]) -> String {
+    url::form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
+}
+
+/// rmachine is a static program, in which the C library resolves no names.
+struct Resolver;
+
+impl Resolve for Resolver {
+    fn resolve(&self, name: Name) -> Resolving {
+        Box::pin(async move {
+            let found = hostos_names::lookup_async(name.as_str()).await?;
+            Ok(Box::new(found.into_iter().map(|address| SocketAddr::new(address, 0))) as Addrs)
+        })
+    }
+}

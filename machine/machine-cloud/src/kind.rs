@@ -1,0 +1,123 @@
+//! Turns the flags of a built-in cloud, which are also its stored settings, into a row of rmachine's table of drivers.
+
+use std::marker::PhantomData;
+
+use clap::{ArgMatches, Args, Command};
+use machine_core::driver::{Cancel, Driver, DriverError, MachineDir};
+use machine_driver::flags::parse;
+use machine_driver::{CreateRequest, DriverInfo, DriverKind, Inventory, Resource};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use uuid::Uuid;
+
+use crate::credentials::{self, Secrets};
+use crate::{ApiResult, Call, Provider, ServerDriver, Timing, stored_settings};
+
+/// A provider whose resources are tagged.
+pub trait Cloud: Provider + Args + Serialize + DeserializeOwned + 'static {
+    /// Its name and capabilities.
+    const INFO: DriverInfo;
+    /// The flag id and the field name of each secret. These fields must not be serialized.
+    const SECRETS: &'static [(&'static str, &'static str)];
+
+    /// Validates and completes the flags of a new machine, without network access.
+    fn configure(&mut self, request: &CreateRequest<'_>) -> Result<(), DriverError>;
+
+    /// The settings of a machine that docker-machine created with a driver of the same name.
+    fn from_docker_machine(_data: &Value) -> Option<Self> {
+        None
+    }
+
+    /// The tagged resources, servers first. With `machine`, those of other machines may be left out.
+    fn resources(&self, call: &Call<'_>, machine: Option<Uuid>) -> ApiResult<Vec<Resource>>;
+
+    /// Deletes a resource. One that is gone already is not an error.
+    fn delete(&self, call: &Call<'_>, resource: &Resource) -> ApiResult<()>;
+
+    /// See [`DriverKind::login_key`].
+    fn login_key(&self) -> Result<Option<Vec<u8>>, DriverError> {
+        Ok(None)
+    }
+}
+
+/// The [`DriverKind`] of a cloud.
+pub struct CloudKind<C>(Timing, PhantomData<fn() -> C>);
+
+impl<C: Cloud> CloudKind<C> {
+    /// With these timeouts.
+    #[must_use]
+    pub const fn new(timing: Timing) -> Self {
+        Self(timing, PhantomData)
+    }
+
+    fn driver(
+        &self,
+        cloud: C,
+        request: &CreateRequest<'_>,
+        secrets: Secrets,
+    ) -> Result<Box<dyn Driver>, DriverError> {
+        let settings = serde_json::to_value(&cloud)
+            .map_err(|error| DriverError::check("the flags cannot be stored").source(error))?;
+        Ok(Box::new(ServerDriver::new(C::INFO.name, cloud, request, settings, secrets).with_timing(self.0)))
+    }
+
+    fn stored(data: &Value, secrets: Secrets) -> Result<C, DriverError> {
+        let invalid = || DriverError::failed(format!("config.json does not describe {}", C::INFO.summary));
+        let Some(Value::Object(mut settings)) = stored_settings(data).cloned() else {
+            return C::from_docker_machine(data).ok_or_else(invalid);
+        };
+        settings.extend(secrets);
+        serde_json::from_value(settings.into()).map_err(|error| invalid().source(error))
+    }
+}
+
+impl<C: Cloud> DriverKind for CloudKind<C> {
+    fn info(&self) -> DriverInfo {
+        C::INFO
+    }
+
+    fn add_flags(&self, command: Command) -> Result<Command, DriverError> {
+        let own = C::augment_args(Command::new(C::INFO.name));
+        let flags = own.get_arguments().map(|flag| flag.clone().hide_env_values(true));
+        Ok(command.args(flags))
+    }
+
+    fn configure(&self, request: &CreateRequest<'_>) -> Result<Box<dyn Driver>, DriverError> {
+        let mut cloud: C = parse(request.flags)?;
+        cloud.configure(request)?;
+        self.driver(cloud, request, credentials::from_command_line(request.flags, C::SECRETS))
+    }
+
+    fn load(&self, machine: &MachineDir, data: Value) -> Result<Box<dyn Driver>, DriverError> {
+        let cloud = Self::stored(&data, credentials::load(machine)?)?;
+        Ok(Box::new(ServerDriver::load(C::INFO.name, cloud, data)?.with_timing(self.0)))
+    }
+
+    /// Keeps the stored settings: in another region, what was created already would not be found.
+    fn resume(&self, request: &CreateRequest<'_>, data: Value) -> Result<Box<dyn Driver>, DriverError> {
+        let mut secrets = credentials::load(request.machine)?;
+        secrets.extend(credentials::from_command_line(request.flags, C::SECRETS));
+        self.driver(Self::stored(&data, secrets.clone())?, request, secrets)
+    }
+
+    fn login_key(&self, flags: &ArgMatches) -> Result<Option<Vec<u8>>, DriverError> {
+        parse::<C>(flags)?.login_key()
+    }
+
+    fn inventory(&self, flags: &ArgMatches) -> Result<Box<dyn Inventory>, DriverError> {
+        Ok(Box::new(Account(parse::<C>(flags)?, self.0)))
+    }
+}
+
+struct Account<C>(C, Timing);
+
+impl<C: Cloud> Inventory for Account<C> {
+    fn list(&self, cancel: &Cancel) -> Result<Vec<Resource>, DriverError> {
+        Ok(self.0.resources(&Call { cancel, observer: None, timing: self.1 }, None)?)
+    }
+
+    fn delete(&self, cancel: &Cancel, resource: &Resource) -> Result<(), DriverError> {
+        Ok(self.0.delete(&Call { cancel, observer: None, timing: self.1 }, resource)?)
+    }
+}

@@ -1,0 +1,30 @@
+//! What drivers of remote servers share. A driver implements [`Provider`], a few idempotent calls, and [`ServerDriver`]
+//! turns that into a machine. A built-in cloud also implements [`Cloud`], and exports a [`CloudKind`].
+//!
+//! Responses get lost and processes get killed. So every resource is tagged with its [`Owner`], is looked up before it is
+//! created, and is entered in the machine's cleanup list before the request is sent.
+
+mod call;
+pub mod cleanup;
+pub mod credentials;
+mod driver;
+mod error;
+mod http;
+mod kind;
+mod owner;
+mod provider;
+mod record;
+pub mod retry;
+mod tls;
+mod user_data;
+
+pub use call::{Call, Timing};
+pub use driver::ServerDriver;
+pub use error::{ApiError, ApiResult, optional};
+pub use http::{Http, Request, Response, check_endpoint, form, http_client};
+pub use kind::{Cloud, CloudKind};
+pub use owner::Owner;
+pub use provider::{Launch, Power, Provider, Server, System};
+pub use record::stored_settings;
+pub use tls::Fingerprint;
+pub use user_data::user_data;

@@ -1,0 +1,112 @@
+//! The calls that a provider of servers implements.
+
+use std::net::IpAddr;
+
+use machine_core::driver::MachineDir;
+use machine_core::ports::{ENGINE_PORT, SSH_PORT};
+use machine_types::State;
+use serde::{Deserialize, Serialize};
+
+use crate::{ApiResult, Call, Owner};
+
+/// Creates and controls the server of one machine. Waiting, ssh and the engine are [`crate::ServerDriver`]'s job.
+pub trait Provider: Send {
+    /// What the server boots.
+    fn system(&self) -> System;
+
+    /// Validates settings and credentials. Creates nothing.
+    fn check(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<()>;
+
+    /// Creates what is missing of the server. It need not be running afterwards.
+    fn create(&self, call: &Call<'_>, launch: &Launch<'_>) -> ApiResult<()>;
+
+    /// The machine's server, if it has one.
+    fn server(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<Option<Server>>;
+
+    /// Requests a change of state, once. The caller retries and waits.
+    fn power(&self, call: &Call<'_>, machine: &MachineDir, server: &Server, power: Power) -> ApiResult<()>;
+
+    /// Reboots the server. `false` means that it must be stopped and started instead.
+    fn reboot(&self, _call: &Call<'_>, _machine: &MachineDir) -> ApiResult<bool> {
+        Ok(false)
+    }
+
+    /// Allows these TCP ports in a firewall that the provider manages.
+    fn open_ports(&self, _call: &Call<'_>, _machine: &MachineDir, _ports: &[u16]) -> ApiResult<()> {
+        Ok(())
+    }
+
+    /// Removes all that `create` made, even if that failed or was killed.
+    fn remove(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<()>;
+}
+
+/// The operating system of a server.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum System {
+    /// A distribution with systemd, on which the daemons are installed over ssh.
+    #[default]
+    Linux,
+    /// Our own image, configured by Ignition.
+    Hostos,
+}
+
+/// What a new server is given.
+pub struct Launch<'a> {
+    /// The machine.
+    pub machine: &'a MachineDir,
+    /// The tags of every resource.
+    pub owner: Owner,
+    /// The `authorized_keys` line of the login.
+    pub public_key: &'a str,
+    /// The Ignition config, for [`System::Hostos`].
+    pub ignition: Option<&'a str>,
+}
+
+/// A server as its provider reports it. This is also the result of an external driver's `status`.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(default)]
+pub struct Server {
+    /// The provider's id.
+    pub id: String,
+    /// Its power state.
+    pub state: State,
+    /// Where this workstation reaches it.
+    pub address: Option<IpAddr>,
+    /// Its address in the provider's network.
+    pub private_address: Option<IpAddr>,
+    /// Where its ssh server is, if not at `address`.
+    pub ssh_address: Option<IpAddr>,
+    /// The port of its ssh server.
+    pub ssh_port: u16,
+    /// The login on a [`System::Linux`].
+    pub ssh_user: String,
+    /// The port of its engine.
+    pub engine_port: u16,
+}
+
+impl Default for Server {
+    fn default() -> Self {
+        Self {
+            id: String::new(),
+            state: State::Error,
+            address: None,
+            private_address: None,
+            ssh_address: None,
+            ssh_port: SSH_PORT,
+            ssh_user: "root".into(),
+            engine_port: ENGINE_PORT,
+        }
+    }
+}
+
+/// A change of a server's power state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Power {
+    /// Power on.
+    On,
+    /// Request an orderly shutdown.
+    Shutdown,
+    /// Cut the power.
+    Off,
+}
