@@ -55,6 +55,7 @@ const EVERYWHERE: &[&str] = &[
     "go-duration",
     "go-template",
     "hostos-names",
+    "iso9660",
     "must-run",
     "passwd-file",
     "quiet-stdout",

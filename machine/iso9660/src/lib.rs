@@ -1,14 +1,14 @@
 //! An ISO 9660 image of one file, as a cloud attaches its config drive.
 
 const SECTOR: usize = 2048;
-/// The first sixteen sectors are nobody's, then come the descriptors.
+/// The first sixteen sectors are reserved, then come the descriptors.
 const ROOT: usize = 18;
 const DIRECTORY: u8 = 2;
 
-/// The image with this label, and in it a file below nested folders.
+/// The image with this label, and in it a file below nested directories.
 #[must_use]
-pub fn iso(label: &str, folders: &[&str], name: &str, content: &[u8]) -> Vec<u8> {
-    let file = ROOT + folders.len() + 1;
+pub fn iso(label: &str, directories: &[&str], name: &str, content: &[u8]) -> Vec<u8> {
+    let file = ROOT + directories.len() + 1;
     let mut image = vec![0; (file + content.len().div_ceil(SECTOR)) * SECTOR];
     let sectors = image.len() / SECTOR;
     let mut put = |sector: usize, bytes: &[u8]| {
@@ -19,8 +19,8 @@ pub fn iso(label: &str, folders: &[&str], name: &str, content: &[u8]) -> Vec<u8>
     put(file, content);
     for (depth, sector) in (ROOT..file).enumerate() {
         let above = sector.saturating_sub(1).max(ROOT);
-        let child = match folders.get(depth) {
-            Some(folder) => record(folder.as_bytes(), sector + 1, SECTOR, DIRECTORY),
+        let child = match directories.get(depth) {
+            Some(directory) => record(directory.as_bytes(), sector + 1, SECTOR, DIRECTORY),
             None => record(name.as_bytes(), file, content.len(), 0),
         };
         let itself = record(&[0], sector, SECTOR, DIRECTORY);
@@ -42,7 +42,7 @@ fn descriptor(label: &str, sectors: usize) -> Vec<u8> {
     bytes
 }
 
-/// An entry of a folder.
+/// An entry of a directory.
 fn record(name: &[u8], sector: usize, length: usize, flags: u8) -> Vec<u8> {
     let size = (33 + name.len()).next_multiple_of(2);
     let mut bytes = vec![u8::try_from(size).expect("names are short"), 0];

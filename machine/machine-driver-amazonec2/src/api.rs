@@ -1,0 +1,178 @@
+//! Signed requests to EC2's query API: parameters, errors and pages.
+
+use machine_cloud::{ApiError, ApiResult, Call, Http, Owner, Request, Response, check_endpoint, form};
+use machine_core::driver::DriverError;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use time::OffsetDateTime;
+use time::macros::format_description;
+use url::{Position, Url};
+use uuid::Uuid;
+
+use crate::credentials::{self, Credentials};
+use crate::signature::{Signed, authorization};
+use crate::{AmazonEc2, xml};
+
+/// One action with its parameters.
+#[derive(Clone)]
+pub(crate) struct Query {
+    action: &'static str,
+    parameters: Vec<(String, String)>,
+    filters: u32,
+}
+
+impl Query {
+    pub(crate) fn new(action: &'static str) -> Self {
+        Self { action, parameters: Vec::new(), filters: 0 }
+            .with("Action", action)
+            .with("Version", "2016-11-15")
+    }
+
+    pub(crate) fn with(self, name: &str, value: impl ToString) -> Self {
+        self.with_some(name, Some(value))
+    }
+
+    /// Adds the parameter unless its value is missing or empty.
+    pub(crate) fn with_some(mut self, name: &str, value: Option<impl ToString>) -> Self {
+        let value = value.map(|value| value.to_string()).filter(|value| !value.is_empty());
+        self.parameters.extend(value.map(|value| (name.to_owned(), value)));
+        self
+    }
+
+    pub(crate) fn filter(mut self, name: &str, value: &str) -> Self {
+        self.filters += 1;
+        let prefix = format!("Filter.{}", self.filters);
+        self.with(&format!("{prefix}.Name"), name).with(&format!("{prefix}.Value.1"), value)
+    }
+
+    /// Selects the resources of one machine, or of all.
+    pub(crate) fn owned_by(self, machine: Option<Uuid>) -> Self {
+        match machine {
+            Some(id) => self.filter(&format!("tag:{}", Owner::MACHINE_LABEL), &id.to_string()),
+            None => self.filter("tag-key", Owner::MACHINE_LABEL),
+        }
+    }
+
+    /// Tags resources as they are created, so that none is ever untagged.
+    pub(crate) fn tagged(mut self, kinds: &[&str], tags: &[(String, String)]) -> Self {
+        for (number, kind) in (1..).zip(kinds) {
+            self = self.with(&format!("TagSpecification.{number}.ResourceType"), kind);
+            for (index, (key, value)) in (1..).zip(tags) {
+                let tag = format!("TagSpecification.{number}.Tag.{index}");
+                self.parameters
+                    .extend([(format!("{tag}.Key"), key.clone()), (format!("{tag}.Value"), value.clone())]);
+            }
+        }
+        self
+    }
+}
+
+/// A `tagSet`.
+#[derive(Default, Deserialize)]
+pub(crate) struct Tags(Vec<Tag>);
+
+#[derive(Deserialize)]
+struct Tag {
+    key: String,
+    value: Option<String>,
+}
+
+impl Tags {
+    pub(crate) fn get(&self, key: &str) -> Option<&str> {
+        self.0.iter().find(|tag| tag.key == key)?.value.as_deref()
+    }
+
+    pub(crate) fn owner(&self) -> Option<Owner> {
+        Owner::from_labels(|key| self.get(key))
+    }
+}
+
+pub(crate) struct Api<'a> {
+    pub(crate) call: &'a Call<'a>,
+    pub(crate) settings: &'a AmazonEc2,
+    http: Http,
+    url: Url,
+    credentials: Credentials,
+}
+
+impl<'a> Api<'a> {
+    pub(crate) fn new(settings: &'a AmazonEc2, call: &'a Call<'a>) -> Result<Self, DriverError> {
+        let endpoint = settings.endpoint_url();
+        if !settings.insecure_transport {
+            check_endpoint(&endpoint)?;
+        }
+        let url = Url::parse(&endpoint)
+            .map_err(|error| DriverError::check(format!("`{endpoint}` is not a valid URL")).source(error))?;
+        let http = Http::new("EC2", &url[..Position::BeforePath], None)?;
+        Ok(Self { call, settings, http, url, credentials: credentials::resolve(settings, call)? })
+    }
+
+    /// Sends one request.
+    pub(crate) fn send(&self, query: &Query) -> ApiResult<Value> {
+        let format = format_description!("[year][month][day]T[hour][minute][second]Z");
+        let time = OffsetDateTime::now_utc().format(format).expect("the present has a date");
+        let mut headers = vec![
+            ("content-type", "application/x-www-form-urlencoded".to_owned()),
+            ("host", self.url[Position::BeforeHost..Position::AfterPort].to_owned()),
+            ("x-amz-date", time.clone()),
+        ];
+        headers.extend(self.credentials.token.clone().map(|token| ("x-amz-security-token", token)));
+        let body = form(&query.parameters);
+        let (method, path, body, region) = ("POST", self.url.path(), body.as_bytes(), &self.settings.region);
+        let signed = Signed { method, path, headers: &headers, body, time: &time, region, service: "ec2" };
+        headers.push(("authorization", authorization(&signed, &self.credentials)));
+        let response = self
+            .http
+            .send(self.call, &Request { operation: query.action, method, path, headers: &headers, body })?;
+        if !response.is_success() {
+            return Err(error(&response));
+        }
+        xml::parse(&response.body, &format!("{}Response", query.action))
+            .ok_or_else(|| ApiError::Lost(response.describe("invalid response")))
+    }
+
+    /// Sends a request that refers to new resources, which EC2 may not know at first.
+    pub(crate) fn send_when_known(&self, query: &Query) -> ApiResult<Value> {
+        let sent = self.call.poll(self.call.timing.settle, || machine_cloud::optional(self.send(query)))?;
+        sent.map_or_else(|| self.send(query), Ok)
+    }
+
+    /// The items of `set` on all pages. An empty page may have a successor.
+    pub(crate) fn list<T: DeserializeOwned>(&self, query: &Query, set: &str) -> ApiResult<Vec<T>> {
+        let (mut all, mut token) = (Vec::new(), None);
+        loop {
+            let query = query.clone().with_some("NextToken", token.as_ref());
+            let page = self.call.retry(|| self.send(&query))?;
+            let items = Option::<Vec<T>>::deserialize(&page[set]).map_err(|error| {
+                ApiError::Lost(format!("EC2: {}: invalid response: {error}", query.action))
+            })?;
+            all.extend(items.into_iter().flatten());
+            match page["nextToken"].as_str().map(str::to_owned) {
+                next if next.is_none() || next == token => return Ok(all),
+                next => token = next,
+            }
+        }
+    }
+}
+
+fn error(response: &Response) -> ApiError {
+    let body = xml::parse(&response.body, "Response").unwrap_or_default();
+    let error = &body["Errors"]["Error"];
+    let Some(code) = error["Code"].as_str() else { return response.error("", "") };
+    let reason = format!("{code}: {}", error["Message"].as_str().unwrap_or_default());
+    let fatal = |hint: &str| DriverError::failed(response.describe(&reason)).hint(hint).into();
+    match code {
+        _ if code.ends_with(".NotFound") => ApiError::NotFound(response.describe(&reason)),
+        _ if code.ends_with(".Duplicate") => ApiError::Exists(response.describe(&reason)),
+        _ if code.contains("Throttl") => response.busy(&reason),
+        "RequestLimitExceeded" | "DependencyViolation" | "IncorrectInstanceState" => response.busy(&reason),
+        "AuthFailure" | "SignatureDoesNotMatch" | "RequestExpired" => {
+            fatal("check the credentials and this computer's clock")
+        }
+        "UnauthorizedOperation" => fatal("docs/cloud-drivers.md lists the IAM actions that the driver needs"),
+        "InsufficientInstanceCapacity" | "Unsupported" => fatal("try another zone or instance type"),
+        "SpotMaxPriceTooLow" => fatal("raise `--amazonec2-spot-price`"),
+        _ => response.error(&reason, ""),
+    }
+}

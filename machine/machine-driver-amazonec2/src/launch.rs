@@ -1,0 +1,118 @@
+//! Creates an instance with its key pair.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use machine_cloud::cleanup::create_once;
+use machine_cloud::{ApiResult, Launch, user_data};
+use machine_core::driver::DriverError;
+use serde::Deserialize;
+
+use crate::api::{Api, Query};
+use crate::provider::{INSTANCE, KEY_PAIR, instances, key_pairs};
+use crate::{AmazonEc2, network};
+
+pub(crate) const MAX_USER_DATA: usize = 16 * 1024;
+/// Canonical's account. Anyone can publish an image of the same name.
+const UBUNTU_OWNER: &str = "099720109477";
+const UBUNTU_NAME: &str = "ubuntu/images/hvm-ssd-gp3/ubuntu-noble-24.04-amd64-server-*";
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Image {
+    image_id: String,
+    architecture: String,
+    root_device_name: String,
+    creation_date: Option<String>,
+}
+
+pub(crate) fn image(api: &Api<'_>) -> ApiResult<Image> {
+    let query = match &api.settings.ami {
+        Some(id) => Query::new("DescribeImages").with("ImageId.1", id),
+        None => Query::new("DescribeImages").with("Owner.1", UBUNTU_OWNER).filter("name", UBUNTU_NAME),
+    };
+    let usable = api.list::<Image>(&query, "imagesSet")?.into_iter().filter(|it| it.architecture == "x86_64");
+    usable.max_by_key(|image| image.creation_date.clone()).ok_or_else(|| {
+        let name = api.settings.ami.as_deref().unwrap_or("of Ubuntu 24.04");
+        let message = format!("{} has no x86_64 image {name}", api.settings.region);
+        DriverError::check(message).hint("name one with `--amazonec2-ami`").into()
+    })
+}
+
+pub(crate) fn create(api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<()> {
+    let (settings, machine) = (api.settings, launch.machine);
+    let user_data = user_data(launch.ignition, settings.userdata.as_deref(), MAX_USER_DATA)?;
+    let (image, subnet) = (image(api)?, network::subnet(api)?);
+    let mut query = run_instances(settings, &image)
+        // EC2 itself then answers a repeated request with the first instance.
+        .with("ClientToken", machine.id)
+        .with("KeyName", key_pair(api, launch)?)
+        .with("UserData", STANDARD.encode(user_data))
+        .with("NetworkInterface.1.SubnetId", &subnet.subnet_id)
+        .tagged(&[INSTANCE, "volume", "network-interface"], &tags(settings, launch));
+    for (number, group) in (1..).zip(network::security_groups(api, launch, &subnet.vpc_id)?) {
+        query = query.with(&format!("NetworkInterface.1.SecurityGroupId.{number}"), group.group_id);
+    }
+    let find =
+        || Ok(instances(api, Query::new("DescribeInstances").owned_by(Some(machine.id)))?.pop().map(drop));
+    create_once(api.call, machine, INSTANCE, find, || api.send_when_known(&query).map(drop))
+}
+
+fn tags(settings: &AmazonEc2, launch: &Launch<'_>) -> Vec<(String, String)> {
+    let mut tags = std::collections::BTreeMap::from([("Name".to_owned(), launch.machine.name.to_string())]);
+    tags.extend(settings.tags.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())));
+    tags.extend(launch.owner.labels());
+    tags.into_iter().collect()
+}
+
+fn key_pair(api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<String> {
+    if let Some(name) = &api.settings.keypair_name {
+        return Ok(name.clone());
+    }
+    let name = launch.owner.unique_name();
+    let query = Query::new("ImportKeyPair")
+        .with("KeyName", &name)
+        .with("PublicKeyMaterial", STANDARD.encode(launch.public_key))
+        .tagged(&[KEY_PAIR], &launch.owner.labels());
+    let find = || Ok(key_pairs(api, Some(launch.machine.id))?.pop().map(drop));
+    create_once(api.call, launch.machine, KEY_PAIR, find, || api.send(&query).map(drop))?;
+    Ok(name)
+}
+
+/// The parameters that follow from the flags alone.
+fn run_instances(settings: &AmazonEc2, image: &Image) -> Query {
+    let is_encrypted = settings.encrypt_ebs_volume || settings.kms_key.is_some();
+    let is_arn = settings.iam_instance_profile.as_ref().is_some_and(|profile| profile.starts_with("arn:"));
+    let profile = if is_arn { "IamInstanceProfile.Arn" } else { "IamInstanceProfile.Name" };
+    let query = Query::new("RunInstances")
+        .with("ImageId", &image.image_id)
+        .with("InstanceType", &settings.instance_type)
+        .with("MinCount", 1)
+        .with("MaxCount", 1)
+        .with("Monitoring.Enabled", settings.monitoring)
+        .with_some("EbsOptimized", settings.use_ebs_optimized_instance.then_some(true))
+        .with_some(profile, settings.iam_instance_profile.as_ref())
+        .with("NetworkInterface.1.DeviceIndex", 0)
+        .with("NetworkInterface.1.AssociatePublicIpAddress", !settings.private_address_only)
+        .with("NetworkInterface.1.DeleteOnTermination", true)
+        .with(
+            "BlockDeviceMapping.1.DeviceName",
+            settings.device_name.as_ref().unwrap_or(&image.root_device_name),
+        )
+        .with("BlockDeviceMapping.1.Ebs.VolumeSize", settings.root_size)
+        .with("BlockDeviceMapping.1.Ebs.VolumeType", &settings.volume_type)
+        .with("BlockDeviceMapping.1.Ebs.DeleteOnTermination", true)
+        .with_some("BlockDeviceMapping.1.Ebs.Encrypted", is_encrypted.then_some(true))
+        .with_some("BlockDeviceMapping.1.Ebs.KmsKeyId", settings.kms_key.as_ref())
+        .with("MetadataOptions.HttpTokens", &settings.http_tokens)
+        .with("MetadataOptions.HttpEndpoint", &settings.http_endpoint)
+        .with("MetadataOptions.HttpPutResponseHopLimit", settings.metadata_token_response_hop_limit);
+    if !settings.request_spot_instance {
+        return query;
+    }
+    let block = settings.block_duration_minutes.filter(|minutes| *minutes != 0);
+    query
+        .with("InstanceMarketOptions.MarketType", "spot")
+        .with("InstanceMarketOptions.SpotOptions.SpotInstanceType", "one-time")
+        .with("InstanceMarketOptions.SpotOptions.MaxPrice", &settings.spot_price)
+        .with_some("InstanceMarketOptions.SpotOptions.BlockDurationMinutes", block)
+}

@@ -1,0 +1,19 @@
+//! Machines as instances of Amazon EC2, with docker-machine's flags.
+//!
+//! By default the daemons are installed on Canonical's newest Ubuntu 24.04. Importing images is not done here.
+
+mod api;
+mod credentials;
+mod launch;
+mod network;
+mod provider;
+mod settings;
+mod signature;
+mod xml;
+
+use machine_cloud::{CloudKind, Timing};
+use machine_driver::DriverKind;
+pub use settings::AmazonEc2;
+
+/// The driver `amazonec2`.
+pub const DRIVER: &dyn DriverKind = &CloudKind::<AmazonEc2>::new(Timing::DEFAULT);

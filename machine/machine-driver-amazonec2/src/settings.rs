@@ -1,0 +1,182 @@
+//! The driver's flags, and the settings of machines that docker-machine created.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// The flags of `create`, which are also the stored settings.
+#[derive(Args, Default, Serialize, Deserialize)]
+#[command(next_help_heading = "Driver amazonec2")]
+#[serde(rename_all = "PascalCase", default)]
+pub struct AmazonEc2 {
+    /// Access key [default: ~/.aws/credentials, then this instance's role]
+    #[arg(id = "amazonec2-access-key", long, env = "AWS_ACCESS_KEY_ID", value_name = "ID")]
+    #[serde(skip_serializing)]
+    pub(crate) access_key: Option<String>,
+    /// Secret key
+    #[arg(id = "amazonec2-secret-key", long, env = "AWS_SECRET_ACCESS_KEY", value_name = "KEY")]
+    #[serde(skip_serializing)]
+    pub(crate) secret_key: Option<String>,
+    /// Session token
+    #[arg(id = "amazonec2-session-token", long, env = "AWS_SESSION_TOKEN", value_name = "TOKEN")]
+    #[serde(skip_serializing)]
+    pub(crate) session_token: Option<String>,
+    /// Profile in ~/.aws/credentials
+    #[arg(id = "amazonec2-profile", long, env = "AWS_PROFILE", value_name = "NAME")]
+    pub(crate) profile: Option<String>,
+    /// Region
+    #[arg(id = "amazonec2-region", long, env = "AWS_DEFAULT_REGION")]
+    #[arg(default_value = "us-east-1", value_name = "REGION")]
+    pub(crate) region: String,
+    /// Availability zone
+    #[arg(id = "amazonec2-zone", long, env = "AWS_ZONE", default_value = "a", value_name = "LETTER")]
+    pub(crate) zone: String,
+    /// Image [default: the newest Ubuntu 24.04]
+    #[arg(id = "amazonec2-ami", long, env = "AWS_AMI", value_name = "ID")]
+    pub(crate) ami: Option<String>,
+    /// The image holds a disk from `rmachine image disk`
+    #[arg(id = "amazonec2-hostos", long)]
+    pub(crate) hostos: bool,
+    /// Instance type; it must be x86
+    #[arg(id = "amazonec2-instance-type", long, env = "AWS_INSTANCE_TYPE")]
+    #[arg(default_value = "t3.micro", value_name = "TYPE")]
+    pub(crate) instance_type: String,
+    /// VPC [default: the default VPC]
+    #[arg(id = "amazonec2-vpc-id", long, env = "AWS_VPC_ID", value_name = "ID")]
+    pub(crate) vpc_id: Option<String>,
+    /// Subnet [default: one of the VPC in the zone]
+    #[arg(id = "amazonec2-subnet-id", long, env = "AWS_SUBNET_ID", value_name = "ID")]
+    pub(crate) subnet_id: Option<String>,
+    /// Shared security group, which `rm` keeps [default: one per machine]
+    #[arg(id = "amazonec2-security-group", long, env = "AWS_SECURITY_GROUP")]
+    #[arg(value_name = "NAME", value_delimiter = ',')]
+    pub(crate) security_group: Vec<String>,
+    /// Add no rules to the shared security groups
+    #[arg(id = "amazonec2-security-group-readonly", long, env = "AWS_SECURITY_GROUP_READONLY")]
+    pub(crate) security_group_readonly: bool,
+    /// Further port to open to the internet
+    #[arg(id = "amazonec2-open-port", long, value_name = "PORT[/udp]", value_delimiter = ',')]
+    pub(crate) open_port: Vec<String>,
+    /// Tags, as key1,value1,key2,value2
+    #[arg(id = "amazonec2-tags", long, env = "AWS_TAGS", value_name = "KEY,VALUE", value_delimiter = ',')]
+    pub(crate) tags: Vec<String>,
+    /// Root device [default: the image's]
+    #[arg(id = "amazonec2-device-name", long, env = "AWS_DEVICE_NAME", value_name = "PATH")]
+    pub(crate) device_name: Option<String>,
+    /// Size of the root volume
+    #[arg(id = "amazonec2-root-size", long, env = "AWS_ROOT_SIZE", default_value = "16", value_name = "GB")]
+    pub(crate) root_size: u32,
+    /// Type of the root volume
+    #[arg(id = "amazonec2-volume-type", long, env = "AWS_VOLUME_TYPE")]
+    #[arg(default_value = "gp3", value_name = "TYPE")]
+    pub(crate) volume_type: String,
+    /// Encrypt the root volume
+    #[arg(id = "amazonec2-encrypt-ebs-volume", long)]
+    #[arg(alias = "amazonec2-volume-encrypted")]
+    pub(crate) encrypt_ebs_volume: bool,
+    /// KMS key for that
+    #[arg(id = "amazonec2-kms-key", long, value_name = "KEY")]
+    #[arg(alias = "amazonec2-volume-kms-key")]
+    pub(crate) kms_key: Option<String>,
+    /// IAM instance profile
+    #[arg(id = "amazonec2-iam-instance-profile", long, env = "AWS_INSTANCE_PROFILE", value_name = "NAME")]
+    pub(crate) iam_instance_profile: Option<String>,
+    /// User to log in as
+    #[arg(id = "amazonec2-ssh-user", long, env = "AWS_SSH_USER")]
+    #[arg(default_value = "ubuntu", value_name = "USER")]
+    pub(crate) ssh_user: String,
+    /// Port of the ssh server
+    #[arg(id = "amazonec2-ssh-port", long, env = "AWS_SSH_PORT", default_value = "22", value_name = "PORT")]
+    pub(crate) ssh_port: u16,
+    /// Private key to log in with [default: a new one]
+    #[arg(id = "amazonec2-ssh-keypath", long, env = "AWS_SSH_KEYPATH", value_name = "FILE")]
+    pub(crate) ssh_keypath: Option<PathBuf>,
+    /// Existing key pair of that key, which `rm` keeps
+    #[arg(id = "amazonec2-keypair-name", long, env = "AWS_KEYPAIR_NAME", value_name = "NAME")]
+    pub(crate) keypair_name: Option<String>,
+    /// File with user data for cloud-init
+    #[arg(id = "amazonec2-userdata", long, env = "AWS_USERDATA", value_name = "FILE")]
+    pub(crate) userdata: Option<PathBuf>,
+    /// Request a spot instance
+    #[arg(id = "amazonec2-request-spot-instance", long)]
+    pub(crate) request_spot_instance: bool,
+    /// Highest price per hour; empty for the on-demand price
+    #[arg(id = "amazonec2-spot-price", long, default_value = "0.50", value_name = "USD")]
+    pub(crate) spot_price: String,
+    /// Duration of a spot block
+    #[arg(id = "amazonec2-block-duration-minutes", long, value_name = "MINUTES")]
+    pub(crate) block_duration_minutes: Option<u32>,
+    /// No public address
+    #[arg(id = "amazonec2-private-address-only", long)]
+    pub(crate) private_address_only: bool,
+    /// Reach the instance at its private address
+    #[arg(id = "amazonec2-use-private-address", long)]
+    pub(crate) use_private_address: bool,
+    /// Detailed CloudWatch monitoring
+    #[arg(id = "amazonec2-monitoring", long)]
+    pub(crate) monitoring: bool,
+    /// EBS-optimized instance
+    #[arg(id = "amazonec2-use-ebs-optimized-instance", long)]
+    pub(crate) use_ebs_optimized_instance: bool,
+    /// Tokens of the metadata service: required or optional
+    #[arg(id = "amazonec2-http-tokens", long, default_value = "required", value_name = "MODE")]
+    #[arg(alias = "amazonec2-metadata-token")]
+    pub(crate) http_tokens: String,
+    /// The metadata service: enabled or disabled
+    #[arg(id = "amazonec2-http-endpoint", long, default_value = "enabled", value_name = "MODE")]
+    pub(crate) http_endpoint: String,
+    /// 2 lets containers reach the metadata service
+    #[arg(id = "amazonec2-metadata-token-response-hop-limit", long, default_value = "1")]
+    #[arg(value_name = "HOPS")]
+    pub(crate) metadata_token_response_hop_limit: u8,
+    /// Ignored: requests are retried for three minutes
+    #[arg(id = "amazonec2-retries", long, value_name = "COUNT", hide = true)]
+    #[arg(allow_negative_numbers = true)]
+    retries: Option<i32>,
+    /// URL or host of the API [default: the region's]
+    #[arg(id = "amazonec2-endpoint", long, env = "AWS_ENDPOINT", value_name = "URL")]
+    pub(crate) endpoint: Option<String>,
+    /// Allow plain HTTP to that endpoint
+    #[arg(id = "amazonec2-insecure-transport", long, env = "AWS_INSECURE_TRANSPORT")]
+    pub(crate) insecure_transport: bool,
+    #[arg(skip)]
+    #[serde(skip)]
+    pub(crate) adopted: Option<Adopted>,
+}
+
+/// What docker-machine created. It has no tags of ours.
+pub(crate) struct Adopted {
+    pub(crate) instance: Option<String>,
+    pub(crate) key_pair: Option<String>,
+}
+
+impl AmazonEc2 {
+    pub(crate) fn adopt(data: &Value) -> Option<Self> {
+        let text = |key: &str| data[key].as_str().filter(|text| !text.is_empty()).map(str::to_owned);
+        let key_pair = text("KeyName").filter(|_| data["ExistingKey"] != true);
+        Some(Self {
+            adopted: Some(Adopted { instance: text("InstanceId"), key_pair }),
+            access_key: text("AccessKey"),
+            secret_key: text("SecretKey"),
+            session_token: text("SessionToken"),
+            region: text("Region")?,
+            endpoint: text("Endpoint"),
+            insecure_transport: data["DisableSSL"] == true,
+            use_private_address: data["UsePrivateIP"] == true || data["PrivateIPOnly"] == true,
+            ssh_user: text("SSHUser").unwrap_or_else(|| "ubuntu".into()),
+            ssh_port: data["SSHPort"].as_u64()?.try_into().ok()?,
+            ..Self::default()
+        })
+    }
+
+    pub(crate) fn endpoint_url(&self) -> String {
+        match &self.endpoint {
+            Some(url) if url.contains("://") => url.clone(),
+            Some(host) => format!("{}://{host}", if self.insecure_transport { "http" } else { "https" }),
+            None if self.region.starts_with("cn-") => format!("https://ec2.{}.amazonaws.com.cn", self.region),
+            None => format!("https://ec2.{}.amazonaws.com", self.region),
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! AWS Signature Version 4 for requests without a query string.
+
+use ring::digest::{SHA256, digest};
+use ring::hmac;
+
+use crate::credentials::Credentials;
+
+/// The parts of a request that are signed.
+pub(crate) struct Signed<'a> {
+    pub(crate) method: &'a str,
+    pub(crate) path: &'a str,
+    /// With names in lower case, sorted.
+    pub(crate) headers: &'a [(&'static str, String)],
+    pub(crate) body: &'a [u8],
+    /// As in `x-amz-date`.
+    pub(crate) time: &'a str,
+    pub(crate) region: &'a str,
+    pub(crate) service: &'a str,
+}
+
+/// The value of the `Authorization` header.
+pub(crate) fn authorization(request: &Signed<'_>, credentials: &Credentials) -> String {
+    let Signed { method, path, headers, body, time, region, service } = *request;
+    let hash = |bytes: &[u8]| hex::encode(digest(&SHA256, bytes));
+    let names = headers.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(";");
+    let lines: String = headers.iter().flat_map(|(name, value)| [*name, ":", value.trim(), "\n"]).collect();
+    let canonical = format!("{method}\n{path}\n\n{lines}\n{names}\n{}", hash(body));
+    let scope = format!("{}/{region}/{service}/aws4_request", &time[..8]);
+    let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", hash(canonical.as_bytes()));
+    let sign = |key: Vec<u8>, part: &str| {
+        hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), part.as_bytes()).as_ref().to_vec()
+    };
+    let key = scope.split('/').fold(format!("AWS4{}", credentials.secret_access_key).into_bytes(), sign);
+    let (id, signature) = (&credentials.access_key_id, hex::encode(sign(key, &text)));
+    format!("AWS4-HMAC-SHA256 Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `get-vanilla` and `post-x-www-form-urlencoded` of AWS's test suite.
+    #[test]
+    fn signatures_equal_the_published_ones() {
+        let credentials = Credentials {
+            access_key_id: "AKIDEXAMPLE".into(),
+            secret_access_key: "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY".into(),
+            token: None,
+        };
+        let time = "20150830T123600Z";
+        let headers = [
+            ("content-type", "application/x-www-form-urlencoded".into()),
+            ("host", "example.amazonaws.com".into()),
+            ("x-amz-date", time.into()),
+        ];
+        let get = Signed {
+            method: "GET",
+            path: "/",
+            headers: &headers[1..],
+            body: b"",
+            time,
+            region: "us-east-1",
+            service: "service",
+        };
+        assert_eq!(
+            authorization(&get, &credentials),
+            "AWS4-HMAC-SHA256 Credential=AKIDEXAMPLE/20150830/us-east-1/service/aws4_request, \
+             SignedHeaders=host;x-amz-date, \
+             Signature=5fa00fa31553b73ebf1942676e86291e8372ff2a2260956d9b8aae1d763fbf31"
+        );
+        let post = Signed { method: "POST", headers: &headers, body: b"Param1=value1", ..get };
+        let signature = "ff11897932ad3f4e8b18135d722051e5ac45fc38421b1da7b9d196a0fe09473a";
+        assert!(authorization(&post, &credentials).ends_with(signature));
+    }
+}

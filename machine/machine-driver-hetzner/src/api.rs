@@ -1,0 +1,151 @@
+//! Requests to the Hetzner Cloud API: errors, pages and actions.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use machine_cloud::{
+    ApiError, ApiResult, Call, Http, Owner, Request, Response, check_endpoint, credentials, form,
+};
+use machine_core::driver::DriverError;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use uuid::Uuid;
+
+use crate::Hetzner;
+
+pub(crate) struct Api<'a> {
+    pub(crate) call: &'a Call<'a>,
+    http: Http,
+    headers: [(&'static str, String); 2],
+}
+
+/// Any resource, with the fields of a server if it is one.
+#[derive(Deserialize)]
+pub(crate) struct Object {
+    pub(crate) id: u64,
+    pub(crate) name: String,
+    #[serde(default)]
+    labels: BTreeMap<String, String>,
+    pub(crate) status: Option<String>,
+    pub(crate) architecture: Option<String>,
+    pub(crate) public_net: Option<PublicNet>,
+    #[serde(default)]
+    pub(crate) private_net: Vec<Address>,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct PublicNet {
+    pub(crate) ipv4: Option<Address>,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Address {
+    pub(crate) ip: IpAddr,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Action {
+    id: u64,
+    status: String,
+    error: Option<ErrorBody>,
+}
+
+#[derive(Default, Deserialize)]
+struct ErrorBody {
+    code: String,
+    message: String,
+}
+
+impl Object {
+    pub(crate) fn owner(&self) -> Option<Owner> {
+        Owner::from_labels(|key| self.labels.get(key).map(String::as_str))
+    }
+}
+
+impl<'a> Api<'a> {
+    pub(crate) fn new(settings: &Hetzner, call: &'a Call<'a>) -> Result<Self, DriverError> {
+        check_endpoint(&settings.endpoint)?;
+        let variables = ["HETZNER_API_TOKEN", "HCLOUD_TOKEN"];
+        let token =
+            credentials::or_from_env(settings.api_token.as_ref(), "API token for Hetzner", &variables)?;
+        let headers =
+            [("authorization", format!("Bearer {token}")), ("content-type", "application/json".into())];
+        Ok(Self { call, http: Http::new("Hetzner", &settings.endpoint, None)?, headers })
+    }
+
+    /// Sends one request. `body` is ignored unless the method has one.
+    pub(crate) fn send(&self, method: &str, path: &str, body: &Value) -> ApiResult<Response> {
+        let operation = &format!("{method} {}", path.split('?').next().unwrap_or(path));
+        let body = body.to_string();
+        let request = Request { operation, method, path, headers: &self.headers, body: body.as_bytes() };
+        let response = self.http.send(self.call, &request)?;
+        if response.is_success() { Ok(response) } else { Err(error(&response)) }
+    }
+
+    pub(crate) fn get<T: DeserializeOwned>(&self, path: &str, field: &str) -> ApiResult<T> {
+        self.call.retry(|| self.send("GET", path, &Value::Null)?.field(field))
+    }
+
+    /// All pages of a collection.
+    pub(crate) fn list(&self, collection: &str, filter: (&str, &str)) -> ApiResult<Vec<Object>> {
+        let (mut all, mut next) = (Vec::new(), Some(1));
+        while let Some(page) = next {
+            let path = format!("/{collection}?{}&per_page=50&page={page}", form(&[filter]));
+            let (objects, whole): (Vec<Object>, Value) = self.call.retry(|| {
+                let response = self.send("GET", &path, &Value::Null)?;
+                Ok((response.field(collection)?, response.json()?))
+            })?;
+            all.extend(objects);
+            next = whole["meta"]["pagination"]["next_page"].as_u64().filter(|next| *next > page);
+        }
+        Ok(all)
+    }
+
+    /// The objects of one machine, or of all.
+    pub(crate) fn owned(&self, collection: &str, machine: Option<Uuid>) -> ApiResult<Vec<Object>> {
+        let value = machine.map(|id| format!("={id}")).unwrap_or_default();
+        self.list(collection, ("label_selector", &format!("{}{value}", Owner::MACHINE_LABEL)))
+    }
+
+    pub(crate) fn named(&self, collection: &str, name: &str) -> ApiResult<Object> {
+        self.list(collection, ("name", name))?.pop().ok_or_else(|| {
+            let kind = collection.trim_end_matches('s');
+            let message = format!("Hetzner has no {} `{name}`", kind.replace('_', " "));
+            DriverError::check(message)
+                .hint(format!("`hcloud {} list` shows the names", kind.replace('_', "-")))
+                .into()
+        })
+    }
+
+    /// A failed action is reported with HTTP 200.
+    pub(crate) fn finish(&self, action: &Action) -> ApiResult<()> {
+        self.call.wait_for(&format!("Hetzner's action {}", action.id), || {
+            let action: Action = self.get(&format!("/actions/{}", action.id), "action")?;
+            match action.error {
+                Some(ErrorBody { code, message }) => {
+                    Err(DriverError::failed(format!("Hetzner: {message} ({code})")).into())
+                }
+                None => Ok((action.status != "running").then_some(())),
+            }
+        })
+    }
+}
+
+fn error(response: &Response) -> ApiError {
+    let ErrorBody { code, message } = response.field("error").unwrap_or_default();
+    let hint = match code.as_str() {
+        "not_found" => return ApiError::NotFound(response.describe(&message)),
+        "uniqueness_error" => return ApiError::Exists(response.describe(&message)),
+        "locked" | "conflict" => return response.busy(&message),
+        "unauthorized" => "check the API token",
+        "token_readonly" | "forbidden" => "the token needs read and write permission",
+        "resource_unavailable" | "placement_error" => "try another server type or location",
+        "resource_limit_exceeded" => {
+            "raise the project's limit, or free resources with `rmachine gc -d hetzner`"
+        }
+        "protected" => "turn off its protection in Hetzner's console",
+        _ => "",
+    };
+    response.error(&message, hint)
+}

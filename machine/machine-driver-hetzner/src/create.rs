@@ -1,0 +1,98 @@
+//! Creates the ssh key and the server.
+
+use std::collections::BTreeMap;
+
+use machine_cloud::cleanup::create_once;
+use machine_cloud::{ApiResult, Launch, user_data};
+use machine_core::driver::DriverError;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::Hetzner;
+use crate::api::{Action, Api, Object};
+use crate::provider::{KEY, SERVER};
+
+const MAX_USER_DATA: usize = 32 * 1024;
+
+/// The body of `POST /servers`.
+#[derive(Serialize)]
+pub(crate) struct NewServer<'a> {
+    name: String,
+    server_type: &'a str,
+    image: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    location: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    placement_group: Option<u64>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    user_data: String,
+    ssh_keys: Vec<u64>,
+    labels: BTreeMap<String, String>,
+    networks: Vec<u64>,
+    volumes: Vec<u64>,
+    firewalls: Vec<Value>,
+    public_net: Value,
+}
+
+/// Resolves the names in the flags.
+pub(crate) fn describe<'a>(
+    settings: &'a Hetzner,
+    api: &Api<'_>,
+    name: String,
+    ignition: Option<&str>,
+) -> ApiResult<NewServer<'a>> {
+    let ids = |collection: &str, names: &[String]| -> ApiResult<Vec<u64>> {
+        names.iter().map(|name| name.parse().or_else(|_| Ok(api.named(collection, name)?.id))).collect()
+    };
+    let text = ignition.or(settings.user_data.as_deref());
+    Ok(NewServer {
+        name,
+        server_type: &settings.server_type,
+        image: settings.image_id.map_or_else(|| settings.image.clone(), |id| id.to_string()),
+        location: settings.server_location.as_deref(),
+        placement_group: ids("placement_groups", settings.placement_group.as_slice())?.pop(),
+        user_data: user_data(text, settings.user_data_file.as_deref(), MAX_USER_DATA)?,
+        ssh_keys: settings.existing_key_id.into_iter().collect(),
+        labels: labels(&settings.server_label)?,
+        networks: ids("networks", &settings.networks)?,
+        volumes: ids("volumes", &settings.volumes)?,
+        firewalls: ids("firewalls", &settings.firewalls)?
+            .iter()
+            .map(|id| json!({ "firewall": id }))
+            .collect(),
+        public_net: json!({
+            "enable_ipv4": !(settings.disable_public || settings.disable_public_ipv4),
+            "enable_ipv6": !(settings.disable_public || settings.disable_public_ipv6),
+        }),
+    })
+}
+
+pub(crate) fn create(settings: &Hetzner, api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<()> {
+    let machine = launch.machine;
+    let mut server = describe(settings, api, machine.name.host_name(), launch.ignition)?;
+    server.labels.extend(launch.owner.labels());
+    // Without a key, Hetzner mails a root password.
+    if server.ssh_keys.is_empty() {
+        server.ssh_keys.push(create_key(settings, api, launch)?.id);
+    }
+    let find = || Ok(api.owned("servers", Some(machine.id))?.pop().map(|_| None));
+    let create = || api.send("POST", "/servers", &json!(server))?.field::<Action>("action").map(Some);
+    create_once(api.call, machine, SERVER, find, create)?.map_or(Ok(()), |action| api.finish(&action))
+}
+
+fn create_key(settings: &Hetzner, api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<Object> {
+    let mut labels = labels(&settings.key_label)?;
+    labels.extend(launch.owner.labels());
+    let key =
+        json!({ "name": launch.owner.unique_name(), "public_key": launch.public_key, "labels": labels });
+    let find = || Ok(api.owned("ssh_keys", Some(launch.machine.id))?.pop());
+    create_once(api.call, launch.machine, KEY, find, || api.send("POST", "/ssh_keys", &key)?.field("ssh_key"))
+}
+
+pub(crate) fn labels(pairs: &[String]) -> Result<BTreeMap<String, String>, DriverError> {
+    let parse = |pair: &String| match pair.split_once('=') {
+        Some((key, value)) => Ok((key.to_owned(), value.to_owned())),
+        None => Err(DriverError::check(format!("the label `{pair}` is not of the form KEY=VALUE"))),
+    };
+    pairs.iter().map(parse).collect()
+}

@@ -1,0 +1,15 @@
+//! Machines as servers of Hetzner Cloud, with the flags of docker-machine's Hetzner plugin.
+//!
+//! Hetzner has no image upload, so by default the daemons are installed on one of its system images.
+
+mod api;
+mod create;
+mod provider;
+mod settings;
+
+use machine_cloud::{CloudKind, Timing};
+use machine_driver::DriverKind;
+pub use settings::Hetzner;
+
+/// The driver `hetzner`.
+pub const DRIVER: &dyn DriverKind = &CloudKind::<Hetzner>::new(Timing::DEFAULT);

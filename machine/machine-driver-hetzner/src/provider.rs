@@ -1,0 +1,146 @@
+//! Hetzner as a provider of servers and of tagged resources.
+
+use machine_cloud::{ApiResult, Call, Cloud, Launch, Power, Provider, Server, System, cleanup, optional};
+use machine_core::driver::{DriverError, MachineDir};
+use machine_driver::flags::invalid;
+use machine_driver::{CreateRequest, DriverInfo, Resource, Scope, Sizing};
+use machine_types::State;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::api::{Api, Object};
+use crate::{Hetzner, create};
+
+pub(crate) const SERVER: &str = "server";
+pub(crate) const KEY: &str = "ssh_key";
+
+impl Provider for Hetzner {
+    fn system(&self) -> System {
+        if self.hostos { System::Hostos } else { System::Linux }
+    }
+
+    fn check(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<()> {
+        let (api, name) = (Api::new(self, call)?, machine.name.host_name());
+        if api.named("server_types", &self.server_type)?.architecture.as_deref() == Some("arm") {
+            let message = format!("`{}` is an Arm server type; the daemons need x86", self.server_type);
+            return Err(DriverError::check(message).hint("choose a cx, cpx or ccx type").into());
+        }
+        if !api.list("servers", ("name", &name))?.is_empty() {
+            let hint = "choose another name; `rmachine gc -d hetzner` removes leftovers";
+            return Err(DriverError::check(format!("the project has a server `{name}` already"))
+                .hint(hint)
+                .into());
+        }
+        create::describe(self, &api, name, None).map(drop)
+    }
+
+    fn create(&self, call: &Call<'_>, launch: &Launch<'_>) -> ApiResult<()> {
+        create::create(self, &Api::new(self, call)?, launch)
+    }
+
+    fn server(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<Option<Server>> {
+        let api = Api::new(self, call)?;
+        let found: Option<Object> = match self.adopted {
+            Some(adopted) => optional(api.get(&format!("/servers/{}", adopted.server), "server"))?,
+            None => api.owned("servers", Some(machine.id))?.pop(),
+        };
+        let Some(server) = found else { return Ok(None) };
+        let private_address = server.private_net.first().map(|network| network.ip);
+        let public_address = server.public_net.and_then(|network| Some(network.ipv4?.ip));
+        // Networks are attached after the server has started.
+        let is_attached = self.networks.is_empty() || private_address.is_some();
+        Ok(Some(Server {
+            id: server.id.to_string(),
+            state: match server.status.as_deref() {
+                Some("running" | "migrating") => State::Running,
+                Some("initializing" | "starting" | "rebuilding") => State::Starting,
+                Some("stopping" | "deleting") => State::Stopping,
+                Some("off") => State::Stopped,
+                _ => State::Error,
+            },
+            address: if self.use_private_network {
+                private_address
+            } else {
+                public_address.filter(|_| is_attached)
+            },
+            private_address,
+            ssh_port: self.ssh_port,
+            ssh_user: self.ssh_user.clone(),
+            ..Server::default()
+        }))
+    }
+
+    fn power(&self, call: &Call<'_>, _machine: &MachineDir, server: &Server, power: Power) -> ApiResult<()> {
+        let action = match power {
+            Power::On => "poweron",
+            Power::Shutdown => "shutdown",
+            Power::Off => "poweroff",
+        };
+        let api = Api::new(self, call)?;
+        let response = api.send("POST", &format!("/servers/{}/actions/{action}", server.id), &json!({}))?;
+        api.finish(&response.field("action")?)
+    }
+
+    fn remove(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<()> {
+        let Some(adopted) = self.adopted else { return cleanup::remove_all(call, machine, self) };
+        let api = Api::new(self, call)?;
+        delete(&api, SERVER, &adopted.server.to_string())?;
+        adopted.key.map_or(Ok(()), |key| delete(&api, KEY, &key.to_string()))
+    }
+}
+
+impl Cloud for Hetzner {
+    const INFO: DriverInfo = DriverInfo {
+        name: "hetzner",
+        summary: "a Hetzner Cloud server",
+        scope: Scope::Machine,
+        sizing: Sizing::Other("choose a size with `--hetzner-server-type`"),
+    };
+    const SECRETS: &'static [(&'static str, &'static str)] =
+        &[("hetzner-api-token", "ApiToken"), ("hetzner-user-data", "UserData")];
+
+    fn configure(&mut self, _request: &CreateRequest<'_>) -> Result<(), DriverError> {
+        self.use_private_network |= self.disable_public || self.disable_public_ipv4;
+        if self.use_private_network && self.networks.is_empty() {
+            return Err(invalid("a private address requires --hetzner-networks"));
+        }
+        if self.existing_key_id.is_some() != self.existing_key_path.is_some() {
+            return Err(invalid(
+                "--hetzner-existing-key-id and --hetzner-existing-key-path require each other",
+            ));
+        }
+        if self.hostos && (self.image_id.is_none() || self.user_data.is_some()) {
+            return Err(invalid("--hetzner-hostos requires --hetzner-image-id and takes no user data"));
+        }
+        create::labels(&self.key_label).map(drop)
+    }
+
+    fn from_docker_machine(data: &Value) -> Option<Self> {
+        Self::adopt(data)
+    }
+
+    fn resources(&self, call: &Call<'_>, machine: Option<Uuid>) -> ApiResult<Vec<Resource>> {
+        let (api, mut resources) = (Api::new(self, call)?, Vec::new());
+        for kind in [SERVER, KEY] {
+            let objects = api.owned(&format!("{kind}s"), machine)?;
+            resources
+                .extend(objects.iter().filter_map(|it| Some(it.owner()?.resource(kind, &it.id, &it.name))));
+        }
+        Ok(resources)
+    }
+
+    fn delete(&self, call: &Call<'_>, resource: &Resource) -> ApiResult<()> {
+        delete(&Api::new(self, call)?, &resource.kind, &resource.id)
+    }
+
+    fn login_key(&self) -> Result<Option<Vec<u8>>, DriverError> {
+        self.existing_key_path.as_deref().map(machine_provision::read_private_key).transpose()
+    }
+}
+
+fn delete(api: &Api<'_>, kind: &str, id: &str) -> ApiResult<()> {
+    api.call.retry(|| match optional(api.send("DELETE", &format!("/{kind}s/{id}"), &Value::Null))? {
+        Some(response) if kind == SERVER => api.finish(&response.field("action")?),
+        _ => Ok(()),
+    })
+}

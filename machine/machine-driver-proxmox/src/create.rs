@@ -1,0 +1,83 @@
+//! Uploads the disk image and the config drive, and creates the virtual machine from them.
+
+use machine_cloud::cleanup::{create_once, forget};
+use machine_cloud::{ApiResult, Launch};
+use machine_core::cluster::mac;
+use machine_core::driver::{DriverError, MachineDir};
+use uuid::Uuid;
+
+use crate::api::Api;
+use crate::config_drive;
+use crate::provider::{UPLOAD, VM, delete_upload, vm_of};
+
+/// Proxmox does not reserve the ids that it suggests. With an id that follows from the machine's, parallel creates do
+/// not race and a repeated request cannot create a second machine.
+pub(crate) fn vm_id(machine: Uuid) -> u32 {
+    10_000_000 + machine.as_fields().0 % 90_000_000
+}
+
+pub(crate) fn create(api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<()> {
+    let (settings, machine) = (api.settings, launch.machine);
+    let image = upload_image(api, machine)?;
+    let config = upload_config(api, launch)?;
+    let vlan = settings.vlan.map(|tag| format!(",tag={tag}")).unwrap_or_default();
+    let mut fields = vec![
+        ("vmid", vm_id(machine.id).to_string()),
+        ("name", machine.name.host_name()),
+        ("tags", launch.owner.tags().join(";")),
+        ("memory", settings.memory.to_string()),
+        ("cores", settings.cpus.to_string()),
+        ("cpu", "x86-64-v2-AES".into()),
+        ("ostype", "l26".into()),
+        ("serial0", "socket".into()),
+        ("boot", "order=virtio0".into()),
+        ("virtio0", format!("{}:0,import-from={image},discard=on", settings.storage)),
+        ("virtio1", format!("{}:0,import-from={config}", settings.storage)),
+        ("net0", format!("virtio={},bridge={}{vlan}", mac(machine.id, 0), settings.bridge)),
+    ];
+    fields.extend(settings.pool.clone().map(|pool| ("pool", pool)));
+    let path = format!("/nodes/{}/qemu", settings.node);
+    create_once(
+        api.call,
+        machine,
+        VM,
+        || Ok(vm_of(api, machine)?.map(drop)),
+        || api.run("POST", &path, &fields),
+    )?;
+    let size = [("disk", "virtio0".into()), ("size", format!("{}G", settings.disk.div_ceil(1000)))];
+    api.call.retry(|| api.run("PUT", &format!("{path}/{}/resize", vm_id(machine.id)), &size))?;
+    // It holds the machine's keys, and the virtual machine has its own copy now.
+    delete_upload(api, &config)?;
+    Ok(forget(machine, UPLOAD)?)
+}
+
+fn volume(api: &Api<'_>, file: &str) -> String {
+    format!("{}:import/{file}", api.settings.image_storage)
+}
+
+/// All machines of a release share its image, which therefore has no owner.
+fn upload_image(api: &Api<'_>, machine: &MachineDir) -> ApiResult<String> {
+    let path = machine.store.join(&api.settings.disk_image);
+    let file = format!("hostos-{}", path.file_name().unwrap_or_default().display()).replace('+', "_");
+    let volume = volume(api, &file);
+    let _lock = api.call.lock_imports(machine)?;
+    if !api.uploads()?.contains(&volume) {
+        let contents = machine_store::read(&path)
+            .map_err(|error| DriverError::failed("there is no disk image").source(error))?;
+        api.call.step(format!("uploading {volume} ({:.1} MB)", contents.len() as f64 / 1e6));
+        api.call.retry(|| api.upload(&file, &contents))?;
+    }
+    Ok(volume)
+}
+
+/// Files have no tags, so the name holds them.
+fn upload_config(api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<String> {
+    let drive =
+        config_drive::build(api.settings, launch.ignition.unwrap_or("{}"), &mac(launch.machine.id, 0))
+            .map_err(|error| DriverError::failed("could not build the config drive").source(error))?;
+    let file = format!("{}.raw", launch.owner.tags().join("_"));
+    let volume = volume(api, &file);
+    let find = || Ok(api.uploads()?.contains(&volume).then_some(()));
+    create_once(api.call, launch.machine, UPLOAD, find, || api.upload(&file, &drive))?;
+    Ok(volume)
+}

@@ -1,0 +1,17 @@
+//! Machines as virtual machines of Proxmox VE 8.4 or newer that boot our own disk image.
+//!
+//! An API token may neither pass firmware files nor upload snippets, so the Ignition config is a second, tiny disk. The
+//! image has no guest agent that could report an address, so addresses are static.
+
+mod api;
+mod config_drive;
+mod create;
+mod provider;
+mod settings;
+
+use machine_cloud::{CloudKind, Timing};
+use machine_driver::DriverKind;
+pub use settings::Proxmox;
+
+/// The driver `proxmox`.
+pub const DRIVER: &dyn DriverKind = &CloudKind::<Proxmox>::new(Timing::DEFAULT);

@@ -1,0 +1,183 @@
+//! Proxmox as a provider of servers and of tagged resources.
+
+use machine_cloud::{
+    ApiResult, Call, Cloud, Launch, Owner, Power, Provider, Server, System, cleanup, optional,
+};
+use machine_core::driver::{DriverError, MachineDir};
+use machine_driver::{CreateRequest, DriverInfo, Resource, Scope, Sizing};
+use machine_types::State;
+use serde::Deserialize;
+use uuid::Uuid;
+
+use crate::api::{Api, Task, escape};
+use crate::{Proxmox, create};
+
+pub(crate) const VM: &str = "vm";
+pub(crate) const UPLOAD: &str = "upload";
+
+#[derive(Deserialize)]
+pub(crate) struct Vm {
+    vmid: u32,
+    node: String,
+    name: Option<String>,
+    tags: Option<String>,
+    lock: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Status {
+    status: String,
+}
+
+#[derive(Deserialize)]
+struct Storage {
+    storage: String,
+    content: String,
+}
+
+impl Vm {
+    /// Its path below `/nodes`. It may have migrated since it was created.
+    fn id(&self) -> String {
+        format!("{}/qemu/{}", self.node, self.vmid)
+    }
+
+    /// A clone that the user made has the same tags, but another id.
+    fn owner(&self) -> Option<Owner> {
+        Owner::from_tags(self.tags.as_ref()?).filter(|owner| create::vm_id(owner.machine) == self.vmid)
+    }
+}
+
+/// A virtual machine gets its tags at the end of its creation, so that of `machine` is waited for.
+fn vms(api: &Api<'_>, machine: Option<Uuid>) -> ApiResult<Vec<Vm>> {
+    api.call.wait_for("Proxmox to finish creating the virtual machine", || {
+        let all: Vec<Vm> = api.get("/cluster/resources?type=vm")?;
+        let is_pending =
+            |vm: &Vm| machine.map(create::vm_id) == Some(vm.vmid) && vm.lock.as_deref() == Some("create");
+        Ok((!all.iter().any(is_pending)).then_some(all))
+    })
+}
+
+pub(crate) fn vm_of(api: &Api<'_>, machine: &MachineDir) -> ApiResult<Option<Vm>> {
+    Ok(vms(api, None)?.into_iter().find(|vm| vm.owner().is_some_and(|owner| owner.machine == machine.id)))
+}
+
+/// The list of all machines lags some seconds behind this.
+fn is_running(api: &Api<'_>, id: &str) -> ApiResult<bool> {
+    Ok(api.get::<Status>(&format!("/nodes/{id}/status/current"))?.status == "running")
+}
+
+fn power_off(api: &Api<'_>, id: &str) -> ApiResult<()> {
+    api.run("POST", &format!("/nodes/{id}/status/stop"), &[("overrule-shutdown", "1".into())])
+}
+
+pub(crate) fn delete_upload(api: &Api<'_>, volume: &String) -> ApiResult<()> {
+    let path = format!("{}/content/{}", api.import_storage(), escape(volume));
+    api.call.retry(|| if api.uploads()?.contains(volume) { api.run("DELETE", &path, &[]) } else { Ok(()) })
+}
+
+impl Provider for Proxmox {
+    fn system(&self) -> System {
+        System::Hostos
+    }
+
+    fn check(&self, call: &Call<'_>, _machine: &MachineDir) -> ApiResult<()> {
+        let storages: Vec<Storage> = Api::new(self, call)?.get(&format!("/nodes/{}/storage", self.node))?;
+        for (name, content, flag) in
+            [(&self.storage, "images", "storage"), (&self.image_storage, "import", "image-storage")]
+        {
+            if !storages.iter().any(|it| it.storage == *name && it.content.split(',').any(|it| it == content))
+            {
+                let message = format!(
+                    "the token sees no storage `{name}` with the content type `{content}` on `{}`",
+                    self.node
+                );
+                let hint = format!(
+                    "enable it under Datacenter > Storage, or choose another with `--proxmox-{flag}`"
+                );
+                return Err(DriverError::check(message).hint(hint).into());
+            }
+        }
+        Ok(())
+    }
+
+    fn create(&self, call: &Call<'_>, launch: &Launch<'_>) -> ApiResult<()> {
+        create::create(&Api::new(self, call)?, launch)
+    }
+
+    fn server(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<Option<Server>> {
+        let api = Api::new(self, call)?;
+        let Some(id) = vm_of(&api, machine)?.map(|vm| vm.id()) else { return Ok(None) };
+        let Some(is_running) = optional(is_running(&api, &id))? else { return Ok(None) };
+        let state = if is_running { State::Running } else { State::Stopped };
+        let address = Some(self.nth_address(0)?.0.into());
+        Ok(Some(Server {
+            id,
+            state,
+            address,
+            private_address: address,
+            ssh_port: self.ssh_port,
+            ..Server::default()
+        }))
+    }
+
+    fn power(&self, call: &Call<'_>, _machine: &MachineDir, server: &Server, power: Power) -> ApiResult<()> {
+        let (api, id) = (Api::new(self, call)?, &server.id);
+        match power {
+            Power::On => api.run("POST", &format!("/nodes/{id}/status/start"), &[]),
+            // This task lasts until the machine is off, which the caller watches with its own timeout.
+            Power::Shutdown => {
+                api.send::<Task>("POST", &format!("/nodes/{id}/status/shutdown"), &[]).map(drop)
+            }
+            Power::Off => power_off(&api, id),
+        }
+    }
+
+    fn remove(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<()> {
+        cleanup::remove_all(call, machine, self)
+    }
+}
+
+impl Cloud for Proxmox {
+    const INFO: DriverInfo = DriverInfo {
+        name: "proxmox",
+        summary: "a virtual machine on Proxmox VE",
+        scope: Scope::Machine,
+        sizing: Sizing::CommonFlags,
+    };
+    const SECRETS: &'static [(&'static str, &'static str)] = &[("proxmox-token-secret", "TokenSecret")];
+
+    fn configure(&mut self, request: &CreateRequest<'_>) -> Result<(), DriverError> {
+        let (address, bits) = self.nth_address(request.index)?;
+        self.address = Some(format!("{address}/{bits}"));
+        self.memory = request.size.memory.unwrap_or(self.memory);
+        self.cpus = request.size.cpus.unwrap_or(self.cpus);
+        self.disk = request.size.disk.unwrap_or(self.disk);
+        self.disk_image = request.workstation.disk_image(self.image.take().as_deref())?;
+        Ok(())
+    }
+
+    fn resources(&self, call: &Call<'_>, machine: Option<Uuid>) -> ApiResult<Vec<Resource>> {
+        let api = Api::new(self, call)?;
+        let (vms, uploads) = (vms(&api, machine)?, api.uploads()?);
+        let vms = vms.iter().filter_map(|vm| {
+            Some(vm.owner()?.resource(VM, &vm.id(), vm.name.as_deref().unwrap_or_default()))
+        });
+        let uploads =
+            uploads.iter().filter_map(|id| Some(Owner::from_tags(id)?.resource(UPLOAD, id, "config drive")));
+        Ok(vms.chain(uploads).collect())
+    }
+
+    fn delete(&self, call: &Call<'_>, resource: &Resource) -> ApiResult<()> {
+        let (api, id) = (Api::new(self, call)?, &resource.id);
+        if resource.kind == UPLOAD {
+            return delete_upload(&api, id);
+        }
+        let deleted = call.retry(|| {
+            if is_running(&api, id)? {
+                power_off(&api, id)?;
+            }
+            api.run("DELETE", &format!("/nodes/{id}?purge=1&destroy-unreferenced-disks=1"), &[])
+        });
+        optional(deleted).map(drop)
+    }
+}
