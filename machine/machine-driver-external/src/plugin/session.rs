@@ -1,0 +1,87 @@
+//! A plugin process with the state of one machine loaded into it.
+
+use std::time::{Duration, Instant};
+
+use machine_cloud::Call;
+use machine_core::driver::{DriverError, MachineDir};
+
+use super::connection::{Connection, Reply};
+use super::gob::Value;
+use super::state::PluginState;
+use crate::lookup::Program;
+use crate::process::change_timeout;
+
+const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(200);
+/// After Ctrl-C, for the id of a resource that was just requested to arrive.
+const CANCEL_GRACE: Duration = Duration::from_secs(5);
+
+pub(super) struct PluginSession<'a> {
+    pub(super) connection: Connection<'a>,
+    pub(super) state: PluginState,
+    machine: &'a MachineDir,
+}
+
+impl<'a> PluginSession<'a> {
+    pub(super) fn open(
+        program: Program,
+        call: &Call<'a>,
+        machine: &'a MachineDir,
+        state: PluginState,
+    ) -> Result<Self, DriverError> {
+        let mut connection = Connection::open(program, call)?;
+        connection.call("SetConfigRaw", &Value::Bytes(state.config_in(&machine.store)))?;
+        Ok(Self { connection, state, machine })
+    }
+
+    /// Makes a call that changes the machine. The plugin's state is saved before, during and after it, so that `Remove`
+    /// knows what was created even if the plugin hangs or crashes, or rmachine is killed.
+    pub(super) fn change(&mut self, method: &str) -> Result<(), DriverError> {
+        let limit = change_timeout()?;
+        self.save_state()?;
+        let (sequence, start) = (self.connection.begin(method, &Value::empty()), Instant::now());
+        let (mut reply, mut cancelled) = (None, None);
+        // The pending `GetConfigRaw`, and whether it was sent after the reply.
+        let (mut snapshot, mut last_snapshot) = (None, start);
+        while start.elapsed() < limit {
+            reply = reply.or_else(|| self.connection.take(sequence));
+            if snapshot.is_none() && (reply.is_some() || last_snapshot.elapsed() >= SNAPSHOT_INTERVAL) {
+                snapshot = Some((self.connection.begin("GetConfigRaw", &Value::empty()), reply.is_some()));
+            }
+            self.connection.receive(method)?;
+            if let Some((sequence, is_final)) = snapshot
+                && let Some(config) = self.connection.take(sequence)
+            {
+                self.store(config)?;
+                (snapshot, last_snapshot) = (None, Instant::now());
+                if let Some(reply) = reply.take_if(|_| is_final) {
+                    return reply.map(drop).map_err(|text| self.connection.rejection(method, &text));
+                }
+            }
+            if self.connection.context.cancel.is_cancelled()
+                && cancelled.get_or_insert_with(Instant::now).elapsed() >= CANCEL_GRACE
+            {
+                return Err(DriverError::cancelled());
+            }
+        }
+        Err(self.connection.process.timed_out(method, limit))
+    }
+
+    pub(super) fn save_state(&mut self) -> Result<(), DriverError> {
+        let config = self.connection.try_call("GetConfigRaw", &Value::empty())?;
+        self.store(config)
+    }
+
+    fn store(&mut self, reply: Reply) -> Result<(), DriverError> {
+        let config = match reply.map_err(|text| self.connection.rejection("GetConfigRaw", &text))? {
+            Value::Bytes(text) => serde_json::from_slice(&text).ok(),
+            _ => None,
+        };
+        let config =
+            config.ok_or_else(|| self.connection.process.error("has a state that is not a JSON object"))?;
+        if self.state.config != config {
+            self.state.config = config;
+            self.state.save(self.machine)?;
+        }
+        Ok(())
+    }
+}
