@@ -1,0 +1,332 @@
+//! EC2: signatures, client tokens, new resources that are unknown at first, terminated instances that stay listed, groups
+//! that are in use, a new public address at each start, and pages. It is also the metadata service of an instance's role.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use ring::hmac;
+
+use crate::mock::sha256;
+use crate::{Host, Request, Response, SECRET, Service};
+
+const INSTANCE: &str = "instance";
+const KEY: &str = "key-pair";
+const GROUP: &str = "security-group";
+const PAGE: usize = 2;
+/// Filters and the attributes that they compare.
+const FILTERS: [(&str, &str); 5] = [
+    ("instance-id", "instanceId"),
+    ("group-id", "groupId"),
+    ("instance.group-id", "groupId"),
+    ("group-name", "groupName"),
+    ("vpc-id", "vpcId"),
+];
+
+/// The XML of a result, or an error code.
+type Outcome = Result<String, &'static str>;
+
+/// One account in one region.
+#[derive(Default)]
+pub struct Ec2Mock {
+    /// The parameters of the last `RunInstances`.
+    pub last_launch: BTreeMap<String, String>,
+    objects: Vec<Object>,
+    clock: u64,
+}
+
+#[derive(Default)]
+struct Object {
+    kind: &'static str,
+    created: u64,
+    attributes: BTreeMap<&'static str, String>,
+    tags: BTreeMap<String, String>,
+    /// An instance's states to come, the current one last.
+    states: Vec<&'static str>,
+    ports: Vec<(String, String)>,
+    public_key: String,
+    host: Option<Host>,
+}
+
+impl Service for Ec2Mock {
+    fn flags(url: &str) -> Vec<String> {
+        [
+            format!("endpoint={url}"),
+            format!("ssh-port={}", Host::SSH_PORT),
+            "access-key=AKID".into(),
+            format!("secret-key={SECRET}"),
+        ]
+        .map(|flag| format!("--amazonec2-{flag}"))
+        .into()
+    }
+
+    fn handle(&mut self, request: &Request) -> Response {
+        if request.path.starts_with("/latest/") {
+            return role(request);
+        }
+        self.clock += 1;
+        for object in self.objects.iter_mut().filter(|object| object.states.len() > 1) {
+            object.states.pop();
+        }
+        let (root, namespace) =
+            (format!("{}Response", request.field("Action")), "http://ec2.amazonaws.com/doc/2016-11-15/");
+        match verify(request).ok_or("AuthFailure").and_then(|()| self.act(request)) {
+            Ok(xml) => Response::ok(format!(
+                "<?xml version=\"1.0\"?>\n<{root} xmlns=\"{namespace}\">\n  {xml}\n</{root}>"
+            )),
+            Err(code) => {
+                let status = if code.starts_with("Insufficient") { "500 Error" } else { "400 Error" };
+                Response(
+                    status.into(),
+                    xml("Response/Errors/Error", &(xml("Code", code) + &xml("Message", "rejected"))),
+                )
+            }
+        }
+    }
+
+    fn resources(&self) -> Vec<&'static str> {
+        self.objects
+            .iter()
+            .filter(|object| object.states != ["terminated"])
+            .map(|object| object.kind)
+            .collect()
+    }
+}
+
+impl Ec2Mock {
+    /// The ports that security groups allow, as `22/tcp`.
+    #[must_use]
+    pub fn open_ports(&self) -> Vec<String> {
+        self.objects
+            .iter()
+            .flat_map(|it| &it.ports)
+            .map(|(protocol, port)| format!("{port}/{protocol}"))
+            .collect()
+    }
+
+    fn act(&mut self, request: &Request) -> Outcome {
+        let field = |name| request.field(name);
+        match field("Action") {
+            "DescribeSubnets" if field("Filter.1.Value.1") != "us-east-1a" => Ok("<subnetSet/>".into()),
+            "DescribeSubnets" => {
+                Ok(xml("subnetSet/item", &(xml("subnetId", "subnet-1") + &xml("vpcId", "vpc-1"))))
+            }
+            "DescribeImages" => Ok(xml("imagesSet", &["2025", "2026", "2024"].map(image).concat())),
+            "DescribeInstances" => {
+                Ok(self.describe(request, INSTANCE, "reservationSet", "item/instancesSet/item"))
+            }
+            "DescribeKeyPairs" => Ok(self.describe(request, KEY, "keySet", "item")),
+            "DescribeSecurityGroups" => Ok(self.describe(request, GROUP, "securityGroupInfo", "item")),
+            "ImportKeyPair" => {
+                let key = self
+                    .add(request, KEY, ("keyName", field("KeyName")))
+                    .ok_or("InvalidKeyPair.Duplicate")?;
+                key.public_key =
+                    String::from_utf8_lossy(&STANDARD.decode(field("PublicKeyMaterial")).expect("base64"))
+                        .into();
+                Ok(key.xml())
+            }
+            "CreateSecurityGroup" => {
+                let group = self
+                    .add(request, GROUP, ("groupName", field("GroupName")))
+                    .ok_or("InvalidGroup.Duplicate")?;
+                group
+                    .attributes
+                    .extend([("groupId", format!("sg-{}", group.created)), ("vpcId", field("VpcId").into())]);
+                Ok(xml("groupId", &group.attributes["groupId"]))
+            }
+            "AuthorizeSecurityGroupIngress" => {
+                let group = self.find(GROUP, "groupId", field("GroupId")).ok_or("InvalidGroup.NotFound")?;
+                let rule =
+                    (field("IpPermissions.1.IpProtocol").into(), field("IpPermissions.1.FromPort").into());
+                (!group.ports.contains(&rule))
+                    .then(|| group.ports.push(rule))
+                    .ok_or("InvalidPermission.Duplicate")?;
+                Ok(String::new())
+            }
+            "DeleteKeyPair" => Ok(self.delete(KEY, "keyName", field("KeyName"))),
+            "DeleteSecurityGroup" => match self.find(INSTANCE, "groupId", field("GroupId")) {
+                Some(user) if user.states != ["terminated"] => Err("DependencyViolation"),
+                _ => Ok(self.delete(GROUP, "groupId", field("GroupId"))),
+            },
+            "RunInstances" => self.launch(request),
+            action => self
+                .find(INSTANCE, "instanceId", field("InstanceId.1"))
+                .ok_or("InvalidInstanceID.NotFound")?
+                .change(action),
+        }
+    }
+
+    /// The instance type `none.large` has no capacity.
+    fn launch(&mut self, request: &Request) -> Outcome {
+        if request.field("InstanceType") == "none.large" {
+            return Err("InsufficientInstanceCapacity");
+        }
+        let group = request.field("NetworkInterface.1.SecurityGroupId.1");
+        self.find(GROUP, "groupId", group).ok_or("InvalidGroup.NotFound")?;
+        let key = self
+            .find(KEY, "keyName", request.field("KeyName"))
+            .ok_or("InvalidKeyPair.NotFound")?
+            .public_key
+            .clone();
+        self.last_launch = request.fields.clone();
+        let token = request.fields.get("ClientToken").cloned().unwrap_or_else(|| self.clock.to_string());
+        let Some(instance) = self.add(request, INSTANCE, ("clientToken", &token)) else {
+            return Ok(String::new());
+        };
+        let id = format!("i-{}", instance.created);
+        instance.attributes.extend([
+            ("instanceId", id),
+            ("groupId", group.into()),
+            ("privateIpAddress", "172.31.0.5".into()),
+        ]);
+        (instance.public_key, instance.states) = (key, vec!["stopped"]);
+        instance.change("StartInstances")
+    }
+
+    /// `None` if the attribute is not unique.
+    fn add(
+        &mut self,
+        request: &Request,
+        kind: &'static str,
+        (name, value): (&'static str, &str),
+    ) -> Option<&mut Object> {
+        if self.objects.iter().any(|object| object.is(kind, name, value)) {
+            return None;
+        }
+        let tag =
+            |index: u32, part| request.fields.get(&format!("TagSpecification.1.Tag.{index}.{part}")).cloned();
+        let tags = (1..).map_while(|index| tag(index, "Key").zip(tag(index, "Value"))).collect();
+        self.objects.push(Object {
+            kind,
+            created: self.clock,
+            attributes: [(name, value.into())].into(),
+            tags,
+            ..Object::default()
+        });
+        self.objects.last_mut()
+    }
+
+    fn visible(&mut self) -> impl Iterator<Item = &mut Object> {
+        let clock = self.clock;
+        self.objects.iter_mut().filter(move |object| object.created + 1 < clock)
+    }
+
+    fn find(&mut self, kind: &str, name: &str, value: &str) -> Option<&mut Object> {
+        self.visible().find(|object| object.is(kind, name, value))
+    }
+
+    fn delete(&mut self, kind: &str, name: &str, value: &str) -> String {
+        self.objects.retain(|object| !object.is(kind, name, value));
+        xml("return", "true")
+    }
+
+    fn describe(&mut self, request: &Request, kind: &str, set: &str, item: &str) -> String {
+        let part = |index: u32, part| request.fields.get(&format!("Filter.{index}.{part}"));
+        let filters: Vec<_> =
+            (1..).map_while(|index| part(index, "Name").zip(part(index, "Value.1"))).collect();
+        let found = self
+            .visible()
+            .filter(|it| it.kind == kind && filters.iter().all(|(name, value)| it.matches(name, value)));
+        let skip = request.field("NextToken").parse().unwrap_or(0);
+        let items: Vec<String> = found.skip(skip).map(|object| xml(item, &object.xml())).collect();
+        let next = if items.len() > PAGE { (skip + PAGE).to_string() } else { String::new() };
+        xml(set, &items[..items.len().min(PAGE)].concat()) + &xml("nextToken", &next)
+    }
+}
+
+impl Object {
+    fn is(&self, kind: &str, name: &str, value: &str) -> bool {
+        self.kind == kind && self.attributes.get(name).is_some_and(|own| own == value)
+    }
+
+    fn matches(&self, filter: &str, value: &String) -> bool {
+        match filter.strip_prefix("tag:") {
+            Some(key) => self.tags.get(key) == Some(value),
+            None if filter == "tag-key" => self.tags.contains_key(value),
+            None => {
+                self.is(self.kind, FILTERS.iter().find(|it| it.0 == filter).expect("a known filter").1, value)
+            }
+        }
+    }
+
+    fn change(&mut self, action: &str) -> Outcome {
+        let (during, after) = match (action, self.states.as_slice()) {
+            ("RebootInstances", _) | ("TerminateInstances", ["terminated", ..]) => return Ok(String::new()),
+            ("StartInstances", ["stopped"]) => ("pending", "running"),
+            ("StopInstances", ["running"] | ["stopped", ..]) => ("stopping", "stopped"),
+            ("TerminateInstances", _) => ("shutting-down", "terminated"),
+            _ => return Err("IncorrectInstanceState"),
+        };
+        self.states = vec![after, during, during, during];
+        self.host = (after == "running").then(|| Host::start("ubuntu", &self.public_key));
+        Ok(xml("instancesSet/item", &self.xml()))
+    }
+
+    fn xml(&self) -> String {
+        let pair = |names: [&str; 2], a: &str, b: &str| xml("item", &(xml(names[0], a) + &xml(names[1], b)));
+        let tags: String = self.tags.iter().map(|(key, value)| pair(["key", "value"], key, value)).collect();
+        let rules: String = self
+            .ports
+            .iter()
+            .map(|(protocol, port)| pair(["ipProtocol", "fromPort"], protocol, port))
+            .collect();
+        let mut parts = vec![xml("tagSet", &tags), xml("ipPermissions", &rules)];
+        parts.extend(self.attributes.iter().map(|(name, value)| match (self.kind, *name) {
+            (INSTANCE, "groupId") => xml("groupSet/item/groupId", value),
+            _ => xml(name, value),
+        }));
+        parts.extend(self.states.last().map(|state| xml("instanceState/name", state)));
+        parts.extend(self.host.as_ref().map(|host| xml("ipAddress", &host.address.to_string())));
+        parts.join("\n")
+    }
+}
+
+/// Nests `contents` in the elements of `path`.
+fn xml(path: &str, contents: &str) -> String {
+    path.rsplit('/').fold(contents.into(), |inner, name| format!("<{name}>{inner}</{name}>"))
+}
+
+fn image(year: &str) -> String {
+    let fields = [
+        ("imageId", &*format!("ami-{year}")),
+        ("creationDate", year),
+        ("architecture", "x86_64"),
+        ("rootDeviceName", "/dev/sda1"),
+    ]
+    .map(|(name, value)| xml(name, value));
+    xml("item", &fields.concat())
+}
+
+/// Recomputes the signature from what arrived.
+fn verify(request: &Request) -> Option<()> {
+    let part =
+        |name: &str| request.header("authorization").split([' ', ',']).find_map(|it| it.strip_prefix(name));
+    let (names, (id, scope)) = (part("SignedHeaders=")?, part("Credential=")?.split_once('/')?);
+    let headers: Vec<String> =
+        names.split(';').map(|name| format!("{name}:{}", request.header(name))).collect();
+    let canonical =
+        [request.method.as_str(), &request.path, "", &headers.join("\n"), "", names, &sha256(&request.body)]
+            .join("\n");
+    let text =
+        ["AWS4-HMAC-SHA256", request.header("x-amz-date"), scope, &sha256(canonical.as_bytes())].join("\n");
+    let mut key = hmac::Key::new(hmac::HMAC_SHA256, format!("AWS4{SECRET}").as_bytes());
+    for step in [request.header("x-amz-date").get(..8)?, "us-east-1", "ec2", "aws4_request"] {
+        key = hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&key, step.as_bytes()).as_ref());
+    }
+    (id == "AKID" || request.header("x-amz-security-token") == "of-the-role").then_some(())?;
+    hmac::verify(&key, text.as_bytes(), &hex::decode(part("Signature=")?).ok()?).ok()
+}
+
+fn role(request: &Request) -> Response {
+    match request.path.rsplit('/').next() {
+        Some("token") if request.method == "PUT" => Response::ok("session"),
+        _ if request.header("x-aws-ec2-metadata-token") != "session" => {
+            Response("401 Unauthorized".into(), String::new())
+        }
+        Some("runner") => Response::ok(
+            serde_json::json!({ "AccessKeyId": "ASIA", "SecretAccessKey": SECRET, "Token": "of-the-role" }),
+        ),
+        _ => Response::ok("runner"),
+    }
+}

@@ -1,0 +1,124 @@
+//! One machine in a temporary store, for calling a driver without the command line.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{ArgMatches, Command};
+use machine_cloud::Timing;
+use machine_core::contract::{self, Subject};
+use machine_core::directory::Directory;
+use machine_core::driver::{Cancel, Driver, DriverError, Event, MachineDir, Observer, Session};
+use machine_driver::{CreateRequest, DriverKind, Workstation};
+use tempfile::TempDir;
+
+/// Short delays and generous timeouts.
+pub const QUICK: Timing = Timing {
+    request: Duration::from_secs(20),
+    call: Duration::from_secs(60),
+    pause: Duration::from_millis(1),
+    poll: Duration::from_millis(2),
+    settle: Duration::from_millis(300),
+    boot: Duration::from_secs(60),
+};
+
+/// Stands in for both the disk image and the daemons.
+const PAYLOAD: &str = "1.0.0.qcow2";
+
+/// A machine `w1` whose directory exists.
+pub struct Fixture {
+    /// The machine.
+    pub machine: MachineDir,
+    /// An Ignition config with its login key.
+    pub ignition: Vec<u8>,
+    cancel: Cancel,
+    _store: TempDir,
+}
+
+impl Default for Fixture {
+    fn default() -> Self {
+        // In memory where possible: drivers sync a file before each request.
+        let store = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a directory");
+        let (dir, name) = (store.path().join("machines/w1"), "w1".parse().expect("a name"));
+        std::fs::create_dir_all(&dir)
+            .and_then(|()| std::fs::write(store.path().join(PAYLOAD), "QFI"))
+            .expect("room");
+        let machine = MachineDir { store: store.path().into(), dir, name, id: uuid::Uuid::new_v4() };
+        let key = machine_provision::generate_login_key(&machine).expect("a key");
+        let ignition =
+            serde_json::json!({ "passwd": { "users": [{ "name": "core", "sshAuthorizedKeys": [key] }] } });
+        Self { machine, ignition: ignition.to_string().into(), cancel: Cancel::default(), _store: store }
+    }
+}
+
+impl Fixture {
+    /// For a driver's calls.
+    #[must_use]
+    pub fn session(&self) -> Session<'_> {
+        Session { place: &self.machine, observer: self, cancel: &self.cancel, ready_limit: QUICK.boot }
+    }
+
+    /// Parses flags without their variables, which may name a real account.
+    pub fn parse(kind: &dyn DriverKind, flags: &[String]) -> ArgMatches {
+        let command = kind.add_flags(Command::new("create")).expect("flags").mut_args(|flag| flag.env(None));
+        command
+            .no_binary_name(true)
+            .args_override_self(true)
+            .try_get_matches_from(flags)
+            .expect("valid flags")
+    }
+
+    /// The driver that `create` would build.
+    pub fn configure(&self, kind: &dyn DriverKind, flags: &[String]) -> Result<Box<dyn Driver>, DriverError> {
+        let (machine, flags, size) = (&self.machine, &Self::parse(kind, flags), Default::default());
+        kind.configure(&CreateRequest {
+            machine,
+            flags,
+            index: 0,
+            count: 1,
+            size,
+            switch: None,
+            workstation: self,
+        })
+    }
+
+    /// Runs the conformance suite, and panics if it fails.
+    pub fn check_conformance(&self, kind: &dyn DriverKind, flags: &[String]) {
+        contract::check(&Subject {
+            place: &self.machine,
+            new: &|| self.configure(kind, flags).expect("valid flags"),
+            load: &|data| kind.load(&self.machine, data),
+            ignition: &self.ignition,
+            ready_limit: QUICK.boot,
+        });
+    }
+}
+
+impl Observer for Fixture {
+    fn notice(&self, _event: Event) {}
+}
+
+impl Workstation for Fixture {
+    fn release(&self, _requested: Option<&str>) -> Result<String, DriverError> {
+        Ok("1.0.0".into())
+    }
+
+    fn disk_image(&self, _requested: Option<&str>) -> Result<PathBuf, DriverError> {
+        Ok(PAYLOAD.into())
+    }
+
+    fn disk_image_url(&self) -> Option<String> {
+        None
+    }
+
+    fn hostbox(&self) -> Option<PathBuf> {
+        Some(self.machine.store.join(PAYLOAD))
+    }
+
+    fn shared_directories(&self, _user: &str) -> Result<Vec<Directory>, DriverError> {
+        Ok(Vec::new())
+    }
+
+    fn is_docker_machine(&self) -> bool {
+        true
+    }
+}

@@ -1,0 +1,158 @@
+//! Hetzner Cloud: unique names, a server that is locked during an action and passes through `off` when it is new, a
+//! shutdown that succeeds before the server is off, actions that fail with HTTP 200, and pages.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use crate::{Host, Request, Response, SECRET, Service};
+
+/// Small, so that clients must follow pages.
+const PAGE: usize = 2;
+
+/// One project.
+#[derive(Default)]
+pub struct HetznerMock {
+    /// Servers ignore the power button.
+    pub ignores_shutdown: bool,
+    servers: BTreeMap<u64, Server>,
+    keys: BTreeMap<u64, Value>,
+    last_id: u64,
+}
+
+struct Server {
+    object: Value,
+    /// The statuses that it goes through, the next one last.
+    upcoming: Vec<&'static str>,
+    _host: Host,
+}
+
+impl Service for HetznerMock {
+    fn flags(url: &str) -> Vec<String> {
+        [format!("endpoint={url}/v1"), format!("api-token={SECRET}"), format!("ssh-port={}", Host::SSH_PORT)]
+            .map(|flag| format!("--hetzner-{flag}"))
+            .into()
+    }
+
+    fn handle(&mut self, request: &Request) -> Response {
+        if request.header("authorization") != format!("Bearer {SECRET}") {
+            return error(401, "unauthorized");
+        }
+        for server in self.servers.values_mut() {
+            if let Some(status) = server.upcoming.pop() {
+                server.object["status"] = status.into();
+            }
+        }
+        self.servers.retain(|_, server| server.object["status"] != "deleted");
+        let path: Vec<&str> = request.path.split('/').skip(2).collect();
+        let id = path.get(1).map_or(0, |id| id.parse().expect("an id"));
+        let body: Value = serde_json::from_slice(&request.body).unwrap_or_default();
+        match (request.method.as_str(), path.as_slice()) {
+            ("GET", [collection]) => self.list(collection, request),
+            ("GET", ["actions", _]) => self.action(id),
+            ("POST", ["ssh_keys"]) if self.keys.values().any(|key| key["name"] == body["name"]) => {
+                error(409, "uniqueness_error")
+            }
+            ("POST", ["ssh_keys"]) => {
+                let key = self.with_id(body);
+                Response::ok(json!({ "ssh_key": self.keys.entry(self.last_id).or_insert(key) }))
+            }
+            ("DELETE", ["ssh_keys", _]) if self.keys.remove(&id).is_some() => {
+                Response("204 No Content".into(), String::new())
+            }
+            ("POST", ["servers"]) => self.create(body),
+            (verb, ["servers", _]) | (_, &["servers", _, "actions", verb]) => self.change(id, verb),
+            _ => error(404, "not_found"),
+        }
+    }
+
+    fn resources(&self) -> Vec<&'static str> {
+        [vec!["server"; self.servers.len()], vec!["key"; self.keys.len()]].concat()
+    }
+}
+
+impl HetznerMock {
+    fn with_id(&mut self, mut object: Value) -> Value {
+        self.last_id += 1;
+        object["id"] = self.last_id.into();
+        object
+    }
+
+    fn list(&self, collection: &str, request: &Request) -> Response {
+        let mut all: Vec<Value> = match collection {
+            "servers" => self.servers.values().map(|server| server.object.clone()).collect(),
+            "ssh_keys" => self.keys.values().cloned().collect(),
+            "networks" => vec![json!({ "id": 7, "name": "internal" })],
+            "server_types" => [("cx23", "x86"), ("cax11", "arm")]
+                .map(|(name, it)| json!({ "id": 1, "name": name, "architecture": it }))
+                .into(),
+            _ => Vec::new(),
+        };
+        let selector = request.field("label_selector");
+        all.retain(|object| match selector.split_once('=') {
+            Some((key, value)) => object["labels"][key] == value,
+            None => object["labels"][selector].is_string() || object["name"] == request.field("name"),
+        });
+        let page: usize = request.field("page").parse().unwrap_or(1);
+        let (objects, next) = (
+            all.chunks(PAGE).nth(page - 1).unwrap_or_default(),
+            (all.len() > page * PAGE).then_some(page + 1),
+        );
+        Response::ok(json!({ collection: objects, "meta": { "pagination": { "next_page": next } } }))
+    }
+
+    /// The location `full` has no capacity, and at `broken` the action fails.
+    fn create(&mut self, body: Value) -> Response {
+        if self.servers.values().any(|server| server.object["name"] == body["name"]) {
+            return error(409, "uniqueness_error");
+        }
+        if body["location"] == "full" {
+            return error(412, "resource_unavailable");
+        }
+        let Some(key) = body["ssh_keys"][0].as_u64().and_then(|id| self.keys.get(&id)) else {
+            return error(422, "invalid_input");
+        };
+        let host = Host::start("root", &key["public_key"].to_string());
+        let mut object = self.with_id(body);
+        object["public_net"] = json!({ "ipv4": { "ip": host.address }, "ipv6": { "ip": "2001:db8::/64" } });
+        object["private_net"] =
+            if object["networks"] == json!([7]) { json!([{ "ip": "10.0.0.2" }]) } else { json!([]) };
+        let upcoming = vec!["running", "starting", "off", "off", "off", "off", "initializing"];
+        self.servers.insert(self.last_id, Server { object, upcoming, _host: host });
+        self.action(self.last_id)
+    }
+
+    fn change(&mut self, id: u64, verb: &str) -> Response {
+        let Some(server) = self.servers.get_mut(&id) else { return error(404, "not_found") };
+        server.upcoming = match verb {
+            "GET" => return Response::ok(json!({ "server": server.object })),
+            _ if !server.upcoming.is_empty() => return error(423, "locked"),
+            "DELETE" => vec!["deleted", "deleting"],
+            "poweron" => vec!["running", "starting"],
+            "poweroff" => vec!["off", "stopping"],
+            "shutdown" if self.ignores_shutdown => Vec::new(),
+            "shutdown" => vec!["off", "running", "running"],
+            _ => return error(404, "not_found"),
+        };
+        self.action(if verb == "shutdown" { 0 } else { id })
+    }
+
+    /// An action has the id of its server.
+    fn action(&self, id: u64) -> Response {
+        let (status, error) = match self.servers.get(&id) {
+            Some(server) if !server.upcoming.is_empty() => ("running", Value::Null),
+            Some(server) if server.object["location"] == "broken" => {
+                ("error", json!({ "code": "action_failed", "message": "Action failed" }))
+            }
+            _ => ("success", Value::Null),
+        };
+        Response::ok(json!({ "action": { "id": id, "status": status, "error": error } }))
+    }
+}
+
+fn error(status: u16, code: &str) -> Response {
+    Response(
+        format!("{status} Error"),
+        json!({ "error": { "code": code, "message": code.replace('_', " ") } }).to_string(),
+    )
+}

@@ -1,0 +1,144 @@
+//! A fake Linux host on a loopback address of its own. Its ssh server checks the login, stores the files that it is sent,
+//! and runs nothing. Its engine answers over mutual TLS with the certificates that it had at its last restart.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::sync::{Arc, Mutex};
+
+use machine_core::ports::ENGINE_PORT;
+use russh::keys::PrivateKey;
+use russh::keys::ssh_key::private::Ed25519Keypair;
+use russh::server::{Auth, ChannelOpenHandle, Config, Handler, Msg, Session, VerifiedPublicKey, run_stream};
+use russh::{Channel, ChannelMsg};
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsAcceptor;
+
+use crate::server::{Listener, acceptor};
+use crate::{Request, Response};
+
+/// Runs until it is dropped.
+pub struct Host {
+    /// Its address.
+    pub address: Ipv4Addr,
+    system: System,
+    _listeners: [Listener; 2],
+}
+
+#[derive(Clone, Default)]
+struct System {
+    user: String,
+    authorized_keys: String,
+    files: Arc<Mutex<BTreeMap<String, Vec<u8>>>>,
+    engine: Arc<Mutex<Option<TlsAcceptor>>>,
+}
+
+impl Host {
+    /// Unprivileged, and below the ephemeral ports.
+    pub const SSH_PORT: u16 = 12_222;
+
+    /// Admits `user` with any key that occurs in `authorized_keys`.
+    #[must_use]
+    pub fn start(user: &str, authorized_keys: &str) -> Self {
+        Self::start_at(Self::random_address(), user, authorized_keys)
+    }
+
+    pub(crate) fn random_address() -> Ipv4Addr {
+        Ipv4Addr::new(127, rand::random_range(1..255), rand::random(), rand::random_range(2..250))
+    }
+
+    pub(crate) fn start_at(address: Ipv4Addr, user: &str, authorized_keys: &str) -> Self {
+        let system =
+            System { user: user.into(), authorized_keys: authorized_keys.into(), ..System::default() };
+        let (for_ssh, for_engine) = (system.clone(), system.clone());
+        let ssh = Listener::start((address, Self::SSH_PORT).into(), move |stream| {
+            for_ssh.clone().serve_ssh(stream)
+        });
+        let engine = Listener::start((address, ENGINE_PORT).into(), move |stream| {
+            for_engine.clone().serve_engine(stream)
+        });
+        Self { address, system, _listeners: [ssh, engine].map(|listener| listener.expect("a free address")) }
+    }
+
+    /// A file that was written to it.
+    #[must_use]
+    pub fn file(&self, path: &str) -> Option<Vec<u8>> {
+        self.system.files.lock().ok()?.get(path).cloned()
+    }
+}
+
+impl System {
+    async fn serve_ssh(self, stream: TcpStream) -> Option<()> {
+        let keys = vec![PrivateKey::from(Ed25519Keypair::from_seed(&[7; 32]))];
+        run_stream(Arc::new(Config { keys, ..Config::default() }), stream, self).await.ok()?.await.ok()
+    }
+
+    async fn serve_engine(self, stream: TcpStream) -> Option<()> {
+        let tls = self.engine.lock().ok()?.clone()?;
+        let mut stream = tls.accept(stream).await.ok()?;
+        Request::read(&mut stream).await?;
+        stream.write_all(Response::ok(r#"{"Version":"20.10.99"}"#).encode().as_bytes()).await.ok()?;
+        stream.shutdown().await.ok()
+    }
+
+    async fn serve_channel(self, mut channel: Channel<Msg>) -> Option<()> {
+        let (mut command, mut input) = (Vec::new(), Vec::new());
+        loop {
+            match channel.wait().await? {
+                ChannelMsg::Exec { command: text, .. } => command = text,
+                ChannelMsg::Data { data } => input.extend_from_slice(&data),
+                ChannelMsg::Eof => break,
+                _ => {}
+            }
+        }
+        let output = self.run(&String::from_utf8_lossy(&command).replace(['\'', '\\'], ""), input);
+        channel.data(output.unwrap_or_default().as_bytes()).await.ok()?;
+        channel.exit_status(output.is_none().into()).await.ok()?;
+        channel.close().await.ok()
+    }
+
+    /// `None` is a failure.
+    fn run(&self, command: &str, input: Vec<u8>) -> Option<&'static str> {
+        let mut files = self.files.lock().ok()?;
+        if command.contains("cat > ") {
+            (self.user == "root" || command.starts_with("sudo ")).then_some(())?;
+            files.insert(command.rsplit(' ').next()?.into(), input);
+        } else if command.contains("systemctl restart") {
+            let pem =
+                |name: &str| files.get(&format!("/etc/docker/{name}.pem")).map_or(&[][..], Vec::as_slice);
+            *self.engine.lock().ok()? = acceptor(pem("server"), pem("server-key"), Some(pem("ca")));
+        } else if command.contains("boot2docker") {
+            return None;
+        }
+        Some(if command == "uname -sm" { "Linux x86_64" } else { "" })
+    }
+}
+
+impl Handler for System {
+    type Error = russh::Error;
+
+    async fn auth_publickey(
+        &mut self,
+        user: &str,
+        offer: VerifiedPublicKey<'_>,
+    ) -> Result<Auth, Self::Error> {
+        let is_known = offer
+            .public_key
+            .to_string()
+            .split(' ')
+            .nth(1)
+            .is_some_and(|key| self.authorized_keys.contains(key));
+        Ok(if is_known && user == self.user { Auth::Accept } else { Auth::reject() })
+    }
+
+    async fn channel_open_session(
+        &mut self,
+        channel: Channel<Msg>,
+        reply: ChannelOpenHandle,
+        _: &mut Session,
+    ) -> Result<(), Self::Error> {
+        reply.accept().await;
+        tokio::spawn(self.clone().serve_channel(channel));
+        Ok(())
+    }
+}

@@ -1,0 +1,22 @@
+//! What tests of drivers share: mocks of providers that follow their documentation, a docker-machine plugin, and a fake
+//! host to install on. Everything listens on loopback. This is test code, and panics on a request that it cannot read.
+
+mod ec2;
+mod fixture;
+mod hetzner;
+mod host;
+mod mock;
+mod plugin;
+mod proxmox;
+mod server;
+
+pub use ec2::Ec2Mock;
+pub use fixture::{Fixture, QUICK};
+pub use hetzner::HetznerMock;
+pub use host::Host;
+pub use mock::{Fault, Mock, Request, Response, Service, World};
+pub use plugin::{Account, Plugin, write_program};
+pub use proxmox::ProxmoxMock;
+
+/// The credential that every mock accepts.
+pub const SECRET: &str = "s3cret-of-the-mock";

@@ -1,0 +1,222 @@
+//! Serves a provider's mock over HTTP, and injects a fault at a chosen request.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio_rustls::TlsAcceptor;
+
+use crate::server::{Listener, acceptor};
+
+/// The API of a provider. Time passes with each request.
+pub trait Service: Default + Send + 'static {
+    /// The flags that point its driver to `url`.
+    fn flags(url: &str) -> Vec<String>;
+    /// Handles a request.
+    fn handle(&mut self, request: &Request) -> Response;
+    /// The kind of each resource that exists and belongs to a machine.
+    fn resources(&self) -> Vec<&'static str>;
+}
+
+/// What happens to a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// It has no effect, and a proxy returns an HTML page.
+    Unavailable,
+    /// It is rejected by a rate limit that ends after these seconds.
+    RateLimit(u32),
+    /// It takes effect, and the status is 500.
+    ErrorAfter,
+    /// It takes effect, and the connection closes.
+    ResetAfter,
+    /// It takes effect, and no response comes.
+    HangAfter,
+    /// It takes effect, and the response is cut short.
+    Truncated,
+    /// It takes effect, and the body is an empty object.
+    Garbage,
+    /// It takes effect, and this and all later requests fail for good: the client might as well have been killed.
+    Abort,
+}
+
+/// A request.
+pub struct Request {
+    pub(crate) method: String,
+    pub(crate) path: String,
+    pub(crate) headers: BTreeMap<String, String>,
+    /// From the query or the form.
+    pub(crate) fields: BTreeMap<String, String>,
+    pub(crate) body: Vec<u8>,
+}
+
+/// The status line without the version, and the body.
+pub struct Response(pub(crate) String, pub(crate) String);
+
+/// The state of a mock.
+#[derive(Default)]
+pub struct World<S> {
+    /// The provider.
+    pub service: S,
+    /// The fault, and the number of the request that it hits, from 0.
+    pub fault: Option<(Fault, usize)>,
+    /// For each request so far, whether it may change something.
+    pub requests: Vec<bool>,
+}
+
+/// A running mock.
+pub struct Mock<S> {
+    /// Its endpoint.
+    pub url: String,
+    world: Arc<Mutex<World<S>>>,
+    _listener: Listener,
+}
+
+impl<S: Service> Mock<S> {
+    /// Serves plain HTTP.
+    #[must_use]
+    pub fn start() -> Self {
+        Self::listen(None)
+    }
+
+    /// Serves HTTPS with a private authority, and returns the certificate's fingerprint too.
+    #[must_use]
+    pub fn start_with_tls() -> (Self, String) {
+        let now = time::OffsetDateTime::now_utc();
+        let pair = machine_pki::authority("mock", now)
+            .and_then(|ca| machine_pki::server(&ca, "mock", &["127.0.0.1".into()], now));
+        let pair = pair.expect("a certificate");
+        let der = CertificateDer::from_pem_slice(pair.cert.as_bytes()).expect("PEM");
+        (Self::listen(acceptor(pair.cert.as_bytes(), pair.key.as_bytes(), None)), sha256(&der))
+    }
+
+    /// The flags that point the driver to it.
+    #[must_use]
+    pub fn flags(&self) -> Vec<String> {
+        S::flags(&self.url)
+    }
+
+    /// Its state.
+    pub fn world(&self) -> MutexGuard<'_, World<S>> {
+        self.world.lock().expect("the mock has not panicked")
+    }
+
+    /// See [`Service::resources`].
+    #[must_use]
+    pub fn resources(&self) -> Vec<&'static str> {
+        self.world().service.resources()
+    }
+
+    fn listen(tls: Option<TlsAcceptor>) -> Self {
+        let (world, scheme) =
+            (Arc::<Mutex<World<S>>>::default(), if tls.is_some() { "https" } else { "http" });
+        let shared = Arc::clone(&world);
+        let listener = Listener::start(([127, 0, 0, 1], 0).into(), move |stream| {
+            let (world, tls) = (Arc::clone(&shared), tls.clone());
+            async move {
+                match tls {
+                    Some(tls) => serve(tls.accept(stream).await.ok()?, &world).await,
+                    None => serve(stream, &world).await,
+                }
+            }
+        });
+        let listener = listener.expect("a port");
+        Self { url: format!("{scheme}://{}", listener.address), world, _listener: listener }
+    }
+}
+
+impl<S: Service> World<S> {
+    /// `None` hangs.
+    fn respond(&mut self, request: &Request) -> Option<String> {
+        let number = self.requests.len();
+        self.requests.push(request.method != "GET" && !request.field("Action").starts_with("Describe"));
+        let page = |status: &str| Some(Response(status.into(), "<html></html>".into()).encode());
+        let fault = self.fault.filter(|(_, at)| *at == number).map(|(fault, _)| fault);
+        let response = match (fault, self.fault) {
+            (Some(Fault::Unavailable), _) => return page("503 Service Unavailable"),
+            (Some(Fault::RateLimit(seconds)), _) => {
+                return page(&format!("429 Too Many\r\nRetry-After: {seconds}"));
+            }
+            (_, Some((Fault::Abort, at))) if at < number => return page("403 Forbidden"),
+            _ => self.service.handle(request).encode(),
+        };
+        match fault {
+            Some(Fault::ErrorAfter | Fault::Abort) => page("500 Internal Server Error"),
+            Some(Fault::ResetAfter) => Some(String::new()),
+            Some(Fault::HangAfter) => None,
+            Some(Fault::Truncated) => Some(response[..response.len() - 3].into()),
+            Some(Fault::Garbage) => Some(Response::ok("{}").encode()),
+            _ => Some(response),
+        }
+    }
+}
+
+async fn serve<S: Service>(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    world: &Mutex<World<S>>,
+) -> Option<()> {
+    let request = Request::read(&mut stream).await?;
+    let response = world.lock().ok()?.respond(&request);
+    match response {
+        Some(response) => stream.write_all(response.as_bytes()).await.ok()?,
+        None => drop(stream.read_u8().await),
+    }
+    stream.shutdown().await.ok()
+}
+
+impl Request {
+    pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> Option<Self> {
+        let mut bytes = Vec::with_capacity(8192);
+        loop {
+            stream.read_buf(&mut bytes).await.ok().filter(|count| *count > 0)?;
+            if let Some(request) = Self::parse(&bytes) {
+                return Some(request);
+            }
+        }
+    }
+
+    fn parse(bytes: &[u8]) -> Option<Self> {
+        let mut headers = [httparse::EMPTY_HEADER; 32];
+        let mut head = httparse::Request::new(&mut headers);
+        let httparse::Status::Complete(start) = head.parse(bytes).ok()? else { return None };
+        let headers =
+            head.headers.iter().map(|it| (it.name.to_lowercase(), String::from_utf8_lossy(it.value).into()));
+        let headers: BTreeMap<String, String> = headers.collect();
+        let length = headers.get("content-length").map_or(Some(0), |length| length.parse().ok())?;
+        let body = bytes.get(start..start + length)?.to_vec();
+        let (path, query) = head.path?.split_once('?').unwrap_or((head.path?, ""));
+        let is_form = length > 0 && headers.get("content-type")?.ends_with("urlencoded");
+        let fields = url::form_urlencoded::parse(if is_form { &body } else { query.as_bytes() })
+            .into_owned()
+            .collect();
+        Some(Self { method: head.method?.into(), path: path.into(), headers, fields, body })
+    }
+
+    pub(crate) fn field(&self, name: &str) -> &str {
+        self.fields.get(name).map_or("", String::as_str)
+    }
+
+    pub(crate) fn header(&self, name: &str) -> &str {
+        self.headers.get(name).map_or("", String::as_str)
+    }
+}
+
+impl Response {
+    pub(crate) fn ok(body: impl ToString) -> Self {
+        Self("200 OK".into(), body.to_string())
+    }
+
+    pub(crate) fn encode(&self) -> String {
+        format!(
+            "HTTP/1.1 {}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{}",
+            self.0,
+            self.1.len(),
+            self.1
+        )
+    }
+}
+
+pub(crate) fn sha256(bytes: &[u8]) -> String {
+    hex::encode(ring::digest::digest(&ring::digest::SHA256, bytes))
+}

@@ -1,0 +1,172 @@
+//! Proxmox VE with one node: errors in the status line, tasks, uploads with checksums, and a virtual machine that is
+//! locked and has no tags until it is created.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use crate::mock::sha256;
+use crate::{Host, Request, Response, SECRET, Service};
+
+/// `data`, or the text of a status 500.
+type Outcome = Result<Value, String>;
+
+/// The node `pve` with the storages `local` and `local-lvm`.
+#[derive(Default)]
+pub struct ProxmoxMock {
+    /// How often a disk image was uploaded.
+    pub image_uploads: u32,
+    files: BTreeMap<String, Vec<u8>>,
+    vms: BTreeMap<u32, Vm>,
+    /// When each task ends, and its exit status.
+    tasks: Vec<(u64, &'static str)>,
+    clock: u64,
+}
+
+struct Vm {
+    config: BTreeMap<String, String>,
+    created: u64,
+    is_running: bool,
+    _host: Host,
+}
+
+impl Service for ProxmoxMock {
+    fn flags(url: &str) -> Vec<String> {
+        [
+            format!("url={url}"),
+            "token-id=ci@pve!rmachine".into(),
+            format!("token-secret={SECRET}"),
+            format!("address={}/24", Host::random_address()),
+            format!("ssh-port={}", Host::SSH_PORT),
+        ]
+        .map(|flag| format!("--proxmox-{flag}"))
+        .into()
+    }
+
+    fn handle(&mut self, request: &Request) -> Response {
+        if request.header("authorization") != format!("PVEAPIToken=ci@pve!rmachine={SECRET}") {
+            return Response("401 invalid token value!".into(), String::new());
+        }
+        self.clock += 1;
+        match self.route(request) {
+            Ok(data) => Response::ok(json!({ "data": data })),
+            Err(reason) => Response(format!("500 {reason}"), r#"{"data":null}"#.into()),
+        }
+    }
+
+    fn resources(&self) -> Vec<&'static str> {
+        let drives = self.files.keys().filter(|name| name.ends_with(".raw")).count();
+        [vec!["vm"; self.vms.len()], vec!["upload"; drives]].concat()
+    }
+}
+
+impl ProxmoxMock {
+    fn route(&mut self, request: &Request) -> Outcome {
+        let path = request.path.trim_start_matches("/api2/json/").trim_start_matches("nodes/pve/");
+        match (request.method.as_str(), path.split('/').collect::<Vec<_>>().as_slice()) {
+            ("GET", ["cluster", "resources"]) => {
+                Ok(self.vms.iter().map(|(id, vm)| self.describe(*id, vm)).collect())
+            }
+            ("GET", ["storage"]) => Ok(json!([
+                { "storage": "local", "content": "iso,import" },
+                { "storage": "local-lvm", "content": "rootdir,images" },
+            ])),
+            ("GET", ["storage", "local", "content"]) => {
+                Ok(self.files.keys().map(|id| json!({ "volid": id })).collect())
+            }
+            ("POST", ["storage", "local", "upload"]) => {
+                self.upload(request).ok_or_else(|| "invalid upload".into())
+            }
+            ("DELETE", ["storage", "local", "content", id]) => {
+                self.files.remove(&id.replace("%3A", ":").replace("%2F", "/")).ok_or("no such volume")?;
+                Ok(self.task("OK"))
+            }
+            ("GET", ["tasks", id, "status"]) => {
+                let number: usize =
+                    id.split("%3A").nth(2).and_then(|it| it.parse().ok()).ok_or("no such task")?;
+                let (end, exit) = self.tasks[number];
+                Ok(if self.clock < end {
+                    json!({ "status": "running" })
+                } else {
+                    json!({ "status": "stopped", "exitstatus": exit })
+                })
+            }
+            ("POST", ["qemu"]) => self.create(request),
+            (method, ["qemu", id, rest @ ..]) => self.change(id.parse().expect("an id"), method, rest),
+            _ => Err(format!("hostname lookup for '{path}' failed")),
+        }
+    }
+
+    fn describe(&self, id: u32, vm: &Vm) -> Value {
+        if self.clock < vm.created {
+            return json!({ "vmid": id, "node": "pve", "lock": "create" });
+        }
+        json!({ "vmid": id, "node": "pve", "name": vm.config["name"], "tags": vm.config["tags"] })
+    }
+
+    fn task(&mut self, exit: &'static str) -> Value {
+        self.tasks.push((self.clock + 2, exit));
+        format!("UPID:pve:{}:0:0:task::ci@pve!rmachine:", self.tasks.len() - 1).into()
+    }
+
+    fn upload(&mut self, request: &Request) -> Option<Value> {
+        let (boundary, marker) =
+            (request.header("content-type").split_once("boundary=")?.1, b"octet-stream\r\n\r\n");
+        let (head, rest) = request
+            .body
+            .split_at(request.body.windows(marker.len()).position(|it| it == marker)? + marker.len());
+        let (head, contents) =
+            (str::from_utf8(head).ok()?, rest.strip_suffix(format!("\r\n--{boundary}--\r\n").as_bytes())?);
+        let field = |name: &str| head.split_once(&format!("name=\"{name}\"\r\n\r\n"))?.1.lines().next();
+        let name = head.split_once("filename=\"")?.1.split('"').next()?;
+        (field("checksum")? == sha256(contents)).then_some(())?;
+        self.image_uploads += u32::from(name.ends_with(".qcow2"));
+        self.files.insert(format!("local:{}/{name}", field("content")?), contents.into());
+        Some(self.task("OK"))
+    }
+
+    /// The fake host takes its address and its key from the config drive.
+    fn create(&mut self, request: &Request) -> Outcome {
+        let id = request.field("vmid").parse().expect("an id");
+        if self.vms.contains_key(&id) {
+            return Err(format!("unable to create VM {id} - VM {id} already exists on node 'pve'"));
+        }
+        let disk = |name| {
+            self.files.get(request.field(name).split(',').find_map(|it| it.strip_prefix("import-from="))?)
+        };
+        let (_, drive) = disk("virtio0").zip(disk("virtio1")).ok_or("no such volume")?;
+        let config = String::from_utf8_lossy(&drive[..64 << 10]);
+        let address =
+            config.split_once("%0AAddress=").and_then(|(_, rest)| rest.split('/').next()?.parse().ok());
+        let host = Host::start_at(address.expect("an address"), "core", &config);
+        self.vms.insert(
+            id,
+            Vm { config: request.fields.clone(), created: self.clock + 2, is_running: false, _host: host },
+        );
+        Ok(self.task("WARNINGS: 1"))
+    }
+
+    fn change(&mut self, id: u32, method: &str, path: &[&str]) -> Outcome {
+        let vm = self
+            .vms
+            .get_mut(&id)
+            .ok_or(format!("Configuration file 'nodes/pve/qemu-server/{id}.conf' does not exist"))?;
+        match (method, path) {
+            ("GET", ["status", "current"]) => {
+                return Ok(json!({ "status": if vm.is_running { "running" } else { "stopped" } }));
+            }
+            _ if self.clock < vm.created => return Err("VM is locked (create)".into()),
+            ("POST", ["status", "start"]) if !vm.config["net0"].contains("bridge=vmbr0") => {
+                return Ok(self.task("bridge does not exist"));
+            }
+            ("POST", ["status", action @ ("start" | "stop" | "shutdown")]) => {
+                vm.is_running = *action == "start"
+            }
+            ("PUT", ["resize"]) => {}
+            ("DELETE", []) if vm.is_running => return Err(format!("VM {id} is running - destroy failed")),
+            ("DELETE", []) => drop(self.vms.remove(&id)),
+            _ => return Err("not implemented".into()),
+        }
+        Ok(self.task("OK"))
+    }
+}

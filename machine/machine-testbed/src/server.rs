@@ -1,0 +1,64 @@
+//! Listeners on a shared runtime, which stop when they are dropped.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, LazyLock};
+
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::WebPkiClientVerifier;
+use rustls::{RootCertStore, ServerConfig};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Runtime;
+use tokio::task::JoinHandle;
+use tokio_rustls::TlsAcceptor;
+
+static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().expect("a runtime"));
+
+pub(crate) struct Listener {
+    pub(crate) address: SocketAddr,
+    task: JoinHandle<()>,
+}
+
+impl Listener {
+    pub(crate) fn start<F>(
+        address: SocketAddr,
+        serve: impl Fn(TcpStream) -> F + Send + 'static,
+    ) -> io::Result<Self>
+    where
+        F: Future<Output = Option<()>> + Send + 'static,
+    {
+        assert!(address.ip().is_loopback());
+        let (listener, _context) = (std::net::TcpListener::bind(address)?, RUNTIME.enter());
+        listener.set_nonblocking(true)?;
+        let (address, listener) = (listener.local_addr()?, TcpListener::from_std(listener)?);
+        let task = tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                let _ = stream.set_nodelay(true);
+                tokio::spawn(serve(stream));
+            }
+        });
+        Ok(Self { address, task })
+    }
+}
+
+impl Drop for Listener {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// From PEM. With `client_ca`, clients need a certificate.
+pub(crate) fn acceptor(cert: &[u8], key: &[u8], client_ca: Option<&[u8]>) -> Option<TlsAcceptor> {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let mut verifier = WebPkiClientVerifier::no_client_auth();
+    if let Some(ca) = client_ca {
+        let mut roots = RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_slice(ca).ok()?).ok()?;
+        verifier =
+            WebPkiClientVerifier::builder_with_provider(roots.into(), Arc::clone(&provider)).build().ok()?;
+    }
+    let (cert, key) = (CertificateDer::from_pem_slice(cert).ok()?, PrivateKeyDer::from_pem_slice(key).ok()?);
+    let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().ok()?;
+    Some(Arc::new(builder.with_client_cert_verifier(verifier).with_single_cert(vec![cert], key).ok()?).into())
+}

@@ -1,0 +1,132 @@
+//! Every kind of fault at every request of a machine's life: no resource is created twice, and none is left.
+//!
+//! Each request that creates something gets every fault. The others get a sample, or all with `ALL_FAULTS=1`.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use machine_cloud::{Cloud, CloudKind, Timing};
+use machine_core::driver::Cancel;
+use machine_driver::DriverKind;
+use machine_driver_amazonec2::AmazonEc2;
+use machine_driver_hetzner::Hetzner;
+use machine_driver_proxmox::Proxmox;
+use machine_testbed::{Ec2Mock, Fault, Fixture, HetznerMock, Mock, ProxmoxMock, QUICK, Service};
+
+use crate::{kind, launch};
+
+const TRANSIENT: [Fault; 6] = [
+    Fault::Unavailable,
+    Fault::RateLimit(0),
+    Fault::ErrorAfter,
+    Fault::ResetAfter,
+    Fault::Truncated,
+    Fault::Garbage,
+];
+
+fn assert_one_of_each<S: Service>(mock: &Mock<S>) {
+    let resources = mock.resources();
+    assert!(
+        !resources.is_empty() && BTreeSet::from_iter(&resources).len() == resources.len(),
+        "{resources:?}"
+    );
+}
+
+/// Returns the requests, and how many of them the create took.
+fn life<S: Service>(kind: &dyn DriverKind, fault: Option<(Fault, usize)>) -> (Vec<bool>, usize) {
+    println!("{fault:?}");
+    let (mock, fixture) = (Mock::<S>::start(), Fixture::default());
+    mock.world().fault = fault;
+    let mut driver = fixture.configure(kind, &mock.flags()).unwrap();
+    launch(&fixture, driver.as_mut()).unwrap();
+    assert_one_of_each(&mock);
+    let of_create = mock.world().requests.len();
+    if fault.is_none_or(|(_, at)| at >= of_create) {
+        driver.stop(&fixture.session()).unwrap();
+        driver.start(&fixture.session()).unwrap();
+    }
+    driver.remove(&fixture.session()).unwrap();
+    assert_eq!(mock.resources(), [""; 0]);
+    (mock.world().requests.clone(), of_create)
+}
+
+fn transient_faults<C: Cloud, S: Service>() {
+    let (requests, of_create) = life::<S>(&kind::<C>(), None);
+    for (at, is_change) in requests.iter().enumerate() {
+        let is_all = *is_change && at < of_create || std::env::var_os("ALL_FAULTS").is_some();
+        let count = if is_all { TRANSIENT.len() } else { usize::from(*is_change || at % 5 == 0) };
+        for fault in TRANSIENT.into_iter().cycle().skip(at).take(count) {
+            life::<S>(&kind::<C>(), Some((fault, at)));
+        }
+    }
+    let last_change = requests[..of_create].iter().rposition(|is_change| *is_change).unwrap();
+    let impatient = CloudKind::<C>::new(Timing { request: Duration::from_secs(2), ..QUICK });
+    life::<S>(&impatient, Some((Fault::HangAfter, last_change)));
+}
+
+/// What follows knows only the record from before the first request.
+fn aborted_creates<C: Cloud, S: Service>() {
+    let kind = &CloudKind::<C>::new(Timing { settle: Duration::from_secs(3), ..QUICK });
+    let (requests, of_create) = life::<S>(kind, None);
+    for at in (0..of_create).filter(|at| requests[*at]) {
+        for next in ["create", "rm", "gc"] {
+            println!("{next} after request {at}");
+            let (mock, fixture) = (Mock::<S>::start(), Fixture::default());
+            mock.world().fault = Some((Fault::Abort, at));
+            let mut driver = fixture.configure(kind, &mock.flags()).unwrap();
+            let record = driver.data();
+            launch(&fixture, driver.as_mut()).unwrap_err();
+            mock.world().fault = None;
+            let mut driver = kind.load(&fixture.machine, record).unwrap();
+            if next == "create" {
+                launch(&fixture, driver.as_mut()).unwrap();
+                assert_one_of_each(&mock);
+            }
+            if next == "gc" {
+                collect_garbage(kind, &mock.flags())
+            } else {
+                driver.remove(&fixture.session()).unwrap()
+            }
+            assert_eq!(mock.resources(), [""; 0]);
+        }
+    }
+}
+
+fn collect_garbage(kind: &dyn DriverKind, flags: &[String]) {
+    let (inventory, cancel) = (kind.inventory(&Fixture::parse(kind, flags)).unwrap(), Cancel::default());
+    // Lets the mock's time pass.
+    inventory.list(&cancel).unwrap();
+    for resource in inventory.list(&cancel).unwrap() {
+        assert!(resource.store.is_some());
+        inventory.delete(&cancel, &resource).unwrap();
+    }
+}
+
+macro_rules! suite {
+    ($name:ident, $cloud:ty, $mock:ty) => {
+        mod $name {
+            use super::*;
+
+            #[test]
+            fn passes_the_conformance_suite() {
+                let mock = Mock::<$mock>::start();
+                Fixture::default().check_conformance(&kind::<$cloud>(), &mock.flags());
+                assert_eq!(mock.resources(), [""; 0]);
+            }
+
+            #[test]
+            fn overcomes_transient_faults() {
+                transient_faults::<$cloud, $mock>();
+            }
+
+            #[test]
+            fn an_aborted_create_can_be_resumed_removed_or_collected() {
+                aborted_creates::<$cloud, $mock>();
+            }
+        }
+    };
+}
+
+suite!(amazonec2, AmazonEc2, Ec2Mock);
+suite!(hetzner, Hetzner, HetznerMock);
+suite!(proxmox, Proxmox, ProxmoxMock);

@@ -1,0 +1,132 @@
+//! What is particular to each provider, and errors that no retry overcomes.
+
+use std::time::Duration;
+
+use machine_cloud::{Cloud, CloudKind, Timing};
+use machine_core::driver::{Driver, DriverError};
+use machine_driver_amazonec2::AmazonEc2;
+use machine_driver_hetzner::Hetzner;
+use machine_driver_proxmox::Proxmox;
+use machine_testbed::{Ec2Mock, Fault, Fixture, HetznerMock, Mock, ProxmoxMock, QUICK, SECRET, Service};
+use machine_types::State;
+
+use crate::{kind, launch};
+
+/// Like `rmachine create`, this removes what a failure leaves. `flags` lack their prefix.
+fn create<C: Cloud>(
+    fixture: &Fixture,
+    mock: &Mock<impl Service>,
+    flags: &str,
+) -> Result<Box<dyn Driver>, DriverError> {
+    let flags = flags.split_whitespace().map(|flag| format!("--{}-{flag}", C::INFO.name));
+    let mut driver = fixture.configure(&kind::<C>(), &[mock.flags(), flags.collect()].concat())?;
+    driver.check(&fixture.session())?;
+    launch(fixture, driver.as_mut()).inspect_err(|_| driver.remove(&fixture.session()).unwrap())?;
+    assert!(!driver.data().to_string().contains(SECRET));
+    Ok(driver)
+}
+
+fn assert_rejected<C: Cloud>(mock: &Mock<impl Service>, cases: &[(&str, &str)]) {
+    for (flags, expected) in cases {
+        let error = create::<C>(&Fixture::default(), mock, flags).err().expect(flags);
+        assert!(format!("{error} {}", error.hint).contains(expected), "{flags}: {error:?}");
+        assert_eq!(mock.resources(), [""; 0], "{flags}");
+    }
+}
+
+#[test]
+fn final_errors_are_explained_and_leave_nothing() {
+    let ec2 = [
+        ("secret-key=wrong", "clock"),
+        ("zone=z", "no default subnet in us-east-1z"),
+        ("instance-type=none.large", "another zone"),
+        ("tags=odd", "requires pairs"),
+        ("open-port=80/icmp", "PORT/udp"),
+    ];
+    assert_rejected::<AmazonEc2>(&Mock::<Ec2Mock>::start(), &ec2);
+    let hetzner = [
+        ("api-token=wrong", "check the API token"),
+        ("server-type=cx11", "no server type `cx11`"),
+        ("server-type=cax11", "need x86"),
+        ("networks=other", "no network `other`"),
+        ("server-location=full", "another server type or location"),
+        ("server-location=broken", "Action failed"),
+    ];
+    assert_rejected::<Hetzner>(&Mock::<HetznerMock>::start(), &hetzner);
+    let proxmox = [
+        ("token-secret=wrong", "invalid token value"),
+        ("node=other", "hostname lookup"),
+        ("image-storage=local-lvm", "content type `import`"),
+        ("bridge=vmbr9", "bridge does not exist"),
+        ("address=127.0.0.255/24", "not a host address"),
+    ];
+    assert_rejected::<Proxmox>(&Mock::<ProxmoxMock>::start(), &proxmox);
+}
+
+#[test]
+fn plain_http_is_for_loopback_only() {
+    for url in ["http://cloud.example", "http://127.0.0.1:1@cloud.example", "cloud.example"] {
+        assert!(machine_cloud::check_endpoint(url).is_err(), "{url}");
+    }
+}
+
+#[test]
+fn a_long_rate_limit_is_reported_at_once() {
+    let mock = Mock::<HetznerMock>::start();
+    mock.world().fault = Some((Fault::RateLimit(2400), 0));
+    assert_rejected::<Hetzner>(&mock, &[("", "try again in 2400 s")]);
+}
+
+#[test]
+fn a_server_that_ignores_the_shutdown_is_powered_off() {
+    let (mock, fixture) = (Mock::<HetznerMock>::start(), Fixture::default());
+    mock.world().service.ignores_shutdown = true;
+    let kind = CloudKind::<Hetzner>::new(Timing { call: Duration::from_secs(1), ..QUICK });
+    let mut driver = fixture
+        .configure(&kind, &[mock.flags(), vec!["--hetzner-networks=internal".into()]].concat())
+        .unwrap();
+    launch(&fixture, driver.as_mut()).unwrap();
+    assert_eq!(driver.private_address().as_deref(), Some("10.0.0.2"));
+    driver.stop(&fixture.session()).unwrap();
+    assert_eq!(driver.state(&fixture.machine, QUICK.call).unwrap(), State::Stopped);
+}
+
+#[test]
+fn ec2_receives_the_flags_and_keeps_a_shared_group() {
+    let (mock, fixture) = (Mock::<Ec2Mock>::start(), Fixture::default());
+    let flags =
+        "request-spot-instance spot-price= tags=team,ci security-group=shared open-port=53/udp root-size=40";
+    let mut driver = create::<AmazonEc2>(&fixture, &mock, flags).unwrap();
+    let sent = mock.world().service.last_launch.clone();
+    for (name, value) in [
+        ("ImageId", Some("ami-2026")),
+        ("InstanceMarketOptions.MarketType", Some("spot")),
+        ("InstanceMarketOptions.SpotOptions.MaxPrice", None),
+        ("BlockDeviceMapping.1.Ebs.VolumeSize", Some("40")),
+        ("MetadataOptions.HttpTokens", Some("required")),
+        ("TagSpecification.2.ResourceType", Some("volume")),
+        ("TagSpecification.2.Tag.4.Value", Some("ci")),
+    ] {
+        assert_eq!(sent.get(name).map(String::as_str), value, "{name}");
+    }
+    driver.open_cluster_ports(&fixture.session()).unwrap();
+    assert_eq!(
+        mock.world().service.open_ports()[1..],
+        ["2376/tcp", "53/udp", "2379/tcp", "2380/tcp", "49153/tcp"]
+    );
+    driver.remove(&fixture.session()).unwrap();
+    assert_eq!(mock.resources(), ["security-group"]);
+}
+
+#[test]
+fn proxmox_is_trusted_by_its_fingerprint_and_gets_the_image_once() {
+    let (mock, fingerprint) = Mock::<ProxmoxMock>::start_with_tls();
+    let other = format!("fingerprint={}", ["AB"; 32].join(":"));
+    assert_rejected::<Proxmox>(&mock, &[("", "is not trusted"), (&other, &fingerprint)]);
+    assert!(mock.world().requests.is_empty());
+    for _ in 0..2 {
+        create::<Proxmox>(&Fixture::default(), &mock, &format!("fingerprint={fingerprint}")).unwrap();
+    }
+    assert_eq!(mock.resources(), ["vm", "vm"]);
+    assert_eq!(mock.world().service.image_uploads, 1);
+}
