@@ -63,7 +63,7 @@ impl Api {
     async fn completed(&self, path: &str, what: &str) -> Result<(), ApiError> {
         let start = Instant::now();
         loop {
-            let state = self.patiently(Method::GET, path, None, what).await?;
+            let state = self.with_retries(Method::GET, path, None, what).await?;
             match state["action"]["status"].as_str() {
                 Some("completed") => return Ok(()),
                 Some("errored") => {

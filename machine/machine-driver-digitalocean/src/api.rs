@@ -1,63 +1,25 @@
 //! DigitalOcean's API (v2) as far as a driver needs it: requests, and making and removing droplets. Calls that
 //! change nothing, or can be repeated without harm, are repeated here; making a droplet is not one of them.
 
-use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use machine_cloud::retry::{Backoff, requested_delay};
+use machine_cloud::{Timing, http_client};
 use reqwest::{Client, Method, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::config::DropletConfig;
-use crate::retry::{Backoff, pause_asked_for};
 
-/// How patient calls are.
-#[derive(Clone, Copy, Debug)]
-pub struct Timing {
-    /// One request.
-    pub request: Duration,
-    /// All tries of one call.
-    pub call: Duration,
-    /// The first pause between tries.
-    pub pause: Duration,
-    /// Between two looks at something that takes its time.
-    pub poll: Duration,
-    /// How long a droplet that was made may be missing in lists.
-    pub settle: Duration,
-    /// How long a droplet may take until it has an address.
-    pub boot: Duration,
-}
-
-impl Default for Timing {
-    fn default() -> Self {
-        Self {
-            request: Duration::from_secs(30),
-            call: Duration::from_secs(180),
-            pause: Duration::from_millis(500),
-            poll: Duration::from_secs(3),
-            settle: Duration::from_secs(20),
-            boot: Duration::from_secs(300),
-        }
-    }
-}
-
-impl Timing {
-    /// How long a droplet may take to shut down before it is powered off.
-    #[must_use]
-    pub fn shutdown(&self) -> Duration {
-        self.call / 3
-    }
-}
+const MAX_PAGES: u32 = 1000;
 
 /// Why a call did not do what it should.
 #[derive(Debug, thiserror::Error)]
 pub enum ApiError {
-    /// It could not even be asked.
+    /// The client could not be built.
     #[error("could not set up calls to DigitalOcean")]
     Setup(#[source] reqwest::Error),
-    /// It said no.
+    /// The request was rejected.
     #[error("DigitalOcean refuses to {what}: {said} ({status})")]
     Refused {
         /// What was asked for.
@@ -70,7 +32,7 @@ pub enum ApiError {
     /// It has no such thing.
     #[error("DigitalOcean has no such thing: {0}")]
     Gone(String),
-    /// Nobody knows whether it was done: no answer, or one that makes no sense.
+    /// It is unknown whether it was done: no response, or an invalid one.
     #[error("DigitalOcean gave no answer when asked to {what}: {reason}")]
     Lost {
         /// What was asked for.
@@ -130,21 +92,13 @@ impl Droplet {
         let public = self.networks.v4.iter().find(|address| address.kind == "public")?;
         Some(&public.ip_address)
     }
-}
 
-/// rmachine is a static program, in which the C library resolves no names.
-struct Names;
-
-impl Resolve for Names {
-    fn resolve(&self, name: Name) -> Resolving {
-        Box::pin(async move {
-            let found = kv_client::resolve::lookup(name.as_str()).await?;
-            Ok(Box::new(found.into_iter().map(|address| SocketAddr::new(address, 0))) as Addrs)
-        })
+    pub(crate) fn private_address(&self) -> Option<String> {
+        Some(self.networks.v4.iter().find(|address| address.kind == "private")?.ip_address.clone())
     }
 }
 
-/// A way to DigitalOcean.
+/// A client of the API.
 pub struct Api {
     client: Client,
     base: String,
@@ -158,27 +112,11 @@ impl Api {
     /// # Errors
     /// TLS cannot be set up.
     pub fn new(base: &str, token: &str, timing: Timing) -> Result<Self, ApiError> {
-        let roots = rustls::RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() };
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let tls = rustls::ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .expect("ring supports the default protocol versions")
-            .with_root_certificates(roots)
-            .with_no_client_auth();
-        let client = Client::builder()
-            .tls_backend_preconfigured(tls)
-            .dns_resolver(Arc::new(Names))
-            .user_agent(concat!("rmachine/", env!("CARGO_PKG_VERSION")))
-            .timeout(timing.request)
-            .redirect(reqwest::redirect::Policy::none())
-            // A connection that was closed meanwhile must not look like a lost answer.
-            .pool_max_idle_per_host(0)
-            .build()
-            .map_err(ApiError::Setup)?;
+        let client = http_client(base, None).map_err(ApiError::Setup)?;
         Ok(Self { client, base: base.trim_end_matches('/').to_owned(), token: token.to_owned(), timing })
     }
 
-    /// How patient it is.
+    /// Its timeouts.
     #[must_use]
     pub fn timing(&self) -> &Timing {
         &self.timing
@@ -190,8 +128,27 @@ impl Api {
     /// No answer within the limit, or a refusal.
     pub async fn droplets(&self, tag: &str) -> Result<Vec<Droplet>, ApiError> {
         let path = format!("/v2/droplets?tag_name={tag}&per_page=200");
-        let answer = self.patiently(Method::GET, &path, None, "list droplets").await?;
+        let answer = self.with_retries(Method::GET, &path, None, "list droplets").await?;
         take(&answer["droplets"], "list droplets")
+    }
+
+    /// All pages of a collection. `path` ends in `?` or `&`.
+    pub(crate) async fn list<T: serde::de::DeserializeOwned>(
+        &self,
+        path: &str,
+        field: &str,
+    ) -> Result<Vec<T>, ApiError> {
+        let (mut all, what) = (Vec::new(), format!("list {field}"));
+        for page in 1..=MAX_PAGES {
+            let response = self
+                .with_retries(Method::GET, &format!("{path}per_page=200&page={page}"), None, &what)
+                .await?;
+            all.extend(take::<Vec<T>>(&response[field], &what)?);
+            if response["links"]["pages"]["next"].is_null() {
+                break;
+            }
+        }
+        Ok(all)
     }
 
     /// One droplet.
@@ -200,7 +157,7 @@ impl Api {
     /// It is gone, no answer within the limit, or a refusal.
     pub async fn droplet(&self, id: u64) -> Result<Droplet, ApiError> {
         let answer =
-            self.patiently(Method::GET, &format!("/v2/droplets/{id}"), None, "show the droplet").await?;
+            self.with_retries(Method::GET, &format!("/v2/droplets/{id}"), None, "show the droplet").await?;
         take(&answer["droplet"], "show the droplet")
     }
 
@@ -247,7 +204,7 @@ impl Api {
     pub(crate) async fn delete(&self, path: &str, what: &str) -> Result<(), ApiError> {
         let start = Instant::now();
         loop {
-            match self.patiently(Method::DELETE, path, None, what).await {
+            match self.with_retries(Method::DELETE, path, None, what).await {
                 Ok(_) | Err(ApiError::Gone(_)) => return Ok(()),
                 Err(error) if error.is_pending() && start.elapsed() < self.timing.call => {
                     tokio::time::sleep(self.timing.poll).await;
@@ -257,8 +214,8 @@ impl Api {
         }
     }
 
-    /// Asks again while the answer is lost, until the limit.
-    pub(crate) async fn patiently(
+    /// Retries while the response is lost, until the limit.
+    pub(crate) async fn with_retries(
         &self,
         method: Method,
         path: &str,
@@ -292,8 +249,11 @@ impl Api {
     ) -> Result<Value, ApiError> {
         let lost = |reason: String, after| ApiError::Lost { what: what.to_owned(), reason, after };
         let is_delete = method == Method::DELETE;
-        let mut request =
-            self.client.request(method, format!("{}{path}", self.base)).bearer_auth(&self.token);
+        let mut request = self
+            .client
+            .request(method, format!("{}{path}", self.base))
+            .bearer_auth(&self.token)
+            .timeout(self.timing.request);
         if let Some(body) = body {
             request = request.json(body);
         }
@@ -301,7 +261,7 @@ impl Api {
         let response = request.send().await.map_err(|error| lost(chain(&error), None))?;
         let status = response.status();
         let header = |name: &str| response.headers().get(name).and_then(|value| value.to_str().ok());
-        let after = pause_asked_for(header, SystemTime::now()).filter(|_| !status.is_success());
+        let after = requested_delay(header, SystemTime::now()).filter(|_| !status.is_success());
         let text = response.text().await.map_err(|error| lost(chain(&error), after))?;
         let answer: Option<Value> = serde_json::from_str(&text).ok();
         match status {
@@ -332,7 +292,7 @@ impl Api {
     }
 }
 
-fn take<T: serde::de::DeserializeOwned>(value: &Value, what: &str) -> Result<T, ApiError> {
+pub(crate) fn take<T: serde::de::DeserializeOwned>(value: &Value, what: &str) -> Result<T, ApiError> {
     serde_json::from_value(value.clone()).map_err(|error| ApiError::Lost {
         what: what.to_owned(),
         reason: format!("its answer makes no sense: {error}"),

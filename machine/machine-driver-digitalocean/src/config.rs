@@ -30,7 +30,7 @@ pub struct DropletConfig {
     /// The droplet; 0 before it is made.
     #[serde(rename = "DropletID")]
     pub droplet_id: u64,
-    /// Slug or id of the image.
+    /// The id or URL of our disk image, or the slug of a distribution.
     pub image: String,
     /// Where it is to be.
     pub region: String,
@@ -77,6 +77,12 @@ impl DropletConfig {
             id,
             docker_machine: Map::new(),
         }
+    }
+
+    /// Only DigitalOcean's own images have slugs, and docker-machine never booted ours.
+    pub(crate) fn boots_distribution(&self) -> bool {
+        let is_slug = !self.image.contains("://") && self.image.parse::<u64>().is_err();
+        is_slug || !self.docker_machine.is_empty()
     }
 
     /// The token that docker-machine kept. It belongs to the account that has the droplet.

@@ -2,30 +2,45 @@
 
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
+use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use machine_cloud::credentials::{self, Secrets};
+use machine_cloud::{Call, Owner, Timing};
 use machine_core::driver::{Driver, DriverError, ErrorKind, Event, MachineDir, Session, SshEndpoint};
+use machine_core::ports::ENGINE_PORT;
+use machine_provision::{generate_login_key, provision, require_hostbox, wait_for_login};
 use machine_store::write_atomic;
 use machine_types::State;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::api::{Api, ApiError, Droplet, Timing};
+use crate::api::{Api, ApiError, Droplet};
 use crate::config::{DropletConfig, TOKEN_VARIABLE};
-use crate::files;
+use crate::{droplets, files};
 
-const ENGINE_PORT: u16 = 2376;
+const PRIVATE_ADDRESS: &str = "PrivateIPAddress";
 const DIAL: Duration = Duration::from_secs(5);
 /// DigitalOcean's limit on user data, in bytes.
-const MOST_USER_DATA: usize = 64 * 1024;
+pub(crate) const MAX_USER_DATA: usize = 64 * 1024;
 
 /// One machine as a droplet.
 pub struct DigitalOceanDriver {
     config: DropletConfig,
-    token: Option<String>,
+    pub(crate) token: Option<String>,
     timing: Timing,
+    private_address: Option<String>,
+    pub(crate) creation: Creation,
+}
+
+/// What only `create` needs, and `config.json` does not store.
+#[derive(Default)]
+pub(crate) struct Creation {
+    pub(crate) secrets: Secrets,
+    pub(crate) hostbox: Option<PathBuf>,
+    pub(crate) user_data: String,
 }
 
 /// What may exist and must be removed with the machine.
@@ -42,7 +57,13 @@ impl DigitalOceanDriver {
     /// A driver for such a droplet; without a token it is read from the environment when it is needed.
     #[must_use]
     pub fn new(config: DropletConfig, token: Option<String>) -> Self {
-        Self { config, token, timing: Timing::default() }
+        Self {
+            config,
+            token,
+            timing: Timing::default(),
+            private_address: None,
+            creation: Creation::default(),
+        }
     }
 
     /// A driver for what `config.json` keeps.
@@ -50,25 +71,27 @@ impl DigitalOceanDriver {
     /// # Errors
     /// That does not describe a droplet.
     pub fn load(data: Value) -> Result<Self, DriverError> {
-        let config = serde_json::from_value(data)
+        let mut config: DropletConfig = serde_json::from_value(data)
             .map_err(|error| DriverError::failed("config.json does not describe a droplet").source(error))?;
-        Ok(Self::new(config, None))
+        let private_address =
+            config.docker_machine.remove(PRIVATE_ADDRESS).and_then(|it| Some(it.as_str()?.into()));
+        Ok(Self { private_address, ..Self::new(config, None) })
     }
 
-    /// The same with another patience.
+    /// Changes its timeouts.
     #[must_use]
     pub fn with_timing(mut self, timing: Timing) -> Self {
         self.timing = timing;
         self
     }
 
-    fn api(&self) -> Result<(Runtime, Api), DriverError> {
+    pub(crate) fn api(&self) -> Result<(Runtime, Api), DriverError> {
         let from_env = || std::env::var(TOKEN_VARIABLE).ok();
         let token = self.token.clone().or_else(|| self.config.kept_token()).filter(|token| !token.is_empty());
         let token = token.or_else(from_env).filter(|token| !token.is_empty());
         let token = token.ok_or_else(|| {
             DriverError::check("there is no token for DigitalOcean")
-                .hint(format!("set {TOKEN_VARIABLE}; the token is never kept in the store"))
+                .hint(format!("set {TOKEN_VARIABLE}; the token is not stored"))
         })?;
         let runtime = Builder::new_current_thread()
             .enable_all()
@@ -83,7 +106,7 @@ impl DigitalOceanDriver {
         let hint = match &error {
             ApiError::Refused { status: 401, .. } => format!("is {TOKEN_VARIABLE} right?"),
             ApiError::Refused { status: 403, .. } => {
-                "the token must read, create, change and remove droplets and ssh keys, and create tags"
+                "the token must read, create, change and remove droplets and ssh keys, and create images and tags"
                     .to_owned()
             }
             ApiError::Refused { status: 422, .. } => {
@@ -97,58 +120,59 @@ impl DigitalOceanDriver {
             .hint(hint)
     }
 
-    fn note(&self, place: &MachineDir) -> Result<(), DriverError> {
+    fn write_cleanup_list(&self, place: &MachineDir, key_name: &str) -> Result<(), DriverError> {
         let cleanup = Cleanup {
             endpoint: self.config.endpoint().to_owned(),
             droplet_tag: Some(self.config.tag()),
-            key_name: Some(self.config.tag()),
+            key_name: Some(key_name.to_owned()),
         };
         let text = serde_json::to_vec_pretty(&cleanup).expect("it is plain JSON");
         write_atomic(&place.dir.join(files::CLEANUP), &text, 0o600)
-            .map_err(|error| DriverError::failed("what is to be made was not written down").source(error))
+            .map_err(|error| DriverError::failed("could not write the cleanup list").source(error))
     }
 
-    /// Finds the droplet or makes it; a lost answer is looked up before anything is asked again.
-    async fn make(&self, api: &Api, key: u64, user_data: &str) -> Result<Droplet, ApiError> {
-        let tag = self.config.tag();
-        let mut found = api.droplets(&tag).await?;
-        let begun = Instant::now();
-        while found.is_empty() {
-            match api.create_droplet(&self.config, key, user_data).await {
-                Ok(droplet) => {
-                    found.push(droplet);
-                    break;
-                }
-                Err(ApiError::Lost { what, reason, after })
-                    if begun.elapsed() + after.unwrap_or_default() < api.timing().call =>
-                {
-                    let error = ApiError::Lost { what, reason, after };
-                    tracing::warn!(%error, "looking whether the droplet was made");
-                    let start = Instant::now();
-                    while found.is_empty() && start.elapsed() < api.timing().settle {
-                        tokio::time::sleep(api.timing().poll).await;
-                        found = api.droplets(&tag).await?;
-                    }
-                    if let ApiError::Lost { after: Some(after), .. } = error
-                        && found.is_empty()
-                    {
-                        tokio::time::sleep(after.saturating_sub(start.elapsed())).await;
-                    }
-                }
-                Err(error) => return Err(error),
-            }
+    fn launch(&mut self, session: &Session<'_>, user_data: &str) -> Result<(), DriverError> {
+        let (public, tags) = (generate_login_key(session.place)?, Owner::of(session.place)?.tags());
+        let (runtime, api) = self.api()?;
+        credentials::save(session.place, &self.creation.secrets)?;
+        let mut config = self.config.clone();
+        config.tags.extend(tags.iter().filter(|tag| **tag != self.config.tag()).cloned());
+        if config.image.contains("://") {
+            let call = Call::of(session, self.timing);
+            let _lock = call.lock_imports(session.place)?;
+            let image =
+                self.run(&runtime, session, api.import_image(&call, &config.image, &config.region))?;
+            config.image = image.map_err(|error| self.failed(error))?.to_string();
         }
-        let all = api.droplets(&tag).await?;
-        let first = found.iter().chain(&all).map(|droplet| droplet.id).min().unwrap_or_default();
-        for extra in all.iter().filter(|droplet| droplet.id != first) {
-            tracing::warn!(id = extra.id, "removing a second droplet of the same machine");
-            api.delete_droplet(extra.id).await?;
-        }
-        Ok(found.into_iter().chain(all).find(|droplet| droplet.id == first).expect("it was just found"))
+        // Keys have no tags, so the name holds them.
+        let key_name = tags.join(" ");
+        self.write_cleanup_list(session.place, &key_name)?;
+        session.observer.notice(Event::Step("creating the droplet".into()));
+        let droplet = self.run(&runtime, session, async {
+            // Without a key DigitalOcean sends a password by mail.
+            let key = api.key(&key_name, &public).await?;
+            droplets::find_or_create(&api, &config, key, user_data).await
+        })?;
+        self.config.droplet_id = droplet.map_err(|error| self.failed(error))?.id;
+        let droplet = runtime.block_on(self.wait_until_active(&api, session, self.config.droplet_id))?;
+        self.config.ip_address = droplet.address().unwrap_or_default().to_owned();
+        self.private_address = droplet.private_address();
+        Ok(())
+    }
+
+    fn socket(&self, port: u16) -> Result<SocketAddr, DriverError> {
+        let address =
+            self.config.ip_address.parse().map_err(|_| DriverError::failed("the droplet has no address"))?;
+        Ok(SocketAddr::new(address, port))
     }
 
     /// Waits until it runs and has an address. Right after it was made it may be unknown for a while.
-    async fn settle(&self, api: &Api, session: &Session<'_>, id: u64) -> Result<Droplet, DriverError> {
+    async fn wait_until_active(
+        &self,
+        api: &Api,
+        session: &Session<'_>,
+        id: u64,
+    ) -> Result<Droplet, DriverError> {
         let start = Instant::now();
         loop {
             session.cancel.check()?;
@@ -251,46 +275,52 @@ impl Driver for DigitalOceanDriver {
     }
 
     fn data(&self) -> Value {
-        serde_json::to_value(&self.config).expect("a configuration is plain JSON")
+        let mut config = self.config.clone();
+        config
+            .docker_machine
+            .extend(self.private_address.clone().map(|it| (PRIVATE_ADDRESS.into(), it.into())));
+        serde_json::to_value(config).expect("a configuration is plain JSON")
     }
 
     fn check(&mut self, _session: &Session<'_>) -> Result<(), DriverError> {
         if self.config.image.is_empty() {
-            return Err(DriverError::check("a droplet needs a custom image with rmachine's system")
-                .hint("make and upload one yourself, and give its number: `--digitalocean-image NUMBER`"));
+            return Err(DriverError::check("DigitalOcean imports images from a URL, and there is none").hint(
+                "put the file of `rmachine image disk hostos.qcow2.gz` on a web server and add `--digitalocean-image URL`, \
+                 or use a distribution: `--digitalocean-image ubuntu-24-04-x64`",
+            ));
+        }
+        if self.has_own_ssh() {
+            require_hostbox(self.creation.hostbox.as_deref())?;
         }
         let (runtime, api) = self.api()?;
-        // Tells of a bad token before anything is made.
+        // Reports a bad token before anything is made.
         runtime
             .block_on(api.droplets(&self.config.tag()))
             .map(drop)
             .map_err(|error| DriverError { kind: ErrorKind::Check, ..self.failed(error) })
     }
 
+    fn allocate(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
+        if !self.has_own_ssh() || self.address().is_some() {
+            return Ok(());
+        }
+        self.launch(session, &self.creation.user_data.clone())
+    }
+
     fn create(&mut self, session: &Session<'_>, ignition: &[u8]) -> Result<(), DriverError> {
-        if ignition.len() > MOST_USER_DATA {
+        if self.has_own_ssh() {
+            self.allocate(session)?;
+            let shell = wait_for_login(session, self.socket(self.config.ssh_port)?, &self.config.ssh_user)?;
+            return provision(&shell, self.creation.hostbox.as_deref(), ignition, session);
+        }
+        if ignition.len() > MAX_USER_DATA {
             return Err(DriverError::check(format!(
-                "the machine's Ignition config has {} bytes; DigitalOcean accepts {MOST_USER_DATA}",
+                "the machine's Ignition config has {} bytes; DigitalOcean accepts {MAX_USER_DATA}",
                 ignition.len()
             ))
             .hint("in the file of `--ignition`, name large files by URL instead of `data:`"));
         }
-        let public = fs::read_to_string(session.place.dir.join(files::PUBLIC_KEY))
-            .map_err(|error| DriverError::failed("the machine's public key is not readable").source(error))?;
-        let user_data = String::from_utf8_lossy(ignition);
-        let (runtime, api) = self.api()?;
-        self.note(session.place)?;
-        session.observer.notice(Event::Step("making the droplet".into()));
-        let droplet = self.run(&runtime, session, async {
-            // Without a key DigitalOcean sends a password by mail.
-            let key = api.key(&self.config.tag(), &public).await?;
-            self.make(&api, key, &user_data).await
-        })?;
-        let droplet = droplet.map_err(|error| self.failed(error))?;
-        self.config.droplet_id = droplet.id;
-        let droplet = runtime.block_on(self.settle(&api, session, droplet.id))?;
-        self.config.ip_address = droplet.address().unwrap_or_default().to_owned();
-        Ok(())
+        self.launch(session, &String::from_utf8_lossy(ignition))
     }
 
     fn start(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
@@ -302,10 +332,7 @@ impl Driver for DigitalOceanDriver {
     }
 
     fn wait_ready(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
-        let at = format!("{}:{ENGINE_PORT}", self.config.ip_address);
-        let address = at
-            .parse::<SocketAddr>()
-            .map_err(|error| DriverError::failed("the droplet has no address").source(error))?;
+        let address = self.socket(ENGINE_PORT)?;
         let start = Instant::now();
         while start.elapsed() < session.ready_limit {
             session.cancel.check()?;
@@ -364,7 +391,7 @@ impl Driver for DigitalOceanDriver {
         let (runtime, api) = self.api()?;
         let gone = runtime.block_on(async {
             if let Some(tag) = &cleanup.droplet_tag {
-                remove_droplets(&api, tag).await?;
+                droplets::remove(&api, tag).await?;
             }
             if let Some(name) = &cleanup.key_name {
                 api.delete_key_named(name, public.as_deref()).await?;
@@ -372,8 +399,9 @@ impl Driver for DigitalOceanDriver {
             Ok::<_, ApiError>(())
         });
         gone.map_err(|error| self.failed(error))?;
+        self.config.droplet_id = 0;
         fs::remove_file(&path)
-            .map_err(|error| DriverError::failed("the list of what to remove stays").source(error))
+            .map_err(|error| DriverError::failed("could not delete the cleanup list").source(error))
     }
 
     fn state(&self, _place: &MachineDir, limit: Duration) -> Result<State, DriverError> {
@@ -401,6 +429,18 @@ impl Driver for DigitalOceanDriver {
         (!self.config.ip_address.is_empty()).then(|| self.config.ip_address.clone())
     }
 
+    fn private_address(&self) -> Option<String> {
+        self.private_address.clone()
+    }
+
+    fn login_user(&self) -> &str {
+        &self.config.ssh_user
+    }
+
+    fn has_own_ssh(&self) -> bool {
+        self.config.boots_distribution()
+    }
+
     fn engine_url(&self) -> Option<String> {
         self.address().map(|address| format!("tcp://{address}:{ENGINE_PORT}"))
     }
@@ -414,27 +454,5 @@ impl Driver for DigitalOceanDriver {
         let mut names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
         names.extend(self.address());
         names
-    }
-}
-
-/// Removes droplets until lists show none for a while: one whose making was answered late shows late.
-async fn remove_droplets(api: &Api, tag: &str) -> Result<(), ApiError> {
-    let mut clean_since = None;
-    let start = Instant::now();
-    loop {
-        if api.droplets(tag).await?.is_empty() {
-            let since = *clean_since.get_or_insert_with(Instant::now);
-            if since.elapsed() >= api.timing().settle {
-                return Ok(());
-            }
-        } else {
-            clean_since = None;
-            if start.elapsed() > api.timing().call {
-                let reason = "it is still there".to_owned();
-                return Err(ApiError::Lost { what: "remove the droplet".into(), reason, after: None });
-            }
-            api.delete_droplets(tag).await?;
-        }
-        tokio::time::sleep(api.timing().poll).await;
     }
 }

@@ -1,11 +1,19 @@
 //! The flags of the driver digitalocean, as docker-machine names them.
 
-use clap::Args;
-use machine_core::driver::DriverError;
-use machine_types::MachineName;
-use uuid::Uuid;
+use std::path::PathBuf;
 
+use clap::Args;
+use machine_cloud::{check_endpoint, credentials, user_data};
+use machine_core::driver::DriverError;
+use machine_driver::CreateRequest;
+use machine_driver::flags::invalid;
+
+use crate::driver::MAX_USER_DATA;
 use crate::{DigitalOceanDriver, DropletConfig};
+
+/// The name of the token among the stored credentials.
+pub(crate) const TOKEN: &str = "AccessToken";
+const UBUNTU: &str = "ubuntu-24-04-x64";
 
 /// Flags of the driver digitalocean.
 #[derive(Debug, Args)]
@@ -14,8 +22,8 @@ pub(crate) struct DigitalOcean {
     /// Token of the API; later commands read it from the environment
     #[arg(long, env = "DIGITALOCEAN_ACCESS_TOKEN", hide_env_values = true, value_name = "TOKEN")]
     digitalocean_access_token: Option<String>,
-    /// Number of a custom image with rmachine's system; make and upload it
-    /// yourself
+    /// URL or id of rmachine's disk image, or slug of a distribution [default:
+    /// the disk image below RMACHINE_RELEASE_URL]
     #[arg(long, env = "DIGITALOCEAN_IMAGE", value_name = "IMAGE")]
     digitalocean_image: Option<String>,
     /// Region
@@ -36,6 +44,18 @@ pub(crate) struct DigitalOcean {
     /// Further tags, separated by commas
     #[arg(long, env = "DIGITALOCEAN_TAGS", value_delimiter = ',', value_name = "TAGS")]
     digitalocean_tags: Vec<String>,
+    /// User to log in as [default: core, or root on a distribution]
+    #[arg(long, env = "DIGITALOCEAN_SSH_USER", value_name = "USER")]
+    digitalocean_ssh_user: Option<String>,
+    /// Port of the ssh server
+    #[arg(long, env = "DIGITALOCEAN_SSH_PORT", default_value_t = 22, value_name = "PORT")]
+    digitalocean_ssh_port: u16,
+    /// File with user data for a distribution's cloud-init
+    #[arg(long, env = "DIGITALOCEAN_USERDATA", value_name = "FILE")]
+    digitalocean_userdata: Option<PathBuf>,
+    /// Accepted for compatibility: every droplet has a private address
+    #[arg(long, hide = true)]
+    digitalocean_private_networking: bool,
     /// Where the API is [default: https://api.digitalocean.com]
     #[arg(long, env = "DIGITALOCEAN_ENDPOINT", default_value = "", hide_default_value = true)]
     #[arg(value_name = "URL")]
@@ -44,27 +64,43 @@ pub(crate) struct DigitalOcean {
 
 impl DigitalOcean {
     /// The driver of a new machine.
-    pub(crate) fn driver(&self, name: &MachineName, id: Uuid) -> Result<DigitalOceanDriver, DriverError> {
-        let endpoint = &self.digitalocean_endpoint;
-        let is_safe = endpoint.is_empty()
-            || endpoint.starts_with("https://")
-            || endpoint.starts_with("http://127.0.0.1:")
-            || endpoint.starts_with("http://localhost:");
-        if !is_safe {
-            return Err(DriverError::check(format!("`{endpoint}` would be told the token in the open"))
-                .hint("use https://, or http:// on this workstation"));
-        }
-        let image = self.digitalocean_image.as_deref().unwrap_or_default();
-        let config = DropletConfig {
+    pub(crate) fn driver(&self, request: &CreateRequest<'_>) -> Result<DigitalOceanDriver, DriverError> {
+        let (machine, workstation) = (request.machine, request.workstation);
+        let default = || {
+            if workstation.is_docker_machine() { Some(UBUNTU.into()) } else { workstation.disk_image_url() }
+        };
+        let image = self.digitalocean_image.clone().or_else(default).unwrap_or_default();
+        let mut config = DropletConfig {
             region: self.digitalocean_region.clone(),
             size: self.digitalocean_size.clone(),
             ipv6: self.digitalocean_ipv6,
             backups: self.digitalocean_backups,
             monitoring: self.digitalocean_monitoring,
             tags: self.digitalocean_tags.clone(),
-            endpoint: endpoint.clone(),
-            ..DropletConfig::new(name.as_str(), id, image)
+            ssh_port: self.digitalocean_ssh_port,
+            ..DropletConfig::new(machine.name.as_str(), machine.id, &image)
         };
+        if config.boots_distribution() {
+            config.ssh_user = "root".into();
+        } else if self.digitalocean_userdata.is_some() {
+            return Err(invalid("rmachine's image takes --ignition instead of --digitalocean-userdata"));
+        }
+        config.ssh_user = self.digitalocean_ssh_user.clone().unwrap_or(config.ssh_user);
+        let mut driver = self.in_account(config)?;
+        driver.creation.hostbox = workstation.hostbox();
+        driver.creation.user_data = user_data(None, self.digitalocean_userdata.as_deref(), MAX_USER_DATA)?;
+        // Callers of docker-machine pass the token to `create` only.
+        if workstation.is_docker_machine() {
+            driver.creation.secrets =
+                credentials::from_command_line(request.flags, &[("digitalocean_access_token", TOKEN)]);
+        }
+        Ok(driver)
+    }
+
+    /// A driver with the endpoint and the token of these flags.
+    pub(crate) fn in_account(&self, config: DropletConfig) -> Result<DigitalOceanDriver, DriverError> {
+        let config = DropletConfig { endpoint: self.digitalocean_endpoint.clone(), ..config };
+        check_endpoint(config.endpoint())?;
         Ok(DigitalOceanDriver::new(config, self.digitalocean_access_token.clone()))
     }
 }

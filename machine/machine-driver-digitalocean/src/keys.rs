@@ -60,7 +60,7 @@ impl Api {
     async fn key_number(&self, name: &str, public: &str) -> Result<Option<u64>, ApiError> {
         let Some(fingerprint) = fingerprint(public) else { return self.find_key(name).await };
         let path = format!("/v2/account/keys/{fingerprint}");
-        match self.patiently(Method::GET, &path, None, "look up the ssh key").await {
+        match self.with_retries(Method::GET, &path, None, "look up the ssh key").await {
             Ok(answer) => Ok(answer["ssh_key"]["id"].as_u64()),
             Err(ApiError::Gone(_)) => Ok(None),
             Err(error) => Err(error),
@@ -75,7 +75,7 @@ impl Api {
         let mut page = 1;
         loop {
             let path = format!("/v2/account/keys?per_page=200&page={page}");
-            let answer = self.patiently(Method::GET, &path, None, "list ssh keys").await?;
+            let answer = self.with_retries(Method::GET, &path, None, "list ssh keys").await?;
             let keys = answer["ssh_keys"].as_array().map(Vec::as_slice).unwrap_or_default();
             if let Some(key) = keys.iter().find(|key| key["name"] == *name) {
                 return Ok(key["id"].as_u64());

@@ -1,20 +1,22 @@
 //! The driver's row in rmachine's table.
 
-use clap::{Args, Command};
+use clap::{ArgMatches, Args, Command};
+use machine_cloud::{Timing, credentials};
 use machine_core::driver::{Driver, DriverError, MachineDir};
 use machine_driver::flags::parse;
-use machine_driver::{CreateRequest, DriverInfo, DriverKind, Scope, Sizing};
+use machine_driver::{CreateRequest, DriverInfo, DriverKind, Inventory, Scope, Sizing};
 use serde_json::Value;
 
-use crate::DigitalOceanDriver;
-use crate::flags::DigitalOcean;
+use crate::flags::{DigitalOcean, TOKEN};
+use crate::{DigitalOceanDriver, DropletConfig};
 
 /// The driver `digitalocean`.
-pub const DRIVER: &dyn DriverKind = &Kind;
+pub const DRIVER: &dyn DriverKind = &DigitalOceanKind(Timing::DEFAULT);
 
-struct Kind;
+/// The driver with these timeouts.
+pub struct DigitalOceanKind(pub Timing);
 
-impl DriverKind for Kind {
+impl DriverKind for DigitalOceanKind {
     fn info(&self) -> DriverInfo {
         DriverInfo {
             name: crate::NAME,
@@ -29,10 +31,20 @@ impl DriverKind for Kind {
     }
 
     fn configure(&self, request: &CreateRequest<'_>) -> Result<Box<dyn Driver>, DriverError> {
-        Ok(Box::new(parse::<DigitalOcean>(request.flags)?.driver(&request.machine.name, request.machine.id)?))
+        Ok(Box::new(parse::<DigitalOcean>(request.flags)?.driver(request)?.with_timing(self.0)))
     }
 
-    fn load(&self, _machine: &MachineDir, data: Value) -> Result<Box<dyn Driver>, DriverError> {
-        Ok(Box::new(DigitalOceanDriver::load(data)?))
+    fn load(&self, machine: &MachineDir, data: Value) -> Result<Box<dyn Driver>, DriverError> {
+        let mut driver = DigitalOceanDriver::load(data)?;
+        driver.token = credentials::load(machine)?.get(TOKEN).and_then(Value::as_str).map(str::to_owned);
+        Ok(Box::new(driver.with_timing(self.0)))
+    }
+
+    fn inventory(&self, flags: &ArgMatches) -> Result<Box<dyn Inventory>, DriverError> {
+        Ok(Box::new(parse::<DigitalOcean>(flags)?.in_account(DropletConfig::new(
+            "",
+            uuid::Uuid::nil(),
+            "",
+        ))?))
     }
 }

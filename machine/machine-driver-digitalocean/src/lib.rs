@@ -1,26 +1,30 @@
 //! Machines as droplets of DigitalOcean.
 //!
-//! Answers get lost, and calls are repeated; so everything that is made carries a tag with the
+//! Responses get lost, and calls are repeated; so everything that is made carries a tag with the
 //! machine's UUID, and is looked for by that tag before it is made again and when it is removed. What
 //! is about to be made is written down before the call ([`files::CLEANUP`]), so that `rm` finds it even
-//! if rmachine is killed in between. The token is never written anywhere.
+//! if rmachine is killed in between.
 //!
-//! Deliberately not here: images. A droplet boots a custom image that its owner made and uploaded.
+//! A droplet boots our disk image, which DigitalOcean imports from a URL, or a distribution on which the daemons are
+//! installed over ssh.
 
 mod actions;
 mod api;
 mod config;
 mod driver;
+mod droplets;
 mod flags;
+mod images;
+mod inventory;
 mod keys;
 mod kind;
-mod retry;
 
-pub use api::{Api, ApiError, Timing};
+pub use api::{Api, ApiError};
 pub use config::{DEFAULT_ENDPOINT, DropletConfig, TOKEN_VARIABLE};
 pub use driver::DigitalOceanDriver;
 pub use keys::fingerprint;
-pub use kind::DRIVER;
+pub use kind::{DRIVER, DigitalOceanKind};
+pub use machine_cloud::Timing;
 
 /// Name of the driver, as after `-d`.
 pub const NAME: &str = "digitalocean";

@@ -36,7 +36,7 @@ pub(crate) fn driver(mock: &Mock, id: Uuid) -> DigitalOceanDriver {
 }
 
 /// Makes a machine under a fault and removes it; says how making went.
-fn live_and_die(fault: Fault) -> (Result<(), DriverError>, Mock) {
+fn create_and_remove(fault: Fault) -> (Result<(), DriverError>, Mock) {
     let mock = Mock::start(fault);
     let dir = tempfile::tempdir().expect("a directory");
     let place = Place {
@@ -86,14 +86,14 @@ fn nothing_has_the_token(dir: &Path) {
 
 /// The machine is made in spite of it.
 fn is_overcome(fault: Fault) {
-    let (made, mock) = live_and_die(fault);
+    let (made, mock) = create_and_remove(fault);
     made.unwrap_or_else(|error| panic!("{fault:?}: {error}: {:?}", error.source));
     nothing_is_left(fault, &mock);
 }
 
 /// The machine cannot be made, which is told.
-fn is_told(fault: Fault, words: &str) {
-    let (made, mock) = live_and_die(fault);
+fn is_reported(fault: Fault, words: &str) {
+    let (made, mock) = create_and_remove(fault);
     let error = made.expect_err("it cannot be made");
     let text = format!("{error}: {:?} {}", error.source, error.hint);
     assert!(text.contains(words), "{fault:?}: {text}");
@@ -149,18 +149,18 @@ fn limits_and_bad_weather_are_waited_for() {
 }
 
 #[test]
-fn what_cannot_be_overcome_is_told_and_leaves_nothing() {
-    is_told(Fault::Unauthorized, "Unable to authenticate you");
-    is_told(Fault::Forbidden, "read only");
-    is_told(Fault::Unprocessable, "invalid size");
-    is_told(Fault::StuckNew, "no address");
-    is_told(Fault::NoAddress, "no address");
+fn what_cannot_be_overcome_is_reported_and_leaves_nothing() {
+    is_reported(Fault::Unauthorized, "Unable to authenticate you");
+    is_reported(Fault::Forbidden, "read only");
+    is_reported(Fault::Unprocessable, "invalid size");
+    is_reported(Fault::StuckNew, "no address");
+    is_reported(Fault::NoAddress, "no address");
 }
 
 #[test]
 fn a_limit_that_outlasts_our_patience_is_reported_at_once() {
     let start = std::time::Instant::now();
-    is_told(Fault::HourIsUsedUp, "accepts requests again in 2");
+    is_reported(Fault::HourIsUsedUp, "accepts requests again in 2");
     assert!(start.elapsed() < quick().call, "it waited {:?}", start.elapsed());
 }
 

@@ -84,6 +84,9 @@ pub(crate) struct World {
     /// Types of the actions that were accepted.
     pub(crate) actions: Vec<String>,
     pub(crate) requests: u64,
+    pub(crate) images: crate::images::Images,
+    /// The public address of new droplets, if not 127.0.0.1.
+    pub(crate) address: Option<String>,
     next: u64,
     done: bool,
     acted: bool,
@@ -98,6 +101,7 @@ pub(crate) struct Key {
 pub(crate) struct Droplet {
     pub(crate) tags: Vec<String>,
     pub(crate) status: &'static str,
+    address: String,
     made: Instant,
     asked: u32,
     /// The action that is not completed, and how many more looks it takes.
@@ -256,7 +260,7 @@ fn answer(world: &mut World, fault: Fault, method: &str, target: &str, body: &st
             let shown: Vec<Value> = world
                 .droplets
                 .iter()
-                .filter(|(_, it)| it.tags.iter().any(|own| own == tag))
+                .filter(|(_, it)| tag.is_empty() || it.tags.iter().any(|own| own == tag))
                 .filter(|(_, it)| !late || it.made.elapsed() > LATE)
                 .map(|(id, it)| show(*id, it, fault))
                 .collect();
@@ -309,6 +313,10 @@ fn answer(world: &mut World, fault: Fault, method: &str, target: &str, body: &st
                 return Reply::Reset;
             }
             Reply::Json(201, json!({ "ssh_key": { "id": id } }))
+        }
+        _ if path.starts_with("/v2/images") => {
+            let (status, body) = world.images.handle(method, path, body);
+            Reply::Json(status, body)
         }
         _ => by_number(world, fault, method, path, body),
     }
@@ -414,6 +422,9 @@ fn create(world: &mut World, fault: Fault, body: &str) -> Reply {
     if request["user_data"].as_str().unwrap_or_default().len() > 64 * 1024 {
         return Reply::Json(422, json!({ "message": "User data is too long" }));
     }
+    if !world.images.can_boot(&request["image"]) {
+        return Reply::Json(422, json!({ "message": "The image is not available" }));
+    }
     let tags =
         request["tags"].as_array().into_iter().flatten().filter_map(|tag| Some(tag.as_str()?.to_owned()));
     world.next += 1;
@@ -421,6 +432,7 @@ fn create(world: &mut World, fault: Fault, body: &str) -> Reply {
     let droplet = Droplet {
         tags: tags.collect(),
         status: "new",
+        address: world.address.clone().unwrap_or_else(|| "127.0.0.1".into()),
         made: Instant::now(),
         asked: 0,
         pending: None,
@@ -447,9 +459,12 @@ fn create(world: &mut World, fault: Fault, body: &str) -> Reply {
 fn show(id: u64, droplet: &Droplet, fault: Fault) -> Value {
     let has_address = droplet.status == "active" && fault != Fault::NoAddress;
     let addresses = if has_address {
-        json!([{ "ip_address": "10.10.0.5", "type": "private" }, { "ip_address": "127.0.0.1", "type": "public" }])
+        json!([{ "ip_address": "10.10.0.5", "type": "private" }, { "ip_address": droplet.address, "type": "public" }])
     } else {
         json!([])
     };
-    json!({ "id": id, "status": droplet.status, "locked": droplet.pending.is_some(), "networks": { "v4": addresses } })
+    json!({
+        "id": id, "name": "w1", "tags": droplet.tags, "status": droplet.status,
+        "locked": droplet.pending.is_some(), "networks": { "v4": addresses },
+    })
 }
