@@ -7,6 +7,7 @@ mod cluster;
 mod declared;
 mod directories;
 mod discovery;
+mod drivers;
 mod fleet_units;
 mod full_disk;
 mod generic;

@@ -129,6 +129,10 @@ fn finish(
         return save_progress(context, machine, Progress::Done);
     }
     if let Some(extra) = extra {
+        if machine.driver.has_own_ssh() {
+            printer
+                .step("warning: this system has no Ignition; only the engine's files of `--ignition` apply");
+        }
         let path = machine.place.dir.join(ignition::EXTRA);
         machine_store::write_unsynced(&path, extra.to_json().as_bytes(), 0o600)?;
         machine.record.host_options.ignition = context.relative(&path);

@@ -48,7 +48,7 @@ pub(crate) fn run(context: &Context, args: &DriverArgs) -> Result<ExitCode, Fail
 }
 
 fn list() {
-    let drivers: Vec<_> = drivers::BUILT_IN.iter().map(|kind| kind.info()).collect();
+    let drivers: Vec<_> = drivers::all().iter().map(|kind| kind.info()).collect();
     let width = drivers.iter().map(|driver| driver.name.len()).max().unwrap_or_default();
     say!("{:width$}   DESCRIPTION", "NAME");
     for driver in drivers {

@@ -121,7 +121,7 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
         }));
     }
     let runs = |machine: &Value| machine["State"] == "Running";
-    if machines.iter().any(runs) && !switch::is_there(context, name) {
+    if !kept.is_routed() && machines.iter().any(runs) && !switch::is_there(context, name) {
         problems
             .push(format!("the switch is gone: `rmachine cluster start {name}` plugs its machines in anew"));
     }

@@ -9,9 +9,12 @@ use machine_driver::{DriverKind, Hypervisor};
 use crate::failure::Failure;
 
 /// The built-in drivers. The first is the default.
-pub(crate) const BUILT_IN: &[&dyn DriverKind] = &[
+const BUILT_IN: &[&dyn DriverKind] = &[
     machine_driver_qemu::DRIVER,
+    machine_driver_amazonec2::DRIVER,
     machine_driver_digitalocean::DRIVER,
+    machine_driver_hetzner::DRIVER,
+    machine_driver_proxmox::DRIVER,
     machine_driver_generic::GENERIC,
     machine_driver_generic::NONE,
 ];
@@ -24,12 +27,19 @@ fn built_in(name: &str) -> Option<&'static dyn DriverKind> {
     BUILT_IN.iter().copied().find(|kind| kind.info().name == name)
 }
 
+/// The built-in drivers, then those on `PATH`.
+pub(crate) fn all() -> Vec<&'static dyn DriverKind> {
+    let external =
+        machine_driver_external::all().into_iter().filter(|kind| built_in(kind.info().name).is_none());
+    BUILT_IN.iter().copied().chain(external).collect()
+}
+
 /// The driver of this name.
 pub(crate) fn find(name: &str) -> Result<&'static dyn DriverKind, Failure> {
-    built_in(name).ok_or_else(|| {
-        let names: Vec<&str> = BUILT_IN.iter().map(|kind| kind.info().name).collect();
+    built_in(name).or_else(|| machine_driver_external::find(name)).ok_or_else(|| {
+        let names: Vec<&str> = all().iter().map(|kind| kind.info().name).collect();
         Failure::elder(format!("Driver \"{name}\" not found."))
-            .hint(format!("the drivers are {}", names.join(", ")))
+            .hint(format!("the drivers are {}; others must be on PATH", names.join(", ")))
     })
 }
 

@@ -3,6 +3,7 @@
 
 mod clusters;
 mod completion;
+mod drivers;
 mod engine;
 mod golden;
 mod server;

@@ -1,5 +1,8 @@
 //! What `create` provides to drivers: images and shared directories.
 
+use std::path::PathBuf;
+
+use boot_disk::{Format, ImageOptions, Release, write_image};
 use machine_core::directory::Directory;
 use machine_core::driver::{DriverError, ErrorKind};
 use machine_driver::Workstation;
@@ -17,6 +20,29 @@ pub(super) struct ThisWorkstation<'a> {
 impl Workstation for ThisWorkstation<'_> {
     fn release(&self, requested: Option<&str>) -> Result<String, DriverError> {
         Ok(image::choose(self.context, requested).map_err(for_driver)?.id)
+    }
+
+    fn disk_image(&self, requested: Option<&str>) -> Result<PathBuf, DriverError> {
+        let (store, image) =
+            (&self.context.store, image::choose(self.context, requested).map_err(for_driver)?);
+        let path = store.cache().join(format!("{}.qcow2", image.id));
+        if !path.exists() {
+            let failed = || DriverError::check(format!("could not make a disk of image {}", image.id));
+            store.make_dir(&store.cache()).map_err(|error| failed().source(error))?;
+            let options = ImageOptions { format: Format::Qcow2, ..ImageOptions::default() };
+            let written =
+                Release::open(&image.dir).and_then(|release| write_image(&release, &path, &options));
+            written.map_err(|error| failed().source(error))?;
+        }
+        Ok(self.context.relative(&path).into())
+    }
+
+    fn disk_image_url(&self) -> Option<String> {
+        Some(format!("{}/disk.qcow2.gz", image::of_own_version(&image::server()?)))
+    }
+
+    fn hostbox(&self) -> Option<PathBuf> {
+        machine_provision::find_hostbox()
     }
 
     fn shared_directories(&self, user: &str) -> Result<Vec<Directory>, DriverError> {
