@@ -28,14 +28,16 @@ pub fn new_swarm(request: &EntryRequest) -> Result<Swarm, ApiError> {
             "Datapath port number is not in valid range (1024-49151) : {data_path_port}"
         )));
     }
-    check_pools(&request.default_addr_pool, subnet_size).map_err(ApiError::bad_request)?;
+    // Docker shows the default pool where none was sent, and none where an empty list was.
+    let pools = request.default_addr_pool.clone().unwrap_or_else(|| vec!["10.0.0.0/8".into()]);
+    check_pools(&pools, subnet_size).map_err(ApiError::bad_request)?;
     let now = SystemTime::now().into();
     Ok(Swarm {
         id: crate::new_id(),
         created_at: now,
         updated_at: now,
         spec,
-        default_addr_pool: Some(request.default_addr_pool.clone()).filter(|pools| !pools.is_empty()),
+        default_addr_pool: Some(pools).filter(|pools| !pools.is_empty()),
         subnet_size,
         data_path_port,
         ..Swarm::default()

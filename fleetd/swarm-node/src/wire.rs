@@ -14,7 +14,7 @@ pub struct EntryRequest {
     pub data_path_port: u32,
     pub force_new_cluster: bool,
     pub auto_lock_managers: bool,
-    pub default_addr_pool: Vec<String>,
+    pub default_addr_pool: Option<Vec<String>>,
     pub subnet_size: u32,
     pub spec: SwarmSpec,
     pub remote_addrs: Vec<String>,
