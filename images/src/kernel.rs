@@ -44,7 +44,7 @@ pub(crate) struct Kernel {
     pub(crate) late: Vec<Module>,
     /// Once the machine is ready, in load order.
     pub(crate) idle: Vec<Module>,
-    /// Only when somebody asks for one.
+    /// Only on request.
     pub(crate) spare: Vec<Module>,
     /// `modules.builtin` of the package.
     pub(crate) built_in: String,

@@ -25,5 +25,5 @@ pub use package::PackageError;
 pub use release::{BuildError, Options, Release, build, signing_key};
 pub use sign::{SignError, Signer, VerifyError, verify};
 
-/// Told what happens next, in a few words, as often as something starts.
+/// Receives what happens next, in a few words, as often as something starts.
 pub type Progress<'a> = &'a dyn Fn(&str);

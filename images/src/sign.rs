@@ -28,7 +28,7 @@ pub enum SignError {
         source: io::Error,
     },
     /// What is in it.
-    #[error("{} is no ed25519 key in PKCS#8", path.display())]
+    #[error("{} is not an ed25519 key in PKCS#8", path.display())]
     Format {
         /// Where.
         path: PathBuf,
@@ -47,7 +47,7 @@ pub enum VerifyError {
         source: io::Error,
     },
     /// The public key.
-    #[error("this is no ed25519 public key in PEM")]
+    #[error("this is not an ed25519 public key in PEM")]
     Key,
     /// The signature.
     #[error("the manifest in {} is not signed by this key", dir.display())]

@@ -25,7 +25,7 @@ use crate::network::Need;
 use crate::report::Reporter;
 use crate::state::State;
 use crate::state_disk::StateDisk;
-use crate::units::News;
+use crate::units::UnitEvent;
 use crate::{
     clock, config, early, identity, kernel_arguments, kernel_log, network, own_disk, power, ready,
     root_image, space, state, system, units,
@@ -63,7 +63,7 @@ fn run(reporter: &Reporter) -> Result<RebootMode, Failure> {
         .build()
         .map_err(|error| failure(Stage::Init, &error, ""))?;
     let (network, on_disk) = runtime.block_on(prepare(reporter))?;
-    let (units, news) = units::start(reporter)?;
+    let (units, events) = units::start(reporter)?;
     reporter.stage(Stage::Units, "");
     let (remote, expected) = (units.remote(), units.expected.clone());
     let background = reporter.clone();
@@ -72,7 +72,7 @@ fn run(reporter: &Reporter) -> Result<RebootMode, Failure> {
         .spawn(move || {
             runtime.block_on(async {
                 tokio::join!(
-                    accompany(&background, network, on_disk, expected, news, remote),
+                    accompany(&background, network, on_disk, expected, events, remote),
                     space::watch(&background, on_disk)
                 )
             })
@@ -201,7 +201,7 @@ fn accept(reporter: &Reporter, outcome: Outcome) {
 /// Why there is no machine of this config; or the machine restarts, which does not return.
 fn refused(reporter: &Reporter, state: &State, error: &ConfigError) -> Failure {
     if let ConfigError::Apply(ApplyError::KernelArguments { wanted, arguments }) = error {
-        return kernel_arguments::ask(reporter, state, arguments, wanted);
+        return kernel_arguments::request(reporter, state, arguments, wanted);
     }
     let hint = "correct the config and make the machine again; `hostos ignition validate FILE` checks it";
     failure(Stage::Ignition, error, hint)
@@ -213,7 +213,7 @@ async fn accompany(
     mut network: Network,
     on_disk: bool,
     expected: Vec<&'static str>,
-    mut news: mpsc::UnboundedReceiver<News>,
+    mut events: mpsc::UnboundedReceiver<UnitEvent>,
     remote: Remote,
 ) {
     let mut presses = power::watch();
@@ -231,10 +231,10 @@ async fn accompany(
     };
     let ready = async {
         let address = known.get().unwrap_or(Ipv4Addr::LOCALHOST.into());
-        let result = wait_for_daemons(reporter, &expected, address, &mut news).await;
+        let result = wait_for_daemons(reporter, &expected, address, &mut events).await;
         report_result(reporter, result, known.get());
         // No further events are needed.
-        news.close();
+        events.close();
         tokio::time::sleep(FIRST_CALL).await;
         if let Ok(Err(error)) = task::spawn_blocking(load_idle_modules).await {
             reporter.warn(format!("{}: {DAMAGED}", failure::sentence(&error)));
@@ -309,18 +309,18 @@ async fn wait_for_daemons(
     reporter: &Reporter,
     expected: &[&'static str],
     address: IpAddr,
-    news: &mut mpsc::UnboundedReceiver<News>,
+    events: &mut mpsc::UnboundedReceiver<UnitEvent>,
 ) -> Result<(), Failure> {
-    let asked = expected.iter().filter(|unit| !units::TELLING.contains(unit));
+    let asked = expected.iter().filter(|unit| !units::NOTIFYING.contains(unit));
     let mut coming: JoinSet<_> = asked.map(|unit| answers(unit, address)).collect();
     let mut waiting = expected.to_vec();
     let end = tokio::time::Instant::now() + DAEMON_LIMIT;
     while let Some(first) = waiting.first() {
         let heard = tokio::select! {
             Some(joined) = coming.join_next() => joined.ok(),
-            Some(told) = news.recv() => match told {
-                News::Active(name) => waiting.iter().find(|unit| **unit == name).copied(),
-                News::Failed(name) => match waiting.iter().find(|unit| **unit == name) {
+            Some(event) = events.recv() => match event {
+                UnitEvent::Active(name) => waiting.iter().find(|unit| **unit == name).copied(),
+                UnitEvent::Failed(name) => match waiting.iter().find(|unit| **unit == name) {
                     Some(unit) => {
                         let (_, what) = describe_daemon(unit);
                         return Err(daemon_failure(unit, format!("{what} does not start: {unit} failed")));
@@ -341,7 +341,7 @@ async fn wait_for_daemons(
     Ok(())
 }
 
-/// Comes back once a daemon that does not tell answers.
+/// Comes back once a daemon that does not notify answers.
 async fn answers(unit: &'static str, address: IpAddr) -> &'static str {
     match unit {
         units::KV => ready::port(address, 2379).await,

@@ -59,7 +59,7 @@ pub(crate) fn forget() {
     let _ = fs::remove_file(RECORD);
 }
 
-/// The reason of the boot before this one, told once.
+/// The reason of the boot before this one, reported once.
 pub(crate) fn last() -> Option<String> {
     let text = fs::read_to_string(RECORD).ok()?;
     let _ = fs::remove_file(RECORD);

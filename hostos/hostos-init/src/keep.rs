@@ -6,7 +6,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
-/// Puts `text` at `path`, with its folder made if it is missing.
+/// Puts `text` at `path`, with its directory made if it is missing.
 pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
     replace_with_mode(path, text.as_bytes(), 0o644)
 }
@@ -17,8 +17,8 @@ pub(crate) fn replace_secret(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 fn replace_with_mode(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-    let folder = path.parent().unwrap_or_else(|| Path::new("/"));
-    fs::create_dir_all(folder)?;
+    let directory = path.parent().unwrap_or_else(|| Path::new("/"));
+    fs::create_dir_all(directory)?;
     let mut name = path.as_os_str().to_owned();
     name.push(".new");
     let mut file = File::options().write(true).create(true).truncate(true).mode(mode).open(&name)?;

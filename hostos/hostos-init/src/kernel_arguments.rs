@@ -24,7 +24,12 @@ const ASKED: &str = "/var/lib/hostos/kernel-arguments-asked";
 
 /// Asks for a start with the arguments, or says why that would be of no use. `wanted` is the whole
 /// command line that would be right.
-pub(crate) fn ask(reporter: &Reporter, state: &State, arguments: &KernelArguments, wanted: &str) -> Failure {
+pub(crate) fn request(
+    reporter: &Reporter,
+    state: &State,
+    arguments: &KernelArguments,
+    wanted: &str,
+) -> Failure {
     let failure = |message: String| Failure {
         stage: Stage::Ignition,
         message,

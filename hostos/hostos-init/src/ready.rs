@@ -1,4 +1,4 @@
-//! Finds out when daemons that do not tell answer.
+//! Finds out when daemons that do not notify answer.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A shell on the serial console of a machine that cannot start, for whoever asked for one.
+//! A shell on the serial console of a machine that cannot start, on request.
 //!
 //! It is asked for by the kernel argument `rmachine.recovery=1`: in `rmachine create --qemu-cmdline`, in
 //! a PXE script, or in the config's own `kernelArguments`. A file would not do, as a config that fails

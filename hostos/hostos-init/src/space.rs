@@ -12,7 +12,7 @@ const MIB: u64 = 1024 * 1024;
 const PAUSE: Duration = Duration::from_secs(10);
 
 /// At the start of a boot: if the state disk is full, says so and gives up the copy of the root there,
-/// so that logs, daemons and whoever comes to help have its room. Memory holds the root meanwhile.
+/// so that logs, daemons and an administrator have its room. Memory holds the root meanwhile.
 pub(crate) fn make_room(reporter: &Reporter) {
     if let Some((free, size)) = room()
         && is_full(free, size)

@@ -23,12 +23,12 @@ pub(crate) const FLEET: &str = "fleet.service";
 
 /// Daemons that say themselves when they serve. A kv says so as etcd does, once it has a leader, which may
 /// need other machines; the fleet agent starts after it.
-pub(crate) const TELLING: [&str; 2] = [ENGINE, SSH];
+pub(crate) const NOTIFYING: [&str; 2] = [ENGINE, SSH];
 
 /// What becomes of a unit.
 #[derive(Debug)]
-pub(crate) enum News {
-    /// It is active: a daemon that tells does its work.
+pub(crate) enum UnitEvent {
+    /// It is active: a daemon that notifies does its work.
     Active(String),
     /// It is not, and will not be.
     Failed(String),
@@ -75,11 +75,11 @@ pub(crate) fn apply_presets(fresh: bool) {
 /// Queues everything that belongs to the machine's target.
 ///
 /// The receiver hears what becomes of them.
-pub(crate) fn start(reporter: &Reporter) -> Result<(Units, mpsc::UnboundedReceiver<News>), Failure> {
+pub(crate) fn start(reporter: &Reporter) -> Result<(Units, mpsc::UnboundedReceiver<UnitEvent>), Failure> {
     crate::settings::apply(reporter);
     let broken = |error: &dyn std::error::Error| failure(Stage::Units, error, "");
     let mut supervisor = Supervisor::new(options()).map_err(|error| broken(&error))?;
-    let (sender, news) = mpsc::unbounded_channel();
+    let (sender, events) = mpsc::unbounded_channel();
     let listener = reporter.clone();
     let mut warned = BTreeSet::new();
     supervisor.on_event(move |event| match event {
@@ -88,10 +88,10 @@ pub(crate) fn start(reporter: &Reporter) -> Result<(Units, mpsc::UnboundedReceiv
                 "{} failed ({}); see `journalctl -u {}`",
                 state.name, state.result, state.name
             ));
-            let _ = sender.send(News::Failed(state.name.clone()));
+            let _ = sender.send(UnitEvent::Failed(state.name.clone()));
         }
-        Event::UnitChanged(state) if state.active == "active" && TELLING.contains(&state.name.as_str()) => {
-            let _ = sender.send(News::Active(state.name.clone()));
+        Event::UnitChanged(state) if state.active == "active" && NOTIFYING.contains(&state.name.as_str()) => {
+            let _ = sender.send(UnitEvent::Active(state.name.clone()));
         }
         Event::ShuttingDown { reason, .. } => listener.send(Report::Stopping { reason: reason.clone() }),
         _ => {}
@@ -106,7 +106,7 @@ pub(crate) fn start(reporter: &Reporter) -> Result<(Units, mpsc::UnboundedReceiv
         .into_iter()
         .filter(|unit| supervisor.state(unit).is_some_and(|state| is_coming(&state)));
     let expected = expected.collect();
-    Ok((Units { supervisor, expected }, news))
+    Ok((Units { supervisor, expected }, events))
 }
 
 fn is_coming(state: &UnitState) -> bool {
