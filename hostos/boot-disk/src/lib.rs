@@ -31,3 +31,6 @@ pub use install::{Content, InstallOptions, Installation, inspect};
 pub use layout::{Extent, MINIMUM_SIZE, STATE_PARTITION};
 pub use medium::{Medium, MemoryDisk};
 pub use release::Release;
+
+/// What the boot loader prints on the console before it starts an update on trial.
+pub const TRIAL_MESSAGE: &str = "rmachine: trying the update";

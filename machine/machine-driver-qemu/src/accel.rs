@@ -99,8 +99,8 @@ fn recall(cache: &Path) -> Option<Remembered> {
 fn remember(cache: &Path, usable: bool, reason: &str) -> Remembered {
     let found = Remembered { boot: boot(), device: device(), usable, reason: reason.to_owned() };
     let text = serde_json::to_vec_pretty(&found).expect("a verdict is plain JSON");
-    // A store that was never used has no such folder yet.
-    // A store that was never used has no such folder yet; whether it was made shows when it is written to.
+    // A store that was never used has no such directory yet.
+    // A store that was never used has no such directory yet; whether it was made shows when it is written to.
     let _ = DirBuilder::new().recursive(true).mode(0o700).create(cache);
     if let Err(error) = write_atomic(&cache.join("kvm.json"), &text, 0o600) {
         tracing::debug!(%error, "verdict on KVM not remembered");
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn a_verdict_is_remembered_and_can_be_overruled_by_a_guest_that_hangs() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let cache = dir.path().join("not/made/yet");
         assert!(recall(&cache).is_none());
         let first = choose(Accel::Auto, &cache).expect("a verdict");
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn another_boot_makes_a_verdict_void() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let old = Remembered { boot: "another".into(), device: device(), usable: true, reason: "x".into() };
         fs::write(dir.path().join("kvm.json"), serde_json::to_vec(&old).expect("JSON")).expect("written");
         assert!(recall(dir.path()).is_none());

@@ -1,4 +1,4 @@
-//! QEMU's command line. Every name in it is relative to the machine's folder, so that the store can
+//! QEMU's command line. Every name in it is relative to the machine's directory, so that the store can
 //! move, and none can hold a comma, which QEMU would split at.
 
 use std::ffi::OsString;
@@ -19,7 +19,7 @@ const EMULATED_CPU: &str = "max,erms=off";
 /// The arguments for this machine.
 pub(crate) fn arguments(config: &QemuConfig, place: &Place, image: &Image, accel: &Verdict) -> Vec<OsString> {
     let mut args = Arguments::default();
-    args.add(["-nodefaults", "-no-user-config", "-no-reboot", "-daemonize", "-display", "none"]);
+    args.add(["-nodefaults", "-no-user-config", "-daemonize", "-display", "none"]);
     args.pair("-pidfile", files::PID);
     args.pair("-name", format!("guest={},process=qemu-{}", place.name, place.name));
     args.pair("-uuid", place.id.to_string());
@@ -28,7 +28,14 @@ pub(crate) fn arguments(config: &QemuConfig, place: &Place, image: &Image, accel
     args.pair("-cpu", if accel.kvm { "host" } else { EMULATED_CPU });
     args.pair("-m", config.memory.to_string());
     args.pair("-smp", config.cpu.to_string());
-    kernel(&mut args, config, place, image, accel);
+    // A machine with a boot loader may restart before it is ready: that is how it rolls back.
+    if config.boot.is_direct() {
+        args.add(["-no-reboot"]);
+        kernel(&mut args, config, place, image, accel);
+    }
+    if let Some(firmware) = config.boot.firmware() {
+        args.pair("-bios", firmware);
+    }
     control(&mut args);
     for (option, value) in directories::arguments(&config.directories) {
         args.pair(option, value);
@@ -88,7 +95,7 @@ fn command_line(release: &str, user: &str, accel: &Verdict) -> String {
 }
 
 /// Sockets for control, console and reports. Reports go to a file: it never makes the guest wait,
-/// and whoever comes later reads it from the start.
+/// and a later command reads it from the start.
 fn control(args: &mut Arguments) {
     for (id, socket) in [("control", files::CONTROL), ("query", files::QUERY)] {
         args.pair("-chardev", format!("socket,id={id},path={socket},server=on,wait=off"));
@@ -142,7 +149,7 @@ fn no_comma(word: &str) -> String {
     word.replace(',', ",,")
 }
 
-/// A path of the store as seen from the machine's folder, or the path itself.
+/// A path of the store as seen from the machine's directory, or the path itself.
 fn from_machine(place: &Place, path: &Path) -> PathBuf {
     match path.strip_prefix(&place.store) {
         Ok(inside) => {

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::accel::Accel;
+use crate::boot::Boot;
 
 /// How a machine reaches others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,8 +120,11 @@ pub struct QemuConfig {
     pub accel_used: String,
     /// Why it took that.
     pub accel_reason: String,
-    /// Release it boots, a folder in the store's `images/`.
+    /// Release it boots, a directory in the store's `images/`.
     pub image: String,
+    /// How it boots. With a boot disk, `image` is the release that rmachine installed last.
+    #[serde(default, skip_serializing_if = "Boot::is_direct")]
+    pub boot: Boot,
     /// Address of its first interface.
     pub mac: String,
     /// Ways in.
@@ -189,6 +193,7 @@ impl QemuConfig {
             accel_used: String::new(),
             accel_reason: String::new(),
             image: image.to_owned(),
+            boot: Boot::Kernel,
             mac: mac(id, 0),
             forwards: Vec::new(),
             pinned: Vec::new(),

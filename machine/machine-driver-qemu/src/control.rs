@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use machine_core::driver::{DriverError, Place, Session};
+use machine_core::boot::{BootWatch, Phase};
+use machine_core::driver::{DriverError, Event, Place, Session};
 use serde_json::json;
 
 use crate::files;
@@ -11,28 +12,30 @@ use crate::process::Process;
 use crate::qmp::{Qmp, QmpError};
 
 /// For one question to a QEMU that may be busy.
-pub(crate) const ASK: Duration = Duration::from_secs(5);
+pub(crate) const QMP_TIMEOUT: Duration = Duration::from_secs(5);
 /// For a guest to go down by itself after the power button.
-pub(crate) const POWER_DOWN: Duration = Duration::from_secs(30);
+const POWER_DOWN: Duration = Duration::from_secs(30);
+/// For a guest that reports that it is stopping: its units may state up to 30 minutes.
+const ORDERLY_SHUTDOWN: Duration = Duration::from_secs(31 * 60);
 /// For an answer of a QEMU that is to end in any case.
-const DEAF: Duration = Duration::from_secs(2);
+const UNRESPONSIVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// For a killed process to vanish.
 const VANISH: Duration = Duration::from_secs(10);
 
-/// Ends every QEMU that outlived its machine's folder; says how many there were.
+/// Ends every QEMU that outlived its machine's directory; says how many there were.
 pub fn sweep_orphans(dir: &Path) -> usize {
     let orphans = Process::orphans(dir);
     for orphan in &orphans {
-        tracing::info!(pid = orphan.pid(), dir = %dir.display(), "ending a QEMU without a folder");
+        tracing::info!(pid = orphan.pid(), dir = %dir.display(), "ending a QEMU without a directory");
         orphan.kill();
         orphan.wait(VANISH, &|| false);
     }
     orphans.len()
 }
 
-/// Ends whatever QEMU listens in a machine's folder, although nothing else is known of the machine.
+/// Ends whatever QEMU listens in a machine's directory, although nothing else is known of the machine.
 pub fn sweep(dir: &Path) -> Result<(), DriverError> {
-    match Qmp::connect(dir, files::CONTROL, ASK) {
+    match Qmp::connect(dir, files::CONTROL, QMP_TIMEOUT) {
         Ok(Some(mut qmp)) => quit(&mut qmp),
         Ok(None) => Ok(()),
         Err(error) => Err(DriverError::failed("could not end QEMU").source(error)),
@@ -40,29 +43,29 @@ pub fn sweep(dir: &Path) -> Result<(), DriverError> {
 }
 
 /// Why a QEMU did not say who it is.
-pub(crate) enum AskError {
+pub(crate) enum IdentityError {
     Foreign(String),
     Qmp(QmpError),
 }
 
-impl From<QmpError> for AskError {
+impl From<QmpError> for IdentityError {
     fn from(error: QmpError) -> Self {
         Self::Qmp(error)
     }
 }
 
 /// Whether it is the QEMU of this machine.
-pub(crate) fn ask_identity(qmp: &mut Qmp, place: &Place, limit: Duration) -> Result<(), AskError> {
+pub(crate) fn check_identity(qmp: &mut Qmp, place: &Place, limit: Duration) -> Result<(), IdentityError> {
     let answer = qmp.execute("query-uuid", json!({}), limit)?;
     let uuid = answer["UUID"].as_str().unwrap_or_default();
     if uuid.eq_ignore_ascii_case(&place.id.to_string()) {
         Ok(())
     } else {
-        Err(AskError::Foreign(uuid.to_owned()))
+        Err(IdentityError::Foreign(uuid.to_owned()))
     }
 }
 
-/// Told of a QEMU that is not.
+/// The error for another machine's QEMU.
 pub(crate) fn foreign(place: &Place, uuid: &str) -> DriverError {
     DriverError::failed(format!(
         "the QEMU that listens in {} is another machine: it has UUID {uuid}, not {}",
@@ -74,7 +77,7 @@ pub(crate) fn foreign(place: &Place, uuid: &str) -> DriverError {
 
 /// The machine's QEMU, if one runs. It is certain to be this machine's.
 pub(crate) fn connect(place: &Place, socket: &str) -> Result<Option<Qmp>, DriverError> {
-    connect_within(place, socket, ASK)
+    connect_within(place, socket, QMP_TIMEOUT)
 }
 
 fn connect_within(place: &Place, socket: &str, limit: Duration) -> Result<Option<Qmp>, DriverError> {
@@ -84,11 +87,11 @@ fn connect_within(place: &Place, socket: &str, limit: Duration) -> Result<Option
             .hint(format!("end it with `rmachine kill {}`", place.name))
     };
     let Some(mut qmp) = Qmp::connect(&place.dir, socket, limit).map_err(silent)? else { return Ok(None) };
-    match ask_identity(&mut qmp, place, limit) {
+    match check_identity(&mut qmp, place, limit) {
         Ok(()) => Ok(Some(qmp)),
-        Err(AskError::Foreign(uuid)) => Err(foreign(place, &uuid)),
-        Err(AskError::Qmp(QmpError::Closed)) => Ok(None),
-        Err(AskError::Qmp(error)) => Err(silent(error)),
+        Err(IdentityError::Foreign(uuid)) => Err(foreign(place, &uuid)),
+        Err(IdentityError::Qmp(QmpError::Closed)) => Ok(None),
+        Err(IdentityError::Qmp(error)) => Err(silent(error)),
     }
 }
 
@@ -98,15 +101,16 @@ pub(crate) fn power_down(qmp: &mut Qmp, session: &Session<'_>) -> Result<bool, D
     let start = Instant::now();
     let mut pressed: Option<Instant> = None;
     // A paused machine would not notice the button.
-    match qmp.execute("cont", json!({}), ASK) {
+    match qmp.execute("cont", json!({}), QMP_TIMEOUT) {
         Ok(_) | Err(QmpError::Refused { .. }) => {}
         Err(error) => return Err(failed(error)),
     }
-    while start.elapsed() < POWER_DOWN {
+    let mut limit = POWER_DOWN;
+    while start.elapsed() < limit {
         session.cancel.check()?;
         // Early in its boot a machine does not listen to the button yet: press again.
         if pressed.is_none_or(|at| at.elapsed() > Duration::from_secs(2)) {
-            match qmp.execute("system_powerdown", json!({}), ASK) {
+            match qmp.execute("system_powerdown", json!({}), QMP_TIMEOUT) {
                 Ok(_) => pressed = Some(Instant::now()),
                 Err(QmpError::Closed) => return Ok(true),
                 Err(error) => return Err(failed(error)),
@@ -117,15 +121,27 @@ pub(crate) fn power_down(qmp: &mut Qmp, session: &Session<'_>) -> Result<bool, D
             Err(QmpError::Closed) => return Ok(true),
             Err(error) => return Err(failed(error)),
         }
+        if limit == POWER_DOWN && start.elapsed() >= limit && is_stopping(session.place) {
+            let step =
+                "its units are still stopping; to turn it off now, press Ctrl-C and use `rmachine kill`";
+            session.observer.notice(Event::Step(step.into()));
+            limit = ORDERLY_SHUTDOWN;
+        }
     }
     Ok(false)
 }
 
-/// Turns the machine off, by asking QEMU or, if it is deaf, by a signal to what is certain to be it.
+fn is_stopping(place: &Place) -> bool {
+    let mut watch = BootWatch::default();
+    watch.feed(&std::fs::read(place.dir.join(files::REPORT)).unwrap_or_default());
+    matches!(watch.phase(), Phase::Stopping(_))
+}
+
+/// Turns the machine off, by asking QEMU or, if it does not respond, by a signal to what is certain to be it.
 pub(crate) fn end(place: &Place) -> Result<(), DriverError> {
     let process = Process::find(&place.dir, place.id);
-    // A deaf one that we know by its pid is not waited for long.
-    let limit = if process.is_some() { DEAF } else { ASK };
+    // An unresponsive one that we know by its pid is not waited for long.
+    let limit = if process.is_some() { UNRESPONSIVE_TIMEOUT } else { QMP_TIMEOUT };
     match connect_within(place, files::CONTROL, limit) {
         Ok(Some(mut qmp)) => {
             if let Err(error) = quit(&mut qmp) {
@@ -134,7 +150,7 @@ pub(crate) fn end(place: &Place) -> Result<(), DriverError> {
         }
         Ok(None) => {}
         Err(error) if process.is_none() => return Err(error),
-        Err(error) => tracing::debug!(%error, "QEMU is deaf"),
+        Err(error) => tracing::debug!(%error, "QEMU does not respond"),
     }
     let Some(process) = process else { return Ok(()) };
     if process.wait(Duration::from_secs(1), &|| false) {
@@ -153,11 +169,11 @@ pub(crate) fn end(place: &Place) -> Result<(), DriverError> {
 }
 
 fn quit(qmp: &mut Qmp) -> Result<(), DriverError> {
-    match qmp.execute("quit", json!({}), ASK) {
+    match qmp.execute("quit", json!({}), QMP_TIMEOUT) {
         Ok(_) | Err(QmpError::Closed) => {}
         Err(error) => return Err(DriverError::failed("QEMU did not quit").source(error)),
     }
-    let deadline = Instant::now() + ASK;
+    let deadline = Instant::now() + QMP_TIMEOUT;
     while Instant::now() < deadline {
         if let Err(QmpError::Closed) = qmp.event(Duration::from_millis(50)) {
             return Ok(());

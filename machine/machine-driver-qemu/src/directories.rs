@@ -1,4 +1,4 @@
-//! Ways to directories of this workstation: for each a virtio-serial port of the machine, with a socket in its folder
+//! Ways to directories of this workstation: for each a virtio-serial port of the machine, with a socket in its directory
 //! where a file server connects. A port can be plugged in and out while the machine runs; a PCI device, as virtiofs and
 //! 9p need, cannot be added to a directory that QEMU was not started with.
 
@@ -16,7 +16,7 @@ use crate::qmp::{Qmp, QmpError};
 
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// The socket in a machine's folder where the files of a directory are served.
+/// The socket in a machine's directory where the files of a directory are served.
 #[must_use]
 pub fn socket(number: u32) -> String {
     machine_core::files::directory_socket(number)
@@ -32,7 +32,7 @@ fn present(directories: &[Directory]) -> impl Iterator<Item = &Directory> {
     directories.iter().filter(|directory| directory.source.is_dir())
 }
 
-/// Makes room for the sockets of a start, and tells of directories that are gone.
+/// Makes room for the sockets of a start, and reports directories that are gone.
 pub(crate) fn prepare(directories: &[Directory], session: &Session<'_>) {
     for directory in directories {
         // Missing is what we want.
@@ -77,9 +77,9 @@ pub(crate) fn plug_in(qmp: &mut Qmp, place: &Place, directory: &Directory) -> Re
     let failed = |error: QmpError| {
         DriverError::failed(format!("could not plug a port into machine `{}`", place.name)).source(error)
     };
-    // A socket's path may be longer than the kernel takes, and QEMU has left the machine's folder: it goes through ours.
+    // A socket's path may be longer than the kernel takes, and QEMU has left the machine's directory: it goes through ours.
     let dir = File::open(&place.dir)
-        .map_err(|error| DriverError::failed("could not open the machine's folder").source(error))?;
+        .map_err(|error| DriverError::failed("could not open the machine's directory").source(error))?;
     let path = format!("/proc/{}/fd/{}/{}", std::process::id(), dir.as_raw_fd(), socket(directory.number));
     // A port of that number that was unplugged by hand has left its socket.
     let _ = fs::remove_file(place.dir.join(socket(directory.number)));

@@ -13,7 +13,7 @@ use machine_store::{StoreError, copy_file, write_unsynced};
 use serde_json::{Value, json};
 
 use crate::config::QemuConfig;
-use crate::control::{ASK, connect};
+use crate::control::{QMP_TIMEOUT, connect};
 use crate::disk_header::DiskHeader;
 use crate::files;
 use crate::process::Process;
@@ -30,7 +30,7 @@ const STUCK: Duration = Duration::from_secs(60);
 /// For a QEMU that ends by itself to let go of the disk.
 const LET_GO: Duration = Duration::from_secs(10);
 
-/// The size that a disk must grow to, if it is smaller than its machine's is to be. One that cannot be read is told of
+/// The size that a disk must grow to, if it is smaller than its machine's is to be. One that cannot be read is reported
 /// by QEMU.
 pub(crate) fn growth(place: &Place, config: &QemuConfig) -> Option<u64> {
     let wanted = (config.disk_size * 1_000_000).next_multiple_of(512);
@@ -40,7 +40,7 @@ pub(crate) fn growth(place: &Place, config: &QemuConfig) -> Option<u64> {
 
 /// Lets the disk of a machine grow that has not begun to run. The machine makes its filesystem as large.
 pub(crate) fn grow(qmp: &mut Qmp, place: &Place, size: u64) -> Result<(), DriverError> {
-    let grown = qmp.execute("block_resize", json!({ "device": DRIVE, "size": size }), ASK);
+    let grown = qmp.execute("block_resize", json!({ "device": DRIVE, "size": size }), QMP_TIMEOUT);
     grown.map(drop).map_err(|error| {
         DriverError::failed(format!("the disk of machine `{}` did not grow", place.name)).source(error)
     })
@@ -125,14 +125,15 @@ fn copy_running(session: &Session<'_>, qmp: &mut Qmp, to: &Path) -> Result<(), D
     let target = json!({
         "node-name": COPY, "driver": "qcow2", "file": file, "discard": "unmap", "detect-zeroes": "unmap",
     });
-    qmp.execute("blockdev-add", target, ASK).map_err(failed)?;
+    qmp.execute("blockdev-add", target, QMP_TIMEOUT).map_err(failed)?;
     let job = json!({ "job-id": COPY, "device": DRIVE, "target": COPY, "sync": "full" });
-    let copied = qmp.execute("blockdev-backup", job, ASK).map_err(failed).and_then(|_| follow(session, qmp));
+    let copied =
+        qmp.execute("blockdev-backup", job, QMP_TIMEOUT).map_err(failed).and_then(|_| follow(session, qmp));
     if copied.is_err() {
         abandon(qmp).map_err(failed)?;
         return copied;
     }
-    qmp.execute("blockdev-del", json!({ "node-name": COPY }), ASK).map_err(failed)?;
+    qmp.execute("blockdev-del", json!({ "node-name": COPY }), QMP_TIMEOUT).map_err(failed)?;
     machine_store::sync_paths(&[to.to_owned()]).map_err(|error| written(place, error))
 }
 
@@ -157,7 +158,7 @@ fn follow(session: &Session<'_>, qmp: &mut Qmp) -> Result<(), DriverError> {
             }
             continue;
         }
-        let jobs = qmp.execute("query-block-jobs", json!({}), ASK).unwrap_or_default();
+        let jobs = qmp.execute("query-block-jobs", json!({}), QMP_TIMEOUT).unwrap_or_default();
         let job = jobs.as_array().into_iter().flatten().find(|job| job["device"] == COPY);
         let now = job.map_or(Value::Null, |job| job["offset"].clone());
         if reported.elapsed() > REPORT_EVERY
@@ -178,13 +179,13 @@ fn follow(session: &Session<'_>, qmp: &mut Qmp) -> Result<(), DriverError> {
 
 /// Ends a copy, also one whose rmachine is gone. There being none is fine.
 fn abandon(qmp: &mut Qmp) -> Result<(), QmpError> {
-    let deadline = Instant::now() + ASK;
+    let deadline = Instant::now() + QMP_TIMEOUT;
     loop {
-        match qmp.execute("block-job-cancel", json!({ "device": COPY, "force": true }), ASK) {
+        match qmp.execute("block-job-cancel", json!({ "device": COPY, "force": true }), QMP_TIMEOUT) {
             Ok(_) | Err(QmpError::Refused { .. }) => {}
             Err(error) => return Err(error),
         }
-        match qmp.execute("blockdev-del", json!({ "node-name": COPY }), ASK) {
+        match qmp.execute("blockdev-del", json!({ "node-name": COPY }), QMP_TIMEOUT) {
             // The job has not ended yet.
             Err(QmpError::Refused { reason, .. })
                 if reason.contains("in use") && Instant::now() < deadline =>

@@ -23,14 +23,14 @@ impl DiskHeader {
     /// Reads it.
     ///
     /// # Errors
-    /// The file cannot be read, or is no qcow2 disk.
+    /// The file cannot be read, or is not a qcow2 disk.
     pub fn read(path: &Path) -> io::Result<Self> {
         let mut bytes = [0; LENGTH];
         File::open(path)?.read_exact(&mut bytes)?;
         let long = |at: usize| u64::from_be_bytes(bytes[at..at + 8].try_into().expect("eight bytes"));
         let short = |at: usize| u32::from_be_bytes(bytes[at..at + 4].try_into().expect("four bytes"));
         if &bytes[..4] != b"QFI\xfb" || short(4) != 3 {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "it is no qcow2 disk of version 3"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "it is not a qcow2 disk of version 3"));
         }
         let (backing_file, encryption, features) = (long(8), short(32), long(72));
         let is_alone = backing_file == 0 && encryption == 0 && features & !DIRTY == 0;

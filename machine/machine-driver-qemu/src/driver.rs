@@ -19,14 +19,16 @@ use uuid::Uuid;
 
 use crate::check::{check_room, check_shape, find_program};
 use crate::config::{ENGINE_PORT, QemuConfig, SSH_PORT};
-use crate::control::{ASK, AskError, POWER_DOWN, ask_identity, connect, end, foreign, power_down};
+use crate::control::{IdentityError, QMP_TIMEOUT, check_identity, connect, end, foreign, power_down};
 use crate::process::Process;
 use crate::qmp::{Qmp, QmpError};
 use crate::ready::{self, Outcome};
-use crate::{accel, command, directories, disk, files, forward, kernel_arguments, pause, resources, version};
+use crate::{
+    accel, boot, command, directories, disk, files, forward, kernel_arguments, pause, resources, version,
+};
 
 /// Under KVM a kernel prints its first line at once.
-const MUTE: Duration = Duration::from_secs(15);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// One machine as a QEMU process.
 #[derive(Debug)]
@@ -62,6 +64,16 @@ impl QemuDriver {
                 .source(error)
                 .hint("see `rmachine image ls`, or build one with `cargo xtask image`")
         })
+    }
+
+    fn new_disk(&self, place: &Place) -> Result<Vec<u8>, DriverError> {
+        let failed = DriverError::failed("could not make the machine's disk");
+        if self.config.boot.is_direct() {
+            state_disk(self.config.disk_size * 1_000_000).map_err(|error| failed.source(error))
+        } else {
+            boot::disk(&self.config, &Self::image(place, &self.config.image)?)
+                .map_err(|error| failed.source(error))
+        }
     }
 
     fn launch(&mut self, session: &Session<'_>) -> Result<Qmp, DriverError> {
@@ -112,7 +124,7 @@ impl QemuDriver {
         Ok(qmp)
     }
 
-    /// Opens all ways in, and tells which had to move.
+    /// Opens all ways in, and reports which had to move.
     fn open_forwards(&mut self, session: &Session<'_>, qmp: &mut Qmp) -> Result<(), DriverError> {
         let id = session.place.id;
         let range = self.config.local_ports.unwrap_or_default();
@@ -168,6 +180,7 @@ impl Driver for QemuDriver {
     fn check(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
         let program = find_program(&self.config.program)?;
         check_shape(&self.config)?;
+        boot::check(&self.config)?;
         version::check(&program, &self.config)?;
         check_room(session.place)?;
         Self::image(session.place, &self.config.image)
@@ -188,9 +201,7 @@ impl Driver for QemuDriver {
         };
         write(files::CONFIG, ignition)?;
         if !dir.join(files::DISK).exists() {
-            let disk = state_disk(self.config.disk_size * 1_000_000)
-                .map_err(|error| DriverError::failed("the state disk was not made").source(error))?;
-            write(files::DISK, &disk)?;
+            write(files::DISK, &self.new_disk(session.place)?)?;
         }
         Ok(())
     }
@@ -202,14 +213,14 @@ impl Driver for QemuDriver {
     }
 
     fn wait_ready(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
-        let mute_limit =
-            (self.config.accel == accel::Accel::Auto && self.config.accel_used == "kvm").then_some(MUTE);
+        let silence_limit = (self.config.accel == accel::Accel::Auto && self.config.accel_used == "kvm")
+            .then_some(SILENCE_TIMEOUT);
         let ended = || DriverError::failed(format!("machine `{}` is not running", session.place.name));
         let mut qmp = Self::running(session)?.ok_or_else(ended)?;
-        let mut outcome = ready::wait(session, &mut qmp, mute_limit)?;
-        if let Outcome::Mute = outcome {
+        let mut outcome = ready::wait(session, &mut qmp, silence_limit)?;
+        if let Outcome::Silent = outcome {
             drop(qmp);
-            let reason = format!("a machine printed nothing within {} s", MUTE.as_secs());
+            let reason = format!("a machine printed nothing within {} s", SILENCE_TIMEOUT.as_secs());
             session.observer.notice(Event::Warning(format!("KVM: {reason}; starting again with TCG")));
             accel::distrust(&session.place.store.join("cache"), &reason);
             end(session.place)?;
@@ -228,7 +239,7 @@ impl Driver for QemuDriver {
             }
         }
         // From here on a reboot is the guest's own business.
-        qmp.execute("set-action", json!({ "reboot": "reset" }), ASK).map_err(|error| {
+        qmp.execute("set-action", json!({ "reboot": "reset" }), QMP_TIMEOUT).map_err(|error| {
             DriverError::failed("could not let the machine reboot by itself").source(error)
         })?;
         Ok(())
@@ -236,13 +247,14 @@ impl Driver for QemuDriver {
 
     fn stop(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
         let Some(mut qmp) = Self::running(session)? else { return Ok(()) };
+        let start = Instant::now();
         match power_down(&mut qmp, session) {
             Ok(true) => {}
             Ok(false) => {
                 session.observer.notice(Event::Warning(format!(
                     "machine `{}` did not go down within {} s and was turned off",
                     session.place.name,
-                    POWER_DOWN.as_secs()
+                    start.elapsed().as_secs()
                 )));
             }
             Err(error) if error.kind == ErrorKind::Cancelled => return Err(error),
@@ -269,14 +281,14 @@ impl Driver for QemuDriver {
             Err(QmpError::TimedOut { .. }) => return Ok(State::Timeout),
             Err(error) => return Err(DriverError::failed("could not ask QEMU").source(error)),
         };
-        let status = ask_identity(&mut qmp, place, left())
+        let status = check_identity(&mut qmp, place, left())
             .and_then(|()| Ok(qmp.execute("query-status", json!({}), left())?));
         match status {
             Ok(status) => Ok(combine(status["status"].as_str().unwrap_or_default(), place)),
-            Err(AskError::Foreign(uuid)) => Err(foreign(place, &uuid)),
-            Err(AskError::Qmp(QmpError::Closed)) => Ok(State::Stopped),
-            Err(AskError::Qmp(QmpError::TimedOut { .. })) => Ok(State::Timeout),
-            Err(AskError::Qmp(error)) => Err(DriverError::failed("could not ask QEMU").source(error)),
+            Err(IdentityError::Foreign(uuid)) => Err(foreign(place, &uuid)),
+            Err(IdentityError::Qmp(QmpError::Closed)) => Ok(State::Stopped),
+            Err(IdentityError::Qmp(QmpError::TimedOut { .. })) => Ok(State::Timeout),
+            Err(IdentityError::Qmp(error)) => Err(DriverError::failed("could not ask QEMU").source(error)),
         }
     }
 
@@ -369,6 +381,7 @@ impl Driver for QemuDriver {
         session: &Session<'_>,
         directory: Directory,
     ) -> Result<Directory, DriverError> {
+        self.config.boot.check_directories()?;
         let directory = directories::number(&self.config.directories, directory);
         if let Some(mut qmp) = Self::running(session)? {
             directories::plug_in(&mut qmp, session.place, &directory)?;
@@ -429,7 +442,7 @@ impl Driver for QemuDriver {
 }
 
 /// An image of `size` bytes with an empty filesystem. The machine could make it too, but its processor may
-/// be emulated, and whoever made it waits.
+/// be emulated, and the user waits.
 fn state_disk(size: u64) -> Result<Vec<u8>, FormatError> {
     let options = Options {
         label: STATE_DISK.to_owned(),

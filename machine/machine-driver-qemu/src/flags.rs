@@ -27,6 +27,10 @@ pub(crate) struct Qemu {
     /// Image: a folder, or an id or version in the store
     #[arg(long = "qemu-image", value_name = "IMAGE")]
     pub(crate) image: Option<String>,
+    /// Boot: kernel (fastest), or from a disk that updates itself: bios
+    /// or uefi
+    #[arg(long, default_value = "kernel", value_name = "HOW")]
+    qemu_boot: crate::Boot,
     /// Emulator
     #[arg(long, default_value = "qemu-system-x86_64", value_name = "PROGRAM")]
     qemu_program: String,
@@ -107,6 +111,7 @@ impl Qemu {
         config.cpu = self.qemu_cpu_count;
         config.disk_size = self.qemu_disk_size;
         config.accel = self.qemu_accel;
+        config.boot = self.qemu_boot;
         config.program.clone_from(&self.qemu_program);
         config.cmdline.clone_from(&self.qemu_cmdline);
         config.ssh_user.clone_from(&self.qemu_ssh_user);

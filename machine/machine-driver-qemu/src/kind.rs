@@ -150,6 +150,7 @@ impl Hypervisor for Kind {
             cpu: exported.cpu,
             disk_size: disk.size / 1_000_000,
             cmdline: exported.cmdline,
+            boot: exported.boot,
             kernel_arguments: exported.kernel_arguments,
             next: exported.next,
             ..QemuConfig::new(name.as_str(), id, image)

@@ -1,12 +1,13 @@
 //! Machines as QEMU processes of this user: no daemon, no root, nothing listening but on loopback.
 //!
-//! A machine is a folder: a disk, a config, sockets, logs. QEMU is started detached in it, with
-//! relative names only, so the folder can move. Who runs is told by QEMU itself: it answers on the
+//! A machine is a directory: a disk, a config, sockets, logs. QEMU is started detached in it, with
+//! relative names only, so the directory can move. Who runs is told by QEMU itself: it answers on the
 //! machine's socket with the machine's UUID. A pid alone proves nothing.
 //!
 //! Deliberately not here: keys, certificates, ssh, the store's records.
 
 mod accel;
+mod boot;
 mod check;
 mod command;
 mod config;
@@ -28,6 +29,7 @@ mod running;
 mod version;
 
 pub use accel::{Accel, Verdict};
+pub use boot::Boot;
 pub use config::{ENGINE_PORT, FLEET_PORT, KV_PORT, Network, PortRange, QemuConfig, SSH_PORT, mac};
 pub use control::{sweep, sweep_orphans};
 pub use directories::socket as directory_socket;
@@ -40,13 +42,13 @@ pub use running::{Ports, RunningQemu};
 /// Name of the driver, as after `-d`.
 pub const NAME: &str = "qemu";
 
-/// Files in a machine's folder.
+/// Files in a machine's directory.
 pub mod files {
     pub use machine_core::files::{
         CONFIG, DISK, HYPERVISOR_LOG as QEMU_LOG, IDENTITY, PORTS_LOG, REPORT, SERIAL,
     };
 
-    /// Control socket, for whoever holds the machine's lock.
+    /// Control socket, for the holder of the machine's lock.
     pub const CONTROL: &str = "qmp.sock";
     /// Control socket for short questions.
     pub const QUERY: &str = "query.sock";

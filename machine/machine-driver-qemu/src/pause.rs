@@ -3,7 +3,7 @@
 use machine_core::driver::{DriverError, Place};
 use serde_json::json;
 
-use crate::control::{ASK, connect};
+use crate::control::{QMP_TIMEOUT, connect};
 use crate::files;
 use crate::qmp::{Qmp, QmpError};
 
@@ -13,7 +13,7 @@ const STANDING: [&str; 4] = ["paused", "prelaunch", "suspended", "io-error"];
 /// Halts a machine.
 pub(crate) fn pause(place: &Place) -> Result<(), DriverError> {
     let mut qmp = connect(place, files::CONTROL)?.ok_or_else(|| not_running(place))?;
-    ask(&mut qmp, place, "stop")
+    execute(&mut qmp, place, "stop")
 }
 
 /// Lets a machine go on.
@@ -24,15 +24,15 @@ pub(crate) fn resume(place: &Place) -> Result<(), DriverError> {
 
 /// Lets a machine go on if it stands still: it was paused, an interrupted start left it so, or its disk could not grow.
 pub(crate) fn go_on(qmp: &mut Qmp, place: &Place) -> Result<(), DriverError> {
-    let status = qmp.execute("query-status", json!({}), ASK).map_err(|error| failed(place, error))?;
+    let status = qmp.execute("query-status", json!({}), QMP_TIMEOUT).map_err(|error| failed(place, error))?;
     if STANDING.contains(&status["status"].as_str().unwrap_or_default()) {
-        ask(qmp, place, "cont")?;
+        execute(qmp, place, "cont")?;
     }
     Ok(())
 }
 
-fn ask(qmp: &mut Qmp, place: &Place, command: &str) -> Result<(), DriverError> {
-    qmp.execute(command, json!({}), ASK).map(drop).map_err(|error| failed(place, error))
+fn execute(qmp: &mut Qmp, place: &Place, command: &str) -> Result<(), DriverError> {
+    qmp.execute(command, json!({}), QMP_TIMEOUT).map(drop).map_err(|error| failed(place, error))
 }
 
 fn failed(place: &Place, error: QmpError) -> DriverError {

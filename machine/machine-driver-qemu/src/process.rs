@@ -36,7 +36,7 @@ impl Process {
         (ours && start_time(pid) == Some(start)).then_some(Self { pid, start })
     }
 
-    /// Every QEMU whose machine's folder `dir` was removed under it: it still holds the disk that was
+    /// Every QEMU whose machine's directory `dir` was removed under it: it still holds the disk that was
     /// there open.
     pub(crate) fn orphans(dir: &Path) -> Vec<Self> {
         let disk = format!("{} (deleted)", dir.join(files::DISK).display());
@@ -109,7 +109,7 @@ mod tests {
 
     #[test]
     fn a_pid_without_our_uuid_is_nobody() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let id = Uuid::from_u128(7);
         assert_eq!(Process::find(dir.path(), id), None);
         let mut other = Command::new("sleep").arg("60").spawn().expect("sleep runs");
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn our_process_is_found_ended_and_seen_to_be_gone() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let id = Uuid::from_u128(8);
         let mut child = Command::new("sh")
             .args(["-c", "read line", &id.to_string()])

@@ -1,7 +1,7 @@
 //! QEMU's control protocol: one JSON object a line, replies matched to commands, events kept for
 //! whoever asks. Every call has a limit.
 //!
-//! A socket's path may be longer than the kernel takes, so it is reached through its folder.
+//! A socket's path may be longer than the kernel takes, so it is reached through its directory.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -56,7 +56,7 @@ pub struct Qmp {
 }
 
 impl Qmp {
-    /// Connects to a socket in a folder; nothing when nobody listens there.
+    /// Connects to a socket in a directory; nothing when nobody listens there.
     pub fn connect(dir: &Path, socket_name: &str, limit: Duration) -> Result<Option<Self>, QmpError> {
         let deadline = Instant::now() + limit;
         let Some(stream) = open(dir, socket_name, deadline, limit)? else { return Ok(None) };
@@ -211,8 +211,8 @@ mod tests {
         script: impl FnOnce(UnixStream) + Send + 'static,
     ) -> (tempfile::TempDir, thread::JoinHandle<()>) {
         // Longer than the 108 bytes of a socket address.
-        let dir = tempfile::Builder::new().prefix(&"long".repeat(30)).tempdir().expect("a folder");
-        let fd = File::open(dir.path()).expect("the folder");
+        let dir = tempfile::Builder::new().prefix(&"long".repeat(30)).tempdir().expect("a directory");
+        let fd = File::open(dir.path()).expect("the directory");
         let listener = UnixListener::bind(format!("/proc/self/fd/{}/q.sock", fd.as_raw_fd())).expect("bound");
         let server = thread::spawn(move || script(listener.accept().expect("a client").0));
         (dir, server)

@@ -18,8 +18,8 @@ use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
 use crate::files;
 use crate::qmp::{Qmp, QmpError};
 
-/// How long a panicking kernel may still print before it is told of.
-const LAST_WORDS: Duration = Duration::from_millis(700);
+/// How long a panicking kernel may still print before it is reported.
+const PANIC_OUTPUT_TIME: Duration = Duration::from_millis(700);
 const TICK: Duration = Duration::from_millis(50);
 const SHOWN_LINES: usize = 12;
 
@@ -28,21 +28,21 @@ pub(crate) enum Outcome {
     /// It said that it is ready.
     Ready,
     /// Nothing at all was heard within the limit for that.
-    Mute,
+    Silent,
     /// It went down to be started with other kernel arguments.
     Restart(KernelArguments),
 }
 
-/// Waits. With `mute_limit` it gives up early on a machine that prints and reports nothing at all.
+/// Waits. With `silence_limit` it gives up early on a machine that prints and reports nothing at all.
 pub(crate) fn wait(
     session: &Session<'_>,
     qmp: &mut Qmp,
-    mute_limit: Option<Duration>,
+    silence_limit: Option<Duration>,
 ) -> Result<Outcome, DriverError> {
     let dir = &session.place.dir;
     let start = Instant::now();
     let growth = Growth::watch(dir)
-        .map_err(|error| DriverError::failed("could not watch the machine's folder").source(error))?;
+        .map_err(|error| DriverError::failed("could not watch the machine's directory").source(error))?;
     let mut report = Tail::new(&dir.join(files::REPORT));
     let mut serial = Tail::new(&dir.join(files::SERIAL));
     let mut watch = BootWatch::default();
@@ -72,23 +72,23 @@ pub(crate) fn wait(
             Phase::Silent | Phase::Booting(_) | Phase::Stopping(_) | Phase::Restarting { .. } => {}
         }
         console.feed(&serial.more());
-        if ended || console.has_spoken_its_last() {
-            return Err(fell_over(session, &console));
+        if ended || console.shows_fatal_panic() {
+            return Err(crashed(session, &console));
         }
         session.cancel.check()?;
         if start.elapsed() >= session.ready_limit {
             return Err(never_ready(session, watch.phase()));
         }
-        if mute_limit.is_some_and(|limit| start.elapsed() >= limit)
+        if silence_limit.is_some_and(|limit| start.elapsed() >= limit)
             && *watch.phase() == Phase::Silent
             && console.is_empty()
         {
-            return Ok(Outcome::Mute);
+            return Ok(Outcome::Silent);
         }
         ended = match growth.wait(qmp, TICK)? {
-            Heard::Nothing => false,
-            Heard::End => true,
-            Heard::NoSpace => return Err(no_space(session)),
+            QemuEvent::Nothing => false,
+            QemuEvent::End => true,
+            QemuEvent::NoSpace => return Err(no_space(session)),
         };
     }
 }
@@ -111,8 +111,10 @@ impl Console {
         }
     }
 
-    fn has_spoken_its_last(&self) -> bool {
-        self.panicked.is_some_and(|at| at.elapsed() >= LAST_WORDS)
+    fn shows_fatal_panic(&self) -> bool {
+        // After the panic of an update on trial, the boot loader returns to the old release.
+        self.panicked.is_some_and(|at| at.elapsed() >= PANIC_OUTPUT_TIME)
+            && !String::from_utf8_lossy(&self.text).contains(boot_disk::TRIAL_MESSAGE)
     }
 
     fn is_empty(&self) -> bool {
@@ -120,8 +122,8 @@ impl Console {
     }
 }
 
-/// What QEMU told while we waited.
-enum Heard {
+/// What QEMU reported while we waited.
+enum QemuEvent {
     Nothing,
     /// It ended.
     End,
@@ -129,7 +131,7 @@ enum Heard {
     NoSpace,
 }
 
-/// The kernel's word that files in the machine's folder grow.
+/// The kernel's word that files in the machine's directory grow.
 struct Growth(Inotify);
 
 impl Growth {
@@ -139,8 +141,8 @@ impl Growth {
         Ok(Self(inotify))
     }
 
-    /// Waits for growth, an event of QEMU's or `limit`; says what QEMU told.
-    fn wait(&self, qmp: &mut Qmp, limit: Duration) -> Result<Heard, DriverError> {
+    /// Waits for growth, an event of QEMU's or `limit`; says what QEMU reported.
+    fn wait(&self, qmp: &mut Qmp, limit: Duration) -> Result<QemuEvent, DriverError> {
         let timeout = PollTimeout::try_from(limit).unwrap_or(PollTimeout::MAX);
         let mut fds =
             [PollFd::new(self.0.as_fd(), PollFlags::POLLIN), PollFd::new(qmp.as_fd(), PollFlags::POLLIN)];
@@ -152,14 +154,14 @@ impl Growth {
         // Only that something grew matters, the tails find out what.
         while self.0.read_events().is_ok_and(|events| !events.is_empty()) {}
         if !spoke {
-            return Ok(Heard::Nothing);
+            return Ok(QemuEvent::Nothing);
         }
         match qmp.event(Duration::from_millis(1)) {
             Ok(Some(event)) if event["event"] == "BLOCK_IO_ERROR" && event["data"]["nospace"] == true => {
-                Ok(Heard::NoSpace)
+                Ok(QemuEvent::NoSpace)
             }
-            Ok(_) => Ok(Heard::Nothing),
-            Err(QmpError::Closed) => Ok(Heard::End),
+            Ok(_) => Ok(QemuEvent::Nothing),
+            Err(QmpError::Closed) => Ok(QemuEvent::End),
             Err(error) => Err(DriverError::failed("could not listen to QEMU").source(error)),
         }
     }
@@ -197,7 +199,7 @@ fn guest_failed(session: &Session<'_>, failure: &hostos_api::Failure) -> DriverE
     DriverError::new(ErrorKind::Guest, message).hint(failure.hint.clone())
 }
 
-fn fell_over(session: &Session<'_>, console: &Console) -> DriverError {
+fn crashed(session: &Session<'_>, console: &Console) -> DriverError {
     let name = &session.place.name;
     let message = match panic_sentence(&console.text) {
         Some(sentence) => format!("machine `{name}` fell over while it started: {sentence}"),

@@ -27,7 +27,7 @@ pub(crate) fn change(
     image: &Image,
 ) -> Result<Resources, DriverError> {
     let (now, next) = of(config);
-    // What was wished for and not begun may be taken back, but no disk gets smaller than it is.
+    // What was requested and not begun may be taken back, but no disk gets smaller than it is.
     let new = change.apply(Resources { disk: now.disk, ..next })?;
     let new = Resources { disk: change.disk.unwrap_or(next.disk), ..new };
     let shape = QemuConfig { memory: new.memory, cpu: new.cpus, disk_size: new.disk, ..config.clone() };

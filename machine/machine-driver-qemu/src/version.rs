@@ -21,7 +21,7 @@ pub(crate) fn check(program: &Path, config: &QemuConfig) -> Result<(), DriverErr
     if config.network != Network::Cluster {
         return Ok(());
     }
-    let said = ask(program).map_err(|error| {
+    let said = query(program).map_err(|error| {
         DriverError::check(format!("`{} --version` does not work", program.display()))
             .source(error)
             .hint("name a working QEMU with `--qemu-program`")
@@ -49,7 +49,7 @@ fn parse(said: &str) -> Option<Version> {
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
 
-fn ask(program: &Path) -> io::Result<String> {
+fn query(program: &Path) -> io::Result<String> {
     let mut child = Command::new(program)
         .arg("--version")
         .stdin(Stdio::null())

@@ -1,0 +1,84 @@
+//! How a machine gets its kernel: from QEMU, or from a boot disk through firmware and GRUB.
+
+use std::path::Path;
+use std::str::FromStr;
+
+use boot_disk::{DiskError, InstallOptions, Installation, MINIMUM_SIZE, MemoryDisk, Release};
+use machine_core::driver::DriverError;
+use machine_store::Image;
+use serde::{Deserialize, Serialize};
+
+use crate::QemuConfig;
+
+/// Where Debian, Fedora and Arch keep OVMF in a form that needs no separate variable store.
+const OVMF: [&str; 3] =
+    ["/usr/share/ovmf/OVMF.fd", "/usr/share/edk2/ovmf/OVMF_CODE.fd", "/usr/share/edk2/x64/OVMF.4m.fd"];
+
+/// How a machine boots.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Boot {
+    /// QEMU loads the kernel from the store: the fastest way.
+    #[default]
+    Kernel,
+    /// From its own disk by BIOS; the machine updates itself.
+    Bios,
+    /// The same by UEFI.
+    Uefi,
+}
+
+impl FromStr for Boot {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        serde_json::from_value(text.into()).map_err(|_| "use kernel, bios or uefi".to_owned())
+    }
+}
+
+impl Boot {
+    pub(crate) fn is_direct(&self) -> bool {
+        *self == Self::Kernel
+    }
+
+    /// The firmware file, where QEMU's own does not do.
+    pub(crate) fn firmware(self) -> Option<&'static str> {
+        let installed = || OVMF.into_iter().find(|path| Path::new(path).exists()).unwrap_or(OVMF[0]);
+        (self == Self::Uefi).then(installed)
+    }
+
+    /// Directories are announced on the kernel command line, which QEMU sets only when it loads the kernel.
+    pub(crate) fn check_directories(self) -> Result<(), DriverError> {
+        if self.is_direct() {
+            return Ok(());
+        }
+        Err(DriverError::check(
+            "a machine that boots from its own disk cannot mount directories of the workstation",
+        )
+        .hint("create it with `--qemu-boot kernel`, or copy files with `rmachine scp`"))
+    }
+}
+
+/// Whether a machine can boot as configured.
+pub(crate) fn check(config: &QemuConfig) -> Result<(), DriverError> {
+    let minimum = MINIMUM_SIZE.div_ceil(1_000_000);
+    if !config.boot.is_direct() && config.disk_size < minimum {
+        return Err(DriverError::check(format!("a boot disk of {} MB is too small", config.disk_size))
+            .hint(format!("choose at least `--qemu-disk-size {minimum}`")));
+    }
+    if config.boot.firmware().is_some_and(|path| !Path::new(path).exists()) {
+        return Err(DriverError::check("no UEFI firmware for QEMU is installed")
+            .hint("install it: `apt-get install ovmf`"));
+    }
+    if config.directories.is_empty() { Ok(()) } else { config.boot.check_directories() }
+}
+
+/// A qcow2 disk with `image` installed.
+pub(crate) fn disk(config: &QemuConfig, image: &Image) -> Result<Vec<u8>, DiskError> {
+    let kernel_arguments = config.cmdline.split_whitespace().map(str::to_owned).collect();
+    let options = InstallOptions { kernel_arguments, config: None, format_state: true };
+    let blank = MemoryDisk::new(config.disk_size * 1_000_000);
+    Ok(Installation::begin(blank, &Release::open(&image.dir)?, &options)?
+        .finish()?
+        .into_medium()
+        .into_qcow2()?)
+}
