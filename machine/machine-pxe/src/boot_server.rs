@@ -71,13 +71,21 @@ pub struct BootServer {
     release: Release,
     host: Box<dyn Host>,
     hold: Option<Mutex<Hold>>,
+    release_dir: Option<PathBuf>,
 }
 
 impl BootServer {
     /// A site of this configuration.
     #[must_use]
     pub fn new(config: Config, groups: Groups, release: Release, host: Box<dyn Host>) -> Self {
-        Self { config, groups, release, host, hold: None }
+        Self { config, groups, release, host, hold: None, release_dir: None }
+    }
+
+    /// The same, serving the release's directory as `/assets/release` for `hostos install`.
+    #[must_use]
+    pub fn with_release_dir(mut self, dir: PathBuf) -> Self {
+        self.release_dir = Some(dir);
+        self
     }
 
     /// The same where machines that are not approved get one of these addresses and a script that asks again every few
@@ -253,6 +261,12 @@ impl BootServer {
             INITRAMFS => return Answer::binary(Arc::clone(&self.release.initramfs)),
             _ => {}
         }
+        if let (Some(dir), Some(name)) = (&self.release_dir, file.strip_prefix("release/"))
+            && !name.contains('/')
+            && let Ok(bytes) = std::fs::read(dir.join(name))
+        {
+            return Answer::binary(bytes.into());
+        }
         let path = Path::new(file);
         let inside = path.components().all(|part| matches!(part, std::path::Component::Normal(_)));
         let read = self.config.matchbox.as_ref().filter(|_| inside).and_then(|dir| {
@@ -313,8 +327,10 @@ impl BootServer {
             .map_err(|refused| refused.to_string())?;
         let config = format!("ignition.config.url={base}/ignition?secret={secret}");
         let Some(profile) = profile else {
+            let install =
+                selected.map(|(group, _)| crate::install::arguments(group)).transpose()?.unwrap_or_default();
             // The user's words go last: the last console is the one that init writes to.
-            let args = format!("{} {config} {}", self.release.cmdline.trim(), self.config.cmdline);
+            let args = format!("{} {config}{install} {}", self.release.cmdline.trim(), self.config.cmdline);
             let absolute = |path: &str| format!("{base}/assets/{path}");
             return Ok(Boot {
                 kernel: absolute(KERNEL),

@@ -18,6 +18,7 @@ pub mod dhcp;
 mod ether;
 pub mod groups;
 mod hold;
+mod install;
 mod inventory;
 mod mac;
 mod script;

@@ -135,7 +135,7 @@ fn key() -> Result<PublicKey, Failure> {
     } else {
         text
     };
-    PublicKey::parse(&text).map_err(|error| Failure::because(format!("{KEY} is no use"), &error))
+    PublicKey::parse(&text).map_err(|error| Failure::because(format!("{KEY} is not valid"), &error))
 }
 
 /// The release that this program came with: beside it, in its package, or of the checkout that built it. Nowhere else:

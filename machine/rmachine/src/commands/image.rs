@@ -1,5 +1,7 @@
 //! `rmachine image`: the images in the store.
 
+pub(crate) mod disk;
+mod publish;
 mod push;
 
 use std::path::PathBuf;
@@ -17,11 +19,11 @@ use crate::table::align;
 #[derive(Debug, Args)]
 pub(crate) struct ImageArgs {
     #[command(subcommand)]
-    verb: Verb,
+    command: Command,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum Command {
     /// List the images in the store
     Ls {
         /// Print a table, or json
@@ -30,7 +32,7 @@ enum Verb {
     },
     /// Bring an image into the store
     Add {
-        /// Folder with a manifest.json
+        /// Directory with a manifest.json
         #[arg(value_name = "DIR")]
         dir: PathBuf,
     },
@@ -40,6 +42,12 @@ enum Verb {
         #[arg(value_name = "URL")]
         url: Option<String>,
     },
+    /// Write a disk image that boots by BIOS and UEFI
+    Disk(disk::Disk),
+    /// Add an image to a release source that machines update from
+    Publish(Box<publish::Publish>),
+    /// Print the public keys of what this store publishes
+    Keys,
     /// Bring container images to the engines of machines
     Push(push::Push),
     /// Remove images from the store
@@ -60,12 +68,15 @@ enum Verb {
 }
 
 pub(crate) fn run(context: &Context, args: &ImageArgs) -> Result<ExitCode, Failure> {
-    match &args.verb {
-        Verb::Ls { format } => ls(context, format)?,
-        Verb::Add { dir } => say!("{}", Image::add(&context.store, dir)?.id),
-        Verb::Pull { url } => say!("{}", pull(context, url.as_deref())?.id),
-        Verb::Push(args) => return push::run(context, args),
-        Verb::Rm { images, force } => {
+    match &args.command {
+        Command::Ls { format } => ls(context, format)?,
+        Command::Add { dir } => say!("{}", Image::add(&context.store, dir)?.id),
+        Command::Pull { url } => say!("{}", pull(context, url.as_deref())?.id),
+        Command::Disk(args) => disk::run(context, args)?,
+        Command::Publish(args) => publish::run(context, args)?,
+        Command::Keys => publish::print_keys(context)?,
+        Command::Push(args) => return push::run(context, args),
+        Command::Rm { images, force } => {
             // All or none: a typing error in the last name removes nothing.
             let found = images.iter().map(|wanted| removable(context, wanted, *force));
             for image in found.collect::<Result<Vec<_>, _>>()? {
@@ -73,7 +84,7 @@ pub(crate) fn run(context: &Context, args: &ImageArgs) -> Result<ExitCode, Failu
                 image.remove(&context.store)?;
             }
         }
-        Verb::Verify { images } => verify(context, images)?,
+        Command::Verify { images } => verify(context, images)?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -121,7 +132,7 @@ fn ls(context: &Context, format: &str) -> Result<(), Failure> {
             }));
             put!("{}", align(&lines));
         }
-        other => return Err(Failure::new(format!("`{other}` is no format: use table or json"))),
+        other => return Err(Failure::new(format!("`{other}` is not a valid format: use table or json"))),
     }
     Ok(())
 }

@@ -14,6 +14,7 @@ use crate::cluster::keys::MEMBER;
 use crate::cluster::kv::{Kv, KvMember};
 use crate::cluster::quorum::{Observation, machine_of, observe};
 use crate::colour::red;
+use crate::commands::upgrade::status::Updates;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::machine::{Machine, name_or_default};
@@ -80,6 +81,7 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
     let states = kv.fleet("/fleet/v1/state").unwrap_or_default();
     let units = states["states"].as_array().cloned().unwrap_or_default();
     let leader = statuses.values().map(|status| status.leader).max().unwrap_or_default();
+    let updates = if fleet.is_null() { Updates::default() } else { Updates::fetch(&kv) };
     let mut machines = Vec::new();
     for (machine, member) in &kept.members {
         let own = Machine::load(context, machine).ok();
@@ -116,6 +118,8 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
             "Revision": status.map(|status| status.revision),
             "Fleet": in_fleet,
             "Draining": registered.is_some_and(|it| it["draining"] == true),
+            "Release": updates.release(&id, own.as_ref()),
+            "Update": updates.activity(&id),
             "Units": units.iter().filter(|unit| unit["machineID"] == *id).count(),
             "CertificateDays": own.as_ref().and_then(|machine| days_left(context, &kept.name, machine)),
         }));
@@ -140,6 +144,7 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
         "Machines": machines,
         "Units": units,
         "Alarms": alarms,
+        "Updates": updates.notes(),
         "Problems": problems,
     }))
 }
@@ -208,9 +213,10 @@ fn print(seen: &Value) {
         Value::Bool(yes) => if *yes { "yes" } else { "no" }.into(),
         other => other.to_string(),
     };
-    let columns = ["Name", "State", "Address", "Kv", "Revision", "Fleet", "Units", "CertificateDays"];
+    let columns =
+        ["Name", "State", "Address", "Kv", "Revision", "Fleet", "Units", "CertificateDays", "Release"];
     let mut lines = vec![
-        ["MACHINE", "STATE", "ADDRESS", "KV", "REVISION", "FLEET", "UNITS", "CERT DAYS"]
+        ["MACHINE", "STATE", "ADDRESS", "KV", "REVISION", "FLEET", "UNITS", "CERT DAYS", "RELEASE"]
             .map(str::to_owned)
             .to_vec(),
     ];
@@ -243,6 +249,12 @@ fn print(seen: &Value) {
         }
         say!("");
         put!("{}", align(&lines));
+    }
+    for machine in seen["Machines"].as_array().into_iter().flatten().filter(|it| it["Update"].is_string()) {
+        say!("update: {}: {}", text(&machine["Name"]), text(&machine["Update"]));
+    }
+    for note in seen["Updates"].as_array().into_iter().flatten() {
+        say!("update: {}", text(note));
     }
     for problem in seen["Problems"].as_array().into_iter().flatten() {
         say!("{} {}", red("problem:"), text(problem));

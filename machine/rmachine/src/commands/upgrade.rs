@@ -1,14 +1,26 @@
-//! `rmachine upgrade`: the next image, and back to the old one if the machine does not get ready.
+//! `rmachine upgrade`: the next image, and back to the old one if the machine does not work with it.
+//!
+//! Machines of one cluster take turns, and the first failure ends the upgrade of that cluster.
 
+mod coordinator;
+mod direct;
+mod own_disk;
+pub(crate) mod status;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use clap::Args;
+use hostos_api::update::ReleaseId;
+use machine_store::Image;
 use machine_types::{MachineName, State};
 
-use crate::cluster::quorum::in_turns;
+use crate::cluster::{self, quorum};
 use crate::commands::confirm::Force;
 use crate::commands::each;
+use crate::commands::image::disk::release_of;
 use crate::commands::power::{bring_up, locked};
 use crate::context::Context;
 use crate::failure::Failure;
@@ -16,7 +28,7 @@ use crate::image;
 use crate::machine::{Machine, READY_LIMIT, all_known};
 use crate::progress::Printer;
 
-const STATE_LIMIT: Duration = Duration::from_secs(10);
+const STATE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Flags of `upgrade`.
 #[derive(Debug, Args)]
@@ -24,77 +36,133 @@ pub(crate) struct Upgrade {
     /// Names of machines [default: default]
     #[arg(value_name = "NAME")]
     names: Vec<String>,
-    /// Image to change to: a folder, or an id or version in the store
+    /// Image to change to: a directory, or an id or version in the store
     #[arg(long, value_name = "IMAGE")]
     image: Option<String>,
     /// Seconds that a machine may take until it is ready
     #[arg(long, default_value_t = READY_LIMIT.as_secs(), value_name = "SECONDS")]
     timeout: u64,
+    /// Try an image again that was rolled back before
+    #[arg(long)]
+    retry: bool,
     #[command(flatten)]
     force: Force,
 }
 
+/// The upgrade of one machine.
+struct Job<'a> {
+    context: &'a Context,
+    args: &'a Upgrade,
+    image: &'a Image,
+    release: &'a ReleaseId,
+    machine: Machine,
+    printer: Printer,
+    /// Its cluster's store works without it. Otherwise the restart lock would never be granted.
+    takes_lock: bool,
+}
+
 pub(crate) fn run(context: &Context, args: &Upgrade) -> Result<ExitCode, Failure> {
     let names = all_known(context, &args.names)?;
-    for name in &names {
-        if Machine::load(context, name)?.driver.image().is_none() {
-            return Err(Failure::new(format!(
-                "machine `{name}` boots no image of ours: it cannot be upgraded"
-            )));
-        }
-    }
-    let image = image::choose(context, args.image.as_deref())?.id;
-    let limit = Duration::from_secs(args.timeout);
+    let machines = names.iter().map(|name| Machine::load(context, name)).collect::<Result<Vec<_>, _>>()?;
+    machines.iter().try_for_each(check_upgradable)?;
+    let image = &image::choose(context, args.image.as_deref())?;
+    let release = &release_of(image)?.id();
+    let clusters = machines.iter().filter_map(|machine| machine.record.host_options.cluster.clone());
+    let failed: BTreeMap<MachineName, Mutex<bool>> =
+        clusters.map(|cluster| (cluster, Mutex::new(false))).collect();
+    let spare = spare_machines(context, failed.keys())?;
+
     let upgrade = |name: &MachineName| {
-        let (mut machine, _lock) = locked(context, name)?;
-        let printer = Printer::new(name);
-        let old = machine.driver.image().unwrap_or_default();
-        if old == image {
-            printer.step(&format!("has image {image} already"));
-            // As after any other upgrade, it runs.
-            if machine.state(STATE_LIMIT)? != State::Running {
-                bring_up(context, &mut machine, &printer, limit)?;
-            }
-            return Ok(());
+        let (machine, _lock) = locked(context, name)?;
+        let alone = Mutex::new(false);
+        let turn = machine.record.host_options.cluster.as_ref().and_then(|cluster| failed.get(cluster));
+        let mut has_failed = turn.unwrap_or(&alone).lock().unwrap_or_else(PoisonError::into_inner);
+        if *has_failed {
+            return Err(Failure::new(format!("machine `{name}` is left as it is")));
         }
-        printer.step(&format!("changing from image {old} to {image}"));
-        let Err(failure) = switch(context, &mut machine, &printer, limit, &image) else {
-            printer.step(&format!("runs image {image}"));
-            return Ok(());
+        let mut job = Job {
+            context,
+            args,
+            image,
+            release,
+            machine,
+            printer: Printer::new(name),
+            takes_lock: spare.contains(name),
         };
-        printer.step(&format!("failed: {}", failure.message));
-        printer.step(&format!("changing back to image {old}"));
-        switch(context, &mut machine, &printer, limit, &old).map_err(|worse| {
-            Failure::new(format!(
-                "machine `{name}` gets ready neither with the new image nor with the old one: {}",
-                worse.message
-            ))
-            .hint(format!("see `rmachine logs {name}`"))
-        })?;
-        Err(Failure::new(format!("machine `{name}` runs its old image {old} again: {}", failure.message)))
+        let result = if boots_from_disk(&job.machine) {
+            own_disk::upgrade(&mut job)
+        } else {
+            direct::upgrade(&mut job)
+        };
+        *has_failed = result.is_err();
+        result
     };
-    // Only those that change are ever off.
-    let (same, other): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| {
-        Machine::load(context, name).is_ok_and(|it| it.driver.image().as_ref() == Some(&image))
-    });
-    let changed = in_turns(context, &other, args.force.answer(), "upgrade", upgrade);
-    let unchanged = each(&same, upgrade);
-    match Failure::join([changed.err(), unchanged.err()].into_iter().flatten().collect()) {
-        Some(failure) => Err(failure),
-        None => Ok(ExitCode::SUCCESS),
+    // Those that have the image are never turned off. They go first: an interrupted run may have left one with the lock.
+    let (same, other): (Vec<_>, Vec<_>) = machines
+        .iter()
+        .partition(|machine| !boots_from_disk(machine) && machine.driver.image().as_ref() == Some(&image.id));
+    let [same, other] =
+        [same, other].map(|machines| machines.iter().map(|it| it.record.name.clone()).collect::<Vec<_>>());
+    let results =
+        [each(&same, upgrade), quorum::in_turns(context, &other, args.force.answer(), "upgrade", upgrade)];
+    Failure::join(results.into_iter().filter_map(Result::err).collect()).map_or(Ok(ExitCode::SUCCESS), Err)
+}
+
+impl Job<'_> {
+    fn timeout(&self) -> Duration {
+        Duration::from_secs(self.args.timeout)
+    }
+
+    fn ensure_running(&mut self) -> Result<(), Failure> {
+        let timeout = self.timeout();
+        if self.machine.state(STATE_TIMEOUT)? != State::Running {
+            bring_up(self.context, &mut self.machine, &self.printer, timeout)?;
+        }
+        Ok(())
+    }
+
+    fn set_image(&mut self, image: &str) -> Result<(), Failure> {
+        let timeout = self.timeout();
+        self.machine.drive(self.context, &self.printer, timeout, |driver, session| {
+            driver.set_image(session, image).map(drop)
+        })
     }
 }
 
-fn switch(
-    context: &Context,
-    machine: &mut Machine,
-    printer: &Printer,
-    limit: Duration,
-    image: &str,
-) -> Result<(), Failure> {
-    if machine.state(STATE_LIMIT)? != State::Stopped {
-        machine.drive(context, printer, limit, |driver, session| driver.stop(session))?;
+/// Whether the machine's own updater changes its release, and not its driver.
+fn boots_from_disk(machine: &Machine) -> bool {
+    machine.driver.image().is_none() || machine.record.driver["Boot"].is_string()
+}
+
+fn check_upgradable(machine: &Machine) -> Result<(), Failure> {
+    let name = &machine.record.name;
+    match (machine.driver.image(), machine.driver.ssh()) {
+        (Some(_), _) => Ok(()),
+        (None, None) => {
+            Err(Failure::new(format!("machine `{name}` boots no image of ours: it cannot be upgraded")))
+        }
+        (None, Some(_)) => own_disk::status(machine).map(drop).map_err(|failure| {
+            failure
+                .within(&format!("machine `{name}` cannot be upgraded"))
+                .hint("it must be running, and have booted rmachine's image from its own disk")
+        }),
     }
-    machine.drive(context, printer, limit, |driver, session| driver.set_image(session, image).map(drop))?;
-    bring_up(context, machine, printer, limit)
+}
+
+/// The machines of these clusters without which the store keeps its majority.
+fn spare_machines<'a>(
+    context: &Context,
+    clusters: impl Iterator<Item = &'a MachineName>,
+) -> Result<BTreeSet<MachineName>, Failure> {
+    let mut spare = BTreeSet::new();
+    for name in clusters {
+        let Some(cluster) = cluster::find(context, name)? else { continue };
+        let quorum = quorum::observe(context, &cluster)?.quorum;
+        spare.extend(cluster.members.into_keys().filter(|machine| {
+            let others =
+                quorum.voters.iter().filter(|voter| voter.serves && voter.machine.as_ref() != Some(machine));
+            others.count() >= quorum.needed()
+        }));
+    }
+    Ok(spare)
 }

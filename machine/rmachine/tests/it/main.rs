@@ -6,6 +6,7 @@ mod completion;
 mod drivers;
 mod engine;
 mod golden;
+mod releases;
 mod server;
 mod stores;
 

@@ -70,7 +70,8 @@ pub(super) fn serve(context: &Context, args: &Serve, stop: &AtomicBool) -> Resul
         eprintln!("warning: {problem}");
     }
     let host = ClusterHost::new(context.again()?, name.clone());
-    let mut site = BootServer::new(config, groups, release, Box::new(host));
+    let mut site =
+        BootServer::new(config, groups, release, Box::new(host)).with_release_dir(image.dir.clone());
     if args.listen.is_none() {
         site = site.holding(WAITING.into_iter().flatten().map(|last| in_network(&kept, last)).collect());
     }

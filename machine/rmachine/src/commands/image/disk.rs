@@ -1,0 +1,92 @@
+//! `rmachine image disk`: a bootable disk image for clouds, hypervisors and `dd`.
+
+use std::path::{Path, PathBuf};
+
+use boot_disk::{Format, ImageOptions, Release};
+use clap::Args;
+use machine_store::Image;
+
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::image;
+use machine_core::size;
+
+/// Flags of `image disk`.
+#[derive(Debug, Args)]
+pub(super) struct Disk {
+    /// File to write: NAME.raw, .img or .qcow2; add .gz to compress it
+    #[arg(value_name = "FILE")]
+    output: PathBuf,
+    /// Image: a directory, or an id or version in the store
+    #[arg(long)]
+    image: Option<String>,
+    /// Size of the disk in MB, or with a unit [default: 1 GiB]
+    #[arg(long, value_name = "MB", value_parser = size::megabytes)]
+    size: Option<u64>,
+    /// Ignition config for the first boot
+    #[arg(long, value_name = "FILE")]
+    ignition: Option<PathBuf>,
+    /// Cloud to fetch the config from, by Ignition's name for it
+    /// [default: detected]
+    #[arg(long, value_name = "NAME")]
+    platform: Option<String>,
+    /// Add a kernel argument
+    #[arg(long, value_name = "ARGUMENT")]
+    append_karg: Vec<String>,
+    /// Replace the file if it exists
+    #[arg(long, short)]
+    force: bool,
+}
+
+/// MB at which the state filesystem ends.
+const LARGEST: u64 = 17_000_000;
+
+pub(super) fn run(context: &Context, args: &Disk) -> Result<(), Failure> {
+    let name = args.output.to_string_lossy();
+    let format = match name.strip_suffix(".gz").unwrap_or(&name).rsplit_once('.') {
+        Some((_, "raw" | "img")) => Format::Raw,
+        Some((_, "qcow2")) => Format::Qcow2,
+        _ => {
+            return Err(Failure::new(format!("the name `{name}` does not say which format to write"))
+                .hint("end it with .raw, .img or .qcow2, optionally followed by .gz"));
+        }
+    };
+    // It may be the disk of a machine by now.
+    if args.output.exists() && !args.force {
+        return Err(
+            Failure::new(format!("{name} exists")).hint("choose another name, or replace it with --force")
+        );
+    }
+    if args.size > Some(LARGEST) {
+        return Err(Failure::new("the disk is too large").hint(format!("choose at most `--size {LARGEST}`")));
+    }
+    let platform = args.platform.iter().map(|platform| format!("ignition.platform.id={platform}"));
+    let options = ImageOptions {
+        format,
+        gzip: name.ends_with(".gz"),
+        size: args.size.map(|megabytes| (megabytes * 1_000_000).next_multiple_of(1 << 20)),
+        kernel_arguments: platform.chain(args.append_karg.clone()).collect(),
+        config: args.ignition.as_deref().map(read_config).transpose()?,
+    };
+    write(&release_of(&image::choose(context, args.image.as_deref())?)?, &args.output, &options)?;
+    say!("{name}");
+    Ok(())
+}
+
+pub(crate) fn release_of(image: &Image) -> Result<Release, Failure> {
+    Release::open(&image.dir)
+        .map_err(|error| Failure::because(format!("could not use the image {}", image.id), &error))
+}
+
+pub(super) fn write(release: &Release, path: &Path, options: &ImageOptions) -> Result<(), Failure> {
+    boot_disk::write_image(release, path, options)
+        .map_err(|error| Failure::because(format!("could not write {}", path.display()), &error))
+}
+
+fn read_config(path: &Path) -> Result<Vec<u8>, Failure> {
+    let name = path.display().to_string();
+    let text =
+        text_input::read(path).map_err(|error| Failure::because(format!("could not read {name}"), &error))?;
+    hostos_config::parse(text.as_bytes(), &name).map_err(|rejected| Failure::new(rejected.to_string()))?;
+    Ok(text.into_bytes())
+}

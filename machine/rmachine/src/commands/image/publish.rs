@@ -1,0 +1,153 @@
+//! `rmachine image publish` and `image keys`: the release source that machines update from.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+
+use boot_disk::{Format, ImageOptions, Release};
+use clap::Args;
+use hostos_api::manifest::Manifest;
+use machine_release::SigningKey;
+use machine_release::publish::{PublishError, Publisher};
+use update_core::Version;
+
+use super::disk::{self, release_of};
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::image;
+
+/// In the store: `NAME.pem` and `NAME.pub` for the key that signs and for its spare.
+const KEYS: &str = "release-keys";
+const KEY_NAMES: [&str; 2] = ["signing", "spare"];
+const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Flags of `image publish`.
+#[derive(Debug, Args)]
+pub(super) struct Publish {
+    /// Directory of the release source; any web server can serve it
+    dir: PathBuf,
+    /// Channel to change
+    #[arg(long, default_value = "stable", value_name = "NAME")]
+    channel: String,
+    /// Private key to sign with; repeat it while a key is being replaced
+    /// [default: that of `image keys`]
+    #[arg(long, value_name = "FILE", env = "RMACHINE_SIGNING_KEY", hide_env_values = true)]
+    key: Vec<PathBuf>,
+    #[command(flatten)]
+    addition: Addition,
+    /// Forbid machines to install anything older, for good
+    #[arg(long, value_name = "VERSION")]
+    minimum_version: Option<Version>,
+    /// Let the index expire after so many days
+    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(1..))]
+    valid_days: Option<u32>,
+    /// Stop offering this version, and add none
+    #[arg(long, value_name = "VERSION", conflicts_with = "Addition")]
+    withdraw: Option<Version>,
+    /// Sign the index again, and add no release
+    #[arg(long, conflicts_with = "Addition")]
+    renew: bool,
+}
+
+#[derive(Debug, Args)]
+struct Addition {
+    /// Image: a directory, or an id or version in the store
+    #[arg(long)]
+    image: Option<String>,
+    /// Publish it as this version [default: its own]
+    #[arg(long = "version", value_name = "VERSION")]
+    as_version: Option<Version>,
+    /// Spread the update over so many hours
+    #[arg(long, value_name = "HOURS")]
+    rollout_hours: Option<u32>,
+    /// Machines must run this release before any later one
+    #[arg(long)]
+    barrier: bool,
+    /// Add disk.qcow2.gz, for clouds that import images by URL
+    #[arg(long)]
+    disk: bool,
+}
+
+impl From<PublishError> for Failure {
+    fn from(error: PublishError) -> Self {
+        Self::because("could not publish", &error)
+    }
+}
+
+pub(super) fn run(context: &Context, args: &Publish) -> Result<(), Failure> {
+    let release =
+        (args.withdraw.is_none() && !args.renew).then(|| release(context, &args.addition)).transpose()?;
+    let keys = match args.key.as_slice() {
+        [] => vec![read_key(&own_keys(context)?.join("signing.pem"))?],
+        paths => paths.iter().map(|path| read_key(path)).collect::<Result<_, _>>()?,
+    };
+    let mut publisher =
+        Publisher::open(&args.dir, &args.channel, UNIX_EPOCH.elapsed().unwrap_or_default().as_secs())?;
+    if let Some(release) = &release {
+        let entry = publisher.add(release, &keys[0])?;
+        entry.barrier |= args.addition.barrier;
+        if let Some(hours) = args.addition.rollout_hours {
+            entry.rollout_seconds = u64::from(hours) * 3600;
+        }
+        if args.addition.disk {
+            let options = ImageOptions { format: Format::Qcow2, gzip: true, ..ImageOptions::default() };
+            disk::write(release, &args.dir.join(entry.path()).join("disk.qcow2.gz"), &options)?;
+        }
+    }
+    if let Some(version) = &args.withdraw {
+        publisher.withdraw(version)?;
+    }
+    if let Some(version) = &args.minimum_version {
+        publisher.set_minimum(version)?;
+    }
+    for entry in publisher.commit(&keys, args.valid_days.map(|days| u64::from(days) * 86_400))?.releases {
+        say!("{} {} {}", args.channel, entry.flavor.name(), entry.id());
+    }
+    Ok(())
+}
+
+/// Prints the public keys that machines must trust.
+pub(super) fn print_keys(context: &Context) -> Result<(), Failure> {
+    let dir = own_keys(context)?;
+    for name in KEY_NAMES {
+        put!("{}", String::from_utf8_lossy(&machine_store::read(&dir.join(name).with_extension("pub"))?));
+    }
+    Ok(())
+}
+
+fn release(context: &Context, args: &Addition) -> Result<Release, Failure> {
+    let image = image::choose(context, args.image.as_deref())?;
+    let Some(version) = &args.as_version else { return release_of(&image) };
+    let manifest = Manifest { version: version.to_string(), ..image.manifest };
+    let text = serde_json::to_string_pretty(&manifest).expect("a manifest is plain JSON") + "\n";
+    Ok(Release::new(&image.dir, text.into_bytes()).map_err(PublishError::Release)?)
+}
+
+/// The directory of the store's keys, made on first use. A private half that was moved away is not made again.
+fn own_keys(context: &Context) -> Result<PathBuf, Failure> {
+    let dir = context.store.root().join(KEYS);
+    let _lock = context.store.lock_certs(LOCK_TIMEOUT)?;
+    context.store.make_dir(&dir)?;
+    for name in KEY_NAMES {
+        let [private, public] = ["pem", "pub"].map(|extension| dir.join(name).with_extension(extension));
+        if public.exists() {
+            continue;
+        }
+        if !private.exists() {
+            let pem = SigningKey::generate_pem()
+                .map_err(|error| Failure::because("could not make a key", &error))?;
+            machine_store::write_atomic(&private, pem.as_bytes(), 0o600)?;
+            eprintln!("made the {name} key {}", private.display());
+        }
+        machine_store::write_atomic(&public, read_key(&private)?.public_pem().as_bytes(), 0o644)?;
+    }
+    Ok(dir)
+}
+
+fn read_key(path: &Path) -> Result<SigningKey, Failure> {
+    let unusable = |error: &dyn std::error::Error| {
+        Failure::because(format!("could not use the key {}", path.display()), error)
+            .hint("`openssl genpkey -algorithm ed25519` makes a key")
+    };
+    SigningKey::parse(&text_input::read(path).map_err(|error| unusable(&error))?)
+        .map_err(|error| unusable(&error))
+}

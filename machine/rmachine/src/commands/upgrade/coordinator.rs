@@ -1,0 +1,106 @@
+//! A cluster's restart lock and rejected releases, through fleetd. Without a cluster, or in one whose release has no
+//! such routes, every request succeeds.
+
+use std::time::Duration;
+
+use hostos_api::update::{
+    BASE_PATH, DEFAULT_GROUP, ErrorBody, LockClient, LockRequest, Overview, PROTOCOL_HEADER, Rejection,
+};
+use http::{HeaderValue, Method, Request};
+use kv_client::Tls;
+use machine_core::ports::FLEET_PORT;
+use machine_types::MachineName;
+use serde::Serialize;
+
+use super::Job;
+use crate::cluster::{self, kv};
+use crate::commands::ssh::runtime;
+use crate::context::Context;
+use crate::failure::{Failure, chain};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longer than the server waits for units.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
+
+#[derive(Default)]
+pub(super) struct Coordinator {
+    endpoints: Vec<String>,
+    tls: Option<Tls>,
+}
+
+impl Coordinator {
+    pub(super) fn of(context: &Context, name: Option<&MachineName>) -> Result<Self, Failure> {
+        let Some(name) = name else { return Ok(Self::default()) };
+        let machines = cluster::machines(context, name)?;
+        Ok(Self {
+            endpoints: machines.iter().filter_map(|machine| cluster::endpoint(machine, FLEET_PORT)).collect(),
+            tls: Some(kv::tls(&context.store.cluster(name))?),
+        })
+    }
+
+    /// Refuses a release that failed in this cluster, or lifts that for `--retry`.
+    pub(super) fn admit(&self, job: &Job<'_>) -> Result<(), Failure> {
+        let answer = kv::eventually(job.context, job.timeout(), || self.call(&Method::GET, "", &()))?;
+        let overview: Overview = serde_json::from_str(&answer).unwrap_or_default();
+        match overview.rejection_of(job.release) {
+            Some(_) if job.args.retry => {
+                self.call(&Method::DELETE, &format!("/rejected/{}", job.release.digest), &()).map(drop)
+            }
+            Some(rejection) => Err(Failure::new(rejection.to_string()).hint("try it again with --retry")),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn reject(&self, rejection: &Rejection) -> Result<(), Failure> {
+        let path = format!("/rejected/{}", rejection.release.digest);
+        kv::retry(3 * REQUEST_TIMEOUT, || self.call(&Method::PUT, &path, rejection)).map(drop)
+    }
+
+    /// Repeats a FleetLock request for the job's machine until it is granted, and shows what it waits for.
+    pub(super) fn wait_for(&self, job: &Job<'_>, path: &str) -> Result<(), Failure> {
+        let request =
+            LockRequest { client_params: LockClient { id: machine_id(job), group: DEFAULT_GROUP.into() } };
+        let mut shown = String::new();
+        kv::eventually(job.context, LOCK_TIMEOUT, || {
+            self.call(&Method::POST, path, &request).map(drop).inspect_err(|failure| {
+                if std::mem::replace(&mut shown, failure.message.clone()) != failure.message {
+                    job.printer.step(&format!("waiting: {shown}"));
+                }
+            })
+        })
+    }
+
+    /// Undoes lock and drain of a machine that will not restart after all.
+    pub(super) fn abandon(&self, job: &Job<'_>) {
+        // It may never have had the lock; one that stays shows in `rmachine status`.
+        let _ = self.call(&Method::DELETE, &format!("/lock/{}", machine_id(job)), &());
+    }
+
+    fn call(&self, method: &Method, path: &str, body: &impl Serialize) -> Result<String, Failure> {
+        let runtime = runtime()?;
+        let (mut unreachable, mut is_too_old) = (None, false);
+        for endpoint in &self.endpoints {
+            let mut request = Request::new(serde_json::to_string(body).expect("requests are plain JSON"));
+            *request.method_mut() = method.clone();
+            request.headers_mut().insert(PROTOCOL_HEADER, HeaderValue::from_static("true"));
+            let url = format!("https://{endpoint}{BASE_PATH}{path}");
+            match runtime.block_on(kv_client::fetch::send(&url, request, self.tls.as_ref(), REQUEST_TIMEOUT))
+            {
+                Ok((200, _, text)) => return Ok(text),
+                Ok((404, ..)) => is_too_old = true,
+                Ok((status, _, text)) => {
+                    let failure = Failure::new(
+                        serde_json::from_str(&text).map_or(text, |error: ErrorBody| error.value),
+                    );
+                    return Err(if status == 423 { failure } else { failure.within(&url) });
+                }
+                Err(error) => unreachable = Some(Failure::new(chain(&error))),
+            }
+        }
+        unreachable.filter(|_| !is_too_old).map_or(Ok(String::new()), Err)
+    }
+}
+
+fn machine_id(job: &Job<'_>) -> String {
+    job.machine.record.id.simple().to_string()
+}

@@ -1,0 +1,51 @@
+//! Upgrades a machine that gets its kernel from its driver. rmachine does what the updater of a disk does itself.
+
+use hostos_api::update::{PRE_REBOOT, Rejection, STEADY_STATE};
+use machine_types::State;
+
+use super::coordinator::Coordinator;
+use super::{Job, STATE_TIMEOUT};
+use crate::failure::Failure;
+
+pub(super) fn upgrade(job: &mut Job<'_>) -> Result<(), Failure> {
+    let (old, new) = (job.machine.driver.image().unwrap_or_default(), &job.image.id);
+    let cluster = job.machine.record.host_options.cluster.as_ref().filter(|_| job.takes_lock);
+    let coordinator = Coordinator::of(job.context, cluster)?;
+    if old == *new {
+        job.printer.step(&format!("has image {new} already"));
+        job.ensure_running()?;
+        return coordinator.wait_for(job, STEADY_STATE);
+    }
+    coordinator.admit(job)?;
+    if let Err(failure) = coordinator.wait_for(job, PRE_REBOOT) {
+        coordinator.abandon(job);
+        return Err(failure);
+    }
+    job.printer.step(&format!("changing from image {old} to {new}"));
+    let Err(failure) = switch(job, new) else {
+        job.printer.step(&format!("runs image {new}"));
+        return coordinator.wait_for(job, STEADY_STATE);
+    };
+    let (name, reason) = (job.machine.record.name.to_string(), failure.message);
+    job.printer.step(&format!("failed: {reason}"));
+    job.printer.step(&format!("changing back to image {old}"));
+    // If this fails, the machine keeps the lock, which stops all others.
+    switch(job, &old).map_err(|worse| {
+        worse
+            .within(&format!("machine `{name}` gets ready neither with the new image nor with the old one"))
+            .hint(format!("see `rmachine logs {name}`"))
+    })?;
+    let failure = Failure::new(format!("machine `{name}` runs its old image {old} again: {reason}"));
+    coordinator.reject(&Rejection { release: job.release.clone(), machine: name, reason })?;
+    coordinator.wait_for(job, STEADY_STATE)?;
+    Err(failure)
+}
+
+fn switch(job: &mut Job<'_>, image: &str) -> Result<(), Failure> {
+    let timeout = job.timeout();
+    if job.machine.state(STATE_TIMEOUT)? != State::Stopped {
+        job.machine.drive(job.context, &job.printer, timeout, |driver, session| driver.stop(session))?;
+    }
+    job.set_image(image)?;
+    job.ensure_running()
+}

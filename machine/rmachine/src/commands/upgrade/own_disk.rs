@@ -1,0 +1,108 @@
+//! Upgrades a machine that boots from its own disk: hands the release to its updater over ssh, and follows it.
+
+use std::time::{Duration, Instant};
+
+use hostos_api::manifest::MANIFEST_FILE;
+use hostos_api::update::Status;
+use machine_ssh::Session;
+
+use super::Job;
+use crate::commands::ssh::{output_as_root, run_as_root, runtime, ssh_failure, target};
+use crate::failure::Failure;
+use crate::machine::Machine;
+
+const UPLOAD: &str = "/var/lib/hostos/update/upload";
+const STATUS_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// For the upload, and for each later step. It covers three tries that end by the watchdog.
+const STEP_TIMEOUT: Duration = Duration::from_secs(40 * 60);
+
+pub(super) fn status(machine: &Machine) -> Result<Status, Failure> {
+    let text = output_as_root(machine, "hostos update status --format json", STATUS_TIMEOUT)?;
+    serde_json::from_str(&text)
+        .map_err(|error| Failure::because("its updater gave an unexpected answer", &error))
+}
+
+pub(super) fn upgrade(job: &mut Job<'_>) -> Result<(), Failure> {
+    job.ensure_running()?;
+    let name = job.machine.record.name.clone();
+    if follow(job, job.timeout(), |status| !status.on_trial)?.release != *job.release {
+        job.printer.step(&format!("copying image {}", job.release));
+        upload(job)
+            .and_then(|()| apply(job))
+            .map_err(|failure| failure.within(&format!("machine `{name}` is not upgraded")))?;
+        let status = follow(job, STEP_TIMEOUT, |status| {
+            !status.on_trial && !status.locking && status.pending.as_ref() != Some(job.release)
+        })?;
+        if status.release != *job.release {
+            return Err(Failure::new(format!("machine `{name}` runs its old {status}"))
+                .hint(format!("see `rmachine ssh {name} journalctl -b -1`")));
+        }
+    }
+    let image = job.image;
+    job.printer.step(&format!("runs image {}", image.id));
+    if job.machine.driver.image().is_some() { job.set_image(&image.id) } else { Ok(()) }
+}
+
+fn upload(job: &Job<'_>) -> Result<(), Failure> {
+    run_as_root(&job.machine, &format!("rm -rf {UPLOAD} && mkdir -p {UPLOAD}"))?;
+    let mut target = target(&job.machine)?;
+    target.user = "root".into();
+    let copy = async {
+        let failed = |error| Failure::because("could not copy the image", &error);
+        let session = Session::connect(&target).await.map_err(|error| ssh_failure(&error))?;
+        let files = session.files().await.map_err(failed)?;
+        for path in [job.image.kernel(), job.image.initramfs(), job.image.dir.join(MANIFEST_FILE)] {
+            job.context.cancel().check()?;
+            files.upload(&path, UPLOAD, false).await.map_err(failed)?;
+        }
+        Ok(())
+    };
+    let result = runtime()?.block_on(async { tokio::time::timeout(STEP_TIMEOUT, copy).await });
+    result.unwrap_or_else(|_| Err(Failure::new("copying the image took too long"))).inspect_err(|_| {
+        // The disk may be full; if the connection is lost instead, the next upload removes it.
+        let _ = run_as_root(&job.machine, &format!("rm -rf {UPLOAD}"));
+    })
+}
+
+/// Root vouches for the release by its digest, so the machine need not know the key that signed it.
+fn apply(job: &Job<'_>) -> Result<(), Failure> {
+    let mut command = format!("hostos update apply {UPLOAD} --digest {}", job.release.digest);
+    // A machine may have updated itself past this program's image: only a named image may be older.
+    if job.args.image.is_some() {
+        command.push_str(" --allow-downgrade");
+    }
+    if job.machine.record.host_options.cluster.is_some() && !job.takes_lock {
+        command.push_str(" --force");
+    }
+    if job.args.retry {
+        // It fails for a release that is not rejected.
+        let _ = run_as_root(&job.machine, &format!("hostos update allow {}", job.release));
+    }
+    let Err(failure) = output_as_root(&job.machine, &command, STEP_TIMEOUT) else { return Ok(()) };
+    let printed = failure.message.strip_prefix(&format!("`{command}` failed: ")).unwrap_or_default();
+    // Without an error of its own, the restart has cut the connection; the status will show what came of the command.
+    printed.split_once("error: ").map_or(Ok(()), |(_, reason)| Err(Failure::new(reason)))
+}
+
+/// Shows each change of the updater's status until `is_done`. The machine may be unreachable for `silence`.
+fn follow(job: &Job<'_>, silence: Duration, is_done: impl Fn(&Status) -> bool) -> Result<Status, Failure> {
+    let name = &job.machine.record.name;
+    let (mut shown, mut changed, mut answered) = (String::new(), Instant::now(), Instant::now());
+    while changed.elapsed() < STEP_TIMEOUT {
+        job.context.cancel().check()?;
+        match status(&job.machine) {
+            Ok(status) if is_done(&status) => return Ok(status),
+            Ok(status) if status.to_string() != shown => {
+                (shown, changed, answered) = (status.to_string(), Instant::now(), Instant::now());
+                job.printer.step(&shown);
+            }
+            Ok(_) => answered = Instant::now(),
+            Err(failure) if answered.elapsed() > silence => return Err(failure),
+            Err(_) => {}
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Err(Failure::new(format!("the update of machine `{name}` makes no progress: {shown}"))
+        .hint(format!("it continues by itself; `rmachine ssh {name} sudo hostos update cancel` ends it")))
+}

@@ -1,0 +1,53 @@
+//! What `rmachine status --cluster` shows of releases and updates.
+
+use std::time::UNIX_EPOCH;
+
+use hostos_api::update::{BASE_PATH, Overview};
+
+use crate::cluster::kv::Kv;
+use crate::machine::Machine;
+
+/// Minutes after which a restart is no longer an ordinary one.
+const OVERDUE: u64 = 15;
+
+/// The update state of a cluster.
+#[derive(Default)]
+pub(crate) struct Updates(Overview);
+
+impl Updates {
+    /// Empty for a cluster that does not answer, or whose release has no updater.
+    pub(crate) fn fetch(kv: &Kv) -> Self {
+        Self(
+            kv.fleet(BASE_PATH).ok().and_then(|value| serde_json::from_value(value).ok()).unwrap_or_default(),
+        )
+    }
+
+    /// The release that the machine with this id runs.
+    pub(crate) fn release(&self, id: &str, machine: Option<&Machine>) -> Option<String> {
+        self.0.machines.get(id).map(|status| status.release.to_string()).or_else(|| machine?.driver.image())
+    }
+
+    /// The line that the machine itself shows, if it says more than the release.
+    pub(crate) fn activity(&self, id: &str) -> Option<String> {
+        let status = self.0.machines.get(id)?;
+        let has_news =
+            status.on_trial || status.pending.is_some() || status.rollback.is_some() || status.note.is_some();
+        has_news.then(|| status.to_string())
+    }
+
+    /// Holders of the restart lock, and rejections that no machine shows.
+    pub(crate) fn notes(&self) -> Vec<String> {
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let holders = self.0.holders.iter().map(|holder| match (&holder.name, now.saturating_sub(holder.since) / 60) {
+            (name, ..OVERDUE) => format!("{name} holds the restart lock"),
+            (name, minutes) => format!(
+                "{name} has held the restart lock for {minutes} minutes; `sudo hostos update unlock {name}` on a manager releases it"
+            ),
+        });
+        let is_shown =
+            |rejection| self.0.machines.values().any(|status| status.rollback.as_ref() == Some(rejection));
+        holders
+            .chain(self.0.rejected.iter().filter(|rejection| !is_shown(*rejection)).map(ToString::to_string))
+            .collect()
+    }
+}
