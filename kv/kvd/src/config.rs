@@ -178,7 +178,11 @@ impl Config {
         let protocol = Protocol::new(&flags.tls_min_version, &flags.tls_max_version, &flags.cipher_suites)?;
         let years = flags.self_signed_cert_validity;
         let self_signed = |side: &str, listen: &[String]| {
-            let hosts = listen.iter().filter(|url| url.starts_with("https")).map(|url| host(url).to_owned());
+            let hosts = listen.iter().filter_map(|url| match url.split_once("://")?.0 {
+                "https" => Some(host(url).to_owned()),
+                "unixs" => Some("localhost".to_owned()),
+                _ => None,
+            });
             SelfSigned { dir: data_dir.join("fixtures").join(side), hosts: hosts.collect(), years }
         };
         let client_tls = tls(

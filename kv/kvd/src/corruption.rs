@@ -67,18 +67,19 @@ pub(crate) async fn run(core: Arc<Core>) {
     let flags = &core.config.tuning;
     let (mut checked_at, mut compacted) = (Instant::now(), core.node.compacted());
     loop {
-        let view = core.node.view();
-        core.corrupt.store(is_raised(&view), Ordering::Relaxed);
-        // The pause also lets the followers reach the view's revision.
+        core.corrupt.store(is_raised(&core.node.view()), Ordering::Relaxed);
         sleep(POLL_INTERVAL).await;
         let is_due = |interval: Duration| !interval.is_zero() && checked_at.elapsed() >= interval;
         let after_compaction = flags.compact_hash_check_enabled
-            && view.compacted() != compacted
+            && core.node.compacted() != compacted
             && is_due(flags.compact_hash_check_time);
         if !core.node.is_leader() || !(after_compaction || is_due(flags.corrupt_check_time)) {
             continue;
         }
+        let view = core.node.view();
         compacted = view.compacted();
+        // Lets the followers reach the view's revision.
+        sleep(POLL_INTERVAL).await;
         for member_id in suspects(&core.config, view, core.node.id()).await {
             tracing::error!(member = format!("{member_id:x}"), "found data inconsistency with peers");
             let alarm = AlarmRequest {

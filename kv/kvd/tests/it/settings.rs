@@ -35,6 +35,37 @@ fn members_find_each_other_in_a_v3_store_with_users() {
 }
 
 #[test]
+fn logs_learners_sockets_and_metrics_follow_their_flags() {
+    if !has("etcdctl") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let [log, socket] = ["log", "localhost:0"].map(|name| dir.path().join(name).display().to_string());
+    let layout = Layout::new("one", dir.path());
+    let listen = format!("--listen-client-urls={},unixs://{socket}", layout.client);
+    let flags =
+        ["--logger=zap", "--log-outputs", &log, "--experimental-max-learners=2", "--auto-tls", &listen];
+    let member = alone(&layout, &flags);
+    let added = ["b", "c", "d"].map(|name| {
+        let url = format!("--peer-urls=http://127.0.0.1:{}", free_port());
+        text(&member.client, &["member", "add", name, "--learner", &url]).contains("added to cluster")
+    });
+    assert_eq!(added, [true, true, false]);
+    let page = curl("https://localhost", "/metrics", &["-k", "--unix-socket", &socket]);
+    for name in
+        ["mvcc_keys_total", "slow_read_indexes_total", "defrag_duration_seconds", "store_expires_total"]
+    {
+        assert!(page.contains(name), "{name}: {page}");
+    }
+    drop(member);
+    let log = std::fs::read_to_string(log).expect("written");
+    let lines: Vec<serde_json::Value> =
+        log.lines().map(|line| serde_json::from_str(line).expect(line)).collect();
+    let ready = lines.iter().find(|line| line["msg"] == "ready to serve client requests").expect("logged");
+    assert!(ready["level"] == "info" && ready["ts"].is_string() && ready["member"].is_string(), "{ready}");
+}
+
+#[test]
 fn members_restored_from_different_snapshots_are_found_out() {
     if !has("etcdctl") {
         return;
