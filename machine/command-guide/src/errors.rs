@@ -51,7 +51,8 @@ fn meant<'a>(command: &Command, word: &str, synonyms: &[(&'a str, &[&str])]) -> 
 }
 
 fn is_flag_or_there(command: &Command, word: &str) -> bool {
-    word.starts_with('-') || command.find_subcommand(word).is_some()
+    // A command without subcommands may pass its arguments to another program.
+    !command.has_subcommands() || word.starts_with('-') || command.find_subcommand(word).is_some()
 }
 
 #[cfg(test)]

@@ -54,17 +54,17 @@ fn full_disk(machine: &Machine) -> Option<String> {
     })
 }
 
-/// After the store was replaced by a copy, the machine may run on in the deleted directory.
+/// After the store was replaced by a copy, the machine may run on with its deleted disk.
 fn orphan(machine: &Machine) -> Option<String> {
-    /// What processes in deleted directories have open; read once for a whole list.
+    /// What processes that were started with a disk have open; read once for a whole list.
     static OPEN: LazyLock<Vec<PathBuf>> = LazyLock::new(|| {
         let entries =
             |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
-        let is_homeless = |process: &PathBuf| {
-            fs::read_link(process.join("cwd")).is_ok_and(|dir| dir.to_string_lossy().ends_with(" (deleted)"))
+        let has_disk = |process: &PathBuf| {
+            fs::read_to_string(process.join("cmdline")).is_ok_and(|line| line.contains(files::DISK))
         };
         entries("/proc".into())
-            .filter(is_homeless)
+            .filter(has_disk)
             .flat_map(|process| entries(process.join("fd")))
             .flat_map(fs::read_link)
             .collect()

@@ -4,7 +4,7 @@
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Seek as _, Write as _};
 use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
@@ -180,7 +180,13 @@ pub(crate) fn run(context: &Context, args: &Serve) -> Result<ExitCode, Failure> 
     machine_directories::prepare_process();
     let share = share(context, &machine, &directory);
     let mut alone_since = Instant::now();
-    while alone_since.elapsed() < IDLE && machine.place.dir.is_dir() && directory.source.is_dir() {
+    // Once the store was replaced by a copy, the state file and its lock belong to another server.
+    let is_linked = |file: &File| file.metadata().is_ok_and(|file| file.nlink() > 0);
+    while alone_since.elapsed() < IDLE
+        && is_linked(&file)
+        && machine.place.dir.is_dir()
+        && directory.source.is_dir()
+    {
         if let Ok(stream) = dial(&machine.place.dir, args.number) {
             note(&mut file, &State::Connected).map_err(failed)?;
             let result = machine_directories::serve(stream, &share, |change| {

@@ -33,6 +33,12 @@ pub(crate) async fn run(client: &Client, args: &ScaleArgs) -> Result<u8, CliErro
         client.delete_unit(instance(&template, *number)?.as_str()).await?;
     }
     say!("{template}: {} requested, {} destroyed", args.instances, surplus.len());
+    if args.instances > 0 {
+        eprintln!(
+            "{}",
+            crate::typed("hint: they start in the background; `fleetctl list-units` shows which run")
+        );
+    }
     report_outdated(client, &template, &UnitOptions(source.options)).await?;
     Ok(0)
 }

@@ -67,3 +67,12 @@ fn a_tab_is_answered_before_a_person_notices() {
     // Five times the aim: this workstation may be loaded, and the program is not optimised.
     assert!(start.elapsed() < Duration::from_millis(500), "{:?}", start.elapsed());
 }
+
+#[test]
+fn a_wrong_word_may_lead_to_a_command_of_another_program() {
+    let here = Workstation::new();
+    for (word, right) in [("secret", "kvctl put --secret"), ("nodes", "fleetctl list-machines")] {
+        let output = here.run(&[word]);
+        assert!(output.err.contains(&format!("`rmachine {right}`")), "{}", output.err);
+    }
+}

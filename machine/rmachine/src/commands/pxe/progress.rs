@@ -75,7 +75,7 @@ fn describe(known: &Known, now: u64) -> String {
         (_, progress) if is_silent => {
             let reason = match progress {
                 Progress::Configured => {
-                    "it has not joined; see its console and `rmachine status --cluster NAME`"
+                    "the cluster does not see it; see its console and `rmachine status --cluster NAME`"
                 }
                 _ => "its system has not requested its config; check its memory, processor and console",
             };

@@ -69,9 +69,8 @@ pub(super) fn run(context: &Context, args: &Try) -> Result<ExitCode, Failure> {
         stop.store(true, Ordering::SeqCst);
         server.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).and(booted)
     })?;
-    // A fresh context: this one is cancelled, and would not wait for the cluster's lock.
     if !was_known && is_known() {
-        forget(&context.again()?, &cluster, mac)?;
+        forget(context, &cluster, mac)?;
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -86,6 +85,7 @@ fn boot(
 ) -> Result<(), Failure> {
     let inventory = inventory_file(context, cluster);
     let console = context.store.cluster(cluster).join(format!("pxe-{mac}.log").replace(':', ""));
+    switch::ensure(context, cluster)?;
     let mut qemu = Qemu::start(context, cluster, mac, args.memory, &console)
         .map_err(|error| Failure::because("could not start qemu-system-x86_64", &error))?;
     if args.approve || args.name.is_some() {
