@@ -121,7 +121,7 @@ impl Workstation {
     pub fn qemu_pid(&self, machine: &str) -> Result<i32> {
         let path = self.machine_dir(machine).join("qemu.pid");
         let text = std::fs::read_to_string(&path).with_context(|| format!("no {}", path.display()))?;
-        text.trim().parse().with_context(|| format!("`{}` is no process id", text.trim()))
+        text.trim().parse().with_context(|| format!("`{}` is not a valid process id", text.trim()))
     }
 }
 

@@ -20,7 +20,7 @@ impl Registry {
     /// Starts one on a free port.
     ///
     /// # Errors
-    /// There is no `docker-registry` (`cargo xtask setup --elders` fetches it), or it does not start.
+    /// There is no `docker-registry` (`cargo xtask setup --references` fetches it), or it does not start.
     pub fn start() -> Result<Self> {
         let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port();
         let dir = tempfile::Builder::new().prefix("rmachine-registry-").tempdir()?;
@@ -36,7 +36,7 @@ impl Registry {
         )?;
         let mut command = Command::new("docker-registry");
         command.arg("serve").arg(config).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        let process = command.spawn().context("no docker-registry: `cargo xtask setup --elders`")?;
+        let process = command.spawn().context("no docker-registry: `cargo xtask setup --references`")?;
         let registry = Self { process, port, dir };
         eventually("the registry listens", Duration::from_secs(20), || {
             TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok()

@@ -1,7 +1,7 @@
-//! `cargo xtask bench NAME`: ours and the elder on the same work, alternating in one run.
+//! `cargo xtask bench NAME`: ours and the reference implementation on the same work, alternating in one run.
 //!
-//! A benchmark is a program of its own (a crate of its area) or a module here; this verb builds it,
-//! puts the elders within its reach and hands its figures through.
+//! A benchmark is a program of its own (a crate of its area) or a module here; this subcommand builds it,
+//! puts the reference programs within its reach and hands its figures through.
 
 mod boot;
 mod create;
@@ -67,7 +67,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
 
 /// Builds a benchmark and what it measures, as the image has it: static, for its target. Then runs it.
 fn program(packages: &[&str], args: &Args) -> Result<()> {
-    setup::run(&setup::Args { elders: true })?;
+    setup::run(&setup::Args { references: true })?;
     let target = images::programs::TARGET;
     let mut build = cargo::cargo(["build", "--quiet", "--release", "--target", target]);
     for package in packages {
@@ -80,6 +80,6 @@ fn program(packages: &[&str], args: &Args) -> Result<()> {
     if args.name == Name::Fleet {
         bench.arg("--start").arg(built("kvd"));
     }
-    bench.args(args.json.then_some("--json")).args(&args.rest).env("PATH", setup::path_with_elders());
+    bench.args(args.json.then_some("--json")).args(&args.rest).env("PATH", setup::path_with_references());
     cargo::run(&mut bench)
 }

@@ -36,7 +36,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
 
 fn stages(args: &Args, progress: &mut Progress) -> Result<()> {
     let all = !args.fast && !args.system;
-    progress.stage("setup", || setup::run(&setup::Args { elders: true }))?;
+    progress.stage("setup", || setup::run(&setup::Args { references: true }))?;
     let image = (!args.fast).then(|| Background::start("image")).transpose()?;
     if all && args.filter.is_empty() {
         gates(progress)?;
@@ -79,7 +79,7 @@ fn nextest(selection: &str, filter: &[String], packages: Option<&Path>) -> Resul
     let mut command = cargo::cargo(["nextest", "run", "--no-fail-fast", "--status-level", "slow"]);
     // Always the whole workspace: for fewer packages cargo chooses other features, and compiles again.
     command.args(["--workspace", "-E", selection]).args(filter).arg("--no-tests=pass");
-    command.env("PATH", setup::path_with_elders()).env("RMACHINE_BIN", image::rmachine());
+    command.env("PATH", setup::path_with_references()).env("RMACHINE_BIN", image::rmachine());
     command.env("PREVIOUS_RELEASE", previous_release::programs());
     // Everything was set up: a test that cannot run is a failure.
     command.env("TESTS_MUST_RUN", "1").envs(packages.map(|dir| ("RMACHINE_PACKAGES", dir)));

@@ -2,7 +2,7 @@
 //!
 //! The help page of a program is committed beside it (`help.txt`), so that a reviewer sees what a
 //! user will see; `--check` fails when it is out of step. Linking every program takes its time, so
-//! the feature `docs` holds that work, and this verb calls itself again with it. What it builds for that
+//! the feature `docs` holds that work, and this subcommand calls itself again with it. What it builds for that
 //! is what the tests are built from, so that nothing is compiled twice.
 
 /// Flags of `docs`.

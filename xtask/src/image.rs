@@ -52,7 +52,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// The stages of [`run`], for verbs that have stages of their own.
+/// The stages of [`run`], for subcommands that have stages of their own.
 pub(crate) fn build(args: &Args, progress: &mut Progress) -> Result<Release> {
     let flavor = match args.flavor {
         FlavorArg::Vm => Flavor::Vm,

@@ -1,4 +1,4 @@
-//! `cargo xtask setup`: the Debian packages that the other verbs need, by name.
+//! `cargo xtask setup`: the Debian packages that the other subcommands need, by name.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,9 +12,9 @@ use crate::cargo;
 /// Flags of `setup`.
 #[derive(clap::Args, Default)]
 pub(crate) struct Args {
-    /// Also fetch the elders that benchmarks and comparison tests run
-    #[arg(long)]
-    pub(crate) elders: bool,
+    /// Also fetch the reference programs that benchmarks and comparison tests run
+    #[arg(long, alias = "elders")]
+    pub(crate) references: bool,
 }
 
 #[derive(Deserialize)]
@@ -29,24 +29,24 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         toml::from_str(include_str!("../packages.toml")).context("xtask/packages.toml does not parse")?;
     install(&packages.install)?;
     ensure_nextest()?;
-    if args.elders {
+    if args.references {
         unpack(&packages.unpack)?;
     }
     Ok(())
 }
 
-/// Where the elders are unpacked; below it `usr/bin` and `usr/sbin`.
-pub(crate) fn elders_dir() -> PathBuf {
-    cargo::target_dir().join("elders")
+/// Where the reference programs are unpacked; below it `usr/bin` and `usr/sbin`.
+pub(crate) fn references_dir() -> PathBuf {
+    cargo::target_dir().join("references")
 }
 
-/// PATH with the elders' programs behind everything else.
-pub(crate) fn path_with_elders() -> std::ffi::OsString {
+/// PATH with the reference programs behind everything else.
+pub(crate) fn path_with_references() -> std::ffi::OsString {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let elders = elders_dir();
+    let references = references_dir();
     let dirs = std::env::split_paths(&path).chain([
-        elders.join("usr/bin"),
-        elders.join("usr/sbin"),
+        references.join("usr/bin"),
+        references.join("usr/sbin"),
         "/usr/sbin".into(),
         "/sbin".into(),
     ]);
@@ -102,7 +102,7 @@ fn ensure_nextest() -> Result<()> {
 }
 
 fn unpack(packages: &BTreeMap<String, String>) -> Result<()> {
-    let dir = elders_dir();
+    let dir = references_dir();
     let marks = dir.join("packages");
     let missing: Vec<&String> = packages.keys().filter(|name| !marks.join(name).exists()).collect();
     if missing.is_empty() {

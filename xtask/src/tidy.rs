@@ -159,7 +159,7 @@ pub(crate) fn run() -> Result<()> {
     bail!("tidy found {} places to mend", findings.len())
 }
 
-/// The first folder below the root that a crate lies in.
+/// The first directory below the root that a crate lies in.
 fn area(package: &Package) -> Option<String> {
     let inside = package.manifest_path.strip_prefix(cargo::root()).ok()?;
     Some(inside.components().next()?.as_os_str().to_string_lossy().into_owned())

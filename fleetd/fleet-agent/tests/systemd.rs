@@ -16,7 +16,7 @@ use fleet_unit::UnitName;
 
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// Private folders, only the targets that a boot needs, nothing that cleans up or configures.
+/// Private directories, only the targets that a boot needs, nothing that cleans up or configures.
 const BOOT: &str = r#"
 set -e
 mount --make-rprivate /

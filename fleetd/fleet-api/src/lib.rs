@@ -30,7 +30,7 @@ pub struct Unit {
     /// `inactive`, `loaded` or `launched`: what was reached.
     #[serde(skip_serializing_if = "is_empty")]
     pub current_state: String,
-    /// The same words: what is wished.
+    /// The same words: what is desired.
     #[serde(skip_serializing_if = "is_empty")]
     pub desired_state: String,
     /// The machine that it is assigned to.

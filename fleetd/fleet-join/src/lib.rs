@@ -63,7 +63,7 @@ pub enum PkiError {
     #[error("`{}` cannot stand in a certificate: it is neither an address nor a host name", .0.escape_debug())]
     Name(String),
     /// A serial number that is none.
-    #[error("`{0}` is no serial number in hexadecimal digits")]
+    #[error("`{0}` is not a valid serial number in hexadecimal digits")]
     Serial(String),
     /// Signing failed.
     #[error("could not sign a certificate")]

@@ -73,7 +73,7 @@ impl FromStr for MemberRole {
         Self::ALL
             .into_iter()
             .find(|role| role.as_str() == text)
-            .ok_or_else(|| format!("`{text}` is no role: use worker or manager"))
+            .ok_or_else(|| format!("`{text}` is not a valid role: use worker or manager"))
     }
 }
 

@@ -34,7 +34,7 @@ pub struct Survived {
     pub faults: usize,
     /// Wishes of users that the store took.
     pub wishes: usize,
-    /// From the last fault until all was as wished.
+    /// From the last fault until all was as desired.
     pub healed: Duration,
 }
 

@@ -65,7 +65,7 @@ async fn campaign(
                 let patience = grace.saturating_sub(troubled.elapsed());
                 let swarm =
                     control.clone().map(|control| Leader::new(control, lead.ownership().clone(), patience));
-                let ended = govern(&registry, &lead, interval, troubled + grace, &metrics, swarm).await;
+                let ended = schedule(&registry, &lead, interval, troubled + grace, &metrics, swarm).await;
                 troubled = Instant::now();
                 metrics.leads_no_more();
                 if let Err(error) = ended {
@@ -86,7 +86,7 @@ async fn campaign(
 
 /// Schedules until the lead is lost or something fails; then the view is not to be trusted any more.
 /// Until a time it is patient with machines that are not there.
-async fn govern(
+async fn schedule(
     registry: &Registry,
     lead: &Lead,
     interval: Duration,

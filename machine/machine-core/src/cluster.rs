@@ -120,7 +120,7 @@ impl Cluster {
         self.members.values().any(|member| member.complete)
     }
 
-    /// Takes a machine in; `listed` are the addresses that a discovery list gives to founders, in order.
+    /// Takes a machine in; `listed` are the addresses that a discovery list gives to initial members, in order.
     ///
     /// # Errors
     /// No address is left for it.
@@ -247,7 +247,7 @@ impl Cluster {
         self.members.iter().filter(move |(name, member)| *name != except && member.complete)
     }
 
-    /// The founders as `NAME`, address. Addresses of `listed` that nobody has yet stand for those who
+    /// The initial members as `NAME`, address. Addresses of `listed` that nobody has yet stand for those who
     /// are still to come; a member's id follows from its address, so their names do not matter.
     #[must_use]
     pub fn founders(&self, listed: &[Ipv4Addr]) -> Vec<(String, Ipv4Addr)> {

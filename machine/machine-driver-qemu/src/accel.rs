@@ -33,7 +33,7 @@ impl FromStr for Accel {
             "auto" => Ok(Self::Auto),
             "kvm" => Ok(Self::Kvm),
             "tcg" => Ok(Self::Tcg),
-            _ => Err(format!("`{text}` is no accelerator: use auto, kvm or tcg")),
+            _ => Err(format!("`{text}` is not a valid accelerator: use auto, kvm or tcg")),
         }
     }
 }

@@ -55,7 +55,9 @@ impl FromStr for PortRange {
         match ports {
             // One for ssh and one for the engine.
             Some((first, last)) if 0 < first && first < last => Ok(Self { first, last }),
-            _ => Err(format!("`{text}` is no range of at least two ports: write it like 30000-30999")),
+            _ => {
+                Err(format!("`{text}` is not a valid range of at least two ports: write it like 30000-30999"))
+            }
         }
     }
 }

@@ -24,7 +24,7 @@ pub(crate) struct Qemu {
     /// Accelerator: auto, kvm or tcg
     #[arg(long, default_value = "auto", value_name = "NAME")]
     qemu_accel: Accel,
-    /// Image: a folder, or an id or version in the store
+    /// Image: a directory, or an id or version in the store
     #[arg(long = "qemu-image", value_name = "IMAGE")]
     pub(crate) image: Option<String>,
     /// Boot: kernel (fastest), or from a disk that updates itself: bios

@@ -1,7 +1,7 @@
 //! The contract, and the ways in which a machine can fail, on real virtual machines.
 //!
 //! They need qemu-system-x86_64 and an image: `RMACHINE_IMAGE`, or the one that `cargo xtask image`
-//! left in the target folder.
+//! left in the target directory.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

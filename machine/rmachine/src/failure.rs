@@ -30,7 +30,7 @@ impl Failure {
     }
 
     /// In docker-machine's own words.
-    pub(crate) fn elder(message: impl Into<String>) -> Self {
+    pub(crate) fn compat(message: impl Into<String>) -> Self {
         Self { verbatim: true, ..Self::new(message) }
     }
 
@@ -62,7 +62,7 @@ impl Failure {
             return failures.pop();
         }
         let texts: Vec<String> = failures.iter().map(Self::text).collect();
-        Some(Self::elder(texts.join("\n")).code(failures[0].code))
+        Some(Self::compat(texts.join("\n")).code(failures[0].code))
     }
 
     pub(crate) fn print(&self) -> ExitCode {
@@ -129,10 +129,10 @@ impl From<StoreError> for Failure {
     fn from(error: StoreError) -> Self {
         let interrupted = matches!(error, StoreError::Interrupted(_) | StoreError::Cancelled(_));
         let mut failure = match &error {
-            StoreError::NoMachine(_) => Self::elder(chain(&error)),
-            StoreError::OtherCase { similar, .. } => Self::elder(chain(&error))
+            StoreError::NoMachine(_) => Self::compat(chain(&error)),
+            StoreError::OtherCase { similar, .. } => Self::compat(chain(&error))
                 .hint(format!("there is a machine `{similar}`: upper and lower case count")),
-            StoreError::Renamed { to, .. } => Self::elder(chain(&error))
+            StoreError::Renamed { to, .. } => Self::compat(chain(&error))
                 .hint(format!("a shell that was pointed to it needs `eval $(rmachine env {to})`")),
             _ => Self::new(chain(&error)),
         };

@@ -50,7 +50,7 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
     let parsed = command.try_get_matches_from(args).and_then(|matches| cli::Cli::from_arg_matches(&matches));
     let cli = match parsed {
         Ok(cli) => cli,
-        Err(error) => return misuse::tell(error),
+        Err(error) => return misuse::report(error),
     };
     if cli.global.debug {
         let subscriber =

@@ -103,7 +103,7 @@ impl Machine {
             State::Paused => return Err(paused(&self.record.name)),
             _ => {
                 let hint = format!("start it with `rmachine start {}`", self.record.name);
-                return Err(Failure::elder("Host is not running").hint(hint));
+                return Err(Failure::compat("Host is not running").hint(hint));
             }
         }
         self.driver
@@ -138,7 +138,7 @@ pub(crate) fn names_or_default(context: &Context, names: &[String]) -> Result<Ve
             1..=MOST_NAMED => format!("name one: {}", names.join(", ")),
             _ => "see the names with `rmachine ls`".to_owned(),
         };
-        Err(Failure::elder("Error: No machine name(s) specified and no \"default\" machine exists")
+        Err(Failure::compat("Error: No machine name(s) specified and no \"default\" machine exists")
             .hint(hint))
     }
 }

@@ -10,7 +10,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use crate::guide::SYNONYMS;
 
 /// Prints why the words were not taken, or the help that was asked for.
-pub(crate) fn tell(mut error: clap::Error) -> ExitCode {
+pub(crate) fn report(mut error: clap::Error) -> ExitCode {
     command_guide::explain(&mut error, crate::command(), SYNONYMS);
     let error = &error;
     match (error.kind(), sentence(error)) {

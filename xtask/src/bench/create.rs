@@ -1,5 +1,5 @@
 //! What `rmachine create` adds to a bare boot of the same kernel to the same init, and how long the
-//! elder's way to an engine takes on the same QEMU.
+//! usual way to an engine takes on the same QEMU.
 //!
 //! The bare boot is QEMU with the release's kernel and initramfs and nothing else, timed from its
 //! start to the first report of PID 1. All use TCG, in turn, so that a busy host slows all.
@@ -38,8 +38,8 @@ pub(super) fn run(json: bool, rest: &[String]) -> Result<()> {
         [word] if word == "--bare" => None,
         _ => bail!("the benchmark knows one word, `--bare`: leave out the Debian guest"),
     };
-    let (mut bare, mut create, mut elder) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut create_cpu, mut elder_cpu) = (Vec::new(), Vec::new());
+    let (mut bare, mut create, mut debian_wall) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut create_cpu, mut debian_cpu) = (Vec::new(), Vec::new());
     for round in 0..ROUNDS {
         bare.push(bare_boot(&release, &manifest, &scratch)?);
         let took = timed_create(&scratch, round)?;
@@ -49,14 +49,15 @@ pub(super) fn run(json: bool, rest: &[String]) -> Result<()> {
         if let Some(guest) = guest.as_ref().filter(|_| round < DEBIAN_ROUNDS) {
             let took = guest.timed()?;
             eprint!(", Debian {:.2} s", took.wall);
-            elder.push(took.wall);
-            elder_cpu.push(took.cpu);
+            debian_wall.push(took.wall);
+            debian_cpu.push(took.cpu);
         }
         eprintln!();
     }
     // Against the creates of the same rounds: a host that got busy later slowed those alone.
-    let ratio = (!elder.is_empty()).then(|| median(&elder) / median(&create[..elder.len()]));
-    let cpu_ratio = (!elder.is_empty()).then(|| median(&elder_cpu) / median(&create_cpu));
+    let ratio =
+        (!debian_wall.is_empty()).then(|| median(&debian_wall) / median(&create[..debian_wall.len()]));
+    let cpu_ratio = (!debian_wall.is_empty()).then(|| median(&debian_cpu) / median(&create_cpu));
     let (bare, create) = (median(&bare), median(&create));
     let commands = commands::measure(&scratch)?;
     if json {
@@ -66,7 +67,7 @@ pub(super) fn run(json: bool, rest: &[String]) -> Result<()> {
             "first_create_none_ms": commands.first_keys, "three_creates_to_one": commands.three_to_one,
         });
         if let Some(ratio) = ratio {
-            figures["debian_engine_s"] = median(&elder).into();
+            figures["debian_engine_s"] = median(&debian_wall).into();
             figures["times_faster"] = ratio.into();
             figures["times_less_cpu"] = cpu_ratio.into();
         }
@@ -81,7 +82,7 @@ pub(super) fn run(json: bool, rest: &[String]) -> Result<()> {
     println!("ls -q of 50 machines  {:>6.1} ms (aim: at most 10)", commands.ls_quiet);
     println!("first create's keys   {:>6.1} ms (aim: at most 60), the whole command", commands.first_keys);
     if let Some(ratio) = ratio {
-        println!("Debian to engine      {:>6.2} s (median of {DEBIAN_ROUNDS})", median(&elder));
+        println!("Debian to engine      {:>6.2} s (median of {DEBIAN_ROUNDS})", median(&debian_wall));
         println!("create is             {ratio:>6.1} times faster (aim: at least 15)");
         let cpu = cpu_ratio.unwrap_or_default();
         println!("and takes its QEMU    {cpu:>6.1} times less of a processor, whatever else the host did");
@@ -154,7 +155,7 @@ fn connect(port: &Path, began: Instant) -> Result<UnixStream> {
 }
 
 /// Seconds by the clock, and of the processor for QEMU.
-struct Took {
+struct Timing {
     wall: f64,
     cpu: f64,
 }
@@ -168,7 +169,7 @@ fn cpu_seconds(pid: u32) -> Result<f64> {
     Ok((ticks(11) + ticks(12)) / 100.0)
 }
 
-fn timed_create(scratch: &Path, round: usize) -> Result<Took> {
+fn timed_create(scratch: &Path, round: usize) -> Result<Timing> {
     let name = format!("bench{round}");
     let store = scratch.join("store");
     let began = Instant::now();
@@ -177,7 +178,7 @@ fn timed_create(scratch: &Path, round: usize) -> Result<Took> {
     let pid = std::fs::read_to_string(store.join("machines").join(&name).join("qemu.pid"));
     let cpu = pid.ok().and_then(|pid| cpu_seconds(pid.trim().parse().ok()?).ok()).unwrap_or(0.0);
     cargo::run(&mut rmachine(&store, &["rm", "-f", &name]))?;
-    created.map(|()| Took { wall, cpu })
+    created.map(|()| Timing { wall, cpu })
 }
 
 fn rmachine(store: &Path, words: &[&str]) -> Command {

@@ -26,7 +26,7 @@ use world::World;
 const MACHINES: usize = 4;
 const UNITS: usize = 12;
 const STORM: Duration = Duration::from_secs(120);
-/// From the last fault until all must be as wished: a lease, a patient scheduler, and what they wait.
+/// From the last fault until all must be as desired: a lease, a patient scheduler, and what they wait.
 const HEALS_WITHIN: Duration = Duration::from_secs(60);
 /// Longer than a lease: a machine that is silent so long is given up.
 const LONGEST_FAULT_MS: u64 = 12_000;

@@ -29,12 +29,15 @@ impl Api {
     pub(super) async fn journal(&self, name: &str, request: &Request<Incoming>) -> Result<Reply, Refused> {
         let lines = query(request, "lines").pop().unwrap_or_else(|| "10".to_owned());
         let Some(lines) = lines.parse::<u32>().ok().filter(|lines| *lines <= MOST_LINES) else {
-            let message = format!("lines `{lines}` is no number up to {MOST_LINES}");
+            let message = format!("lines `{lines}` is not a valid number up to {MOST_LINES}");
             return Err(refused(StatusCode::BAD_REQUEST, &message));
         };
         let output = query(request, "output").pop().unwrap_or_else(|| "short".to_owned());
         if !output.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-') {
-            return Err(refused(StatusCode::BAD_REQUEST, &format!("output `{output}` is no output format")));
+            return Err(refused(
+                StatusCode::BAD_REQUEST,
+                &format!("output `{output}` is not a valid output format"),
+            ));
         }
         let mut words =
             vec!["--no-pager".to_owned(), "-o".to_owned(), output, "-n".to_owned(), lines.to_string()];

@@ -64,7 +64,7 @@ impl Api {
     /// One JSON object a line, until the client leaves.
     pub(super) fn events(&self) -> Reply {
         let (send, receive) = mpsc::channel::<Bytes>(BEHIND);
-        tokio::spawn(tell_events(self.registry.clone(), send));
+        tokio::spawn(send_events(self.registry.clone(), send));
         let frames = ReceiverStream::new(receive).map(|line| Ok::<_, Infallible>(Frame::data(line)));
         with_body(StatusCode::OK, "application/x-ndjson", BodyExt::boxed(StreamBody::new(frames)))
     }
@@ -102,7 +102,7 @@ fn reports(snapshot: &Snapshot, name: &UnitName) -> Vec<UnitReport> {
     snapshot.states.iter().filter(|((unit, _), _)| unit == name).map(report).collect()
 }
 
-async fn tell_events(registry: Registry, send: mpsc::Sender<Bytes>) {
+async fn send_events(registry: Registry, send: mpsc::Sender<Bytes>) {
     let Ok(snapshot) = registry.snapshot().await else { return };
     let Ok(mut watch) = registry.watch_all(snapshot.revision).await else { return };
     loop {

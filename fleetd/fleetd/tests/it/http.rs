@@ -194,7 +194,7 @@ fn journal_and_status_come_from_the_machine_itself() {
     let nowhere = world.any().call("GET", "/journal/a.service", "");
     assert_eq!(nowhere.status, 409, "{nowhere:?}");
     assert!(nowhere.message().contains("on no machine"), "{nowhere:?}");
-    world.wish("a.service", "launched");
+    world.set_target("a.service", "launched");
     world.runner("a.service");
     let body = |path: &str| world.any().call("GET", path, "").body;
     eventually("it is scheduled", SOON, || world.get("/units/a.service")["machineID"] == "m1");

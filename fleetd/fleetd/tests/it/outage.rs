@@ -68,9 +68,9 @@ pub(crate) fn assert_fenced(deeds: &[Deed], lost: &[&String]) {
 }
 
 fn rebalance(world: &World, units: &BTreeSet<String>) {
-    units.iter().for_each(|unit| world.wish(unit, "inactive"));
+    units.iter().for_each(|unit| world.set_target(unit, "inactive"));
     eventually("all are gone", TAKEN_OVER, || units.iter().all(|unit| world.runners(unit).is_empty()));
-    units.iter().for_each(|unit| world.wish(unit, "launched"));
+    units.iter().for_each(|unit| world.set_target(unit, "launched"));
     world.all_run(units);
 }
 

@@ -40,23 +40,23 @@ fn a_unit_runs_on_one_machine_and_conflicting_ones_keep_apart() {
 }
 
 #[test]
-fn wishes_are_carried_out_in_both_directions() {
+fn target_states_are_applied_in_both_directions() {
     let Some(world) = World::start(1) else { return };
     let supervisor = &world.machines[0].supervisor;
     world.put("a.service", PLAIN, "inactive");
-    world.wish("a.service", "loaded");
+    world.set_target("a.service", "loaded");
     eventually("it is loaded", SOON, || world.get("/units/a.service")["currentState"] == "loaded");
     assert_eq!(supervisor.text("a.service").as_deref(), Some(PLAIN));
     assert!(supervisor.running().is_empty());
-    world.wish("a.service", "launched");
+    world.set_target("a.service", "launched");
     eventually("it runs", SOON, || supervisor.running().contains("a.service"));
     // A unit that dies stays launched; its state tells.
     supervisor.fail("a.service");
     eventually("its failure is told", SOON, || world.state_is("a.service", "m1", "failed"));
     assert_eq!(world.get("/units/a.service")["currentState"], "launched");
-    world.wish("a.service", "loaded");
+    world.set_target("a.service", "loaded");
     eventually("it is loaded again", SOON, || world.get("/units/a.service")["currentState"] == "loaded");
-    world.wish("a.service", "launched");
+    world.set_target("a.service", "launched");
     eventually("it runs again", SOON, || supervisor.running().contains("a.service"));
 
     // Another content under the same name is loaded anew.
@@ -65,10 +65,10 @@ fn wishes_are_carried_out_in_both_directions() {
     eventually("it has the new content", SOON, || {
         supervisor.text("a.service").as_deref() == Some(other) && supervisor.running().contains("a.service")
     });
-    world.wish("a.service", "inactive");
+    world.set_target("a.service", "inactive");
     eventually("it is gone from the machine", SOON, || supervisor.text("a.service").is_none());
     eventually("it is inactive", SOON, || world.get("/units/a.service")["currentState"] == "inactive");
-    world.wish("a.service", "launched");
+    world.set_target("a.service", "launched");
     eventually("it runs once more", SOON, || supervisor.running().contains("a.service"));
     assert_eq!(world.any().call("DELETE", "/units/a.service", "").status, 204);
     eventually("it is destroyed", SOON, || {

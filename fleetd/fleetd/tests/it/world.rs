@@ -106,7 +106,7 @@ impl World {
     }
 
     /// Wishes a unit another state.
-    pub(crate) fn wish(&self, name: &str, state: &str) {
+    pub(crate) fn set_target(&self, name: &str, state: &str) {
         let body = json!({ "desiredState": state }).to_string();
         let answer = self.any().put_json(&format!("/units/{name}"), &body);
         assert_eq!(answer.status, 204, "{name}: {answer:?}");

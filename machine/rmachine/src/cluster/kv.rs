@@ -187,7 +187,7 @@ impl Kv {
     }
 
     /// A POST of an empty object to fleet's API.
-    pub(crate) fn tell_fleet(&self, path: &str) -> Result<Value, Failure> {
+    pub(crate) fn post_to_fleet(&self, path: &str) -> Result<Value, Failure> {
         Ok(self.ask_fleet(&Method::POST, path, Some(&json!({})))?)
     }
 

@@ -26,8 +26,8 @@ pub(crate) fn run(context: &Context, args: &Active) -> Result<ExitCode, Failure>
     }
     if items.iter().any(|item| item.state == machine_types::State::Timeout) {
         return Err(
-            Failure::elder("Error getting active host: timeout").hint("allow more with `--timeout SECONDS`")
+            Failure::compat("Error getting active host: timeout").hint("allow more with `--timeout SECONDS`")
         );
     }
-    Err(Failure::elder("No active host found").hint("choose one with `eval $(rmachine env NAME)`"))
+    Err(Failure::compat("No active host found").hint("choose one with `eval $(rmachine env NAME)`"))
 }

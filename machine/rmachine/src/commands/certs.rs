@@ -168,13 +168,13 @@ async fn push(target: &machine_ssh::Target, files: &[(&str, String, u32)]) -> Re
 
 fn must_run(machine: &Machine) -> Result<(), Failure> {
     if machine.driver.has_own_engine() {
-        return Err(Failure::elder("hosts without a driver cannot be provisioned"));
+        return Err(Failure::compat("hosts without a driver cannot be provisioned"));
     }
     match machine.state(Duration::from_secs(10))? {
         State::Running => return Ok(()),
         State::Paused => return Err(paused(&machine.record.name)),
         _ => {}
     }
-    Err(Failure::elder("Host is not running")
+    Err(Failure::compat("Host is not running")
         .hint(format!("start it with `rmachine start {}`", machine.record.name)))
 }

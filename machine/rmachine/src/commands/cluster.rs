@@ -22,11 +22,11 @@ use crate::table::align;
 #[derive(Debug, Args)]
 pub(crate) struct ClusterArgs {
     #[command(subcommand)]
-    verb: Verb,
+    action: Action,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum Action {
     /// Write down a cluster and make its authority; machines come by
     /// `create --cluster`
     Create(Name),
@@ -111,23 +111,23 @@ struct Remove {
 }
 
 pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Failure> {
-    match &args.verb {
-        Verb::Create(args) => create(context, &args.name),
-        Verb::Ls(args) => list(context, args),
-        Verb::Show(args) => show(context, &args.name),
-        Verb::Token(args) => token(context, args),
-        Verb::Join(args) => {
+    match &args.action {
+        Action::Create(args) => create(context, &args.name),
+        Action::Ls(args) => list(context, args),
+        Action::Show(args) => show(context, &args.name),
+        Action::Token(args) => token(context, args),
+        Action::Join(args) => {
             args.cluster_address.check_count(args.machines.len())?;
             for machine in &args.machines {
                 join::join(context, &args.name, machine, args.cluster_address)?;
             }
             Ok(ExitCode::SUCCESS)
         }
-        Verb::Leave(args) => leave::leave(context, &args.machines, args.force.answer()),
-        Verb::Start(args) => power::start(context, args),
-        Verb::Stop(args) => power::stop(context, &args.name),
-        Verb::Recover(args) => recover::recover(context, args),
-        Verb::Rm(args) => remove(context, args),
+        Action::Leave(args) => leave::leave(context, &args.machines, args.force.answer()),
+        Action::Start(args) => power::start(context, args),
+        Action::Stop(args) => power::stop(context, &args.name),
+        Action::Recover(args) => recover::recover(context, args),
+        Action::Rm(args) => remove(context, args),
     }
 }
 
@@ -150,7 +150,9 @@ fn list(context: &Context, args: &Listing) -> Result<ExitCode, Failure> {
             say!("{}", serde_json::to_string_pretty(&clusters).expect("clusters are plain JSON"));
         }
         Some(other) => {
-            return Err(Failure::new(format!("`{other}` is no format of this list")).hint("use json"));
+            return Err(
+                Failure::new(format!("`{other}` is not a valid format of this list")).hint("use json")
+            );
         }
         None if args.quiet => clusters.iter().for_each(|cluster| say!("{}", cluster.name)),
         None => {
@@ -206,7 +208,7 @@ fn token(context: &Context, args: &Token) -> Result<ExitCode, Failure> {
     let kv = Kv::of(context, &args.name)?;
     let role = if args.manager { "manager" } else { "worker" };
     let answer = if args.rotate {
-        kv.tell_fleet(&format!("/fleet/v1/join/tokens/{role}/rotate"))?
+        kv.post_to_fleet(&format!("/fleet/v1/join/tokens/{role}/rotate"))?
     } else {
         kv.fleet("/fleet/v1/join/tokens")?
     };

@@ -75,7 +75,7 @@ fn unusable(machine: &Machine, url: &str, why: &Failure) -> Failure {
             "see `rmachine logs {name}`; if its certificate is the reason: `rmachine regenerate-certs {name}`"
         )
     };
-    Failure::elder(format!(
+    Failure::compat(format!(
         "Error checking TLS connection: Error checking and/or regenerating the certs: There was an error validating \
          certificates for host \"{host}\": {}",
         why.message

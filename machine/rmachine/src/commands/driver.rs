@@ -64,7 +64,7 @@ fn create_args(driver: &str, flags: &[OsString]) -> Result<Create, Failure> {
         .and_then(|all| {
             Create::from_arg_matches(all.subcommand_matches("create").expect("it was named above"))
         })
-        .map_err(|error| Failure::elder(error.to_string().trim_end()))
+        .map_err(|error| Failure::compat(error.to_string().trim_end()))
 }
 
 /// The machine is in the store meanwhile, so that `rm` finds it if this command is killed.

@@ -142,7 +142,7 @@ pub(crate) fn run(context: &Context, args: &Env) -> Result<ExitCode, Failure> {
     let (no_proxy_name, no_proxy) = no_proxy();
     if args.unset {
         if args.name.is_some() {
-            return Err(Failure::elder("Error: Expected no machine name when the -u flag is present"));
+            return Err(Failure::compat("Error: Expected no machine name when the -u flag is present"));
         }
         for variable in VARIABLES {
             say!("{}", shell.unset(variable));

@@ -67,5 +67,5 @@ pub(crate) fn paused(name: &MachineName) -> Failure {
 }
 
 fn not_running(name: &MachineName) -> Failure {
-    Failure::elder("Host is not running").hint(format!("start it with `rmachine start {name}`"))
+    Failure::compat("Host is not running").hint(format!("start it with `rmachine start {name}`"))
 }

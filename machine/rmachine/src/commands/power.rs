@@ -240,5 +240,5 @@ pub(crate) fn locked(
 }
 
 pub(crate) fn already(name: &MachineName, state: &str) -> Failure {
-    Failure::elder(format!("Machine \"{name}\" is already {state}."))
+    Failure::compat(format!("Machine \"{name}\" is already {state}."))
 }

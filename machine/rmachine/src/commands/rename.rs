@@ -91,7 +91,7 @@ pub(crate) fn refuse_unfinished(machine: &Machine) -> Result<(), Failure> {
 pub(crate) fn refuse_taken(context: &Context, name: &MachineName) -> Result<(), Failure> {
     if context.store.has(name)? {
         return Err(
-            Failure::elder(format!("Docker machine \"{name}\" already exists")).hint("choose another name")
+            Failure::compat(format!("Docker machine \"{name}\" already exists")).hint("choose another name")
         );
     }
     Ok(())

@@ -101,7 +101,7 @@ fn removable(
 ) -> Result<Option<MachineName>, Failure> {
     let missing = || {
         let why = Failure::from(context.store.missing(word));
-        Failure::elder(format!("Error removing host \"{word}\": {}", why.message)).hint(why.hint)
+        Failure::compat(format!("Error removing host \"{word}\": {}", why.message)).hint(why.hint)
     };
     let Ok(name) = word.parse::<MachineName>() else {
         // No machine can have such a name.

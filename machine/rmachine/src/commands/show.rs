@@ -53,7 +53,7 @@ fn one_address(context: &Context, name: &MachineName) -> Result<String, Failure>
     let machine = Machine::load(context, name)?;
     if machine.state(LIMIT)? == State::Stopped {
         return Err(
-            Failure::elder("Host is not running").hint(format!("start it with `rmachine start {name}`"))
+            Failure::compat("Host is not running").hint(format!("start it with `rmachine start {name}`"))
         );
     }
     machine.driver.address().ok_or_else(|| Failure::new(format!("machine `{name}` has no address")))

@@ -82,7 +82,7 @@ pub(crate) fn target(machine: &Machine) -> Result<Target, Failure> {
     let name = &machine.record.name;
     match machine.state(Duration::from_secs(5))? {
         State::Stopped => {
-            return Err(Failure::elder(format!(
+            return Err(Failure::compat(format!(
                 "Error: Cannot run SSH command: Host \"{name}\" is not running"
             ))
             .hint(format!("start it with `rmachine start {name}`")));

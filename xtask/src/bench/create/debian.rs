@@ -1,4 +1,4 @@
-//! The elder's way to a machine with an engine: a Debian guest with systemd, cloud-init and docker.io,
+//! The usual way to a machine with an engine: a Debian guest with systemd, cloud-init and docker.io,
 //! all from packages, on the same kernel and the same QEMU.
 //!
 //! It is made easier for that guest wherever the two differ: its packages are installed already, its
@@ -48,7 +48,7 @@ impl Debian {
             cargo::run(debootstrap.stdout(Stdio::null())).context("is debootstrap installed?")?;
             install_kernel(&root, &manifest.kernel_version)?;
             configure(&root)?;
-            let_in(&dir, &root)?;
+            authorize_key(&dir, &root)?;
             let part = dir.join("disk.part");
             let mut mkfs = Command::new("mkfs.ext4");
             mkfs.args(["-q", "-F", "-d"]).arg(&root).arg(&part).arg(DISK);
@@ -139,7 +139,7 @@ fn configure(root: &Path) -> Result<()> {
 }
 
 /// A key that root takes, for whoever wants to look inside.
-fn let_in(dir: &Path, root: &Path) -> Result<()> {
+fn authorize_key(dir: &Path, root: &Path) -> Result<()> {
     let key = dir.join("id_ed25519");
     cargo::run(Command::new("ssh-keygen").args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(&key))?;
     let place = root.join("root/.ssh");

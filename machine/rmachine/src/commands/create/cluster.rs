@@ -22,9 +22,9 @@ use crate::machine::Machine;
 pub(crate) struct Plan {
     pub(super) name: MachineName,
     pub(super) entries: BTreeMap<MachineName, Entry>,
-    /// Addresses of founders that a list names.
+    /// Addresses of initial members that a list names.
     pub(super) listed: Vec<Ipv4Addr>,
-    /// The service that founders register at, as they reach it.
+    /// The service that initial members register at, as they reach it.
     pub(super) service: Option<String>,
     /// Others must not take these machines for abandoned while they have no record yet.
     _announced: Vec<Lock>,
@@ -42,7 +42,7 @@ impl Plan {
         self.failed.lock().unwrap_or_else(PoisonError::into_inner).insert(name.clone());
     }
 
-    /// Why waiting for the store is in vain: too few of its founders are left.
+    /// Why waiting for the store is in vain: too few of its initial members are left.
     pub(super) fn lost_majority(&self) -> Option<Failure> {
         let failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
         let left = self.entries.len() - failed.len();

@@ -133,7 +133,7 @@ impl Create {
         self.cluster.clone().or_else(swarm)
     }
 
-    /// How founders find each other, if not through rmachine.
+    /// How initial members find each other, if not through rmachine.
     pub(crate) fn discovery(&self) -> Option<&str> {
         self.discovery.as_deref()
     }
@@ -162,7 +162,7 @@ impl Create {
         if let Some(url) = &self.swarm.swarm_discovery
             && !url.contains("://")
         {
-            return Err(Failure::elder(format!(
+            return Err(Failure::compat(format!(
                 "Error parsing swarm discovery: Swarm Discovery URL was in the wrong format: {url}"
             ))
             .hint("use token://ID, file:///PATH, nodes://A,B or etcd://HOST/PREFIX"));
@@ -185,7 +185,7 @@ impl Create {
         let parse = |name: &String| {
             name.parse().map_err(|error: NameError| {
                 let allowed = "Invalid hostname specified. Allowed hostname chars are: 0-9a-zA-Z . -";
-                Failure::elder(format!("Error creating machine: {allowed}")).hint(error.to_string())
+                Failure::compat(format!("Error creating machine: {allowed}")).hint(error.to_string())
             })
         };
         self.names.iter().map(parse).collect()

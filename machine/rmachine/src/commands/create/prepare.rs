@@ -56,7 +56,8 @@ pub(super) fn left_to_create(
         return Ok(left);
     }
     if !unfinished || left.is_empty() {
-        let refuse = |name: &MachineName| Failure::elder(format!("Docker machine \"{name}\" already exists"));
+        let refuse =
+            |name: &MachineName| Failure::compat(format!("Docker machine \"{name}\" already exists"));
         let hint = if left.is_empty() {
             let first = &finished[0];
             let change = match Machine::load(context, first) {

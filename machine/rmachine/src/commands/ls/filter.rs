@@ -20,7 +20,7 @@ impl Filters {
         let mut parsed = Self::default();
         for filter in filters {
             let (key, value) = filter.split_once('=').ok_or_else(|| {
-                Failure::elder("Unsupported filter syntax").hint(format!("write KEY=VALUE, not `{filter}`"))
+                Failure::compat("Unsupported filter syntax").hint(format!("write KEY=VALUE, not `{filter}`"))
             })?;
             match key.to_lowercase().as_str() {
                 "swarm" => parsed.swarm.push(value.to_owned()),
@@ -31,7 +31,7 @@ impl Filters {
                     Failure::new(format!("`{value}` is not a valid pattern: {}", why(&error)))
                 })?),
                 other => {
-                    return Err(Failure::elder(format!("Unsupported filter key '{other}'"))
+                    return Err(Failure::compat(format!("Unsupported filter key '{other}'"))
                         .hint("the keys are driver, state, name, label and swarm"));
                 }
             }
