@@ -23,5 +23,6 @@ mod resume;
 mod sources;
 mod store;
 mod swarm;
+mod updates;
 mod wishes;
 mod wrong_clock;

@@ -1,0 +1,115 @@
+//! Machines that boot from their own disk, update and roll back. `UPDATE_STORIES=all` adds the long stories.
+
+mod in_turn;
+mod installed;
+mod one_machine;
+
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use system_tests::{Config, Release, Workstation};
+
+const TIMEOUT: Duration = Duration::from_secs(400);
+
+/// The kernel argument of a release that the user's check refuses.
+const UNHEALTHY: &str = "story.unhealthy";
+/// The kernel argument of a release that panics.
+const PANICS: &str = "rdinit=/missing";
+
+fn long_stories() -> bool {
+    std::env::var_os("UPDATE_STORIES").is_some()
+}
+
+/// A process that ends with the test.
+struct Process(Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// A release source behind a stock web server, with a store of its own.
+struct Source {
+    _server: Process,
+    publisher: Workstation,
+    port: String,
+}
+
+impl Source {
+    fn start() -> Result<Self> {
+        let publisher = Workstation::new()?;
+        let mut python = Command::new("python3");
+        python
+            .args(["-um", "http.server", "0", "--bind", "127.0.0.1", "--directory"])
+            .arg(publisher.store().join("www"));
+        let mut server = Process(python.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?);
+        let mut greeting = String::new();
+        BufReader::new(server.0.stdout.as_mut().context("no output")?).read_line(&mut greeting)?;
+        let port =
+            greeting.split(' ').skip_while(|word| *word != "port").nth(1).context("no port")?.to_owned();
+        Ok(Self { _server: server, publisher, port })
+    }
+
+    /// Writes the config of a machine that follows this source, and returns its path.
+    fn config(&self, base: Config) -> Result<String> {
+        let settings =
+            format!("SOURCE=http://10.0.2.2:{}\nINTERVAL=2s\nTRIES=1\nHEALTH_SETTLE=1s\n", self.port);
+        let check = format!(
+            "[Unit]\nBefore=boot-complete.target\n[Service]\nType=oneshot\nExecStart=/bin/grep -qv {UNHEALTHY} /proc/cmdline\n\
+             [Install]\nRequiredBy=boot-complete.target\n"
+        );
+        let config = base
+            .file("/etc/rmachine/update.conf", 0o644, &settings)
+            .file("/etc/rmachine/update-keys.pem", 0o644, &self.publisher.rmachine(&["image", "keys"])?)
+            .unit("check.service", &check);
+        let path = self.publisher.store().join("config.ign");
+        fs::write(&path, config.text())?;
+        Ok(path.display().to_string())
+    }
+
+    fn publish(&self, version: &str, argument: &str) -> Result<()> {
+        let image = variant(&self.publisher, version, argument)?;
+        let www = self.publisher.store().join("www").display().to_string();
+        let mut command = self.publisher.command(&["image", "publish", &www, "--image", &image]);
+        system_tests::ran(command.env_remove("RMACHINE_SIGNING_KEY"))?.stdout_if_ok("image publish").map(drop)
+    }
+}
+
+/// The directory of the release under test as another version, with a further kernel argument.
+fn variant(here: &Workstation, version: &str, argument: &str) -> Result<String> {
+    let (release, dir) = (Release::find()?, here.store().join(version));
+    let mut manifest: serde_json::Value =
+        serde_json::from_slice(&fs::read(release.dir().join("manifest.json"))?)?;
+    manifest["version"] = version.into();
+    manifest["cmdline"] = format!("{} {argument}", release.word("cmdline")).into();
+    fs::create_dir(&dir)?;
+    for name in manifest["files"].as_object().context("no files")?.keys() {
+        std::os::unix::fs::symlink(release.dir().join(name).canonicalize()?, dir.join(name))?;
+    }
+    fs::write(dir.join("manifest.json"), manifest.to_string())?;
+    Ok(dir.display().to_string())
+}
+
+fn console(here: &Workstation, machine: &str) -> String {
+    String::from_utf8_lossy(&fs::read(here.machine_dir(machine).join("serial.log")).unwrap_or_default())
+        .into_owned()
+}
+
+/// Waits until the text that `read` returns has a line with all these parts; `$` stands for the line's end.
+fn wait_for_line(parts: &[&str], read: impl Fn() -> String) -> Result<()> {
+    let start = Instant::now();
+    loop {
+        let text = read();
+        if text.lines().any(|line| parts.iter().all(|part| format!("{}$", line.trim_end()).contains(part))) {
+            println!("{:6.1} s until {parts:?}", start.elapsed().as_secs_f64());
+            return Ok(());
+        }
+        ensure!(start.elapsed() < TIMEOUT, "no line with {parts:?} in:\n{text}");
+        std::thread::sleep(Duration::from_millis(300));
+    }
+}
