@@ -5,6 +5,7 @@ use hostos_api::update::{
     BASE_PATH, LockClient, LockRequest, Overview, PRE_REBOOT, Rejection, STEADY_STATE, Status,
 };
 use reqwest::Method;
+use serde::de::IgnoredAny;
 use update_core::Settings;
 
 use crate::host::Host;
@@ -20,6 +21,11 @@ const AUTHORITY: &str = "/var/lib/fleet/tls/ca.pem";
 pub(crate) fn fleet(host: &Host) -> Result<Option<Service<'_>>> {
     let is_member = [FLEET_SOCKET, AUTHORITY].iter().any(|path| host.path(path).exists());
     is_member.then(|| Service::at_socket(host, FLEET_SOCKET, BASE_PATH)).transpose()
+}
+
+/// Fails unless the machine is registered, and its kv member serves if it has one.
+pub(crate) fn check_membership(host: &Host, fleet: &Service<'_>) -> Result<()> {
+    fleet.get::<IgnoredAny>(&format!("/health/{}", host.machine_id())).map(drop)
 }
 
 /// The releases that failed here or on another machine.
@@ -53,6 +59,10 @@ pub(crate) fn share_status(host: &Host, status: &Status) -> Result<bool> {
 
 /// Requests all restart locks once. The error says what is still in the way.
 pub(crate) fn lock(updater: &mut Updater<'_>, settings: &Settings) -> Result<()> {
+    // The server would take a machine that is not registered for a foreign client, and not check the quorum.
+    if let Some(fleet) = fleet(updater.host)? {
+        check_membership(updater.host, &fleet).context("waiting to restart")?;
+    }
     let locks = Locks { group: settings.lock_group.clone(), url: settings.lock_url.clone() };
     if updater.record().locks.as_ref() != Some(&locks) {
         unlock(updater)?;

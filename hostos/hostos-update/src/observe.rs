@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use hostos_api::Report;
-use serde::de::IgnoredAny;
 use units_api::{Client, Method, UnitState};
 use update_core::health::{Expectation, Observation, Part, State};
 use update_core::paths;
@@ -57,7 +56,7 @@ fn network(host: &Host) -> State {
 
 fn membership(host: &Host) -> State {
     let Some(fleet) = cluster::fleet(host).transpose() else { return State::Stopped };
-    answered(&fleet.and_then(|fleet| fleet.get::<IgnoredAny>(&format!("/health/{}", host.machine_id()))))
+    answered(&fleet.and_then(|fleet| cluster::check_membership(host, &fleet)))
 }
 
 fn units(host: &Host) -> Result<Observation> {
