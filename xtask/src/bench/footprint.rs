@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use hostos_api::manifest::MANIFEST_FILE;
 use images::Release;
 
 use super::guest::Guest;
@@ -29,7 +28,10 @@ pub(super) fn run(release: &Release, json: bool) -> Result<()> {
     guest.ssh("systemctl start kv.service fleet.service")?;
     let (all, processes) = measure(&guest, "all")?;
     drop(guest);
-    let image: u64 = release.manifest.files.values().map(|file| file.size).sum();
+    let image: u64 = [&release.manifest.kernel, &release.manifest.initramfs]
+        .iter()
+        .map(|name| release.manifest.files[*name].size)
+        .sum();
     if json {
         let figures = serde_json::json!({
             "image_bytes": image, "engine_used_mib": engine, "all_used_mib": all,
@@ -110,7 +112,7 @@ fn print_sizes(release: &Release, image: u64) {
     for (name, file) in &release.manifest.files {
         println!("{name:<26}{:>12}", file.size);
     }
-    println!("{:<26}{image:>12}  (limit {IMAGE_LIMIT}; {MANIFEST_FILE} left out)", "together");
+    println!("{:<26}{image:>12}  (limit {IMAGE_LIMIT})", "kernel and initramfs");
     println!("\n{:<26}{:>12} bytes before compression", "PART OF THE ROOT", "");
     for (part, size) in &release.components {
         println!("{part:<26}{size:>12}");

@@ -1,12 +1,12 @@
 //! The software bill of materials of a release, in SPDX 2.3: every crate that is linked into its programs, by the exact
-//! version and digest of Cargo.lock, and the kernel.
+//! version and digest of Cargo.lock, the kernel and the boot loader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use hostos_api::manifest::{MANIFEST_FILE, Manifest};
+use hostos_api::manifest::{EFI_LOADER_FILE, MANIFEST_FILE, Manifest, SHIM_FILE};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -104,6 +104,12 @@ fn document(metadata: &Metadata, lock: &Lock, manifest: &Manifest, date: &str) -
         })
         .collect();
     packages.push(entry("linux", &manifest.kernel_version, Some("GPL-2.0-only")));
+    for (name, file, license) in
+        [("grub", EFI_LOADER_FILE, "GPL-3.0-or-later"), ("shim", SHIM_FILE, "BSD-2-Clause")]
+    {
+        // The manifest identifies them by digest only.
+        packages.extend(manifest.files.get(file).map(|file| entry(name, &file.sha256, Some(license))));
+    }
     packages.sort_by_key(|package| package["SPDXID"].to_string());
     let described: Vec<String> = ROOTS.map(|name| id(name, &manifest.version)).to_vec();
     let created =

@@ -134,7 +134,7 @@ impl Service {
         if std::fs::create_dir_all(&group).is_ok() {
             return Some(Self(group));
         }
-        println!("skipped: needs a cgroup v2 that can be written");
+        fleet_testbed::skip("needs a cgroup v2 that can be written");
         None
     }
 
