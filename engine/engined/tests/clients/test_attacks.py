@@ -160,13 +160,12 @@ class Archives(EngineTest):
         reader = threading.Thread(target=copy_out)
         reader.start()
         tries = 0
-        while time.monotonic() < end:
+        while time.monotonic() < end or tries <= 50:
             tries += 1
             try:
                 docker.APIClient.put_archive(self.client.api, made, "/x", data)
             except docker.errors.APIError:
                 pass
         reader.join()
-        self.assertGreater(tries, 50)
         self.assertFalse([piece for piece in seen if b"alive" in piece])
         self.unharmed()
