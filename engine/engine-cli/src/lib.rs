@@ -2,7 +2,7 @@
 //!
 //! It speaks to one engine over its unix socket (`DOCKER_HOST=unix://…` or /var/run/docker.sock) and prints
 //! what the stock client prints. It does what units and admins need on a host; it knows no contexts, no TLS,
-//! no plugins, no swarm. The engine's tests hold it against the stock client, line by line.
+//! no plugins, no services. The engine's tests hold it against the stock client, line by line.
 
 mod auth;
 mod build;

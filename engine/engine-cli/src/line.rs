@@ -6,7 +6,7 @@ use crate::flags::{flag, one};
 use crate::subcommands::Subcommand;
 
 /// Groups that have subcommands of their own, or longer names for those above.
-const GROUPS: [(&str, &str, &[(&str, &str)]); 5] = [
+const GROUPS: [(&str, &str, &[(&str, &str)]); 7] = [
     (
         "container",
         "Manage containers",
@@ -72,6 +72,17 @@ const GROUPS: [(&str, &str, &[(&str, &str)]); 5] = [
             ("prune", "network prune"),
             ("remove", "network rm"),
             ("rm", "network rm"),
+        ],
+    ),
+    ("node", "Manage Swarm nodes", &[("list", "node ls"), ("ls", "node ls")]),
+    (
+        "swarm",
+        "Manage Swarm",
+        &[
+            ("init", "swarm init"),
+            ("join", "swarm join"),
+            ("join-token", "swarm join-token"),
+            ("leave", "swarm leave"),
         ],
     ),
     (

@@ -46,6 +46,12 @@ pub(crate) fn usage_words(docker: &mut Command, path: &[&str], error: &clap::Err
         ErrorKind::InvalidSubcommand => {
             let unknown = context(ContextKind::InvalidSubcommand);
             let whole = if path.is_empty() { unknown } else { format!("{path} {unknown}") };
+            if let Some("config" | "node" | "secret" | "service" | "stack" | "swarm") =
+                whole.split(' ').next()
+            {
+                let advice = "Use Docker's own client, after: eval \"$(rmachine env NAME)\"";
+                return (format!("docker: this machine's client has no 'docker {whole}'\n\n{advice}"), 1);
+            }
             let usage = if path.is_empty() { String::new() } else { format!("Usage:  docker {path}\n\n") };
             let below = if path.is_empty() { String::new() } else { format!("{path} ") };
             let text = format!(

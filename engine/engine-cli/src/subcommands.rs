@@ -1,6 +1,7 @@
 //! The subcommands. Those for containers and images are here, the rest is below.
 
 mod more;
+mod swarm;
 
 use clap::Arg;
 
@@ -408,6 +409,7 @@ pub(crate) fn subcommands() -> Vec<Subcommand> {
         ),
     ];
     subcommands.extend(more::subcommands());
+    subcommands.extend(swarm::subcommands());
     subcommands.sort_by_key(|subcommand| subcommand.name);
     subcommands
 }

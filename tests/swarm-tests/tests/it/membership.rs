@@ -100,3 +100,22 @@ fn the_state_of_a_newer_release_is_refused_untouched() {
     node.must("docker swarm leave --force");
     assert_eq!(node.must(STATE), "inactive false");
 }
+
+#[test]
+fn the_hosts_own_client_forms_a_swarm() {
+    let Some(lab) = Lab::new() else { return };
+    let (manager, worker, client) = (lab.node(), lab.node(), built("engine-cli"));
+    if !client.exists() {
+        return must_run::skip("engine-cli is not built");
+    }
+    let own = |line: &str| format!("'{}' {line}", client.display());
+    let printed = manager.must(&own("swarm init"));
+    let join = printed.lines().find_map(|line| line.trim().strip_prefix("docker ")).unwrap();
+    assert_eq!(worker.must(&own(join)), "This node joined a swarm as a worker.");
+    for line in ["node ls", "node ls -q -f role=worker", "swarm join-token manager"] {
+        assert_eq!(manager.must(&own(line)), manager.must(&format!("docker {line}")));
+    }
+    assert!(!join.contains(&manager.must(&own("swarm join-token -q --rotate worker"))));
+    assert_eq!(worker.must(&own("swarm leave")), "Node left the swarm.");
+    manager.refuses(&own("service ls"), "rmachine env");
+}
