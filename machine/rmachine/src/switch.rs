@@ -50,7 +50,8 @@ pub(crate) fn is_missing_for(context: &Context, machine: &Machine) -> bool {
     machine.local_network() == Some(LocalNetwork::Switch) && !listens(&dir(context, machine.switch()))
 }
 
-fn ensure(context: &Context, cluster: Option<&MachineName>) -> Result<(), Failure> {
+/// Starts the switch unless it runs.
+pub(crate) fn ensure(context: &Context, cluster: Option<&MachineName>) -> Result<(), Failure> {
     let owner = cluster.map_or("the shared network".to_owned(), |name| format!("cluster `{name}`"));
     let dir = dir(context, cluster);
     context.store.make_dir(&dir)?;

@@ -85,7 +85,7 @@ fn boot(
 ) -> Result<(), Failure> {
     let inventory = inventory_file(context, cluster);
     let console = context.store.cluster(cluster).join(format!("pxe-{mac}.log").replace(':', ""));
-    switch::ensure(context, cluster)?;
+    switch::ensure(context, Some(cluster))?;
     let mut qemu = Qemu::start(context, cluster, mac, args.memory, &console)
         .map_err(|error| Failure::because("could not start qemu-system-x86_64", &error))?;
     if args.approve || args.name.is_some() {
