@@ -403,7 +403,7 @@ mod tests {
         std::fs::write(&path, text).expect("writes");
         let mut set: Vec<String> = set.iter().map(|it| (*it).to_owned()).collect();
         set.push("machine_id=m1".to_owned());
-        let cli = Cli { config: Some(path), set, etcd_servers: None };
+        let cli = Cli { config: Some(path), set, ..Cli::default() };
         let lookup =
             |key: &str| env.iter().find(|(name, _)| *name == key).map(|(_, value)| (*value).to_owned());
         Config::load(&cli, &lookup)
