@@ -57,6 +57,9 @@ fn lone_machines_form_a_swarm_that_survives_faults() -> Result<()> {
         names.is_ok_and(|count| count.trim() == "2")
     };
     eventually("the mesh reaches both tasks", TIMEOUT, both_answer)?;
+    eventually("the port opens here", TIMEOUT, || {
+        here.rmachine(&["port", "ls", "w"]).is_ok_and(|ports| ports.contains("shop_web"))
+    })?;
 
     std::thread::scope(|scope| {
         let requests = format!(
