@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use hostos_api::manifest::Manifest;
 
-use super::{Ended, Took, cpu_seconds};
+use super::{Ended, Timing, cpu_seconds};
 use crate::cargo;
 
 const PACKAGES: &str = "systemd,systemd-sysv,dbus,udev,kmod,ifupdown,isc-dhcp-client,iproute2,iptables,\
@@ -66,7 +66,7 @@ impl Debian {
     }
 
     /// From the start of QEMU to the engine's answer.
-    pub(super) fn timed(&self) -> Result<Took> {
+    pub(super) fn timed(&self) -> Result<Timing> {
         let port = free_port()?;
         let began = Instant::now();
         let mut qemu = Command::new("qemu-system-x86_64");
@@ -88,7 +88,7 @@ impl Debian {
         while began.elapsed() < LIMIT {
             if answers(port) {
                 let wall = began.elapsed().as_secs_f64();
-                return Ok(Took { wall, cpu: cpu_seconds(ended.0.id())? });
+                return Ok(Timing { wall, cpu: cpu_seconds(ended.0.id())? });
             }
             std::thread::sleep(Duration::from_millis(50));
         }
