@@ -19,10 +19,10 @@ pub(crate) struct DiscoveryFlags {
     #[arg(long, env = "ETCD_DISCOVERY_REQUEST_TIMEOUT", default_value = "5s", value_name = "TIME", value_parser = go_duration::parse)]
     pub(crate) discovery_request_timeout: Duration,
     /// Use no TLS unless an endpoint or another flag calls for it
-    #[arg(long, env = "ETCD_DISCOVERY_INSECURE_TRANSPORT", default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
+    #[arg(long, env = "ETCD_DISCOVERY_INSECURE_TRANSPORT", default_value_t = true, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) discovery_insecure_transport: bool,
     /// Accept any certificate of the discovery service
-    #[arg(long, env = "ETCD_DISCOVERY_INSECURE_SKIP_TLS_VERIFY", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
+    #[arg(long, env = "ETCD_DISCOVERY_INSECURE_SKIP_TLS_VERIFY", default_value_t = false, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) discovery_insecure_skip_tls_verify: bool,
     /// Certificate to present to it
     #[arg(long, env = "ETCD_DISCOVERY_CERT", value_name = "FILE")]
@@ -76,16 +76,16 @@ pub(crate) struct TuningFlags {
     #[arg(long, env = "ETCD_MAX_LEARNERS", default_value = "1")]
     pub(crate) max_learners: usize,
     /// Set SO_REUSEPORT on the ports for clients and members
-    #[arg(long, env = "ETCD_SOCKET_REUSE_PORT", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
+    #[arg(long, env = "ETCD_SOCKET_REUSE_PORT", default_value_t = false, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) socket_reuse_port: bool,
     /// Refuse to start if this member's data differs from the others'
-    #[arg(long, env = "ETCD_INITIAL_CORRUPT_CHECK", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
+    #[arg(long, env = "ETCD_INITIAL_CORRUPT_CHECK", default_value_t = false, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) initial_corrupt_check: bool,
     /// How often the leader compares the members' data; 0s: never
     #[arg(long, env = "ETCD_CORRUPT_CHECK_TIME", default_value = "0s", value_name = "TIME", value_parser = go_duration::parse)]
     pub(crate) corrupt_check_time: Duration,
     /// Compare it after each compaction
-    #[arg(long, env = "ETCD_COMPACT_HASH_CHECK_ENABLED", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
+    #[arg(long, env = "ETCD_COMPACT_HASH_CHECK_ENABLED", default_value_t = false, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) compact_hash_check_enabled: bool,
     /// How often the leader looks for a new compaction
     #[arg(long, env = "ETCD_COMPACT_HASH_CHECK_TIME", default_value = "1m", value_name = "TIME", value_parser = go_duration::parse)]
