@@ -104,6 +104,7 @@ fn replace(dir: &Path) -> Result<()> {
 fn daemons(parts: &Parts) -> Result<PathBuf> {
     let root = parts.staging.join("rmachine-daemons");
     place(&parts.programs.join("hostbox"), &root.join("usr/lib/rmachine/hostbox"), 0o755)?;
+    place(&parts.programs.join("engine-shim"), &root.join("usr/lib/rmachine/engine-shim"), 0o755)?;
     for (name, dir) in PROGRAMS {
         let link = root.join(dir).join(name);
         fs::create_dir_all(root.join(dir))?;

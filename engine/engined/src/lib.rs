@@ -21,6 +21,7 @@ use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 
 pub use engine_dns::run as run_resolver;
+pub use engine_shim::run as run_shim;
 pub use options::command;
 use options::{Config, OptionsError};
 use tokio::signal::unix::Signal;

@@ -13,6 +13,10 @@ use applets::{Program, programs};
 fn main() -> ExitCode {
     let mut args: Vec<OsString> = std::env::args_os().collect();
     let own = args.first().map(|name| base_name(name)).unwrap_or_default();
+    // For hosts that have only this file. It is not in the table, because the image has a small shim of its own.
+    if own == "engine-shim" {
+        return engined::run_shim(args);
+    }
     if own == "hostbox" {
         if args.len() > 1 {
             args.remove(0);

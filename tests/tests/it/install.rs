@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
-use system_tests::ran;
+use system_tests::{busybox, ran};
 
 /// The packages of `cargo xtask release`.
 fn packages() -> Result<PathBuf> {
@@ -101,5 +101,31 @@ fn the_archive_runs_from_any_directory_and_its_digests_are_signed() -> Result<()
     if created?.trim() != "Running" {
         bail!("the machine does not run");
     }
+    Ok(())
+}
+
+#[test]
+fn the_installed_engine_runs_containers_and_starts_a_swarm() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let script = r#"
+        tar -xzf "$1"/rmachine-*.tar.gz --strip-components=1
+        ip link set lo up; mount -t tmpfs tmpfs /run; echo {} > daemon.json
+        export DOCKER_HOST=unix:///run/test.sock
+        for shim in packaged built-in; do
+            sbin/engined -H $DOCKER_HOST --data-root "$PWD/data" --config-file daemon.json &
+            until docker import "$2" busybox >&2; do sleep 0.2; done
+            docker run --rm --init busybox /bin/echo $shim
+            docker swarm init --advertise-addr 127.0.0.1 >&2
+            docker node ls --format {{.ManagerStatus}}
+            docker swarm leave --force >&2
+            kill $!; wait
+            # Drivers copy only hostbox to a host.
+            rm -f lib/rmachine/engine-shim
+        done"#;
+    let mut command = Command::new("timeout");
+    command.args(["--signal=KILL", "180", "unshare", "--net", "--pid", "--mount-proc", "--kill-child"]);
+    command.args(["sh", "-ec", script, "sh"]).arg(packages()?).arg(busybox(dir.path())?);
+    let output = ran(command.current_dir(&dir))?.stdout_if_ok("the installed engine")?;
+    ensure!(output == "packaged\nLeader\nbuilt-in\nLeader\n", "{output}");
     Ok(())
 }
