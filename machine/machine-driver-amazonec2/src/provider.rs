@@ -149,7 +149,12 @@ impl Provider for AmazonEc2 {
     fn remove(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<()> {
         let Some(adopted) = &self.adopted else { return cleanup::remove_all(call, machine, self) };
         let api = Api::new(self, call)?;
-        adopted.instance.iter().try_for_each(|id| delete(&api, INSTANCE, id))?;
+        if let Some(id) = &adopted.instance {
+            delete(&api, INSTANCE, id)?;
+            call.wait_for("the instance to terminate", || {
+                Ok(instance_of(&api, machine)?.is_none().then_some(()))
+            })?;
+        }
         adopted.key_pair.iter().try_for_each(|name| delete(&api, KEY_PAIR, name))
     }
 }

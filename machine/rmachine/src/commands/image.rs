@@ -139,6 +139,9 @@ fn ls(context: &Context, format: &str) -> Result<(), Failure> {
 
 /// The image of this id or version, if no machine boots it or with `force`.
 fn removable(context: &Context, wanted: &str, force: bool) -> Result<Image, Failure> {
+    if let Err(newer @ machine_store::ImageError::Format { .. }) = Image::find(&context.store, wanted) {
+        return Err(newer.into());
+    }
     let images = Image::list(&context.store)?;
     let matches = |image: &Image| image.id == wanted || image.manifest.version == wanted;
     let found: Vec<Image> = images.into_iter().filter(matches).collect();
