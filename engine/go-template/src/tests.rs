@@ -70,7 +70,7 @@ fn what_is_not_known_is_refused_by_name() {
         ("{{$x}}", "undefined variable \"$x\""),
         ("{{$x = 1}}", "undefined variable"),
         ("{{break}}", "outside {{range}}"),
-        ("{{.Name 1}}", "no method"),
+        ("{{.Name 1}}", "not a method"),
         ("{{.Name = 1}}", "only a variable"),
         ("{{index .Nothing 0}}", "untyped nil"),
         ("{{lt 1 \"a\"}}", "incompatible types"),
