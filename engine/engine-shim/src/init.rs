@@ -6,6 +6,7 @@
 //! container's environment, and can be opened by its user.
 
 use std::ffi::CStr;
+use std::io::Read as _;
 use std::os::fd::OwnedFd;
 
 use crate::child;
@@ -24,9 +25,17 @@ pub(crate) fn run(spec: &Spec, root: &SafeRoot, user: &User, socket: &OwnedFd) -
         Ok(signals) => signals,
         Err(error) => fail(socket, &Failure::io("init", &error)),
     };
+    // The program waits until process 1 is set up, which ends with closing this pipe.
+    let (mut ready, held) = match std::io::pipe() {
+        Ok(ends) => ends,
+        Err(error) => fail(socket, &Failure::io("init", &error)),
+    };
     let main = match sys::clone3(&CloneRequest::default()) {
         Ok(Some(pid)) => pid,
         Ok(None) => {
+            drop(held);
+            let _ = ready.read_exact(&mut [0]);
+            drop(ready);
             sys::reset_signals();
             sys::setsid_and_terminal();
             let failure = match child::finish(&spec.process, root, user) {
