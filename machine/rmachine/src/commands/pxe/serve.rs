@@ -155,7 +155,7 @@ fn serve_switch(
 
 /// The right to serve a cluster's switch; `None` while another process has it.
 pub(super) fn lock_switch(context: &Context, name: &MachineName) -> Result<Option<File>, Failure> {
-    let path = context.store.cluster(name).join("pxe.lock");
+    let path = context.store.cluster(name).join("pxe-server.lock");
     let file = File::create(&path)
         .map_err(|error| Failure::because(format!("could not open {}", path.display()), &error))?;
     Ok(file.try_lock().is_ok().then_some(file))
