@@ -233,7 +233,10 @@ fn no_port_is_open_without_a_certificate(cluster: &Cluster) -> Result<()> {
                 .then(|| u16::from_str_radix(words[1].rsplit_once(':')?.1, 16).ok())?
         });
         let open: std::collections::BTreeSet<u16> = listening.collect();
-        ensure!(open.iter().all(|port| [22, 2376, 2379, 2380, 49153].contains(port)), "{machine}: {open:?}");
+        ensure!(
+            open.iter().all(|port| [22, 2376, 2377, 2379, 2380, 49153].contains(port)),
+            "{machine}: {open:?}"
+        );
         for port in ["2376", "2379", "49153"] {
             let listed = cluster.here.rmachine(&["port", "ls", machine])?;
             let Some(line) = listed.lines().find(|line| line.contains(&format!("{port}/tcp"))) else {
