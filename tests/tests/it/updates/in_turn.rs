@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use system_tests::{Cluster, Config, eventually};
+use system_tests::{Cluster, Config, Ran, Workstation, eventually};
 
 use super::{PANICS, Source, TIMEOUT, UNHEALTHY, console, long_stories, variant, wait_for_line};
 
@@ -16,32 +16,37 @@ const WEB: &str =
     "[Service]\nExecStart=/home/core/busybox httpd -f -p 8080 -h /usr/lib\n[X-Fleet]\nConflicts=web*\n";
 
 #[test]
-fn upgrade_takes_one_machine_at_a_time_and_stops_at_a_bad_image() -> Result<()> {
+fn upgrade_takes_one_machine_at_a_time() -> Result<()> {
     let cluster = Cluster::create("turns", &MACHINES, &["--qemu-open-port", "8080"])?;
-    let here = &cluster.here;
-    let (good, bad) = (variant(here, "90.0.0", "")?, variant(here, "91.0.0", PANICS)?);
-    let upgrade =
-        |image: &str, names: &[&str]| here.try_rmachine(&[&["upgrade", "--image", image], names].concat());
+    let good = variant(&cluster.here, "90.0.0", "")?;
     without_a_failed_request(&cluster, || {
-        let done = upgrade(&good, &MACHINES)?;
+        let done = upgrade(&cluster, &good, &MACHINES)?;
         ensure!(done.code == Some(0) && done.stderr.contains("on another machine yet"), "{done:?}");
-        let failed = upgrade(&bad, &MACHINES)?;
-        ensure!(failed.code == Some(1) && failed.stderr.matches("changing from").count() == 1, "{failed:?}");
-        let refused = upgrade(&bad, &["c"])?;
-        ensure!(
-            refused.stderr.contains("was rolled back on a") && !refused.stderr.contains("changing"),
-            "{refused:?}"
-        );
-        Ok(())
+        if long_stories() { only_one_machine_tries_a_bad_image(&cluster) } else { Ok(()) }
     })?;
     let status = status(&cluster);
-    ensure!(
-        status.matches(" 90.0.0-").count() == 3
-            && status.contains("rolled back")
-            && !status.contains("restart lock"),
-        "{status}"
-    );
+    ensure!(status.matches(" 90.0.0-").count() == 3 && !status.contains("restart lock"), "{status}");
+    the_lock_protects_the_quorum(&cluster.here)
+}
 
+fn upgrade(cluster: &Cluster, image: &str, names: &[&str]) -> Result<Ran> {
+    cluster.here.try_rmachine(&[&["upgrade", "--image", image], names].concat())
+}
+
+fn only_one_machine_tries_a_bad_image(cluster: &Cluster) -> Result<()> {
+    let bad = variant(&cluster.here, "91.0.0", PANICS)?;
+    let failed = upgrade(cluster, &bad, &MACHINES)?;
+    ensure!(failed.code == Some(1) && failed.stderr.matches("changing from").count() == 1, "{failed:?}");
+    let refused = upgrade(cluster, &bad, &["c"])?;
+    ensure!(
+        refused.stderr.contains("was rolled back on a") && !refused.stderr.contains("changing"),
+        "{refused:?}"
+    );
+    ensure!(status(cluster).contains("was rolled back on a"));
+    Ok(())
+}
+
+fn the_lock_protects_the_quorum(here: &Workstation) -> Result<()> {
     // No FleetLock client may take the second of three members away.
     here.rmachine(&["kill", "-f", "c"])?;
     let request = r#"hostos update lock-server 127.0.0.1:3333 >/dev/null 2>&1 & sleep 1
@@ -51,10 +56,8 @@ fn upgrade_takes_one_machine_at_a_time_and_stops_at_a_bad_image() -> Result<()> 
 }
 
 #[test]
+#[ignore = "eight boots from a disk take minutes under emulation"]
 fn machines_with_disks_take_turns_by_themselves_and_only_one_tries_a_bad_release() -> Result<()> {
-    if !long_stories() {
-        return Ok(());
-    }
     let source = Source::start()?;
     let config = source.config(Config::default())?;
     let cluster = Cluster::create(

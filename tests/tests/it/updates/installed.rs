@@ -40,8 +40,13 @@ fn a_machine_installed_by_pxe_boots_from_its_disk_as_the_same_member() -> Result
     let disk = File::create(store.join("disk.raw"))?;
     disk.set_len(2 << 30)?;
 
-    let server =
-        Process(here.command(&["pxe", "serve", "--cluster", "lab", "--matchbox"]).arg(store).spawn()?);
+    let mut serve = here.command(&["pxe", "serve", "--cluster", "lab", "--matchbox"]);
+    let log = File::create(store.join("server.log"))?;
+    let server = Process(serve.arg(store).stdout(log.try_clone()?).stderr(log).spawn()?);
+    // Firmware tries the network only once.
+    wait_for_line(&["serving machines"], || {
+        fs::read_to_string(store.join("server.log")).unwrap_or_default()
+    })?;
     let mut machine = start(&cluster, "bootindex=1")?;
     wait_for_line(&["rmachine: ", "installed"], console)?;
     anyhow::ensure!(console().contains("is installed on /dev/sda"), "{}", console());

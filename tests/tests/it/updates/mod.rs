@@ -1,4 +1,6 @@
-//! Machines that boot from their own disk, update and roll back. `UPDATE_STORIES=all` adds the long stories.
+//! Machines that boot from their own disk, update and roll back.
+//!
+//! `UPDATE_STORIES=all` and `--run-ignored all` add the long stories.
 
 mod in_turn;
 mod installed;

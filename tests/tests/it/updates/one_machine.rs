@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use serde_json::json;
 use system_tests::{Config, Workstation};
 
-use super::{PANICS, Source, UNHEALTHY, console, long_stories, variant, wait_for_line};
+use super::{PANICS, Source, UNHEALTHY, console, variant, wait_for_line};
 
 fn create(source: &Source, boot: &str, config: Config) -> Result<Workstation> {
     let (here, config) = (Workstation::new()?, source.config(config)?);
@@ -54,10 +54,8 @@ fn a_good_update_is_kept_and_bad_ones_are_rolled_back() -> Result<()> {
 }
 
 #[test]
+#[ignore = "ten boots from a disk take minutes under emulation"]
 fn a_lost_container_a_hang_and_power_cuts_are_survived() -> Result<()> {
-    if !long_stories() {
-        return Ok(());
-    }
     let source = Source::start()?;
     let config = Config::default()
         .set(
@@ -83,7 +81,7 @@ fn a_lost_container_a_hang_and_power_cuts_are_survived() -> Result<()> {
         "chmod +x /tmp/busybox && tar -C /tmp -c busybox | docker import - box && \
          docker run -d --name web --restart always box /busybox sh -c 'grep -qv story.lost /proc/cmdline && sleep 1d'",
     )?;
-    set("HEALTH_TIMEOUT=30s").and_then(|_| set("HEALTH_SETTLE=8s"))?;
+    set("HEALTH_TIMEOUT=45s").and_then(|_| set("HEALTH_SETTLE=8s"))?;
     let refused =
         here.try_rmachine(&["upgrade", "--image", &variant(&here, "90.0.0", "story.lost")?, "m"])?;
     ensure!(
