@@ -10,15 +10,21 @@ use system_tests::{Workstation, processes_naming, ran};
 #[test]
 fn a_create_that_is_killed_again_and_again_ends_with_one_machine() -> Result<()> {
     let here = Workstation::new()?;
-    for ms in [5, 30, 80, 150, 250, 400, 700, 1500, 3000] {
+    let kill_after = |ms| {
         let mut create = here.command(&["create", "worker1"]).stderr(Stdio::null()).spawn()?;
         sleep(Duration::from_millis(ms));
         create.kill()?;
         create.wait()?;
+        here.rmachine(&["ls", "-f", "{{.State}} {{.Error}}"])
+    };
+    let delays = [5, 30, 80, 150, 250, 400, 700, 1500, 3000];
+    let states = delays.into_iter().map(kill_after).collect::<Result<Vec<_>>>()?;
+    let is_interrupted = |state: &String| state.contains("create was interrupted");
+    ensure!(states.iter().any(is_interrupted), "{states:?}");
+    // The machine goes on booting between the attempts, so on a fast computer one of them finishes.
+    if states.last().is_some_and(is_interrupted) {
+        here.rmachine(&["create", "worker1"])?;
     }
-    let state = here.rmachine(&["ls", "-f", "{{.State}} {{.Error}}"])?;
-    ensure!(state.contains("create was interrupted"), "{state}");
-    here.rmachine(&["create", "worker1"])?;
     let id = here.rmachine(&["inspect", "-f", "{{.Id}}", "worker1"])?;
     ensure!(processes_naming(id.trim()).len() == 1, "not one QEMU");
     ensure!(here.rmachine(&["status", "worker1"])?.trim() == "Running");
