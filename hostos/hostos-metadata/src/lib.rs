@@ -1,4 +1,4 @@
-//! What a cloud tells a machine about itself over its link-local metadata service: the user data, which
+//! What a machine learns about itself from a cloud over its link-local metadata service: the user data, which
 //! is the machine's Ignition config, and names, addresses and ssh keys.
 //!
 //! - **DigitalOcean**: `/metadata/v1/user-data`, and everything else as `/metadata/v1.json`

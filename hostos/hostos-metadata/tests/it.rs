@@ -106,7 +106,7 @@ fn a_silent_service_is_given_up_in_time() {
     let address = listener.local_addr().expect("an address");
     let began = Instant::now();
     let service = Service::new(Platform::Ec2, Duration::from_secs(1)).at(address);
-    let error = service.user_data().expect_err("nobody answers");
+    let error = service.user_data().expect_err("no server answers");
     assert!(matches!(error, MetadataError::Silent { platform: "aws", .. }), "{error:?}");
     assert!(began.elapsed() < Duration::from_secs(5));
 }

@@ -17,7 +17,7 @@ pub type Candidate = (String, String);
 
 /// Where a value is to stand, for programs that know their values.
 #[derive(Debug)]
-pub struct Place<'a> {
+pub struct Position<'a> {
     /// The commands so far: `["cluster", "join"]`.
     pub commands: &'a [&'a str],
     /// Id of the flag or argument.
@@ -53,6 +53,9 @@ impl Answer {
     }
 }
 
+/// The former name of [`Position`].
+pub type Place<'a> = Position<'a>;
+
 /// Ends this process, which answers a shell, once it took this long: a person waits at the keyboard, and no candidates
 /// are better than a prompt that hangs.
 pub fn end_after(limit: Duration) {
@@ -67,7 +70,7 @@ pub fn end_after(limit: Duration) {
 pub fn answer(
     mut root: Command,
     words: &[String],
-    values: impl Fn(&Place<'_>) -> Option<Vec<Candidate>>,
+    values: impl Fn(&Position<'_>) -> Option<Vec<Candidate>>,
 ) -> Answer {
     root.build();
     let Some((current, before)) = words.split_last() else { return Answer::default() };
@@ -148,7 +151,7 @@ impl<'a> Line<'a> {
         })
     }
 
-    fn complete(&self, current: &str, values: &dyn Fn(&Place<'_>) -> Option<Vec<Candidate>>) -> Answer {
+    fn complete(&self, current: &str, values: &dyn Fn(&Position<'_>) -> Option<Vec<Candidate>>) -> Answer {
         if let Some(flag) = self.awaited {
             return self.values(flag, current, values);
         }
@@ -196,9 +199,9 @@ impl<'a> Line<'a> {
         &self,
         argument: &Arg,
         current: &str,
-        values: &dyn Fn(&Place<'_>) -> Option<Vec<Candidate>>,
+        values: &dyn Fn(&Position<'_>) -> Option<Vec<Candidate>>,
     ) -> Answer {
-        let place = Place {
+        let position = Position {
             commands: &self.commands,
             argument: argument.get_id().as_str(),
             given: &self.given,
@@ -210,7 +213,7 @@ impl<'a> Line<'a> {
             let named = values.iter().filter(|value| !value.is_hide_set());
             named.map(|value| (value.get_name().to_owned(), first_line(value.get_help()))).collect()
         };
-        let mut candidates = values(&place).unwrap_or_else(possible);
+        let mut candidates = values(&position).unwrap_or_else(possible);
         candidates.retain(|(word, _)| word.starts_with(current));
         let hint = argument.get_value_hint();
         Answer {
@@ -252,9 +255,11 @@ mod tests {
     /// The candidates for the last word of a line, by spaces; `+files` where files may stand.
     fn at(line: &str) -> String {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
-        let answer = answer(command(), &words, |place| match place.argument {
+        let answer = answer(command(), &words, |position| match position.argument {
             "names" => Some(vec![("web".into(), String::new()), ("db".into(), String::new())]),
-            "words" => Some(vec![(format!("{}:{}", place.given.join(","), place.current), String::new())]),
+            "words" => {
+                Some(vec![(format!("{}:{}", position.given.join(","), position.current), String::new())])
+            }
             _ => None,
         });
         let mut words: Vec<&str> = answer.candidates.iter().map(|(word, _)| word.as_str()).collect();
@@ -287,8 +292,8 @@ mod tests {
         let words = |line: &str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
         let given = |line: &str| {
             let found = std::cell::RefCell::default();
-            answer(command(), &words(line), |place| {
-                *found.borrow_mut() = (place.given.to_vec(), place.current.to_owned());
+            answer(command(), &words(line), |position| {
+                *found.borrow_mut() = (position.given.to_vec(), position.current.to_owned());
                 None
             });
             found.into_inner()

@@ -1,4 +1,4 @@
-//! What is wrong with a command line, told so that the next try succeeds.
+//! What is wrong with a command line, explained so that the next try succeeds.
 
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -26,7 +26,7 @@ pub fn explain(error: &mut Error, mut root: Command, synonyms: &[(&str, &[&str])
     error.insert(ContextKind::Usage, ContextValue::StyledStr(command.render_usage()));
     if error.kind() == ErrorKind::InvalidSubcommand
         && let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand)
-        && let Some(right) = meant(command, word, synonyms)
+        && let Some(right) = suggestion(command, word, synonyms)
     {
         let tip = StyledStr::from(format!("the command is `{path} {right}`"));
         error.remove(ContextKind::SuggestedSubcommand);
@@ -39,7 +39,7 @@ fn is_name(word: &str) -> bool {
 }
 
 /// The command that this word stands for, of those that there are. It may have a word of its own: `image ls`.
-fn meant<'a>(command: &Command, word: &str, synonyms: &[(&'a str, &[&str])]) -> Option<&'a str> {
+fn suggestion<'a>(command: &Command, word: &str, synonyms: &[(&'a str, &[&str])]) -> Option<&'a str> {
     let exists = |right: &str| {
         let mut words = right.split(' ');
         let first = words.next().and_then(|first| command.find_subcommand(first));
@@ -70,7 +70,7 @@ mod tests {
         Command::new("tool").arg(level).subcommands([Command::new("ls"), image, scale])
     }
 
-    fn told(line: &str) -> String {
+    fn message(line: &str) -> String {
         let mut error = command().try_get_matches_from(line.split(' ')).expect_err("it is wrong");
         explain(&mut error, command(), SYNONYMS);
         error.render().to_string()
@@ -78,15 +78,15 @@ mod tests {
 
     #[test]
     fn a_wrong_word_is_answered_with_the_right_command() {
-        assert!(told("tool list").contains("tip: the command is `tool ls`"), "{}", told("tool list"));
-        assert!(told("tool images").contains("`tool image ls`"));
-        assert!(told("tool image LIST").contains("`tool image ls`"));
-        assert!(!told("tool lost").contains("the command is"), "there is no such command");
+        assert!(message("tool list").contains("tip: the command is `tool ls`"), "{}", message("tool list"));
+        assert!(message("tool images").contains("`tool image ls`"));
+        assert!(message("tool image LIST").contains("`tool image ls`"));
+        assert!(!message("tool lost").contains("the command is"), "there is no such command");
     }
 
     #[test]
     fn the_usage_names_no_flag_that_was_not_asked_for() {
-        let text = told("tool --level 3 scale");
+        let text = message("tool --level 3 scale");
         assert!(text.contains("Usage: tool scale [OPTIONS] <count>\n"), "{text}");
     }
 }

@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn commands_stand_in_their_groups_and_new_ones_in_the_last() {
-        let about = "Something that is told with so many words that they do not fit into one line";
+        let about = "Something that is read with so many words that they do not fit into one line";
         let command = Command::new("tool")
             .about("A tool")
             .subcommand(Command::new("new"))
@@ -112,7 +112,7 @@ mod tests {
         let page = guided(command, groups, &[("create", "tool create a\n tool create b")]);
         let text = page.clone().render_help().to_string();
         let expected = "Usage: tool [COMMAND]\n\nA tool\n\nStart here:\n  create  Make it\n\nMore:\n  \
-            rm      Something that is told with so many words that they do not fit into\n          one line\n  \
+            rm      Something that is read with so many words that they do not fit into\n          one line\n  \
             new     \n\nOptions:\n  -h, --help  Print help\n";
         assert_eq!(text, expected);
         let create = page.find_subcommand("create").expect("it is there").clone().render_help().to_string();

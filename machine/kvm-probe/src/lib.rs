@@ -1,4 +1,4 @@
-//! Tells whether /dev/kvm runs code at the speed of hardware.
+//! Checks whether /dev/kvm runs code at the speed of hardware.
 //!
 //! A device that opens, has the right version and makes virtual machines may still emulate every
 //! instruction in software, a thousand times slower than QEMU's own translator. So this runs a
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn a_file_that_only_looks_like_a_device_is_not_usable() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("kvm");
         assert!(probe(&path).reason.contains("No such file"));
         std::fs::write(&path, b"").expect("a file");

@@ -125,7 +125,7 @@ fn call(file: &impl AsRawFd, request: c_ulong, argument: c_ulong, name: &str) ->
 }
 
 fn fd(raw: c_int) -> OwnedFd {
-    // SAFETY: KVM_CREATE_VM and KVM_CREATE_VCPU return a new descriptor that nobody else owns.
+    // SAFETY: KVM_CREATE_VM and KVM_CREATE_VCPU return a new descriptor that has no other owner.
     unsafe { OwnedFd::from_raw_fd(raw) }
 }
 
@@ -173,7 +173,7 @@ impl Mapping {
 
 impl Drop for Mapping {
     fn drop(&mut self) {
-        // SAFETY: address and length are those of our own mapping, which nobody uses any more.
+        // SAFETY: address and length are those of our own mapping, which is no longer in use.
         unsafe { libc::munmap(self.address, self.length) };
     }
 }

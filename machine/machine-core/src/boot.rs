@@ -1,4 +1,4 @@
-//! How a boot is going, told from the lines a machine reports. A machine that restarts reports from
+//! How a boot is going, derived from the lines a machine reports. A machine that restarts reports from
 //! the beginning again; only the last boot counts.
 
 use std::net::IpAddr;

@@ -1,7 +1,7 @@
 //! A cluster as rmachine keeps it: who belongs to it and under which address, and what each machine
-//! is told of the others.
+//! knows of the others.
 //!
-//! A machine **founds** the cluster when no kv member of it has ever served; whoever comes later
+//! A machine **bootstraps** the cluster when no kv member of it has ever served; a later one
 //! **joins**: it is made known to the members first, learns, and then votes. A member that comes back
 //! with an empty disk is a new one and joins as well, after its old self was removed: an id that kv
 //! has seen must never return without its log.
@@ -35,10 +35,10 @@ pub struct Cluster {
     pub token: String,
     /// The network of its switch, a /24; `0.0.0.0` in a routed cluster, which has no switch.
     pub network: Ipv4Addr,
-    /// Where its first machines found each other, or empty: rmachine told them.
+    /// Where its first machines found each other, or empty: rmachine listed them.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub discovery: String,
-    /// Everybody, by name.
+    /// Its machines, by name.
     pub members: BTreeMap<MachineName, Member>,
 }
 
@@ -50,7 +50,7 @@ pub struct Member {
     /// Which machine it is, once it is made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine: Option<Uuid>,
-    /// Whether it is one of those that the cluster begins with.
+    /// Whether it is an initial member. The field's name is part of the stored format.
     pub founder: bool,
     /// Whether its kv has served once.
     pub complete: bool,
@@ -98,7 +98,7 @@ pub enum AdmitError {
 /// How a machine gets into its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entry {
-    /// With the others, all at once.
+    /// As an initial member, together with the others.
     Found,
     /// Made known to the members first.
     Join,
@@ -116,7 +116,7 @@ impl Cluster {
 
     /// Whether a kv member of it has ever served.
     #[must_use]
-    pub fn is_founded(&self) -> bool {
+    pub fn is_bootstrapped(&self) -> bool {
         self.members.values().any(|member| member.complete)
     }
 
@@ -125,13 +125,13 @@ impl Cluster {
     /// # Errors
     /// No address is left for it.
     pub fn admit(&mut self, name: &MachineName, listed: &[Ipv4Addr]) -> Result<Entry, AdmitError> {
-        let founded = self.is_founded();
+        let bootstrapped = self.is_bootstrapped();
         if let Some(member) = self.members.get_mut(name) {
-            return Ok(match (member.complete, founded, member.founder) {
+            return Ok(match (member.complete, bootstrapped, member.founder) {
                 (true, ..) => {
                     (member.founder, member.complete) = (false, false);
-                    // The last one of a cluster has nobody to join.
-                    if self.is_founded() {
+                    // The last one of a cluster has no member to join.
+                    if self.is_bootstrapped() {
                         Entry::Replace
                     } else {
                         self.members.get_mut(name).expect("it was just there").founder = true;
@@ -148,7 +148,7 @@ impl Cluster {
         }
         let taken: Vec<Ipv4Addr> = self.members.values().map(|member| member.address).collect();
         let free = |address: &Ipv4Addr| !taken.contains(address);
-        let address = if listed.is_empty() || founded {
+        let address = if listed.is_empty() || bootstrapped {
             self.free()?
         } else {
             let unlisted = || AdmitError::Unlisted {
@@ -158,10 +158,16 @@ impl Cluster {
             };
             *listed.iter().find(|address| free(address)).ok_or_else(unlisted)?
         };
-        let member =
-            Member { address, machine: None, founder: !founded, complete: false, worker: false, mac: None };
+        let member = Member {
+            address,
+            machine: None,
+            founder: !bootstrapped,
+            complete: false,
+            worker: false,
+            mac: None,
+        };
         self.members.insert(name.clone(), member);
-        Ok(if founded { Entry::Join } else { Entry::Found })
+        Ok(if bootstrapped { Entry::Join } else { Entry::Found })
     }
 
     /// Whether its members reach each other at their own addresses instead of through a local switch.
@@ -176,7 +182,7 @@ impl Cluster {
     /// # Errors
     /// The cluster is full.
     pub fn admit_at(&mut self, name: &MachineName, address: Ipv4Addr) -> Result<Entry, AdmitError> {
-        if !self.is_founded() {
+        if !self.is_bootstrapped() {
             self.members.clear();
         }
         self.network = Ipv4Addr::UNSPECIFIED;
@@ -239,7 +245,7 @@ impl Cluster {
         all.find(is_free).ok_or_else(|| AdmitError::Full(self.name.clone()))
     }
 
-    /// The members whose kv may be told of, as `NAME`, address; without `except`.
+    /// The members whose kv has served, without `except`.
     pub fn others<'a>(
         &'a self,
         except: &'a MachineName,
@@ -247,37 +253,49 @@ impl Cluster {
         self.members.iter().filter(move |(name, member)| *name != except && member.complete)
     }
 
-    /// The initial members as `NAME`, address. Addresses of `listed` that nobody has yet stand for those who
+    /// The initial members as `NAME`, address. Addresses of `listed` that are still free stand for machines that
     /// are still to come; a member's id follows from its address, so their names do not matter.
     #[must_use]
-    pub fn founders(&self, listed: &[Ipv4Addr]) -> Vec<(String, Ipv4Addr)> {
-        let mut founders: Vec<(String, Ipv4Addr)> = self
+    pub fn initial_members(&self, listed: &[Ipv4Addr]) -> Vec<(String, Ipv4Addr)> {
+        let mut initial_members: Vec<(String, Ipv4Addr)> = self
             .members
             .iter()
             .filter(|(_, member)| member.founder)
             .map(|(name, member)| (name.to_string(), member.address))
             .collect();
         for address in listed {
-            if !founders.iter().any(|(_, known)| known == address) {
-                founders.push((format!("machine-{}", address.octets()[3]), *address));
+            if !initial_members.iter().any(|(_, known)| known == address) {
+                initial_members.push((format!("machine-{}", address.octets()[3]), *address));
             }
         }
-        founders
+        initial_members
+    }
+
+    /// The former name of [`Self::initial_members`].
+    #[must_use]
+    pub fn founders(&self, listed: &[Ipv4Addr]) -> Vec<(String, Ipv4Addr)> {
+        self.initial_members(listed)
+    }
+
+    /// The former name of [`Self::is_bootstrapped`].
+    #[must_use]
+    pub fn is_founded(&self) -> bool {
+        self.is_bootstrapped()
     }
 }
 
 /// How a machine's kv member finds the others at its first start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Bootstrap {
-    /// These found the cluster.
+    /// The initial members.
     Founders(Vec<(String, Ipv4Addr)>),
-    /// A discovery service tells who founds it.
+    /// A discovery service lists the initial members.
     Discovery(String),
     /// These are members already, and know of the machine.
     Existing(Vec<(String, Ipv4Addr)>),
 }
 
-/// What a machine is told about its cluster.
+/// A machine's settings as a member of its cluster.
 #[derive(Clone, Debug)]
 pub struct Part<'a> {
     /// Its name.
@@ -298,14 +316,14 @@ pub struct Part<'a> {
     pub ca: &'a str,
     /// How the machine proves that it belongs to the cluster.
     pub proof: Proof<'a>,
-    /// What only machines have that let others in.
+    /// Only for machines that admit others.
     pub authority: Option<Authority<'a>>,
 }
 
 /// How a machine proves that it belongs to its cluster.
 #[derive(Clone, Copy, Debug)]
 pub enum Proof<'a> {
-    /// By a certificate that was made for it. Only for configs that nobody else can read on their way.
+    /// By a certificate that was made for it. Only for configs that are delivered confidentially.
     Made {
         /// The certificate, PEM.
         cert: &'a str,
@@ -404,7 +422,7 @@ fn servers(part: &Part<'_>) -> Vec<String> {
     own.into_iter().chain(part.others.iter().map(|address| format!("https://{address}:2379"))).collect()
 }
 
-/// kvd's settings as `ETCD_*` lines: TLS on every port, and a certificate asked of everybody.
+/// kvd's settings as `ETCD_*` lines: TLS on every port, and a certificate required of every client.
 fn kv_environment(part: &Part<'_>, bootstrap: &Bootstrap) -> String {
     let list = |members: &[(String, Ipv4Addr)]| {
         let urls: Vec<String> =
@@ -479,11 +497,15 @@ mod tests {
         let mut cluster = empty();
         assert_eq!(cluster.admit(&name("a"), &[]), Ok(Entry::Found));
         assert_eq!(cluster.admit(&name("b"), &[]), Ok(Entry::Found));
-        assert_eq!(cluster.founders(&[]).len(), 2);
+        assert_eq!(cluster.initial_members(&[]).len(), 2);
         // An interrupted create comes again.
         assert_eq!(cluster.admit(&name("a"), &[]), Ok(Entry::Found));
         cluster.members.get_mut(&name("a")).expect("a").complete = true;
-        assert_eq!(cluster.admit(&name("b"), &[]), Ok(Entry::Found), "it never served: it still founds");
+        assert_eq!(
+            cluster.admit(&name("b"), &[]),
+            Ok(Entry::Found),
+            "it never served: it is still an initial member"
+        );
         cluster.members.get_mut(&name("b")).expect("b").complete = true;
         assert_eq!(cluster.admit(&name("c"), &[]), Ok(Entry::Join));
         assert_eq!(cluster.members[&name("c")].address, Ipv4Addr::new(10, 66, 5, 12));
@@ -519,18 +541,18 @@ mod tests {
         cluster.admit_worker(&name("metal"), "02:00:00:00:00:01").expect("room");
         assert_eq!(cluster.restart_from(&name("b"), "new".into()), [name("a"), name("c")]);
         assert_eq!(cluster.members.keys().map(MachineName::as_str).collect::<Vec<_>>(), ["b", "metal"]);
-        assert_eq!(cluster.founders(&[]), [("b".to_owned(), Ipv4Addr::new(10, 66, 5, 11))]);
-        assert!(cluster.is_founded() && cluster.token == "new");
+        assert_eq!(cluster.initial_members(&[]), [("b".to_owned(), Ipv4Addr::new(10, 66, 5, 11))]);
+        assert!(cluster.is_bootstrapped() && cluster.token == "new");
         assert_eq!(cluster.admit(&name("a"), &[]), Ok(Entry::Join));
     }
 
     #[test]
-    fn a_discovery_list_says_who_founds() {
+    fn a_discovery_list_names_the_initial_members() {
         let listed: Vec<Ipv4Addr> = [20, 21].map(|last| Ipv4Addr::new(10, 66, 5, last)).to_vec();
         let mut cluster = empty();
         cluster.admit(&name("a"), &listed).expect("listed");
         assert_eq!(
-            cluster.founders(&listed),
+            cluster.initial_members(&listed),
             [("a".to_owned(), listed[0]), ("machine-21".to_owned(), listed[1])]
         );
         cluster.admit(&name("b"), &listed).expect("listed");
@@ -570,7 +592,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invited_machine_is_told_no_key() {
+    fn an_invited_machine_receives_no_key() {
         let part = Part {
             name: &name("metal1"),
             address: Ipv4Addr::new(10, 66, 5, 20),
@@ -593,6 +615,6 @@ mod tests {
         assert_eq!(unit["name"], JOIN_UNIT);
         let contents = unit["contents"].as_str().expect("contents");
         assert!(contents.contains(" --name metal1 --name 10.66.5.20 10.66.5.10:49153 10.66.5.11:49153\n"));
-        assert!(!contents.contains("SWMTKN"), "what anybody may read holds no secret");
+        assert!(!contents.contains("SWMTKN"), "a world-readable file holds no secret");
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Directory {
-    /// Tells it from others of the machine, and is never used twice at a time.
+    /// Distinguishes it from others of the machine, and is never used twice at a time.
     pub number: u32,
     /// Where it is on this workstation, absolute.
     pub source: PathBuf,

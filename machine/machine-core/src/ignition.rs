@@ -1,4 +1,4 @@
-//! What a new machine is told about itself: its Ignition config, built from keys and options.
+//! A new machine's configuration: its Ignition config, built from keys and options.
 //!
 //! The config is plain JSON of spec 3.3.0, the only thing that machine and workstation agree on.
 //! Merging a user's config into it is `hostos-config`'s work.
@@ -24,7 +24,7 @@ pub struct Identity<'a> {
     pub engine: &'a EngineOptions,
     /// Where the engine listens in the machine.
     pub engine_port: u16,
-    /// Authority whose clients the engine lets in, PEM.
+    /// Authority whose clients the engine accepts, PEM.
     pub ca: &'a str,
     /// What it proves itself by to clients.
     pub keys: Keys<'a>,
@@ -37,7 +37,7 @@ pub struct Identity<'a> {
 /// What a machine's engine and ssh server prove themselves by.
 #[derive(Clone, Copy, Debug)]
 pub enum Keys<'a> {
-    /// Made for it. Only for configs that nobody else can read on their way.
+    /// Made for it. Only for configs that are delivered confidentially.
     Made {
         /// The engine's certificate, PEM.
         server_cert: &'a str,

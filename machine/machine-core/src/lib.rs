@@ -1,5 +1,5 @@
 //! The decisions of rmachine as plain values: what a driver is, how a boot is going, what a new
-//! machine is told about itself.
+//! machine is configured with.
 //!
 //! Deliberately not here: disk, network, clock, processes. Those live in the drivers, in
 //! `machine-store` and in `rmachine`.

@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_of_containers_tells_the_ports() {
+    fn a_list_of_containers_yields_the_ports() {
         let port = |address: &str, public: u16, protocol: &str| json!({ "IP": address, "PrivatePort": 80, "PublicPort": public, "Type": protocol });
         let list = json!([
             { "Names": ["/other/alias", "/web"], "Ports": [
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_that_starts_tells_the_numbers_that_are_fixed() {
+    fn a_container_that_starts_yields_the_numbers_that_are_fixed() {
         let bindings = json!({
             "80/tcp": [{ "HostIp": "", "HostPort": "8080" }, { "HostIp": "127.0.0.1", "HostPort": "8081" }],
             "53/udp": [{ "HostIp": "", "HostPort": "" }],

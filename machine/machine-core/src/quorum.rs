@@ -19,7 +19,7 @@ pub struct Voter {
 pub struct Quorum {
     /// Which cluster.
     pub cluster: MachineName,
-    /// Everybody who votes, serving or not.
+    /// All voting members, serving or not.
     pub voters: Vec<Voter>,
 }
 
@@ -43,7 +43,7 @@ impl Quorum {
     }
 
     /// Whether machines that stay behind lose the majority when these stop. Where nothing that serves stays behind,
-    /// the cluster as a whole is stopped, and nobody is left who needs the store.
+    /// the cluster as a whole is stopped, and no machine is left that needs the store.
     #[must_use]
     pub fn stopping_ends_it(&self, stopped: &[MachineName]) -> bool {
         let stays = self.voters.iter().filter(|voter| voter.serves && !voter.is_one_of(stopped)).count();

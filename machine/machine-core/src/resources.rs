@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_there_is_is_told_and_not_refused() {
+    fn more_than_there_is_is_a_warning_and_not_an_error() {
         let there = Capacity { memory: 1024, cpus: 1, disk: 20_000 };
         assert_eq!(there.warnings(&OLD), Vec::<String>::new());
         let large = Resources { memory: 2048, cpus: 2, disk: 20_001 };

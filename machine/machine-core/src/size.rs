@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn disks_count_in_powers_of_ten_unless_told_otherwise() {
+    fn disks_count_in_powers_of_ten_by_default() {
         for (text, mb) in
             [("20000", 20_000), ("20G", 20_000), ("20gb", 20_000), ("20GiB", 21_475), ("1T", 1_000_000)]
         {

@@ -207,7 +207,7 @@ impl Nodes {
     pub(crate) fn path(&self, mut id: u64) -> Result<Vec<&OsStr>, Errno> {
         let mut names = Vec::new();
         while id != ROOT {
-            // A machine that tells nonsense cannot make a circle longer than this.
+            // A machine that sends invalid requests cannot make a cycle longer than this.
             if names.len() > self.nodes.len() {
                 return Err(Errno::LOOP);
             }

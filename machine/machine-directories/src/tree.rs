@@ -126,7 +126,7 @@ impl Tree {
         Ok(Attributes { stat, owner: self.default_owner(&stat, None) })
     }
 
-    /// Tells the machine's kernel of a file: its number and what it is.
+    /// Registers a file for the machine's kernel; returns its number and attributes.
     pub(crate) fn enter(&mut self, parent: u64, place: &DirEntry) -> Result<(u64, Attributes), Errno> {
         let stat = place.stat()?;
         if self.is_hidden(&stat) || self.has_hidden_name(place) {

@@ -1,5 +1,5 @@
 //! Notices what is changed on the workstation in directories that the machine has looked into, so that programs which
-//! wait for changes there are notified. What the machine changes itself, its kernel has told them already.
+//! wait for changes there are notified. What the machine changes itself, its kernel has reported already.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::OsString;
@@ -63,7 +63,7 @@ impl Watch {
         Arc::clone(&self.events)
     }
 
-    /// Watches a directory. Past the system's limits the machine sees changes, but is not told of them.
+    /// Watches a directory. Past the system's limits the machine sees changes, but is not notified of them.
     pub(crate) fn add(&mut self, dir: BorrowedFd<'_>, node: u64) -> Watched {
         if self.nodes.len() >= MOST {
             return Watched::Partly;

@@ -64,7 +64,7 @@ pub fn authority(organization: &str, now: OffsetDateTime) -> Result<Pair, PkiErr
     Ok(Pair { cert: cert.pem(), key: key.serialize_pem() })
 }
 
-/// A certificate for whoever commands engines.
+/// A certificate for clients of engines.
 pub fn client(authority: &Pair, organization: &str, now: OffsetDateTime) -> Result<Pair, PkiError> {
     let mut params = params("rmachine client", organization, now, CERTIFICATE_LIFE);
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];

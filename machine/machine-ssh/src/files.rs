@@ -63,7 +63,7 @@ pub enum CopyError {
         why: String,
     },
     /// A name that would leave the directory it is copied into, or a loop.
-    #[error("`{0}` cannot be copied: its name or depth is not sane")]
+    #[error("`{0}` cannot be copied: its name or depth is not checked_name")]
     Insane(String),
 }
 
@@ -124,10 +124,10 @@ impl Files {
         let last = |path: &str| path.trim_end_matches('/').rsplit('/').next().unwrap_or_default().to_owned();
         let name = last(path);
         if !["", ".", ".."].contains(&name.as_str()) {
-            return Ok(sane(&name)?.to_owned());
+            return Ok(checked_name(&name)?.to_owned());
         }
         let remote = |source| CopyError::Remote { path: path.to_owned(), source };
-        Ok(sane(&last(&self.0.canonicalize(path).await.map_err(remote)?))?.to_owned())
+        Ok(checked_name(&last(&self.0.canonicalize(path).await.map_err(remote)?))?.to_owned())
     }
 
     /// The files that a path with `*`, `?` or `[…]` names, as a shell there would find them.
@@ -266,7 +266,7 @@ impl Files {
                 continue;
             }
             let from = format!("{}/{name}", remote.trim_end_matches('/'));
-            let to = local.join(sane(&name)?);
+            let to = local.join(checked_name(&name)?);
             Box::pin(self.download_to(&from, &to, recursive, depth + 1)).await?;
         }
         if is_new && mode | 0o700 != mode {
@@ -306,7 +306,7 @@ fn fits(pattern: &Pattern, name: &str) -> bool {
 }
 
 /// A file name from a machine is no path: it cannot lead elsewhere.
-fn sane(name: &str) -> Result<&str, CopyError> {
+fn checked_name(name: &str) -> Result<&str, CopyError> {
     if name.is_empty() || name == "." || name == ".." || name.contains(['/', '\0']) {
         return Err(CopyError::Insane(name.to_owned()));
     }

@@ -40,7 +40,7 @@ pub enum SshError {
         source: std::io::Error,
     },
     /// No answer in time.
-    #[error("the ssh server at {address} did not let us in within {} s", limit.as_secs())]
+    #[error("the ssh server at {address} did not complete the login within {} s", limit.as_secs())]
     TimedOut {
         /// Where.
         address: SocketAddr,
@@ -52,7 +52,7 @@ pub enum SshError {
         "the ssh server at {0} has another key than the one pinned for this machine: it is not this machine"
     )]
     HostKey(SocketAddr),
-    /// Not let in.
+    /// Authentication failed.
     #[error("the ssh server at {address} does not let `{user}` in with this machine's key")]
     Denied {
         /// Where.

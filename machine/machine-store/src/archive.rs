@@ -92,7 +92,7 @@ impl<W: Write> Archive<W> {
         header.set_mode(0o600);
         header.set_mtime(0);
         // A file that grows meanwhile would break all that follows.
-        let mut source = Summed::new(source.take(size), give_up);
+        let mut source = HashingReader::new(source.take(size), give_up);
         let added = self.tar.append_data(&mut header, name, &mut source);
         added.map_err(|source| ArchiveError::Add { name: name.to_owned(), source })?;
         if source.count != size {
@@ -129,7 +129,7 @@ pub fn read_archive<E: From<ArchiveError>>(
             sums = Some(text);
             continue;
         }
-        let mut summed = Summed::new(&mut entry, give_up);
+        let mut summed = HashingReader::new(&mut entry, give_up);
         take(&name, size, &mut summed)?;
         // What was not asked for counts as well.
         io::copy(&mut summed, &mut io::sink()).map_err(damaged)?;
@@ -151,14 +151,14 @@ pub fn read_archive<E: From<ArchiveError>>(
 }
 
 /// What is read, with its checksum.
-struct Summed<'a, R> {
+struct HashingReader<'a, R> {
     source: R,
     hasher: Sha256,
     count: u64,
     give_up: &'a dyn Fn() -> bool,
 }
 
-impl<'a, R: Read> Summed<'a, R> {
+impl<'a, R: Read> HashingReader<'a, R> {
     fn new(source: R, give_up: &'a dyn Fn() -> bool) -> Self {
         Self { source, hasher: Sha256::new(), count: 0, give_up }
     }
@@ -168,7 +168,7 @@ impl<'a, R: Read> Summed<'a, R> {
     }
 }
 
-impl<R: Read> Read for Summed<'_, R> {
+impl<R: Read> Read for HashingReader<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if (self.give_up)() {
             // Not `Interrupted`: that would be tried again.

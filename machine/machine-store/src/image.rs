@@ -79,7 +79,7 @@ pub enum ImageError {
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Seen {
+struct FileStamp {
     size: u64,
     modified_s: i64,
     modified_ns: i64,
@@ -182,7 +182,7 @@ impl Image {
             io::copy(&mut source, &mut hasher).map_err(|source| read_error(&path, source))?;
             hasher.compare(&path, &file.sha256, file.size)?;
         }
-        let stamp = serde_json::to_vec(&self.look()?).expect("a stamp is plain JSON");
+        let stamp = serde_json::to_vec(&self.stamps()?).expect("a stamp is plain JSON");
         Ok(write_atomic(&self.dir.join(STAMP), &stamp, 0o600)?)
     }
 
@@ -194,18 +194,18 @@ impl Image {
 
     /// Believes an earlier [`Self::verify`] when no file changed since.
     fn check_quickly(&self) -> Result<(), ImageError> {
-        let stamp: Option<BTreeMap<String, Seen>> =
+        let stamp: Option<BTreeMap<String, FileStamp>> =
             fs::read(self.dir.join(STAMP)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        if stamp.is_some() && stamp == self.look().ok() { Ok(()) } else { self.verify() }
+        if stamp.is_some() && stamp == self.stamps().ok() { Ok(()) } else { self.verify() }
     }
 
-    fn look(&self) -> Result<BTreeMap<String, Seen>, ImageError> {
+    fn stamps(&self) -> Result<BTreeMap<String, FileStamp>, ImageError> {
         let see = |name: &String| {
             let path = self.dir.join(name);
             let metadata = fs::metadata(&path).map_err(|source| read_error(&path, source))?;
             Ok((
                 name.clone(),
-                Seen {
+                FileStamp {
                     size: metadata.len(),
                     modified_s: metadata.mtime(),
                     modified_ns: metadata.mtime_nsec(),
@@ -292,7 +292,7 @@ fn copy_release(source: &Path, target: &Path, manifest: &Manifest, bytes: &[u8])
     }
     // The copy is what was hashed, so this look is the verdict.
     let image = Image { id: String::new(), dir: target.to_owned(), manifest: manifest.clone() };
-    let stamp = serde_json::to_vec(&image.look()?).expect("a stamp is plain JSON");
+    let stamp = serde_json::to_vec(&image.stamps()?).expect("a stamp is plain JSON");
     Ok(write_atomic(&target.join(STAMP), &stamp, 0o600)?)
 }
 
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manifest_cannot_lead_out_of_its_folder() {
+    fn a_manifest_cannot_lead_out_of_its_directory() {
         let dir = tempfile::tempdir().expect("a directory");
         let store = Store::at(&dir.path().join("store")).expect("a store");
         release(dir.path(), b"one");

@@ -1,5 +1,5 @@
 //! Snapshots of a machine: `snapshots/NAME/` in its directory, each with a disk of its own. None depends on another, so
-//! a lost or removed one harms nobody.
+//! a lost or removed one affects nothing else.
 
 use std::fs;
 use std::io;
@@ -89,14 +89,14 @@ impl Snapshots {
     /// Removes one.
     pub fn remove(&self, name: &str) -> Result<(), StoreError> {
         let path = self.dir.join(name);
-        // First out of sight, then piece by piece: nobody meets half of it.
+        // First out of sight, then piece by piece: no reader sees half of it.
         let aside = crate::file::temporary_beside(&path);
         let failed = |source| StoreError::Remove { path: path.clone(), source };
         fs::rename(&path, &aside).map_err(failed)?;
         fs::remove_dir_all(&aside).map_err(failed)
     }
 
-    /// Removes what killed processes left. The caller holds the machine's lock, so nobody works on it.
+    /// Removes what killed processes left. The caller holds the machine's lock, so it is not in use.
     fn sweep(&self) {
         for entry in fs::read_dir(&self.dir).into_iter().flatten().flatten() {
             if name_of(&entry.file_name().to_string_lossy()).is_some() {

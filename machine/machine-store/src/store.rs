@@ -217,13 +217,19 @@ impl Store {
     /// Whether a create was ended before it could write a record: there is a directory, with nothing in
     /// it or with half a record.
     #[must_use]
-    pub fn is_barely_begun(&self, name: &MachineName) -> bool {
+    pub fn is_unrecorded(&self, name: &MachineName) -> bool {
         let half = |entry: fs::DirEntry| {
             let file = entry.file_name();
             file.as_encoded_bytes().starts_with(b".config.json.")
                 && file.as_encoded_bytes().ends_with(b".tmp")
         };
         fs::read_dir(self.machine(name)).is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(half)))
+    }
+
+    /// The former name of [`Self::is_unrecorded`].
+    #[must_use]
+    pub fn is_barely_begun(&self, name: &MachineName) -> bool {
+        self.is_unrecorded(name)
     }
 
     /// The error for a word that names no machine.
@@ -257,7 +263,7 @@ impl Store {
     /// The record of a machine that is not finished need not survive a crash of this computer: what
     /// runs here does not survive it either.
     pub fn save(&self, record: &Record) -> Result<(), StoreError> {
-        // Who asks for this name means this machine from now on.
+        // This name refers to this machine from now on.
         let _ = fs::remove_file(self.root.join(RENAMED).join(record.name.as_str()));
         self.save_in(&self.machine(&record.name), record)
     }
@@ -440,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn who_asks_for_an_old_name_is_told_the_new_one() {
+    fn the_error_for_an_old_name_has_the_new_one() {
         let dir = tempfile::tempdir().expect("a directory");
         let store = Store::at(dir.path()).expect("a store");
         let name = |text: &str| text.parse::<MachineName>().expect("a name");
@@ -478,7 +484,7 @@ mod tests {
     fn a_store_that_one_may_not_read_is_not_empty() {
         let dir = tempfile::tempdir().expect("a directory");
         let store = Store::at(dir.path()).expect("a store");
-        // A file where a directory should be cannot be looked into by anybody, not even by root.
+        // A file where a directory should be cannot be listed, not even by root.
         fs::write(dir.path().join("machines"), "").expect("written");
         let name = "w1".parse().expect("a name");
         assert!(matches!(store.has(&name), Err(StoreError::Read { .. })));
@@ -503,17 +509,17 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_with_half_a_record_is_a_create_that_barely_began() {
+    fn a_directory_with_half_a_record_is_unrecorded() {
         let dir = tempfile::tempdir().expect("a directory");
         let store = Store::at(dir.path()).expect("a store");
         let name = "w1".parse().expect("a name");
-        assert!(!store.is_barely_begun(&name), "nothing is there");
+        assert!(!store.is_unrecorded(&name), "nothing is there");
         let directory = store.machine(&name);
         store.make_dir(&directory).expect("a directory");
         fs::write(directory.join(".config.json.1.0.tmp"), "{").expect("written");
-        assert!(store.is_barely_begun(&name));
+        assert!(store.is_unrecorded(&name));
         fs::write(directory.join("disk.qcow2"), "").expect("written");
-        assert!(!store.is_barely_begun(&name));
+        assert!(!store.is_unrecorded(&name));
     }
 
     #[test]

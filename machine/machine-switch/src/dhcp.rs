@@ -41,7 +41,7 @@ pub(crate) fn answer(frame: &[u8], network: Network, leases: &mut Leases) -> Opt
 }
 
 /// Whether a frame asks for an address.
-pub(crate) fn is_question(frame: &[u8]) -> bool {
+pub(crate) fn is_request(frame: &[u8]) -> bool {
     request(frame).is_some()
 }
 
@@ -63,7 +63,7 @@ fn request(frame: &[u8]) -> Option<Packet> {
     Packet::decode(datagram.get(UDP..)?).filter(|packet| !packet.kind.is_reply())
 }
 
-/// Ethernet, IP and UDP around the answer. It is sent to everybody's IP address, which every client
+/// Ethernet, IP and UDP around the answer. It is sent to the broadcast address, which every client
 /// takes, but to the one hardware address.
 fn wrap(to: Mac, from: Ipv4Addr, payload: &[u8]) -> Vec<u8> {
     let length = |bytes: usize| u16::try_from(bytes).expect("an answer is short").to_be_bytes();
@@ -109,7 +109,7 @@ pub(crate) mod tests {
     const NAK: u8 = 6;
 
     /// A client's frame.
-    pub(crate) fn ask(mac: Mac, kind: u8, options: &[u8]) -> Vec<u8> {
+    pub(crate) fn request_frame(mac: Mac, kind: u8, options: &[u8]) -> Vec<u8> {
         let mut bootp = vec![0; BOOTP];
         bootp[..3].copy_from_slice(&[1, 1, 6]);
         bootp[4..8].copy_from_slice(b"xid!");
@@ -136,25 +136,27 @@ pub(crate) mod tests {
         let network = Network { base: Ipv4Addr::new(10, 88, 0, 0) };
         let mut leases = Leases::default();
         let mac = Mac([2, 1, 2, 3, 4, 5]);
-        let (offer, is_new) = answer(&ask(mac, DISCOVER, &[]), network, &mut leases).expect("an offer");
+        let (offer, is_new) =
+            answer(&request_frame(mac, DISCOVER, &[]), network, &mut leases).expect("an offer");
         let mine = Ipv4Addr::new(10, 88, 0, 10);
         assert_eq!((kind_and_address(&offer), is_new), ((OFFER, mine), true));
         assert_eq!(checksum(&offer[ETHERNET..ETHERNET + IP]), 0, "the header sums up");
         let wanted = [50, 4, 10, 88, 0, 10, 54, 4, 10, 88, 0, 1];
-        let (ack, is_new) = answer(&ask(mac, REQUEST, &wanted), network, &mut leases).expect("an ack");
+        let (ack, is_new) =
+            answer(&request_frame(mac, REQUEST, &wanted), network, &mut leases).expect("an ack");
         assert_eq!((kind_and_address(&ack), is_new), ((ACK, mine), false));
-        let (nak, _) =
-            answer(&ask(mac, REQUEST, &[50, 4, 192, 168, 0, 9]), network, &mut leases).expect("a nak");
+        let (nak, _) = answer(&request_frame(mac, REQUEST, &[50, 4, 192, 168, 0, 9]), network, &mut leases)
+            .expect("a nak");
         assert_eq!(kind_and_address(&nak), (NAK, Ipv4Addr::UNSPECIFIED));
         let other_server = [54, 4, 10, 0, 0, 1];
-        assert!(answer(&ask(mac, REQUEST, &other_server), network, &mut leases).is_none());
+        assert!(answer(&request_frame(mac, REQUEST, &other_server), network, &mut leases).is_none());
     }
 
     #[test]
     fn whatever_else_is_on_the_wire_is_passed_over() {
         let network = Network { base: Ipv4Addr::new(10, 88, 0, 0) };
         let mut leases = Leases::default();
-        let whole = ask(Mac([2, 0, 0, 0, 0, 1]), DISCOVER, &[50, 4, 10, 88, 0, 10]);
+        let whole = request_frame(Mac([2, 0, 0, 0, 0, 1]), DISCOVER, &[50, 4, 10, 88, 0, 10]);
         for end in 0..whole.len() {
             // Never a panic, whatever is cut off.
             let _ = answer(&whole[..end], network, &mut leases);

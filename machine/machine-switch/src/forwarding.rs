@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn broadcasts_go_to_all_and_scraps_to_nobody() {
+    fn broadcasts_go_to_all_and_runt_frames_are_dropped() {
         let mut switch = Forwarding::default();
         let mut broadcast = frame(0, 10);
         broadcast[..6].fill(0xff);

@@ -60,7 +60,7 @@ impl Leases {
         Self { given: text.lines().filter_map(line).collect() }
     }
 
-    /// Takes over what somebody else decided: these machines have these addresses, whoever had them.
+    /// Applies reservations: these machines get these addresses, even if they are leased to others.
     pub fn reserve(&mut self, reserved: &Leases) {
         self.given.retain(|mac, last| {
             reserved.given.get(mac) == Some(last) || !reserved.given.values().any(|taken| taken == last)
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reserved_address_is_taken_from_whoever_had_it() {
+    fn a_reserved_address_is_taken_from_its_holder() {
         let network = Network { base: Ipv4Addr::new(10, 88, 7, 0) };
         let (old, new) = (Mac([2, 0, 0, 0, 0, 1]), Mac([2, 0, 0, 0, 0, 2]));
         let mut leases = Leases::default();

@@ -1,4 +1,4 @@
-//! Moves frames between connections until nobody has been connected for a while.
+//! Moves frames between connections until there has been none for a while.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -31,10 +31,10 @@ pub struct Options {
     pub socket: PathBuf,
     /// Where given addresses are kept.
     pub leases: PathBuf,
-    /// Addresses that somebody else decided, in the same form; read again at every question. It need
+    /// Reserved addresses, in the same form; read again at every request. It need
     /// not be there.
     pub reserved: PathBuf,
-    /// While this file is there, firmware that boots from the network is answered by somebody on the
+    /// While this file is there, firmware that boots from the network is answered by a boot server on the
     /// wire instead.
     pub firmware: PathBuf,
     /// The network.
@@ -96,7 +96,7 @@ pub async fn serve(options: Options) -> Result<(), ServeError> {
             () = tokio::time::sleep(switch.options.idle), if connections.is_empty() => break,
         }
     }
-    // Whoever comes now finds nobody and starts another.
+    // A later client finds no switch and starts another.
     let _ = std::fs::remove_file(&switch.options.socket);
     Ok(())
 }
@@ -107,7 +107,7 @@ async fn listen(options: &Options) -> Result<UnixListener, ServeError> {
     if UnixStream::connect(path).await.is_ok() {
         return Err(ServeError::Taken(path.clone()));
     }
-    // Bound beside and renamed, so that the socket is never there without somebody listening.
+    // Bound beside and renamed, so that the socket is never there without a listener.
     let beside = path.with_extension(format!("{}.new", std::process::id()));
     let _ = std::fs::remove_file(&beside);
     let listener = UnixListener::bind(&beside).map_err(failed)?;
@@ -176,7 +176,7 @@ impl Switch {
 
     fn frame(&self, port: Port, frame: Arc<[u8]>) {
         let changed = self.with(|shared| {
-            if dhcp::is_question(&frame)
+            if dhcp::is_request(&frame)
                 && let Ok(text) = std::fs::read_to_string(&self.options.reserved)
             {
                 shared.leases.reserve(&Leases::parse(&text));
@@ -226,7 +226,7 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use super::*;
-    use crate::dhcp::tests::ask;
+    use crate::dhcp::tests::request_frame;
     use crate::frame::Mac;
 
     fn options(dir: &std::path::Path) -> Options {
@@ -247,10 +247,10 @@ mod tests {
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        panic!("nobody listens");
+        panic!("the switch does not listen");
     }
 
-    async fn tell(stream: &mut UnixStream, frame: &[u8]) {
+    async fn send_frame(stream: &mut UnixStream, frame: &[u8]) {
         stream.write_u32(u32::try_from(frame.len()).expect("short")).await.expect("written");
         stream.write_all(frame).await.expect("written");
     }
@@ -280,14 +280,14 @@ mod tests {
         assert!(matches!(serve(options.clone()).await, Err(ServeError::Taken(_))));
         let hello = frame([0xff; 6], 1, b"hello");
         // A connection is a port only once the switch took it.
-        tell(&mut b, &ask(Mac([2, 0, 0, 0, 0, 2]), 1, &[])).await;
-        tell(&mut c, &ask(Mac([2, 0, 0, 0, 0, 3]), 1, &[])).await;
+        send_frame(&mut b, &request_frame(Mac([2, 0, 0, 0, 0, 2]), 1, &[])).await;
+        send_frame(&mut c, &request_frame(Mac([2, 0, 0, 0, 0, 3]), 1, &[])).await;
         assert_eq!(hear(&mut b).await[..6], [2, 0, 0, 0, 0, 2]);
         assert_eq!(hear(&mut c).await[..6], [2, 0, 0, 0, 0, 3]);
-        tell(&mut a, &hello).await;
+        send_frame(&mut a, &hello).await;
         assert_eq!((hear(&mut b).await, hear(&mut c).await), (hello.clone(), hello));
         let answer = frame([2, 0, 0, 0, 0, 1], 2, b"for a alone");
-        tell(&mut b, &answer).await;
+        send_frame(&mut b, &answer).await;
         assert_eq!(hear(&mut a).await, answer);
         let nothing = timeout(Duration::from_millis(100), c.read_u32()).await;
         assert!(nothing.is_err(), "c hears what is not for it");

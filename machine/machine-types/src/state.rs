@@ -22,7 +22,7 @@ pub enum State {
     Starting,
     /// It said that it will not get ready, or was never finished, or cannot be read.
     Error,
-    /// It did not tell in time.
+    /// It did not respond in time.
     Timeout,
 }
 

@@ -83,7 +83,7 @@ fn store_path(global: &Global) -> Result<PathBuf, Failure> {
         .clone()
         .or_else(|| from_env("RMACHINE_STORAGE_PATH"))
         .or_else(|| from_env("MACHINE_STORAGE_PATH"))
-        .or_else(|| from_env("HOME").map(|home| home.join(default_folder(std::env::args_os().next()))))
+        .or_else(|| from_env("HOME").map(|home| home.join(default_directory(std::env::args_os().next()))))
         .ok_or_else(|| {
             Failure::new("there is no home directory to keep machines in")
                 .hint("say where with `--storage-path` or RMACHINE_STORAGE_PATH")
@@ -91,7 +91,7 @@ fn store_path(global: &Global) -> Result<PathBuf, Failure> {
 }
 
 /// Where programs look that call this one by docker-machine's name, such as GitLab's runner.
-fn default_folder(program: Option<OsString>) -> &'static str {
+fn default_directory(program: Option<OsString>) -> &'static str {
     if is_docker_machine(program) { ".docker/machine" } else { ".rmachine" }
 }
 
@@ -104,13 +104,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_folder_is_docker_machines_under_its_name() {
-        for (program, folder) in [
+    fn the_directory_is_docker_machines_under_its_name() {
+        for (program, directory) in [
             (Some("/usr/local/bin/docker-machine"), ".docker/machine"),
             (Some("rmachine"), ".rmachine"),
             (None, ".rmachine"),
         ] {
-            assert_eq!(default_folder(program.map(OsString::from)), folder);
+            assert_eq!(default_directory(program.map(OsString::from)), directory);
         }
     }
 }

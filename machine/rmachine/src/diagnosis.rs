@@ -12,7 +12,7 @@ use crate::commands::ssh::output_as_root;
 use crate::machine::Machine;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// As the machine judges it: less than a twentieth is free, and less than this.
+/// The machine's own threshold: less than a twentieth is free, and less than this.
 const FULL_KIB: u64 = 256 << 10;
 
 /// The problem and the way out, if there is a problem.

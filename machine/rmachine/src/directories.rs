@@ -1,5 +1,5 @@
 //! The file server behind a directory that a machine sees: a process of this program's own, detached, that lives as
-//! long as the machine runs. Each directory has one, so that a slow disk holds up nobody else.
+//! long as the machine runs. Each directory has one, so that a slow disk delays no other.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Seek as _, Write as _};
@@ -132,12 +132,12 @@ pub(crate) fn ensure(context: &Context, machine: &Machine, directory: &Directory
     while state(machine, number) == State::Off {
         context.cancel().check()?;
         if start.elapsed() >= START_LIMIT {
-            let said = std::fs::read_to_string(&log).unwrap_or_default();
+            let logged = std::fs::read_to_string(&log).unwrap_or_default();
             return Err(Failure::new(format!(
                 "the file server of {} did not start within {} s: {}",
                 directory.source.display(),
                 START_LIMIT.as_secs(),
-                said.trim()
+                logged.trim()
             )));
         }
         // One that ended at once found another that was about to end.
@@ -159,7 +159,7 @@ pub(crate) fn ensure(context: &Context, machine: &Machine, directory: &Directory
 
 /// Is the server of a directory, until its machine is off.
 pub(crate) fn run(context: &Context, args: &Serve) -> Result<ExitCode, Failure> {
-    // Away from the terminal: its Ctrl-C is not meant for us. A leader of a group cannot do this, but then somebody
+    // Away from the terminal: its Ctrl-C is not meant for us. A leader of a group cannot do this, but then a user
     // started us by hand.
     let _ = nix::unistd::setsid();
     let machine = Machine::load(context, &args.machine)?;

@@ -49,7 +49,7 @@ pub(crate) fn entries(source: &Source) -> Result<Vec<String>, Failure> {
     runtime()?.block_on(source.entries()).map_err(|error| Failure::new(chain(&error)))
 }
 
-/// Refuses a URL at which nobody can be listed, before any machine is made for it.
+/// Refuses a URL at which no machine can register, before any machine is made for it.
 pub(crate) fn check(context: &Context, url: &str) -> Result<(), Failure> {
     let source = source(context, url)?;
     if matches!(source, Source::Token { .. } | Source::Etcd { .. }) {

@@ -1,4 +1,4 @@
-//! The little that rmachine itself asks an engine, over TLS with the machine's client certificate.
+//! rmachine's own requests to an engine, over TLS with the machine's client certificate.
 
 use std::io;
 use std::net::SocketAddr;

@@ -34,7 +34,7 @@ impl Failure {
         Self { verbatim: true, ..Self::new(message) }
     }
 
-    /// Told of as part of something larger.
+    /// Adds context to the message.
     pub(crate) fn within(mut self, what: &str) -> Self {
         self.message = format!("{what}: {}", self.message);
         self.verbatim = false;

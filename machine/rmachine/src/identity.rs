@@ -1,4 +1,4 @@
-//! Who a machine is, told to a disk that was another machine's, or had another name: on its next boot the machine takes
+//! A machine's identity, applied to a disk that was another machine's, or had another name: on its next boot the machine takes
 //! name, id, keys and certificates from a second config in its firmware.
 
 use hostos_api::manifest::NEW_IDENTITY;

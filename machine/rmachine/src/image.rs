@@ -4,7 +4,7 @@ use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hostos_api::manifest::MANIFEST_FILE;
+use hostos_api::manifest::{MANIFEST_FILE, SIGNATURE_FILE};
 use machine_release::{PublicKey, ReleaseError};
 use machine_store::Image;
 
@@ -18,12 +18,12 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 const SERVER: &str = "RMACHINE_RELEASE_URL";
 /// The public key that they are signed with: a file or its text.
 const KEY: &str = "RMACHINE_RELEASE_KEY";
-/// The key of whoever built this program.
+/// The key of this program's publisher.
 const BUILT_IN_KEY: Option<&str> = option_env!("RMACHINE_RELEASE_KEY");
 /// Waiting for another rmachine that fetches an image.
 const FETCH_LIMIT: Duration = Duration::from_secs(1800);
 
-/// The image asked for, or else: `RMACHINE_IMAGE`, the one that came with this program, then that of its version in the
+/// The requested image, or else: `RMACHINE_IMAGE`, the one that came with this program, then that of its version in the
 /// store or on the server that `RMACHINE_RELEASE_URL` names, then the newest in the store. `wanted` is a directory or the
 /// id of an image in the store.
 pub(crate) fn choose(context: &Context, wanted: Option<&str>) -> Result<Image, Failure> {
@@ -36,6 +36,10 @@ pub(crate) fn choose(context: &Context, wanted: Option<&str>) -> Result<Image, F
         return Ok(Image::find(&context.store, &wanted)?);
     }
     if let Some(dir) = came_with(std::env::current_exe().ok().as_deref()) {
+        // A program that plain cargo built has no key, and so no publisher to compare with.
+        if let Some(built_in) = BUILT_IN_KEY {
+            check_signature(&dir, &PublicKey::parse(built_in).into_iter().chain(key()).collect::<Vec<_>>())?;
+        }
         return Ok(Image::add(&context.store, &dir)?);
     }
     let mut images = Image::list(&context.store)?;
@@ -54,6 +58,19 @@ pub(crate) fn choose(context: &Context, wanted: Option<&str>) -> Result<Image, F
              install the package of rmachine {VERSION}"
         ))
         .code(3))
+}
+
+/// An image that the user did not name must be signed by one of `keys`.
+fn check_signature(dir: &Path, keys: &[PublicKey]) -> Result<(), Failure> {
+    let path = dir.join(MANIFEST_FILE);
+    let manifest = std::fs::read(&path)
+        .map_err(|error| Failure::because(format!("could not read {}", path.display()), &error))?;
+    if PublicKey::any_signed(keys, &manifest, &std::fs::read(dir.join(SIGNATURE_FILE)).unwrap_or_default()) {
+        return Ok(());
+    }
+    let dir = dir.display();
+    Err(Failure::new(format!("the image in {dir} is not signed by the publisher of this rmachine"))
+        .hint(format!("install rmachine again; if you trust that image, set RMACHINE_IMAGE={dir}")))
 }
 
 /// The address of releases, if one is set.
@@ -139,7 +156,7 @@ fn key() -> Result<PublicKey, Failure> {
 }
 
 /// The release that this program came with: beside it, in its package, or of the checkout that built it. Nowhere else:
-/// what lies in some parent directory may be anybody's.
+/// what lies in some parent directory may be another user's.
 fn came_with(program: Option<&Path>) -> Option<PathBuf> {
     let dir = program?.parent()?;
     // Cargo puts programs into `target/PROFILE` or `target/PLATFORM/PROFILE`, and marks `target`.

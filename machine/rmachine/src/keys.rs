@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use machine_core::driver::Place;
+use machine_core::driver::MachineDir;
 use machine_pki::{Certificate, Pair, authority, check_key, client, key_matches, server};
 use machine_ssh::{HostKey, KeyPair};
 use machine_store::{read, write_unsynced};
@@ -77,8 +77,8 @@ pub(crate) fn sync_store_keys(context: &Context) -> Result<(), Failure> {
 }
 
 /// Gives a machine's directory the client anew when less than a third of the life of its copy is left.
-/// Old or not, the copy may still work: what hinders this is not told of.
-pub(crate) fn keep_client_young(context: &Context, dir: &Path) {
+/// Old or not, the copy may still work: errors are ignored.
+pub(crate) fn renew_client_copy(context: &Context, dir: &Path) {
     let copy = (text(&dir.join("cert.pem")), text(&dir.join("ca.pem")));
     let (Ok(cert), Ok(ca)) = copy else { return };
     let is_old = Certificate::read(&cert, &ca).is_ok_and(|cert| cert.is_old(OffsetDateTime::now_utc()));
@@ -104,7 +104,7 @@ pub(crate) fn keep_client_young(context: &Context, dir: &Path) {
 /// to log in with is in the directory already.
 pub(crate) fn machine_keys(
     context: &Context,
-    place: &Place,
+    place: &MachineDir,
     names: &[String],
     own_ssh: bool,
 ) -> Result<MachineKeys, Failure> {

@@ -1,4 +1,4 @@
-//! Words that are no command of ours: what is said to them, and with which exit code.
+//! Invalid command lines: their messages and exit codes.
 //!
 //! docker-machine ends with 1 where other programs end with 2, and its own sentences about names are
 //! what scripts look for.
@@ -9,7 +9,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use crate::guide::SYNONYMS;
 
-/// Prints why the words were not taken, or the help that was asked for.
+/// Prints why the arguments are invalid, or the requested help.
 pub(crate) fn report(mut error: clap::Error) -> ExitCode {
     command_guide::explain(&mut error, crate::command(), SYNONYMS);
     let error = &error;

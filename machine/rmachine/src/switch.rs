@@ -92,10 +92,10 @@ pub(crate) fn is_there(context: &Context, cluster: &MachineName) -> bool {
     listens(&dir(context, Some(cluster)))
 }
 
-/// Is the switch, until nobody needs it any more.
+/// Runs the switch until no machine is connected any more.
 pub(crate) fn run(context: &Context, args: &Switch) -> Result<ExitCode, Failure> {
     // Away from the terminal: its Ctrl-C is not meant for us. A leader of a group cannot do this, but
-    // then somebody started us by hand.
+    // then a user started us by hand.
     let _ = nix::unistd::setsid();
     let dir = dir(context, args.cluster.as_ref());
     let base = match &args.cluster {

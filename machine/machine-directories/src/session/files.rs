@@ -31,7 +31,7 @@ impl<W: Write + Send + 'static> Session<W> {
         if let Some(node) = self.tree.nodes.get_mut(request.node)
             && node.inode != stat.st_ino
         {
-            // The name stands for another file by now. Told so, the kernel looks it up again and learns the new file's
+            // The name stands for another file by now. On this error the kernel looks it up again and learns the new file's
             // number, and who has the old one open keeps it. It comes back with the old number only if there is no name to
             // look up: a container was given that file alone.
             if !std::mem::replace(&mut node.is_replaced, true) {
@@ -122,7 +122,7 @@ impl<W: Write + Send + 'static> Session<W> {
         let (from, mut from_offset, _node) = (body.u64()?, body.u64()?, body.u64()?);
         let (to, mut to_offset, length) = (body.u64()?, body.u64()?, body.u64()?);
         let (from, to) = (self.handles.file(from)?, self.handles.file(to)?);
-        // The answer has 32 bits for it, and nobody else is served meanwhile.
+        // The answer has 32 bits for it, and no other request is served meanwhile.
         let length = usize::try_from(length).unwrap_or(usize::MAX).min(64 << 20);
         let copied = copy_file_range(&from, Some(&mut from_offset), &to, Some(&mut to_offset), length)?;
         reply.u32(u32::try_from(copied).unwrap_or_default());

@@ -127,7 +127,7 @@ fn the_machine_is_notified_of_changes_that_are_not_its_own() {
     fs::write(dir.here("src/b.js"), "new").expect("written");
     assert_eq!(next(), "src/b.js");
     fs::remove_file(dir.here("src/a.js")).expect("removed");
-    assert_eq!(next(), "src", "only the directory can tell");
+    assert_eq!(next(), "src", "only the directory is notified");
     // How a machine reports its programs changes nothing here, not even through a read-only mount.
     let before = fs::metadata(dir.here("src/b.js")).expect("there").modified().expect("a time");
     let (seconds, nanoseconds) = NOTICE_TIME;

@@ -65,7 +65,7 @@ async fn log_in(file: &Path, public: &Path, agent: Option<&Path>) -> Result<(), 
     Session::connect_with(&target, agent).await.map(drop)
 }
 
-fn ran(command: &mut Command) {
+fn run_checked(command: &mut Command) {
     let output = command.stdin(Stdio::null()).output().expect("it runs");
     assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
 }
@@ -81,7 +81,7 @@ fn has_openssh() -> bool {
 /// A key pair as `ssh-keygen` writes it.
 fn key(dir: &Path, name: &str, words: &[&str], passphrase: &str) -> PathBuf {
     let path = dir.join(name);
-    ran(Command::new("ssh-keygen").args(["-q", "-N", passphrase, "-f"]).arg(&path).args(words));
+    run_checked(Command::new("ssh-keygen").args(["-q", "-N", passphrase, "-f"]).arg(&path).args(words));
     path
 }
 
@@ -141,7 +141,7 @@ async fn a_key_with_a_passphrase_is_used_through_the_agent() {
     let socket = dir.path().join("agent");
     let _agent = agent(&socket);
     let add = |path: &Path| {
-        ran(Command::new("ssh-add").env("SSH_AUTH_SOCK", &socket).arg("-q").arg(path));
+        run_checked(Command::new("ssh-add").env("SSH_AUTH_SOCK", &socket).arg("-q").arg(path));
     };
     let none = dir.path().join("none");
     std::fs::write(&none, "").expect("written");
@@ -153,7 +153,7 @@ async fn a_key_with_a_passphrase_is_used_through_the_agent() {
         std::fs::copy(&path, &locked).expect("copied");
         let format: &[&str] = if name == "pem" { &["-m", "PEM"] } else { &[] };
         let mut lock = Command::new("ssh-keygen");
-        ran(lock.args(["-q", "-p", "-P", "", "-N", "a secret", "-f"]).arg(&locked).args(format));
+        run_checked(lock.args(["-q", "-p", "-P", "", "-N", "a secret", "-f"]).arg(&locked).args(format));
         let error = log_in(&locked, &public, None).await.expect_err("there is no agent");
         assert!(matches!(error, SshError::Locked), "{name}: {error}");
         add(&path);

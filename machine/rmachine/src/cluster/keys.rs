@@ -73,7 +73,7 @@ pub(crate) fn renewed_member(
     let Some(cluster) = &machine.record.host_options.cluster else { return Ok(Vec::new()) };
     let name = &machine.record.name;
     let _lock = super::lock(context, cluster)?;
-    // One on a bridge of the user's has its kv, if any, from somebody else.
+    // One on a bridge of the user's has no kv that rmachine manages.
     let Some(kept) = super::find(context, cluster)? else { return Ok(Vec::new()) };
     let Some(member) = kept.members.get(name) else { return Ok(Vec::new()) };
     let role = if member.worker { MemberRole::Worker } else { MemberRole::Manager };

@@ -1,4 +1,4 @@
-//! The little that rmachine itself asks a cluster's members: over etcd's JSON gateway and fleet's API,
+//! rmachine's own requests to a cluster's members: over etcd's JSON gateway and fleet's API,
 //! with the cluster's client certificate.
 
 use std::collections::BTreeMap;
@@ -20,11 +20,11 @@ use crate::context::Context;
 use crate::failure::{Failure, chain};
 
 /// One question to one member. A machine that is down may take the connection and say nothing.
-const ASK: Duration = Duration::from_secs(4);
+const READ_TIMEOUT: Duration = Duration::from_secs(4);
 /// A change is through only when most members have it; asking again too soon would be another change.
-const CHANGE: Duration = Duration::from_secs(20);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A way to ask the members of one cluster.
+/// A client for the members of one cluster.
 pub(crate) struct Kv {
     name: MachineName,
     tls: Tls,
@@ -81,17 +81,17 @@ impl Kv {
         self.machines.iter().filter_map(|(name, kv, _)| Some((name, kv.as_deref()?)))
     }
 
-    /// Everybody that the members know of, from the first one that answers.
+    /// The member list, from the first one that answers.
     pub(crate) fn members(&self) -> Result<Vec<KvMember>, Failure> {
         let answer = self.any("/v3/cluster/member/list", &json!({ "linearizable": true }))?;
         let members = answer["members"].as_array().map(Vec::as_slice).unwrap_or_default();
         Ok(members.iter().map(member).collect())
     }
 
-    /// Everybody that this machine's member knows of, right or not: it answers without a majority too.
+    /// The member list of this machine's kv, possibly stale: it answers without a majority too.
     pub(crate) fn members_seen_by(&self, machine: &MachineName) -> Result<Vec<KvMember>, Failure> {
         let answer =
-            self.ask(self.endpoint(machine)?, "/v3/cluster/member/list", &json!({ "linearizable": false }))?;
+            self.call(self.endpoint(machine)?, "/v3/cluster/member/list", &json!({ "linearizable": false }))?;
         let members = answer["members"].as_array().map(Vec::as_slice).unwrap_or_default();
         Ok(members.iter().map(member).collect())
     }
@@ -116,7 +116,7 @@ impl Kv {
 
     /// What one machine's kv says.
     pub(crate) fn status(&self, machine: &MachineName) -> Result<KvStatus, Failure> {
-        Ok(KvStatus::read(&self.ask(self.endpoint(machine)?, "/v3/maintenance/status", &json!({}))?))
+        Ok(KvStatus::read(&self.call(self.endpoint(machine)?, "/v3/maintenance/status", &json!({}))?))
     }
 
     fn endpoint(&self, machine: &MachineName) -> Result<&str, Failure> {
@@ -126,20 +126,20 @@ impl Kv {
 
     /// What the kv of each machine says that answers, asked all at once.
     pub(crate) fn statuses(&self) -> BTreeMap<MachineName, KvStatus> {
-        let mut asked = JoinSet::new();
+        let mut pending = JoinSet::new();
         let questions = self.endpoints().map(|(name, at)| {
             (name.clone(), format!("https://{at}/v3/maintenance/status"), self.tls.clone())
         });
         let questions: Vec<_> = questions.collect();
         self.runtime.block_on(async {
             for (name, url, tls) in questions {
-                asked.spawn(async move {
+                pending.spawn(async move {
                     let body = Some("{}".to_owned());
-                    (name, fetch(Method::POST, &url, body, Some(&tls), ASK).await)
+                    (name, fetch(Method::POST, &url, body, Some(&tls), READ_TIMEOUT).await)
                 });
             }
             let mut answers = BTreeMap::new();
-            while let Some(joined) = asked.join_next().await {
+            while let Some(joined) = pending.join_next().await {
                 if let Ok((name, Ok((200, _, text)))) = joined
                     && let Ok(answer) = serde_json::from_str(&text)
                 {
@@ -159,7 +159,7 @@ impl Kv {
 
     /// A GET of fleet's API, from the first fleetd that answers.
     pub(crate) fn fleet(&self, path: &str) -> Result<Value, Failure> {
-        Ok(self.ask_fleet(&Method::GET, path, None)?)
+        Ok(self.call_fleet(&Method::GET, path, None)?)
     }
 
     /// Lets the units of a machine move to others.
@@ -174,21 +174,21 @@ impl Kv {
     }
 
     /// Lets a machine into the fleet that was taken out of it once.
-    pub(crate) fn forgive_machine(&self, id: Uuid) -> Result<(), Failure> {
+    pub(crate) fn readmit_machine(&self, id: Uuid) -> Result<(), Failure> {
         self.change_fleet(&Method::PUT, &format!("/fleet/v1/machines/{}", id.simple()))
     }
 
     /// What the fleet does not know of needs no change.
     fn change_fleet(&self, method: &Method, path: &str) -> Result<(), Failure> {
-        match self.ask_fleet(method, path, None) {
-            Ok(_) | Err(AskError::Unknown { .. }) => Ok(()),
+        match self.call_fleet(method, path, None) {
+            Ok(_) | Err(RequestError::Unknown { .. }) => Ok(()),
             Err(error) => Err(error.into()),
         }
     }
 
     /// A POST of an empty object to fleet's API.
     pub(crate) fn post_to_fleet(&self, path: &str) -> Result<Value, Failure> {
-        Ok(self.ask_fleet(&Method::POST, path, Some(&json!({})))?)
+        Ok(self.call_fleet(&Method::POST, path, Some(&json!({})))?)
     }
 
     /// A token that lets this machine in, once, as a worker of these names.
@@ -199,71 +199,78 @@ impl Kv {
             "names": names,
             "validSeconds": good_for.as_secs(),
         });
-        let answer = self.ask_fleet(&Method::POST, "/fleet/v1/join/invitations", Some(&request))?;
+        let answer = self.call_fleet(&Method::POST, "/fleet/v1/join/invitations", Some(&request))?;
         let token = answer["token"].as_str().map(str::to_owned);
         token.ok_or_else(|| Failure::new("the fleet gave no invitation"))
     }
 
-    fn ask_fleet(&self, method: &Method, path: &str, body: Option<&Value>) -> Result<Value, AskError> {
+    fn call_fleet(&self, method: &Method, path: &str, body: Option<&Value>) -> Result<Value, RequestError> {
         let body = body.map(Value::to_string);
-        let mut last = AskError::NoFleet { cluster: self.name.clone() };
+        let mut last = RequestError::NoFleet { cluster: self.name.clone() };
         for at in self.machines.iter().filter_map(|(_, _, fleet)| fleet.as_deref()) {
             let url = format!("https://{at}{path}");
-            match self.runtime.block_on(fetch(method.clone(), &url, body.clone(), Some(&self.tls), ASK)) {
+            match self.runtime.block_on(fetch(
+                method.clone(),
+                &url,
+                body.clone(),
+                Some(&self.tls),
+                READ_TIMEOUT,
+            )) {
                 Ok((200, _, text)) => {
-                    return serde_json::from_str(&text).map_err(|source| AskError::NoJson { url, source });
+                    return serde_json::from_str(&text)
+                        .map_err(|source| RequestError::NoJson { url, source });
                 }
                 Ok((204, ..)) => return Ok(Value::Null),
                 // 405: a fleetd of an older image.
-                Ok((404 | 405, ..)) => return Err(AskError::Unknown { path: path.to_owned() }),
-                Ok((status, _, text)) => last = AskError::answered(url, status, &text),
+                Ok((404 | 405, ..)) => return Err(RequestError::Unknown { path: path.to_owned() }),
+                Ok((status, _, text)) => last = RequestError::answered(url, status, &text),
                 Err(error) => last = error.into(),
             }
         }
         Err(last)
     }
 
-    /// Asks one after the other. What a member refuses, no other would grant.
-    fn any(&self, path: &str, request: &Value) -> Result<Value, AskError> {
-        let mut last = AskError::NoneRuns { cluster: self.name.clone() };
+    /// Tries one member after the other. What a member refuses, no other would grant.
+    fn any(&self, path: &str, request: &Value) -> Result<Value, RequestError> {
+        let mut last = RequestError::NoneRuns { cluster: self.name.clone() };
         for (_, at) in self.endpoints() {
-            match self.ask(at, path, request) {
+            match self.call(at, path, request) {
                 Ok(answer) => return Ok(answer),
-                Err(refused @ AskError::Refused(_)) => return Err(refused),
+                Err(refused @ RequestError::Refused(_)) => return Err(refused),
                 Err(error) => last = error,
             }
         }
         Err(last)
     }
 
-    fn ask(&self, at: &str, path: &str, request: &Value) -> Result<Value, AskError> {
+    fn call(&self, at: &str, path: &str, request: &Value) -> Result<Value, RequestError> {
         let url = format!("https://{at}{path}");
         let changes = ["add", "remove", "promote"].iter().any(|verb| path.ends_with(verb));
-        let limit = if changes { CHANGE } else { ASK };
-        let asked = fetch(Method::POST, &url, Some(request.to_string()), Some(&self.tls), limit);
-        let (status, _, text) = self.runtime.block_on(asked)?;
+        let limit = if changes { CHANGE_TIMEOUT } else { READ_TIMEOUT };
+        let pending = fetch(Method::POST, &url, Some(request.to_string()), Some(&self.tls), limit);
+        let (status, _, text) = self.runtime.block_on(pending)?;
         let answer: Value = serde_json::from_str(&text).unwrap_or_default();
         match status {
             200 => Ok(answer),
             400 | 404 | 409 | 429 => {
-                Err(AskError::Refused(answer["message"].as_str().unwrap_or(&text).trim().to_owned()))
+                Err(RequestError::Refused(answer["message"].as_str().unwrap_or(&text).trim().to_owned()))
             }
-            _ => Err(AskError::answered(url, status, &text)),
+            _ => Err(RequestError::answered(url, status, &text)),
         }
     }
 }
 
-/// Why asking the members came to nothing.
+/// Why a request to the members failed.
 #[derive(Debug, thiserror::Error)]
-enum AskError {
-    /// A member said no.
+enum RequestError {
+    /// A member rejected the request.
     #[error("{0}")]
     Refused(String),
     /// There is no such thing.
     #[error("the fleet does not know {path}")]
     Unknown { path: String },
-    #[error("{url} answered {status}: {said}")]
-    Answered { url: String, status: u16, said: String },
+    #[error("{url} answered {status}: {body}")]
+    Answered { url: String, status: u16, body: String },
     #[error("{url} gave no JSON")]
     NoJson {
         url: String,
@@ -278,23 +285,23 @@ enum AskError {
     NoFleet { cluster: MachineName },
 }
 
-impl AskError {
+impl RequestError {
     fn answered(url: String, status: u16, text: &str) -> Self {
-        Self::Answered { url, status, said: text.trim().to_owned() }
+        Self::Answered { url, status, body: text.trim().to_owned() }
     }
 }
 
-impl From<kv_client::fetch::FetchError> for AskError {
+impl From<kv_client::fetch::FetchError> for RequestError {
     fn from(error: kv_client::fetch::FetchError) -> Self {
         Self::Unreached(chain(&error))
     }
 }
 
-impl From<AskError> for Failure {
-    fn from(error: AskError) -> Self {
+impl From<RequestError> for Failure {
+    fn from(error: RequestError) -> Self {
         let failure = Self::new(chain(&error));
         match error {
-            AskError::NoneRuns { .. } => failure.hint("start its machines with `rmachine start`"),
+            RequestError::NoneRuns { .. } => failure.hint("start its machines with `rmachine start`"),
             _ => failure,
         }
     }

@@ -26,7 +26,7 @@ pub(crate) fn deregister(
     let Some(member) = kept.members.get(name).cloned() else { return Ok(()) };
     let others = kept.members.keys().any(|other| other != name);
     // Without a store that serves there is none to leave: the cluster is still being made, or was never.
-    if others && (kept.is_founded() || !observe(context, &kept)?.statuses.is_empty()) {
+    if others && (kept.is_bootstrapped() || !observe(context, &kept)?.statuses.is_empty()) {
         let url = member.peer_url();
         retry(SETTLE, || {
             let kv = Kv::of(context, cluster)?;
@@ -78,7 +78,10 @@ pub(crate) fn plan_departures(
             Ok(seen) => seen.quorum,
             // What is left of a broken cluster must not keep its machines.
             Err(failure) if answer == Answer::Yes => {
-                eprintln!("warning: the kv of cluster `{}` cannot be asked: {}", kept.name, failure.message);
+                eprintln!(
+                    "warning: the kv of cluster `{}` cannot be reached: {}",
+                    kept.name, failure.message
+                );
                 departures.push(Departure { cluster: kept.name, machines: leaving, silently: true });
                 continue;
             }

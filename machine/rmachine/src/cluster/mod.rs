@@ -27,7 +27,7 @@ use crate::machine::Machine;
 const FILE: &str = "cluster.json";
 /// Addresses that the switch must give.
 pub(crate) const RESERVED: &str = "reserved";
-/// Its presence tells the switch that firmware is answered by somebody else.
+/// While it exists, the switch leaves the requests of firmware to the boot server.
 pub(crate) const PXE: &str = "pxe.address";
 /// The part of a machine's Ignition config that makes it a member, in its directory.
 pub(crate) const MEMBER_CONFIG: &str = "cluster.ign";
@@ -105,7 +105,7 @@ pub(crate) fn all(context: &Context) -> Result<Vec<Cluster>, Failure> {
 pub(crate) fn machines(context: &Context, name: &MachineName) -> Result<Vec<Machine>, Failure> {
     let mut machines = Vec::new();
     for machine in context.store.names()? {
-        // One that cannot be loaded is told of by `ls`.
+        // One that cannot be loaded is reported by `ls`.
         let Ok(machine) = Machine::load(context, &machine) else { continue };
         if machine.record.host_options.cluster.as_ref() == Some(name) {
             machines.push(machine);

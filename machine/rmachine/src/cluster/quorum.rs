@@ -33,7 +33,7 @@ pub(crate) fn observe(context: &Context, kept: &Cluster) -> Result<Observation, 
     let members = newest.map(|name| kv.members_seen_by(name)).transpose()?.unwrap_or_default();
     let serves = |id: u64| statuses.values().any(|status| status.id == id);
     let voters = if members.is_empty() {
-        // Nobody answers: the record is all there is.
+        // No member answers: the record is all there is.
         let voting = kept.members.iter().filter(|(_, member)| member.complete && !member.worker);
         voting.map(|(name, _)| Voter { machine: Some(name.clone()), serves: false }).collect()
     } else {
@@ -84,7 +84,7 @@ pub(crate) fn in_turns(
             continue;
         }
         if quorum.stopping_ends_it(&machines) {
-            ask_to_stop(&quorum, &machines, answer, verb)?;
+            confirm_loss_of_majority(&quorum, &machines, answer, verb)?;
         }
         turns.extend(machines.into_iter().map(|name| (None, vec![name])));
     }
@@ -110,13 +110,18 @@ pub(crate) fn confirm_stop(
         let Some(kept) = cluster else { continue };
         let quorum = observe(context, &kept)?.quorum;
         if quorum.stopping_ends_it(&machines) {
-            ask_to_stop(&quorum, &machines, answer, verb)?;
+            confirm_loss_of_majority(&quorum, &machines, answer, verb)?;
         }
     }
     Ok(())
 }
 
-fn ask_to_stop(quorum: &Quorum, machines: &[MachineName], answer: Answer, verb: &str) -> Result<(), Failure> {
+fn confirm_loss_of_majority(
+    quorum: &Quorum,
+    machines: &[MachineName],
+    answer: Answer,
+    verb: &str,
+) -> Result<(), Failure> {
     let names: Vec<&str> = machines.iter().map(MachineName::as_str).collect();
     let (serving, voters, needed) = (quorum.serving(), quorum.voters.len(), quorum.needed());
     let what = format!(
@@ -144,7 +149,7 @@ fn by_cluster(
     }
     let find = |(cluster, names): (Option<MachineName>, Vec<MachineName>)| {
         let kept = cluster.map(|cluster| super::find(context, &cluster)).transpose()?.flatten();
-        // On a bridge of the user's there is a name, but no store of ours; alone there is nobody to lose.
+        // On a bridge of the user's there is a name, but no store of ours; a sole member has no majority to lose.
         Ok((kept.filter(|kept| kept.members.len() > 1), names))
     };
     groups.into_iter().map(find).collect()

@@ -5,21 +5,21 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::commands::ls::{Ask, list};
+use crate::commands::ls::{Detail, list};
 use crate::context::Context;
 use crate::failure::Failure;
 
 /// Flags of `active`.
 #[derive(Debug, Args)]
 pub(crate) struct Active {
-    /// Seconds to wait for machines to tell their state
+    /// Seconds to wait for machines to report their state
     #[arg(long, short = 't', default_value_t = 10, value_name = "SECONDS")]
     timeout: u64,
 }
 
 pub(crate) fn run(context: &Context, args: &Active) -> Result<ExitCode, Failure> {
     let limit = Duration::from_secs(args.timeout);
-    let items = list(context, &context.store.names()?, limit, Ask::State);
+    let items = list(context, &context.store.names()?, limit, Detail::State);
     if let Some(item) = items.iter().find(|item| item.active_host || item.active_swarm) {
         say!("{}", item.name);
         return Ok(ExitCode::SUCCESS);

@@ -158,8 +158,8 @@ async fn push(target: &machine_ssh::Target, files: &[(&str, String, u32)]) -> Re
         })?
         .map_err(|error| ssh_failure(&error))?;
     if exit.code() != 0 {
-        let said = String::from_utf8_lossy(&errors).trim().to_owned();
-        return Err(Failure::new(format!("the engine did not restart: {said}"))
+        let stderr = String::from_utf8_lossy(&errors).trim().to_owned();
+        return Err(Failure::new(format!("the engine did not restart: {stderr}"))
             .hint("see `rmachine ssh NAME journalctl -u docker.service`"));
     }
     session.close().await;

@@ -74,7 +74,7 @@ struct Token {
     /// For machines with a kv, instead of those that only run units
     #[arg(long)]
     manager: bool,
-    /// Make a new one; the old one lets nobody in any more
+    /// Make a new one; the old one becomes invalid
     #[arg(long)]
     rotate: bool,
 }
@@ -202,7 +202,7 @@ fn remove(context: &Context, args: &Remove) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The fleet keeps the tokens; whoever holds the cluster's keys may see them.
+/// The fleet keeps the tokens; a client with the cluster's keys may see them.
 fn token(context: &Context, args: &Token) -> Result<ExitCode, Failure> {
     require_majority(context, &cluster::load(context, &args.name)?)?;
     let kv = Kv::of(context, &args.name)?;

@@ -8,7 +8,7 @@ use machine_types::MachineName;
 
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::keys::keep_client_young;
+use crate::keys::renew_client_copy;
 use crate::machine::{Machine, name_or_default};
 use crate::{engine, ports};
 
@@ -48,7 +48,7 @@ pub(crate) struct Reach {
 pub(crate) fn reach(context: &Context, name: &MachineName) -> Result<Reach, Failure> {
     let machine = Machine::load(context, name)?;
     let url = machine.url()?;
-    keep_client_young(context, &machine.place.dir);
+    renew_client_copy(context, &machine.place.dir);
     // Also of an engine that is not ours: what is printed next goes into `eval`.
     engine::get(&url, &machine.place.dir, "/_ping", LIMIT)
         .map_err(|failure| unusable(&machine, &url, &failure))?;

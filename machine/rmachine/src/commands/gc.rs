@@ -97,7 +97,7 @@ fn machine_ids(context: &Context) -> Result<BTreeSet<Uuid>, Failure> {
     for name in context.store.names()? {
         match context.store.load(&name) {
             Ok(record) => ids.extend([record.id]),
-            Err(_) if !context.store.has(&name)? || context.store.is_barely_begun(&name) => {}
+            Err(_) if !context.store.has(&name)? || context.store.is_unrecorded(&name) => {}
             Err(error) => {
                 return Err(Failure::from(error).within("cannot determine which resources are in use"));
             }

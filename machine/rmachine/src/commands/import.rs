@@ -74,10 +74,10 @@ pub(crate) fn run(context: &Context, args: &Import) -> Result<ExitCode, Failure>
 struct PendingImport<'a> {
     context: &'a Context,
     wanted: Option<MachineName>,
-    begun: Option<Begun>,
+    begun: Option<StartedImport>,
 }
 
-struct Begun {
+struct StartedImport {
     name: MachineName,
     description: Description,
     draft: Draft,
@@ -108,7 +108,7 @@ impl PendingImport<'_> {
     }
 
     /// Refuses what cannot be imported before anything large is read.
-    fn begin(&self, text: &[u8]) -> Result<Begun, Failure> {
+    fn begin(&self, text: &[u8]) -> Result<StartedImport, Failure> {
         let damaged = |error| Failure::because(format!("{DESCRIPTION} does not describe a machine"), &error);
         let version: serde_json::Value = serde_json::from_slice(text).map_err(damaged)?;
         if version["Format"].as_u64().is_some_and(|format| format > u64::from(FORMAT)) {
@@ -134,11 +134,11 @@ impl PendingImport<'_> {
             .map_err(|error| Failure::because("it could not be unpacked", &error))?;
         let printer = Printer::new(&name);
         printer.step("unpacking");
-        Ok(Begun { name, description, draft, printer, _lock: lock })
+        Ok(StartedImport { name, description, draft, printer, _lock: lock })
     }
 }
 
-impl Begun {
+impl StartedImport {
     /// All of it is there and as it was exported: it becomes a machine of this store.
     fn finish(self, context: &Context) -> Result<(), Failure> {
         let Self { name, description, draft, printer, _lock } = self;

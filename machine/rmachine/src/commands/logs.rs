@@ -20,14 +20,14 @@ pub(crate) struct Logs {
     name: Option<String>,
     /// Which log
     #[arg(long, short, value_enum, default_value = "serial")]
-    log: Which,
+    log: LogKind,
     /// Go on as it grows, until Ctrl-C
     #[arg(long, short)]
     follow: bool,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Which {
+enum LogKind {
     /// The console
     Serial,
     /// The stages that the machine reported, one JSON object a line
@@ -42,10 +42,10 @@ pub(crate) fn run(context: &Context, args: &Logs) -> Result<ExitCode, Failure> {
     let name = name_or_default(context, args.name.as_ref())?;
     let machine = Machine::load(context, &name)?;
     let file = match args.log {
-        Which::Serial => files::SERIAL,
-        Which::Stages => files::REPORT,
-        Which::Qemu => files::HYPERVISOR_LOG,
-        Which::Ports => files::PORTS_LOG,
+        LogKind::Serial => files::SERIAL,
+        LogKind::Stages => files::REPORT,
+        LogKind::Qemu => files::HYPERVISOR_LOG,
+        LogKind::Ports => files::PORTS_LOG,
     };
     let path = machine.place.dir.join(file);
     let mut log = File::open(&path).map_err(|error| {

@@ -33,7 +33,7 @@ pub(crate) struct Ls {
     /// Only machines for which this holds: driver, state, name, label, swarm
     #[arg(long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
-    /// Seconds to wait for machines to tell their state
+    /// Seconds to wait for machines to report their state
     #[arg(long, short = 't', default_value_t = 10, value_name = "SECONDS")]
     timeout: u64,
     /// Print with this Go template (`table …` with a header), or as json
@@ -50,7 +50,7 @@ const OTHER_FORMATS: [&str; 7] = ["yaml", "yml", "csv", "tsv", "xml", "text", "w
 
 /// What a list needs to know beyond the records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ask {
+pub(crate) enum Detail {
     Nothing,
     State,
     StateAndVersion,
@@ -90,14 +90,14 @@ pub(crate) fn run(context: &Context, args: &Ls) -> Result<ExitCode, Failure> {
     };
     let with_version = !args.quiet && (format.contains(".DockerVersion") || format == "json");
     let limit = Duration::from_secs(args.timeout);
-    let ask = if args.quiet && !filters.ask_for_state() {
-        Ask::Nothing
+    let detail = if args.quiet && !filters.needs_state() {
+        Detail::Nothing
     } else if with_version {
-        Ask::StateAndVersion
+        Detail::StateAndVersion
     } else {
-        Ask::State
+        Detail::State
     };
-    let mut all = list(context, &names, limit, ask);
+    let mut all = list(context, &names, limit, detail);
     if !args.quiet {
         all.extend(bare_machines(context)?);
     }
@@ -147,22 +147,22 @@ fn bare_machines(context: &Context) -> Result<Vec<Item>, Failure> {
 }
 
 /// Looks at all these machines at once.
-pub(crate) fn list(context: &Context, names: &[MachineName], limit: Duration, ask: Ask) -> Vec<Item> {
+pub(crate) fn list(context: &Context, names: &[MachineName], limit: Duration, detail: Detail) -> Vec<Item> {
     let docker_host = std::env::var("DOCKER_HOST").unwrap_or_default();
-    let look = |name: &MachineName| look(context, name, limit, ask, &docker_host);
+    let query_machine = |name: &MachineName| query_machine(context, name, limit, detail, &docker_host);
     // All are asked at once, so that the limit holds for the whole list: a machine that does not
     // answer keeps its thread waiting.
-    let workers = match ask {
-        Ask::Nothing => 1,
-        Ask::State | Ask::StateAndVersion => names.len().clamp(1, 256),
+    let workers = match detail {
+        Detail::Nothing => 1,
+        Detail::State | Detail::StateAndVersion => names.len().clamp(1, 256),
     };
     let mut items: Vec<(usize, Item)> = thread::scope(|scope| {
         let running: Vec<_> = (0..workers)
             .map(|worker| {
-                let look = &look;
+                let query_machine = &query_machine;
                 scope.spawn(move || {
                     let mine = names.iter().enumerate().skip(worker).step_by(workers);
-                    mine.map(|(at, name)| (at, look(name))).collect::<Vec<_>>()
+                    mine.map(|(at, name)| (at, query_machine(name))).collect::<Vec<_>>()
                 })
             })
             .collect();
@@ -172,7 +172,13 @@ pub(crate) fn list(context: &Context, names: &[MachineName], limit: Duration, as
     items.into_iter().map(|(_, item)| item).collect()
 }
 
-fn look(context: &Context, name: &MachineName, limit: Duration, ask: Ask, docker_host: &str) -> Item {
+fn query_machine(
+    context: &Context,
+    name: &MachineName,
+    limit: Duration,
+    detail: Detail,
+    docker_host: &str,
+) -> Item {
     let start = Instant::now();
     let mut item = Item {
         name: name.clone(),
@@ -190,18 +196,18 @@ fn look(context: &Context, name: &MachineName, limit: Duration, ask: Ask, docker
         Ok(machine) => {
             item.driver.clone_from(&machine.record.driver_name);
             item.options = machine.record.host_options.clone();
-            if ask == Ask::Nothing {
+            if detail == Detail::Nothing {
                 return item;
             }
             fill_state(&mut item, &machine, limit);
             if !machine.record.is_complete() && item.error.is_empty() {
                 let working = context.store.is_locked(name);
-                let told = if working {
+                let reason = if working {
                     "create is going on"
                 } else {
                     "create was interrupted: run it again, or rm"
                 };
-                item.error = told.into();
+                item.error = reason.into();
             }
             if item.error.is_empty() {
                 item.error = crate::diagnosis::problem(&machine, item.state).unwrap_or_default();
@@ -223,7 +229,7 @@ fn look(context: &Context, name: &MachineName, limit: Duration, ask: Ask, docker
                         format!("its certificate {when}: `rmachine regenerate-certs {name}` makes a new one");
                 }
                 let left = limit.saturating_sub(start.elapsed()).min(Duration::from_secs(5));
-                if ask == Ask::StateAndVersion {
+                if detail == Detail::StateAndVersion {
                     fill_version(&mut item, &machine.place.dir, left);
                 }
             }

@@ -100,7 +100,7 @@ fn mount(context: &Context, dir: &str, name: &str) -> Result<(), Failure> {
         added = Some(driver.add_directory(session, wanted)?);
         Ok(())
     })?;
-    let directory = added.expect("the driver said that it has it");
+    let directory = added.expect("the driver reported that it has it");
     let source = directory.source.display();
     if !is_on {
         printer.step(&format!("will see {source} from its next start on"));

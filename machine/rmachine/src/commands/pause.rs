@@ -60,7 +60,7 @@ pub(crate) fn resume(context: &Context, names: &[String]) -> Result<ExitCode, Fa
     })
 }
 
-/// Told by every command that needs an answer of the machine itself.
+/// The error of every command that needs an answer of the machine itself.
 pub(crate) fn paused(name: &MachineName) -> Failure {
     Failure::new(format!("machine `{name}` is paused"))
         .hint(format!("let it go on with `rmachine resume {name}`"))

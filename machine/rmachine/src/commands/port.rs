@@ -1,4 +1,4 @@
-//! `rmachine port`: ways into a machine, opened and closed while it runs. On loopback unless told
+//! `rmachine port`: ways into a machine, opened and closed while it runs. On loopback unless specified
 //! otherwise. What containers publish is opened by the machine's companion, see `ports`.
 
 use std::net::{IpAddr, Ipv4Addr};
@@ -14,7 +14,7 @@ use crate::commands::power::locked;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::machine::{Machine, READY_LIMIT, known, name_or_default};
-use crate::ports::{ContainerPort, Request, ask};
+use crate::ports::{ContainerPort, Request, call_companion};
 use crate::progress::Printer;
 use crate::table::align;
 
@@ -101,7 +101,7 @@ fn open_beside_containers(
     printer: &Printer,
     mut wanted: Forward,
 ) -> Result<Forward, Failure> {
-    let published = ask(context, machine, Request::Look)?;
+    let published = call_companion(context, machine, Request::Look)?;
     let same = published.iter().find(|it| it.port().is_behind(&wanted));
     if let Some(inner) = same.filter(|it| it.inner) {
         return open_inner(context, machine, inner, &wanted);
@@ -113,11 +113,11 @@ fn open_beside_containers(
         |it: &&ContainerPort| it.port().is_behind(&wanted) || has_same_number(&it.forward, &wanted);
     let in_the_way: Vec<MachinePort> = published.iter().filter(in_the_way).map(ContainerPort::port).collect();
     for port in &in_the_way {
-        ask(context, machine, Request::Close(*port))?;
+        call_companion(context, machine, Request::Close(*port))?;
     }
     let opened = open(context, machine, printer, &wanted);
     for port in &in_the_way {
-        ask(context, machine, Request::Open(*port))?;
+        call_companion(context, machine, Request::Open(*port))?;
     }
     opened
 }
@@ -138,8 +138,9 @@ fn open_inner(
         Failure::new(format!("port {number} of `{container}` {reason}"))
             .hint(format!("publish it with `-p {number}:…`, without an address"))
     };
-    let opened =
-        ask(context, machine, Request::Open(port.port()))?.into_iter().find(|it| it.port() == port.port());
+    let opened = call_companion(context, machine, Request::Open(port.port()))?
+        .into_iter()
+        .find(|it| it.port() == port.port());
     let opened = opened.ok_or_else(|| refuse(&format!("is not published on `{name}` any more")))?;
     if opened.forward.host_port == 0 {
         return Err(refuse(&opened.note));
@@ -176,7 +177,7 @@ fn open(
         }
         result
     })?;
-    Ok(opened.expect("the driver said that it is open"))
+    Ok(opened.expect("the driver reported that it is open"))
 }
 
 /// The port that a request asks for again.
@@ -195,7 +196,7 @@ fn rm(context: &Context, change: &Change) -> Result<(), Failure> {
     let name = known(&change.name)?;
     let (mut machine, _lock) = locked(context, &name)?;
     let printer = Printer::new(&name);
-    let published = ask(context, &machine, Request::Look)?;
+    let published = call_companion(context, &machine, Request::Look)?;
     let kept = machine.driver.forwards();
     let of_containers = published.iter().map(|it| &it.forward);
     let new = of_containers.filter(|it| it.host_port != 0 && !kept.contains(it));
@@ -212,7 +213,7 @@ fn rm(context: &Context, change: &Change) -> Result<(), Failure> {
         }
         // Or else its container would open it again.
         if let Some(port) = published.iter().map(ContainerPort::port).find(|port| port.is_behind(&forward)) {
-            ask(context, &machine, Request::Close(port))?;
+            call_companion(context, &machine, Request::Close(port))?;
         }
     }
     Ok(())
@@ -253,7 +254,7 @@ fn chosen(open: &[Forward], text: &str) -> Result<Forward, Failure> {
 fn ls(context: &Context, list: &List) -> Result<(), Failure> {
     let name = name_or_default(context, list.name.as_ref())?;
     let machine = Machine::load(context, &name)?;
-    let published = ask(context, &machine, Request::Look).unwrap_or_else(|failure| {
+    let published = call_companion(context, &machine, Request::Look).unwrap_or_else(|failure| {
         eprintln!("warning: {}", failure.message);
         Vec::new()
     });
@@ -358,7 +359,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_are_on_loopback_unless_told_otherwise() {
+    fn ports_are_on_loopback_by_default() {
         let shown = |text: &str| parse(text).map(|forward| forward.to_string());
         assert_eq!(shown("80").expect("a port"), "127.0.0.1:0 -> 80/tcp");
         assert_eq!(shown("8080:80/udp").expect("a port"), "127.0.0.1:8080 -> 80/udp");

@@ -15,7 +15,7 @@ use crate::context::Context;
 use crate::directories;
 use crate::engine;
 use crate::failure::Failure;
-use crate::keys::keep_client_young;
+use crate::keys::renew_client_copy;
 use crate::machine::{Machine, READY_LIMIT, all_known};
 use crate::progress::{Printer, Silent};
 use crate::{ports, switch};
@@ -180,7 +180,7 @@ pub(crate) fn bring_up(
     directories::ensure_all(context, machine, observer)?;
     machine.drive(context, observer, limit, |driver, session| driver.wait_ready(session))?;
     directories::report_missing(machine, observer);
-    keep_client_young(context, &machine.place.dir);
+    renew_client_copy(context, &machine.place.dir);
     if certs::lacks_names(machine) {
         // Its address was not known when its first certificate was made.
         printer_step(observer, "giving it a certificate for its address");
@@ -214,7 +214,7 @@ pub(crate) fn answers(context: &Context, machine: &Machine) -> Result<(), Failur
     }
 }
 
-/// Tells a user whose shell still points to where the engine was.
+/// Warns a user whose shell still points to where the engine was.
 fn note_new_url(machine: &Machine, old: Option<&str>) {
     let new = machine.driver.engine_url();
     if let (Some(old), Some(new)) = (old, new)
@@ -233,7 +233,7 @@ pub(crate) fn locked(
     context: &Context,
     name: &MachineName,
 ) -> Result<(Machine, machine_store::Lock), Failure> {
-    // An unknown name is told of before anything is waited for or made.
+    // An unknown name is reported before anything is waited for or made.
     context.store.load(name)?;
     let lock = context.lock(name)?;
     Ok((Machine::load(context, name)?, lock))

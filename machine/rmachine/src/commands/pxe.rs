@@ -1,4 +1,4 @@
-//! `rmachine pxe`: bare machines boot from the network into a cluster, once somebody approved them.
+//! `rmachine pxe`: bare machines boot from the network into a cluster, once they are approved.
 
 mod approve;
 mod host;

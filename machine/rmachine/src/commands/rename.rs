@@ -34,7 +34,7 @@ pub(crate) fn run(context: &Context, args: &Rename) -> Result<ExitCode, Failure>
     }
     let resumed = !context.store.has(&old)? && is_half_renamed(context, &old, new);
     if !resumed {
-        // An unknown name is told of before anything is waited for.
+        // An unknown name is reported before anything is waited for.
         context.store.load(&old)?;
     }
     let mut both = [&old, new];
@@ -49,7 +49,7 @@ pub(crate) fn run(context: &Context, args: &Rename) -> Result<ExitCode, Failure>
     let mut machine = take_name(context, new)?;
     printer.step(&format!("was called {old}"));
     if machine.state(STATE_LIMIT)? == State::Running {
-        tell(context, &mut machine, &printer);
+        apply_name(context, &mut machine, &printer);
         eprintln!("hint: a shell that was pointed to it needs `eval $(rmachine env {new})`");
     }
     Ok(ExitCode::SUCCESS)
@@ -127,14 +127,14 @@ pub(crate) fn in_directory_of(mut record: Record, name: &MachineName) -> Record 
     record
 }
 
-/// Tells a machine that runs. What does not work now happens at its next start.
-fn tell(context: &Context, machine: &mut Machine, printer: &Printer) {
+/// Applies the new name on a running machine. What does not work now happens at its next start.
+fn apply_name(context: &Context, machine: &mut Machine, printer: &Printer) {
     let name = machine.record.name.clone();
     let host = name.host_name();
     // A name has no character that a shell would read as anything else.
-    let told = run_as_root(machine, &format!("echo {host} > /etc/hostname && hostname {host}"))
+    let applied = run_as_root(machine, &format!("echo {host} > /etc/hostname && hostname {host}"))
         .and_then(|()| renew(context, machine, false));
-    match told {
+    match applied {
         Ok(()) => printer.step("knows its new name"),
         Err(failure) => {
             printer.step(&format!(

@@ -40,7 +40,7 @@ pub(crate) fn run(context: &Context, args: &Rm) -> Result<ExitCode, Failure> {
     removal.perform(context)
 }
 
-/// Removes these machines and what is left of them; the clusters of others are not asked for leave.
+/// Removes these machines and what is left of them; the clusters of others are not consulted.
 pub(crate) fn remove_all(context: &Context, names: &[MachineName]) -> Result<ExitCode, Failure> {
     let words: Vec<String> = names.iter().map(ToString::to_string).collect();
     Removal::check(context, &words, true, Answer::Yes)?.perform(context)
@@ -113,7 +113,7 @@ fn removable(
         }
         // What cannot be read may be a server that costs money: its record is all that leads there.
         if !force
-            && !context.store.is_barely_begun(&name)
+            && !context.store.is_unrecorded(&name)
             && let Err(failure) = Machine::load(context, &name)
         {
             let hint = format!("`rmachine rm -f {name}` removes what is here, and nothing elsewhere");

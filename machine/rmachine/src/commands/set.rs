@@ -77,7 +77,7 @@ fn apply(context: &Context, name: &MachineName, change: &Change) -> Result<bool,
     Ok(machine.state(STATE_LIMIT)? != State::Stopped)
 }
 
-/// Without what stays as it is: nobody needs to be warned of that.
+/// Without what stays as it is: that needs no warning.
 fn only_new(now: &Resources, new: &Resources) -> Resources {
     Resources {
         memory: if new.memory == now.memory { 0 } else { new.memory },

@@ -71,8 +71,8 @@ fn connect(
     // As ssh does: the words are joined, the remote shell takes them apart.
     let command = (!command.is_empty()).then(|| command.join(" "));
     let runtime = runtime()?;
-    let exit = runtime.block_on(talk(&target, options, command.as_deref()));
-    // A thread may still wait for our stdin; nobody needs what it reads.
+    let exit = runtime.block_on(run_session(&target, options, command.as_deref()));
+    // A thread may still wait for our stdin; its input is not needed.
     runtime.shutdown_background();
     Ok(ExitCode::from(exit?))
 }
@@ -161,11 +161,11 @@ pub(crate) fn output_as_root(machine: &Machine, command: &str, limit: Duration) 
             .map_err(|error| ssh_failure(&error))
     });
     runtime.shutdown_background();
-    let (exit, printed, said) = outcome?;
+    let (exit, printed, stderr) = outcome?;
     if exit.code() == 0 {
         return Ok(String::from_utf8_lossy(&printed).into_owned());
     }
-    Err(Failure::new(format!("`{command}` failed: {}", String::from_utf8_lossy(&said).trim())))
+    Err(Failure::new(format!("`{command}` failed: {}", String::from_utf8_lossy(&stderr).trim())))
 }
 
 pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
@@ -187,7 +187,7 @@ pub(crate) fn ssh_failure(error: &SshError) -> Failure {
     Failure::because("ssh failed", error).hint(hint).code(255)
 }
 
-async fn talk(target: &Target, options: &Options, command: Option<&str>) -> Result<u8, Failure> {
+async fn run_session(target: &Target, options: &Options, command: Option<&str>) -> Result<u8, Failure> {
     let session = Session::connect(target).await.map_err(|error| ssh_failure(&error))?;
     let mut tunnels = Vec::new();
     for tunnel in &options.tunnels {
@@ -205,7 +205,7 @@ async fn talk(target: &Target, options: &Options, command: Option<&str>) -> Resu
             session.closed().await;
             return Err(Failure::new("the connection to the machine is lost").code(255));
         }
-        converse(&session, options, command).await
+        run_remote(&session, options, command).await
     };
     tokio::select! {
         exit = exit => {
@@ -220,7 +220,7 @@ async fn talk(target: &Target, options: &Options, command: Option<&str>) -> Resu
 }
 
 /// The command or the shell itself.
-async fn converse(session: &Session, options: &Options, command: Option<&str>) -> Result<u8, Failure> {
+async fn run_remote(session: &Session, options: &Options, command: Option<&str>) -> Result<u8, Failure> {
     let stdin = std::io::stdin();
     let wants_terminal = options.terminal.unwrap_or(command.is_none() && stdin.is_terminal());
     let raw = if wants_terminal && stdin.is_terminal() { RawTerminal::enter().ok() } else { None };
@@ -272,7 +272,7 @@ impl RawTerminal {
 
 impl Drop for RawTerminal {
     fn drop(&mut self) {
-        // The terminal may be gone; then nobody misses its old state.
+        // The terminal may be gone; then there is nothing to restore.
         let _ = tcsetattr(std::io::stdin(), SetArg::TCSANOW, &self.0);
     }
 }

@@ -109,7 +109,7 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
             "Id": id,
             "State": match state {
                 Some(state) => state.to_string(),
-                // Nobody but the fleet knows of a bare machine.
+                // Only the fleet knows of a bare machine.
                 None if member.worker && in_fleet => "Running".to_owned(),
                 None => "Unknown".to_owned(),
             },
@@ -130,7 +130,7 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
             .push(format!("the switch is gone: `rmachine cluster start {name}` plugs its machines in anew"));
     }
     let strangers = members.iter().filter(|member| machine_of(&kept, member).is_none());
-    problems.extend(strangers.map(|member| stranger(name, member)));
+    problems.extend(strangers.map(|member| unknown_member(name, member)));
     let alarms = if quorum.has_majority() { kv.alarms().unwrap_or_default() } else { Vec::new() };
     problems.extend(alarms.iter().map(|alarm| format!("alarm {alarm}")));
     let failed = units.iter().filter(|unit| unit["systemdActiveState"] == "failed");
@@ -179,7 +179,7 @@ pub(crate) fn absence(
 }
 
 /// What the store says of a member whose machine is not in the cluster.
-fn stranger(cluster: &MachineName, member: &KvMember) -> String {
+fn unknown_member(cluster: &MachineName, member: &KvMember) -> String {
     let remove = format!("rmachine kvctl --cluster {cluster} member remove {:x}", member.id);
     let who = if member.name.is_empty() { member.peer_urls.join(",") } else { member.name.clone() };
     match (member.is_learner, member.name.is_empty()) {
@@ -276,10 +276,10 @@ mod tests {
         };
         let remove = "`rmachine kvctl --cluster demo member remove abc`";
         assert_eq!(
-            stranger(&cluster, &member("d", false)),
+            unknown_member(&cluster, &member("d", false)),
             format!("`d` was removed here but still votes: {remove}")
         );
-        let announced = stranger(&cluster, &member("", true));
+        let announced = unknown_member(&cluster, &member("", true));
         assert!(announced.contains("https://10.66.5.13:2380") && announced.ends_with(remove), "{announced}");
     }
 }

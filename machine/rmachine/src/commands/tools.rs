@@ -2,7 +2,7 @@
 //! the one beside this one, or in hostbox beside it, or the first in PATH; its exit code is ours.
 //!
 //! Members know each other by addresses of the cluster's own network. From here they are reached by forwarded ports
-//! only, so words that would make a client dial those addresses are carried out otherwise.
+//! only, so arguments that would make a client dial those addresses are handled here.
 
 mod fleet_ssh;
 
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use clap::Args;
-use command_guide::complete::{COMMAND, Place};
+use command_guide::complete::{COMMAND, Position};
 use machine_types::MachineName;
 
 use crate::cluster;
@@ -35,7 +35,7 @@ pub(crate) fn run(context: &Context, program: &str, args: &Tool) -> Result<ExitC
         Some((first, rest)) if first == "--" => rest,
         _ => &args.words,
     };
-    if ask_for_help(words) {
+    if requests_help(words) {
         return help(program, words);
     }
     let name = only_cluster(context, args.cluster.as_ref())?;
@@ -58,7 +58,7 @@ pub(crate) fn run(context: &Context, program: &str, args: &Tool) -> Result<ExitC
 }
 
 /// Whether no cluster is needed: what stands behind a command's own words may be for a machine.
-fn ask_for_help(words: &[String]) -> bool {
+fn requests_help(words: &[String]) -> bool {
     let is_help = |word: &String| ["--help", "-h"].contains(&word.as_str());
     match words {
         [] => true,
@@ -83,16 +83,22 @@ fn help(program: &str, words: &[String]) -> Result<ExitCode, Failure> {
 }
 
 /// Has the program itself complete its words, in place of this process. Comes back only if it cannot be started.
-pub(crate) fn complete(context: &Context, program: &str, cluster: Option<&MachineName>, place: &Place<'_>) {
+pub(crate) fn complete(
+    context: &Context,
+    program: &str,
+    cluster: Option<&MachineName>,
+    position: &Position<'_>,
+) {
     let Ok(mut command) = find(program) else { return };
     let cluster = only_cluster(context, cluster);
     if let Ok(variables) = cluster.and_then(|name| cluster_variables(context, &name, None)) {
         command.envs(variables);
     }
-    if place.given.is_empty() && "--cluster".starts_with(place.current) && !place.current.is_empty() {
+    if position.given.is_empty() && "--cluster".starts_with(position.current) && !position.current.is_empty()
+    {
         say!("--cluster\tCluster to talk to");
     }
-    let error = command.arg(COMMAND).args(place.given).arg(place.current).exec();
+    let error = command.arg(COMMAND).args(position.given).arg(position.current).exec();
     tracing::debug!(%error, program, "cannot complete its words");
 }
 
@@ -179,7 +185,7 @@ mod tests {
             ("ssh a ls -h", false),
             ("lock l df -h", false),
         ] {
-            assert_eq!(ask_for_help(&words(line)), is_help, "{line}");
+            assert_eq!(requests_help(&words(line)), is_help, "{line}");
         }
     }
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use machine_core::driver::{DriverError, Forward, Place, Protocol};
+use machine_core::driver::{DriverError, Forward, MachineDir, Protocol};
 use machine_core::files;
 use machine_core::published::{MachinePort, Published, PublishedPorts};
 use machine_driver::{PortTable, RunningMachine};
@@ -33,7 +33,7 @@ use crate::machine::Machine;
 const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 /// For a command to say what it wants, and to take the answer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// For an engine to tell for the first time what is published.
+/// For an engine to report for the first time what is published.
 const SETTLE: Duration = Duration::from_secs(3);
 pub(super) const CLOSED: &str = "closed by `rmachine port rm` until the container starts again";
 
@@ -47,14 +47,14 @@ pub(crate) struct Companion {
 /// Is the companion of a machine, unless it has one.
 pub(crate) fn run(context: &Context, args: &Companion) -> Result<ExitCode, Failure> {
     // Away from the terminal: its Ctrl-C is not meant for us. A leader of a group cannot do this, but
-    // then somebody started us by hand.
+    // then a user started us by hand.
     let _ = nix::unistd::setsid();
     let machine = Machine::load(context, &args.name)?;
     let dir = &machine.place.dir;
     // Relative names: a socket's path may be longer than the kernel takes, and the store may move.
     std::env::set_current_dir(dir)
         .map_err(|error| Failure::because(format!("could not enter {}", dir.display()), &error))?;
-    let place = Place { dir: ".".into(), ..machine.place.clone() };
+    let place = MachineDir { dir: ".".into(), ..machine.place.clone() };
     let claimed = machine.kind.hypervisor().map(|it| it.claim(&place, machine.record.driver.clone()));
     let Some(vm) = claimed.transpose()?.flatten() else { return Ok(ExitCode::SUCCESS) };
     let url = machine.driver.engine_url().unwrap_or_default();
@@ -86,7 +86,7 @@ struct State {
     engine: Option<Engine>,
     /// What running containers publish.
     running: PublishedPorts,
-    /// Whether the engine has told that yet.
+    /// Whether the engine has reported that yet.
     is_known: bool,
     /// What containers that are just starting will publish, by their ids.
     starting: BTreeMap<String, PublishedPorts>,
@@ -100,12 +100,12 @@ struct State {
 /// A published port on this workstation.
 struct Opened {
     published: Published,
-    way: Way,
+    way: Transport,
     /// Why it is not under its own number, or empty.
     note: String,
 }
 
-enum Way {
+enum Transport {
     /// QEMU listens.
     Hypervisor(Forward),
     /// We listen.
@@ -129,13 +129,13 @@ impl State {
         let (sender, mut changes) = mpsc::channel(64);
         let follower = follow(url, Path::new("."), starts, sender);
         // Commands wait for an answer until there is something to say.
-        let patience = sleep(SETTLE);
+        let deadline = sleep(SETTLE);
         let mut is_settled = false;
-        tokio::pin!(follower, patience);
+        tokio::pin!(follower, deadline);
         loop {
             tokio::select! {
                 () = &mut follower => return Ok(ExitCode::SUCCESS),
-                () = &mut patience, if !is_settled => is_settled = true,
+                () = &mut deadline, if !is_settled => is_settled = true,
                 Some(change) = changes.recv() => {
                     is_settled = true;
                     self.take(change).await;
@@ -146,7 +146,7 @@ impl State {
                     self.update().await;
                 }
                 Ok((stream, _)) = listener.accept(), if is_settled => {
-                    // The command may be gone; then nobody misses the answer.
+                    // The command may be gone; then the answer is not needed.
                     let _ = self.answer(stream).await;
                 }
             }
@@ -159,7 +159,7 @@ impl State {
         let request: Request = serde_json::from_slice(&words)?;
         match request {
             Request::Known => {}
-            Request::Look => self.look().await,
+            Request::Look => self.refresh().await,
             Request::Open(port) => drop(self.closed.remove(&port)),
             Request::Close(port) => drop(self.closed.insert(port)),
         }
@@ -175,7 +175,7 @@ impl State {
             Change::Connected(engine) => {
                 self.engine = Some(engine);
                 self.starting.clear();
-                self.look().await;
+                self.refresh().await;
             }
             Change::Starting(id) => {
                 let Some(engine) = &self.engine else { return };
@@ -187,13 +187,13 @@ impl State {
             }
             Change::Other(id) => {
                 self.starting.remove(&id);
-                self.look().await;
+                self.refresh().await;
             }
         }
     }
 
     /// Asks the engine what is published. While it does not answer, its containers run on.
-    async fn look(&mut self) {
+    async fn refresh(&mut self) {
         let Some(engine) = &self.engine else { return };
         match engine.published().await {
             Ok(ports) => (self.running, self.is_known) = (ports, true),
@@ -224,13 +224,14 @@ impl State {
         others.retain(|forward| !self.left.contains(forward));
         let mut before = std::mem::take(&mut self.open);
         for (port, opened) in std::mem::take(&mut before) {
-            let own = others.iter().position(|it| matches!(&opened.way, Way::Hypervisor(own) if own == it));
+            let own =
+                others.iter().position(|it| matches!(&opened.way, Transport::Hypervisor(own) if own == it));
             let own = own.map(|at| others.swap_remove(at));
             let is_there = match &opened.way {
-                Way::Hypervisor(_) => own.is_some(),
-                Way::Ssh(_) => true,
-                Way::Users(forward) => others.contains(forward),
-                Way::Closed => false,
+                Transport::Hypervisor(_) => own.is_some(),
+                Transport::Ssh(_) => true,
+                Transport::Users(forward) => others.contains(forward),
+                Transport::Closed => false,
             };
             let published = wanted.get(&port).filter(|it| it.only_at == opened.published.only_at);
             match published.filter(|_| is_there && !self.closed.contains(&port)) {
@@ -241,7 +242,7 @@ impl State {
                     if let Some(own) = own {
                         self.close(ports.as_mut(), own);
                     }
-                    before.insert(port, Opened { way: Way::Closed, ..opened });
+                    before.insert(port, Opened { way: Transport::Closed, ..opened });
                 }
             }
         }
@@ -250,7 +251,7 @@ impl State {
                 continue;
             }
             if self.closed.contains(&port) {
-                self.open.insert(port, Opened { published, way: Way::Closed, note: CLOSED.to_owned() });
+                self.open.insert(port, Opened { published, way: Transport::Closed, note: CLOSED.to_owned() });
                 continue;
             }
             let (way, note) = match published.only_at {
@@ -286,49 +287,49 @@ impl State {
         ports: &mut dyn PortTable,
         others: &[Forward],
         port: MachinePort,
-    ) -> Result<(Way, String), DriverError> {
+    ) -> Result<(Transport, String), DriverError> {
         let MachinePort { protocol, port: guest_port } = port;
         if let Some(at) = self.left.iter().position(|forward| port.is_behind(forward)) {
             let forward = self.left.swap_remove(at);
             let note = if forward.host_port == guest_port { String::new() } else { why_not(port) };
-            return Ok((Way::Hypervisor(forward), note));
+            return Ok((Transport::Hypervisor(forward), note));
         }
         if let Some(users) = others.iter().find(|forward| port.is_served_by(forward)) {
-            return Ok((Way::Users(users.clone()), String::new()));
+            return Ok((Transport::Users(users.clone()), String::new()));
         }
         let mut note = String::new();
         for host_port in port.numbers() {
             let forward = Forward { protocol, host_address: LOCALHOST, host_port, guest_port };
             if ports.open(&forward)? {
-                return Ok((Way::Hypervisor(forward), note));
+                return Ok((Transport::Hypervisor(forward), note));
             }
             if note.is_empty() {
                 note = why_not(port);
                 if let Some(users) = others.iter().find(|forward| port.is_behind(forward)) {
-                    return Ok((Way::Users(users.clone()), note));
+                    return Ok((Transport::Users(users.clone()), note));
                 }
             }
         }
-        Ok((Way::Hypervisor(ports.open_anywhere(protocol, guest_port)?), note))
+        Ok((Transport::Hypervisor(ports.open_anywhere(protocol, guest_port)?), note))
     }
 
-    async fn open_tunnel(&self, port: MachinePort, address: IpAddr) -> (Way, String) {
+    async fn open_tunnel(&self, port: MachinePort, address: IpAddr) -> (Transport, String) {
         if port.protocol == Protocol::Udp {
             let note =
                 format!("it is published on {address} of the machine only, where UDP from here does not get");
-            return (Way::Closed, note);
+            return (Transport::Closed, note);
         }
         let to = SocketAddr::new(address, port.port);
         let mut note = String::new();
         // With 0 the kernel chooses.
         for number in port.numbers().chain([0]) {
             match Tunnel::open(&self.login, number, to).await {
-                Ok(tunnel) => return (Way::Ssh(tunnel), note),
+                Ok(tunnel) => return (Transport::Ssh(tunnel), note),
                 Err(_) if note.is_empty() => note = why_not(port),
                 Err(_) => {}
             }
         }
-        (Way::Closed, note)
+        (Transport::Closed, note)
     }
 }
 
@@ -336,11 +337,11 @@ impl Opened {
     fn shown(&self, port: MachinePort) -> ContainerPort {
         let closed = SocketAddr::new(LOCALHOST, 0);
         let here = match &self.way {
-            Way::Hypervisor(forward) | Way::Users(forward) => {
+            Transport::Hypervisor(forward) | Transport::Users(forward) => {
                 SocketAddr::new(forward.host_address, forward.host_port)
             }
-            Way::Ssh(tunnel) => tunnel.here,
-            Way::Closed => closed,
+            Transport::Ssh(tunnel) => tunnel.here,
+            Transport::Closed => closed,
         };
         ContainerPort {
             forward: Forward {

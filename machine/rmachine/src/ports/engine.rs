@@ -59,8 +59,8 @@ impl Engine {
 
     /// What running containers and swarm services publish.
     pub(super) async fn published(&self) -> reqwest::Result<PublishedPorts> {
-        let mut ports = of_list(&self.ask("/containers/json").await?);
-        match self.ask("/_node/ports").await {
+        let mut ports = of_list(&self.get_json("/containers/json").await?);
+        match self.get_json("/_node/ports").await {
             // An engine of an earlier release.
             Err(error) if error.is_status() => {}
             ingress => ports.extend(of_ingress(&ingress?)),
@@ -70,12 +70,12 @@ impl Engine {
 
     /// What a container will publish that does not run yet.
     pub(super) async fn requested(&self, id: &str) -> reqwest::Result<PublishedPorts> {
-        let container = self.ask(&format!("/containers/{id}/json")).await?;
+        let container = self.get_json(&format!("/containers/{id}/json")).await?;
         let runs = container["State"]["Running"] == true;
         Ok(if runs { PublishedPorts::new() } else { of_request(&container) })
     }
 
-    async fn ask(&self, path: &str) -> reqwest::Result<Value> {
+    async fn get_json(&self, path: &str) -> reqwest::Result<Value> {
         let request = self.client.get(format!("{}{path}", self.url)).timeout(LIMIT);
         let body = request.send().await?.error_for_status()?.bytes().await?;
         Ok(serde_json::from_slice(&body).unwrap_or_default())
@@ -87,7 +87,7 @@ impl Engine {
     }
 }
 
-/// Reports changes until the machine ends. An engine that is gone is waited for; `starts` tells that it is back.
+/// Reports changes until the machine ends. An engine that is gone is waited for; `starts` signals that it is back.
 pub(super) async fn follow(url: String, keys: &Path, mut starts: Receiver<usize>, changes: Sender<Change>) {
     let mut pause = FIRST_PAUSE;
     loop {

@@ -96,7 +96,7 @@ pub(crate) fn ensure(context: &Context, machine: &Machine) -> Result<(), Failure
 }
 
 /// Asks the companion. No machine without one has such ports.
-pub(crate) fn ask(
+pub(crate) fn call_companion(
     context: &Context,
     machine: &Machine,
     request: Request,

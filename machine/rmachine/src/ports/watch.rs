@@ -67,17 +67,17 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("report.log");
         let mut report = File::create(&path).expect("a file");
-        let mut tell = |stage| {
+        let mut report_stage = |stage| {
             let line = Report::Stage { stage, uptime_ms: 1, detail: String::new() }.to_line();
             report.write_all(line.as_bytes()).expect("written");
         };
-        tell(Stage::Engine);
+        report_stage(Stage::Engine);
         // Like the descriptor of a process it becomes readable at the end.
         let (process, alive) = io::pipe().expect("a pipe");
         let mut starts = engine_starts(process.into(), &path).expect("watched");
         assert_eq!(*starts.borrow_and_update(), 1);
-        tell(Stage::Ssh);
-        tell(Stage::Engine);
+        report_stage(Stage::Ssh);
+        report_stage(Stage::Engine);
         let runtime = crate::commands::ssh::runtime().expect("a runtime");
         runtime.block_on(starts.changed()).expect("the machine runs");
         assert_eq!(*starts.borrow_and_update(), 2);

@@ -66,7 +66,7 @@ impl Demo {
         let number = u64::from(kept.address.octets()[3]);
         let member = Member { name: text.into(), url: kept.peer_url(), serves };
         self.members.lock().expect("whole").insert(number, member);
-        // Where nobody serves, nothing listens.
+        // Where no member serves, nothing listens.
         let port = if serves { self.serve(number) } else { 1 };
         let mut config = QemuConfig::new(text, id, "none");
         config.network = Network::Cluster;
@@ -106,10 +106,10 @@ impl Demo {
     /// A command that must be refused, and must change neither the store nor the members.
     fn refused(&self, words: &[&str], parts: &[&str]) {
         let before = (self.record(), self.voters(), self.here.ok(&["ls", "-q"]));
-        let ran = self.here.run(words);
-        assert_ne!(ran.code, 0, "{words:?}: {}", ran.err);
+        let result = self.here.run(words);
+        assert_ne!(result.code, 0, "{words:?}: {}", result.err);
         for part in parts {
-            assert!(ran.err.contains(part), "{words:?} does not say `{part}`: {}", ran.err);
+            assert!(result.err.contains(part), "{words:?} does not say `{part}`: {}", result.err);
         }
         assert_eq!(before, (self.record(), self.voters(), self.here.ok(&["ls", "-q"])), "{words:?}");
     }

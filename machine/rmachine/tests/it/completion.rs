@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::{Workstation, ran};
+use crate::{Workstation, decode_output};
 
 /// What bash would offer for this unfinished line.
 fn offered(here: &Workstation, line: &str) -> String {
@@ -22,9 +22,9 @@ fn offered(here: &Workstation, line: &str) -> String {
         .current_dir(here.store())
         .output()
         .expect("bash runs");
-    let ran = ran(output);
-    assert_eq!(ran.err, "", "{line}");
-    ran.out.trim().to_owned()
+    let result = decode_output(output);
+    assert_eq!(result.err, "", "{line}");
+    result.out.trim().to_owned()
 }
 
 #[test]

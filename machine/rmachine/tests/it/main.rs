@@ -45,13 +45,13 @@ impl Workstation {
     }
 
     fn run(&self, words: &[&str]) -> RunOutput {
-        ran(self.command(words).output().expect("rmachine runs"))
+        decode_output(self.command(words).output().expect("rmachine runs"))
     }
 
     fn ok(&self, words: &[&str]) -> String {
-        let ran = self.run(words);
-        assert_eq!(ran.code, 0, "{words:?}: {}", ran.err);
-        ran.out
+        let result = self.run(words);
+        assert_eq!(result.code, 0, "{words:?}: {}", result.err);
+        result.out
     }
 
     /// A machine whose engine does not answer: nothing listens there.
@@ -67,7 +67,7 @@ impl Workstation {
     }
 }
 
-fn ran(output: Output) -> RunOutput {
+fn decode_output(output: Output) -> RunOutput {
     RunOutput {
         code: output.status.code().unwrap_or(-1),
         out: String::from_utf8_lossy(&output.stdout).into_owned(),
@@ -104,7 +104,7 @@ fn a_machine_without_a_driver_answers_every_question() {
     );
     let config = here.ok(&["config", "m1"]);
     assert!(config.starts_with("--tlsverify\n--tlscacert=\"") && config.ends_with(&format!("-H={url}\n")));
-    let active = ran(here.command(&["active"]).env("DOCKER_HOST", &url).output().expect("it runs"));
+    let active = decode_output(here.command(&["active"]).env("DOCKER_HOST", &url).output().expect("it runs"));
     assert_eq!((active.code, active.out.as_str()), (0, "m1\n"));
     here.ok(&["rm", "-y", "m1"]);
     assert_eq!(here.ok(&["ls", "-q"]), "");
@@ -115,9 +115,9 @@ fn an_engine_that_does_not_answer_gives_eval_nothing_to_run() {
     let here = Workstation::new();
     here.create_none("m1");
     for words in [&["env", "m1"][..], &["config", "m1"]] {
-        let ran = here.run(words);
-        assert_eq!((ran.code, ran.out.as_str()), (1, ""), "{words:?}");
-        assert!(ran.err.starts_with("Error checking TLS connection: "), "{}", ran.err);
+        let result = here.run(words);
+        assert_eq!((result.code, result.out.as_str()), (1, ""), "{words:?}");
+        assert!(result.err.starts_with("Error checking TLS connection: "), "{}", result.err);
     }
     let list = here.ok(&["ls"]);
     assert!(list.contains(" Unknown   Unable to query docker version: "), "{list}");
@@ -146,9 +146,9 @@ fn bad_input_ends_with_a_sentence_a_hint_and_docker_machines_code() {
         (&["inspect", "-f", "{{.Name", "m1"], 1, "not closed"),
         (&["nonsense"], 1, "nonsense"),
     ] {
-        let ran = here.run(words);
-        assert_eq!(ran.code, code, "{words:?}: {}", ran.err);
-        assert!(ran.err.contains(part), "{words:?}: {}", ran.err);
+        let result = here.run(words);
+        assert_eq!(result.code, code, "{words:?}: {}", result.err);
+        assert!(result.err.contains(part), "{words:?}: {}", result.err);
     }
     assert_eq!(here.ok(&["ls", "-q"]), "m1\n", "nothing half-made is left");
     here.ok(&["rm", "-f", "m2"]);
@@ -248,12 +248,14 @@ fn a_store_can_be_moved() {
     let here = Workstation::new();
     let (old, new) = (here.store().join("old"), here.store().join("new"));
     let run = |store: &Path, words: &[&str]| {
-        ran(Command::new(env!("CARGO_BIN_EXE_rmachine"))
-            .arg("-s")
-            .arg(store)
-            .args(words)
-            .output()
-            .expect("it runs"))
+        decode_output(
+            Command::new(env!("CARGO_BIN_EXE_rmachine"))
+                .arg("-s")
+                .arg(store)
+                .args(words)
+                .output()
+                .expect("it runs"),
+        )
     };
     let url = Engine::start(&new).url();
     assert_eq!(run(&old, &["create", "-d", "none", "--url", &url, "m1"]).code, 0);

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use crate::engine::Engine;
-use crate::{SILENT, Workstation, ran, read};
+use crate::{SILENT, Workstation, decode_output, read};
 
 /// A machine as docker-machine 0.16 keeps it, with its keys.
 fn docker_machines(here: &Workstation, name: &str, driver_name: &str, driver: &str) {
@@ -88,7 +88,7 @@ fn under_docker_machines_name_the_store_is_where_others_look_for_it() {
     let run = |words: &[&str]| {
         let mut command = Command::new(&program);
         command.args(words).env_clear().env("HOME", home.path()).stdin(Stdio::null());
-        ran(command.output().expect("it runs"))
+        decode_output(command.output().expect("it runs"))
     };
     assert_eq!(run(&["create", "-d", "none", "--url", SILENT, "m1"]).code, 0);
     assert!(home.path().join(".docker/machine/machines/m1/config.json").exists());
@@ -140,12 +140,12 @@ fn a_typing_error_in_the_last_name_leaves_the_first_alone() {
     let here = Workstation::new();
     here.create_none("m1");
     for action in ["start", "stop", "restart", "kill", "provision", "upgrade"] {
-        let ran = here.run(&[action, "m1", "m2"]);
+        let result = here.run(&[action, "m1", "m2"]);
         // Nothing but this: no word of the first one.
         assert!(
-            ran.code == 1 && ran.err.starts_with("Docker machine \"m2\" does not exist"),
+            result.code == 1 && result.err.starts_with("Docker machine \"m2\" does not exist"),
             "{action}: {}",
-            ran.err
+            result.err
         );
     }
     let refused = here.run(&["create", "-d", "none", "--url", SILENT, "m2", "m1"]);

@@ -141,7 +141,7 @@ fn become_member(
         printer.step(&format!("bootstrapping cluster {cluster}"));
     } else {
         // It may have been in this cluster before.
-        Kv::of(context, cluster)?.forgive_machine(machine.record.id)?;
+        Kv::of(context, cluster)?.readmit_machine(machine.record.id)?;
     }
     if needs_restart {
         if machine.state(READY_LIMIT)? != State::Stopped {

@@ -29,7 +29,7 @@ pub(super) fn start(context: &Context, args: &Start) -> Result<ExitCode, Failure
         let state = machine.state(STATE_LIMIT)?;
         Ok(state != State::Running || is_cut_off(context, &machine.record.name))
     };
-    let names = those(context, &args.name, off)?;
+    let names = select_machines(context, &args.name, off)?;
     if names.is_empty() {
         eprintln!("all machines of cluster `{}` run", args.name);
         return Ok(ExitCode::SUCCESS);
@@ -38,7 +38,7 @@ pub(super) fn start(context: &Context, args: &Start) -> Result<ExitCode, Failure
 }
 
 pub(super) fn stop(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
-    let names = those(context, name, |machine| Ok(machine.state(STATE_LIMIT)? != State::Stopped))?;
+    let names = select_machines(context, name, |machine| Ok(machine.state(STATE_LIMIT)? != State::Stopped))?;
     if names.is_empty() {
         eprintln!("no machine of cluster `{name}` runs");
         return Ok(ExitCode::SUCCESS);
@@ -47,7 +47,7 @@ pub(super) fn stop(context: &Context, name: &MachineName) -> Result<ExitCode, Fa
 }
 
 /// The machines of a cluster for which this holds.
-fn those(
+fn select_machines(
     context: &Context,
     cluster: &MachineName,
     holds: impl Fn(&Machine) -> Result<bool, Failure>,

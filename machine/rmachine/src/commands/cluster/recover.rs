@@ -1,4 +1,4 @@
-//! `rmachine cluster recover`: most members of a store are lost, so it cannot even be told to do without them. A new
+//! `rmachine cluster recover`: most members of a store are lost, so it cannot even remove them. A new
 //! store begins with the data that one machine still has; the others leave the cluster and may join again.
 
 use std::process::ExitCode;
@@ -85,7 +85,7 @@ pub(super) fn recover(context: &Context, args: &Recover) -> Result<ExitCode, Fai
     eprintln!("hint: add machines with `rmachine create --cluster {name} NAME`");
     if !others.is_empty() {
         eprintln!(
-            "hint: take back those that still start with `rmachine cluster join {name} {}`",
+            "hint: add those that still start with `rmachine cluster join {name} {}`",
             others.join(" ")
         );
     }

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use command_guide::complete::{Candidate, Place};
+use command_guide::complete::{Candidate, Position};
 use machine_store::Image;
 use machine_types::{MachineName, State};
 
 use crate::cli::Global;
-use crate::commands::ls::{self, Ask};
+use crate::commands::ls::{self, Detail};
 use crate::commands::tools;
 use crate::context::Context;
 
@@ -16,12 +16,12 @@ use crate::context::Context;
 const STATE_LIMIT: Duration = Duration::from_millis(50);
 
 /// What may stand at this place; nothing if it is no name of ours.
-pub(super) fn at(place: &Place<'_>) -> Option<Vec<Candidate>> {
-    let context = context(place)?;
-    match (place.commands, place.argument) {
+pub(super) fn at(position: &Position<'_>) -> Option<Vec<Candidate>> {
+    let context = context(position)?;
+    match (position.commands, position.argument) {
         ([program @ ("fleetctl" | "kvctl" | "etcdctl")], "words") => {
-            let cluster = flag(place, "cluster").and_then(|name| name.parse().ok());
-            tools::complete(&context, program, cluster.as_ref(), place);
+            let cluster = flag(position, "cluster").and_then(|name| name.parse().ok());
+            tools::complete(&context, program, cluster.as_ref(), position);
             None
         }
         // New names are the user's to find.
@@ -30,7 +30,7 @@ pub(super) fn at(place: &Place<'_>) -> Option<Vec<Candidate>> {
         (["cluster", ..], "name") | (_, "cluster") => Some(clusters(&context)),
         (_, "image" | "images") => Some(images(&context)),
         (["scp"], "from" | "to") => {
-            let machines = machines(&context, place, |state| state != State::Stopped);
+            let machines = machines(&context, position, |state| state != State::Stopped);
             Some(machines.into_iter().map(|(name, about)| (format!("{name}:"), about)).collect())
         }
         (commands, "name" | "names" | "machine" | "machines") => {
@@ -42,29 +42,30 @@ pub(super) fn at(place: &Place<'_>) -> Option<Vec<Candidate>> {
                 }
                 _ => true,
             };
-            Some(machines(&context, place, fits))
+            Some(machines(&context, position, fits))
         }
         _ => None,
     }
 }
 
 /// The store that the command line is about.
-fn context(place: &Place<'_>) -> Option<Context> {
-    let storage_path = flag(place, "storage_path").map(Into::into);
+fn context(position: &Position<'_>) -> Option<Context> {
+    let storage_path = flag(position, "storage_path").map(Into::into);
     Context::new(&Global { storage_path, ..Global::default() }).ok()
 }
 
-fn flag<'a>(place: &Place<'a>, id: &str) -> Option<&'a str> {
-    place.flags.iter().find(|(flag, _)| flag == id).map(|(_, value)| value.as_str())
+fn flag<'a>(position: &Position<'a>, id: &str) -> Option<&'a str> {
+    position.flags.iter().find(|(flag, _)| flag == id).map(|(_, value)| value.as_str())
 }
 
 /// Machines that are not on the command line yet, with driver and state.
-fn machines(context: &Context, place: &Place<'_>, fits: impl Fn(State) -> bool) -> Vec<Candidate> {
+fn machines(context: &Context, position: &Position<'_>, fits: impl Fn(State) -> bool) -> Vec<Candidate> {
     let mut names: Vec<MachineName> = context.store.names().unwrap_or_default();
     names.retain(|name| {
-        name.as_str().starts_with(place.current) && !place.given.iter().any(|word| word == name.as_str())
+        name.as_str().starts_with(position.current)
+            && !position.given.iter().any(|word| word == name.as_str())
     });
-    let items = ls::list(context, &names, STATE_LIMIT, Ask::State).into_iter();
+    let items = ls::list(context, &names, STATE_LIMIT, Detail::State).into_iter();
     let items = items.filter(|item| matches!(item.state, State::Timeout | State::Error) || fits(item.state));
     items.map(|item| (item.name.to_string(), format!("{}, {}", item.state, item.driver))).collect()
 }

@@ -30,14 +30,14 @@ pub(crate) struct Plan {
     _announced: Vec<Lock>,
     /// Whether the cluster begins with this command.
     is_new: bool,
-    /// Founders that must serve before any of them can, or 0 if others decide on that.
+    /// Initial members that must serve before any of them can, or 0 if others decide on that.
     needed: usize,
     /// Machines of this command that failed so far.
     failed: Mutex<BTreeSet<MachineName>>,
 }
 
 impl Plan {
-    /// Tells the other machines of this command that this one will not come.
+    /// Notifies the other machines of this command that this one will not come.
     pub(super) fn note_failure(&self, name: &MachineName) {
         self.failed.lock().unwrap_or_else(PoisonError::into_inner).insert(name.clone());
     }
@@ -123,15 +123,15 @@ pub(crate) fn plan(context: &Context, args: &Create, names: &[MachineName]) -> R
         let voters = seen.members.iter().filter(|member| !member.is_learner);
         cluster.note_voters(&voters.flat_map(|member| member.peer_urls.clone()).collect::<Vec<_>>());
     }
-    let founded = cluster.is_founded();
+    let bootstrapped = cluster.is_bootstrapped();
     let (mut listed, mut token) = (Vec::new(), None);
-    if let Some(url) = args.discovery().filter(|_| !founded) {
+    if let Some(url) = args.discovery().filter(|_| !bootstrapped) {
         match discovery::source(context, url)? {
             Source::Token { service, id } => token = Some((service, id)),
             Source::Nodes(entries) => listed = discovery::addresses(&entries)?,
             file @ Source::File(_) => listed = discovery::addresses(&discovery::entries(&file)?)?,
             Source::Etcd { .. } => {
-                return Err(Failure::new("a cluster cannot be founded through etcd:// yet")
+                return Err(Failure::new("a cluster cannot be bootstrapped through etcd:// yet")
                     .hint("use token://, file:/// or nodes://")
                     .code(3));
             }
@@ -152,13 +152,13 @@ pub(crate) fn plan(context: &Context, args: &Create, names: &[MachineName]) -> R
         entries.insert(machine.clone(), entry);
     }
     let service = token.map(|(service, id)| discovery::prepare(&service, &id, names.len())).transpose()?;
-    let all_found = entries.values().all(|entry| *entry == Entry::Found);
-    let founders = cluster.founders(&listed).len();
+    let all_initial = entries.values().all(|entry| *entry == Entry::Found);
+    let initial = cluster.initial_members(&listed).len();
     keys::cluster_keys(context, &name)?;
     cluster::save(context, &cluster)?;
     Ok(Some(Plan {
-        // Who else founds through a service, or by another command, is not known here.
-        needed: if all_found && service.is_none() && founders == names.len() { founders / 2 + 1 } else { 0 },
+        // Initial members that come through a service, or by another command, are not known here.
+        needed: if all_initial && service.is_none() && initial == names.len() { initial / 2 + 1 } else { 0 },
         name,
         entries,
         listed,
@@ -187,7 +187,7 @@ pub(super) fn withdraw(context: &Context, plan: &Plan) {
 
 /// Initial members whose create failed and is not being repeated: the cluster must not wait for them.
 fn forget_failed_members(context: &Context, cluster: &mut Cluster, names: &[MachineName]) {
-    if !cluster.is_founded() {
+    if !cluster.is_bootstrapped() {
         cluster.members.retain(|name, _| {
             names.contains(name) || context.store.exists(name) || context.store.is_announced(name)
         });

@@ -25,7 +25,7 @@ pub(super) fn check(kind: &dyn DriverKind, args: &Create, extra: Option<&Config>
                 "the engine has no setting `{key}`, which the config's {} has",
                 users_daemon_json::PATH
             ));
-            return Err(failure.hint(meant(nearest_key(key))));
+            return Err(failure.hint(suggestion(nearest_key(key))));
         }
         merge_settings(&mut settings, &user);
     }
@@ -41,7 +41,7 @@ fn check_flag(text: &str) -> Result<(), Failure> {
     let (name, value) = flag.split_once('=').map_or((flag, None), |(name, value)| (name, Some(value)));
     let Some(option) = by_flag(name).filter(|option| !option.key.is_empty()) else {
         let failure = Failure::new(format!("`--engine-opt {text}`: the engine has no setting `{name}`"));
-        return Err(failure.hint(meant(nearest_flag(name))));
+        return Err(failure.hint(suggestion(nearest_flag(name))));
     };
     if FIXED.contains(&option.key) {
         return Err(Failure::new(format!("`--engine-opt {text}`: rmachine itself sets `{name}`"))
@@ -54,7 +54,7 @@ fn check_flag(text: &str) -> Result<(), Failure> {
     }
 }
 
-fn meant(name: Option<&str>) -> String {
+fn suggestion(name: Option<&str>) -> String {
     name.map_or_else(
         || "docs/engine.md lists what it takes, as does `engined --help`".to_owned(),
         |name| format!("is it `{name}`?"),

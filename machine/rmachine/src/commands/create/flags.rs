@@ -44,7 +44,7 @@ pub(crate) struct Create {
     #[arg(long, value_name = "NAME")]
     pub(super) cluster: Option<MachineName>,
     /// How the first machines of the cluster find each other: token://ID,
-    /// token://HOST:PORT/ID, file:///PATH or nodes://A,B [default: told by
+    /// token://HOST:PORT/ID, file:///PATH or nodes://A,B [default: set by
     /// rmachine]
     #[arg(long, value_name = "URL", requires = "cluster")]
     discovery: Option<String>,

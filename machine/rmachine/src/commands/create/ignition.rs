@@ -37,7 +37,7 @@ pub(crate) fn kept(machine: &Machine) -> Result<Option<Config>, Failure> {
     (!path.is_empty()).then(|| read(&machine.place.store.join(path))).transpose()
 }
 
-/// What the engine of a machine is told in its configuration file: ours, with the user's settings.
+/// The configuration file of a machine's engine: ours, with the user's settings.
 pub(crate) fn engine_settings(machine: &Machine, extra: Option<&Config>) -> Result<Value, Failure> {
     let record = &machine.record;
     let mut own = machine_core::ignition::daemon_json(

@@ -26,7 +26,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(180);
 /// For another machine of the cluster to say whether it runs.
 const STATE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Makes a machine known to the others, and writes down what it will be told.
+/// Makes a machine known to the others, and writes its member config.
 pub(crate) fn register(
     context: &Context,
     plan: &Plan,
@@ -58,7 +58,7 @@ pub(crate) fn register(
         cluster.others(name).map(|(name, member)| (name.to_string(), member.address)).collect();
     let bootstrap = match (entry, &plan.service) {
         (Entry::Found, Some(url)) => Bootstrap::Discovery(url.clone()),
-        (Entry::Found, None) => Bootstrap::Founders(cluster.founders(&plan.listed)),
+        (Entry::Found, None) => Bootstrap::Founders(cluster.initial_members(&plan.listed)),
         _ => Bootstrap::Existing(others),
     };
     let (ca, _) = keys::cluster_keys(context, &plan.name)?;
@@ -87,7 +87,7 @@ pub(crate) fn register(
     Ok(machine_store::write_unsynced(&path, part.to_string().as_bytes(), 0o600)?)
 }
 
-/// Removes what the members know of an earlier self, and tells them of this one. One learner at a
+/// Removes the machine's former member from the store, and adds the new one. One learner at a
 /// time is etcd's rule, so this waits for others that are on their way.
 fn add_learner(
     context: &Context,
@@ -101,7 +101,7 @@ fn add_learner(
         for member in kv.members()? {
             let is_here = member.peer_urls.contains(&url);
             if is_here && member.name.is_empty() && member.is_learner {
-                // The answer to an earlier try was lost; nobody has been this member yet.
+                // The answer to an earlier try was lost; this member has never started.
                 return Ok(member.id);
             }
             if is_here || member.name == name.as_str() {
@@ -125,7 +125,7 @@ pub(crate) fn wait_until_voting(
     let name = &machine.record.name;
     let late = |failure: Failure| {
         let hint = format!(
-            "look at `rmachine ssh {name} journalctl -u kv.service`; all founders of a cluster must be made"
+            "look at `rmachine ssh {name} journalctl -u kv.service`; all initial members of a cluster must be made"
         );
         Failure::new(format!("the kv of `{name}` does not serve: {}", failure.message)).hint(hint)
     };

@@ -35,7 +35,7 @@ pub(super) fn left_to_create(
     let (mut finished, mut unfinished) = (Vec::new(), false);
     let cluster = args.cluster_name().map(|name| crate::cluster::find(context, &name)).transpose()?.flatten();
     for name in names {
-        if !context.store.has(name)? || context.store.is_barely_begun(name) {
+        if !context.store.has(name)? || context.store.is_unrecorded(name) {
             // A cluster remembers whom it waits for.
             let member = cluster.as_ref().and_then(|cluster| cluster.members.get(name));
             unfinished |= member.is_some_and(|member| !member.complete);
@@ -126,7 +126,7 @@ fn interrupted_create(
     args: &Create,
     name: &MachineName,
 ) -> Result<Option<Record>, Failure> {
-    if !context.store.has(name)? || context.store.is_barely_begun(name) {
+    if !context.store.has(name)? || context.store.is_unrecorded(name) {
         return Ok(None);
     }
     let found = context.store.load(name)?;

@@ -1,4 +1,4 @@
-//! `--memory`, `--cpus`, `--disk`: the flags that everybody tries first.
+//! `--memory`, `--cpus`, `--disk`: the flags that users try first.
 
 use clap::Args;
 use machine_core::resources::Change;

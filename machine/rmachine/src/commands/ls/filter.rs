@@ -40,12 +40,12 @@ impl Filters {
     }
 
     /// Whether a filter asks what machines are doing, so that they have to be asked.
-    pub(crate) fn ask_for_state(&self) -> bool {
+    pub(crate) fn needs_state(&self) -> bool {
         !self.state.is_empty()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        !self.ask_for_state()
+        !self.needs_state()
             && self.swarm.is_empty()
             && self.driver.is_empty()
             && self.name.is_empty()

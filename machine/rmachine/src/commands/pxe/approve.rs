@@ -95,9 +95,9 @@ mod tests {
         inventory.hear(mac, None, 1000).held = true;
         let others = waiting(&inventory, 1010);
         assert_eq!(others, [mac]);
-        let said = answer(typo, inventory.machines.get(&typo), &others, 1010);
-        assert!(said.contains("has not asked yet") && said.contains(&mac.to_string()), "{said}");
-        assert!(said.contains(&format!("pxe forget {typo}")), "{said}");
+        let message = answer(typo, inventory.machines.get(&typo), &others, 1010);
+        assert!(message.contains("has not asked yet") && message.contains(&mac.to_string()), "{message}");
+        assert!(message.contains(&format!("pxe forget {typo}")), "{message}");
         let known = inventory.machines.get(&mac);
         assert!(answer(mac, known, &[], 1010).contains("within seconds"));
         assert!(answer(mac, known, &[], 1100).contains("restart it"));

@@ -12,7 +12,7 @@ use crate::table::align;
 
 /// Seconds. Firmware that wants to boot asks every few seconds.
 const SILENCE: u64 = 60;
-/// Seconds after which a machine that was told what to load will not come any more: its invitation ran out.
+/// Seconds after which a machine that received its boot script will not come any more: its invitation ran out.
 const GONE: u64 = 15 * 60;
 
 pub(super) fn list(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
@@ -105,19 +105,21 @@ mod tests {
         let mac = Mac([0x52, 0x54, 0, 0, 0, 1]);
         let mut inventory = Inventory::default();
         inventory.hear(mac, None, 1000);
-        let said = |inventory: &Inventory, now: u64| describe(&inventory.machines[&mac], now);
-        assert_eq!(said(&inventory, 1005), format!("waits; approve it with `rmachine pxe approve {mac}`"));
+        let message = |inventory: &Inventory, now: u64| describe(&inventory.machines[&mac], now);
+        assert_eq!(message(&inventory, 1005), format!("waits; approve it with `rmachine pxe approve {mac}`"));
         assert!(
-            said(&inventory, 1078).starts_with("asked, and is silent for 78 s;"),
+            message(&inventory, 1078).starts_with("asked, and is silent for 78 s;"),
             "{}",
-            said(&inventory, 1078)
+            message(&inventory, 1078)
         );
         inventory.approve(mac, None, Approval::Always);
-        assert_eq!(said(&inventory, 1005), "approved");
-        assert_eq!(said(&inventory, 1600), "approved, and silent for 10 min; restart it");
+        assert_eq!(message(&inventory, 1005), "approved");
+        assert_eq!(message(&inventory, 1600), "approved, and silent for 10 min; restart it");
         inventory.give_secret(mac, None, [0; 16], 2000).expect("approved");
-        assert_eq!(said(&inventory, 2001), "was told what to load");
-        assert!(said(&inventory, 2078).contains("silent for 78 s: its system has not requested its config"));
+        assert_eq!(message(&inventory, 2001), "was told what to load");
+        assert!(
+            message(&inventory, 2078).contains("silent for 78 s: its system has not requested its config")
+        );
     }
 
     #[test]

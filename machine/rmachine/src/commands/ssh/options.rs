@@ -30,7 +30,7 @@ pub(crate) struct Tunnel {
 
 /// Flags without a value that change nothing here: compression, verbosity, no forwarding, address families.
 const ACCEPTED: &str = "Cqvaxk46";
-/// Settings for `-o` that hold anyway, or only concern the client's own files and patience.
+/// Settings for `-o` that hold anyway, or only concern the client's own files and timeouts.
 const SETTINGS: [&str; 14] = [
     "stricthostkeychecking",
     "userknownhostsfile",
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn tunnels_listen_on_loopback_unless_told_otherwise() {
+    fn tunnels_listen_on_loopback_by_default() {
         let shown = |text: &str| {
             tunnel(text).map(|it| format!("{}:{} {} {}", it.listen.0, it.listen.1, it.host, it.port)).ok()
         };

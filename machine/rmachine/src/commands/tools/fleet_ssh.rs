@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fleetctls_words_tell_whom_to_log_in_to() {
+    fn fleetctls_arguments_select_the_machine() {
         for (line, expected) in [
             ("ssh c", Some("c:")),
             ("--debug ssh c uptime", Some("c:uptime")),

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use machine_testbed::SECRET;
 use serde_json::{Value, json};
 
-use crate::{RunOutput, ran};
+use crate::{RunOutput, decode_output};
 
 /// A home directory, which is also `PATH`, with rmachine installed as `docker-machine`.
 struct Home {
@@ -51,7 +51,7 @@ impl Home {
     }
 
     fn run(&self, line: &str) -> RunOutput {
-        let output = ran(self.command(line).output().unwrap());
+        let output = decode_output(self.command(line).output().unwrap());
         println!("$ {line}\n{}{}", output.out, output.err);
         output
     }
