@@ -48,6 +48,7 @@ const EDGES: &[(&str, &[&str])] = &[
 /// Crates of no area's own business, which every area may use.
 const EVERYWHERE: &[&str] = &[
     "blocking-http",
+    "capability-names",
     "command-guide",
     "dhcp-packet",
     "engine-options",
@@ -203,15 +204,15 @@ fn misplaced_crates(ours: &[&Package]) -> Vec<String> {
     let root = cargo::root();
     let mut findings = Vec::new();
     for package in ours {
-        let folder = package.manifest_path.parent().unwrap_or(Path::new("/"));
-        let depth = folder.strip_prefix(&root).map_or(9, |inside| inside.components().count());
-        let name = folder.file_name().unwrap_or_default().to_string_lossy();
+        let directory = package.manifest_path.parent().unwrap_or(Path::new("/"));
+        let depth = directory.strip_prefix(&root).map_or(9, |inside| inside.components().count());
+        let name = directory.file_name().unwrap_or_default().to_string_lossy();
         let expected = if package.name == "system-tests" { "tests" } else { &package.name };
         if depth > 2 || name != expected {
             findings.push(format!(
-                "crate {} lies in {}: two levels, folder = name",
+                "crate {} lies in {}: two levels, directory = name",
                 package.name,
-                folder.display()
+                directory.display()
             ));
         }
         let manifest = std::fs::read_to_string(&package.manifest_path).unwrap_or_default();

@@ -117,7 +117,7 @@ impl<'de> serde::de::Visitor<'de> for StringOrList {
 
     fn visit_seq<A: serde::de::SeqAccess<'de>>(self, mut items: A) -> Result<Self::Value, A::Error> {
         let mut list = Vec::new();
-        // What is not a list of strings is no string either: so Docker has it.
+        // Docker reports anything but a list as an invalid string.
         let wrong = |_| serde::de::Error::invalid_type(serde::de::Unexpected::Seq, &StringOrList);
         while let Some(item) = items.next_element().map_err(wrong)? {
             list.push(item);

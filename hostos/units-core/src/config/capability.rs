@@ -1,12 +1,10 @@
 //! Names of capabilities and sets of them as bits.
 
-use caps::Capability;
-
 use super::Section;
 
 /// Every known capability.
 pub fn all() -> u64 {
-    caps::all().iter().map(Capability::bitmask).sum()
+    (1 << capability_names::COUNT) - 1
 }
 
 /// The set that the lines of a key add up to: words add, words behind `~` take away, an empty line
@@ -26,6 +24,32 @@ pub(crate) fn parse_set(section: &Section<'_>, key: &str) -> Option<u64> {
     set
 }
 
-fn bit(name: &str) -> Option<u64> {
-    Some(name.parse::<Capability>().ok()?.bitmask())
+/// systemd requires the prefix and ignores case.
+pub(super) fn bit(name: &str) -> Option<u64> {
+    let has_prefix = name.get(..4)?.eq_ignore_ascii_case("CAP_");
+    capability_names::number(name).filter(|_| has_prefix).map(|number| 1 << number)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::confinement::Confinement;
+
+    #[test]
+    fn names_need_their_prefix_in_any_case() {
+        assert_eq!(["CAP_KILL", "cap_kill", "KILL", "CAP_X"].map(bit), [Some(32), Some(32), None, None]);
+        assert_eq!(all(), 0x1ff_ffff_ffff);
+    }
+
+    #[test]
+    fn hardening_drops_six_capabilities() {
+        let hardened = Confinement {
+            no_modules: true,
+            no_clock: true,
+            no_kernel_log: true,
+            no_raw_io: true,
+            ..Confinement::default()
+        };
+        assert_eq!(hardened.lost_capabilities(), 0xc_0a03_0000);
+    }
 }

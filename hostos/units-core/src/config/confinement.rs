@@ -102,18 +102,15 @@ impl Confinement {
 
     /// Capabilities that the processes lose as well.
     pub fn lost_capabilities(&self) -> u64 {
-        use caps::Capability::{
-            CAP_MKNOD, CAP_SYS_MODULE, CAP_SYS_RAWIO, CAP_SYS_TIME, CAP_SYSLOG, CAP_WAKE_ALARM,
-        };
         let rules = [
-            (self.no_modules, CAP_SYS_MODULE),
-            (self.no_clock, CAP_SYS_TIME),
-            (self.no_clock, CAP_WAKE_ALARM),
-            (self.no_kernel_log, CAP_SYSLOG),
-            (self.no_raw_io, CAP_SYS_RAWIO),
-            (self.no_raw_io, CAP_MKNOD),
+            (self.no_modules, "CAP_SYS_MODULE"),
+            (self.no_clock, "CAP_SYS_TIME"),
+            (self.no_clock, "CAP_WAKE_ALARM"),
+            (self.no_kernel_log, "CAP_SYSLOG"),
+            (self.no_raw_io, "CAP_SYS_RAWIO"),
+            (self.no_raw_io, "CAP_MKNOD"),
         ];
-        rules.iter().filter(|(lost, _)| *lost).map(|(_, capability)| capability.bitmask()).sum()
+        rules.iter().filter(|(lost, _)| *lost).filter_map(|(_, name)| super::capability::bit(name)).sum()
     }
 }
 
