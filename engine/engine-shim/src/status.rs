@@ -42,23 +42,30 @@ pub fn start_of(pid: i32) -> Option<u64> {
     rest.split(' ').nth(19)?.parse().ok()
 }
 
+/// Whether the kernel killed a process of this cgroup for lack of memory.
+pub fn was_out_of_memory(cgroup: &Cgroup) -> bool {
+    let v1 = cgroup.v1.iter().map(|dir| dir.join("memory.oom_control"));
+    v1.chain(cgroup.v2.iter().map(|dir| dir.join("memory.events")))
+        .any(|path| counter(&path, &["oom_kill"]) > 0)
+}
+
 /// How often this cgroup was out of memory: programs the kernel killed for it, and one more while it may not
 /// kill any and lets them wait.
 pub fn memory_shortages(cgroup: &Cgroup) -> u64 {
-    let count = |path: std::path::PathBuf| {
-        let text = std::fs::read_to_string(path).unwrap_or_default();
-        let of = |line: &str| {
-            let number = line.strip_prefix("oom_kill ").or(line.strip_prefix("under_oom "))?;
-            number.trim().parse::<u64>().ok()
-        };
-        text.lines().filter_map(of).sum::<u64>()
-    };
+    let count = |path: std::path::PathBuf| counter(&path, &["oom_kill", "under_oom"]);
     let v1 = cgroup
         .v1
         .iter()
         .filter(|dir| dir.to_string_lossy().contains("memory"))
         .map(|dir| count(dir.join("memory.oom_control")));
     v1.chain(cgroup.v2.iter().map(|dir| count(dir.join("memory.events")))).sum()
+}
+
+/// The sum of these keys in a cgroup file of `KEY NUMBER` lines.
+fn counter(path: &std::path::Path, keys: &[&str]) -> u64 {
+    let text = std::fs::read_to_string(path).unwrap_or_default();
+    let pairs = text.lines().filter_map(|line| line.split_once(' '));
+    pairs.filter(|(key, _)| keys.contains(key)).filter_map(|(_, number)| number.parse::<u64>().ok()).sum()
 }
 
 /// Moves the shim out of the engine's own cgroups. Done late, because it can
@@ -78,6 +85,18 @@ mod tests {
         let me = std::process::id() as i32;
         assert!(start_of(me).is_some_and(|start| start > 0));
         assert_eq!(start_of(0), None);
+    }
+
+    #[test]
+    fn a_group_that_waits_for_memory_is_short_of_it_but_has_lost_no_process() {
+        let dir = tempfile::Builder::new().prefix("memory").tempdir().unwrap();
+        let cgroup = Cgroup { v1: vec![dir.path().into()], ..Cgroup::default() };
+        for (text, wanted) in
+            [("oom_kill_disable 1\nunder_oom 1\noom_kill 0", (false, 1)), ("oom_kill 2", (true, 2))]
+        {
+            std::fs::write(dir.path().join("memory.oom_control"), text).unwrap();
+            assert_eq!((was_out_of_memory(&cgroup), memory_shortages(&cgroup)), wanted);
+        }
     }
 
     #[test]

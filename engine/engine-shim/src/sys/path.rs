@@ -45,7 +45,7 @@ pub fn openat2(
             )
         };
         match owned(result) {
-            // The kernel asks to retry when a rename raced with a `..`.
+            // The kernel requires a retry when a rename raced with a `..`.
             Err(error) if matches!(error.raw_os_error(), Some(libc::EAGAIN | libc::EINTR)) => {}
             done => return done,
         }

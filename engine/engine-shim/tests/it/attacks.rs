@@ -23,7 +23,7 @@ async fn the_runtimes_binary_cannot_be_overwritten() {
     std::fs::set_permissions(image(&rig).join("evil"), std::os::unix::fs::PermissionsExt::from_mode(0o755))
         .unwrap();
     let _ = rig.run(rig.spec(&["/evil"])).await;
-    // A container that lies in wait for whoever enters it.
+    // A container that lies in wait for a process that enters it.
     let script = "echo up; while :; do for p in /proc/[0-9]*; do \
                   case $p in /proc/1) ;; *) echo evil 2>/dev/null > $p/exe && echo WROTE;; esac; done; done";
     let mut spec = rig.shell(script);
