@@ -122,7 +122,7 @@ impl Engine {
             return;
         }
         let mut client = self.client();
-        // What cannot be removed by asking ends with the signals below, or is reported by the next run.
+        // What cannot be removed through the API ends with the signals below, or is reported by the next run.
         if let Ok(Value::Array(list)) = client.call("GET", "/containers/json?all=1", Body::Nothing) {
             for container in &list {
                 let _ = self.remove(&mut client, container["Id"].as_str().unwrap_or_default());

@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ratio_is_ours_by_dockerds_and_judged_by_the_aim() {
+    fn a_ratio_is_ours_by_dockerds_and_compared_with_the_target() {
         let faster = row(Aim::AtMostOfDockerd(0.2), &[100.0, 90.0, 110.0], &[10.0]);
         assert_eq!((faster.ratio(), faster.holds()), (Some(0.1), Some(true)));
         assert_eq!(row(Aim::TimesDockerd(3.0), &[10.0], &[29.0]).holds(), Some(false));
