@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use serde_json::Value;
 
 use crate::settings::check_support;
-use crate::{Settings, values};
+use crate::{GenericResource, Settings, generic_resources, values};
 
 /// Where the API is served.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -122,6 +122,10 @@ pub struct Config {
     pub shutdown_timeout: i64,
     /// Where figures for Prometheus are served, besides the API.
     pub metrics: Option<std::net::SocketAddr>,
+    /// What swarm tasks can reserve here.
+    pub generic_resources: Vec<GenericResource>,
+    /// For `swarm init` and `swarm join` without `--advertise-addr`.
+    pub swarm_advertise_addr: Option<String>,
     /// Only say whether the settings are good.
     pub validate: bool,
     /// What was accepted without effect, for the log.
@@ -227,6 +231,8 @@ impl Config {
             live_restore: get.flag("live-restore", true),
             shutdown_timeout: settings.get("shutdown-timeout").and_then(Value::as_i64).unwrap_or(15),
             metrics: read_metrics(&get)?,
+            generic_resources: generic_resources::parse(&get.list("node-generic-resources"))?,
+            swarm_advertise_addr: get.text("swarm-default-advertise-addr").filter(|text| !text.is_empty()),
             validate: false,
             notes,
         })

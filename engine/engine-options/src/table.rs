@@ -232,17 +232,19 @@ pub const OPTIONS: &[Opt] = &[
             Number,
             "MTU of the swarm control plane",
         ),
-        Idle("there is no swarm control plane"),
+        Idle("the swarm control plane uses TCP, which discovers the MTU"),
     ),
     is(
         opt("network-diagnostic-port", "network-diagnostic-port", Number, "Port of swarm's diagnostics"),
-        Refused("there is no swarm network to diagnose; look at docker network inspect"),
+        Refused("swarm networks have no diagnostic server; look at docker network inspect"),
     ),
     opt("no-new-privileges", "no-new-privileges", Bool, "Set no-new-privileges for containers"),
     opt("no-proxy", "no-proxy", Text, "Hosts reached without a proxy, by commas [default: $NO_PROXY]"),
-    is(
-        opt("node-generic-resource", "node-generic-resources", List, "Advertise resources to a swarm"),
-        Refused("there is no swarm; use fleet metadata"),
+    opt(
+        "node-generic-resource",
+        "node-generic-resources",
+        List,
+        "Resources for swarm tasks, as gpu=2 or gpu=ID",
     ),
     opt("oom-score-adjust", "oom-score-adjust", Number, "oom_score_adj of the engine"),
     short(
@@ -268,14 +270,11 @@ pub const OPTIONS: &[Opt] = &[
     ),
     short(opt("storage-driver", "storage-driver", Text, "Storage driver: overlay2"), 's'),
     opt("storage-opt", "storage-opts", List, "Options of the storage driver"),
-    is(
-        opt(
-            "swarm-default-advertise-addr",
-            "swarm-default-advertise-addr",
-            Text,
-            "Address advertised to a swarm",
-        ),
-        Idle("there is no swarm"),
+    opt(
+        "swarm-default-advertise-addr",
+        "swarm-default-advertise-addr",
+        Text,
+        "Address or interface for swarm init and join without --advertise-addr",
     ),
     opt("tls", "tls", Bool, "Use TLS; implied by --tlsverify"),
     opt("tlscacert", "tlscacert", Text, "Trust clients with certificates of this CA"),

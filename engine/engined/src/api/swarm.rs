@@ -15,7 +15,10 @@ const NO_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm ini
 
 /// Passes the call on, and the response back.
 pub(super) async fn forward(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
-    let request = request_of(call).await?;
+    let mut request = request_of(call).await?;
+    if let ("/swarm/init" | "/swarm/join", Some(address)) = (call.path, &d.config.swarm_advertise_addr) {
+        request = request.map(|body| with_advertise_addr(&body, address).unwrap_or(body));
+    }
     if request.method() == "POST" && ["/swarm/init", "/swarm/join", "/swarm/leave"].contains(&call.path) {
         let response = d.swarm.change_membership(request).await.map_err(unavailable)?;
         return Ok(call.ex.reply(response.status(), &content_type(&response), response.body()).await?);
@@ -43,6 +46,18 @@ async fn request_of(call: &mut Call<'_>) -> Result<Request<Bytes>, ApiError> {
     request.body(body.into()).map_err(|error| ApiError::bad(error.to_string()))
 }
 
+/// `None` if the body names an address itself, or is invalid, which fleetd reports.
+fn with_advertise_addr(body: &[u8], address: &str) -> Option<Bytes> {
+    const KEY: &str = "AdvertiseAddr";
+    let mut fields: serde_json::Map<_, _> = serde_json::from_slice(body).ok()?;
+    fields.retain(|key, value| !(key.eq_ignore_ascii_case(KEY) && (value.is_null() || *value == "")));
+    if fields.keys().any(|key| key.eq_ignore_ascii_case(KEY)) {
+        return None;
+    }
+    fields.insert(KEY.into(), address.into());
+    serde_json::to_vec(&fields).ok().map(Bytes::from)
+}
+
 async fn relay(call: &mut Call<'_>, response: Response<Body>) -> ApiResult {
     let (status, content_type) = (response.status(), content_type(&response));
     let is_whole = response.headers().contains_key(CONTENT_LENGTH) || status == StatusCode::NO_CONTENT;
@@ -68,4 +83,19 @@ fn content_type<B>(response: &Response<B>) -> String {
 
 fn unavailable(reason: impl ToString) -> ApiError {
     ApiError::Status(StatusCode::SERVICE_UNAVAILABLE, reason.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_address_never_replaces_the_clients() {
+        for body in ["{}", r#"{"AdvertiseAddr":""}"#, r#"{"advertiseaddr":null}"#] {
+            assert_eq!(with_advertise_addr(body.as_bytes(), "eth1").unwrap(), r#"{"AdvertiseAddr":"eth1"}"#);
+        }
+        for body in [r#"{"advertiseAddr":"eth0"}"#, "[", ""] {
+            assert_eq!(with_advertise_addr(body.as_bytes(), "eth1"), None);
+        }
+    }
 }

@@ -147,11 +147,11 @@ const WALK: &[(&str, &str, Outcome)] = &[
     ("metrics-addr", "127.0.0.1:9323", Effect(|c| c.metrics.is_some_and(|m| m.port() == 9323))),
     ("mtu", "1400", Effect(|c| c.mtu == 1400)),
     ("mtu", "-5", Refused("invalid default MTU: -5")),
-    ("network-control-plane-mtu", "1400", Note("there is no swarm control plane")),
+    ("network-control-plane-mtu", "1400", Note("discovers the MTU")),
     ("network-diagnostic-port", "9999", Refused("look at docker network inspect")),
     ("no-new-privileges", "true", Effect(|c| c.no_new_privileges)),
     ("no-proxy", "a,10.0.0.0/8", Effect(|c| c.proxies.except == "a,10.0.0.0/8")),
-    ("node-generic-resource", "gpu=1", Refused("use fleet metadata")),
+    ("node-generic-resource", "gpu=1", Effect(|c| c.generic_resources.len() == 1)),
     ("oom-score-adjust", "-5", Effect(|c| c.oom_score_adjust == Some(-5))),
     ("pidfile", "/p", Effect(|c| c.pidfile == Path::new("/p"))),
     ("raw-logs", "true", Note("logs have no colours")),
@@ -168,7 +168,7 @@ const WALK: &[(&str, &str, Outcome)] = &[
     ("storage-driver", "btrfs", Refused("use overlay2")),
     ("storage-opt", "overlay2.override_kernel_check=true", Same),
     ("storage-opt", "overlay2.size=1G", Refused("by the file system of the data root")),
-    ("swarm-default-advertise-addr", "x", Note("there is no swarm")),
+    ("swarm-default-advertise-addr", "x", Effect(|c| c.swarm_advertise_addr.as_deref() == Some("x"))),
     ("tls", "true", Effect(|c| c.default_tls_address.is_none())),
     ("tlsverify", "true", Effect(|c| c.default_tls_address == Some("127.0.0.1:2376"))),
     ("tls", "true", Effect(|c| c.tls.as_ref().is_some_and(|t| t.client_ca.is_none()))),
@@ -285,7 +285,7 @@ fn no_flag_is_forgotten() {
     let elsewhere = ["config-file", "tlscacert", "tlscert", "tlskey", "daemon"];
     let walked: BTreeSet<&str> = WALK.iter().map(|w| w.0).chain(elsewhere).collect();
     let left: Vec<_> = known.difference(&walked).collect();
-    assert!(left.is_empty(), "flags that nobody tried: {left:?}");
+    assert!(left.is_empty(), "flags without a test: {left:?}");
     for option in OPTIONS.iter().chain(FILE_ONLY) {
         if let Support::Refused(sentence) | Support::Only(_, sentence) = option.support {
             assert!(sentence.len() > 20, "{}: what is to be used instead?", option.flag);
