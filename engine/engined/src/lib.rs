@@ -5,8 +5,6 @@
 //! stopped when it ends, unless `--live-restore=false` says so: each has a shim of its own.
 
 mod api;
-mod claim;
-mod clock;
 mod daemon;
 mod listen;
 mod options;
@@ -66,7 +64,7 @@ fn serve(config: Config, args: Vec<OsString>) -> anyhow::Result<()> {
     for note in &config.notes {
         tracing::info!("{note}");
     }
-    let _claim = claim::take(&config)?;
+    let _claim = engine_data::claim::take(&config)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(WORKERS)
         .max_blocking_threads(BLOCKING)

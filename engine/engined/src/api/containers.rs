@@ -7,15 +7,15 @@ use engine_core::filters::Filters;
 use engine_core::lifecycle::{State, StopReason};
 use engine_core::update::Update;
 use engine_core::{Error, Result, signal};
+use engine_host::clock;
+use engine_host::host::LocalSystem;
 use engine_image::Platform;
 use http::StatusCode;
 use serde_json::{Value, json};
 
 use super::call::{ApiError, ApiResult, Call, blocking, parse_json};
-use crate::clock;
 use crate::daemon::Daemon;
 use crate::daemon::events::attributes;
-use crate::daemon::host::LocalSystem;
 use crate::daemon::list::ListOptions;
 
 pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {

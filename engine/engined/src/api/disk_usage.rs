@@ -66,7 +66,7 @@ fn disk_usage(d: &Arc<Daemon>, legacy: bool) -> Result<Value, Error> {
         .into_iter()
         .map(|v| {
             let mut line = v.json(d.volumes.root());
-            let size = crate::daemon::volumes::directory_size(&d.volumes.data_dir(&v.name));
+            let size = engine_data::volumes::directory_size(&d.volumes.data_dir(&v.name));
             line["UsageData"] = json!({ "RefCount": d.users_of_volume(&v.name).len(), "Size": size });
             line
         })

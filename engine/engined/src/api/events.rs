@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use engine_core::filters::Filters;
 use engine_core::timestamp::{self, Nanos};
+use engine_host::clock;
 use http::StatusCode;
 use tokio::sync::broadcast::error::RecvError;
 
 use super::call::{ApiError, ApiResult, Call};
-use crate::clock;
 use crate::daemon::Daemon;
 use crate::daemon::events::Event;
 

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use engine_core::filters::Filters;
 use engine_core::timestamp::{self, Nanos};
+use engine_host::clock;
 use engine_image::{Image, ImageId, Removed, Usage};
 use http::StatusCode;
 use serde_json::{Value, json};
 
 use super::call::{ApiError, ApiResult, Call, blocking};
-use crate::clock;
 use crate::daemon::Daemon;
 use crate::daemon::events::attributes;
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine_core::timestamp::{self, Nanos};
+use engine_data::logfile::{Entry, Follower, files, find_tail, parse_line};
 use engine_runtime::Streams;
 use http::StatusCode;
 use tokio::sync::mpsc;
@@ -12,7 +13,6 @@ use tokio::sync::mpsc;
 use super::call::{ApiError, ApiResult, Call};
 use crate::daemon::Daemon;
 use crate::daemon::container::Container;
-use crate::daemon::logfile::{Entry, Follower, files, find_tail, parse_line};
 
 /// Frames are sent in pieces of about this size.
 const PIECE: usize = 256 * 1024;
@@ -169,7 +169,7 @@ struct Sink<'a> {
 impl Sink<'_> {
     /// Everything that is there. False: nothing more is wanted.
     fn drain(&mut self, follower: &mut Follower) -> std::io::Result<bool> {
-        while let Some(line) = follower.next()? {
+        while let Some(line) = follower.next_line()? {
             if !parse_line(line.trim_ascii_end(), &mut self.entry) {
                 continue;
             }

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use engine_api::network::{NetworkConnect, NetworkCreate, NetworkDisconnect};
 use engine_core::filters::Filters;
 use engine_core::{Error, timestamp};
+use engine_host::clock;
 use http::StatusCode;
 use serde_json::{Value, json};
 
 use super::call::{ApiError, ApiResult, Call, blocking, parse_json};
 use super::swarm_networks;
-use crate::clock;
 use crate::daemon::Daemon;
 use crate::daemon::events::attributes;
 use crate::daemon::networks::{NetRecord, Role};

@@ -19,7 +19,7 @@ pub(super) async fn ping(daemon: &Daemon, call: &mut Call<'_>) -> ApiResult {
 
 pub(super) async fn version(daemon: &Daemon, call: &mut Call<'_>) -> ApiResult {
     let built = version::build_time();
-    let kernel = crate::daemon::host::kernel_version();
+    let kernel = engine_host::host::kernel_version();
     let mut body = json!({
         "Platform": { "Name": "rmachine engine" },
         "Components": [{

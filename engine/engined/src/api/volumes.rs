@@ -5,14 +5,15 @@ use std::sync::Arc;
 
 use engine_core::Error;
 use engine_core::filters::Filters;
+use engine_data::volumes::Volume;
+use engine_host::random;
 use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::call::{ApiError, ApiResult, Call};
+use crate::daemon::Daemon;
 use crate::daemon::events::attributes;
-use crate::daemon::volumes::Volume;
-use crate::daemon::{Daemon, random};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename(deserialize = "volume.CreateOptions"), rename_all = "PascalCase", default)]
@@ -82,7 +83,7 @@ pub(super) async fn remove(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> 
     }
     match d.volumes.remove(name) {
         Ok(()) => d.emit_volume_destroyed(name),
-        Err(crate::daemon::volumes::VolumeError::Missing(_)) if force => {}
+        Err(engine_data::volumes::VolumeError::Missing(_)) if force => {}
         Err(error) => return Err(Error::from(error).into()),
     }
     call.empty(StatusCode::NO_CONTENT).await
@@ -103,7 +104,7 @@ pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
             if !wanted || !d.users_of_volume(&volume.name).is_empty() {
                 continue;
             }
-            let size = crate::daemon::volumes::directory_size(&d.volumes.data_dir(&volume.name));
+            let size = engine_data::volumes::directory_size(&d.volumes.data_dir(&volume.name));
             if d.volumes.remove(&volume.name).is_ok() {
                 d.emit_volume_destroyed(&volume.name);
                 freed += size;

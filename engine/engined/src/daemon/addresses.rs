@@ -6,11 +6,12 @@ use engine_api::network::EndpointSettings;
 use engine_core::network::endpoint;
 use engine_core::record::Record;
 use engine_core::{Error, Result};
+use engine_host::random;
 use engine_net::model::Endpoint;
 use engine_net::{address_by_mac, mac_of};
 
+use super::Daemon;
 use super::networks::NetRecord;
-use super::{Daemon, random};
 
 impl Daemon {
     /// An endpoint without an interface yet.

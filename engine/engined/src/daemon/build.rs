@@ -6,6 +6,7 @@ use engine_api::host_config::{HostConfig, Ulimit};
 use engine_build::{BoxFuture, BuildOptions, Fetched, Host, KeptStep, RunStep, StepOutput, StepStream};
 use engine_core::record::Record;
 use engine_core::{Error, Result, names, settings};
+use engine_host::host::{self, LocalSystem};
 use engine_image::registry::AuthConfigs;
 use engine_image::{Event, ImageId, Platform, Reference, RunConfig, Sink, Writable};
 use engine_runtime::spec::Log;
@@ -15,7 +16,6 @@ use tokio::io::AsyncWriteExt;
 
 use super::Daemon;
 use super::container::Container;
-use super::host::{self, LocalSystem};
 
 /// The engine as one build sees it.
 pub(crate) struct BuildHost {
@@ -242,7 +242,7 @@ fn step_record(id: &str, mut config: RunConfig) -> Result<Record> {
     Ok(Record {
         id: id.to_owned(),
         name: names::short(id).to_owned(),
-        created: crate::clock::now(),
+        created: engine_host::clock::now(),
         path: path.clone(),
         args: args.to_vec(),
         config,

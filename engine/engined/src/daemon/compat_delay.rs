@@ -10,11 +10,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use engine_core::record::Record;
+use engine_host::clock;
 use tokio::sync::Notify;
 
 use super::Daemon;
 use super::container::Container;
-use crate::clock;
 
 /// How old a program is before its output is expected to be there.
 const OUTPUT: Duration = Duration::from_millis(40);

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use engine_api::network::EndpointSettings;
 use engine_core::network::endpoint;
 use engine_core::{Error, Result};
+use engine_data::durable::Survive;
 
 use super::Daemon;
 use super::container::Container;
-use super::durable::Survive;
 use super::networks::NetRecord;
 
 const HOST_NETWORK: &str = "container cannot be disconnected from host network or connected to host network";

@@ -9,11 +9,11 @@ use std::time::Duration;
 use engine_core::Result;
 use engine_core::lifecycle::State;
 use engine_core::record::Record;
+use engine_data::durable::Survive;
+use engine_data::record_file::RecordFile;
 use tokio::sync::watch;
 
-use super::durable::Survive;
 use super::exec::ExecSession;
-use super::record_file::RecordFile;
 
 /// A container.
 pub(crate) struct Container {

@@ -11,13 +11,14 @@ use engine_core::create::{Assigned, CreateRequest, Plan};
 use engine_core::mounts::{self, Planned};
 use engine_core::record::Mounted;
 use engine_core::{Error, Result, names};
+use engine_data::volumes::Volume;
+use engine_data::{durable, layout};
+use engine_host::host::LocalSystem;
+use engine_host::{clock, random};
 use engine_image::{Image, Platform, RunConfig};
 
 use super::container::Container;
-use super::host::LocalSystem;
-use super::volumes::Volume;
-use super::{Daemon, durable, events, layout, random};
-use crate::clock;
+use super::{Daemon, events};
 
 /// How long a creation waits for what the container needs to reach the disk: an image that was made a moment ago, and
 /// volumes that were filled from it.

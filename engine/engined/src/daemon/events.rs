@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use engine_core::record::Record;
 use engine_core::timestamp::Nanos;
+use engine_host::clock;
 use engine_image::ImageId;
 use serde_json::{Value, json};
 use tokio::sync::broadcast;
 
 use super::Daemon;
 use super::container::Container;
-use crate::clock;
 
 /// Past events that can be requested, as in dockerd.
 const KEPT: usize = 256;

@@ -5,12 +5,13 @@ use std::sync::{Arc, Mutex};
 use engine_api::container::ExecConfig;
 use engine_core::record::Record;
 use engine_core::{Error, Result, failure};
+use engine_host::random;
 use engine_runtime::spec::ExecSpec;
 use engine_runtime::{Chunk, RuntimeError, SessionStream, Streams};
 use serde_json::{Value, json};
 
+use super::Daemon;
 use super::container::Container;
-use super::{Daemon, random};
 
 /// How many finished sessions of a container can be inspected.
 const KEPT: usize = 128;

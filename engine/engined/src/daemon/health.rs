@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use engine_api::container::{ExecConfig, HealthResult};
 use engine_core::{health, timestamp};
+use engine_host::clock;
 use engine_image::Healthcheck;
 
 use super::Daemon;
 use super::container::Container;
-use crate::clock;
 
 impl Daemon {
     /// Begins probing, if there is a probe.

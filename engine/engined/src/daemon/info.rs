@@ -1,10 +1,12 @@
 //! What `GET /info` says: the engine's settings and what the host can do.
 
 use engine_api::ApiVersion;
+use engine_host::host;
+use engine_options::GenericResource;
 use engine_options::{Config, Host};
 use serde_json::{Value, json};
 
-use super::{Daemon, host};
+use super::Daemon;
 use crate::version;
 
 impl Daemon {
@@ -68,7 +70,7 @@ impl Daemon {
             "RegistryConfig": self.registry_config(),
             "NCPU": host::cpus(),
             "MemTotal": host::memory_total(),
-            "GenericResources": null,
+            "GenericResources": generic_resources(&config.generic_resources),
             "DockerRootDir": config.data_root,
             "HttpProxy": masked(&config.proxies.http),
             "HttpsProxy": masked(&config.proxies.https),
@@ -156,6 +158,19 @@ fn merge(body: &mut Value, more: Value) {
 
 fn with_slash(mirror: &str) -> String {
     if mirror.ends_with('/') { mirror.to_owned() } else { format!("{mirror}/") }
+}
+
+/// The swarm agent reads them from here.
+fn generic_resources(resources: &[GenericResource]) -> Option<Vec<Value>> {
+    let to_json = |resource: &GenericResource| match resource {
+        GenericResource::Discrete { kind, count } => {
+            json!({ "DiscreteResourceSpec": { "Kind": kind, "Value": count } })
+        }
+        GenericResource::Named { kind, name } => {
+            json!({ "NamedResourceSpec": { "Kind": kind, "Value": name } })
+        }
+    };
+    (!resources.is_empty()).then(|| resources.iter().map(to_json).collect())
 }
 
 /// A proxy's address without the password in it.

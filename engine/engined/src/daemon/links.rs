@@ -9,10 +9,10 @@ use engine_api::host_config::HostConfig;
 use engine_core::network::links::{KnownLink, are_legacy, split, targets};
 use engine_core::record::Record;
 use engine_core::{Error, Result, settings};
+use engine_data::durable::Survive;
 
 use super::Daemon;
 use super::container::Container;
-use super::durable::Survive;
 
 impl Daemon {
     /// Finds the containers that a new one links to.

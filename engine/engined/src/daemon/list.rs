@@ -3,10 +3,10 @@
 use engine_core::filters::Filters;
 use engine_core::record::{Mounted, Record};
 use engine_core::{Result, list};
+use engine_host::clock;
 use serde_json::{Value, json};
 
 use super::Daemon;
-use crate::clock;
 
 /// What `GET /containers/json` was requested.
 #[derive(Default)]

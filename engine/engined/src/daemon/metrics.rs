@@ -8,7 +8,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::{Daemon, host};
+use engine_host::host;
+
+use super::Daemon;
 use crate::version;
 
 /// Upper ends of the buckets, in seconds: Prometheus' defaults, as dockerd has them.

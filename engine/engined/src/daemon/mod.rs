@@ -10,28 +10,21 @@ pub(crate) mod container;
 mod containers;
 mod copy_up;
 pub(crate) mod create;
-mod devices;
 mod dns;
-mod durable;
 mod effects;
 pub(crate) mod events;
 pub(crate) mod exec;
 mod firewall;
 mod health;
-pub(crate) mod host;
 mod info;
 mod inspect;
-mod layout;
 mod links;
 pub(crate) mod list;
-pub(crate) mod logfile;
 mod metrics;
 mod netfiles;
 pub(crate) mod networks;
 mod overlays;
 mod publish;
-pub(crate) mod random;
-mod record_file;
 mod reload;
 mod remove;
 mod resolve;
@@ -46,7 +39,6 @@ mod stop;
 mod sweep;
 mod task_files;
 pub(crate) mod update;
-pub(crate) mod volumes;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -56,6 +48,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use engine_core::settings;
+use engine_data::{identity, layout, volumes};
+use engine_host::host;
 use engine_image::Store;
 use engine_options::Config;
 use engine_runtime::{Runtime, RuntimeConfig, ShimProgram};
@@ -94,7 +88,7 @@ impl Daemon {
             .map_err(|problem| anyhow::anyhow!("failed to set log opts: {problem}"))?;
         let seccomp = seccomp::Profiles::load(&config, host::kernel_version())?;
         let root = &config.data_root;
-        let id = host::engine_id(root)?;
+        let id = identity::engine_id(root)?;
         std::fs::create_dir_all(root.join("containers"))
             .context("could not make the directory of containers")?;
         let store = Store::open(&root.join("image"))

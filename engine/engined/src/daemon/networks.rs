@@ -16,6 +16,7 @@ use engine_core::network::gateway::Candidate;
 use engine_core::record::Record;
 use engine_core::timestamp::Nanos;
 use engine_core::{Error, Result};
+use engine_data::{durable, identity};
 use engine_net::ipam::{self, Source};
 use engine_net::model::{DefaultRoutes, Network, Pool};
 use engine_net::{Firewall, Ports, Subnet, bridge};
@@ -26,7 +27,6 @@ use tokio::sync::watch;
 
 use super::overlays::Overlays;
 use super::stale::Moved;
-use super::{durable, host};
 
 /// A network with everything the API shows of it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -275,7 +275,7 @@ fn sources(config: &Config) -> Result<Vec<Source>> {
         all.extend(ipam::default_sources());
     }
     if all.iter().all(|source| !source.base.is_ipv6()) {
-        let id = host::engine_id(&config.data_root).map_err(|e| Error::internal(e.to_string()))?;
+        let id = identity::engine_id(&config.data_root).map_err(|e| Error::internal(e.to_string()))?;
         all.push(Source { base: unique_local(&id), size: 64 });
     }
     Ok(all)

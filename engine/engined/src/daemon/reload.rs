@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use engine_host::host;
 use engine_image::registry::{Proxies, Registry, RegistryConfig};
 use engine_options::Config;
 use serde_json::json;
 
+use super::Daemon;
 use super::events::attributes;
-use super::{Daemon, host};
 
 /// What may change while the engine runs.
 pub(crate) struct Live {

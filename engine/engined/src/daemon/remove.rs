@@ -114,7 +114,7 @@ impl Daemon {
             ..taken
         })?;
         container.record().name = name.to_owned();
-        if let Err(error) = container.save(super::durable::Survive::PowerCut) {
+        if let Err(error) = container.save(engine_data::durable::Survive::PowerCut) {
             container.record().name.clone_from(&old);
             self.containers.release(name);
             return Err(error.into());

@@ -5,10 +5,11 @@ use std::path::PathBuf;
 use engine_api::host_config::HostConfig;
 use engine_core::record::{Mounted, Record};
 use engine_core::{Error, Result, spec};
+use engine_host::devices;
+use engine_host::host::LocalSystem;
 use engine_runtime::spec::{Mount, MountKind, Namespace, Namespaces, Process, Rootfs, Spec};
 
-use super::host::LocalSystem;
-use super::{Daemon, devices};
+use super::Daemon;
 
 impl Daemon {
     /// The spec of a container, except its cgroup.
@@ -120,7 +121,7 @@ impl Daemon {
     }
 
     fn back_volume(&self, mount: &Mounted, out: &mut Mount) -> Result<()> {
-        use super::volumes::Backing;
+        use engine_data::volumes::Backing;
         let volume = self.volumes.get(&mount.name);
         let volume = volume.ok_or_else(|| Error::missing(format!("get {}: no such volume", mount.name)))?;
         match volume.backing() {

@@ -7,14 +7,15 @@ use std::sync::atomic::Ordering;
 use anyhow::Context;
 use engine_core::lifecycle::Found;
 use engine_core::record::Record;
+use engine_data::layout;
+use engine_data::record_file::RecordFile;
+use engine_host::clock;
 use engine_runtime::Adopted;
 use engine_types::error::chain;
 
+use super::Daemon;
 use super::container::Container;
 use super::effects::exit_of;
-use super::record_file::RecordFile;
-use super::{Daemon, layout};
-use crate::clock;
 
 impl Daemon {
     pub(crate) async fn restore(self: &Arc<Self>) -> anyhow::Result<()> {

@@ -6,13 +6,13 @@ use std::time::Duration;
 use engine_core::failure::{self, StartError};
 use engine_core::record::Record;
 use engine_core::{Error, Result, spec};
+use engine_host::clock;
 use engine_runtime::RuntimeError;
 use engine_types::spec::Spec;
 
 use super::Daemon;
 use super::container::Container;
 use super::effects::{Task, detached};
-use crate::clock;
 
 impl Daemon {
     /// Starts a container for a user. `Ok(false)`: it runs already.
@@ -90,7 +90,7 @@ impl Daemon {
         }
 
         let parent = spec::cgroup_parent(&record.host);
-        let limits = super::devices::resources(&record.host)?;
+        let limits = engine_host::devices::resources(&record.host)?;
         // The network is made on another thread meanwhile.
         let cgroup = async { self.runtime.make_cgroup_below(parent.as_deref(), &container.id, &limits) };
         let (sandbox, cgroup) = tokio::join!(self.build_sandbox(container, record), cgroup);

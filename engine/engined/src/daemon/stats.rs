@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use engine_core::{Error, Result, timestamp};
+use engine_host::{clock, host};
 use serde_json::{Value, json};
 
+use super::Daemon;
 use super::container::Container;
-use super::{Daemon, host};
-use crate::clock;
 
 /// One sample, as the API has it, without its predecessor.
 pub(crate) struct Sample {

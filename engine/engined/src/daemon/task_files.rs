@@ -6,12 +6,12 @@ use std::path::PathBuf;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use engine_core::{Error, Result};
+use engine_data::durable::{self, Survive};
 use engine_node_api::File;
 use engine_runtime::spec::Mount;
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
 use super::Daemon;
-use super::durable::{self, Survive};
 
 /// Lists the targets; each file is named after its position in it.
 const TARGETS: &str = "targets.json";

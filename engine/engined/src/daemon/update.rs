@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use engine_core::update::Update;
 use engine_core::{Error, Result};
+use engine_data::durable::Survive;
+use engine_host::host::LocalSystem;
 use engine_image::config::{History, RootFs, now_rfc3339};
 use engine_image::{ImageConfig, ImageId, Reference, RunConfig};
 
 use super::Daemon;
 use super::container::Container;
-use super::durable::Survive;
-use super::host::LocalSystem;
 
 impl Daemon {
     /// What comes back are warnings.
@@ -21,7 +21,7 @@ impl Daemon {
             |text: String| Error::internal(format!("Cannot update container {}: {text}", container.id));
         if let Some(program) = container.program() {
             program
-                .update(&super::devices::resources(&host)?)
+                .update(&engine_host::devices::resources(&host)?)
                 .map_err(|e| failed(engine_types::error::chain(&e)))?;
         }
         container.record().host = host;

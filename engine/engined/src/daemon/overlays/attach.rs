@@ -8,13 +8,14 @@ use std::time::Duration;
 use engine_api::network::EndpointSettings;
 use engine_core::record::Record;
 use engine_core::{Error, Result, names};
+use engine_host::random;
 use engine_node_api::{Attachment, Attachments, Network, Owner, TASK_LABEL};
 use tokio::time::timeout;
 
 use super::{Applied, Overlays, lock};
+use crate::daemon::Daemon;
 use crate::daemon::container::Container;
 use crate::daemon::networks::NetRecord;
-use crate::daemon::{Daemon, random};
 
 const FILE: &str = "attachments.json";
 const TIMEOUT: Duration = Duration::from_secs(20);

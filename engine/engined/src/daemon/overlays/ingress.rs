@@ -8,6 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use engine_api::network::{EndpointSettings, NetworkCreate};
 use engine_core::record::Record;
 use engine_core::{Error, Result};
+use engine_host::random;
 use engine_net::model::{DefaultRoutes, Endpoint, Protocol, PublishedPort};
 use engine_net::overlay::{Overlay, UPLINK};
 use engine_net::{Openings, bridge};
@@ -15,7 +16,7 @@ use engine_node_api::{IngressPort, Network, NetworkErrors};
 
 use super::{Overlays, lock, translate};
 use crate::daemon::networks::{NetRecord, Role};
-use crate::daemon::{Daemon, publish, random};
+use crate::daemon::{Daemon, publish};
 
 /// The network that leads out of containers that are only in overlays. Users may create it beforehand.
 pub(crate) const GATEWAY_BRIDGE: &str = "docker_gwbridge";

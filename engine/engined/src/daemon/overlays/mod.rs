@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use engine_core::{Error, Result};
+use engine_data::durable::{self, Survive};
 use engine_net::Netns;
 use engine_net::model::Endpoint;
 use engine_net::overlay::Overlay;
@@ -21,7 +22,6 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use super::Daemon;
-use super::durable::{self, Survive};
 use super::networks::Role;
 pub(crate) use ingress::GATEWAY_BRIDGE;
 

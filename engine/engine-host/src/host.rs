@@ -1,19 +1,18 @@
-//! What the engine knows of the machine it runs on. Only reads, except for the engine's own id.
+//! What the engine knows of the machine it runs on.
 
-use std::io::Write;
 use std::path::Path;
 
-use anyhow::Context;
 use engine_core::timestamp;
 
 /// Name and version of the operating system, from os-release.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct OsRelease {
-    pub(crate) pretty: String,
-    pub(crate) version: String,
+pub struct OsRelease {
+    pub pretty: String,
+    pub version: String,
 }
 
-pub(crate) fn os_release() -> OsRelease {
+/// Reads os-release; without one the name is `Linux`.
+pub fn os_release() -> OsRelease {
     let read = |path| std::fs::read_to_string(path).ok();
     parse_os_release(&read("/etc/os-release").or_else(|| read("/usr/lib/os-release")).unwrap_or_default())
 }
@@ -29,12 +28,13 @@ fn parse_os_release(text: &str) -> OsRelease {
     }
 }
 
-pub(crate) fn kernel_version() -> String {
+/// As `uname -r` prints it.
+pub fn kernel_version() -> String {
     proc_line("sys/kernel/osrelease")
 }
 
 /// The host's name.
-pub(crate) fn name() -> String {
+pub fn name() -> String {
     proc_line("sys/kernel/hostname")
 }
 
@@ -42,41 +42,47 @@ fn proc_line(path: &str) -> String {
     std::fs::read_to_string(Path::new("/proc").join(path)).unwrap_or_default().trim().to_owned()
 }
 
-pub(crate) fn sysctl_on(path: &str) -> bool {
+/// Whether this file below /proc/sys holds 1.
+pub fn sysctl_on(path: &str) -> bool {
     proc_line(&format!("sys/{path}")) == "1"
 }
 
-pub(crate) fn cpus() -> usize {
+/// The processors that this process may use.
+pub fn cpus() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 /// Bytes of memory.
-pub(crate) fn memory_total() -> u64 {
+pub fn memory_total() -> u64 {
     let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let line = text.lines().find_map(|l| l.strip_prefix("MemTotal:")).unwrap_or_default();
     line.trim().trim_end_matches("kB").trim().parse::<u64>().unwrap_or(0) * 1024
 }
 
-pub(crate) fn open_files() -> usize {
+/// The number of descriptors of this process.
+pub fn open_files() -> usize {
     std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count)
 }
 
 /// Memory of this process that is really there.
-pub(crate) fn resident_bytes() -> Option<u64> {
+pub fn resident_bytes() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find_map(|l| l.strip_prefix("VmRSS:"))?;
     line.trim().trim_end_matches("kB").trim().parse::<u64>().ok().map(|kib| kib * 1024)
 }
 
-pub(crate) fn threads() -> usize {
+/// The number of threads of this process.
+pub fn threads() -> usize {
     std::fs::read_dir("/proc/self/task").map_or(0, Iterator::count)
 }
 
-pub(crate) fn is_pure_cgroup2() -> bool {
+/// Whether cgroup v2 is the only hierarchy.
+pub fn is_pure_cgroup2() -> bool {
     Path::new("/sys/fs/cgroup/cgroup.controllers").exists()
 }
 
-pub(crate) fn has_controller(name: &str) -> bool {
+/// Whether this cgroup controller is available, in either version.
+pub fn has_controller(name: &str) -> bool {
     if is_pure_cgroup2() {
         let listed = std::fs::read_to_string("/sys/fs/cgroup/cgroup.controllers").unwrap_or_default();
         return listed.split_whitespace().any(|c| c == name);
@@ -84,12 +90,13 @@ pub(crate) fn has_controller(name: &str) -> bool {
     Path::new("/sys/fs/cgroup").join(name).exists()
 }
 
-pub(crate) fn has_swap_limit() -> bool {
+/// Whether cgroups can limit swap.
+pub fn has_swap_limit() -> bool {
     is_pure_cgroup2() || Path::new("/sys/fs/cgroup/memory/memory.memsw.limit_in_bytes").exists()
 }
 
 /// The file system's name as Docker has it.
-pub(crate) fn filesystem_name(path: &Path) -> &'static str {
+pub fn filesystem_name(path: &Path) -> &'static str {
     let magic = nix::sys::statfs::statfs(path).map(|s| s.filesystem_type().0).unwrap_or_default();
     match magic as u64 {
         0xEF53 => "extfs",
@@ -102,32 +109,13 @@ pub(crate) fn filesystem_name(path: &Path) -> &'static str {
     }
 }
 
-pub(crate) fn now_rfc3339() -> String {
+/// The current time as the API shows it.
+pub fn now_rfc3339() -> String {
     timestamp::rfc3339(crate::clock::now())
 }
 
-/// The engine's id, made once and kept in the data root.
-pub(crate) fn engine_id(data_root: &Path) -> anyhow::Result<String> {
-    let path = data_root.join("engine-id");
-    if let Ok(id) = std::fs::read_to_string(&path)
-        && !id.trim().is_empty()
-    {
-        return Ok(id.trim().to_owned());
-    }
-    let bytes: [u8; 16] = rand::random();
-    let hex = hex::encode(bytes);
-    let id = [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-");
-    let write = || -> std::io::Result<()> {
-        let mut file = std::fs::File::create(&path)?;
-        writeln!(file, "{id}")?;
-        file.sync_all()
-    };
-    write().with_context(|| format!("could not write {}", path.display()))?;
-    Ok(id)
-}
-
 /// This machine, for the decisions of engine-core.
-pub(crate) struct LocalSystem;
+pub struct LocalSystem;
 
 impl engine_core::system::System for LocalSystem {
     fn cpus(&self) -> usize {
@@ -163,6 +151,7 @@ impl engine_core::system::System for LocalSystem {
         name()
     }
 }
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -173,13 +162,5 @@ mod tests {
             parse_os_release("NAME=\"X\"\nPRETTY_NAME=\"Debian GNU/Linux 12 (bookworm)\"\nVERSION_ID=12\n");
         assert_eq!(os, OsRelease { pretty: "Debian GNU/Linux 12 (bookworm)".into(), version: "12".into() });
         assert_eq!(parse_os_release("").pretty, "Linux");
-    }
-
-    #[test]
-    fn the_id_is_kept() {
-        let dir = tempfile::tempdir().unwrap();
-        let id = engine_id(dir.path()).unwrap();
-        assert_eq!(engine_id(dir.path()).unwrap(), id);
-        assert_eq!(id.len(), 36);
     }
 }

@@ -7,26 +7,27 @@ use std::{fs, io};
 
 use engine_core::timestamp::{self, Nanos};
 use engine_core::{Error, mounts};
+use engine_host::{clock, random};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{durable, random};
-use crate::clock;
+use crate::durable;
 
 /// A volume.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Volume {
-    pub(crate) name: String,
-    pub(crate) created: Nanos,
-    pub(crate) labels: Option<BTreeMap<String, String>>,
-    pub(crate) options: Option<BTreeMap<String, String>>,
+pub struct Volume {
+    pub name: String,
+    pub created: Nanos,
+    pub labels: Option<BTreeMap<String, String>>,
+    pub options: Option<BTreeMap<String, String>>,
     /// Was given no name by the user.
-    pub(crate) anonymous: bool,
+    pub anonymous: bool,
 }
 
 impl Volume {
-    pub(crate) fn json(&self, root: &Path) -> Value {
+    /// As the API shows it; `root` is [`Volumes::root`].
+    pub fn json(&self, root: &Path) -> Value {
         json!({
             "CreatedAt": timestamp::rfc3339(self.created / 1_000_000_000 * 1_000_000_000),
             "Driver": "local",
@@ -41,7 +42,7 @@ impl Volume {
 
 /// Why a volume could not be made or removed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum VolumeError {
+pub enum VolumeError {
     #[error("{0}")]
     Invalid(String),
     #[error("get {0}: no such volume")]
@@ -55,13 +56,14 @@ pub(crate) enum VolumeError {
 }
 
 /// All volumes.
-pub(crate) struct Volumes {
+pub struct Volumes {
     root: PathBuf,
     all: Mutex<BTreeMap<String, Volume>>,
 }
 
 impl Volumes {
-    pub(crate) fn open(root: PathBuf) -> io::Result<Volumes> {
+    /// Reads all volumes and removes those whose creation was interrupted.
+    pub fn open(root: PathBuf) -> io::Result<Volumes> {
         fs::create_dir_all(&root)?;
         let mut all = BTreeMap::new();
         for entry in fs::read_dir(&root)? {
@@ -80,24 +82,28 @@ impl Volumes {
         Ok(Volumes { root, all: Mutex::new(all) })
     }
 
-    pub(crate) fn root(&self) -> &Path {
+    /// The directory of all volumes.
+    pub fn root(&self) -> &Path {
         &self.root
     }
 
-    pub(crate) fn get(&self, name: &str) -> Option<Volume> {
+    /// The volume with exactly this name.
+    pub fn get(&self, name: &str) -> Option<Volume> {
         self.all.lock().expect("no code panics holding it").get(name).cloned()
     }
 
-    pub(crate) fn list(&self) -> Vec<Volume> {
+    /// All volumes, ordered by name.
+    pub fn list(&self) -> Vec<Volume> {
         self.all.lock().expect("no code panics holding it").values().cloned().collect()
     }
 
-    pub(crate) fn data_dir(&self, name: &str) -> PathBuf {
+    /// The directory that containers mount.
+    pub fn data_dir(&self, name: &str) -> PathBuf {
         self.root.join(name).join("_data")
     }
 
     /// Makes a volume, or finds the one of that name. True when it is new.
-    pub(crate) fn create(&self, mut wanted: Volume) -> Result<(Volume, bool), VolumeError> {
+    pub fn create(&self, mut wanted: Volume) -> Result<(Volume, bool), VolumeError> {
         if wanted.name.is_empty() {
             wanted.name = random::id();
             wanted.anonymous = true;
@@ -121,7 +127,7 @@ impl Volumes {
     }
 
     /// Removes a volume and its data. Whether it is in use is the caller's to know.
-    pub(crate) fn remove(&self, name: &str) -> Result<(), VolumeError> {
+    pub fn remove(&self, name: &str) -> Result<(), VolumeError> {
         let mut all = self.all.lock().expect("no code panics holding it");
         if all.remove(name).is_none() {
             return Err(VolumeError::Missing(name.to_owned()));
@@ -161,9 +167,9 @@ fn check_options(volume: &Volume) -> Result<(), VolumeError> {
     Ok(())
 }
 
-/// What a volume's options ask to be mounted in place of its directory.
+/// What a volume's options mount in place of its directory.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Backing {
+pub enum Backing {
     Directory,
     /// A directory of the host, `type=none,o=bind,device=/path`.
     Bind(PathBuf),
@@ -174,7 +180,8 @@ pub(crate) enum Backing {
 }
 
 impl Volume {
-    pub(crate) fn backing(&self) -> Backing {
+    /// Interprets the options of the local driver.
+    pub fn backing(&self) -> Backing {
         let Some(options) = self.options.as_ref().filter(|o| !o.is_empty()) else {
             return Backing::Directory;
         };
@@ -200,7 +207,7 @@ impl From<VolumeError> for Error {
 }
 
 /// Bytes of the files below a directory; what cannot be read counts nothing.
-pub(crate) fn directory_size(path: &Path) -> u64 {
+pub fn directory_size(path: &Path) -> u64 {
     use std::os::fd::AsFd;
     std::fs::File::open(path).and_then(|dir| engine_image::archive::tree_size(dir.as_fd())).unwrap_or(0)
 }

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 /// How much must survive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Survive {
+pub enum Survive {
     /// A power cut: the file and its name are synced.
     PowerCut,
     /// A crash of the engine: the new file replaces the old one at once.
@@ -18,7 +18,7 @@ pub(crate) enum Survive {
 }
 
 /// Replaces the file at `path`.
-pub(crate) fn write<T: Serialize>(path: &Path, value: &T, survive: Survive) -> io::Result<()> {
+pub fn write<T: Serialize>(path: &Path, value: &T, survive: Survive) -> io::Result<()> {
     let dir = path.parent().unwrap_or(Path::new("/"));
     let temporary = path.with_extension("new");
     let mut file = File::create(&temporary)?;
@@ -34,7 +34,7 @@ pub(crate) fn write<T: Serialize>(path: &Path, value: &T, survive: Survive) -> i
 }
 
 /// Replaces files of `dir` by their names, so that all outlive a power cut, in little more time than one takes.
-pub(crate) fn write_all<T: Serialize>(dir: &Path, values: &[(String, T)]) -> io::Result<()> {
+pub fn write_all<T: Serialize>(dir: &Path, values: &[(String, T)]) -> io::Result<()> {
     let temporary = |name: &str| dir.join(name).with_extension("new");
     let mut files = Vec::new();
     for (name, value) in values {
@@ -53,7 +53,7 @@ pub(crate) fn write_all<T: Serialize>(dir: &Path, values: &[(String, T)]) -> io:
 /// file gets its name, `directories` along with the file's own directory after.
 ///
 /// Each sync makes the disk empty its cache, and syncs at the same time share that: so they run together.
-pub(crate) fn write_new<T: Serialize>(
+pub fn write_new<T: Serialize>(
     path: &Path,
     value: &T,
     before: &[PathBuf],
@@ -94,7 +94,7 @@ fn sync_together(files: &[File]) -> io::Result<()> {
 
 /// Waits until all that was written to the file system of `dir` is on disk. After `limit` the sync goes on without the
 /// caller.
-pub(crate) fn sync_filesystem(dir: &Path, limit: Duration) {
+pub fn sync_filesystem(dir: &Path, limit: Duration) {
     let (done, synced) = std::sync::mpsc::channel();
     let path = dir.to_owned();
     let sync = move || {
@@ -112,7 +112,7 @@ pub(crate) fn sync_filesystem(dir: &Path, limit: Duration) {
 }
 
 /// Reads it; `None` when it is not there.
-pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
+pub fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
     match std::fs::read(path) {
         Ok(bytes) => Ok(Some(serde_json::from_slice(&bytes)?)),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),

@@ -1,7 +1,7 @@
 //! Random ids and names.
 
 /// 64 hexadecimal digits that are not all decimal, so that a short id cannot be taken for one.
-pub(crate) fn id() -> String {
+pub fn id() -> String {
     loop {
         let id = hex::encode(rand::random::<[u8; 32]>());
         if !id[..12].bytes().all(|b| b.is_ascii_digit()) {
@@ -26,7 +26,7 @@ const PEOPLE: [&str; 48] = [
 ];
 
 /// A name for a container that was given none. `attempt` makes later tries longer.
-pub(crate) fn name(attempt: u32) -> String {
+pub fn name(attempt: u32) -> String {
     let pick = |list: &'static [&str]| list[usize::from(rand::random::<u8>()) % list.len()];
     let name = format!("{}_{}", pick(&MOODS), pick(&PEOPLE));
     if attempt == 0 { name } else { format!("{name}{}", rand::random::<u16>() % 10u16.pow(attempt.min(4))) }

@@ -10,7 +10,7 @@ use std::path::Path;
 const WRITABLES: &str = "image/rw";
 
 /// Makes the links. What is there already stays: the data root may have been Docker's.
-pub(crate) fn make_links(root: &Path) -> io::Result<()> {
+pub fn make_links(root: &Path) -> io::Result<()> {
     let mounts = root.join("image/overlay2/layerdb");
     std::fs::create_dir_all(&mounts)?;
     for (place, target) in [(root.join("overlay2"), WRITABLES), (mounts.join("mounts"), "../../rw")] {
@@ -23,7 +23,7 @@ pub(crate) fn make_links(root: &Path) -> io::Result<()> {
 }
 
 /// Notes the name of a container's writable layer, unless it is noted already.
-pub(crate) fn note(root: &Path, id: &str) -> io::Result<()> {
+pub fn note(root: &Path, id: &str) -> io::Result<()> {
     let path = root.join(WRITABLES).join(id).join("mount-id");
     match path.metadata() {
         Ok(noted) if noted.len() == id.len() as u64 => Ok(()),

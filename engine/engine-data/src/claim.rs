@@ -26,7 +26,7 @@ const DATA_ROOT: Format = Format(1);
 const DYING: Duration = Duration::from_secs(1);
 
 /// Held as long as the engine runs.
-pub(crate) struct Claim {
+pub struct Claim {
     pidfile: PathBuf,
     _lock: File,
 }
@@ -38,7 +38,8 @@ impl Drop for Claim {
     }
 }
 
-pub(crate) fn take(config: &Config) -> anyhow::Result<Claim> {
+/// Checks the formats, creates the directories, locks the data root and writes the pid file.
+pub fn take(config: &Config) -> anyhow::Result<Claim> {
     // Both before the first write.
     DATA_ROOT.check(&config.data_root)?;
     IMAGE_STORE.check(&config.data_root.join("image"))?;

@@ -10,23 +10,24 @@ use engine_core::timestamp::{self, Nanos};
 
 /// One entry of a log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Entry {
-    pub(crate) text: Vec<u8>,
-    pub(crate) stderr: bool,
+pub struct Entry {
+    pub text: Vec<u8>,
+    pub stderr: bool,
     /// RFC 3339, as written.
-    pub(crate) time: String,
+    pub time: String,
     /// `k=v,k=v`
-    pub(crate) details: String,
+    pub details: String,
 }
 
 impl Entry {
-    pub(crate) fn nanos(&self) -> Nanos {
+    /// When it was written.
+    pub fn nanos(&self) -> Nanos {
         timestamp::parse(&self.time).unwrap_or(0)
     }
 }
 
 /// Takes a line apart into `entry`, reusing its buffers. False: it is not an entry (cut short by a power cut).
-pub(crate) fn parse_line(line: &[u8], entry: &mut Entry) -> bool {
+pub fn parse_line(line: &[u8], entry: &mut Entry) -> bool {
     entry.text.clear();
     entry.time.clear();
     entry.details.clear();
@@ -94,7 +95,7 @@ fn unescape_unicode<'a>(text: &'a [u8], out: &mut Vec<u8>) -> Option<&'a [u8]> {
 }
 
 /// The log's files, oldest first.
-pub(crate) fn files(path: &Path) -> Vec<PathBuf> {
+pub fn files(path: &Path) -> Vec<PathBuf> {
     let mut found = vec![path.to_owned()];
     for n in 1.. {
         let older = PathBuf::from(format!("{}.{n}", path.display()));
@@ -108,7 +109,7 @@ pub(crate) fn files(path: &Path) -> Vec<PathBuf> {
 }
 
 /// Where the last `lines` lines of the files begin: index of the file and offset in it.
-pub(crate) fn find_tail(files: &[PathBuf], lines: usize) -> io::Result<(usize, u64)> {
+pub fn find_tail(files: &[PathBuf], lines: usize) -> io::Result<(usize, u64)> {
     let mut wanted = lines;
     for (index, path) in files.iter().enumerate().rev() {
         let Ok(mut file) = File::open(path) else { continue };
@@ -152,20 +153,21 @@ fn last_lines(file: &mut File, wanted: usize) -> io::Result<Result<u64, usize>> 
 }
 
 /// An open log file that remembers an unfinished line.
-pub(crate) struct Follower {
+pub struct Follower {
     reader: BufReader<File>,
     line: Vec<u8>,
 }
 
 impl Follower {
-    pub(crate) fn open(path: &Path, offset: u64) -> io::Result<Follower> {
+    /// Opens the file to read from this byte on.
+    pub fn open(path: &Path, offset: u64) -> io::Result<Follower> {
         let mut file = File::open(path)?;
         file.seek(SeekFrom::Start(offset))?;
         Ok(Follower { reader: BufReader::with_capacity(256 * 1024, file), line: Vec::new() })
     }
 
     /// The next whole line; `None` at the end, where more may come.
-    pub(crate) fn next(&mut self) -> io::Result<Option<&[u8]>> {
+    pub fn next_line(&mut self) -> io::Result<Option<&[u8]>> {
         if self.line.last() == Some(&b'\n') {
             self.line.clear();
         }
@@ -174,7 +176,7 @@ impl Follower {
     }
 
     /// The path now leads to another file than this one.
-    pub(crate) fn was_rotated(&self, path: &Path) -> bool {
+    pub fn was_rotated(&self, path: &Path) -> bool {
         use std::os::unix::fs::MetadataExt;
         match (self.reader.get_ref().metadata(), std::fs::metadata(path)) {
             (Ok(mine), Ok(now)) => mine.ino() != now.ino(),
@@ -226,10 +228,10 @@ mod tests {
         let mut file = File::create(&path).unwrap();
         file.write_all(b"one\ntw").unwrap();
         let mut follower = Follower::open(&path, 0).unwrap();
-        assert_eq!(follower.next().unwrap(), Some(&b"one\n"[..]));
-        assert_eq!(follower.next().unwrap(), None);
+        assert_eq!(follower.next_line().unwrap(), Some(&b"one\n"[..]));
+        assert_eq!(follower.next_line().unwrap(), None);
         file.write_all(b"o\n").unwrap();
-        assert_eq!(follower.next().unwrap(), Some(&b"two\n"[..]));
+        assert_eq!(follower.next_line().unwrap(), Some(&b"two\n"[..]));
         std::fs::rename(&path, dir.path().join("y")).unwrap();
         File::create(&path).unwrap();
         assert!(follower.was_rotated(&path));

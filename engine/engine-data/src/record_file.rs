@@ -14,7 +14,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
-use super::durable::{self, Survive};
+use crate::durable::{self, Survive};
 
 const NAME: &str = "container.json";
 /// The last version that was synced, while the file itself is not.
@@ -26,7 +26,7 @@ static BACKGROUND: Semaphore = Semaphore::const_new(1);
 
 /// The file of one container.
 #[derive(Debug)]
-pub(crate) struct RecordFile {
+pub struct RecordFile {
     dir: PathBuf,
     state: Arc<Mutex<State>>,
 }
@@ -42,12 +42,13 @@ struct State {
 }
 
 impl RecordFile {
-    pub(crate) fn new(dir: PathBuf) -> RecordFile {
+    /// For a container's directory; touches nothing yet.
+    pub fn new(dir: PathBuf) -> RecordFile {
         RecordFile { dir, state: Arc::default() }
     }
 
     /// What is on record in a container's directory. `None`: it was never finished, or is being removed.
-    pub(crate) fn read<T: DeserializeOwned>(dir: &Path) -> io::Result<Option<T>> {
+    pub fn read<T: DeserializeOwned>(dir: &Path) -> io::Result<Option<T>> {
         match durable::read(&dir.join(NAME)) {
             Err(error) => match durable::read(&dir.join(SYNCED)) {
                 Ok(Some(record)) => Ok(Some(record)),
@@ -59,12 +60,7 @@ impl RecordFile {
     }
 
     /// Writes it for the first time, so that it outlives a power cut with all it relies on.
-    pub(crate) fn create<T: Serialize>(
-        &self,
-        record: &T,
-        relies_on: &[PathBuf],
-        parent: &Path,
-    ) -> io::Result<()> {
+    pub fn create<T: Serialize>(&self, record: &T, relies_on: &[PathBuf], parent: &Path) -> io::Result<()> {
         let mut state = self.state();
         durable::write_new(&self.dir.join(NAME), record, relies_on, &[parent])?;
         state.version += 1;
@@ -72,7 +68,8 @@ impl RecordFile {
         Ok(())
     }
 
-    pub(crate) fn write<T: Serialize>(&self, record: &T, survive: Survive) -> io::Result<()> {
+    /// Replaces the record. One that need only survive a crash is synced in the background.
+    pub fn write<T: Serialize>(&self, record: &T, survive: Survive) -> io::Result<()> {
         let mut state = self.state();
         let path = self.dir.join(NAME);
         if survive == Survive::Crash && state.synced == state.version && state.version > 0 {

@@ -5,14 +5,14 @@ use std::path::Path;
 
 use engine_api::host_config::{DeviceMapping, HostConfig, ThrottleDevice};
 use engine_core::{Error, Result, spec};
-use engine_runtime::spec::Device;
-use engine_runtime::{BlkioDevice, DeviceRule, Resources};
+use engine_types::limits::{BlkioDevice, DeviceRule, Resources};
+use engine_types::spec::Device;
 
 /// How deep directories of devices are looked through.
 const DEPTH: u32 = 4;
 
 /// The nodes to make.
-pub(crate) fn nodes(host: &HostConfig) -> Result<Vec<Device>> {
+pub fn nodes(host: &HostConfig) -> Result<Vec<Device>> {
     let mut nodes = Vec::new();
     if host.privileged {
         collect(Path::new("/dev"), "/dev", DEPTH, &mut nodes);
@@ -25,7 +25,7 @@ pub(crate) fn nodes(host: &HostConfig) -> Result<Vec<Device>> {
 }
 
 /// The rules beyond the standard ones.
-pub(crate) fn rules(host: &HostConfig) -> Result<Vec<DeviceRule>> {
+pub fn rules(host: &HostConfig) -> Result<Vec<DeviceRule>> {
     let mut rules = Vec::new();
     for mapping in host.devices.iter().flatten() {
         let access = if mapping.cgroup_permissions.is_empty() { "rwm" } else { &mapping.cgroup_permissions };
@@ -111,7 +111,7 @@ fn collect(dir: &Path, shown: &str, depth: u32, nodes: &mut Vec<Device>) {
 }
 
 /// Major and minor of a device node.
-pub(crate) fn numbers(path: &Path) -> Result<(u32, u32)> {
+pub fn numbers(path: &Path) -> Result<(u32, u32)> {
     let meta = std::fs::metadata(path)
         .map_err(|_| Error::bad(format!("stat {}: no such file or directory", path.display())))?;
     Ok((nix::sys::stat::major(meta.rdev()) as u32, nix::sys::stat::minor(meta.rdev()) as u32))
@@ -134,7 +134,7 @@ fn parse_rule(text: &str) -> Option<DeviceRule> {
 }
 
 /// The limits of a container's cgroup, with the devices that they name looked up.
-pub(super) fn resources(host: &HostConfig) -> Result<Resources> {
+pub fn resources(host: &HostConfig) -> Result<Resources> {
     Ok(Resources {
         blkio_read_bps: throttled(host.blkio_device_read_bps.as_deref())?,
         blkio_write_bps: throttled(host.blkio_device_write_bps.as_deref())?,

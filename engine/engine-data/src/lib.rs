@@ -1,0 +1,19 @@
+//! The files of the engine's data root, and what of them survives a crash or a power cut.
+//!
+//! | path | module |
+//! | --- | --- |
+//! | `engined.lock`, `format` | [`claim`] |
+//! | `engine-id` | [`identity`] |
+//! | `containers/ID/` | [`record_file`], [`logfile`] |
+//! | `volumes/` | [`volumes`] |
+//! | `overlay2`, `image/overlay2/` | [`layout`] |
+//!
+//! Images belong to `engine-image`. Nothing here knows whether a container runs.
+
+pub mod claim;
+pub mod durable;
+pub mod identity;
+pub mod layout;
+pub mod logfile;
+pub mod record_file;
+pub mod volumes;
