@@ -371,7 +371,7 @@ fn triggers_labels_and_arguments() {
 }
 
 #[test]
-fn containers_stay_when_asked_or_when_their_step_fails() {
+fn containers_stay_on_request_or_when_their_step_fails() {
     let Some(fixture) = fixture() else { return };
     for (last, remove, force_remove, kept) in [
         ("true", false, false, vec![None, Some(0)]),

@@ -84,7 +84,7 @@ pub(crate) fn build(client: &Client, options: &Options<'_>) -> Result<u8, CliErr
         Source::Directory(directory) => send_directory(client, &path, &directory, quiet)?,
     };
     let mut built = String::new();
-    streams::progress_with(answer, streams::Shown::Out, &mut |message| {
+    streams::progress_with(answer, streams::ProgressOutput::Out, &mut |message| {
         // ProgressReader in a field of its own, or with --quiet as the only text.
         let id = message["aux"]["ID"].as_str().or(message["stream"].as_str().filter(|_| quiet));
         if let Some(id) = id.filter(|id| id.starts_with("sha256:")) {

@@ -218,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sums_tell_what_could_be_had_back() {
+    fn totals_show_what_is_reclaimable() {
         let used = json!({
             "LayersSize": 2_684_000,
             "Images": [

@@ -12,7 +12,7 @@ use crate::http::{Body, CliError, Client};
 use crate::lists::filters;
 
 /// How an event is shown.
-enum Shown {
+enum EventFormat {
     /// Time, type, action, id and attributes.
     Line,
     /// As the engine sent it.
@@ -22,9 +22,11 @@ enum Shown {
 
 pub(crate) fn events(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let shown = match options.text("format").as_str() {
-        "" => Shown::Line,
-        "json" | "{{json .}}" => Shown::Json,
-        format => Shown::Filled(Template::parse(format).map_err(|error| wrong_format(&error.to_string()))?),
+        "" => EventFormat::Line,
+        "json" | "{{json .}}" => EventFormat::Json,
+        format => {
+            EventFormat::Filled(Template::parse(format).map_err(|error| wrong_format(&error.to_string()))?)
+        }
     };
     let mut path = format!("/events?filters={}", filters(options, "filter", &[])?);
     for name in ["since", "until"] {
@@ -55,17 +57,17 @@ pub(crate) fn events(client: &Client, options: &Options<'_>) -> Result<u8, CliEr
     Ok(0)
 }
 
-fn show(shown: &Shown, line: &str) -> Result<String, CliError> {
-    if let Shown::Json = shown {
+fn show(shown: &EventFormat, line: &str) -> Result<String, CliError> {
+    if let EventFormat::Json = shown {
         return Ok(line.to_owned());
     }
     let event: Value = serde_json::from_str(line).unwrap_or_default();
     match shown {
-        Shown::Filled(template) => {
+        EventFormat::Filled(template) => {
             let filled = template.fill(&by_gos_names(&event), Missing::NoValue);
             filled.map_err(|error| wrong_format(&error.to_string()))
         }
-        Shown::Line | Shown::Json => Ok(plain(&event)),
+        EventFormat::Line | EventFormat::Json => Ok(plain(&event)),
     }
 }
 
@@ -114,14 +116,14 @@ mod tests {
     #[test]
     fn an_event_is_a_line() {
         let line = r#"{"status":"die","id":"c1","from":"bb","Type":"container","Action":"die","Actor":{"ID":"c1","Attributes":{"name":"x","exitCode":"1"}},"scope":"local","time":1795868044,"timeNano":1795868044000001075}"#;
-        let said = |shown: &Shown| show(shown, line).map_err(|failure| failure.to_string());
+        let said = |shown: &EventFormat| show(shown, line).map_err(|failure| failure.to_string());
         assert_eq!(
-            said(&Shown::Line).as_deref(),
+            said(&EventFormat::Line).as_deref(),
             Ok("2026-11-28T12:14:04.000001075Z container die c1 (exitCode=1, name=x)")
         );
-        assert_eq!(said(&Shown::Json).as_deref(), Ok(line));
+        assert_eq!(said(&EventFormat::Json).as_deref(), Ok(line));
         let template = "{{.Status}} {{.From}} {{.Actor.Attributes.exitCode}} {{.Time}} {{.Scope}}";
         let template = Template::parse(template).expect("fine");
-        assert_eq!(said(&Shown::Filled(template)).as_deref(), Ok("die bb 1 1795868044 local"));
+        assert_eq!(said(&EventFormat::Filled(template)).as_deref(), Ok("die bb 1 1795868044 local"));
     }
 }

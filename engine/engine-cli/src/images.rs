@@ -10,7 +10,7 @@ use crate::auth;
 use crate::flags::Options;
 use crate::http::{Body, CliError, Client, escape, reason};
 use crate::life::each;
-use crate::streams::{Shown, check_name, progress, pull_shown, repository, tagged};
+use crate::streams::{ProgressOutput, check_name, progress, pull_shown, repository, tagged};
 
 fn open(path: &str) -> Result<File, CliError> {
     File::open(path).map_err(|error| CliError::Usage(format!("open {path}: {}", reason(&error))))
@@ -24,7 +24,7 @@ pub(crate) fn pull(client: &Client, options: &Options<'_>) -> Result<u8, CliErro
     if !all && tagged(&name) != name && !quiet {
         say!("Using default tag: latest");
     }
-    let shown = if quiet { Shown::Nowhere } else { Shown::Out };
+    let shown = if quiet { ProgressOutput::Nowhere } else { ProgressOutput::Out };
     let (repository, tag) = if all { (name.as_str(), "") } else { repository(&name) };
     pull_shown(client, repository, tag, &options.text("platform"), shown)?;
     say!("{}", whole(&if all { name } else { tagged(&name) }));
@@ -66,7 +66,7 @@ pub(crate) fn push(client: &Client, options: &Options<'_>) -> Result<u8, CliErro
         header if header.is_empty() => "e30=".to_owned(),
         header => header,
     };
-    let shown = if quiet { Shown::Nowhere } else { Shown::Out };
+    let shown = if quiet { ProgressOutput::Nowhere } else { ProgressOutput::Out };
     progress(client.send_with("POST", &path, &header, Body::None)?, shown)?;
     if quiet {
         say!("{}", whole(&if all { name } else { tagged(&name) }));
@@ -82,7 +82,7 @@ pub(crate) fn load(client: &Client, options: &Options<'_>) -> Result<u8, CliErro
     let mut source: Box<dyn Read> =
         if input.is_empty() { Box::new(io::stdin()) } else { Box::new(open(&input)?) };
     let path = format!("/images/load?quiet={}", u8::from(options.is_set("quiet")?));
-    progress(client.send("POST", &path, Body::Stream(&mut *source))?, Shown::Out)?;
+    progress(client.send("POST", &path, Body::Stream(&mut *source))?, ProgressOutput::Out)?;
     Ok(0)
 }
 
@@ -152,7 +152,7 @@ pub(crate) fn import(client: &Client, options: &Options<'_>) -> Result<u8, CliEr
         _ if is_url => client.send("POST", &path, Body::None),
         file => client.send("POST", &path, Body::Stream(&mut open(file)?)),
     };
-    progress(answer?, Shown::Out)?;
+    progress(answer?, ProgressOutput::Out)?;
     Ok(0)
 }
 

@@ -84,12 +84,12 @@ fn names(client: &Client, options: &Options<'_>) -> Result<Vec<String>, CliError
 
 /// The engine watches a container for a second to report its share of the processor: all of them together.
 fn at_once(client: &Client, names: &[String]) -> Result<Vec<Value>, CliError> {
-    let ask = |name: &String| {
+    let fetch = |name: &String| {
         client.json("GET", &format!("/containers/{}/stats?stream=0", escape(name)), Body::None)
     };
     std::thread::scope(|scope| {
-        let requested: Vec<_> = names.iter().map(|name| scope.spawn(move || ask(name))).collect();
-        let answers = requested.into_iter().map(|one| one.join().expect("asking does not panic"));
+        let requested: Vec<_> = names.iter().map(|name| scope.spawn(move || fetch(name))).collect();
+        let answers = requested.into_iter().map(|one| one.join().expect("a request does not panic"));
         answers.collect()
     })
 }

@@ -64,34 +64,34 @@ pub(crate) fn logs(client: &Client, options: &Options<'_>) -> Result<u8, CliErro
 
 /// Where progress is printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Shown {
+pub(crate) enum ProgressOutput {
     Out,
     Err,
     Nowhere,
 }
 
-impl Shown {
+impl ProgressOutput {
     fn print(self, text: &str) -> io::Result<()> {
         match self {
-            Shown::Out => {
+            ProgressOutput::Out => {
                 quiet_stdout::write(text.as_bytes());
                 Ok(())
             }
-            Shown::Err => io::stderr().write_all(text.as_bytes()),
-            Shown::Nowhere => Ok(()),
+            ProgressOutput::Err => io::stderr().write_all(text.as_bytes()),
+            ProgressOutput::Nowhere => Ok(()),
         }
     }
 }
 
 /// Prints a stream of JSON messages as lines.
-pub(crate) fn progress(answer: Reply, shown: Shown) -> Result<(), CliError> {
+pub(crate) fn progress(answer: Reply, shown: ProgressOutput) -> Result<(), CliError> {
     progress_with(answer, shown, &mut |_| {})
 }
 
 /// The same, with a look at each message.
 pub(crate) fn progress_with(
     mut answer: Reply,
-    shown: Shown,
+    shown: ProgressOutput,
     look: &mut dyn FnMut(&Value),
 ) -> Result<(), CliError> {
     let mut rest = Vec::new();
@@ -170,7 +170,7 @@ pub(crate) fn tagged(name: &str) -> String {
 pub(crate) fn pull(client: &Client, name: &str, aside: bool) -> Result<(), CliError> {
     check_name(name)?;
     let (repository, tag) = repository(name);
-    pull_shown(client, repository, tag, "", if aside { Shown::Err } else { Shown::Out })
+    pull_shown(client, repository, tag, "", if aside { ProgressOutput::Err } else { ProgressOutput::Out })
 }
 
 /// Without a tag, all of them are pulled.
@@ -179,7 +179,7 @@ pub(crate) fn pull_shown(
     repository: &str,
     tag: &str,
     platform: &str,
-    shown: Shown,
+    shown: ProgressOutput,
 ) -> Result<(), CliError> {
     let mut path = format!("/images/create?fromImage={}&tag={}", escape(repository), escape(tag));
     if !platform.is_empty() {

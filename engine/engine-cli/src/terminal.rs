@@ -24,7 +24,7 @@ impl Raw {
 
 impl Drop for Raw {
     fn drop(&mut self) {
-        // The terminal may be gone; then nobody misses its old state.
+        // The terminal may be gone; then its old state does not matter.
         let _ = tcsetattr(io::stdin(), SetArg::TCSANOW, &self.0);
     }
 }

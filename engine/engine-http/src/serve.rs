@@ -251,7 +251,7 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(100)).await;
             to.write_all(&vec![0; 900_000]).await
         });
-        sent.await.unwrap().expect("nobody hangs up on a client that sends");
+        sent.await.unwrap().expect("the server does not hang up on a client that sends");
         let mut all = String::new();
         from.read_to_string(&mut all).await.unwrap();
         assert!(all.ends_with("3\r\ntwo\r\n0\r\n\r\n"), "{all}");

@@ -14,14 +14,14 @@ type Outcome = Result<(), Box<dyn std::error::Error>>;
 fn main() -> Outcome {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = args.iter().map(String::as_str).collect();
-    let [root, verb, rest @ ..] = &words[..] else {
+    let [root, subcommand, rest @ ..] = &words[..] else {
         return Err("usage: image STORE load|save|pull|push|ls …".into());
     };
     let store = Store::open(Path::new(root))?;
     let sink: Arc<dyn Sink> =
         Arc::new(|event: Event| println!("{}", serde_json::to_string(&event).unwrap_or_default()));
     let started = Instant::now();
-    match (*verb, rest) {
+    match (*subcommand, rest) {
         ("load", [file]) => {
             drop(store.load(BufReader::with_capacity(1 << 20, File::open(file)?), false, &*sink)?)
         }
@@ -35,7 +35,7 @@ fn main() -> Outcome {
             let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
             let registry = Registry::new(RegistryConfig::default());
             let (reference, auth) = (Reference::parse(name)?, Auth::default());
-            if *verb == "pull" {
+            if *subcommand == "pull" {
                 runtime.block_on(registry.pull(&store, &reference, &auth, None, &sink))?;
             } else {
                 runtime.block_on(registry.push(&store, &reference, &auth, &sink))?;
@@ -48,6 +48,6 @@ fn main() -> Outcome {
         }
         _ => return Err("usage: image STORE load|save|pull|push|ls …".into()),
     }
-    eprintln!("{verb}: {:.3} s", started.elapsed().as_secs_f64());
+    eprintln!("{subcommand}: {:.3} s", started.elapsed().as_secs_f64());
     Ok(())
 }

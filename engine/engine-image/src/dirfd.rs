@@ -18,7 +18,7 @@ const LINKS: usize = 40;
 pub fn open_in(root: BorrowedFd<'_>, path: &Path, flags: OFlags) -> io::Result<OwnedFd> {
     let inside = relative(path);
     let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
-    // The kernel answers EAGAIN when a rename elsewhere disturbed the walk; that is no verdict.
+    // The kernel answers EAGAIN when a rename elsewhere disturbed the walk; try again.
     for _ in 0..TRIES {
         match rustix::fs::openat2(root, inside, flags | OFlags::CLOEXEC, Mode::empty(), resolve) {
             Err(Errno::AGAIN) => continue,

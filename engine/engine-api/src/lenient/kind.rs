@@ -1,4 +1,4 @@
-//! What Go calls the type that a value is read as: found by asking the type what it would like to read.
+//! What Go calls the type that a value is read as: found from what the type requests of a deserializer.
 
 use std::fmt;
 

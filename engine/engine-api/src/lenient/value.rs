@@ -42,7 +42,7 @@ impl FieldPath<'_> {
 #[derive(Debug)]
 pub(super) struct Mismatch {
     what: What,
-    /// The place in words, once somebody who knows it has seen the error.
+    /// The location, filled in by the first caller that knows it.
     place: Option<String>,
 }
 
@@ -111,7 +111,7 @@ pub(super) struct Read<'a> {
 }
 
 impl<'a> Read<'a> {
-    /// This value where `visitor`'s type belongs, which is named by asking it.
+    /// This value where `visitor`'s type belongs, which is probed for its name.
     fn mismatch(self, wanted: String) -> Mismatch {
         let found = match self.value {
             Value::Null => "null".into(),

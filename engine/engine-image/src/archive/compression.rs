@@ -84,7 +84,7 @@ mod tests {
             if expected != Compression::None {
                 let cut = &packed[..packed.len() - 3];
                 let (_, mut reader) = decompress(cut).expect("the head is fine");
-                assert!(reader.read_to_string(&mut text).is_err(), "{expected:?} cut off is no end");
+                assert!(reader.read_to_string(&mut text).is_err(), "{expected:?} truncated must fail");
             }
         }
     }

@@ -235,7 +235,7 @@ fn read<T: serde::de::DeserializeOwned>(raw: &Raw) -> Result<T> {
         .map_err(|error| registry_error(format!("invalid manifest {}: {error}", raw.digest), 500))
 }
 
-/// A pull's refusals in Docker's words, all of them 404.
+/// A pull's errors in Docker's words, all of them 404.
 pub(super) fn pull_failure(error: ImageError, reference: &Reference) -> ImageError {
     let ImageError::Registry { message, status } = error else { return error };
     if message.ends_with(super::session::NO_CREDENTIALS) {

@@ -261,21 +261,21 @@ struct Fetch {
 impl Fetch {
     async fn layer(self: Arc<Self>, layer: Descriptor, diff_id: DiffId) -> Result<LayerHold> {
         let short = layer.digest.short();
-        let tell = |status| self.sink.event(Event::layer(short.clone(), status));
+        let report = |status| self.sink.event(Event::layer(short.clone(), status));
         if let Some(hold) = self.store.hold_layer(&diff_id) {
-            tell("Already exists");
+            report("Already exists");
             return Ok(hold);
         }
         let _slot = match self.slots.try_acquire() {
             Ok(slot) => slot,
             Err(_) => {
-                tell("Waiting");
+                report("Waiting");
                 self.slots.acquire().await.map_err(|_| registry_error("the pull was abandoned", 500))?
             }
         };
         // A twin of it may have come meanwhile.
         if let Some(hold) = self.store.hold_layer(&diff_id) {
-            tell("Already exists");
+            report("Already exists");
             return Ok(hold);
         }
         let (sender, reader) = pipe();
@@ -286,7 +286,7 @@ impl Fetch {
         let downloaded = self.download(&layer, &sender).await;
         match downloaded {
             Ok(()) => {
-                tell("Download complete");
+                report("Download complete");
                 let (current, total) = (layer.size, layer.size);
                 let id = Some(short.clone());
                 self.sink.event(Event::Progress { id, status: "Extracting", current, total });
@@ -297,7 +297,7 @@ impl Fetch {
         let unpacked = unpacking.await.unwrap_or_else(|_| Err(registry_error("unpacking panicked", 500)));
         downloaded?;
         let hold = unpacked?;
-        tell("Pull complete");
+        report("Pull complete");
         let repository = self.repository.clone();
         self.store.update_layer(&diff_id, move |layer| {
             if !layer.seen_in.contains(&repository) {

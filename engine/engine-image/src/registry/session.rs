@@ -13,7 +13,7 @@ use crate::error::{ImageError, Result};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const LARGEST_ANSWER: usize = 4 << 20;
-/// Characters shown of an answer that is no registry's.
+/// Characters shown of a response that is not a registry's.
 const LONGEST_PAGE: usize = 1000;
 /// What users of registries with passwords search for when they forgot to log in.
 pub(super) const NO_CREDENTIALS: &str = "no basic auth credentials";
@@ -174,7 +174,7 @@ impl Session {
         url: &str,
         shape: impl Fn(RequestBuilder) -> RequestBuilder,
     ) -> Result<Response> {
-        let verb = capital(method.as_str());
+        let method_name = capital(method.as_str());
         // Upload locations may be elsewhere; credentials are for the endpoint only.
         let is_ours = url.starts_with(&self.endpoint.url);
         if is_ours && let Some(challenge) = &self.challenge {
@@ -189,13 +189,13 @@ impl Session {
             if let Some(authorization) = &sent {
                 request = request.header(header::AUTHORIZATION, authorization);
             }
-            let response = send(request, url, &verb).await?;
+            let response = send(request, url, &method_name).await?;
             if response.status() != StatusCode::UNAUTHORIZED || last {
                 return Ok(response);
             }
             let Some(challenge) = challenge_of(&response) else { return Ok(response) };
             if challenge == Challenge::Basic && self.auth.username.is_empty() {
-                return Err(registry_error(format!("{verb} \"{url}\": {NO_CREDENTIALS}"), 401));
+                return Err(registry_error(format!("{method_name} \"{url}\": {NO_CREDENTIALS}"), 401));
             }
             if !self.authorize(&challenge, source, sent.as_deref()).await? {
                 return Ok(response);
@@ -334,8 +334,11 @@ pub(super) fn with_query(url: &str, pairs: &[(&str, &str)]) -> String {
     format!("{url}{}{}", if url.contains('?') { '&' } else { '?' }, query.join("&"))
 }
 
-pub(super) async fn send(request: RequestBuilder, url: &str, verb: &str) -> Result<Response> {
-    request.send().await.map_err(|error| registry_error(format!("{verb} \"{url}\": {}", cause(&error)), 500))
+pub(super) async fn send(request: RequestBuilder, url: &str, method_name: &str) -> Result<Response> {
+    request
+        .send()
+        .await
+        .map_err(|error| registry_error(format!("{method_name} \"{url}\": {}", cause(&error)), 500))
 }
 
 /// The innermost reasons of a failed request, without the URL again.

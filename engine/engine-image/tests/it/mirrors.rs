@@ -1,5 +1,5 @@
 //! Mirrors of the hub. The hub itself is never reached: what is not on this machine is sent to a proxy that is
-//! not there, and a pull that gets as far as asking for the hub has tried its mirrors.
+//! not there, and a pull that gets as far as contacting the hub has tried its mirrors.
 
 use engine_image::registry::{Auth, Registry, RegistryConfig};
 use engine_image::{Digest, Reference, Store};
@@ -49,7 +49,7 @@ fn the_first_mirror_that_has_an_image_gives_it() {
 }
 
 #[test]
-fn without_help_of_mirrors_the_hub_is_asked() {
+fn without_help_of_mirrors_the_hub_is_used() {
     let Some(fixture) = fixture() else { return };
     let Some(empty) = registry(fixture.directory.path(), "") else { return };
     let mirrors = ["http://127.0.0.1:1".to_owned(), format!("http://127.0.0.1:{}", empty.port)];
@@ -57,6 +57,6 @@ fn without_help_of_mirrors_the_hub_is_asked() {
     assert!(error.contains("https://registry-1.docker.io/v2/"), "{error}");
     // Mirrors are the hub's alone.
     let other = "127.0.0.1:1/app:1";
-    let error = pull(&fixture, &fixture.store("two"), other, &mirrors).expect_err("nobody listens");
+    let error = pull(&fixture, &fixture.store("two"), other, &mirrors).expect_err("the port is closed");
     assert!(error.contains("127.0.0.1:1/v2/"), "{error}");
 }

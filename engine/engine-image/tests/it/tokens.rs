@@ -249,7 +249,7 @@ fn what_may_not_be_had_is_refused() {
         fixture.push(&store, name, &good()).expect("pushed");
     }
     let anonymous = Auth::default();
-    fixture.pull(&fixture.store("two"), &open, &anonymous).expect("open to everybody");
+    fixture.pull(&fixture.store("two"), &open, &anonymous).expect("it is public");
     assert!(tokens.requested().last().expect("requested").user.is_empty());
     let refused = fixture.pull(&fixture.store("three"), &closed, &anonymous).expect_err("closed");
     let shown = format!("127.0.0.1:{}/app", daemon.port);

@@ -32,7 +32,7 @@ pub(super) enum Condition {
 
 /// Namespace flags of `clone`.
 const NEW_NAMESPACES: u32 = 0x7e02_0000;
-/// Personalities: Linux, BSD-like 32-bit limits and the like, and asking.
+/// Personalities: Linux, BSD-like 32-bit limits and the like, and the query.
 const PERSONALITIES: [u32; 5] = [0, 8, 0x20000, 0x20008, u32::MAX];
 /// Socket families with a large attack surface: kernel crypto and VM sockets.
 const FAMILIES: [u32; 2] = [38, 40];
