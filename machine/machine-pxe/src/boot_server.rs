@@ -1,5 +1,4 @@
-//! What machines receive: DHCP answers, scripts, configs, files. It decides; who moves the bytes is
-//! somebody else.
+//! What machines receive: DHCP answers, scripts, configs, files. No sockets here.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
@@ -43,7 +42,7 @@ pub struct Release {
     pub cmdline: String,
 }
 
-/// How a site is set up.
+/// How a server is set up.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// Our address.
@@ -75,7 +74,7 @@ pub struct BootServer {
 }
 
 impl BootServer {
-    /// A site of this configuration.
+    /// A server of this configuration.
     #[must_use]
     pub fn new(config: Config, groups: Groups, release: Release, host: Box<dyn Host>) -> Self {
         Self { config, groups, release, host, hold: None, release_dir: None }
@@ -102,7 +101,7 @@ impl BootServer {
         self.config.server
     }
 
-    /// The answer to a DHCP message on port 67; nothing for whoever may not boot, and for other servers' clients.
+    /// The answer to a DHCP message on port 67; nothing for machines that may not boot, and for other servers' clients.
     #[must_use]
     pub fn dhcp(&self, message: &[u8]) -> Option<Vec<u8>> {
         self.dhcp_on(67, message)
@@ -134,19 +133,21 @@ impl BootServer {
         if self.config.proxy {
             return Some(question.proxy(self.config.server, &loader));
         }
-        let address = known.address?;
-        question.wants(address).then(|| question.lease(self.config.server, address, &loader))
+        // A machine may be approved between our offer of a waiting address and its request for it.
+        let mut addresses = known.address.into_iter().chain(self.waiting_address(question.mac));
+        let address = addresses.find(|address| question.wants(*address))?;
+        Some(question.lease(self.config.server, address, &loader))
     }
 
     /// Notes a machine that no approval can help.
     fn refuse(&self, question: &Question, firmware: &str) {
         let trouble = format!("cannot boot: it has {firmware}, the kernel is for 64-bit x86");
-        self.book(|book| {
-            let before = book.machines.get(&question.mac).and_then(|known| known.trouble.clone());
+        self.update(|inventory| {
+            let before = inventory.machines.get(&question.mac).and_then(|known| known.trouble.clone());
             if before.as_ref() != Some(&trouble) {
                 tracing::warn!(mac = %question.mac, firmware, "a machine cannot boot this kernel");
             }
-            book.hear(question.mac, question.uuid, now()).trouble = Some(trouble);
+            inventory.hear(question.mac, question.uuid, now()).trouble = Some(trouble);
         });
     }
 
@@ -154,27 +155,32 @@ impl BootServer {
     fn hold(&self, mac: Mac) -> Option<Ipv4Addr> {
         let hold = self.hold.as_ref()?;
         let address = hold.lock().unwrap_or_else(PoisonError::into_inner).address(mac, now())?;
-        self.book(|book| {
-            let known = book.machines.get_mut(&mac).filter(|known| known.approval == Approval::No)?;
-            known.held = true;
+        self.update(|inventory| {
+            let known = inventory.machines.get_mut(&mac)?;
+            known.held |= known.approval == Approval::No;
             Some(address)
         })?
+    }
+
+    /// The address that a machine got while it waited, and may still use after its approval.
+    fn waiting_address(&self, mac: Mac) -> Option<Ipv4Addr> {
+        self.hold.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner).assigned(mac)
     }
 
     /// Notes a machine; answers it if it may boot.
     fn heard(&self, mac: Mac, uuid: Option<Uuid>) -> Option<Known> {
         let labels = labels(mac, uuid);
         let named = self.groups.names(&labels);
-        let known = self.book(|book| {
-            let known = book.hear(mac, uuid, now());
+        let known = self.update(|inventory| {
+            let known = inventory.hear(mac, uuid, now());
             if known.approval == Approval::No && known.progress == Progress::Discovered {
                 if named || self.config.any {
-                    book.approve(mac, None, Approval::Always);
+                    inventory.approve(mac, None, Approval::Always);
                 } else {
                     tracing::info!(%mac, "a machine waits for approval");
                 }
             }
-            book.machines.get(&mac).cloned()
+            inventory.machines.get(&mac).cloned()
         })??;
         if known.approval == Approval::No {
             return None;
@@ -183,8 +189,8 @@ impl BootServer {
             return Some(known);
         }
         match self.host.place(&known) {
-            Ok((name, address)) => self.book(|book| {
-                let known = book.machines.get_mut(&mac)?;
+            Ok((name, address)) => self.update(|inventory| {
+                let known = inventory.machines.get_mut(&mac)?;
                 (known.name, known.address) = (Some(name), Some(address));
                 Some(known.clone())
             })?,
@@ -198,7 +204,7 @@ impl BootServer {
     /// A file for TFTP: iPXE only.
     ///
     /// # Errors
-    /// What to tell the client.
+    /// The message for the client.
     pub fn tftp(&self, read_request: &tftp::ReadRequest) -> Result<Arc<[u8]>, String> {
         if [BIOS_LOADER, EFI_LOADER].contains(&read_request.file.as_str()) {
             self.loader(&read_request.file).ok_or_else(|| {
@@ -287,14 +293,19 @@ impl BootServer {
             return Answer::text(404, "say which machine: mac=ADDRESS\n");
         };
         let uuid = request.labels.get("uuid").and_then(|uuid| uuid.parse().ok());
-        let known = self.heard(mac, uuid);
-        let Some(known) = known.filter(|known| known.uuid.is_none() || uuid.is_none() || known.uuid == uuid)
-        else {
+        let Some(known) = self.heard(mac, uuid) else {
             return match self.hold(mac) {
                 Some(_) => Answer::text(200, script::wait(mac, &self.config.base)),
                 None => Answer::text(403, format!("{}\n", Refused::Unapproved)),
             };
         };
+        if known.uuid.zip(uuid).is_some_and(|(approved, claimed)| approved != claimed) {
+            return Answer::text(403, format!("{}\n", Refused::Unapproved));
+        }
+        // Approved since its lease: firmware gives up at an error, but the script asks for a new address.
+        if self.waiting_address(mac).is_some_and(|address| address == peer) {
+            return Answer::text(200, script::wait(mac, &self.config.base));
+        }
         if !self.config.proxy && known.address.is_some_and(|address| IpAddr::V4(address) != peer) {
             return Answer::text(403, format!("{}\n", Refused::Foreign));
         }
@@ -316,14 +327,14 @@ impl BootServer {
         let selected = self.groups.choose(&request.labels).map_err(|error| error.to_string())?;
         let profile = selected.map(|(_, profile)| profile).filter(|profile| !profile.boot.kernel.is_empty());
         let secret = self
-            .book(|book| {
-                let secret = book.give_secret(known.mac, known.uuid, rand::random(), now());
-                if let Some(known) = book.machines.get_mut(&known.mac) {
+            .update(|inventory| {
+                let secret = inventory.give_secret(known.mac, known.uuid, rand::random(), now());
+                if let Some(known) = inventory.machines.get_mut(&known.mac) {
                     known.labels.clone_from(&request.labels);
                 }
                 secret
             })
-            .ok_or("the book of machines is not there")?
+            .ok_or("the inventory of machines cannot be read")?
             .map_err(|refused| refused.to_string())?;
         let config = format!("ignition.config.url={base}/ignition?secret={secret}");
         let Some(profile) = profile else {
@@ -365,7 +376,7 @@ impl BootServer {
     /// The config of a machine's profile alone, for a profile whose kernel arguments ask for it.
     fn profile_ignition(&self, known: &Known, request: &Request) -> Result<Answer, String> {
         let text = self.template(request)?.ok_or("the machine's profile has no Ignition config")?;
-        self.book(|book| book.served(known.mac, now()));
+        self.update(|inventory| inventory.served(known.mac, now()));
         Ok(Answer::ignition(text))
     }
 
@@ -380,10 +391,10 @@ impl BootServer {
 
     /// The open part of a config: where the secret part is, and what the profile adds.
     fn ignition(&self, secret: &str) -> Answer {
-        let known = match self.book(|book| book.owner(secret, now()).cloned()) {
+        let known = match self.update(|inventory| inventory.owner(secret, now()).cloned()) {
             Some(Ok(known)) => known,
             Some(Err(refused)) => return Answer::text(410, format!("{refused}\n")),
-            None => return Answer::text(500, "the book of machines is not there\n"),
+            None => return Answer::text(500, "the inventory of machines cannot be read\n"),
         };
         let mut sources = vec![json!({ "source": format!("{}/secret?secret={secret}", self.config.base) })];
         let mut labels = known.labels.clone();
@@ -406,8 +417,8 @@ impl BootServer {
     /// The secret part, once.
     fn secret(&self, secret: &str) -> Answer {
         let gone = |refused: Refused| Answer::text(410, format!("{refused}\n"));
-        let lost = || Answer::text(500, "the book of machines is not there\n");
-        let known = match self.book(|book| book.owner(secret, now()).cloned()) {
+        let lost = || Answer::text(500, "the inventory of machines cannot be read\n");
+        let known = match self.update(|inventory| inventory.owner(secret, now()).cloned()) {
             Some(Ok(known)) => known,
             Some(Err(refused)) => return gone(refused),
             None => return lost(),
@@ -420,16 +431,16 @@ impl BootServer {
                 return Answer::text(500, format!("{reason}\n"));
             }
         };
-        match self.book(|book| book.spend(secret, now())) {
+        match self.update(|inventory| inventory.spend(secret, now())) {
             Some(Ok(_)) => Answer::json(&config),
             Some(Err(refused)) => gone(refused),
             None => lost(),
         }
     }
 
-    fn book<T>(&self, work: impl FnOnce(&mut Inventory) -> T) -> Option<T> {
+    fn update<T>(&self, work: impl FnOnce(&mut Inventory) -> T) -> Option<T> {
         let done = Inventory::update(&self.config.book, work);
-        done.inspect_err(|error| tracing::warn!(%error, "the book of machines cannot be used")).ok()
+        done.inspect_err(|error| tracing::warn!(%error, "the inventory of machines cannot be used")).ok()
     }
 }
 
@@ -460,213 +471,4 @@ fn now() -> u64 {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::dhcp::tests::ask;
-
-    const MAC: Mac = Mac([0x52, 0x54, 0, 0, 0, 1]);
-    const MINE: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 20);
-
-    struct Fixed;
-
-    impl Host for Fixed {
-        fn place(&self, _known: &Known) -> Result<(String, Ipv4Addr), String> {
-            Ok(("metal1".into(), MINE))
-        }
-
-        fn config(&self, known: &Known) -> Result<Value, String> {
-            Ok(json!({ "ignition": { "version": "3.3.0" }, "for": known.name }))
-        }
-    }
-
-    /// A cluster that cannot be asked at first.
-    struct Away(std::sync::atomic::AtomicBool);
-
-    impl Host for Away {
-        fn place(&self, known: &Known) -> Result<(String, Ipv4Addr), String> {
-            Fixed.place(known)
-        }
-
-        fn config(&self, known: &Known) -> Result<Value, String> {
-            match self.0.swap(false, std::sync::atomic::Ordering::SeqCst) {
-                true => Err("nobody answers".into()),
-                false => Fixed.config(known),
-            }
-        }
-    }
-
-    fn site(dir: &Path, any: bool) -> BootServer {
-        site_of(dir, any, Box::new(Fixed))
-    }
-
-    fn site_of(dir: &Path, any: bool, host: Box<dyn Host>) -> BootServer {
-        let config = Config {
-            server: Ipv4Addr::new(10, 0, 0, 2),
-            base: "http://10.0.0.2".into(),
-            proxy: false,
-            any,
-            book: dir.join("pxe.json"),
-            matchbox: Some(dir.to_owned()),
-            loaders: vec![dir.to_owned()],
-            cmdline: String::new(),
-        };
-        let release = Release {
-            kernel: b"kernel"[..].into(),
-            initramfs: b"initramfs"[..].into(),
-            cmdline: "quiet".into(),
-        };
-        BootServer::new(config, Groups::load(dir).expect("no groups"), release, host)
-    }
-
-    fn body(answer: &Answer) -> String {
-        String::from_utf8_lossy(&answer.body).into_owned()
-    }
-
-    #[test]
-    fn an_unknown_machine_is_refused_until_it_is_approved() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let site = site(dir.path(), false);
-        let discover = ask(MAC, 1, &[(60, b"PXEClient"), (77, b"iPXE")]);
-        assert!(site.dhcp(&discover).is_none());
-        let target = format!("/ipxe?mac={MAC}");
-        assert_eq!(site.http(&target, MINE.into()).status, 403);
-        Inventory::update(&dir.path().join("pxe.json"), |book| book.approve(MAC, None, Approval::Always))
-            .expect("approved");
-        assert!(site.dhcp(&discover).is_some());
-        assert_eq!(site.http(&target, MINE.into()).status, 200);
-    }
-
-    #[test]
-    fn a_held_machine_asks_again_until_it_is_approved() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let waiting = Ipv4Addr::new(10, 0, 0, 3);
-        let site = site(dir.path(), false).holding(vec![waiting]);
-        let discover = ask(MAC, 1, &[(60, b"PXEClient"), (77, b"iPXE")]);
-        let offered = |site: &BootServer| site.dhcp(&discover).map(|offer| offer[16..20].to_vec());
-        assert_eq!(offered(&site), Some(waiting.octets().to_vec()));
-        let target = format!("/ipxe?mac={MAC}");
-        let script = body(&site.http(&target, waiting.into()));
-        assert!(script.contains(&format!("pxe approve {MAC}")) && script.contains("sleep 5"), "{script}");
-        let known = || Inventory::read(&dir.path().join("pxe.json")).expect("a book").machines[&MAC].clone();
-        assert!(known().held && known().name.is_none() && known().address.is_none());
-        Inventory::update(&dir.path().join("pxe.json"), |book| book.approve(MAC, None, Approval::Always))
-            .expect("approved");
-        assert_eq!(offered(&site), Some(MINE.octets().to_vec()));
-        assert!(body(&site.http(&target, MINE.into())).contains("kernel http://10.0.0.2/assets/vmlinuz"));
-        assert!(!known().held);
-    }
-
-    #[test]
-    fn a_proxy_answers_discovers_on_67_and_requests_on_4011() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let mut site = site(dir.path(), true);
-        site.config.proxy = true;
-        let firmware: [(u8, &[u8]); 2] = [(60, b"PXEClient:Arch:00007"), (93, &[0, 7])];
-        let (discover, request) = (ask(MAC, 1, &firmware), ask(MAC, 3, &firmware));
-        let kind = |answer: Option<Vec<u8>>| answer.map(|answer| answer[242]);
-        assert_eq!(kind(site.dhcp_on(67, &discover)), Some(2), "an offer");
-        assert_eq!(kind(site.dhcp_on(67, &request)), None, "it is meant for the network's own server");
-        assert_eq!(kind(site.dhcp_on(4011, &request)), Some(5), "an acknowledgement");
-        assert_eq!(kind(site.dhcp_on(4011, &discover)), Some(5));
-    }
-
-    #[test]
-    fn firmware_of_another_architecture_gets_nothing_and_the_book_says_why() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let site = site(dir.path(), true);
-        assert!(site.dhcp(&ask(MAC, 1, &[(60, b"PXEClient"), (93, &[0, 11])])).is_none());
-        let trouble =
-            || Inventory::read(&dir.path().join("pxe.json")).expect("a book").machines[&MAC].trouble.clone();
-        assert!(trouble().is_some_and(|trouble| trouble.contains("64-bit ARM")));
-        assert!(site.dhcp(&ask(MAC, 1, &[(60, b"PXEClient"), (93, &[0, 7])])).is_some());
-        assert_eq!(trouble(), None);
-    }
-
-    #[test]
-    fn a_profile_that_names_its_config_gets_that_and_no_other() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let write = |path: &str, text: &str| {
-            let path = dir.path().join(path);
-            std::fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
-            std::fs::write(path, text).expect("written");
-        };
-        let args =
-            r#"["flatcar.config.url=http://10.0.0.2/ignition?uuid=${uuid}&mac=${mac:hexhyp}","quiet"]"#;
-        write(
-            "profiles/os.json",
-            &format!(
-                r#"{{"id":"os","ignition_id":"os.ign","boot":{{"kernel":"/assets/k","initrd":["/assets/i"],"args":{args}}}}}"#
-            ),
-        );
-        write(
-            "profiles/member.json",
-            r#"{"id":"member","ignition_id":"m.json","boot":{"kernel":"/assets/k"}}"#,
-        );
-        write("groups/os.json", r#"{"profile":"os"}"#);
-        write("groups/member.json", r#"{"profile":"member","selector":{"serial":"a b"}}"#);
-        write("ignition/os.ign", r#"{"ignition":{"version":"3.3.0"}}"#);
-        write("ignition/m.json", r#"{"serial":"{{.serial}}"}"#);
-        let site = site(dir.path(), true);
-        let get = |target: &str| site.http(target, MINE.into());
-        let script = body(&get(&format!("/ipxe?mac={MAC}&serial=1")));
-        assert!(script.contains("mac=${mac:hexhyp} quiet\n") && !script.contains("secret="), "{script}");
-        let config = get(&format!("/ignition?uuid=&mac={}", MAC.to_string().replace(':', "-")));
-        assert_eq!((config.status, &*body(&config)), (200, r#"{"ignition":{"version":"3.3.0"}}"#));
-        let foreign = site.http(&format!("/ignition?mac={MAC}"), IpAddr::from([10, 0, 0, 99]));
-        assert_eq!(foreign.status, 403);
-        // Another profile leaves the config to us; it is selected by what the machine said of itself.
-        let script = body(&get(&format!("/ipxe?mac={MAC}&serial=a%20b")));
-        let (_, secret) = script.split_once("ignition?secret=").expect("a secret");
-        let open =
-            body(&get(&format!("/ignition?secret={}", secret.split_whitespace().next().expect("digits"))));
-        let encoded: String = r#"{"serial":"a b"}"#.bytes().map(|byte| format!("%{byte:02x}")).collect();
-        assert!(open.contains(&encoded), "{open}");
-    }
-
-    #[test]
-    fn the_way_from_script_to_secret_is_gone_once() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let site = site(dir.path(), true);
-        let target = format!("/ipxe?uuid=&mac={}", MAC.to_string().replace(':', "-"));
-        let other = IpAddr::from([10, 0, 0, 99]);
-        assert_eq!(site.http(&target, other).status, 403, "not from its address");
-        let script = body(&site.http(&target, MINE.into()));
-        assert!(script.contains("kernel http://10.0.0.2/assets/vmlinuz initrd=initramfs quiet"), "{script}");
-        let url = script
-            .split_whitespace()
-            .find_map(|word| word.strip_prefix("ignition.config.url=http://10.0.0.2"));
-        let open = site.http(url.expect("a config"), MINE.into());
-        let open: Value = serde_json::from_slice(&open.body).expect("JSON");
-        let source = open["ignition"]["config"]["merge"][0]["source"].as_str().expect("a source").to_owned();
-        let source = source.strip_prefix("http://10.0.0.2").expect("ours");
-        assert!(body(&site.http(source, MINE.into())).contains("metal1"));
-        assert_eq!(site.http(source, MINE.into()).status, 410, "a secret is used once");
-        assert_eq!(site.http("/ignition?mac=52:54:00:00:00:01", other).status, 403);
-    }
-
-    #[test]
-    fn a_secret_stays_good_while_the_cluster_cannot_be_asked() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let site = site_of(dir.path(), true, Box::new(Away(true.into())));
-        let script = body(&site.http(&format!("/ipxe?mac={MAC}"), MINE.into()));
-        let (_, secret) = script.split_once("ignition?secret=").expect("a secret");
-        let source = format!("/secret?secret={}", secret.split_whitespace().next().expect("digits"));
-        let statuses = [(); 3].map(|()| site.http(&source, MINE.into()).status);
-        assert_eq!(statuses, [500, 200, 410]);
-    }
-
-    #[test]
-    fn only_assets_are_files() {
-        let dir = tempfile::tempdir().expect("a directory");
-        std::fs::create_dir(dir.path().join("assets")).expect("a directory");
-        std::fs::write(dir.path().join("assets/a"), "asset").expect("written");
-        std::fs::write(dir.path().join("outside"), "secret").expect("written");
-        let site = site(dir.path(), true);
-        let get = |target: &str| site.http(target, MINE.into());
-        assert_eq!(body(&get("/assets/a")), "asset");
-        assert_eq!(body(&get("/assets/vmlinuz")), "kernel");
-        for target in ["/assets/../outside", "/assets//outside", "/assets/", "/outside", "/loader/outside"] {
-            assert_eq!(get(target).status, 404, "{target}");
-        }
-    }
-}
+mod tests;

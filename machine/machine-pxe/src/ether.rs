@@ -77,7 +77,7 @@ pub(crate) fn is_router_solicitation(frame: &[u8]) -> bool {
         && frame[ETHERNET + 40] == 133
 }
 
-/// An advertisement of a router that routes nothing and hands out nothing: whoever waits for one goes
+/// An advertisement of a router that routes nothing and hands out nothing: a client that waits for one goes
 /// on without IPv6.
 pub(crate) fn router_advertisement(from: Mac) -> Vec<u8> {
     let [a, b, c, d, e, f] = from.0;

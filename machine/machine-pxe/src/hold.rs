@@ -21,10 +21,15 @@ impl Hold {
         Self { addresses, held: BTreeMap::new() }
     }
 
+    /// The address that a machine was given, unless it was freed since.
+    pub(crate) fn assigned(&self, mac: Mac) -> Option<Ipv4Addr> {
+        self.held.get(&mac).map(|(address, _)| *address)
+    }
+
     /// The address of a machine; nothing when all are taken.
     pub(crate) fn address(&mut self, mac: Mac, now: u64) -> Option<Ipv4Addr> {
         self.held.retain(|held, (_, seen)| *held == mac || *seen + SILENCE > now);
-        let known = self.held.get(&mac).map(|(address, _)| *address);
+        let known = self.assigned(mac);
         let is_free = |address: &&Ipv4Addr| !self.held.values().any(|(taken, _)| taken == *address);
         let address = known.or_else(|| self.addresses.iter().find(is_free).copied())?;
         self.held.insert(mac, (address, now));

@@ -1,5 +1,5 @@
 //! What is known of machines that boot from the network: who may, how far each came, and the one-time
-//! secrets. The book is a file that server and commands change in turns; time and randomness come in.
+//! secrets. The inventory is a file that server and commands change in turns; time and randomness come in.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -16,7 +16,7 @@ use crate::Mac;
 
 /// Seconds from the script to the config: a kernel and an initramfs are loaded in between.
 const SECRET_LIFE: u64 = 600;
-/// Machines that nobody approved are forgotten when there are more.
+/// Unapproved machines are forgotten when there are more.
 const MOST: usize = 4096;
 
 /// Everybody who asked.
@@ -45,7 +45,7 @@ pub struct Known {
     pub seen: u64,
     /// What it did then.
     pub did: String,
-    /// What it asked with when it was told what to load: labels that select its group.
+    /// The query of its request for a boot script: labels that select its group.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
     /// Why it cannot boot, whether it is approved or not.
@@ -78,7 +78,7 @@ pub enum Progress {
     Discovered,
     /// It may boot.
     Approved,
-    /// It was told what to load.
+    /// It received its boot script.
     Loading,
     /// It has its config.
     Configured,
@@ -95,7 +95,7 @@ struct Secret {
 /// Why a machine is not given its config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// Nobody approved it.
+    /// It is not approved.
     #[error("this machine is not approved")]
     Unapproved,
     /// It is another machine than the one that was heard of.
@@ -107,7 +107,7 @@ pub enum Refused {
 }
 
 impl Inventory {
-    /// Reads the book, lets `work` change it, and writes it, while nobody else does.
+    /// Reads the inventory, lets `work` change it, and writes it, under a lock.
     ///
     /// # Errors
     /// The file cannot be read, locked or written.
@@ -119,18 +119,19 @@ impl Inventory {
             .mode(0o600)
             .open(path.with_extension("lock"))?;
         lock.lock()?;
-        let mut book = Self::read(path)?;
-        let before = book.clone();
-        let done = work(&mut book);
-        if book != before {
+        let mut inventory = Self::read(path)?;
+        let before = inventory.clone();
+        let done = work(&mut inventory);
+        if inventory != before {
             let beside = path.with_extension("new");
-            fs::write(&beside, serde_json::to_vec_pretty(&book)?)?;
+            fs::write(&beside, serde_json::to_vec_pretty(&inventory)?)?;
+            fs::File::open(&beside)?.sync_all()?;
             fs::rename(&beside, path)?;
         }
         Ok(done)
     }
 
-    /// The book as it is.
+    /// The inventory as it is.
     ///
     /// # Errors
     /// It cannot be read, or is damaged.
@@ -202,7 +203,7 @@ impl Inventory {
     /// The machine whose secret this is, which stays good.
     ///
     /// # Errors
-    /// It is nobody's.
+    /// No machine has this secret.
     pub fn owner(&self, secret: &str, now: u64) -> Result<&Known, Refused> {
         let digest = digest(secret);
         let is_it = |known: &&Known| {
@@ -214,7 +215,7 @@ impl Inventory {
     /// Takes a secret for good; its machine gets its config this once.
     ///
     /// # Errors
-    /// It is nobody's any more.
+    /// The secret is spent or expired.
     pub fn spend(&mut self, secret: &str, now: u64) -> Result<Known, Refused> {
         let mac = self.owner(secret, now)?.mac;
         let known = self.machines.get_mut(&mac).ok_or(Refused::Spent)?;
@@ -275,41 +276,41 @@ mod tests {
 
     #[test]
     fn an_unknown_machine_is_noted_and_not_served() {
-        let mut book = Inventory::default();
-        assert_eq!(book.hear(MAC, None, 5).progress, Progress::Discovered);
-        assert_eq!(book.give_secret(MAC, None, [1; 16], 6), Err(Refused::Unapproved));
+        let mut inventory = Inventory::default();
+        assert_eq!(inventory.hear(MAC, None, 5).progress, Progress::Discovered);
+        assert_eq!(inventory.give_secret(MAC, None, [1; 16], 6), Err(Refused::Unapproved));
     }
 
     #[test]
     fn a_secret_works_once_and_not_for_long() {
-        let mut book = Inventory::default();
+        let mut inventory = Inventory::default();
         let uuid = Some(Uuid::from_u128(7));
-        book.hear(MAC, uuid, 0);
-        book.approve(MAC, Some("metal1".into()), Approval::Always);
-        let first = book.give_secret(MAC, uuid, [1; 16], 0).expect("approved");
-        let second = book.give_secret(MAC, uuid, [2; 16], 0).expect("firmware asks twice");
-        assert_eq!(book.spend(&first, 1).map(|known| known.mac), Err(Refused::Spent), "taken back");
-        assert_eq!(book.spend(&second, 1).expect("good").name.as_deref(), Some("metal1"));
-        assert_eq!(book.spend(&second, 1), Err(Refused::Spent), "used");
-        let third = book.give_secret(MAC, uuid, [3; 16], 10).expect("it boots again");
-        assert_eq!(book.spend(&third, 10 + SECRET_LIFE), Err(Refused::Spent), "too old");
-        assert_eq!(book.give_secret(MAC, Some(Uuid::from_u128(8)), [4; 16], 0), Err(Refused::Foreign));
+        inventory.hear(MAC, uuid, 0);
+        inventory.approve(MAC, Some("metal1".into()), Approval::Always);
+        let first = inventory.give_secret(MAC, uuid, [1; 16], 0).expect("approved");
+        let second = inventory.give_secret(MAC, uuid, [2; 16], 0).expect("firmware asks twice");
+        assert_eq!(inventory.spend(&first, 1).map(|known| known.mac), Err(Refused::Spent), "taken back");
+        assert_eq!(inventory.spend(&second, 1).expect("good").name.as_deref(), Some("metal1"));
+        assert_eq!(inventory.spend(&second, 1), Err(Refused::Spent), "used");
+        let third = inventory.give_secret(MAC, uuid, [3; 16], 10).expect("it boots again");
+        assert_eq!(inventory.spend(&third, 10 + SECRET_LIFE), Err(Refused::Spent), "too old");
+        assert_eq!(inventory.give_secret(MAC, Some(Uuid::from_u128(8)), [4; 16], 0), Err(Refused::Foreign));
     }
 
     #[test]
     fn an_approval_for_once_is_used_up() {
-        let mut book = Inventory::default();
-        book.approve(MAC, None, Approval::Once);
-        let secret = book.give_secret(MAC, None, [1; 16], 0).expect("approved");
-        book.spend(&secret, 1).expect("good");
-        assert_eq!(book.give_secret(MAC, None, [2; 16], 2), Err(Refused::Unapproved));
+        let mut inventory = Inventory::default();
+        inventory.approve(MAC, None, Approval::Once);
+        let secret = inventory.give_secret(MAC, None, [1; 16], 0).expect("approved");
+        inventory.spend(&secret, 1).expect("good");
+        assert_eq!(inventory.give_secret(MAC, None, [2; 16], 2), Err(Refused::Unapproved));
     }
 
     #[test]
     fn the_book_is_kept() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("pxe.json");
-        Inventory::update(&path, |book| book.approve(MAC, None, Approval::Once)).expect("written");
+        Inventory::update(&path, |inventory| inventory.approve(MAC, None, Approval::Once)).expect("written");
         let read = Inventory::read(&path).expect("read");
         assert_eq!(read.machines[&MAC].approval, Approval::Once);
     }

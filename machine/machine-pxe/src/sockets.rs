@@ -1,4 +1,4 @@
-//! The site on a network of this workstation: DHCP on 67 (and 4011 for a proxy), TFTP on 69, HTTP. Ports below 1024 need
+//! The boot server on a network of this workstation: DHCP on 67 (and 4011 for a proxy), TFTP on 69, HTTP. Ports below 1024 need
 //! privileges. One thread for each socket and each HTTP connection.
 //!
 //! DHCP is tied to the interface that has the address: questions of other networks are not heard, answers to everybody
@@ -29,7 +29,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 const MAX_HEAD: usize = 4096;
 const CONNECTIONS: usize = 64;
 
-/// Sockets that are bound already, so that a port that is taken is told of at once.
+/// Sockets that are bound already, so that a port that is taken is reported at once.
 pub struct Sockets {
     address: Ipv4Addr,
     dhcp: UdpSocket,
@@ -72,21 +72,21 @@ impl Sockets {
     }
 
     /// Serves until `stop` is set.
-    pub fn serve(&self, site: &BootServer, stop: &AtomicBool) {
+    pub fn serve(&self, boot_server: &BootServer, stop: &AtomicBool) {
         let open = AtomicUsize::new(0);
         let open = &open;
         thread::scope(|scope| {
-            scope.spawn(|| serve_dhcp(site, &self.dhcp, self.address, stop));
+            scope.spawn(|| serve_dhcp(boot_server, &self.dhcp, self.address, stop));
             if let Some(socket) = &self.boot_server {
-                scope.spawn(|| serve_boot_server(site, socket, stop));
+                scope.spawn(|| serve_boot_server(boot_server, socket, stop));
             }
-            scope.spawn(|| serve_tftp(site, &self.tftp, stop));
+            scope.spawn(|| serve_tftp(boot_server, &self.tftp, stop));
             while !stop.load(Ordering::SeqCst) {
                 match self.http.accept() {
                     Ok((stream, peer)) if open.load(Ordering::SeqCst) < CONNECTIONS => {
                         open.fetch_add(1, Ordering::SeqCst);
                         scope.spawn(move || {
-                            if let Err(error) = answer(site, stream, peer) {
+                            if let Err(error) = answer(boot_server, stream, peer) {
                                 tracing::debug!(%peer, %error, "a connection broke off");
                             }
                             open.fetch_sub(1, Ordering::SeqCst);
@@ -126,11 +126,11 @@ fn broadcast_socket(interface: &OsString, port: u16) -> io::Result<UdpSocket> {
     Ok(socket)
 }
 
-fn serve_dhcp(site: &BootServer, socket: &UdpSocket, own: Ipv4Addr, stop: &AtomicBool) {
+fn serve_dhcp(boot_server: &BootServer, socket: &UdpSocket, own: Ipv4Addr, stop: &AtomicBool) {
     let mut buffer = [0; 2048];
     while !stop.load(Ordering::SeqCst) {
         let Ok((length, SocketAddr::V4(from))) = socket.recv_from(&mut buffer) else { continue };
-        let Some(reply) = site.dhcp(&buffer[..length]) else { continue };
+        let Some(reply) = boot_server.dhcp(&buffer[..length]) else { continue };
         let to = if from.ip().is_unspecified() { SocketAddrV4::new(Ipv4Addr::BROADCAST, 68) } else { from };
         if let Err(error) = send_from(socket, own, to, &reply) {
             tracing::warn!(%to, %error, "a DHCP answer was not sent");
@@ -155,18 +155,18 @@ fn send_from(socket: &UdpSocket, own: Ipv4Addr, to: SocketAddrV4, reply: &[u8]) 
     )
 }
 
-fn serve_boot_server(site: &BootServer, socket: &UdpSocket, stop: &AtomicBool) {
+fn serve_boot_server(boot_server: &BootServer, socket: &UdpSocket, stop: &AtomicBool) {
     let mut buffer = [0; 2048];
     while !stop.load(Ordering::SeqCst) {
         let Ok((length, from)) = socket.recv_from(&mut buffer) else { continue };
-        let Some(reply) = site.dhcp_on(4011, &buffer[..length]) else { continue };
+        let Some(reply) = boot_server.dhcp_on(4011, &buffer[..length]) else { continue };
         if let Err(error) = socket.send_to(&reply, from) {
             tracing::warn!(%from, %error, "a boot server's answer was not sent");
         }
     }
 }
 
-fn serve_tftp(site: &BootServer, socket: &UdpSocket, stop: &AtomicBool) {
+fn serve_tftp(boot_server: &BootServer, socket: &UdpSocket, stop: &AtomicBool) {
     let mut buffer = [0; 2048];
     // One socket serves all: a transfer is known by its client's address and port.
     let mut transfers: BTreeMap<SocketAddr, Transfer> = BTreeMap::new();
@@ -175,7 +175,7 @@ fn serve_tftp(site: &BootServer, socket: &UdpSocket, stop: &AtomicBool) {
         if let Ok((length, from)) = socket.recv_from(&mut buffer) {
             let datagram = &buffer[..length];
             let reply = match (ReadRequest::parse(datagram), transfers.get_mut(&from)) {
-                (Some(read_request), _) => match site.tftp(&read_request) {
+                (Some(read_request), _) => match boot_server.tftp(&read_request) {
                     Ok(content) => {
                         let (transfer, first) = Transfer::begin(&read_request, content, now);
                         transfers.insert(from, transfer);
@@ -206,7 +206,7 @@ fn act(socket: &UdpSocket, transfers: &mut BTreeMap<SocketAddr, Transfer>, clien
     }
 }
 
-fn answer(site: &BootServer, mut stream: TcpStream, peer: SocketAddr) -> io::Result<()> {
+fn answer(boot_server: &BootServer, mut stream: TcpStream, peer: SocketAddr) -> io::Result<()> {
     stream.set_nonblocking(false)?;
     stream.set_read_timeout(Some(LIMIT))?;
     stream.set_write_timeout(Some(LIMIT))?;
@@ -221,7 +221,7 @@ fn answer(site: &BootServer, mut stream: TcpStream, peer: SocketAddr) -> io::Res
     let text = String::from_utf8_lossy(&head);
     let mut words = text.split_whitespace();
     let (method, target) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-    let answer = site.http(target, peer.ip());
+    let answer = boot_server.http(target, peer.ip());
     stream.write_all(answer.head().as_bytes())?;
     if method == "GET" {
         stream.write_all(&answer.body)?;

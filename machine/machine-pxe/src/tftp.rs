@@ -169,7 +169,7 @@ mod tests {
 
     fn read_request(words: &[&str]) -> ReadRequest {
         let text: String = words.iter().map(|word| format!("{word}\0")).collect();
-        ReadRequest::parse(&[&READ.to_be_bytes()[..], text.as_bytes()].concat()).expect("a wish")
+        ReadRequest::parse(&[&READ.to_be_bytes()[..], text.as_bytes()].concat()).expect("a request")
     }
 
     fn ack(number: u16) -> Vec<u8> {

@@ -1,4 +1,4 @@
-//! The site as a port of a cluster's switch: frames in, frames out, no root. DHCP and TFTP are answered
+//! The boot server as a port of a cluster's switch: frames in, frames out, no root. DHCP and TFTP are answered
 //! frame by frame; HTTP runs over a TCP of our own (smoltcp), which also answers ARP.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -38,9 +38,9 @@ const QUEUE: usize = 4096;
 ///
 /// # Errors
 /// The switch ended or cannot be written to.
-pub fn serve(site: &BootServer, stream: UnixStream, stop: &AtomicBool) -> io::Result<()> {
+pub fn serve(boot_server: &BootServer, stream: UnixStream, stop: &AtomicBool) -> io::Result<()> {
     let frames = receive(stream.try_clone()?);
-    let mut server = Server::new(site, stream);
+    let mut server = Server::new(boot_server, stream);
     while !stop.load(Ordering::SeqCst) {
         match frames.recv_timeout(server.pause()) {
             Ok(first) => {
@@ -85,7 +85,7 @@ fn receive(stream: UnixStream) -> Receiver<Vec<u8>> {
 }
 
 struct Server<'a> {
-    site: &'a BootServer,
+    boot_server: &'a BootServer,
     out: Out,
     port: Port,
     interface: Interface,
@@ -125,13 +125,13 @@ impl Connection {
 }
 
 impl<'a> Server<'a> {
-    fn new(site: &'a BootServer, stream: UnixStream) -> Self {
+    fn new(boot_server: &'a BootServer, stream: UnixStream) -> Self {
         let began = Instant::now();
         let mut port = Port::default();
         let config = Config::new(EthernetAddress(OWN.0).into());
         let mut interface = Interface::new(config, &mut port, Stamp::from_millis(0));
         interface.update_ip_addrs(|addresses| {
-            let own = IpCidr::new(IpAddress::Ipv4(site.server()), 24);
+            let own = IpCidr::new(IpAddress::Ipv4(boot_server.server()), 24);
             addresses.push(own).expect("it has room for one address");
         });
         let mut sockets = SocketSet::new(Vec::new());
@@ -142,7 +142,7 @@ impl<'a> Server<'a> {
             connections.insert(sockets.add(tcp::Socket::new(receive, send)), Connection::new());
         }
         Self {
-            site,
+            boot_server,
             out: Out { stream },
             port,
             interface,
@@ -173,7 +173,7 @@ impl<'a> Server<'a> {
             return self.out.send(&router_advertisement(OWN));
         }
         if let Some(datagram) = datagram(&bytes) {
-            let to_us = datagram.to.0 == self.site.server() || datagram.to.0.is_broadcast();
+            let to_us = datagram.to.0 == self.boot_server.server() || datagram.to.0.is_broadcast();
             match datagram.to.1 {
                 67 | 4011 if to_us => return self.dhcp(&datagram),
                 69 if to_us => return self.tftp(&datagram),
@@ -186,22 +186,22 @@ impl<'a> Server<'a> {
     }
 
     fn dhcp(&mut self, question: &Datagram<'_>) -> io::Result<()> {
-        let Some(answer) = self.site.dhcp_on(question.to.1, question.payload) else { return Ok(()) };
+        let Some(answer) = self.boot_server.dhcp_on(question.to.1, question.payload) else { return Ok(()) };
         // A client without an address hears only what everybody hears.
         let to = match question.from {
             (address, port) if !address.is_unspecified() => (address, port),
             _ => (Ipv4Addr::BROADCAST, 68),
         };
-        let own = (OWN, (self.site.server(), question.to.1));
+        let own = (OWN, (self.boot_server.server(), question.to.1));
         self.out.send(&frame(own, (question.from_mac, to), &answer))
     }
 
     fn tftp(&mut self, asked: &Datagram<'_>) -> io::Result<()> {
         let Some(read_request) = ReadRequest::parse(asked.payload) else { return Ok(()) };
         self.next_port = if self.next_port >= 60_000 { 50_000 } else { self.next_port + 1 };
-        let own = (OWN, (self.site.server(), self.next_port));
+        let own = (OWN, (self.boot_server.server(), self.next_port));
         let to = (asked.from_mac, asked.from);
-        match self.site.tftp(&read_request) {
+        match self.boot_server.tftp(&read_request) {
             Ok(content) if self.transfers.len() < TRANSFERS => {
                 let (transfer, first) = Transfer::begin(&read_request, content, Instant::now());
                 self.transfers.insert(asked.from, (asked.from_mac, self.next_port, transfer));
@@ -219,7 +219,7 @@ impl<'a> Server<'a> {
         }
         match transfer.take(datagram.payload, Instant::now()) {
             Step::Send(next) => {
-                let own = (OWN, (self.site.server(), *port));
+                let own = (OWN, (self.boot_server.server(), *port));
                 self.out.send(&frame(own, (*mac, datagram.from), &next))
             }
             Step::Wait => Ok(()),
@@ -237,7 +237,7 @@ impl<'a> Server<'a> {
             self.advertised = now;
             self.out.send(&router_advertisement(OWN))?;
         }
-        let server = self.site.server();
+        let server = self.boot_server.server();
         let mut over = Vec::new();
         for (client, (mac, port, transfer)) in &mut self.transfers {
             match transfer.tick(now) {
@@ -282,14 +282,14 @@ impl<'a> Server<'a> {
                 continue;
             }
             if connection.answer.is_none() {
-                read(self.site, socket, connection);
+                read(self.boot_server, socket, connection);
             }
             write(socket, connection);
         }
     }
 }
 
-fn read(site: &BootServer, socket: &mut tcp::Socket<'_>, connection: &mut Connection) {
+fn read(boot_server: &BootServer, socket: &mut tcp::Socket<'_>, connection: &mut Connection) {
     while socket.can_recv() {
         let got = socket.recv(|bytes| (bytes.len(), bytes.to_vec())).unwrap_or_default();
         connection.head.extend(got);
@@ -307,7 +307,7 @@ fn read(site: &BootServer, socket: &mut tcp::Socket<'_>, connection: &mut Connec
         #[allow(unreachable_patterns, reason = "IPv6 is a feature of smoltcp that others may turn on")]
         _ => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
     });
-    let mut answer = site.http(target, peer.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)));
+    let mut answer = boot_server.http(target, peer.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)));
     tracing::debug!(target, status = answer.status, "answered");
     connection.first = answer.head().into_bytes();
     if method != "GET" {

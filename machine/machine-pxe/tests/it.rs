@@ -1,4 +1,4 @@
-//! The site on a real network: two cables and a default route, in a network namespace of its own.
+//! The boot server on a real network: two cables and a default route, in a network namespace of its own.
 
 use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
 use std::os::fd::AsRawFd as _;
@@ -67,7 +67,7 @@ mod inside {
         }
     }
 
-    fn site(dir: &Path) -> BootServer {
+    fn boot_server(dir: &Path) -> BootServer {
         let config = Config {
             server: SERVER,
             base: format!("http://{SERVER}"),
@@ -113,7 +113,7 @@ mod inside {
     fn a_server_of_one_network() {
         let Ok(clients) = std::env::var(CLIENTS) else { return };
         let dir = tempfile::tempdir().expect("a directory");
-        let site = site(dir.path());
+        let boot_server = boot_server(dir.path());
         assert!(
             Sockets::bind(Ipv4Addr::new(10, 7, 0, 1), 80, false).is_err(),
             "no interface has this address"
@@ -125,7 +125,7 @@ mod inside {
         );
         let stop = AtomicBool::new(false);
         let asked = std::thread::scope(|scope| {
-            scope.spawn(|| lab.serve(&site, &stop));
+            scope.spawn(|| lab.serve(&boot_server, &stop));
             let mut command = Command::new("nsenter");
             command.args(["--target", &clients, "--net"]).arg(std::env::current_exe().expect("this program"));
             let asked =

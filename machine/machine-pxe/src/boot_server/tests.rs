@@ -1,0 +1,225 @@
+//! What a boot server answers, without a network.
+
+use super::*;
+use crate::dhcp::tests::ask;
+
+const MAC: Mac = Mac([0x52, 0x54, 0, 0, 0, 1]);
+const MINE: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 20);
+
+struct Fixed;
+
+impl Host for Fixed {
+    fn place(&self, _known: &Known) -> Result<(String, Ipv4Addr), String> {
+        Ok(("metal1".into(), MINE))
+    }
+
+    fn config(&self, known: &Known) -> Result<Value, String> {
+        Ok(json!({ "ignition": { "version": "3.3.0" }, "for": known.name }))
+    }
+}
+
+/// A cluster that cannot be asked at first.
+struct Away(std::sync::atomic::AtomicBool);
+
+impl Host for Away {
+    fn place(&self, known: &Known) -> Result<(String, Ipv4Addr), String> {
+        Fixed.place(known)
+    }
+
+    fn config(&self, known: &Known) -> Result<Value, String> {
+        match self.0.swap(false, std::sync::atomic::Ordering::SeqCst) {
+            true => Err("nobody answers".into()),
+            false => Fixed.config(known),
+        }
+    }
+}
+
+fn server(dir: &Path, any: bool) -> BootServer {
+    server_of(dir, any, Box::new(Fixed))
+}
+
+fn server_of(dir: &Path, any: bool, host: Box<dyn Host>) -> BootServer {
+    let config = Config {
+        server: Ipv4Addr::new(10, 0, 0, 2),
+        base: "http://10.0.0.2".into(),
+        proxy: false,
+        any,
+        book: dir.join("pxe.json"),
+        matchbox: Some(dir.to_owned()),
+        loaders: vec![dir.to_owned()],
+        cmdline: String::new(),
+    };
+    let release =
+        Release { kernel: b"kernel"[..].into(), initramfs: b"initramfs"[..].into(), cmdline: "quiet".into() };
+    BootServer::new(config, Groups::load(dir).expect("no groups"), release, host)
+}
+
+fn body(answer: &Answer) -> String {
+    String::from_utf8_lossy(&answer.body).into_owned()
+}
+
+#[test]
+fn an_unknown_machine_is_refused_until_it_is_approved() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let server = server(dir.path(), false);
+    let discover = ask(MAC, 1, &[(60, b"PXEClient"), (77, b"iPXE")]);
+    assert!(server.dhcp(&discover).is_none());
+    let target = format!("/ipxe?mac={MAC}");
+    assert_eq!(server.http(&target, MINE.into()).status, 403);
+    Inventory::update(&dir.path().join("pxe.json"), |inventory| {
+        inventory.approve(MAC, None, Approval::Always)
+    })
+    .expect("approved");
+    assert!(server.dhcp(&discover).is_some());
+    assert_eq!(server.http(&target, MINE.into()).status, 200);
+}
+
+#[test]
+fn a_held_machine_asks_again_until_it_is_approved() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let waiting = Ipv4Addr::new(10, 0, 0, 3);
+    let server = server(dir.path(), false).holding(vec![waiting]);
+    let discover = ask(MAC, 1, &[(60, b"PXEClient"), (77, b"iPXE")]);
+    let offered = |server: &BootServer| server.dhcp(&discover).map(|offer| offer[16..20].to_vec());
+    assert_eq!(offered(&server), Some(waiting.octets().to_vec()));
+    let target = format!("/ipxe?mac={MAC}");
+    let script = body(&server.http(&target, waiting.into()));
+    assert!(script.contains(&format!("pxe approve {MAC}")) && script.contains("sleep 5"), "{script}");
+    let known =
+        || Inventory::read(&dir.path().join("pxe.json")).expect("an inventory").machines[&MAC].clone();
+    assert!(known().held && known().name.is_none() && known().address.is_none());
+    Inventory::update(&dir.path().join("pxe.json"), |inventory| {
+        inventory.approve(MAC, None, Approval::Always)
+    })
+    .expect("approved");
+    assert_eq!(offered(&server), Some(MINE.octets().to_vec()));
+    assert!(body(&server.http(&target, MINE.into())).contains("kernel http://10.0.0.2/assets/vmlinuz"));
+    assert!(!known().held);
+}
+
+#[test]
+fn a_machine_that_is_approved_while_it_takes_a_waiting_address_asks_again() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let waiting = Ipv4Addr::new(10, 0, 0, 3);
+    let server = server(dir.path(), false).holding(vec![waiting]);
+    assert!(server.dhcp(&ask(MAC, 1, &[(60, b"PXEClient"), (77, b"iPXE")])).is_some());
+    Inventory::update(&dir.path().join("pxe.json"), |inventory| {
+        inventory.approve(MAC, None, Approval::Always)
+    })
+    .expect("approved");
+    let request = ask(MAC, 3, &[(60, b"PXEClient"), (77, b"iPXE"), (50, &waiting.octets())]);
+    assert_eq!(server.dhcp(&request).expect("the offer holds")[16..20], waiting.octets());
+    let target = format!("/ipxe?mac={MAC}");
+    let script = body(&server.http(&target, waiting.into()));
+    assert!(script.contains("dhcp || goto again") && !script.contains("secret"), "{script}");
+    assert_eq!(server.http(&target, Ipv4Addr::new(10, 0, 0, 4).into()).status, 403);
+}
+
+#[test]
+fn a_proxy_answers_discovers_on_67_and_requests_on_4011() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut server = server(dir.path(), true);
+    server.config.proxy = true;
+    let firmware: [(u8, &[u8]); 2] = [(60, b"PXEClient:Arch:00007"), (93, &[0, 7])];
+    let (discover, request) = (ask(MAC, 1, &firmware), ask(MAC, 3, &firmware));
+    let kind = |answer: Option<Vec<u8>>| answer.map(|answer| answer[242]);
+    assert_eq!(kind(server.dhcp_on(67, &discover)), Some(2), "an offer");
+    assert_eq!(kind(server.dhcp_on(67, &request)), None, "it is meant for the network's own server");
+    assert_eq!(kind(server.dhcp_on(4011, &request)), Some(5), "an acknowledgement");
+    assert_eq!(kind(server.dhcp_on(4011, &discover)), Some(5));
+}
+
+#[test]
+fn firmware_of_another_architecture_gets_nothing_and_the_book_says_why() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let server = server(dir.path(), true);
+    assert!(server.dhcp(&ask(MAC, 1, &[(60, b"PXEClient"), (93, &[0, 11])])).is_none());
+    let trouble = || {
+        Inventory::read(&dir.path().join("pxe.json")).expect("an inventory").machines[&MAC].trouble.clone()
+    };
+    assert!(trouble().is_some_and(|trouble| trouble.contains("64-bit ARM")));
+    assert!(server.dhcp(&ask(MAC, 1, &[(60, b"PXEClient"), (93, &[0, 7])])).is_some());
+    assert_eq!(trouble(), None);
+}
+
+#[test]
+fn a_profile_that_names_its_config_gets_that_and_no_other() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let write = |path: &str, text: &str| {
+        let path = dir.path().join(path);
+        std::fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
+        std::fs::write(path, text).expect("written");
+    };
+    let args = r#"["flatcar.config.url=http://10.0.0.2/ignition?uuid=${uuid}&mac=${mac:hexhyp}","quiet"]"#;
+    write(
+        "profiles/os.json",
+        &format!(
+            r#"{{"id":"os","ignition_id":"os.ign","boot":{{"kernel":"/assets/k","initrd":["/assets/i"],"args":{args}}}}}"#
+        ),
+    );
+    write("profiles/member.json", r#"{"id":"member","ignition_id":"m.json","boot":{"kernel":"/assets/k"}}"#);
+    write("groups/os.json", r#"{"profile":"os"}"#);
+    write("groups/member.json", r#"{"profile":"member","selector":{"serial":"a b"}}"#);
+    write("ignition/os.ign", r#"{"ignition":{"version":"3.3.0"}}"#);
+    write("ignition/m.json", r#"{"serial":"{{.serial}}"}"#);
+    let server = server(dir.path(), true);
+    let get = |target: &str| server.http(target, MINE.into());
+    let script = body(&get(&format!("/ipxe?mac={MAC}&serial=1")));
+    assert!(script.contains("mac=${mac:hexhyp} quiet\n") && !script.contains("secret="), "{script}");
+    let config = get(&format!("/ignition?uuid=&mac={}", MAC.to_string().replace(':', "-")));
+    assert_eq!((config.status, &*body(&config)), (200, r#"{"ignition":{"version":"3.3.0"}}"#));
+    let foreign = server.http(&format!("/ignition?mac={MAC}"), IpAddr::from([10, 0, 0, 99]));
+    assert_eq!(foreign.status, 403);
+    // Another profile leaves the config to us; it is selected by what the machine said of itself.
+    let script = body(&get(&format!("/ipxe?mac={MAC}&serial=a%20b")));
+    let (_, secret) = script.split_once("ignition?secret=").expect("a secret");
+    let open = body(&get(&format!("/ignition?secret={}", secret.split_whitespace().next().expect("digits"))));
+    let encoded: String = r#"{"serial":"a b"}"#.bytes().map(|byte| format!("%{byte:02x}")).collect();
+    assert!(open.contains(&encoded), "{open}");
+}
+
+#[test]
+fn the_way_from_script_to_secret_is_gone_once() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let server = server(dir.path(), true);
+    let target = format!("/ipxe?uuid=&mac={}", MAC.to_string().replace(':', "-"));
+    let other = IpAddr::from([10, 0, 0, 99]);
+    assert_eq!(server.http(&target, other).status, 403, "not from its address");
+    let script = body(&server.http(&target, MINE.into()));
+    assert!(script.contains("kernel http://10.0.0.2/assets/vmlinuz initrd=initramfs quiet"), "{script}");
+    let url =
+        script.split_whitespace().find_map(|word| word.strip_prefix("ignition.config.url=http://10.0.0.2"));
+    let open = server.http(url.expect("a config"), MINE.into());
+    let open: Value = serde_json::from_slice(&open.body).expect("JSON");
+    let source = open["ignition"]["config"]["merge"][0]["source"].as_str().expect("a source").to_owned();
+    let source = source.strip_prefix("http://10.0.0.2").expect("ours");
+    assert!(body(&server.http(source, MINE.into())).contains("metal1"));
+    assert_eq!(server.http(source, MINE.into()).status, 410, "a secret is used once");
+    assert_eq!(server.http("/ignition?mac=52:54:00:00:00:01", other).status, 403);
+}
+
+#[test]
+fn a_secret_stays_good_while_the_cluster_cannot_be_asked() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let server = server_of(dir.path(), true, Box::new(Away(true.into())));
+    let script = body(&server.http(&format!("/ipxe?mac={MAC}"), MINE.into()));
+    let (_, secret) = script.split_once("ignition?secret=").expect("a secret");
+    let source = format!("/secret?secret={}", secret.split_whitespace().next().expect("digits"));
+    let statuses = [(); 3].map(|()| server.http(&source, MINE.into()).status);
+    assert_eq!(statuses, [500, 200, 410]);
+}
+
+#[test]
+fn only_assets_are_files() {
+    let dir = tempfile::tempdir().expect("a directory");
+    std::fs::create_dir(dir.path().join("assets")).expect("a directory");
+    std::fs::write(dir.path().join("assets/a"), "asset").expect("written");
+    std::fs::write(dir.path().join("outside"), "secret").expect("written");
+    let server = server(dir.path(), true);
+    let get = |target: &str| server.http(target, MINE.into());
+    assert_eq!(body(&get("/assets/a")), "asset");
+    assert_eq!(body(&get("/assets/vmlinuz")), "kernel");
+    for target in ["/assets/../outside", "/assets//outside", "/assets/", "/outside", "/loader/outside"] {
+        assert_eq!(get(target).status, 404, "{target}");
+    }
+}
