@@ -46,34 +46,11 @@ pub struct Programs {
 /// `CARGO_TARGET_DIR` is honoured. The flags differ from those of an ordinary build, and cargo keeps
 /// builds for an explicit target apart, so this does not throw anyone's other builds away.
 ///
-/// `also` names packages to build in the same breath: what they share with the image's programs is
+/// `also` names packages to build in the same call: what they share with the image's programs is
 /// then built once, with the same features.
 pub fn build(
     workspace: &Path,
     also: &[&str],
-    progress: crate::Progress<'_>,
-) -> Result<Programs, ProgramsError> {
-    build_for(workspace, also, Purpose::Work, progress)
-}
-
-/// What programs are built for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Purpose {
-    /// Use here.
-    Work,
-    /// Use everywhere: no path of this computer is in them, so that they are the same wherever they are built. Cargo
-    /// keeps no results of the other purpose.
-    Release,
-}
-
-/// [`build`] for a purpose.
-///
-/// # Errors
-/// Cargo cannot be run, or a program does not build.
-pub fn build_for(
-    workspace: &Path,
-    also: &[&str],
-    purpose: Purpose,
     progress: crate::Progress<'_>,
 ) -> Result<Programs, ProgramsError> {
     let shim = workspace.join("engine/engine-shim/src/main.rs").exists();
@@ -84,7 +61,7 @@ pub fn build_for(
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| workspace.join("target"), PathBuf::from);
     let target = workspace.join(target);
     let key = Signer::at(&signing_key(&target)).map_err(ProgramsError::Key)?;
-    cargo(workspace, &packages, &flags(workspace, purpose), &key, progress)?;
+    cargo(workspace, &packages, &flags(workspace, &target), &key, progress)?;
     let dir = target.join(TARGET).join("release");
     Ok(Programs {
         stage1: dir.join("hostos-stage1"),
@@ -94,16 +71,17 @@ pub fn build_for(
 }
 
 /// Flags of the compiler, separated as CARGO_ENCODED_RUSTFLAGS has it: a path may contain spaces.
-fn flags(workspace: &Path, purpose: Purpose) -> String {
+///
+/// They keep this computer's paths out of the programs, which are then the same wherever they are built.
+fn flags(workspace: &Path, target: &Path) -> String {
     let mut flags = vec!["-C".to_owned(), "target-feature=+crt-static".to_owned()];
-    if purpose == Purpose::Work {
-        return flags.join("\x1f");
-    }
     let home = std::env::var_os("CARGO_HOME").map(PathBuf::from).or_else(|| {
         let home = std::env::var_os("HOME")?;
         Some(Path::new(&home).join(".cargo"))
     });
-    for (path, name) in [(home, "/cargo"), (Some(workspace.to_owned()), "/rmachine")] {
+    for (path, name) in
+        [(Some(workspace), "/rmachine"), (Some(target), "/target"), (home.as_deref(), "/cargo")]
+    {
         flags.extend(path.map(|path| format!("--remap-path-prefix={}={name}", path.display())));
     }
     flags.join("\x1f")

@@ -17,10 +17,9 @@ pub(crate) struct Args {
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     use crate::cargo;
 
-    // The same packages and targets as for the tests: with others, cargo would choose other features.
-    let words = ["build", "--quiet", "--workspace", "--all-targets"];
-    let mut build = cargo::cargo(words);
-    build.args(["--features", "xtask/docs"]);
+    // With the whole workspace and its examples cargo chooses the same features as for the tests.
+    let mut build = cargo::cargo(["build", "--quiet", "--workspace", "--lib", "--bins", "--examples"]);
+    build.args(["--features", "xtask/docs"]).args(args.check.then_some("--all-targets"));
     cargo::run(cargo::checked(&mut build))?;
     let program = cargo::target_dir().join("debug/xtask");
     cargo::run(std::process::Command::new(program).arg("docs").args(args.check.then_some("--check")))

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use hostos_api::manifest::Flavor;
-use images::programs::{self, Purpose};
+use images::programs;
 use images::{Options, Release};
 
 use crate::progress::Progress;
@@ -17,9 +17,6 @@ pub(crate) struct Args {
     /// Which computers it is for
     #[arg(long, value_enum, default_value_t = FlavorArg::Vm)]
     flavor: FlavorArg,
-    /// Leave paths of this computer out of the programs; builds all of them anew
-    #[arg(long)]
-    reproducible: bool,
 }
 
 #[derive(Clone, Copy, clap::ValueEnum)]
@@ -32,14 +29,7 @@ enum FlavorArg {
 
 impl Default for Args {
     fn default() -> Self {
-        Self { flavor: FlavorArg::Vm, reproducible: false }
-    }
-}
-
-impl Args {
-    /// For releases.
-    pub(crate) fn reproducible() -> Self {
-        Self { reproducible: true, ..Self::default() }
+        Self { flavor: FlavorArg::Vm }
     }
 }
 
@@ -58,15 +48,13 @@ pub(crate) fn build(args: &Args, progress: &mut Progress) -> Result<Release> {
         FlavorArg::Vm => Flavor::Vm,
         FlavorArg::Metal => Flavor::Metal,
     };
-    let tell = |what: &str| eprintln!("    {what}");
+    let report = |what: &str| eprintln!("    {what}");
     let built = progress.stage("programs", || {
-        let purpose = if args.reproducible { Purpose::Release } else { Purpose::Work };
-        programs::build_for(&cargo::root(), &["rmachine"], purpose, &tell)
-            .context("could not build the programs")
+        programs::build(&cargo::root(), &["rmachine"], &report).context("could not build the programs")
     })?;
     let release = progress.stage("release", || {
         let options = Options::for_workspace(&cargo::root(), &cargo::target_dir(), flavor, built);
-        images::build(&options, &tell).context("could not assemble the release")
+        images::build(&options, &report).context("could not assemble the release")
     })?;
     let size: u64 = release.manifest.files.values().map(|file| file.size).sum();
     eprintln!(

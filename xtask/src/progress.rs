@@ -1,4 +1,4 @@
-//! Long chores tell how far they are: a line when a stage begins, one when it ends, a table at last.
+//! Long tasks report their progress: a line when a stage begins, one when it ends, a table at last.
 
 use std::time::{Duration, Instant};
 

@@ -38,7 +38,7 @@ pub(crate) struct Args {
 /// Builds everything, and replaces the release of this version.
 pub(crate) fn run(args: &Args) -> Result<()> {
     let mut progress = Progress::new();
-    image::build(&image::Args::reproducible(), &mut progress)?;
+    image::build(&image::Args::default(), &mut progress)?;
     progress.stage("manual pages and completions", || docs::run(&docs::Args { check: false }))?;
     let output = args.output.clone().unwrap_or_else(|| cargo::target_dir().join("dist")).join(VERSION);
     progress.stage("packages", || pack(&output))?;
@@ -165,8 +165,7 @@ fn debian_package(parts: &Parts, root: &Path, output: &Path) -> Result<()> {
     let doc = root.join("usr/share/doc").join(&name);
     place(&parts.recipes.join("copyright"), &doc.join("copyright"), 0o644)?;
     let recipe = parts.recipes.join(&name);
-    let size = cargo::output(Command::new("du").args(["-sk", "--apparent-size"]).arg(root))?;
-    let size = size.split_whitespace().next().unwrap_or("0");
+    let size = installed_kib(root)?;
     let control = fs::read_to_string(recipe.join("control")).context("a package without a recipe")?;
     let head = format!("Version: {VERSION}\nArchitecture: amd64\nInstalled-Size: {size}\n");
     let control = control.replace("VERSION", VERSION).replacen("Section:", &format!("{head}Section:"), 1);
@@ -176,11 +175,26 @@ fn debian_package(parts: &Parts, root: &Path, output: &Path) -> Result<()> {
     if recipe.join("prerm").exists() {
         place(&recipe.join("prerm"), &info.join("prerm"), 0o755)?;
     }
+    normalize_modes(root)?;
     let package = output.join(format!("{name}_{VERSION}_amd64.deb"));
     let mut build = Command::new("dpkg-deb");
     build.env("SOURCE_DATE_EPOCH", &parts.date).args(["--root-owner-group", "-Zzstd", "-z12", "--build"]);
     cargo::output(build.arg(root).arg(package)).map(drop)?;
     fs::remove_dir_all(info).context("could not remove the package's own part")
+}
+
+/// The size as Debian's policy counts it, which unlike `du` does not depend on the filesystem.
+fn installed_kib(path: &Path) -> Result<u64> {
+    let metadata = fs::symlink_metadata(path)?;
+    if !metadata.is_dir() {
+        return Ok(metadata.len().div_ceil(1024));
+    }
+    fs::read_dir(path)?.try_fold(1, |sum, entry| Ok(sum + installed_kib(&entry?.path())?))
+}
+
+/// Undoes the effect of the builder's umask.
+fn normalize_modes(tree: &Path) -> Result<()> {
+    cargo::run(Command::new("chmod").args(["-R", "u=rwX,go=rX,g-s"]).arg(tree))
 }
 
 /// One tree for systems without Debian's packages: unpack it anywhere and run `bin/rmachine`.
@@ -192,6 +206,7 @@ fn archive(parts: &Parts, roots: &[&PathBuf], output: &Path) -> Result<()> {
     }
     place(&cargo::root().join("LICENSE"), &tree.join("LICENSE"), 0o644)?;
     place(&cargo::root().join("README.md"), &tree.join("README.md"), 0o644)?;
+    normalize_modes(&tree)?;
     let mut tar = Command::new("tar");
     tar.args([
         "--sort=name",
