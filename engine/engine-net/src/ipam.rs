@@ -44,6 +44,24 @@ pub fn pick_subnet(sources: &[Source], used: &[Subnet], ipv6: bool) -> Result<Su
     free.next().ok_or(NetError::NoFreePool { family: if ipv6 { "IPv6" } else { "IPv4" } })
 }
 
+/// The subnets of [`default_sources`].
+#[must_use]
+pub fn default_pools() -> Vec<Subnet> {
+    default_sources().into_iter().flat_map(Source::subnets).collect()
+}
+
+/// [`Source::subnets`] as a list.
+#[must_use]
+pub fn split_pool(base: Subnet, size: u8) -> Vec<Subnet> {
+    Source { base, size }.subnets().collect()
+}
+
+/// [`pick_subnet`] from a list of IPv4 subnets.
+pub fn pick_pool(pools: &[Subnet], used: &[Subnet]) -> Result<Subnet, NetError> {
+    let sources: Vec<_> = pools.iter().map(|&base| Source { base, size: base.prefix() }).collect();
+    pick_subnet(&sources, used, false)
+}
+
 impl Pool {
     /// A pool with its first address as gateway, unless one is given.
     #[must_use]
@@ -82,6 +100,12 @@ impl Pool {
                 self.free_from = self.free_from.min(offset);
             }
         }
+    }
+
+    /// Releases all addresses of `owner`.
+    pub fn release_owner(&mut self, owner: &str) {
+        Arc::make_mut(&mut self.taken).retain(|_, taken_by| taken_by != owner);
+        self.free_from = 0;
     }
 
     /// Whether a container could have this address of the subnet, and none has it.
@@ -138,6 +162,13 @@ mod tests {
     }
 
     #[test]
+    fn a_pool_is_picked_from_a_list() {
+        let used = split_pool("172.16.0.0/12".parse().unwrap(), 13);
+        assert_eq!((default_pools().len(), used.len()), (31, 2));
+        assert_eq!(pick_pool(&default_pools(), &used).unwrap().broadcast(), ip("192.168.15.255"));
+    }
+
+    #[test]
     fn a_range_is_cut_into_subnets() {
         let cut = |base: &str, size| Source { base: base.parse().unwrap(), size }.subnets();
         assert_eq!(cut("10.0.0.0/8", 10).count(), 4);
@@ -172,6 +203,8 @@ mod tests {
         assert!(matches!(pool.allocate("x", None), Err(NetError::PoolExhausted { .. })));
         pool.release(ip("10.0.0.3"), "x");
         assert_eq!(pool.allocate("x", None).unwrap(), ip("10.0.0.3"));
+        pool.release_owner("x");
+        assert_eq!(pool.allocate("y", None).unwrap(), ip("10.0.0.2"));
     }
 
     #[test]

@@ -45,6 +45,6 @@ pub use error::NetError;
 pub use mac::{address_by_mac, mac_of};
 pub use netlink::NetlinkError;
 pub use netns::Netns;
-pub use nft::{Firewall, Monitor, Openings, TABLE, USER_CHAIN};
+pub use nft::{Firewall, Monitor, Openings, Rules, TABLE, USER_CHAIN};
 pub use ports::{Ports, has_ipv6};
 pub use subnet::Subnet;

@@ -61,7 +61,7 @@ pub struct Pool {
     pub auxiliary: BTreeMap<String, IpAddr>,
     /// Address → endpoint id. Shared by copies, and known only while the engine runs.
     #[serde(skip)]
-    pub(crate) taken: Arc<BTreeMap<IpAddr, String>>,
+    pub taken: Arc<BTreeMap<IpAddr, String>>,
     /// No address before this place of the range is free: a search need not begin at its start.
     #[serde(skip)]
     pub(crate) free_from: u128,

@@ -226,7 +226,7 @@ impl Socket {
         }
     }
 
-    /// Asks for a list; calls `each` with every answer's type and body.
+    /// Requests a list; calls `each` with every answer's type and body.
     pub(crate) fn dump(
         &mut self,
         message: &mut Message,

@@ -1,4 +1,4 @@
-//! Host ports, held so that nobody else takes them.
+//! Host ports, held so that no other program takes them.
 //!
 //! Packets to a published port are redirected before any socket sees them; the
 //! socket here keeps the number taken, finds out if it is, and serves by a

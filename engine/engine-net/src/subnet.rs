@@ -71,6 +71,15 @@ impl Subnet {
         from_number(number(self.base) | (self.size() - 1), self.base)
     }
 
+    /// The broadcast address; `0.0.0.0` for IPv6, which has none.
+    #[must_use]
+    pub fn broadcast(self) -> Ipv4Addr {
+        match self.last() {
+            IpAddr::V4(last) => last,
+            IpAddr::V6(_) => Ipv4Addr::UNSPECIFIED,
+        }
+    }
+
     /// Number of addresses, network and broadcast included; one less for `::/0`.
     #[must_use]
     pub fn size(self) -> u128 {

@@ -19,7 +19,7 @@ use std::sync::Mutex;
 
 use crate::Subnet;
 use crate::error::NetError;
-use crate::model::{Link, Network};
+use crate::model::{Link, Network, PublishedPort};
 pub use engine_types::network::Openings;
 
 pub use monitor::Monitor;
@@ -36,6 +36,14 @@ pub(crate) fn bridged_packets_are_filtered(ipv6: bool) -> bool {
     let tables = if ipv6 { "ip6tables" } else { "iptables" };
     std::fs::read_to_string(format!("/proc/sys/net/bridge/bridge-nf-call-{tables}"))
         .is_ok_and(|text| text.trim() == "1")
+}
+
+/// The whole content of the firewall, for [`Firewall::apply`].
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Rules {
+    pub networks: Vec<Network>,
+    pub ports: Vec<PublishedPort>,
+    pub links: Vec<Link>,
 }
 
 /// Keeps the kernel's tables as the engine wants them.
@@ -60,6 +68,16 @@ impl Firewall {
     #[must_use]
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Replaces all networks, ports and links in one transaction. [`Firewall::change`] is cheaper for one container.
+    pub fn apply(&self, rules: &Rules) -> Result<(), NetError> {
+        let mut wanted = self.lock();
+        wanted.networks.clone_from(&rules.networks);
+        wanted.links = rules.links.iter().cloned().collect();
+        (wanted.published, wanted.applied) = (Published::default(), None);
+        wanted.published.add(&rules.ports);
+        wanted.refresh(&Published::default(), &Published::default())
     }
 
     /// Writes the tables for these networks and everything that was opened, before too.

@@ -192,7 +192,7 @@ fn forward(own: &[(&Network, &Pool)]) -> Vec<Vec<Expression>> {
 }
 
 /// With icc off, containers of a bridge reach each other only by links. Such
-/// traffic is bridged, so it is met in the bridge family; a network is told by
+/// traffic is bridged, so it is met in the bridge family; a network is identified by
 /// its addresses, as not every kernel can match a bridge's name.
 fn between_containers(networks: &[Network], links: &BTreeSet<Link>) -> Vec<Vec<Expression>> {
     let mut chain = Vec::new();

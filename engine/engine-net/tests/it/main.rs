@@ -44,21 +44,21 @@ async fn published_ports_are_reached_from_everywhere_and_others_from_nowhere() {
     let firewall = firewall(&[&rig.network], ports);
 
     let gateway = rig::gateway(&rig.network).unwrap();
-    assert_eq!(rig::ask(one.address, 80).unwrap(), gateway.to_string(), "host to container");
-    rig::ask(Ipv4Addr::LOCALHOST, 8080).expect("host by its loopback");
-    rig::ask(Ipv4Addr::LOCALHOST, 8081).expect("a port on the loopback only");
-    rig::ask(gateway, 8080).expect("host by the bridge's address");
-    assert!(rig::ask(gateway, 8081).is_err(), "a loopback port is on no other address");
+    assert_eq!(rig::request(one.address, 80).unwrap(), gateway.to_string(), "host to container");
+    rig::request(Ipv4Addr::LOCALHOST, 8080).expect("host by its loopback");
+    rig::request(Ipv4Addr::LOCALHOST, 8081).expect("a port on the loopback only");
+    rig::request(gateway, 8080).expect("host by the bridge's address");
+    assert!(rig::request(gateway, 8081).is_err(), "a loopback port is on no other address");
     let caller = if sees_bridged() { two.address } else { gateway };
-    assert_eq!(two.ask(gateway, 8080).unwrap(), caller.to_string(), "neighbour by the host's address");
-    assert_eq!(one.ask(gateway, 8080).unwrap(), gateway.to_string(), "itself by the host's address");
-    two.ask(one.address, 81).expect("neighbours see every port");
-    rig.world.ask(rig::HOST, 8080).expect("the world by the published port");
-    assert!(rig.world.ask(one.address, 80).is_err(), "the world by the container's own address");
-    assert!(rig.world.ask(rig::HOST, 8081).is_err());
-    assert!(two.ask(Ipv4Addr::new(127, 0, 0, 1), 8081).is_err());
+    assert_eq!(two.request(gateway, 8080).unwrap(), caller.to_string(), "neighbour by the host's address");
+    assert_eq!(one.request(gateway, 8080).unwrap(), gateway.to_string(), "itself by the host's address");
+    two.request(one.address, 81).expect("neighbours see every port");
+    rig.world.request(rig::HOST, 8080).expect("the world by the published port");
+    assert!(rig.world.request(one.address, 80).is_err(), "the world by the container's own address");
+    assert!(rig.world.request(rig::HOST, 8081).is_err());
+    assert!(two.request(Ipv4Addr::new(127, 0, 0, 1), 8081).is_err());
     rig.world.serve(90);
-    assert_eq!(one.ask(WORLD, 90).unwrap(), rig::HOST.to_string(), "out, under the host's address");
+    assert_eq!(one.request(WORLD, 90).unwrap(), rig::HOST.to_string(), "out, under the host's address");
     firewall.remove().unwrap();
 }
 
@@ -74,13 +74,17 @@ async fn ipv6_has_ports_ways_and_walls_too() {
     one.serve(81);
     let address = one.address6.unwrap();
     let firewall = firewall(&[&rig.network], vec![port(&rig, "::", 8080, address)]);
-    rig::ask(address, 81).expect("host to container");
-    rig::ask(rig::HOST6, 8080).expect("host by its own address");
-    two.ask(address, 81).expect("neighbours see every port");
-    rig.world.ask(rig::HOST6, 8080).expect("the world by the published port");
-    assert!(rig.world.ask(address, 80).is_err(), "the world by the container's own address");
+    rig::request(address, 81).expect("host to container");
+    rig::request(rig::HOST6, 8080).expect("host by its own address");
+    two.request(address, 81).expect("neighbours see every port");
+    rig.world.request(rig::HOST6, 8080).expect("the world by the published port");
+    assert!(rig.world.request(address, 80).is_err(), "the world by the container's own address");
     rig.world.serve(90);
-    assert_eq!(one.ask(rig::WORLD6, 90).unwrap(), rig::HOST6.to_string(), "out, under the host's address");
+    assert_eq!(
+        one.request(rig::WORLD6, 90).unwrap(),
+        rig::HOST6.to_string(),
+        "out, under the host's address"
+    );
     assert_eq!(two.namespace.run(rig_loopback).unwrap(), "::1", "the loopback has IPv6");
     firewall.remove().unwrap();
 }
@@ -102,16 +106,16 @@ async fn ports_come_and_go_one_by_one() {
     let (first, second) =
         (only(port(&rig, "0.0.0.0", 8080, one.address)), only(port(&rig, "0.0.0.0", 8081, one.address)));
     firewall.change(&Openings::default(), &second).unwrap();
-    rig.world.ask(rig::HOST, 8081).expect("opened");
+    rig.world.request(rig::HOST, 8081).expect("opened");
     firewall.change(&first, &Openings::default()).unwrap();
-    assert!(rig.world.ask(rig::HOST, 8080).is_err(), "closed");
-    rig.world.ask(rig::HOST, 8081).expect("the other stays");
+    assert!(rig.world.request(rig::HOST, 8080).is_err(), "closed");
+    rig.world.request(rig::HOST, 8081).expect("the other stays");
     assert!(firewall.intact().unwrap());
     // Flushed from outside: the next change restores all.
     rig::run("nft", &["flush", "ruleset"]);
     firewall.change(&Openings::default(), &first).unwrap();
     for port in [8080, 8081] {
-        rig.world.ask(rig::HOST, port).expect("written anew");
+        rig.world.request(rig::HOST, port).expect("written anew");
     }
     firewall.remove().unwrap();
 }
@@ -174,14 +178,14 @@ async fn networks_are_apart_and_internal_ones_closed() {
     rig.world.serve(90);
     let ports = vec![port(&rig, "0.0.0.0", 8080, one.address)];
     let firewall = firewall(&[&rig.network, &other, &internal], ports);
-    assert!(foreign.ask(one.address, 80).is_err());
-    assert!(foreign.ask(one.address6.unwrap(), 80).is_err());
-    assert!(shut.ask(rig::WORLD6, 90).is_err() && one.ask(shut.address6.unwrap(), 80).is_err());
-    foreign.ask(rig::HOST, 8080).expect("a published port is open to other networks too");
-    foreign.ask(WORLD, 90).expect("out");
-    assert!(shut.ask(WORLD, 90).is_err());
-    assert!(rig.world.ask(shut.address, 80).is_err());
-    assert!(one.ask(shut.address, 80).is_err());
+    assert!(foreign.request(one.address, 80).is_err());
+    assert!(foreign.request(one.address6.unwrap(), 80).is_err());
+    assert!(shut.request(rig::WORLD6, 90).is_err() && one.request(shut.address6.unwrap(), 80).is_err());
+    foreign.request(rig::HOST, 8080).expect("a published port is open to other networks too");
+    foreign.request(WORLD, 90).expect("out");
+    assert!(shut.request(WORLD, 90).is_err());
+    assert!(rig.world.request(shut.address, 80).is_err());
+    assert!(one.request(shut.address, 80).is_err());
     firewall.remove().unwrap();
 }
 
@@ -202,11 +206,11 @@ async fn without_icc_only_links_connect() {
     };
     let firewall = firewall(&[&rig.network], vec![]);
     firewall.change(&Openings::default(), &Openings { ports: vec![], links: vec![link] }).unwrap();
-    linked.ask(server.address, 80).expect("by the link");
-    assert!(linked.ask(server.address, 81).is_err(), "another port");
-    assert!(stranger.ask(server.address, 80).is_err(), "without a link");
-    assert!(stranger.ask(server.address6.unwrap(), 80).is_err(), "by IPv6");
-    rig::ask(server.address, 81).expect("from the host");
+    linked.request(server.address, 80).expect("by the link");
+    assert!(linked.request(server.address, 81).is_err(), "another port");
+    assert!(stranger.request(server.address, 80).is_err(), "without a link");
+    assert!(stranger.request(server.address6.unwrap(), 80).is_err(), "by IPv6");
+    rig::request(server.address, 81).expect("from the host");
     firewall.remove().unwrap();
 }
 
@@ -223,13 +227,13 @@ async fn a_flushed_firewall_comes_back_and_the_users_chain_is_theirs() {
     );
     let other = rig.network("rmbr1", "10.124.0.0/16", "");
     firewall.set_networks(vec![rig.network.clone(), other]).unwrap();
-    assert!(rig.world.ask(rig::HOST, 8080).is_err(), "the user's rule survives a replacement");
+    assert!(rig.world.request(rig::HOST, 8080).is_err(), "the user's rule survives a replacement");
     let monitor = Monitor::new().unwrap();
     rig::run("nft", &["flush", "ruleset"]);
     tokio::time::timeout(Duration::from_secs(5), monitor.changed()).await.unwrap().unwrap();
     assert!(!firewall.intact().unwrap());
     assert!(firewall.heal().unwrap());
-    rig.world.ask(rig::HOST, 8080).expect("healed");
+    rig.world.request(rig::HOST, 8080).expect("healed");
     assert!(!firewall.heal().unwrap());
     firewall.remove().unwrap();
 }
@@ -291,11 +295,11 @@ async fn a_second_network_comes_and_goes_while_running() {
     let setting = || std::fs::read_to_string("/proc/sys/net/ipv4/conf/eth1/log_martians");
     assert_eq!(one.namespace.run(setting).unwrap(), "1\n");
     one.serve(80);
-    rig::ask(endpoint.address.unwrap(), 80).expect("on the second network");
-    rig::ask(endpoint.address6.unwrap(), 80).expect("on the second network by IPv6");
+    rig::request(endpoint.address.unwrap(), 80).expect("on the second network");
+    rig::request(endpoint.address6.unwrap(), 80).expect("on the second network by IPv6");
     one.namespace.disconnect(&endpoint).unwrap();
     one.namespace.disconnect(&endpoint).expect("twice is no error");
-    assert!(rig::ask(endpoint.address.unwrap(), 80).is_err());
+    assert!(rig::request(endpoint.address.unwrap(), 80).is_err());
 }
 
 #[tokio::test]

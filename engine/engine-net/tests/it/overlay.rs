@@ -68,7 +68,7 @@ fn two_machines(rig: &Rig) -> (Overlay, [Host; 3]) {
 
 /// The containers that answer six connections, sorted.
 fn spread(client: &Host, address: Ipv4Addr, port: u16) -> String {
-    let mut answers: Vec<_> = (0..6).map(|_| client.ask(address, port).unwrap()).collect();
+    let mut answers: Vec<_> = (0..6).map(|_| client.request(address, port).unwrap()).collect();
     answers.sort();
     answers.concat()
 }
@@ -77,13 +77,13 @@ fn spread(client: &Host, address: Ipv4Addr, port: u16) -> String {
 fn a_virtual_ip_spreads_connections_over_both_machines() {
     let Some(rig) = rig() else { return };
     let (mut here, [one, _, three]) = two_machines(&rig);
-    assert_eq!(one.ask(three.address, 80).unwrap(), "3");
+    assert_eq!(one.request(three.address, 80).unwrap(), "3");
     assert_eq!(spread(&one, VIP, 80), "112233");
     assert_eq!(spread(&three, VIP, 80), "112233");
     here.update(&topology(&[2, 3])).unwrap();
     assert_eq!(spread(&one, VIP, 80), "222333");
     here.update(&topology(&[])).unwrap();
-    assert_eq!(one.ask(VIP, 80).unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
+    assert_eq!(one.request(VIP, 80).unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
 }
 
 #[test]
@@ -108,11 +108,11 @@ fn a_reopened_overlay_drops_stale_entries_and_an_address_can_move() {
     drop(here);
     let path = rig.dir.path().join("here");
     let mut here = Overlay::open(&path, SETTINGS).unwrap();
-    assert_eq!(one.ask(three.address, 80).unwrap(), "3");
+    assert_eq!(one.request(three.address, 80).unwrap(), "3");
     here.update(&Topology::default()).unwrap();
-    assert!(one.ask(three.address, 80).is_err() && one.ask(VIP, 80).is_err());
+    assert!(one.request(three.address, 80).is_err() && one.request(VIP, 80).is_err());
     container(&rig, &here, 3);
-    assert_eq!(one.ask(three.address, 80).unwrap(), "3");
+    assert_eq!(one.request(three.address, 80).unwrap(), "3");
 
     Overlay::remove(&path).unwrap();
     Overlay::create(&path, SETTINGS).unwrap().update(&topology(&[])).expect("the VNI is free at once");
@@ -130,7 +130,7 @@ fn the_mesh_serves_published_ports_and_keeps_its_containers_apart() {
     let _firewall = crate::firewall(&[&rig.network], vec![port]);
 
     assert_eq!(spread(&rig.world, HOST, 8080), "112233");
-    rig::ask(Ipv4Addr::LOCALHOST, 8080).expect("from the machine itself");
+    rig::request(Ipv4Addr::LOCALHOST, 8080).expect("from the machine itself");
     assert_eq!(spread(&three, VIP, 80), "112233", "through the other machine's balancer");
-    assert!(one.ask(two.address, 80).is_err() && three.ask(one.address, 80).is_err());
+    assert!(one.request(two.address, 80).is_err() && three.request(one.address, 80).is_err());
 }

@@ -18,7 +18,7 @@ pub(crate) const HOST6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1
 pub(crate) const WORLD6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 9);
 /// Both ways out.
 pub(crate) const OUT: DefaultRoutes = DefaultRoutes { ipv4: true, ipv6: true };
-const PATIENCE: Duration = Duration::from_millis(700);
+const TIMEOUT: Duration = Duration::from_millis(700);
 
 pub(crate) struct Rig {
     pub(crate) dir: tempfile::TempDir,
@@ -142,7 +142,7 @@ impl Rig {
 }
 
 impl Host {
-    /// Tells every client on this port its address.
+    /// Sends every client on this port its address.
     pub(crate) fn serve(&self, port: u16) {
         // Of both families.
         let listener = self.namespace.run(|| TcpListener::bind((Ipv6Addr::UNSPECIFIED, port))).unwrap();
@@ -153,9 +153,9 @@ impl Host {
         });
     }
 
-    pub(crate) fn ask(&self, address: impl Into<IpAddr>, port: u16) -> io::Result<String> {
+    pub(crate) fn request(&self, address: impl Into<IpAddr>, port: u16) -> io::Result<String> {
         let address = address.into();
-        self.namespace.run(|| ask(address, port))
+        self.namespace.run(|| request(address, port))
     }
 }
 
@@ -166,9 +166,9 @@ pub(crate) fn gateway(network: &Network) -> Option<Ipv4Addr> {
 }
 
 /// The address under which the server sees us.
-pub(crate) fn ask(address: impl Into<IpAddr>, port: u16) -> io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&SocketAddr::new(address.into(), port), PATIENCE)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+pub(crate) fn request(address: impl Into<IpAddr>, port: u16) -> io::Result<String> {
+    let mut stream = TcpStream::connect_timeout(&SocketAddr::new(address.into(), port), TIMEOUT)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     let mut text = String::new();
     stream.read_to_string(&mut text)?;
     Ok(text)
