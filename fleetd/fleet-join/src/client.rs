@@ -24,10 +24,10 @@ const LONGEST_ANSWER: usize = 256 * 1024;
 /// One member that does not answer must not use up the time for the others.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 
-/// A wish to become a member.
+/// A request to become a member.
 #[derive(Clone, Debug)]
 pub struct JoinOrder<'a> {
-    /// Members to ask, `host:port`, in this order.
+    /// Members to try, `host:port`, in this order.
     pub members: &'a [String],
     /// The invitation.
     pub token: &'a JoinToken,
@@ -39,10 +39,10 @@ pub struct JoinOrder<'a> {
     pub limit: Duration,
 }
 
-/// A wish for the next certificate.
+/// A request for the next certificate.
 #[derive(Clone, Debug)]
 pub struct RenewOrder<'a> {
-    /// Members to ask, `host:port`, in this order.
+    /// Members to try, `host:port`, in this order.
     pub members: &'a [String],
     /// Where the present certificate lies.
     pub identity: &'a crate::Identity,
@@ -78,7 +78,7 @@ impl std::fmt::Debug for Joined {
 /// Why it did not work.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// The member is another cluster's, or somebody stands in between.
+    /// The member is another cluster's, or the connection is intercepted.
     #[error("{member} is not of the cluster that the token invites to: its authority's digest differs")]
     WrongAuthority {
         /// Who answered.
@@ -94,11 +94,11 @@ pub enum JoinError {
         /// Its reason.
         message: String,
     },
-    /// Nobody answered properly.
+    /// No member answered properly.
     #[error("no member could be asked: {0}")]
     Unreachable(String),
-    /// Nobody was named.
-    #[error("no member was named to ask: give host:port of one")]
+    /// No member was named.
+    #[error("no member was named: give host:port of one")]
     NoMembers,
     /// No key, or a useless answer.
     #[error(transparent)]
@@ -129,7 +129,7 @@ enum Trust {
 }
 
 /// One request that any member can answer.
-struct Errand {
+struct Call {
     trust: Trust,
     /// The certificate to show.
     own: Option<Own>,
@@ -145,10 +145,10 @@ struct Answered {
     authority: CertificateDer<'static>,
 }
 
-/// Becomes a member: asks one after the other until one signs.
+/// Becomes a member: tries one after the other until one signs.
 ///
 /// # Errors
-/// A member refused (wrong, rotated or expired token), is not of this cluster, or nobody answered.
+/// A member refused (wrong, rotated or expired token), is not of this cluster, or none answered.
 pub async fn join(order: &JoinOrder<'_>) -> Result<Joined, JoinError> {
     let request = SigningRequest::create(order.machine_id)?;
     let body = JoinRequest {
@@ -157,46 +157,46 @@ pub async fn join(order: &JoinOrder<'_>) -> Result<Joined, JoinError> {
         names: order.names.to_vec(),
         request: request.request,
     };
-    let errand = Errand {
+    let call = Call {
         trust: Trust::Token(*order.token),
         own: None,
         method: Method::POST,
         path: format!("{BASE}/join"),
         body: serde_json::to_vec(&body).expect("a request holds only strings"),
     };
-    joined(ask_each(order.members, order.limit, &errand).await?, request.key)
+    joined(send_to_any(order.members, order.limit, &call).await?, request.key)
 }
 
-/// Asks for the next certificate, with a new key; the present one is the proof.
+/// Requests the next certificate, with a new key; the present one is the proof.
 ///
 /// # Errors
-/// A member refused (this machine was removed), or nobody answered.
+/// A member refused (this machine was removed), or none answered.
 pub async fn renew(order: &RenewOrder<'_>) -> Result<Joined, JoinError> {
     let request = SigningRequest::create(order.machine_id)?;
     let body = RenewRequest { names: order.names.to_vec(), request: request.request };
-    let errand = Errand {
+    let call = Call {
         trust: Trust::Known(order.identity.authority()?),
         own: Some(order.identity.load()?),
         method: Method::POST,
         path: format!("{BASE}/join/renew"),
         body: serde_json::to_vec(&body).expect("a request holds only strings"),
     };
-    joined(ask_each(order.members, order.limit, &errand).await?, request.key)
+    joined(send_to_any(order.members, order.limit, &call).await?, request.key)
 }
 
-/// Tells the cluster that this machine is no member any more.
+/// Deregisters this machine.
 ///
 /// # Errors
-/// A member refused, or nobody answered.
+/// A member refused, or none answered.
 pub async fn leave(order: &RenewOrder<'_>) -> Result<(), JoinError> {
-    let errand = Errand {
+    let call = Call {
         trust: Trust::Known(order.identity.authority()?),
         own: Some(order.identity.load()?),
         method: Method::DELETE,
         path: format!("{BASE}/machines/{}?force=true", order.machine_id),
         body: Vec::new(),
     };
-    ask_each(order.members, order.limit, &errand).await.map(drop)
+    send_to_any(order.members, order.limit, &call).await.map(drop)
 }
 
 /// Posts to a member with a certificate that has not been saved yet, and returns the response's body.
@@ -212,21 +212,21 @@ pub async fn post(
     let unreadable = |error: rustls::pki_types::pem::Error| PkiError::ReadCertificate(error.to_string());
     let certificate = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).map_err(unreadable);
     let key = PrivateKeyDer::from_pem_slice(joined.key.as_bytes()).map_err(unreadable)?;
-    let errand = Errand {
+    let call = Call {
         trust: Trust::Known(certificate(&joined.authority)?),
         own: Some((vec![certificate(&joined.certificate)?], key)),
         method: Method::POST,
         path: path.to_owned(),
         body,
     };
-    Ok(ask_each(order.members, order.limit, &errand).await?.reply)
+    Ok(send_to_any(order.members, order.limit, &call).await?.reply)
 }
 
-async fn ask_each(members: &[String], limit: Duration, errand: &Errand) -> Result<Answered, JoinError> {
+async fn send_to_any(members: &[String], limit: Duration, call: &Call) -> Result<Answered, JoinError> {
     let deadline = Instant::now() + limit;
     let mut failures = Vec::new();
     for member in members {
-        match tokio::time::timeout_at(deadline, errand.ask(member)).await {
+        match tokio::time::timeout_at(deadline, call.send(member)).await {
             Ok(Ok(answered)) => return Ok(answered),
             Ok(Err(Attempt::Final(error))) => return Err(error),
             Ok(Err(Attempt::Elsewhere(reason))) => failures.push(format!("{member}: {reason}")),
@@ -239,15 +239,15 @@ async fn ask_each(members: &[String], limit: Duration, errand: &Errand) -> Resul
     Err(if members.is_empty() { JoinError::NoMembers } else { JoinError::Unreachable(failures.join("; ")) })
 }
 
-impl Errand {
-    async fn ask(&self, member: &str) -> Result<Answered, Attempt> {
+impl Call {
+    async fn send(&self, member: &str) -> Result<Answered, Attempt> {
         let authority = match &self.trust {
             Trust::Token(token) => trusted_authority(member, token).await?,
             Trust::Known(known) => known.clone(),
         };
         let own = self.own.as_ref().map(|(chain, key)| (chain.clone(), key.clone_key()));
         let config = config_with(&authority, own)?;
-        let reply = ask(member, config, self.method.clone(), &self.path, self.body.clone()).await?;
+        let reply = send(member, config, self.method.clone(), &self.path, self.body.clone()).await?;
         Ok(Answered { member: member.to_owned(), reply, authority })
     }
 }
@@ -255,7 +255,7 @@ impl Errand {
 /// The authority's certificate, over TLS that nothing can be said of yet, if the token names it.
 async fn trusted_authority(member: &str, token: &JoinToken) -> Result<CertificateDer<'static>, Attempt> {
     let path = format!("{BASE}/join/authority");
-    let reply = ask(member, unchecked(), Method::GET, &path, Vec::new()).await?;
+    let reply = send(member, unchecked(), Method::GET, &path, Vec::new()).await?;
     let reply: AuthorityReply = understood(&reply).map_err(Attempt::Elsewhere)?;
     let authority = canonical_pem(&reply.authority).map_err(JoinError::from)?;
     if digest_of(&authority) != token.authority {
@@ -288,7 +288,7 @@ fn understood<T: serde::de::DeserializeOwned>(reply: &[u8]) -> Result<T, String>
         .map_err(|error| format!("it answers something else than fleetd does: {error}"))
 }
 
-async fn ask(
+async fn send(
     member: &str,
     config: Arc<ClientConfig>,
     method: Method,
@@ -300,7 +300,7 @@ async fn ask(
         .await
         .map_err(|_| Attempt::Elsewhere(format!("no connection within {CONNECT_LIMIT:?}")))?
         .map_err(|error| elsewhere(&error))?;
-    // The certificate is judged by who signed it: a member may be reached under any address.
+    // The certificate is checked by its issuer only: a member may be reached under any address.
     let name = ServerName::IpAddress(stream.peer_addr().map_err(|error| elsewhere(&error))?.ip().into());
     let stream = TlsConnector::from(config).connect(name, stream).await.map_err(|error| elsewhere(&error))?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
@@ -336,7 +336,7 @@ async fn ask(
 
 async fn connect(member: &str) -> std::io::Result<TcpStream> {
     let (host, port) = member.rsplit_once(':').ok_or_else(|| std::io::Error::other("it is not host:port"))?;
-    let port: u16 = port.parse().map_err(|_| std::io::Error::other("its port is no number"))?;
+    let port: u16 = port.parse().map_err(|_| std::io::Error::other("its port is not a number"))?;
     let mut failure = std::io::Error::other("the name has no address");
     for address in kv_client::resolve::lookup(host.trim_matches(['[', ']'])).await? {
         match TcpStream::connect((address, port)).await {
@@ -379,8 +379,8 @@ fn builder(verifier: SignedBy) -> rustls::ConfigBuilder<ClientConfig, rustls::cl
         .with_custom_certificate_verifier(Arc::new(verifier))
 }
 
-/// Accepts whoever holds a server certificate of the authority, under whatever name; without an
-/// authority, everybody: what comes that way is compared with a digest.
+/// Accepts any server certificate of the authority, under whatever name; without an
+/// authority, any certificate: what comes that way is compared with a digest.
 #[derive(Debug)]
 struct SignedBy {
     roots: Option<RootCertStore>,

@@ -63,7 +63,7 @@ pub struct Validity {
 }
 
 impl Validity {
-    /// Less than a third of its life is left: time to ask for the next.
+    /// Less than a third of its life is left: time to renew it.
     #[must_use]
     pub fn is_old(&self, now: OffsetDateTime) -> bool {
         self.until - now < (self.until - self.from) / 3

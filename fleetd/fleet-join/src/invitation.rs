@@ -1,5 +1,5 @@
-//! An invitation of one machine, good once: what a machine that nobody can type to is given by its config.
-//! Whoever reads it on the way may at most become that machine, before it does, which then shows.
+//! An invitation of one machine, good once: what an unattended machine is given by its config.
+//! An eavesdropper may at most become that machine, before it does, which then shows.
 //!
 //! As of every token, the store holds the digest of the secret only.
 
@@ -18,14 +18,14 @@ pub struct Invitation {
     pub machine_id: String,
     /// What it becomes.
     pub role: MemberRole,
-    /// The names and addresses of its certificate, whatever it asks for.
+    /// The names and addresses of its certificate, whatever it requests.
     pub names: Vec<String>,
     /// Seconds since 1970 after which it is refused.
     pub expires: i64,
 }
 
 impl Invitation {
-    /// Judges a machine that showed the secret.
+    /// Checks a machine that showed the secret.
     ///
     /// # Errors
     /// Why it is refused.

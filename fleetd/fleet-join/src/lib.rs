@@ -2,14 +2,14 @@
 //!
 //! A [`JoinToken`] (`SWMTKN-1-<digest>-<secret>`, Docker's text format) names the cluster's authority by
 //! its digest and proves that its holder was invited. The joiner asks any member for the authority's
-//! certificate over TLS that it cannot check yet, compares the digest, and only then tells the secret,
-//! over TLS that it can check: nobody in between can answer for the cluster. It makes its key on
+//! certificate over TLS that it cannot check yet, compares the digest, and only then sends the secret,
+//! over TLS that it can check: no third party can answer for the cluster. It makes its key on
 //! board and sends a signing request; the member's answer is a certificate with the machine's id,
-//! names, addresses and [`MemberRole`]. Before that runs out it asks for the next one, with the present
+//! names, addresses and [`MemberRole`]. Before that runs out it requests the next one, with the present
 //! one as its proof.
 //!
 //! The authority's key is on the managers' disks only. The store holds a token's secret sealed under
-//! it ([`TokenRecord`]), so that neither a worker nor a copy of the store can invite anybody.
+//! it ([`TokenRecord`]), so that neither a worker nor a copy of the store can invite a machine.
 //!
 //! Tokens, authority and records are values to values: time and randomness come in. [`client`] is the
 //! part that speaks over a network, [`Identity`] the part that knows the files.

@@ -1,4 +1,4 @@
-//! What the store holds of a token: enough for any member to judge one that is shown, for nobody but
+//! What the store holds of a token: enough for any member to check one that is presented, but only for
 //! the authority's holder to show it.
 
 use serde::{Deserialize, Serialize};
@@ -90,7 +90,7 @@ impl TokenRecord {
         Ok(authority.token(Secret(secret.try_into().map_err(|_| SealError)?)))
     }
 
-    /// Judges a secret that was shown.
+    /// Checks a secret that was shown.
     ///
     /// # Errors
     /// Why it is refused.

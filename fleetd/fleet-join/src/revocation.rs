@@ -6,7 +6,7 @@ use time::{Duration, OffsetDateTime};
 
 use crate::{Authority, PkiError};
 
-/// Lists are made anew whenever there is something new; nobody need give up on an old one.
+/// Lists are made anew whenever there is something new; an old one need not expire.
 const LIST_LIFE: Duration = Duration::days(20 * 365);
 
 /// One certificate of a member, by what a revocation list names it by.

@@ -35,7 +35,7 @@ pub struct JoinToken {
 pub enum TokenError {
     /// Not of the form at all.
     #[error(
-        "this is no join token: it looks like SWMTKN-1-<{DIGEST_DIGITS} digits>-<{SECRET_DIGITS} digits>"
+        "this is not a valid join token: one looks like SWMTKN-1-<{DIGEST_DIGITS} digits>-<{SECRET_DIGITS} digits>"
     )]
     Form,
     /// Of a form that came later.
@@ -162,8 +162,8 @@ mod tests {
     fn what_is_no_token_is_refused_with_its_reason() {
         let long = "z".repeat(50);
         for (text, says) in [
-            ("", "this is no join token"),
-            ("SWMTKN-1-abc", "this is no join token"),
+            ("", "this is not a valid join token"),
+            ("SWMTKN-1-abc", "this is not a valid join token"),
             ("SWMTKN-2-a-b", "version 2 are not understood"),
             ("SWMTKN-1-abc-def", "the digest of the join token has 3 digits instead of 50"),
             (&DOCKERS[..DOCKERS.len() - 1], "the secret of the join token has 24 digits instead of 25"),

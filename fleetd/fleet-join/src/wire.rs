@@ -2,13 +2,13 @@
 //!
 //! | request | who may | body → answer |
 //! | --- | --- | --- |
-//! | `GET join/authority` | everybody | → [`AuthorityReply`] |
+//! | `GET join/authority` | any client | → [`AuthorityReply`] |
 //! | `POST join` | holders of a token | [`JoinRequest`] → [`JoinReply`] |
 //! | `POST join/renew` | machines | [`RenewRequest`] → [`JoinReply`] |
 //! | `GET join/tokens` | administrators | → [`TokenReply`] |
 //! | `POST join/tokens/ROLE/rotate` | administrators | [`RotateRequest`] → [`TokenReply`] |
 //! | `POST join/invitations` | administrators | [`InviteRequest`] → [`InviteReply`] |
-//! | `GET join/members` | everybody with a certificate | → [`MemberPage`] |
+//! | `GET join/members` | any client with a certificate | → [`MemberPage`] |
 //! | `DELETE machines/ID` | administrators, and the machine itself | → 204 |
 
 use serde::{Deserialize, Serialize};
@@ -99,7 +99,7 @@ impl std::fmt::Debug for TokenReply {
     }
 }
 
-/// One machine is to be let in, once.
+/// One machine is to be admitted, once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct InviteRequest {
@@ -127,7 +127,7 @@ impl std::fmt::Debug for InviteReply {
     }
 }
 
-/// A machine that was let in.
+/// A machine that was admitted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Member {

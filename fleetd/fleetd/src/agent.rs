@@ -1,4 +1,4 @@
-//! The agent of this machine: keeps the units that the machine is to run, and tells how they are.
+//! The agent of this machine: keeps the units that the machine is to run, and reports their states.
 //!
 //! Whenever it has lost sight of the store it first reads what it is to run now, and what it no longer
 //! is to run is stopped before anything starts: a machine that was given up while it was away is
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fleet_agent::{Ledger, Loaded, ManagerError, Task, UnitManager, UnitStatus, Wished, plan};
+use fleet_agent::{Ledger, Loaded, ManagerError, Task, UnitManager, UnitStatus, plan};
 use fleet_core::{Cluster, Machine, UnitSpec, runs_global};
 use fleet_registry::{
     Assignment, AssignmentWish, Change, ChangeWatch, Desired, MachineRecord, Registry, RegistryError,
@@ -29,12 +29,12 @@ const DEBOUNCE: Duration = Duration::from_millis(50);
 const FRESH: Duration = Duration::from_secs(1);
 /// How often it is looked whether another machine has let go of a unit.
 const LET_GO: Duration = Duration::from_millis(300);
-/// Everything is looked at again although nothing was told.
+/// Everything is looked at again without a notification.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What an agent works with.
 pub struct Agent<M> {
-    /// Where it reads what is desired, and tells what is.
+    /// Where it reads what is desired, and reports what is.
     pub registry: Registry,
     /// Id of its machine.
     pub machine: String,
@@ -50,7 +50,7 @@ pub struct Agent<M> {
     pub units_changed: Arc<Notify>,
     /// Counts what it does.
     pub metrics: Arc<Metrics>,
-    /// Know of its removal when the store tells it nothing any more.
+    /// Know of its removal when the store no longer admits it.
     pub neighbours: Option<Neighbours>,
 }
 
@@ -125,7 +125,7 @@ impl<M: UnitManager> Agent<M> {
             }
             let convergence = self.converge(&mut session.desired).await?;
             if convergence.started {
-                // Most are up soon: one write tells it, instead of one for each step.
+                // Most are up soon: one write reports it, instead of one for each step.
                 tokio::time::sleep(DEBOUNCE).await;
             }
             self.publish(&mut session).await?;
@@ -149,22 +149,22 @@ impl<M: UnitManager> Agent<M> {
 
     /// Brings the machine's units to what is desired; what fails is tried again at the next look.
     ///
-    /// What we were told may be old by now, for this machine may have stood still. So before anything starts,
-    /// be it a unit of all machines, the store is asked, and what it does not give us any more goes first.
+    /// What the watch delivered may be old by now, for this machine may have stood still. So before anything starts,
+    /// be it a unit of all machines, the store is read, and what it does not give us any more goes first.
     async fn converge(&mut self, desired: &mut Desired) -> Result<Convergence, RegistryError> {
         let mut owned = Owned::default();
         let mut tasks = self.plan(desired);
         if tasks.iter().any(|task| matches!(task, Task::Start(_))) {
-            owned.ask(&self.registry, &self.machine).await?;
-            let told = desired.scheduled.len();
+            owned.refresh(&self.registry, &self.machine).await?;
+            let count = desired.scheduled.len();
             desired.scheduled.retain(|name, _| owned.scheduled.contains_key(name));
-            if desired.scheduled.len() < told {
+            if desired.scheduled.len() < count {
                 tasks = self.plan(desired);
             }
         }
         self.stop_side_by_side(&tasks).await;
         let desired = &*desired;
-        let contents = self.wished(desired);
+        let contents = self.assigned(desired);
         let mut convergence = Convergence::default();
         for task in tasks {
             let fence = match &task {
@@ -203,21 +203,21 @@ impl<M: UnitManager> Agent<M> {
     }
 
     fn plan(&self, desired: &Desired) -> Vec<Task> {
-        let wish = |it: &Assignment| Wished { hash: it.options.hash(), target: it.target };
-        let wished = self.wished(desired).into_iter().map(|(name, it)| (name, wish(it))).collect();
-        plan(&wished, self.ledger.units())
+        let target = |it: &Assignment| fleet_agent::Desired { hash: it.options.hash(), target: it.target };
+        let assigned = self.assigned(desired).into_iter().map(|(name, it)| (name, target(it))).collect();
+        plan(&assigned, self.ledger.units())
     }
 
     /// The units to have: the scheduled ones, and the global ones that this machine will do for.
-    fn wished<'a>(&self, desired: &'a Desired) -> BTreeMap<UnitName, &'a Assignment> {
+    fn assigned<'a>(&self, desired: &'a Desired) -> BTreeMap<UnitName, &'a Assignment> {
         if desired.removed {
             return BTreeMap::new();
         }
-        let mut wished: BTreeMap<UnitName, &Assignment> =
+        let mut assigned: BTreeMap<UnitName, &Assignment> =
             desired.scheduled.iter().map(|(name, it)| (name.clone(), it)).collect();
         // Nothing else is decided here: it is done each time that anything changes.
         if desired.global.is_empty() {
-            return wished;
+            return assigned;
         }
         let mut metadata = self.record.borrow().metadata.clone();
         for (key, value) in &desired.metadata {
@@ -234,10 +234,10 @@ impl<M: UnitManager> Agent<M> {
                 && runs_global(&cluster, &spec, &id).is_ok()
             {
                 settle(&mut cluster, &id, name, it);
-                wished.insert(name.clone(), it);
+                assigned.insert(name.clone(), it);
             }
         }
-        wished
+        assigned
     }
 
     async fn carry_out_one(
@@ -264,7 +264,7 @@ impl<M: UnitManager> Agent<M> {
                 self.note_launched(name, true)?;
                 match self.manager.start(name, fence).await {
                     Ok(()) => {}
-                    // It was told to start; that it cannot shows in its state.
+                    // It was started; that it cannot shows in its state.
                     Err(ManagerError::Refused(reason)) => {
                         tracing::warn!(unit = %name, %reason, "unit does not start");
                     }
@@ -347,20 +347,20 @@ impl<M: UnitManager> Agent<M> {
 struct Convergence {
     /// A unit waits for another machine to let go of it.
     waits: bool,
-    /// Some unit was told to start.
+    /// Some unit was started.
     started: bool,
 }
 
-/// What the store says that the machine owns, asked just before it starts something.
+/// What the store says that the machine owns, read just before it starts something.
 #[derive(Default)]
 struct Owned {
-    asked: Option<Instant>,
+    read_at: Option<Instant>,
     scheduled: BTreeMap<UnitName, (i64, AssignmentWish)>,
 }
 
 impl Owned {
-    async fn ask(&mut self, registry: &Registry, machine: &str) -> Result<(), RegistryError> {
-        self.asked = Some(Instant::now());
+    async fn refresh(&mut self, registry: &Registry, machine: &str) -> Result<(), RegistryError> {
+        self.read_at = Some(Instant::now());
         self.scheduled = registry.scheduled_on(machine).await?;
         Ok(())
     }
@@ -373,8 +373,8 @@ impl Owned {
         machine: &str,
         name: &UnitName,
     ) -> Result<Option<(i64, Option<String>)>, RegistryError> {
-        if self.asked.is_none_or(|asked| asked.elapsed() > FRESH) {
-            self.ask(registry, machine).await?;
+        if self.read_at.is_none_or(|read_at| read_at.elapsed() > FRESH) {
+            self.refresh(registry, machine).await?;
         }
         let launched = self.scheduled.get(name).filter(|(_, it)| it.target == TargetState::Launched);
         Ok(launched.map(|(revision, it)| (*revision, it.from.clone())))
@@ -400,7 +400,7 @@ fn spec(name: &UnitName, assignment: &Assignment) -> Option<UnitSpec> {
     Some(UnitSpec { name: name.clone(), placement, target: TargetState::Launched })
 }
 
-/// The unit is here: others are judged beside it.
+/// The unit is here: others are checked against it.
 fn settle(cluster: &mut Cluster, machine: &fleet_core::MachineId, name: &UnitName, assignment: &Assignment) {
     if let Some(spec) = spec(name, assignment) {
         cluster.set_unit(spec);

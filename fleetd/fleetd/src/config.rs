@@ -89,7 +89,7 @@ pub struct Config {
     pub units_socket: PathBuf,
     /// The machine's id; read from /etc/machine-id when empty.
     pub machine_id: String,
-    /// What was read over, to be told once there is a log.
+    /// What was read over, to be logged once there is a log.
     pub warnings: Vec<String>,
 }
 
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_told_with_its_line() {
+    fn what_is_not_understood_is_reported_with_its_line() {
         for (file, end) in [
             ("\nnonsense\n", "fleet.conf:2: `nonsense` is not `key = value`"),
             (

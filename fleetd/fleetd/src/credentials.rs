@@ -1,5 +1,5 @@
 //! The TLS files that the configuration names: waits for those that a join is still to bring, and notices
-//! when others take their place, so that nobody has to restart the daemon.
+//! when others take their place, so that the daemon needs no restart.
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -40,14 +40,14 @@ impl Credentials {
 
     /// Returns when all files are there.
     pub(crate) async fn complete(&mut self) {
-        let mut told = false;
+        let mut logged = false;
         while let Some(missing) = self.files.iter().flatten().find(|file| !file.exists()) {
-            if !told {
+            if !logged {
                 tracing::warn!(
                     file = %missing.display(),
                     "not a member yet; waiting for the certificates that `fleetctl join` brings"
                 );
-                told = true;
+                logged = true;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -96,8 +96,8 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn files_are_waited_for_and_their_change_is_told() {
-        let dir = tempfile::tempdir().expect("a folder");
+    async fn files_are_waited_for_and_their_change_is_reported() {
+        let dir = tempfile::tempdir().expect("a directory");
         let file = |name: &str| dir.path().join(name);
         let tls = ["ca.pem", "cert.pem", "key.pem"].map(|name| Some(file(name)));
         let mut credentials = Credentials::of(&Config { tls, ..Config::default() });

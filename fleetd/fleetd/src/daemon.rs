@@ -131,7 +131,7 @@ impl Signals {
         })
     }
 
-    /// Returns when the daemon is told to end.
+    /// Returns when the daemon is signalled to end.
     pub(crate) async fn end(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}

@@ -22,7 +22,7 @@ impl FormatGate {
         Self { registry, open: Arc::default() }
     }
 
-    /// Asks the store unless the format is known to be good.
+    /// Queries the store unless the format is known to be good.
     pub(crate) async fn check(&self) -> Result<(), FormatError> {
         if !*self.open.borrow() {
             self.registry.check_format().await?;

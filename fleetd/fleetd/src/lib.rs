@@ -53,7 +53,7 @@ pub fn command() -> clap::Command {
     config::Cli::command()
 }
 
-/// Runs the daemon until it is told to end.
+/// Runs the daemon until it is signalled to end.
 #[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let cli = match config::Cli::try_parse_from(args.into_iter().map(as_here)) {

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 pub type LeaseView = watch::Receiver<Option<Arc<LeaseKeeper>>>;
 
 const PAUSE: Duration = Duration::from_millis(500);
-/// A machine that was removed looks this often whether it was let in again.
+/// A machine that was removed looks this often whether it was admitted again.
 const REMOVED_PAUSE: Duration = Duration::from_secs(10);
 /// So often it is looked whether another machine of the same id is gone: this one's former self, mostly.
 const TWIN_PAUSE: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ pub async fn keep(
     }
 }
 
-/// Keeps the record under this lease; tells how long to pause when that is over.
+/// Keeps the record under this lease; returns how long to pause when that is over.
 async fn hold(
     registry: &Registry,
     id: &str,

@@ -1,5 +1,5 @@
 //! Other machines' daemons, asked whether this machine was removed while it could not see the store: the
-//! store lets nobody in whose certificate was revoked, so it cannot tell.
+//! store rejects a revoked certificate without giving a reason.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ pub struct Neighbours {
 }
 
 impl Neighbours {
-    /// From the configuration; nobody where there is no TLS to know them by.
+    /// From the configuration; none where there is no TLS to know them by.
     pub(crate) fn of(config: &Config, api: &Api) -> Option<Self> {
         let port = config.listen.iter().find(|it| !it.starts_with('/'))?.rsplit_once(':')?.1;
         let host = |url: &String| {

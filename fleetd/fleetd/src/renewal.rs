@@ -28,7 +28,7 @@ pub(crate) fn identity_of(config: &Config) -> Option<Identity> {
     Some(Identity::at(dir)).filter(Identity::exists)
 }
 
-/// Looks and renews until it is cancelled; tells when there are new files.
+/// Looks and renews until it is cancelled; signals when there are new files.
 pub(crate) async fn keep(api: Api, identity: Identity, renewed: mpsc::Sender<()>) {
     loop {
         let pause = match look(&api, &identity).await {
@@ -76,14 +76,14 @@ async fn look(api: &Api, identity: &Identity) -> Result<(bool, Duration)> {
     }
     let (chain, _) = identity.load()?;
     let Some(CertificateRole::Machine { id, role }) = CertificateRole::of(&chain[0]) else {
-        bail!("the certificate is no machine's");
+        bail!("the certificate is not a machine's");
     };
-    // Whoever made the present certificate may not have told the cluster what is in it.
+    // The cluster may not know the names in the present certificate.
     let names = names_of(&chain[0]);
     let joined = if api.signer().signs() {
         let request = SigningRequest::create(&id)?;
-        let wish = RenewRequest { names, request: request.request };
-        let reply = api.next_certificate(&id, role, wish).await?;
+        let params = RenewRequest { names, request: request.request };
+        let reply = api.next_certificate(&id, role, params).await?;
         Joined {
             authority: reply.authority,
             certificate: reply.certificate,

@@ -1,5 +1,5 @@
 //! Keeps the list of revoked certificates beside the authority's, on machines that hold its key: the store's
-//! daemon there lets nobody in who is named in it.
+//! daemon there rejects the certificates in it.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub(crate) fn file_of(config: &Config) -> Option<PathBuf> {
 /// Writes it whenever there is something new, until it is cancelled.
 pub(crate) async fn keep(registry: Registry, api: Api, file: PathBuf) {
     loop {
-        // Nobody else can write it, and the store does not tell workers.
+        // Only a manager can sign it, or read the serial numbers.
         if api.signer().signs()
             && let Err(error) = follow(&registry, &api, &file).await
         {

@@ -18,9 +18,9 @@ const LEAD_TTL: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(500);
 /// Changes that come close together are decided together: what a machine gets at once costs it little more
 /// than one unit.
-const GATHER: Duration = Duration::from_millis(5);
-/// Where changes never cease, nobody waits longer than this.
-const GATHER_MOST: Duration = Duration::from_millis(500);
+const DEBOUNCE: Duration = Duration::from_millis(5);
+/// Where changes never cease, no change waits longer than this.
+const LONGEST_DEBOUNCE: Duration = Duration::from_millis(500);
 
 /// Schedules units whenever this machine wins the election, until it is cancelled.
 pub async fn run(
@@ -117,8 +117,8 @@ async fn schedule(
             changes = watch.next() => {
                 changes?.changes.into_iter().for_each(|change| view.apply(change));
                 let began = Instant::now();
-                while began.elapsed() < GATHER_MOST
-                    && let Ok(more) = tokio::time::timeout(GATHER, watch.next()).await
+                while began.elapsed() < LONGEST_DEBOUNCE
+                    && let Ok(more) = tokio::time::timeout(DEBOUNCE, watch.next()).await
                 {
                     more?.changes.into_iter().for_each(|change| view.apply(change));
                 }

@@ -1,4 +1,4 @@
-//! What a daemon does that is stopped for good: nobody would look after its machine's units, and other machines
+//! What a daemon does that is stopped for good: nothing would look after its machine's units, and other machines
 //! would start them while they still run here. So they stop first, and then the machine takes itself off the
 //! list. A daemon that is restarted or killed leaves everything as it is, for the next one.
 
@@ -16,7 +16,7 @@ const LIMIT: Duration = Duration::from_secs(75);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Stops this machine's units and takes it off the list, if this process is a service that is being stopped and
-/// not to start again. The machine's lease must live until then: as long as it does, nobody else starts them.
+/// not to start again. The machine's lease must live until then: as long as it does, no other machine starts them.
 pub(crate) async fn if_stopped_for_good(config: &Config, session: &Session) {
     let mut units = Units::of(config);
     if !is_for_good(&mut units).await {

@@ -114,7 +114,7 @@ impl View {
             Ok(placement) => {
                 self.cluster.set_unit(UnitSpec { name: name.clone(), placement, target: unit.target });
             }
-            // It was refused at the door; whoever put it past that gets it nowhere.
+            // The API rejects it; one that was written to the store directly is never scheduled.
             Err(error) => {
                 tracing::warn!(unit = %name, %error, "unit cannot be placed");
                 self.cluster.remove_unit(&name);
@@ -241,11 +241,11 @@ mod tests {
         let moves = view.moves();
         assert_eq!(moves.len(), 1);
         assert_eq!(moves[0].to.as_ref().map(|(machine, _)| machine.as_str()), Some("m1"));
-        // The store tells the scheduler of its own write: nothing is left to do.
+        // The store notifies the scheduler of its own write: nothing is left to do.
         let (machine, assignment) = moves[0].to.clone().expect("it was placed");
         view.apply(Change::Schedule(machine, name("a.service"), Some(assignment)));
         assert_eq!(view.moves(), []);
-        // Another target state is told to the machine.
+        // Another target state is passed to the machine.
         view.apply(Change::Unit(name("a.service"), Some(unit(PLAIN, TargetState::Loaded))));
         let moves = view.moves();
         assert_eq!(moves[0].from.as_deref(), Some("m1"));
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn who_gets_a_unit_of_a_living_machine_is_told_to_wait_for_it() {
+    fn who_gets_a_unit_of_a_living_machine_is_reported_to_wait_for_it() {
         let mut view = View::default();
         for machine in ["m1", "m2"] {
             view.apply(Change::Machine(machine.into(), Some(MachineRecord::default())));
@@ -266,7 +266,7 @@ mod tests {
         view.apply(Change::Drain("m1".into(), true));
         let (to, assignment) = view.moves()[0].to.clone().expect("it moves");
         assert_eq!((to.as_str(), assignment.from.as_deref()), ("m2", Some("m1")));
-        // That it was told is not a reason to tell it again; another wish does not forget it.
+        // It is not passed on twice, and another target state keeps it.
         view.apply(Change::Schedule(to, name("a.service"), Some(assignment)));
         assert_eq!(view.moves(), []);
         view.apply(Change::Unit(name("a.service"), Some(unit(PLAIN, TargetState::Loaded))));

@@ -1,6 +1,6 @@
 //! `journal/UNIT` and `status/UNIT`: what the unit says, from whichever machine runs it.
 //!
-//! The machine that is asked answers itself when the unit is its own, else it asks the other over
+//! The machine that gets the request answers itself when the unit is its own, else it calls the other over
 //! mutual TLS and passes the stream on. No ssh.
 
 use std::process::Stdio;
@@ -15,9 +15,9 @@ use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 use tokio::sync::mpsc;
 
+use super::api_error::{ApiError, api_error};
 use super::machines::called;
 use super::peer::{self, PeerRequest, streaming};
-use super::refused::{Refused, refused};
 use super::reply::{Reply, with_body};
 use super::{Api, query};
 
@@ -26,15 +26,15 @@ const MOST_LINES: u32 = 100_000;
 const ENDS_WITHIN: Duration = Duration::from_secs(5);
 
 impl Api {
-    pub(super) async fn journal(&self, name: &str, request: &Request<Incoming>) -> Result<Reply, Refused> {
+    pub(super) async fn journal(&self, name: &str, request: &Request<Incoming>) -> Result<Reply, ApiError> {
         let lines = query(request, "lines").pop().unwrap_or_else(|| "10".to_owned());
         let Some(lines) = lines.parse::<u32>().ok().filter(|lines| *lines <= MOST_LINES) else {
             let message = format!("lines `{lines}` is not a valid number up to {MOST_LINES}");
-            return Err(refused(StatusCode::BAD_REQUEST, &message));
+            return Err(api_error(StatusCode::BAD_REQUEST, &message));
         };
         let output = query(request, "output").pop().unwrap_or_else(|| "short".to_owned());
         if !output.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-') {
-            return Err(refused(
+            return Err(api_error(
                 StatusCode::BAD_REQUEST,
                 &format!("output `{output}` is not a valid output format"),
             ));
@@ -47,7 +47,7 @@ impl Api {
         self.output_of_its_machine(name, request, "journalctl", words, "-u").await
     }
 
-    pub(super) async fn status(&self, name: &str, request: &Request<Incoming>) -> Result<Reply, Refused> {
+    pub(super) async fn status(&self, name: &str, request: &Request<Incoming>) -> Result<Reply, ApiError> {
         let words = ["--no-pager", "-l", "status"].map(str::to_owned).into();
         self.output_of_its_machine(name, request, "systemctl", words, "--").await
     }
@@ -59,10 +59,10 @@ impl Api {
         program: &str,
         mut words: Vec<String>,
         before_unit: &str,
-    ) -> Result<Reply, Refused> {
+    ) -> Result<Reply, ApiError> {
         let unit: UnitName = super::percent_decoded(name)
             .parse()
-            .map_err(|_| refused(StatusCode::NOT_FOUND, "unit does not exist"))?;
+            .map_err(|_| api_error(StatusCode::NOT_FOUND, "unit does not exist"))?;
         let snapshot = self.snapshot().await?;
         let machine = self.machine_to_ask(&snapshot, &unit, query(request, "machineID").pop())?;
         if machine == self.machine {
@@ -71,7 +71,7 @@ impl Api {
         }
         if request.headers().contains_key(peer::PASSED_ON) {
             let message = format!("unit {unit} is not on this machine any more; try again");
-            return Err(refused(StatusCode::CONFLICT, &message));
+            return Err(api_error(StatusCode::CONFLICT, &message));
         }
         self.pass_on(&snapshot, &machine, request).await
     }
@@ -82,9 +82,9 @@ impl Api {
         snapshot: &Snapshot,
         unit: &UnitName,
         named: Option<String>,
-    ) -> Result<String, Refused> {
+    ) -> Result<String, ApiError> {
         if !snapshot.units.contains_key(unit) {
-            return Err(refused(StatusCode::NOT_FOUND, "unit does not exist"));
+            return Err(api_error(StatusCode::NOT_FOUND, "unit does not exist"));
         }
         let runs_on: Vec<&str> = snapshot
             .states
@@ -101,8 +101,8 @@ impl Api {
             },
         };
         chosen.ok_or_else(|| {
-            let message = format!("unit {unit} is on no machine; `fleetctl why {unit}` tells why");
-            refused(StatusCode::CONFLICT, &message)
+            let message = format!("unit {unit} is on no machine; `fleetctl why {unit}` shows why");
+            api_error(StatusCode::CONFLICT, &message)
         })
     }
 
@@ -111,21 +111,22 @@ impl Api {
         snapshot: &Snapshot,
         machine: &str,
         request: &Request<Incoming>,
-    ) -> Result<Reply, Refused> {
-        let is_lost = || refused(StatusCode::SERVICE_UNAVAILABLE, &format!("machine {machine} is lost"));
+    ) -> Result<Reply, ApiError> {
+        let is_lost = || api_error(StatusCode::SERVICE_UNAVAILABLE, &format!("machine {machine} is lost"));
         let record = snapshot.machines.get(machine).ok_or_else(is_lost)?;
         let machine = called(snapshot, machine);
-        let unasked = |why: &str| refused(StatusCode::BAD_GATEWAY, &format!("machine {machine}: {why}"));
+        let unreachable =
+            |why: &str| api_error(StatusCode::BAD_GATEWAY, &format!("machine {machine}: {why}"));
         let address = record.api.strip_prefix("https://").filter(|it| !it.is_empty());
         let address = address
-            .ok_or_else(|| unasked("it serves no API to other machines; set listen and tls_* there"))?;
+            .ok_or_else(|| unreachable("it serves no API to other machines; set listen and tls_* there"))?;
         let identity = self
             .identity()
-            .ok_or_else(|| unasked("this machine has no TLS identity to ask it with; set tls_* here"))?;
+            .ok_or_else(|| unreachable("this machine has no TLS identity to call it with; set tls_* here"))?;
         let trailers = takes_trailers(request);
         let path = request.uri().path_and_query().map_or("/", http::uri::PathAndQuery::as_str);
         let asked = PeerRequest { trailers, ..PeerRequest::get(address, path) }.send(identity).await;
-        let (status, body) = asked.map_err(|failure| unasked(&format!("{failure:#}")))?;
+        let (status, body) = asked.map_err(|failure| unreachable(&format!("{failure:#}")))?;
         Ok(said(status, body))
     }
 }
@@ -136,7 +137,7 @@ fn takes_trailers(request: &Request<Incoming>) -> bool {
 }
 
 /// What a program writes, as it writes it; the program ends when the client leaves.
-fn stream_of(program: &str, words: &[String], trailers: bool) -> Result<Reply, Refused> {
+fn stream_of(program: &str, words: &[String], trailers: bool) -> Result<Reply, ApiError> {
     let child = Command::new(program)
         .args(words)
         .stdin(Stdio::null())
@@ -146,9 +147,9 @@ fn stream_of(program: &str, words: &[String], trailers: bool) -> Result<Reply, R
         .spawn();
     let mut child = child.map_err(|failure| {
         let message = format!("could not run {program} on this machine: {failure}");
-        refused(StatusCode::INTERNAL_SERVER_ERROR, &message)
+        api_error(StatusCode::INTERNAL_SERVER_ERROR, &message)
     })?;
-    let mut output = child.stdout.take().expect("it was asked for");
+    let mut output = child.stdout.take().expect("it is piped");
     let (send, receive) = mpsc::channel(16);
     tokio::spawn(async move {
         let mut buffer = vec![0; 16 * 1024];

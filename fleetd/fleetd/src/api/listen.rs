@@ -20,7 +20,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio_rustls::TlsAcceptor;
 
-use super::handed_over::{self, Socket};
+use super::activation::{self, Socket};
 use super::{Api, Role};
 use crate::config::Config;
 
@@ -71,7 +71,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
     let read =
         CertificateDer::pem_file_iter(path).with_context(|| format!("could not read {}", path.display()))?;
     let found: Vec<_> =
-        read.collect::<Result<_, _>>().with_context(|| format!("{} is no PEM", path.display()))?;
+        read.collect::<Result<_, _>>().with_context(|| format!("{} is not in PEM form", path.display()))?;
     if found.is_empty() {
         bail!("{} holds no certificate", path.display());
     }
@@ -82,7 +82,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
 pub(crate) async fn bind(config: &Config, api: &Api) -> Result<Vec<Listening>> {
     let mut listening: Vec<Listening> = Vec::new();
     let mut open = Vec::new();
-    for socket in handed_over::sockets().context("sockets were handed over that cannot be used")? {
+    for socket in activation::sockets().context("sockets were handed over that cannot be used")? {
         match socket {
             Socket::Unix(path, listener) => {
                 open.extend(path);
@@ -93,7 +93,7 @@ pub(crate) async fn bind(config: &Config, api: &Api) -> Result<Vec<Listening>> {
             }
             Socket::Tcp(listener) => {
                 let address = listener.local_addr()?;
-                tracing::warn!(%address, "whoever reaches this address rules the cluster: it has no TLS");
+                tracing::warn!(%address, "any client of this address controls the cluster: it has no TLS");
                 listening.push(Box::pin(serve_plain(listener, api.clone())));
             }
         }
@@ -112,7 +112,7 @@ pub(crate) async fn bind(config: &Config, api: &Api) -> Result<Vec<Listening>> {
     Ok(listening)
 }
 
-/// A socket file that nobody answers on is what a killed daemon left behind.
+/// A socket file without a listener is what a killed daemon left behind.
 pub(crate) async fn bind_unix(path: &Path) -> Result<UnixListener> {
     if UnixStream::connect(path).await.is_ok() {
         bail!("another daemon listens on {}; stop it, or set listen", path.display());

@@ -5,25 +5,25 @@ use fleet_registry::Snapshot;
 use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
 
-use super::refused::{Refused, body_of, refused, understood};
+use super::api_error::{ApiError, api_error, body_of, understood};
 use super::reply::{Reply, empty, json};
 use super::{Api, page_token};
 
 const LONGEST_BODY: usize = 64 * 1024;
 
 impl Api {
-    pub(super) async fn machines(&self, request: Request<Incoming>) -> Result<Reply, Refused> {
+    pub(super) async fn machines(&self, request: Request<Incoming>) -> Result<Reply, ApiError> {
         match *request.method() {
             Method::GET => self.list_machines(&request).await,
             Method::PATCH => self.patch_machines(request).await,
             _ => {
                 let message = "only GET and PATCH supported against this resource";
-                Err(refused(StatusCode::METHOD_NOT_ALLOWED, message))
+                Err(api_error(StatusCode::METHOD_NOT_ALLOWED, message))
             }
         }
     }
 
-    async fn list_machines(&self, request: &Request<Incoming>) -> Result<Reply, Refused> {
+    async fn list_machines(&self, request: &Request<Incoming>) -> Result<Reply, ApiError> {
         let token = page_token(request, self.token_limit)?;
         let Snapshot { machines, draining, .. } = self.snapshot().await?;
         let machine = |(id, record): (String, fleet_registry::MachineRecord)| Machine {
@@ -38,29 +38,31 @@ impl Api {
         Ok(json(&MachinePage { machines, next_page_token: next.map(|it| it.encode()).unwrap_or_default() }))
     }
 
-    async fn patch_machines(&self, request: Request<Incoming>) -> Result<Reply, Refused> {
+    async fn patch_machines(&self, request: Request<Incoming>) -> Result<Reply, ApiError> {
         let body = body_of(request, LONGEST_BODY).await?;
         let patches: Vec<MetadataPatch> = understood(fleet_api::read(&body))?;
         // All are understood before the first is done.
         let changes: Result<Vec<_>, String> = patches.iter().map(change_of).collect();
-        for (machine, key, value) in changes.map_err(|message| refused(StatusCode::BAD_REQUEST, &message))? {
+        for (machine, key, value) in
+            changes.map_err(|message| api_error(StatusCode::BAD_REQUEST, &message))?
+        {
             self.registry.set_metadata(machine, key, value).await?;
         }
         Ok(no_content())
     }
 
     /// `PUT drain/MACHINE` and `DELETE drain/MACHINE`.
-    pub(super) async fn drain(&self, machine: &str, method: &Method) -> Result<Reply, Refused> {
+    pub(super) async fn drain(&self, machine: &str, method: &Method) -> Result<Reply, ApiError> {
         let draining = match *method {
             Method::PUT => true,
             Method::DELETE => false,
             _ => {
                 let message = "only PUT and DELETE supported against this resource";
-                return Err(refused(StatusCode::METHOD_NOT_ALLOWED, message));
+                return Err(api_error(StatusCode::METHOD_NOT_ALLOWED, message));
             }
         };
         if draining && !self.snapshot().await?.machines.contains_key(machine) {
-            return Err(refused(StatusCode::NOT_FOUND, "machine does not exist"));
+            return Err(api_error(StatusCode::NOT_FOUND, "machine does not exist"));
         }
         self.registry.set_draining(machine, draining).await?;
         Ok(empty(StatusCode::NO_CONTENT))

@@ -7,9 +7,9 @@ use http::{Method, Request};
 use hyper::body::Incoming;
 
 use super::Api;
+use super::api_error::{ApiError, body_of};
 use super::membership::not_a_signer;
 use super::peer::{PASSED_ON, PeerRequest};
-use super::refused::{Refused, body_of};
 use super::reply::Reply;
 use super::units::LONGEST_BODY;
 
@@ -24,7 +24,7 @@ pub(super) fn must_do(method: &Method, inside: &str) -> bool {
 
 impl Api {
     /// Has a manager answer.
-    pub(super) async fn by_manager(&self, request: Request<Incoming>) -> Result<Reply, Refused> {
+    pub(super) async fn by_manager(&self, request: Request<Incoming>) -> Result<Reply, ApiError> {
         if request.headers().contains_key(PASSED_ON) {
             return Err(not_a_signer(&[]));
         }

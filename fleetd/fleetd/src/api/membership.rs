@@ -1,7 +1,7 @@
 //! `join`: certificates for machines that want in, the next ones for those that are in; and the removal of
 //! machines. Their tokens are in `tokens`.
 //!
-//! Only a machine that holds the authority's key signs; any other passes a wish to join on to one that
+//! Only a machine that holds the authority's key signs; any other passes a request to join on to one that
 //! does, so that a joiner need know only one member.
 
 use bytes::Bytes;
@@ -16,8 +16,8 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use time::OffsetDateTime;
 
+use super::api_error::{ApiError, api_error, body_of, understood};
 use super::peer::{self, PeerRequest};
-use super::refused::{Refused, body_of, refused, understood};
 use super::reply::{Reply, empty, json, with_body, with_causes};
 use super::{Api, Role, query};
 use crate::signer::Signer;
@@ -27,10 +27,10 @@ const MOST_NAMES: usize = 64;
 /// Every machine may call itself so.
 const OWN_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-pub(super) fn random<const N: usize>() -> Result<[u8; N], Refused> {
+pub(super) fn random<const N: usize>() -> Result<[u8; N], ApiError> {
     let mut bytes = [0; N];
     let filled = rustls::crypto::ring::default_provider().secure_random.fill(&mut bytes);
-    filled.map_err(|_| refused(StatusCode::INTERNAL_SERVER_ERROR, "the kernel gives no random bytes"))?;
+    filled.map_err(|_| api_error(StatusCode::INTERNAL_SERVER_ERROR, "the kernel gives no random bytes"))?;
     Ok(bytes)
 }
 
@@ -40,7 +40,7 @@ impl Api {
         item: Option<&str>,
         role: &Role,
         request: Request<Incoming>,
-    ) -> Result<Reply, Refused> {
+    ) -> Result<Reply, ApiError> {
         let method = request.method().clone();
         match (&method, item) {
             (&Method::GET, Some("authority")) => self.show_authority(),
@@ -52,29 +52,29 @@ impl Api {
             (&Method::POST, Some("invitations")) => self.invite(request).await,
             (&Method::GET, Some("members")) => self.show_members().await,
             (_, None | Some("authority" | "renew" | "tokens" | "invitations" | "members")) => {
-                Err(refused(StatusCode::METHOD_NOT_ALLOWED, "method not supported against this resource"))
+                Err(api_error(StatusCode::METHOD_NOT_ALLOWED, "method not supported against this resource"))
             }
-            _ => Err(refused(StatusCode::NOT_FOUND, "")),
+            _ => Err(api_error(StatusCode::NOT_FOUND, "")),
         }
     }
 
-    fn show_authority(&self) -> Result<Reply, Refused> {
+    fn show_authority(&self) -> Result<Reply, ApiError> {
         let authority = self.signer().authority_certificate().ok_or_else(|| {
-            refused(StatusCode::NOT_FOUND, "this machine has no cluster authority: set tls_ca_file")
+            api_error(StatusCode::NOT_FOUND, "this machine has no cluster authority: set tls_ca_file")
         })?;
         Ok(json(&AuthorityReply { authority }))
     }
 
-    async fn admit(&self, request: Request<Incoming>) -> Result<Reply, Refused> {
+    async fn admit(&self, request: Request<Incoming>) -> Result<Reply, ApiError> {
         let passed_on = request.headers().contains_key(peer::PASSED_ON);
         let body = body_of(request, LONGEST_BODY).await?;
-        let wish: JoinRequest = read(&body)?;
+        let params: JoinRequest = read(&body)?;
         let token: JoinToken =
-            wish.token.parse().map_err(|error| refused(StatusCode::BAD_REQUEST, &format!("{error}")))?;
+            params.token.parse().map_err(|error| api_error(StatusCode::BAD_REQUEST, &format!("{error}")))?;
         let signer = self.signer();
         let ours = signer.authority_certificate();
         if ours.is_none_or(|certificate| digest_of(&certificate) != token.authority) {
-            return Err(refused(StatusCode::FORBIDDEN, &TokenRefusal::OtherCluster.to_string()));
+            return Err(api_error(StatusCode::FORBIDDEN, &TokenRefusal::OtherCluster.to_string()));
         }
         if !signer.signs() {
             return if passed_on {
@@ -83,20 +83,20 @@ impl Api {
                 self.pass_to_signer(&Method::POST, "/fleet/v1/join", body).await
             };
         }
-        check_id(&wish.machine_id)?;
+        check_id(&params.machine_id)?;
         if let Some((invitation, revision)) = self.registry.invitation(&token.secret).await? {
-            return self.admit_invited(&signer, &token.secret, invitation, revision, wish).await;
+            return self.admit_invited(&signer, &token.secret, invitation, revision, params).await;
         }
         let role = self.role_of_token(&token).await?;
-        if self.registry.is_alive(&wish.machine_id).await? {
-            let id = &wish.machine_id;
+        if self.registry.is_alive(&params.machine_id).await? {
+            let id = &params.machine_id;
             let message = format!(
                 "machine {id} is a member and alive; `fleetctl remove --force {id}` makes room for another"
             );
-            return Err(refused(StatusCode::CONFLICT, &message));
+            return Err(api_error(StatusCode::CONFLICT, &message));
         }
-        let reply = self.sign(&signer, &wish.machine_id, role, wish.names, &wish.request, true).await?;
-        tracing::info!(machine = %wish.machine_id, %role, "machine joined");
+        let reply = self.sign(&signer, &params.machine_id, role, params.names, &params.request, true).await?;
+        tracing::info!(machine = %params.machine_id, %role, "machine joined");
         Ok(json(&reply))
     }
 
@@ -107,34 +107,34 @@ impl Api {
         secret: &Secret,
         invitation: Invitation,
         revision: i64,
-        wish: JoinRequest,
-    ) -> Result<Reply, Refused> {
-        let id = &wish.machine_id;
+        params: JoinRequest,
+    ) -> Result<Reply, ApiError> {
+        let id = &params.machine_id;
         if let Err(why) = invitation.check(id, OffsetDateTime::now_utc()) {
-            tracing::warn!(machine = %id, reason = %why, "a machine was not let in");
-            return Err(refused(StatusCode::FORBIDDEN, &why.to_string()));
+            tracing::warn!(machine = %id, reason = %why, "a machine was not admitted");
+            return Err(api_error(StatusCode::FORBIDDEN, &why.to_string()));
         }
         let (role, names) = (invitation.role, invitation.names);
         // Used up before the certificate leaves this machine: of two that show it, one gets in.
         if !self.registry.use_invitation(secret, revision).await? {
-            return Err(refused(StatusCode::FORBIDDEN, &TokenRefusal::Unknown.to_string()));
+            return Err(api_error(StatusCode::FORBIDDEN, &TokenRefusal::Unknown.to_string()));
         }
-        let reply = self.sign(signer, id, role, names, &wish.request, true).await?;
+        let reply = self.sign(signer, id, role, names, &params.request, true).await?;
         tracing::info!(machine = %id, %role, "invited machine joined");
         Ok(json(&reply))
     }
 
-    async fn invite(&self, request: Request<Incoming>) -> Result<Reply, Refused> {
-        let wish: InviteRequest = read(&body_of(request, LONGEST_BODY).await?)?;
-        check_id(&wish.machine_id)?;
+    async fn invite(&self, request: Request<Incoming>) -> Result<Reply, ApiError> {
+        let params: InviteRequest = read(&body_of(request, LONGEST_BODY).await?)?;
+        check_id(&params.machine_id)?;
         let authority = self.signer().authority_certificate().ok_or_else(|| not_a_signer(&[]))?;
         let now = OffsetDateTime::now_utc();
         let secret = Secret(random()?);
         let invitation = Invitation {
-            machine_id: wish.machine_id,
-            role: wish.role,
-            names: wish.names,
-            expires: now.unix_timestamp() + i64::from(wish.valid_seconds),
+            machine_id: params.machine_id,
+            role: params.role,
+            names: params.names,
+            expires: now.unix_timestamp() + i64::from(params.valid_seconds),
         };
         self.registry.invite(&secret, &invitation, now.unix_timestamp()).await?;
         tracing::info!(machine = %invitation.machine_id, role = %invitation.role, "machine invited");
@@ -142,13 +142,13 @@ impl Api {
         Ok(json(&InviteReply { token: token.to_string() }))
     }
 
-    async fn renew(&self, role: &Role, request: Request<Incoming>) -> Result<Reply, Refused> {
+    async fn renew(&self, role: &Role, request: Request<Incoming>) -> Result<Reply, ApiError> {
         let Role::Known(CertificateRole::Machine { id, role }) = role.clone() else {
             let message = "only a machine renews its certificate, and shows its present one for that";
-            return Err(refused(StatusCode::FORBIDDEN, message));
+            return Err(api_error(StatusCode::FORBIDDEN, message));
         };
-        let wish: RenewRequest = read(&body_of(request, LONGEST_BODY).await?)?;
-        let reply = self.next_certificate(&id, role, wish).await?;
+        let params: RenewRequest = read(&body_of(request, LONGEST_BODY).await?)?;
+        let reply = self.next_certificate(&id, role, params).await?;
         Ok(json(&reply))
     }
 
@@ -157,20 +157,20 @@ impl Api {
         &self,
         id: &str,
         role: MemberRole,
-        wish: RenewRequest,
-    ) -> Result<JoinReply, Refused> {
+        params: RenewRequest,
+    ) -> Result<JoinReply, ApiError> {
         let signer = self.signer();
         if !signer.signs() {
             return Err(not_a_signer(&self.signers().await?));
         }
-        let names = match wish.names {
+        let names = match params.names {
             names if !names.is_empty() => names,
             _ => {
                 let members = self.registry.members().await?;
                 members.into_iter().find(|it| it.machine_id == id).map(|it| it.names).unwrap_or_default()
             }
         };
-        let reply = self.sign(&signer, id, role, names, &wish.request, false).await?;
+        let reply = self.sign(&signer, id, role, names, &params.request, false).await?;
         tracing::info!(machine = %id, "certificate renewed");
         Ok(reply)
     }
@@ -183,7 +183,7 @@ impl Api {
         mut names: Vec<String>,
         request: &str,
         again: bool,
-    ) -> Result<JoinReply, Refused> {
+    ) -> Result<JoinReply, ApiError> {
         let authority = signer.authority().ok_or_else(|| not_a_signer(&[]))?;
         names.extend(OWN_NAMES.map(str::to_owned));
         names.sort();
@@ -194,12 +194,12 @@ impl Api {
         let role = assigned.unwrap_or(role);
         // Or a worker's token would do to take over the role of a manager that is down.
         if again && assigned.is_some() {
-            return Err(refused(StatusCode::CONFLICT, &format!("{id} is the id of a node of the swarm")));
+            return Err(api_error(StatusCode::CONFLICT, &format!("{id} is the id of a node of the swarm")));
         }
         let certificate = authority.sign(request, id, &names, role, now, life).map_err(|failure| {
             let theirs = matches!(failure, PkiError::Request(_) | PkiError::Name(_));
             let code = if theirs { StatusCode::BAD_REQUEST } else { StatusCode::INTERNAL_SERVER_ERROR };
-            refused(code, &with_causes(&failure))
+            api_error(code, &with_causes(&failure))
         })?;
         let issued = issued(&certificate)?;
         let members = self.registry.members().await?;
@@ -208,17 +208,17 @@ impl Api {
         let member = Member { machine_id: id.to_owned(), role, names, valid_until: 0, certificates }
             .holding(issued, now.unix_timestamp());
         if !self.registry.put_member(&member, again).await? {
-            return Err(refused(StatusCode::FORBIDDEN, &RegistryError::Removed.to_string()));
+            return Err(api_error(StatusCode::FORBIDDEN, &RegistryError::Removed.to_string()));
         }
         let authority_key = (role == MemberRole::Manager).then(|| authority.pair().key.clone());
         Ok(JoinReply { authority: authority.pair().cert.clone(), certificate, role, authority_key })
     }
 
-    /// Nobody gets a certificate in the name of another machine that is there.
-    async fn check_names(&self, id: &str, names: &[String]) -> Result<(), Refused> {
+    /// No machine gets a certificate in the name of another machine that is there.
+    async fn check_names(&self, id: &str, names: &[String]) -> Result<(), ApiError> {
         if names.len() > MOST_NAMES {
             let message = format!("{} names are too many for one machine", names.len());
-            return Err(refused(StatusCode::BAD_REQUEST, &message));
+            return Err(api_error(StatusCode::BAD_REQUEST, &message));
         }
         let members = self.registry.members().await?;
         // Several engines may share one host, and so its address.
@@ -230,13 +230,13 @@ impl Api {
             let Some(name) = taken else { continue };
             if self.registry.is_alive(&other.machine_id).await? {
                 let message = format!("the name {name} is machine {}'s, which is alive", other.machine_id);
-                return Err(refused(StatusCode::CONFLICT, &message));
+                return Err(api_error(StatusCode::CONFLICT, &message));
             }
         }
         Ok(())
     }
 
-    async fn show_members(&self) -> Result<Reply, Refused> {
+    async fn show_members(&self) -> Result<Reply, ApiError> {
         let members = self.registry.members().await?;
         Ok(json(&MemberPage { members }))
     }
@@ -247,20 +247,20 @@ impl Api {
         id: &str,
         role: &Role,
         request: &Request<Incoming>,
-    ) -> Result<Reply, Refused> {
+    ) -> Result<Reply, ApiError> {
         match *request.method() {
             Method::DELETE => self.remove(id, role, request).await,
             Method::PUT => self.readmit(id, role).await,
-            _ => Err(refused(
+            _ => Err(api_error(
                 StatusCode::METHOD_NOT_ALLOWED,
                 "only DELETE and PUT supported against this resource",
             )),
         }
     }
 
-    async fn readmit(&self, id: &str, role: &Role) -> Result<Reply, Refused> {
+    async fn readmit(&self, id: &str, role: &Role) -> Result<Reply, ApiError> {
         if *role != Role::Known(CertificateRole::Admin) {
-            return Err(refused(StatusCode::FORBIDDEN, "only an administrator lets machines in again"));
+            return Err(api_error(StatusCode::FORBIDDEN, "only an administrator lets machines in again"));
         }
         check_id(id)?;
         self.registry.forgive(id).await?;
@@ -268,19 +268,19 @@ impl Api {
         Ok(empty(StatusCode::NO_CONTENT))
     }
 
-    async fn remove(&self, id: &str, role: &Role, request: &Request<Incoming>) -> Result<Reply, Refused> {
+    async fn remove(&self, id: &str, role: &Role, request: &Request<Incoming>) -> Result<Reply, ApiError> {
         let forced = query(request, "force").pop().is_some_and(|value| value == "true" || value == "1");
         let alive = self.registry.is_alive(id).await?;
         let members = self.registry.members().await?;
         let known = alive || members.iter().any(|member| member.machine_id == id);
         if !known {
-            return Err(refused(StatusCode::NOT_FOUND, "machine does not exist"));
+            return Err(api_error(StatusCode::NOT_FOUND, "machine does not exist"));
         }
         if alive && !forced {
             let message = format!(
                 "machine {id} is alive: run `fleetctl leave` on it, or force it out with `fleetctl remove --force {id}`"
             );
-            return Err(refused(StatusCode::CONFLICT, &message));
+            return Err(api_error(StatusCode::CONFLICT, &message));
         }
         self.registry.remove_machine(id).await?;
         tracing::info!(machine = %id, by = ?role, "machine removed");
@@ -288,7 +288,7 @@ impl Api {
     }
 
     /// Where the signing members serve, `IP:PORT`.
-    pub(crate) async fn signers(&self) -> Result<Vec<String>, Refused> {
+    pub(crate) async fn signers(&self) -> Result<Vec<String>, ApiError> {
         let snapshot = self.registry.snapshot().await?;
         let signing = snapshot.machines.into_iter().filter(|(id, it)| it.signs && *id != self.machine);
         Ok(signing.filter_map(|(_, it)| it.api.strip_prefix("https://").map(str::to_owned)).collect())
@@ -299,7 +299,7 @@ impl Api {
         method: &Method,
         path: &str,
         body: Bytes,
-    ) -> Result<Reply, Refused> {
+    ) -> Result<Reply, ApiError> {
         let Some(identity) = self.identity() else { return Err(not_a_signer(&[])) };
         let signers = self.signers().await?;
         for address in &signers {
@@ -316,33 +316,33 @@ impl Api {
     }
 }
 
-fn issued(certificate: &str) -> Result<Issued, Refused> {
+fn issued(certificate: &str) -> Result<Issued, ApiError> {
     let der = CertificateDer::from_pem_slice(certificate.as_bytes()).ok();
     der.and_then(|der| Issued::of(&der))
-        .ok_or_else(|| refused(StatusCode::INTERNAL_SERVER_ERROR, "the new certificate cannot be read"))
+        .ok_or_else(|| api_error(StatusCode::INTERNAL_SERVER_ERROR, "the new certificate cannot be read"))
 }
 
-pub(super) fn not_a_signer(others: &[String]) -> Refused {
+pub(super) fn not_a_signer(others: &[String]) -> ApiError {
     let message = if others.is_empty() {
         "this machine does not hold the authority's key (authority_key_file), and no member that does answers"
             .into()
     } else {
         format!("this machine does not hold the authority's key; ask one that does: {}", others.join(", "))
     };
-    refused(StatusCode::SERVICE_UNAVAILABLE, &message)
+    api_error(StatusCode::SERVICE_UNAVAILABLE, &message)
 }
 
-fn check_id(id: &str) -> Result<(), Refused> {
+fn check_id(id: &str) -> Result<(), ApiError> {
     let valid = !id.is_empty()
         && id.len() <= 64
         && id.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b));
     if valid {
         return Ok(());
     }
-    let message = format!("machineID `{id}` is none: use up to 64 letters, digits, dots and dashes");
-    Err(refused(StatusCode::BAD_REQUEST, &message))
+    let message = format!("machineID `{id}` is invalid: use up to 64 letters, digits, dots and dashes");
+    Err(api_error(StatusCode::BAD_REQUEST, &message))
 }
 
-pub(super) fn read<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, Refused> {
+pub(super) fn read<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     understood(serde_json::from_slice(body))
 }

@@ -5,8 +5,9 @@
 //! it may do ([`CertificateRole`]): everything, only read, or, for a machine, read and see to its own
 //! membership. Without a certificate one may ask for the authority's and join with a token, nothing else.
 
+mod activation;
+mod api_error;
 mod discovery;
-mod handed_over;
 mod journal;
 mod listen;
 mod machines;
@@ -15,7 +16,6 @@ mod membership;
 mod ours;
 mod outcome;
 pub(crate) mod peer;
-mod refused;
 pub(crate) mod reply;
 mod states;
 mod swarm;
@@ -37,15 +37,15 @@ use crate::format::FormatGate;
 use crate::metrics::Metrics;
 use crate::signer::Signer;
 
+use api_error::{ApiError, api_error};
 pub(crate) use listen::Identity;
 pub(crate) use listen::{accepted, bind, bind_unix, serve_tls, serve_tls_connection};
-use refused::{Refused, refused};
 use reply::{Reply, error};
 
-/// What a machine is told that was removed. One that has lost sight of the store stops its units on it.
+/// The error for a machine that was removed. One that has lost sight of the store stops its units on it.
 pub(crate) const NO_MEMBER: &str = "is no member of the cluster any more";
 
-/// Who asks.
+/// The caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     /// By a certificate, or because it may open the socket.
@@ -151,10 +151,10 @@ impl Api {
         if request.method() != Method::GET
             && let Err(failure) = self.format.check().await
         {
-            return Refused::from(failure).into_reply();
+            return ApiError::from(failure).into_reply();
         }
         if path.starts_with(crate::swarm::PEER_PATH) {
-            return self.answer_node(&role, request).await.unwrap_or_else(Refused::into_reply);
+            return self.answer_node(&role, request).await.unwrap_or_else(ApiError::into_reply);
         }
         if path == "/metrics" {
             return reply::text(self.metrics.render(&self.registry.operations()));
@@ -168,12 +168,12 @@ impl Api {
             .filter(|rest| rest.is_empty() || rest.starts_with('/'));
         let Some(inside) = inside else { return error(StatusCode::NOT_FOUND, "") };
         if self.signer().is_worker() && managers::must_do(request.method(), inside) {
-            return self.by_manager(request).await.unwrap_or_else(Refused::into_reply);
+            return self.by_manager(request).await.unwrap_or_else(ApiError::into_reply);
         }
         if self.must_submit_by_manager(request.method(), inside).await {
-            return self.by_manager(request).await.unwrap_or_else(Refused::into_reply);
+            return self.by_manager(request).await.unwrap_or_else(ApiError::into_reply);
         }
-        self.route(inside, &role, request).await.unwrap_or_else(Refused::into_reply)
+        self.route(inside, &role, request).await.unwrap_or_else(ApiError::into_reply)
     }
 
     /// May this client do that?
@@ -217,7 +217,7 @@ impl Api {
                     return decision;
                 }
                 let own = [format!("/machines/{id}"), format!("/drain/{id}")];
-                // Another machine may pass a wish to join on to this one: the token decides.
+                // Another machine may pass a request to join on to this one: the token decides.
                 let may = reads
                     || inside.starts_with("/updates/")
                     || ["/join", "/join/renew"].contains(&inside)
@@ -225,28 +225,28 @@ impl Api {
                 if may {
                     Ok(())
                 } else {
-                    Err(format!("machine {id} may not do that: it is no administrator"))
+                    Err(format!("machine {id} may not do that: it is not an administrator"))
                 }
             }
         }
     }
 
-    async fn route(&self, inside: &str, role: &Role, request: Request<Incoming>) -> Result<Reply, Refused> {
+    async fn route(&self, inside: &str, role: &Role, request: Request<Incoming>) -> Result<Reply, ApiError> {
         if inside.is_empty() {
-            return Err(refused(StatusCode::METHOD_NOT_ALLOWED, ""));
+            return Err(api_error(StatusCode::METHOD_NOT_ALLOWED, ""));
         }
         let mut parts = inside.trim_start_matches('/').splitn(2, '/');
         let (resource, item) = (parts.next().unwrap_or_default(), parts.next());
         // As fleet: a collection has no slash at its end, an item none inside.
         let collections = ["units", "state", "machines"];
         if collections.contains(&resource) && item.is_some_and(|it| it.is_empty() || it.contains('/')) {
-            return Err(refused(StatusCode::NOT_FOUND, ""));
+            return Err(api_error(StatusCode::NOT_FOUND, ""));
         }
         let item = item.filter(|item| !item.is_empty());
         let only_read = ["discovery", "why", "previous", "journal", "status", "events"].contains(&resource);
         if only_read && request.method() != Method::GET {
             let message = "only GET supported against this resource";
-            return Err(refused(StatusCode::METHOD_NOT_ALLOWED, message));
+            return Err(api_error(StatusCode::METHOD_NOT_ALLOWED, message));
         }
         match (resource, item) {
             ("units", None) => self.units(request).await,
@@ -264,7 +264,7 @@ impl Api {
             ("events", None) => Ok(self.events()),
             ("updates", path) => self.updates(path.unwrap_or_default(), role, request).await,
             ("drain", Some(machine)) => self.drain(machine, request.method()).await,
-            _ => Err(refused(StatusCode::NOT_FOUND, "")),
+            _ => Err(api_error(StatusCode::NOT_FOUND, "")),
         }
     }
 }
@@ -305,12 +305,12 @@ fn percent_decoded(text: &str) -> String {
 }
 
 /// The token of a listing: none, or exactly one that this server made.
-fn page_token(request: &Request<Incoming>, limit: u16) -> Result<fleet_api::PageToken, Refused> {
+fn page_token(request: &Request<Incoming>, limit: u16) -> Result<fleet_api::PageToken, ApiError> {
     let tokens = query(request, "nextPageToken");
     match tokens.as_slice() {
         [] => Ok(fleet_api::PageToken::first(limit)),
         [token] => fleet_api::PageToken::decode(token, limit)
-            .map_err(|wrong| refused(StatusCode::BAD_REQUEST, &wrong.to_string())),
-        _ => Err(refused(StatusCode::BAD_REQUEST, "too many values for page token")),
+            .map_err(|wrong| api_error(StatusCode::BAD_REQUEST, &wrong.to_string())),
+        _ => Err(api_error(StatusCode::BAD_REQUEST, "too many values for page token")),
     }
 }

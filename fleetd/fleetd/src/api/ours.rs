@@ -15,9 +15,9 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::Api;
+use super::api_error::{ApiError, api_error};
 use super::machines::called;
 use super::outcome::Seen;
-use super::refused::{Refused, refused};
 use super::reply::{Reply, json, with_body};
 use crate::view::View;
 
@@ -26,9 +26,9 @@ const BEHIND: usize = 1024;
 
 impl Api {
     /// Explains from what the store says now, so that any machine can answer.
-    pub(super) async fn why(&self, name: &str) -> Result<Reply, Refused> {
+    pub(super) async fn why(&self, name: &str) -> Result<Reply, ApiError> {
         let snapshot = self.snapshot().await?;
-        let none = || refused(StatusCode::NOT_FOUND, "unit does not exist");
+        let none = || api_error(StatusCode::NOT_FOUND, "unit does not exist");
         let name: UnitName = super::percent_decoded(name).parse().map_err(|_| none())?;
         let reports = reports(&snapshot, &name);
         let place = place(&snapshot, &name);
@@ -54,8 +54,8 @@ impl Api {
     }
 
     /// The content that a unit had before it was replaced.
-    pub(super) async fn previous(&self, name: &str) -> Result<Reply, Refused> {
-        let none = || refused(StatusCode::NOT_FOUND, "no earlier content of this unit is known");
+    pub(super) async fn previous(&self, name: &str) -> Result<Reply, ApiError> {
+        let none = || api_error(StatusCode::NOT_FOUND, "no earlier content of this unit is known");
         let name: UnitName = super::percent_decoded(name).parse().map_err(|_| none())?;
         let options = self.registry.previous(&name).await?.ok_or_else(none)?;
         Ok(json(&Unit { name: name.to_string(), options: options.0, ..Unit::default() }))

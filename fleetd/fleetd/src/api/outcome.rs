@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_is_told_with_machine_time_and_reason() {
+    fn a_failure_is_reported_with_machine_time_and_reason() {
         let missing = "/usr/bin/dokcer does not exist (203)";
         let text = "[Service]\nExecStart=/usr/bin/dokcer run web:1\n";
         assert_eq!(
@@ -145,7 +145,7 @@ mod tests {
         assert_eq!(again, (Outcome::Failed, expected.to_owned()));
         let refused = report("bad.timer", text, state("inactive", "dead", 5, "Unit x not found."));
         let expected = "bad.timer did not start on c: Unit x not found.; see `fleetctl journal bad.timer`";
-        assert_eq!(refused, (Outcome::Failed, expected.to_owned()));
+        assert_eq!(api_error, (Outcome::Failed, expected.to_owned()));
     }
 
     #[test]

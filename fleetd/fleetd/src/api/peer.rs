@@ -1,4 +1,4 @@
-//! Asking another machine's daemon, over mutual TLS.
+//! Calling another machine's daemon, over mutual TLS.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -19,19 +19,19 @@ use super::Identity;
 
 /// Until the head of the answer has come.
 const LIMIT: Duration = Duration::from_secs(5);
-/// Set on requests between daemons: whoever gets one answers it itself or not at all.
+/// Set on requests between daemons: the receiver answers it itself or not at all.
 pub(super) const PASSED_ON: &str = "x-fleet-passed-on";
 
 pub(crate) type Body = BoxBody<Bytes, Infallible>;
 
-/// What is asked of another machine's daemon.
+/// A request to another machine's daemon.
 pub(crate) struct PeerRequest<'a> {
     /// Of which daemon: IP:PORT.
     pub(crate) address: &'a str,
     pub(crate) method: Method,
     pub(crate) path: &'a str,
     pub(crate) body: Bytes,
-    /// Also what comes after the answer's body: whoever gets it must be able to take that.
+    /// Also what comes after the answer's body: the receiver must be able to take that.
     pub(crate) trailers: bool,
 }
 

@@ -6,13 +6,13 @@ use fleet_unit::UnitName;
 use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
 
-use super::refused::{Refused, refused};
+use super::api_error::{ApiError, api_error};
 use super::reply::{Reply, json};
 use super::{Api, page_token, query};
 
 impl Api {
     /// `GET state`: a page of all states.
-    pub(super) async fn states(&self, request: &Request<Incoming>) -> Result<Reply, Refused> {
+    pub(super) async fn states(&self, request: &Request<Incoming>) -> Result<Reply, ApiError> {
         only_get(request)?;
         let token = page_token(request, self.token_limit)?;
         let (of_unit, on_machine) = (query(request, "unitName").pop(), query(request, "machineID").pop());
@@ -29,9 +29,9 @@ impl Api {
 
     /// `GET state/NAME`: the unit where it is assigned; a global one on the first machine that has it, unless
     /// `machineID` names another.
-    pub(super) async fn state(&self, name: &str, request: &Request<Incoming>) -> Result<Reply, Refused> {
+    pub(super) async fn state(&self, name: &str, request: &Request<Incoming>) -> Result<Reply, ApiError> {
         only_get(request)?;
-        let none = || refused(StatusCode::NOT_FOUND, "unit state does not exist");
+        let none = || api_error(StatusCode::NOT_FOUND, "unit state does not exist");
         let name: UnitName = super::percent_decoded(name).parse().map_err(|_| none())?;
         let mut snapshot = self.snapshot().await?;
         let machine = query(request, "machineID").pop();
@@ -45,11 +45,11 @@ impl Api {
     }
 }
 
-fn only_get(request: &Request<Incoming>) -> Result<(), Refused> {
+fn only_get(request: &Request<Incoming>) -> Result<(), ApiError> {
     if request.method() == Method::GET {
         return Ok(());
     }
-    Err(refused(StatusCode::METHOD_NOT_ALLOWED, "only GET supported against this resource"))
+    Err(api_error(StatusCode::METHOD_NOT_ALLOWED, "only GET supported against this resource"))
 }
 
 fn entity(((name, machine), state): ((UnitName, String), StateRecord)) -> UnitState {

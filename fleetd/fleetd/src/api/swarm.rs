@@ -6,8 +6,8 @@ use fleet_join::{CertificateRole, MemberRole};
 use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
 
+use super::api_error::{ApiError, api_error, body_of};
 use super::membership::LONGEST_BODY;
-use super::refused::{Refused, body_of, refused};
 use super::reply::Reply;
 use super::{Api, Role};
 use crate::swarm::{Node, PEER_PATH};
@@ -26,12 +26,12 @@ impl Api {
         &self,
         caller: &Role,
         request: Request<Incoming>,
-    ) -> Result<Reply, Refused> {
+    ) -> Result<Reply, ApiError> {
         let Role::Known(CertificateRole::Machine { id, role }) = caller else {
-            return Err(refused(StatusCode::FORBIDDEN, "this needs the certificate of a machine"));
+            return Err(api_error(StatusCode::FORBIDDEN, "this needs the certificate of a machine"));
         };
         let node = self.node().ok_or_else(|| {
-            refused(StatusCode::SERVICE_UNAVAILABLE, "this machine does not serve swarm mode")
+            api_error(StatusCode::SERVICE_UNAVAILABLE, "this machine does not serve swarm mode")
         })?;
         let (head, body) = request.into_parts();
         let body = body_of(Request::new(body), LONGEST_BODY).await?;
@@ -55,11 +55,11 @@ impl Api {
     pub(super) async fn certificate_terms(
         &self,
         id: &str,
-    ) -> Result<(Option<MemberRole>, time::Duration), Refused> {
+    ) -> Result<(Option<MemberRole>, time::Duration), ApiError> {
         let Some(node) = self.node() else { return Ok((None, self.member_life)) };
         let terms = node.certificate_terms(id).await;
         let (role, life) =
-            terms.map_err(|error| refused(StatusCode::SERVICE_UNAVAILABLE, &format!("{error:#}")))?;
+            terms.map_err(|error| api_error(StatusCode::SERVICE_UNAVAILABLE, &format!("{error:#}")))?;
         Ok((role, life.unwrap_or(self.member_life)))
     }
 }

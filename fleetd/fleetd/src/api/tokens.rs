@@ -1,4 +1,4 @@
-//! `join/tokens`: what lets machines in. A token can be shown by whoever holds the authority's key, and by nobody
+//! `join/tokens`: what lets machines in. A token can be shown by a holder of the authority's key, and by no one
 //! else: the store has it sealed.
 
 use fleet_join::{JoinToken, MemberRole, RotateRequest, TokenRecord, TokenRefusal, TokenReply};
@@ -7,8 +7,8 @@ use hyper::body::Incoming;
 use time::OffsetDateTime;
 
 use super::Api;
+use super::api_error::{ApiError, api_error, body_of};
 use super::membership::{LONGEST_BODY, not_a_signer, random, read};
-use super::refused::{Refused, body_of, refused};
 use super::reply::{Reply, json};
 
 /// How often a token is written against others that write the same.
@@ -16,7 +16,7 @@ const TRIES: u32 = 4;
 
 impl Api {
     /// What a token lets its bearer be.
-    pub(super) async fn role_of_token(&self, token: &JoinToken) -> Result<MemberRole, Refused> {
+    pub(super) async fn role_of_token(&self, token: &JoinToken) -> Result<MemberRole, ApiError> {
         let now = OffsetDateTime::now_utc();
         let mut why = TokenRefusal::Unknown;
         for role in MemberRole::ALL {
@@ -27,15 +27,15 @@ impl Api {
                 _ => {}
             }
         }
-        tracing::warn!(reason = %why, "a machine was not let in");
-        Err(refused(StatusCode::FORBIDDEN, &why.to_string()))
+        tracing::warn!(reason = %why, "a machine was not admitted");
+        Err(api_error(StatusCode::FORBIDDEN, &why.to_string()))
     }
 
     /// The tokens as they are; those that are missing are made, and the one of `new` in any case.
     pub(super) async fn show_tokens(
         &self,
         new: Option<(MemberRole, Option<OffsetDateTime>)>,
-    ) -> Result<Reply, Refused> {
+    ) -> Result<Reply, ApiError> {
         let signer = self.signer();
         let Some(authority) = signer.authority() else { return Err(not_a_signer(&self.signers().await?)) };
         let mut texts = Vec::new();
@@ -43,7 +43,7 @@ impl Api {
             let wanted = new.filter(|(which, _)| *which == role).map(|(_, expires)| expires);
             let record = self.token_of(authority, role, wanted).await?;
             let token = record.reveal(authority, role);
-            let token = token.map_err(|failure| refused(StatusCode::CONFLICT, &failure.to_string()))?;
+            let token = token.map_err(|failure| api_error(StatusCode::CONFLICT, &failure.to_string()))?;
             texts.push(token.to_string());
         }
         let [worker, manager] = texts.try_into().expect("there are two roles");
@@ -56,7 +56,7 @@ impl Api {
         authority: &fleet_join::Authority,
         role: MemberRole,
         new: Option<Option<OffsetDateTime>>,
-    ) -> Result<TokenRecord, Refused> {
+    ) -> Result<TokenRecord, ApiError> {
         for _ in 0..TRIES {
             let (old, revision) = self.registry.token(role).await?;
             let expires = match (&old, new) {
@@ -68,17 +68,17 @@ impl Api {
                 return Ok(record);
             }
         }
-        Err(refused(StatusCode::CONFLICT, "others rotate the same token; try again"))
+        Err(api_error(StatusCode::CONFLICT, "others rotate the same token; try again"))
     }
 
     pub(super) async fn rotate(
         &self,
         role: MemberRole,
         request: Request<Incoming>,
-    ) -> Result<Reply, Refused> {
+    ) -> Result<Reply, ApiError> {
         let body = body_of(request, LONGEST_BODY).await?;
-        let wish: RotateRequest = if body.is_empty() { RotateRequest::default() } else { read(&body)? };
-        let expires = wish
+        let params: RotateRequest = if body.is_empty() { RotateRequest::default() } else { read(&body)? };
+        let expires = params
             .valid_seconds
             .map(|seconds| OffsetDateTime::now_utc() + time::Duration::seconds(seconds.into()));
         let reply = self.show_tokens(Some((role, expires))).await?;

@@ -6,7 +6,7 @@ use fleet_unit::{Placement, TargetState, UnitName, UnitOptions};
 use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
 
-use super::refused::{Refused, body_of, refused, understood};
+use super::api_error::{ApiError, api_error, body_of, understood};
 use super::reply::{Reply, empty, json};
 use super::{Api, page_token};
 
@@ -14,10 +14,10 @@ use super::{Api, page_token};
 pub(super) const LONGEST_BODY: usize = 1024 * 1024;
 
 impl Api {
-    pub(super) async fn units(&self, request: Request<Incoming>) -> Result<Reply, Refused> {
+    pub(super) async fn units(&self, request: Request<Incoming>) -> Result<Reply, ApiError> {
         if request.method() != Method::GET {
             let message = "only GET supported against this resource";
-            return Err(refused(StatusCode::METHOD_NOT_ALLOWED, message));
+            return Err(api_error(StatusCode::METHOD_NOT_ALLOWED, message));
         }
         let token = page_token(&request, self.token_limit)?;
         let snapshot = self.snapshot().await?;
@@ -28,7 +28,7 @@ impl Api {
         Ok(json(&UnitPage { units, next_page_token: next.map(|it| it.encode()).unwrap_or_default() }))
     }
 
-    pub(super) async fn unit(&self, name: &str, request: Request<Incoming>) -> Result<Reply, Refused> {
+    pub(super) async fn unit(&self, name: &str, request: Request<Incoming>) -> Result<Reply, ApiError> {
         let name = super::percent_decoded(name);
         let known = || name.parse::<UnitName>().map_err(|_| no_unit());
         match *request.method() {
@@ -40,24 +40,24 @@ impl Api {
             }
             _ => {
                 let message = "only GET, PUT and DELETE supported against this resource";
-                Err(refused(StatusCode::METHOD_NOT_ALLOWED, message))
+                Err(api_error(StatusCode::METHOD_NOT_ALLOWED, message))
             }
         }
     }
 
-    async fn get_unit(&self, name: &UnitName) -> Result<Reply, Refused> {
+    async fn get_unit(&self, name: &UnitName) -> Result<Reply, ApiError> {
         let snapshot = self.snapshot().await?;
         let unit = snapshot.units.get(name).ok_or_else(no_unit)?;
         Ok(json(&Assigned::of(&snapshot).unit(&snapshot, name, unit)))
     }
 
-    async fn put_unit(&self, item: &str, request: Request<Incoming>) -> Result<Reply, Refused> {
+    async fn put_unit(&self, item: &str, request: Request<Incoming>) -> Result<Reply, ApiError> {
         let content_type = request.headers().get(http::header::CONTENT_TYPE);
         // It may say in which characters, too.
         let kind = content_type.and_then(|value| value.to_str().ok()?.split(';').next());
         if kind.is_none_or(|kind| kind.trim() != "application/json") {
             let message = "application/json is only supported Content-Type";
-            return Err(refused(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
+            return Err(api_error(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
         }
         let wanted: Unit = understood(fleet_api::read(&body_of(request, LONGEST_BODY).await?))?;
         if !wanted.name.is_empty() && wanted.name != item {
@@ -75,7 +75,7 @@ impl Api {
         name: &UnitName,
         wanted: Unit,
         existing: Option<StoredUnit>,
-    ) -> Result<Reply, Refused> {
+    ) -> Result<Reply, ApiError> {
         let options = UnitOptions(wanted.options).with_unix_line_ends();
         let target = match wanted.desired_state.as_str() {
             "" => None,
@@ -86,11 +86,11 @@ impl Api {
         }
         let status = match existing {
             None if options.0.is_empty() => {
-                return Err(refused(StatusCode::CONFLICT, "unit does not exist and options field empty"));
+                return Err(api_error(StatusCode::CONFLICT, "unit does not exist and options field empty"));
             }
             Some(old) if options.0.is_empty() || old.options.same_as(&options) => {
                 let message = "must provide DesiredState to update existing unit";
-                let target = target.ok_or_else(|| refused(StatusCode::CONFLICT, message))?;
+                let target = target.ok_or_else(|| api_error(StatusCode::CONFLICT, message))?;
                 self.registry.set_target(name, target).await?;
                 StatusCode::NO_CONTENT
             }
@@ -107,12 +107,12 @@ impl Api {
     }
 }
 
-fn no_unit() -> Refused {
-    refused(StatusCode::NOT_FOUND, "unit does not exist")
+fn no_unit() -> ApiError {
+    api_error(StatusCode::NOT_FOUND, "unit does not exist")
 }
 
-fn bad(reason: impl std::fmt::Display) -> Refused {
-    refused(StatusCode::BAD_REQUEST, &reason.to_string())
+fn bad(reason: impl std::fmt::Display) -> ApiError {
+    api_error(StatusCode::BAD_REQUEST, &reason.to_string())
 }
 
 /// Who runs what, by unit.

@@ -9,8 +9,8 @@ use http::{HeaderValue, Method, Request};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 
+use super::api_error::{ApiError, body_of};
 use super::peer::PASSED_ON;
-use super::refused::{Refused, body_of};
 use super::reply::{Reply, with_body};
 use super::{Api, Role};
 
@@ -22,7 +22,7 @@ impl Api {
         path: &str,
         role: &Role,
         request: Request<Incoming>,
-    ) -> Result<Reply, Refused> {
+    ) -> Result<Reply, ApiError> {
         let (method, mut headers) = (request.method().clone(), request.headers().clone());
         // Workers may not write these keys.
         if self.signer().is_worker() && (method != Method::GET || path.is_empty()) {

@@ -9,16 +9,16 @@ use crate::join::{join, one, socket_call};
 use crate::tls::Caller;
 
 fn invited(dir: &std::path::Path, id: &str, seconds: u32) -> JoinToken {
-    let wish = json!({
+    let params = json!({
         "machineID": id, "role": "worker", "names": ["metal1", "10.0.0.9"], "validSeconds": seconds,
     });
-    let answer = socket_call(dir, "POST", "/join/invitations", &wish.to_string());
+    let answer = socket_call(dir, "POST", "/join/invitations", &params.to_string());
     answer.json()["token"].as_str().unwrap_or_else(|| panic!("{answer:?}")).parse().expect("a token")
 }
 
 fn refusal(joined: Result<fleet_join::Joined, JoinError>) -> String {
     match joined {
-        Ok(joined) => panic!("it was let in: {joined:?}"),
+        Ok(joined) => panic!("it was admitted: {joined:?}"),
         Err(error) => error.to_string(),
     }
 }
@@ -31,7 +31,7 @@ fn an_invited_machine_gets_in_once_and_as_nobody_else() {
     let token = invited(dir, "m7", 60);
     assert!(refusal(join(port, &token, "m8", &[])).ends_with("the join token invites another machine"));
     // What it asks to be called does not matter: whoever reads the token cannot use it to be a manager.
-    let joined = join(port, &token, "m7", &["10.0.0.10", "manager.demo"]).expect("it is let in");
+    let joined = join(port, &token, "m7", &["10.0.0.10", "manager.demo"]).expect("it is admitted");
     assert_eq!((joined.role, joined.authority_key.is_none()), (MemberRole::Worker, true));
     let (_, pem) = parse_x509_pem(joined.certificate.as_bytes()).expect("PEM");
     let certificate = pem.parse_x509().expect("a certificate");
@@ -43,9 +43,9 @@ fn an_invited_machine_gets_in_once_and_as_nobody_else() {
     let (unused, next) = (invited(dir, "m7", 60), invited(dir, "m7", 60));
     assert!(refusal(join(port, &unused, "m7", &[])).contains("its secret is not one of this cluster"));
     // Somebody may be alive under that id: it is itself, before.
-    join(port, &next, "m7", &[]).expect("it is let in again");
+    join(port, &next, "m7", &[]).expect("it is admitted again");
     let alive = invited(dir, "m1", 60);
-    join(port, &alive, "m1", &[]).expect("it is let in although it lives");
+    join(port, &alive, "m1", &[]).expect("it is admitted although it lives");
 
     let late = invited(dir, "m9", 0);
     assert!(refusal(join(port, &late, "m9", &[])).contains("the join token expired at "));
@@ -73,12 +73,12 @@ fn only_an_administrator_invites() {
     let Some(world) = one(port) else { return };
     let dir = &world.machines[0].dir;
     let token = invited(dir, "m7", 60);
-    let joined = join(port, &token, "m7", &[]).expect("it is let in");
+    let joined = join(port, &token, "m7", &[]).expect("it is admitted");
     let own = Identity::at(dir.join("m7"));
     own.save(&joined).expect("saves");
-    let wish = json!({ "machineID": "m8", "role": "manager", "names": [], "validSeconds": 60 }).to_string();
-    for caller in [Caller::member(&dir.join("m7")), Caller::nobody(&dir.join("tls"))] {
-        let answer = caller.call(port, "POST", "/fleet/v1/join/invitations", &wish);
+    let params = json!({ "machineID": "m8", "role": "manager", "names": [], "validSeconds": 60 }).to_string();
+    for caller in [Caller::member(&dir.join("m7")), Caller::anonymous(&dir.join("tls"))] {
+        let answer = caller.call(port, "POST", "/fleet/v1/join/invitations", &params);
         assert_eq!(answer.status, 403, "{answer:?}");
     }
 }

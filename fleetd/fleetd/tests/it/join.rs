@@ -154,7 +154,7 @@ fn a_worker_joins_does_its_work_and_has_no_more_rights_than_that() {
             "{method} {path}: {answer:?}"
         );
     }
-    // A worker is asked too: it passes the wish on to the manager, who signs.
+    // A worker is asked too: it passes the request on to the manager, who signs.
     let manager_token = token(&world.machines[0].dir, "manager");
     let joined = join(ports[1], &manager_token, "m3", &["10.0.0.3"]).expect("joins through a worker");
     assert_eq!(joined.role, MemberRole::Manager);
@@ -190,12 +190,12 @@ fn certificates_renew_by_themselves_while_the_daemons_run() {
 }
 
 #[test]
-fn who_is_not_invited_is_told_why() {
+fn who_is_not_invited_is_reported_why() {
     let port = free_port();
     let Some(world) = one(port) else { return };
     let dir = &world.machines[0].dir;
     let refusal = |token: &JoinToken, id: &str, names: &[&str]| match join(port, token, id, names) {
-        Ok(joined) => panic!("{id} was let in: {joined:?}"),
+        Ok(joined) => panic!("{id} was admitted: {joined:?}"),
         Err(error) => error.to_string(),
     };
     let good = token(dir, "worker");
@@ -205,7 +205,7 @@ fn who_is_not_invited_is_told_why() {
     let other = JoinToken { authority: [1; 32], ..good };
     assert!(refusal(&other, "m2", &[]).contains("its authority's digest differs"));
     assert!(refusal(&good, "m1", &[]).contains("machine m1 is a member and alive"));
-    assert!(refusal(&good, "../m2", &[]).contains("is none: use up to 64 letters"));
+    assert!(refusal(&good, "../m2", &[]).contains("is invalid: use up to 64 letters"));
     assert!(refusal(&good, "m2", &["not a name\n"]).contains("cannot stand in a certificate"));
     assert!(join(port, &good, "m2", &["10.0.0.2"]).is_ok());
 
@@ -219,11 +219,11 @@ fn who_is_not_invited_is_told_why() {
     let answer = socket_call(dir, "POST", "/join/tokens/nobody/rotate", "");
     assert_eq!(answer.status, 404, "{answer:?}");
     // Anonymous clients may do nothing else.
-    let nobody = Caller::nobody(&dir.join("tls"));
+    let anonymous = Caller::anonymous(&dir.join("tls"));
     for (method, path) in
         [("GET", "/fleet/v1/machines"), ("GET", "/metrics"), ("POST", "/fleet/v1/join/renew")]
     {
-        let answer = nobody.call(port, method, path, "");
+        let answer = anonymous.call(port, method, path, "");
         assert_eq!(answer.status, 403, "{method} {path}: {answer:?}");
         assert!(answer.message().contains("needs a client certificate"), "{answer:?}");
     }

@@ -74,8 +74,8 @@ impl Caller {
         certificate.raw_serial().to_vec()
     }
 
-    /// Somebody without a certificate.
-    pub(crate) fn nobody(dir: &Path) -> Self {
+    /// A client without a certificate.
+    pub(crate) fn anonymous(dir: &Path) -> Self {
         Self { ca: dir.join("ca.pem"), own: None }
     }
 

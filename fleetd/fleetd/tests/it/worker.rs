@@ -132,6 +132,6 @@ fn a_worker_runs_its_units_and_leaves_the_cluster_to_managers() {
     eventually("a worker that left runs nothing", SOON, || worker.supervisor.running().is_empty());
     assert!(!worker.log().contains("scheduler leads"), "{}", worker.log());
     for refused in ["permission denied", "could not be renewed"] {
-        assert!(!worker.log().contains(refused), "it asks for what it may not have: {}", worker.log());
+        assert!(!worker.log().contains(refused), "it requests what it may not have: {}", worker.log());
     }
 }

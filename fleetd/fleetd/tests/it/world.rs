@@ -98,14 +98,14 @@ impl World {
         if answer.status == 200 { answer.json() } else { Value::Null }
     }
 
-    /// Submits a unit and wishes it a state.
+    /// Submits a unit with a target state.
     pub(crate) fn put(&self, name: &str, text: &str, state: &str) {
         let body = json!({ "desiredState": state, "options": options(text) }).to_string();
         let answer = self.any().put_json(&format!("/units/{name}"), &body);
         assert!(matches!(answer.status, 201 | 204), "{name}: {answer:?}");
     }
 
-    /// Wishes a unit another state.
+    /// Changes a unit's target state.
     pub(crate) fn set_target(&self, name: &str, state: &str) {
         let body = json!({ "desiredState": state }).to_string();
         let answer = self.any().put_json(&format!("/units/{name}"), &body);
@@ -118,7 +118,7 @@ impl World {
         self.machines.iter().enumerate().filter(|(_, it)| runs(it)).map(|(index, _)| index).collect()
     }
 
-    /// Waits until exactly one machine runs the unit, and tells which.
+    /// Waits until exactly one machine runs the unit, and returns which.
     pub(crate) fn runner(&self, unit: &str) -> usize {
         eventually(&format!("{unit} runs on one machine"), SOON, || self.runners(unit).len() == 1);
         self.runners(unit)[0]

@@ -21,7 +21,7 @@ const PARALLEL_READS: usize = 32;
 /// Sends a GET, by machine id and path, to that machine's [`serve`](super::serve).
 pub type Fetch = Arc<dyn Fn(String, String) -> BoxFuture<Result<(StatusCode, Body), String>> + Send + Sync>;
 
-struct Gathering {
+struct Collector {
     format: Format,
     follow: bool,
     /// The query for the machines, without `tail`.
@@ -51,7 +51,7 @@ pub fn gather(
     }
     let passed = ["stdout", "stderr", "follow", "since", "timestamps", "details"];
     let (client, body) = super::channel();
-    let gathering = Arc::new(Gathering {
+    let collector = Arc::new(Collector {
         format: Format { tty, timestamps: flag("timestamps"), details: flag("details") },
         follow: flag("follow"),
         query: passed.map(|key| format!("{key}={}", escape(text(key)))).join("&"),
@@ -62,8 +62,8 @@ pub fn gather(
     let tail = escape(text("tail"));
     tokio::spawn(async move {
         tokio::select! {
-            () = gathering.client.closed() => {}
-            () = gathering.run(tasks, tail) => {}
+            () = collector.client.closed() => {}
+            () = collector.run(tasks, tail) => {}
         }
     });
     let kind =
@@ -71,7 +71,7 @@ pub fn gather(
     super::response(StatusCode::OK, kind, body)
 }
 
-impl Gathering {
+impl Collector {
     async fn run(self: &Arc<Self>, mut tasks: watch::Receiver<Vec<LogSource>>, mut tail: String) {
         let (mut seen, mut readers) = (BTreeSet::new(), JoinSet::new());
         loop {

@@ -17,7 +17,7 @@ pub(super) enum Socket {
     Tcp(TcpListener),
 }
 
-/// All of them, as often as they are asked for.
+/// All of them, as often as they are requested.
 pub(super) fn sockets() -> io::Result<Vec<Socket>> {
     static HANDED_OVER: OnceLock<Vec<OwnedFd>> = OnceLock::new();
     HANDED_OVER.get_or_init(taken).iter().map(|socket| of(socket.try_clone()?)).collect()
