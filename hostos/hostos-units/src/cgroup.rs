@@ -190,9 +190,9 @@ pub(crate) fn processes(path: &Path) -> Vec<i32> {
     found
 }
 
-/// SIGKILL to all of it at once, also to what is being forked. False on kernels that cannot.
-pub(crate) fn kill_all(path: &Path) -> bool {
-    fs::write(path.join("cgroup.kill"), "1").is_ok()
+/// SIGKILL to all of it at once, also to what is being forked. Kernels before 5.14 lack it.
+pub(crate) fn kill_all(path: &Path) {
+    let _ = fs::write(path.join("cgroup.kill"), "1");
 }
 
 /// Lets a user manage what is below a cgroup.

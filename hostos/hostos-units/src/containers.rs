@@ -1,4 +1,4 @@
-//! Containers outlive the engine and belong to no unit. At the end of a machine they are asked to stop as well.
+//! Containers outlive the engine and belong to no unit. At the end of a machine they are signalled to stop as well.
 
 use std::fs;
 

@@ -1,6 +1,6 @@
 //! Why a supervisor cannot run.
 
-/// Something went wrong in the supervisor itself; a unit's failure is no such thing.
+/// Something went wrong in the supervisor itself; a unit's failure is not one of these.
 #[derive(Debug, thiserror::Error)]
 pub enum SupervisorError {
     /// A socket or directory it needs could not be made.

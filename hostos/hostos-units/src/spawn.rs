@@ -15,6 +15,7 @@ use units_core::config::confinement::Confinement;
 use units_core::config::exec::ExecConfig;
 use units_core::config::sandbox::Sandbox;
 use units_core::exit;
+use units_core::host::ProcessStatus;
 
 /// All that a child needs to know.
 #[derive(Debug, Default)]
@@ -111,7 +112,7 @@ impl Plan {
         }
     }
 
-    /// Returns only on failure, with the exit code that tells where.
+    /// Returns only on failure, with the exit code that identifies the step.
     fn become_program(&mut self) -> i32 {
         match self.prepare_child() {
             Err(code) => code,
@@ -336,18 +337,12 @@ pub(crate) fn kill_all_processes(signal: i32) {
     }
 }
 
-/// Is there such a process that has not ended?
-pub(crate) fn is_alive(pid: i32) -> bool {
-    status_field(pid, "State:").is_some_and(|state| !state.starts_with(['Z', 'X']))
-}
-
-pub(crate) fn parent_of(pid: i32) -> Option<i32> {
-    status_field(pid, "PPid:")?.parse().ok()
-}
-
-fn status_field(pid: i32, key: &str) -> Option<String> {
+pub(crate) fn status(pid: i32) -> Option<ProcessStatus> {
     let text = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    text.lines().find_map(|line| line.strip_prefix(key)).map(|value| value.trim().to_owned())
+    let field = |key| text.lines().find_map(|line| line.strip_prefix(key)).map(str::trim);
+    let parent = field("PPid:")?.parse().ok()?;
+    let alive = !field("State:")?.starts_with(['Z', 'X']);
+    Some(ProcessStatus { alive, parent, is_child: parent == std::process::id().cast_signed() })
 }
 
 /// A pipe; both ends are closed by exec. The first end does not block.

@@ -1,6 +1,6 @@
 //! Messages of syslog(3): `<13>Nov 21 23:18:30 logger[7]: text`.
 
-/// Level, program and text of a message; what cannot be told apart is text.
+/// Level, program and text of a message; what cannot be parsed is text.
 pub(crate) fn parse(message: &str) -> (u8, String, String) {
     let message = message.trim_end_matches(['\n', '\0']);
     let (level, rest) = message

@@ -7,15 +7,16 @@ use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use unit_file::UnitName;
-use units_api::JobState;
 use units_core::config::Capacity;
 use units_core::config::conditions::ConditionKind;
 use units_core::config::general::InstallConfig;
 use units_core::config::resources::Setting;
 use units_core::config::service::{OomPolicy, ServiceConfig};
-use units_core::config::triggers::{PathConfig, SocketConfig};
-use units_core::host::{Fragment, Host, Launch, Processes, Task, Triggers, UnitFiles};
-use units_core::{Event, JobId, Moment, Options, UnitId};
+use units_core::config::triggers::SocketConfig;
+use units_core::host::{
+    CgroupStatus, Effect, Fragment, Group, Host, ProcessStatus, Program, Task, UnitFiles,
+};
+use units_core::{Event, Moment, Options, UnitId};
 
 use crate::capture::Captures;
 use crate::cgroup::{self, Cgroups};
@@ -90,6 +91,56 @@ impl System {
         }
     }
 
+    fn emit(&mut self, event: &Event) {
+        if let Event::UnitChanged(state) = event {
+            self.control.notify_subscribers(&mut self.poller, state);
+        }
+        if let Some(listener) = &mut self.listener {
+            listener(event);
+        }
+    }
+
+    fn spawn_task(&mut self, unit: &UnitName, task: Task) -> Result<i32, String> {
+        let output = self.captures.open(unit, "units", None, false).ok_or("could not create a pipe")?;
+        let pid = crate::background::spawn(&output, task);
+        self.captures.adopt(pid.as_ref().ok(), &mut self.poller);
+        pid
+    }
+
+    fn clean_up(&mut self, name: &UnitName, config: &ServiceConfig, restarts: bool) {
+        if !restarts {
+            self.sockets.connections.remove(name);
+        }
+        self.remove_service_files(name, config, restarts);
+    }
+
+    fn poll_sockets(&mut self, id: UnitId, enabled: bool) {
+        for fd in self.sockets.of(id) {
+            if enabled {
+                let _ = self.poller.add(fd, Source::Socket(id));
+            } else {
+                self.poller.remove(fd.as_fd());
+            }
+        }
+    }
+
+    fn close_sockets(&mut self, id: UnitId, remove: &[&Path]) {
+        self.poll_sockets(id, false);
+        self.sockets.close(id);
+        for path in remove {
+            let _ = fs::remove_file(path);
+        }
+    }
+
+    fn touch_timer_stamp(&mut self, name: &UnitName) {
+        let path = self.stamp_file(name);
+        if let Some(parent) = path.parent() {
+            let _ = std::fs::create_dir_all(parent);
+        }
+        // A write, even of nothing new, sets the time.
+        let _ = std::fs::write(path, "");
+    }
+
     fn stamp_file(&self, timer: &UnitName) -> PathBuf {
         self.options.state_dir.join(format!("units/timers/stamp-{timer}"))
     }
@@ -108,91 +159,34 @@ impl Host for System {
         host::random_id()
     }
 
-    fn capacity(of: Capacity) -> Option<u64> {
-        match of {
-            Capacity::Memory => host::memory_total(),
-            Capacity::Tasks => host::tasks_total(),
-        }
-    }
-
     fn test(&self, kind: ConditionKind, parameter: &str) -> bool {
         crate::conditions::test(kind, parameter)
     }
 
-    fn is_device_name(name: &str) -> bool {
-        block_devices::is_device_name(name)
+    fn process(&self, pid: i32) -> Option<ProcessStatus> {
+        spawn::status(pid)
     }
 
-    fn log(&mut self, priority: u8, unit: &str, message: &str) {
-        self.log.write(priority, unit, message);
-    }
-
-    fn emit(&mut self, event: &Event) {
-        if let Event::UnitChanged(state) = event {
-            self.control.notify_subscribers(&mut self.poller, state);
-        }
-        if let Some(listener) = &mut self.listener {
-            listener(event);
+    fn processes(&self, group: Group<'_>) -> Vec<i32> {
+        match group {
+            Group::Cgroup(path) => cgroup::processes(path),
+            Group::Containers => crate::containers::that_can_stop(),
         }
     }
 
-    fn job_ended(&mut self, job: JobId, state: &JobState) {
-        self.control.job_ended(&mut self.poller, job, state);
-    }
-}
-
-impl UnitFiles for System {
-    fn fragment(&self, name: &UnitName) -> Fragment {
-        lookup::fragment(&self.options, name)
+    fn cgroup(&self, path: &Path) -> CgroupStatus {
+        CgroupStatus { populated: cgroup::is_populated(path), oom_kills: cgroup::oom_kills(path) }
     }
 
-    fn drop_ins(&self, name: &UnitName) -> Vec<PathBuf> {
-        lookup::drop_ins(&self.options, name)
-    }
-
-    fn links(&self, name: &UnitName, suffix: &str) -> Vec<UnitName> {
-        lookup::links(&self.options, name, suffix)
-    }
-
-    fn file_state(&self, name: &UnitName, path: &Path, install: &InstallConfig) -> String {
-        crate::install::state(&self.options, name, path, install)
-    }
-
-    fn read(&self, path: &Path) -> io::Result<String> {
-        text_input::read(path)
-    }
-}
-
-impl Processes for System {
-    fn spawn(&mut self, launch: &Launch<'_>) -> Result<i32, String> {
-        self.launch(launch)
-    }
-
-    fn spawn_task(&mut self, unit: &UnitName, task: Task) -> Result<i32, String> {
-        let output = self.captures.open(unit, "units", None, false).ok_or("could not create a pipe")?;
-        let pid = crate::background::spawn(&output, task);
-        self.captures.adopt(pid.as_ref().ok(), &mut self.poller);
-        pid
+    fn spawn(&mut self, program: Program<'_>) -> Result<i32, String> {
+        match program {
+            Program::Command(launch) => self.launch(launch),
+            Program::Task(unit, task) => self.spawn_task(unit, task),
+        }
     }
 
     fn kill(&mut self, pid: i32, signal: i32) -> bool {
         spawn::kill(pid, signal)
-    }
-
-    fn is_alive(&self, pid: i32) -> bool {
-        spawn::is_alive(pid)
-    }
-
-    fn parent_of(&self, pid: i32) -> Option<i32> {
-        spawn::parent_of(pid)
-    }
-
-    fn own_pid(&self) -> i32 {
-        std::process::id().cast_signed()
-    }
-
-    fn containers(&self) -> Vec<i32> {
-        crate::containers::that_can_stop()
     }
 
     fn create_cgroup(
@@ -219,67 +213,52 @@ impl Processes for System {
         self.cgroups.remove(id, cgroup)
     }
 
-    fn processes(&self, cgroup: &Path) -> Vec<i32> {
-        cgroup::processes(cgroup)
-    }
-
-    fn is_populated(&self, cgroup: &Path) -> bool {
-        cgroup::is_populated(cgroup)
-    }
-
-    fn oom_kills(&self, cgroup: &Path) -> u64 {
-        cgroup::oom_kills(cgroup)
-    }
-
-    fn kill_all(&mut self, cgroup: &Path) -> bool {
-        cgroup::kill_all(cgroup)
-    }
-
-    fn clean_up(&mut self, name: &UnitName, config: &ServiceConfig, restarts: bool) {
-        if !restarts {
-            self.sockets.connections.remove(name);
-        }
-        self.remove_service_files(name, config, restarts);
-    }
-
-    fn detach(&mut self, mount_point: &str) {
-        let _ = nix::mount::umount2(mount_point, nix::mount::MntFlags::MNT_DETACH);
-    }
-}
-
-impl Triggers for System {
     fn open_sockets(&mut self, id: UnitId, name: &UnitName, config: &SocketConfig) -> Result<(), String> {
         self.sockets.open(id, config).map(|warnings| self.warn(name.as_str(), &warnings))
     }
 
-    fn poll_sockets(&mut self, id: UnitId, enabled: bool) {
-        for fd in self.sockets.of(id) {
-            if enabled {
-                let _ = self.poller.add(fd, Source::Socket(id));
-            } else {
-                self.poller.remove(fd.as_fd());
+    fn perform(&mut self, effect: Effect<'_>) {
+        match effect {
+            Effect::Log { priority, unit, message } => self.log.write(priority, unit, message),
+            Effect::Emit(event) => self.emit(event),
+            Effect::ReportJob(job, state) => self.control.job_ended(&mut self.poller, job, state),
+            Effect::KillCgroup(path) => cgroup::kill_all(path),
+            Effect::CleanUp { name, config, restarts } => self.clean_up(name, config, restarts),
+            Effect::Detach(mount_point) => {
+                let _ = nix::mount::umount2(mount_point, nix::mount::MntFlags::MNT_DETACH);
             }
+            Effect::WatchSockets(id) => self.poll_sockets(id, true),
+            Effect::UnwatchSockets(id) => self.poll_sockets(id, false),
+            Effect::CloseSockets(id, remove) => self.close_sockets(id, remove),
+            Effect::MakeDirectory(path) => {
+                let _ = fs::create_dir_all(path);
+            }
+            Effect::WatchPaths(id, config) => self.path_watches.watch(id, config),
+            Effect::UnwatchPaths(id) => self.path_watches.unwatch(id),
+            Effect::StampTimer(name) => self.touch_timer_stamp(name),
         }
     }
+}
 
-    fn close_sockets(&mut self, id: UnitId, remove: &[&Path]) {
-        self.poll_sockets(id, false);
-        self.sockets.close(id);
-        for path in remove {
-            let _ = fs::remove_file(path);
-        }
+impl UnitFiles for System {
+    fn fragment(&self, name: &UnitName) -> Fragment {
+        lookup::fragment(&self.options, name)
     }
 
-    fn make_directory(&mut self, path: &str) {
-        let _ = fs::create_dir_all(path);
+    fn drop_ins(&self, name: &UnitName) -> Vec<PathBuf> {
+        lookup::drop_ins(&self.options, name)
     }
 
-    fn watch_paths(&mut self, id: UnitId, config: &PathConfig) {
-        self.path_watches.watch(id, config);
+    fn links(&self, name: &UnitName, suffix: &str) -> Vec<UnitName> {
+        lookup::links(&self.options, name, suffix)
     }
 
-    fn unwatch_paths(&mut self, id: UnitId) {
-        self.path_watches.unwatch(id);
+    fn file_state(&self, name: &UnitName, path: &Path, install: &InstallConfig) -> String {
+        crate::install::state(&self.options, name, path, install)
+    }
+
+    fn read(&self, path: &Path) -> io::Result<String> {
+        text_input::read(path)
     }
 
     fn timer_stamp(&self, name: &UnitName) -> Option<u64> {
@@ -287,12 +266,14 @@ impl Triggers for System {
         modified.duration_since(std::time::UNIX_EPOCH).ok().map(units_core::micros)
     }
 
-    fn touch_timer_stamp(&mut self, name: &UnitName) {
-        let path = self.stamp_file(name);
-        if let Some(parent) = path.parent() {
-            let _ = std::fs::create_dir_all(parent);
+    fn capacity(of: Capacity) -> Option<u64> {
+        match of {
+            Capacity::Memory => host::memory_total(),
+            Capacity::Tasks => host::tasks_total(),
         }
-        // A write, even of nothing new, sets the time.
-        let _ = std::fs::write(path, "");
+    }
+
+    fn is_device_name(name: &str) -> bool {
+        block_devices::is_device_name(name)
     }
 }

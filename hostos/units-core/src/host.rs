@@ -6,7 +6,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use unit_file::UnitName;
-use units_api::JobState;
 
 use crate::config::Capacity;
 use crate::config::conditions::ConditionKind;
@@ -14,36 +13,51 @@ use crate::config::general::InstallConfig;
 use crate::config::mounts::{MountConfig, SwapConfig};
 use crate::config::resources::Setting;
 use crate::config::service::ServiceConfig;
-use crate::config::triggers::{PathConfig, SocketConfig};
-use crate::event::Event;
-use crate::ids::{JobId, UnitId};
+use crate::config::triggers::SocketConfig;
+use crate::ids::UnitId;
 use crate::moment::Moment;
 
+pub use crate::effect::Effect;
 pub use crate::service::launch::Launch;
 
-/// Clocks, facts about the machine, and where reports go.
-pub trait Host: UnitFiles + Processes + Triggers {
+/// What the kernel knows, and the actions whose outcome decides the next state. Every other action is an [`Effect`].
+pub trait Host: UnitFiles {
     /// The monotonic clock.
     fn now(&self) -> Moment;
     /// Microseconds since 1970.
     fn wall_clock(&self) -> u64;
     /// 32 fresh hexadecimal digits.
     fn random_id(&mut self) -> String;
-    /// How much of it the machine has.
-    fn capacity(of: Capacity) -> Option<u64>;
     /// Evaluates one condition. Path, mount and device units query paths this way too.
     fn test(&self, kind: ConditionKind, parameter: &str) -> bool;
-    /// Whether a `What=` names a block device rather than a file.
-    fn is_device_name(name: &str) -> bool;
-    /// Writes to the journal; `unit` is empty for a message about no unit.
-    fn log(&mut self, priority: u8, unit: &str, message: &str);
-    /// Reports to the supervisor's owner and its subscribers.
-    fn emit(&mut self, event: &Event);
-    /// Reports to the clients that wait for this job.
-    fn job_ended(&mut self, job: JobId, state: &JobState);
+    /// `None` once the process is reaped.
+    fn process(&self, pid: i32) -> Option<ProcessStatus>;
+    /// The ids of a group of processes.
+    fn processes(&self, group: Group<'_>) -> Vec<i32>;
+    /// A cgroup that does not exist is empty.
+    fn cgroup(&self, path: &Path) -> CgroupStatus;
+    /// Returns the new process id, or the reason for the journal. The exit arrives as
+    /// [`Units::process_exited`](crate::Units::process_exited).
+    fn spawn(&mut self, program: Program<'_>) -> Result<i32, String>;
+    /// Signals a process, or a process group if negative. False if there is none.
+    fn kill(&mut self, pid: i32, signal: i32) -> bool;
+    /// Creates a service's cgroup, after setting the limits of the slices above it. `None` without cgroups.
+    fn create_cgroup(
+        &mut self,
+        id: UnitId,
+        name: &UnitName,
+        config: &ServiceConfig,
+        slices: &[(String, Vec<Setting>)],
+    ) -> Option<PathBuf>;
+    /// False if processes are left in it.
+    fn remove_cgroup(&mut self, id: UnitId, cgroup: &Path) -> bool;
+    /// Opens all sockets of a unit, or none and returns the reason for the journal.
+    fn open_sockets(&mut self, id: UnitId, name: &UnitName, config: &SocketConfig) -> Result<(), String>;
+    /// Performs an effect at once, so that it keeps its order among the other calls.
+    fn perform(&mut self, effect: Effect<'_>);
 }
 
-/// The directories of unit files.
+/// What is on disk about units, and the facts needed to interpret it. Only reads.
 pub trait UnitFiles {
     /// The main file of a unit, or else of its template.
     fn fragment(&self, name: &UnitName) -> Fragment;
@@ -55,66 +69,49 @@ pub trait UnitFiles {
     fn file_state(&self, name: &UnitName, path: &Path, install: &InstallConfig) -> String;
     /// The text of a unit file, a PID file or a file of a cgroup.
     fn read(&self, path: &Path) -> io::Result<String>;
-}
-
-/// Processes and cgroups. Exits arrive as [`Units::process_exited`](crate::Units::process_exited).
-pub trait Processes {
-    /// Starts a command of a service and returns its process id, or the reason for the journal.
-    fn spawn(&mut self, launch: &Launch<'_>) -> Result<i32, String>;
-    /// Starts a process that performs the task and exits with 0 on success.
-    fn spawn_task(&mut self, unit: &UnitName, task: Task) -> Result<i32, String>;
-    /// Signals a process, or a process group if negative. False if there is none.
-    fn kill(&mut self, pid: i32, signal: i32) -> bool;
-    /// Whether the process exists and has not exited.
-    fn is_alive(&self, pid: i32) -> bool;
-    /// The parent of a process.
-    fn parent_of(&self, pid: i32) -> Option<i32>;
-    /// The supervisor's process id.
-    fn own_pid(&self) -> i32;
-    /// The first processes of the containers that a shutdown should wait for.
-    fn containers(&self) -> Vec<i32>;
-    /// Creates a service's cgroup, after setting the limits of the slices above it. `None` without cgroups.
-    fn create_cgroup(
-        &mut self,
-        id: UnitId,
-        name: &UnitName,
-        config: &ServiceConfig,
-        slices: &[(String, Vec<Setting>)],
-    ) -> Option<PathBuf>;
-    /// False if processes are left in it.
-    fn remove_cgroup(&mut self, id: UnitId, cgroup: &Path) -> bool;
-    /// All processes in a cgroup and below.
-    fn processes(&self, cgroup: &Path) -> Vec<i32>;
-    /// Whether there are any.
-    fn is_populated(&self, cgroup: &Path) -> bool;
-    /// How many of its processes the OOM killer has killed.
-    fn oom_kills(&self, cgroup: &Path) -> u64;
-    /// Kills all of them at once. False if the kernel cannot.
-    fn kill_all(&mut self, cgroup: &Path) -> bool;
-    /// Removes the files of a service that has ended; one that `restarts` keeps some.
-    fn clean_up(&mut self, name: &UnitName, config: &ServiceConfig, restarts: bool);
-    /// Detaches a mount whose [`Task::Unmount`] timed out.
-    fn detach(&mut self, mount_point: &str);
-}
-
-/// What socket, path and timer units hold.
-pub trait Triggers {
-    /// Opens all sockets of a unit, or none and returns the reason for the journal.
-    fn open_sockets(&mut self, id: UnitId, name: &UnitName, config: &SocketConfig) -> Result<(), String>;
-    /// Starts or stops reporting traffic on them.
-    fn poll_sockets(&mut self, id: UnitId, enabled: bool);
-    /// Closes them and removes these files.
-    fn close_sockets(&mut self, id: UnitId, remove: &[&Path]);
-    /// Creates a directory that a path unit is to watch.
-    fn make_directory(&mut self, path: &str);
-    /// Reports changes of these paths as [`Units::path_changed`](crate::Units::path_changed).
-    fn watch_paths(&mut self, id: UnitId, config: &PathConfig);
-    /// Ends the watches of a unit.
-    fn unwatch_paths(&mut self, id: UnitId);
     /// When a persistent timer last elapsed, on the wall clock.
     fn timer_stamp(&self, name: &UnitName) -> Option<u64>;
-    /// Records that it elapsed now.
-    fn touch_timer_stamp(&mut self, name: &UnitName);
+    /// What a percentage in a limit refers to.
+    fn capacity(of: Capacity) -> Option<u64>;
+    /// Whether a `What=` names a block device rather than a file.
+    fn is_device_name(name: &str) -> bool;
+}
+
+/// A process at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct ProcessStatus {
+    /// It has not exited.
+    pub alive: bool,
+    /// The process id of its parent.
+    pub parent: i32,
+    /// The parent is the supervisor, which therefore learns of its exit.
+    pub is_child: bool,
+}
+
+/// A cgroup and those below it.
+#[derive(Clone, Copy, Debug)]
+pub struct CgroupStatus {
+    /// It has processes.
+    pub populated: bool,
+    /// How many the OOM killer has killed.
+    pub oom_kills: u64,
+}
+
+/// Processes that belong together.
+#[derive(Clone, Copy, Debug)]
+pub enum Group<'a> {
+    /// All in this cgroup and below.
+    Cgroup(&'a Path),
+    /// The first process of each container that a shutdown should wait for.
+    Containers,
+}
+
+/// What a new process runs.
+pub enum Program<'a> {
+    /// A command of a service.
+    Command(&'a Launch<'a>),
+    /// A task of this unit; the process exits with 0 on success.
+    Task(&'a UnitName, Task),
 }
 
 /// What there is for a name.

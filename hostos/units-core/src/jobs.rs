@@ -4,7 +4,7 @@ use units_api::{ErrorKind, JobMode, JobState, WireError};
 
 use crate::config::general::Relation;
 use crate::event::Event;
-use crate::host::Host;
+use crate::host::{Effect, Host};
 use crate::ids::{JobId, UnitId};
 use crate::states::{ActiveState, JobKind, JobResult, StartError};
 use crate::transaction::{Transaction, merge_kinds};
@@ -102,7 +102,7 @@ impl<H: Host> Units<H> {
         if self.busy && self.jobs.is_empty() {
             self.busy = false;
             self.start_idle_services();
-            self.host.emit(&Event::Idle);
+            self.host.perform(Effect::Emit(&Event::Idle));
         }
     }
 
@@ -204,7 +204,7 @@ impl<H: Host> Units<H> {
         if let Some((level, message)) = message {
             self.log_unit(unit, level, &message);
         }
-        self.host.job_ended(
+        self.host.perform(Effect::ReportJob(
             id,
             &JobState {
                 job: id.0,
@@ -213,8 +213,12 @@ impl<H: Host> Units<H> {
                 state: String::new(),
                 result: result.name().into(),
             },
-        );
-        self.host.emit(&Event::JobEnded { unit: name, kind: kind.name(), result: result.name() });
+        ));
+        self.host.perform(Effect::Emit(&Event::JobEnded {
+            unit: name,
+            kind: kind.name(),
+            result: result.name(),
+        }));
     }
 
     /// Jobs of units that cannot do without this one end too.

@@ -15,6 +15,7 @@ pub mod builtin;
 pub mod config;
 mod deadlines;
 mod device;
+mod effect;
 mod event;
 pub mod exit;
 pub mod host;

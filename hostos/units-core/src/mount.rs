@@ -2,7 +2,7 @@
 
 use crate::config::conditions::ConditionKind;
 use crate::config::mounts::MountConfig;
-use crate::host::{Host, Task};
+use crate::host::{Effect, Host, Task};
 use crate::ids::UnitId;
 use crate::states::{ActiveState, JobResult, StartError};
 use crate::unit::Detail;
@@ -68,7 +68,7 @@ impl<H: Host> Units<H> {
             (_, true) => {
                 if result == WorkResult::TimedOut {
                     // Processes that use it keep it; for all others it is gone.
-                    self.host.detach(&mount_point);
+                    self.host.perform(Effect::Detach(&mount_point));
                 }
                 self.set_state(id, ActiveState::Failed, "failed");
             }

@@ -5,7 +5,7 @@ use units_api::JobMode;
 use crate::config::conditions::ConditionKind;
 use crate::config::general::Relation;
 use crate::config::triggers::{PathConfig, PathEvent};
-use crate::host::Host;
+use crate::host::{Effect, Host};
 use crate::ids::UnitId;
 use crate::states::{ActiveState, JobKind, StartError};
 use crate::unit::Detail;
@@ -36,12 +36,12 @@ impl<H: Host> Units<H> {
         if config.make_directory {
             for (event, path) in &config.watches {
                 if *event != PathEvent::Exists && *event != PathEvent::ExistsGlob {
-                    self.host.make_directory(path);
+                    self.host.perform(Effect::MakeDirectory(path));
                 }
             }
         }
         self.set_state(id, ActiveState::Active, "waiting");
-        self.host.watch_paths(id, &config);
+        self.host.perform(Effect::WatchPaths(id, &config));
         if self.path_holds(&config) {
             self.path_fire(id);
         }
@@ -49,7 +49,7 @@ impl<H: Host> Units<H> {
     }
 
     pub(crate) fn path_stop(&mut self, id: UnitId) {
-        self.host.unwatch_paths(id);
+        self.host.perform(Effect::UnwatchPaths(id));
         self.set_state(id, ActiveState::Inactive, "dead");
     }
 
@@ -68,7 +68,7 @@ impl<H: Host> Units<H> {
             return;
         }
         let config = self.path_config(id);
-        self.host.watch_paths(id, &config);
+        self.host.perform(Effect::WatchPaths(id, &config));
         if triggers || self.path_holds(&config) {
             self.path_fire(id);
         }
@@ -91,12 +91,12 @@ impl<H: Host> Units<H> {
             return;
         }
         if self.unit(triggered).start_limit_hit {
-            self.host.unwatch_paths(id);
+            self.host.perform(Effect::UnwatchPaths(id));
             return self.set_state(id, ActiveState::Failed, "failed");
         }
         self.set_state(id, ActiveState::Active, "waiting");
         let config = self.path_config(id);
-        self.host.watch_paths(id, &config);
+        self.host.perform(Effect::WatchPaths(id, &config));
         if self.path_holds(&config) {
             self.path_fire(id);
         }

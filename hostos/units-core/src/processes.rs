@@ -28,7 +28,7 @@ impl<H: Host> Units<H> {
             return;
         }
         self.check_oom_kills(id);
-        if self.unit(id).cgroup.as_deref().is_some_and(|path| !self.host.is_populated(path)) {
+        if self.unit(id).cgroup.as_deref().is_some_and(|path| !self.host.cgroup(path).populated) {
             self.service_is_empty(id);
             if self.unit(id).active.is_down() {
                 self.clean_up_service(id);
@@ -59,6 +59,10 @@ impl<H: Host> Units<H> {
             })
         })?;
         u32::try_from(index).ok().map(UnitId)
+    }
+
+    pub(crate) fn is_alive(&self, pid: i32) -> bool {
+        self.host.process(pid).is_some_and(|status| status.alive)
     }
 
     pub(crate) fn is_service(&self, id: UnitId) -> bool {

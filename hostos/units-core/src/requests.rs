@@ -4,7 +4,7 @@ use unit_file::{UnitName, glob};
 use units_api::{ErrorKind, JobRequest, JobState, WireError};
 
 use crate::config::general::Relation;
-use crate::host::Host;
+use crate::host::{Group, Host};
 use crate::ids::{JobId, UnitId};
 use crate::states::{ActiveState, JobKind, LoadState, ServiceResult, ServiceState};
 use crate::transaction::refuse;
@@ -89,7 +89,8 @@ impl<H: Host> Units<H> {
                 "main" => main.into_iter().collect(),
                 "control" => control.into_iter().collect(),
                 _ => {
-                    let group = self.unit(id).cgroup.as_deref().map(|path| self.host.processes(path));
+                    let group =
+                        self.unit(id).cgroup.as_deref().map(|path| self.host.processes(Group::Cgroup(path)));
                     group
                         .filter(|pids| !pids.is_empty())
                         .unwrap_or_else(|| main.into_iter().chain(control).collect())

@@ -7,7 +7,7 @@ use units_api::{ErrorKind, JobMode, ShutdownAction, WireError};
 
 use crate::deadlines::Timeout;
 use crate::event::Event;
-use crate::host::Host;
+use crate::host::{Effect, Group, Host};
 use crate::ids::UnitId;
 use crate::moment::Moment;
 use crate::states::{JobKind, JobResult};
@@ -43,8 +43,8 @@ impl<H: Host> Units<H> {
             shutdown.action = action;
             return;
         }
-        self.host.log(5, "", &format!("shutting down ({action:?}): {reason}"));
-        self.host.emit(&Event::ShuttingDown { action, reason: reason.to_owned() });
+        self.log(5, &format!("shutting down ({action:?}): {reason}"));
+        self.host.perform(Effect::Emit(&Event::ShuttingDown { action, reason: reason.to_owned() }));
         let now = self.host.now();
         let has_explicit_timeout = self.running_units().into_iter().any(|id| self.has_stop_timeout(id));
         // From here on each unit has its limit for shutdowns.
@@ -151,13 +151,13 @@ impl<H: Host> Units<H> {
         let (now, limit) = (self.host.now(), self.options.shutdown_deadline);
         let Some(shutdown) = &mut self.shutdown else { return false };
         let (left, until) = shutdown.containers.get_or_insert_with(|| {
-            let found = self.host.containers();
+            let found = self.host.processes(Group::Containers);
             for pid in &found {
                 self.host.kill(*pid, libc::SIGTERM);
             }
             (found, shutdown.began.after(limit).max(now.after(CONTAINERS)))
         });
-        left.retain(|pid| self.host.is_alive(*pid));
+        left.retain(|pid| self.host.process(*pid).is_some_and(|status| status.alive));
         let wait = !left.is_empty() && now < *until;
         if wait {
             self.deadlines.set(Timeout::Shutdown, now.after(POLL_INTERVAL));
@@ -180,16 +180,16 @@ impl<H: Host> Units<H> {
         let names: Vec<_> = left.iter().map(|id| self.unit(*id).name.to_string()).collect();
         if let Some(until) = self.stated_end(&left, now) {
             let seconds = until.since(now).as_secs();
-            self.host.log(5, "", &format!("waiting up to {seconds} s more for {}", names.join(" ")));
+            self.log(5, &format!("waiting up to {seconds} s more for {}", names.join(" ")));
             return self.deadlines.set(Timeout::Shutdown, until.after(KILL_GRACE));
         }
         if let Some(shutdown) = &mut self.shutdown {
             shutdown.forced = true;
         }
-        self.host.log(4, "", &format!("shutdown takes too long, killing what is left: {}", names.join(" ")));
+        self.log(4, &format!("shutdown takes too long, killing what is left: {}", names.join(" ")));
         for id in self.running_units() {
             if let Some(path) = self.unit(id).cgroup.clone() {
-                self.host.kill_all(&path);
+                self.host.perform(Effect::KillCgroup(&path));
             }
             if let Detail::Service(service) = &self.unit(id).detail {
                 for pid in service.main_pid.into_iter().chain(service.control_pid) {
@@ -220,7 +220,7 @@ impl<H: Host> Units<H> {
     }
 
     fn finish(&mut self, action: ShutdownAction) {
-        self.host.log(5, "", "all units have stopped");
+        self.log(5, "all units have stopped");
         self.finished = Some(action);
     }
 }

@@ -7,7 +7,7 @@ use units_api::JobMode;
 
 use crate::config::general::Relation;
 use crate::config::triggers::{Listen, SocketConfig};
-use crate::host::Host;
+use crate::host::{Effect, Host};
 use crate::ids::UnitId;
 use crate::states::{ActiveState, JobKind, JobResult, StartError};
 use crate::unit::Detail;
@@ -48,7 +48,7 @@ impl<H: Host> Units<H> {
             self.set_state(id, ActiveState::Failed, "failed");
             return Err(StartError::Ends(JobResult::Failed));
         }
-        self.host.poll_sockets(id, true);
+        self.host.perform(Effect::WatchSockets(id));
         self.set_state(id, ActiveState::Active, "listening");
         Ok(())
     }
@@ -57,7 +57,8 @@ impl<H: Host> Units<H> {
         let config = self.socket(id).config.clone();
         let files =
             config.listen.iter().filter_map(Listen::path).chain(config.links.iter().map(PathBuf::as_path));
-        self.host.close_sockets(id, &files.filter(|_| config.remove_on_stop).collect::<Vec<_>>());
+        self.host
+            .perform(Effect::CloseSockets(id, &files.filter(|_| config.remove_on_stop).collect::<Vec<_>>()));
         self.set_state(id, ActiveState::Inactive, "dead");
     }
 
@@ -68,7 +69,7 @@ impl<H: Host> Units<H> {
 
     /// There is traffic on a socket that the service itself reads.
     pub fn socket_ready(&mut self, id: UnitId) {
-        self.host.poll_sockets(id, false);
+        self.host.perform(Effect::UnwatchSockets(id));
         self.set_state(id, ActiveState::Active, "running");
         // Others that get this socket by `Sockets=` are not started by it.
         let service = self.load(&self.socket(id).config.unit.clone());
@@ -79,7 +80,7 @@ impl<H: Host> Units<H> {
     }
 
     fn socket_failed(&mut self, id: UnitId) {
-        self.host.close_sockets(id, &[]);
+        self.host.perform(Effect::CloseSockets(id, &[]));
         self.set_state(id, ActiveState::Failed, "failed");
     }
 
@@ -102,14 +103,14 @@ impl<H: Host> Units<H> {
             && !self.socket(id).config.accept
         {
             // Its service was started by hand, and takes the connections now.
-            self.host.poll_sockets(id, false);
+            self.host.perform(Effect::UnwatchSockets(id));
             self.set_state(id, ActiveState::Active, "running");
         }
         if self.unit(triggered).active.is_down() && sub == "running" {
             if self.unit(triggered).start_limit_hit {
                 return self.socket_failed(id);
             }
-            self.host.poll_sockets(id, true);
+            self.host.perform(Effect::WatchSockets(id));
             self.set_state(id, ActiveState::Active, "listening");
         }
     }

@@ -133,7 +133,7 @@ impl ServiceState {
     }
 }
 
-/// Why a service is no longer (or was not) well.
+/// Why a service failed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum ServiceResult {
     #[default]

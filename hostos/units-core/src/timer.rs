@@ -7,7 +7,7 @@ use units_api::{JobMode, TimerState};
 use crate::config::general::Relation;
 use crate::config::triggers::{TimerBase, TimerConfig};
 use crate::deadlines::Timeout;
-use crate::host::Host;
+use crate::host::{Effect, Host};
 use crate::ids::UnitId;
 use crate::moment::{Moment, micros};
 use crate::states::{ActiveState, JobKind, StartError};
@@ -57,7 +57,7 @@ impl<H: Host> Units<H> {
                 Some(last) => self.timer_mut(id).last = last,
                 // The first time, now counts as the last run, or it would run at once.
                 None => {
-                    self.host.touch_timer_stamp(&name);
+                    self.host.perform(Effect::StampTimer(&name));
                     self.timer_mut(id).last = self.host.wall_clock();
                 }
             }
@@ -170,7 +170,7 @@ impl<H: Host> Units<H> {
         (timer.last, timer.last_moment) = now;
         timer.next = None;
         if persistent {
-            self.host.touch_timer_stamp(&self.units[id.0 as usize].name);
+            self.host.perform(Effect::StampTimer(&self.units[id.0 as usize].name));
         }
         let triggered: Vec<_> = self.unit(id).related(Relation::Triggers).collect();
         self.set_state(id, ActiveState::Active, "running");

@@ -7,7 +7,7 @@ use units_api::ShutdownAction;
 
 use crate::deadlines::{Deadlines, Timeout};
 use crate::event::Event;
-use crate::host::Host;
+use crate::host::{Effect, Host};
 use crate::ids::{JobId, UnitId};
 use crate::jobs::Job;
 use crate::moment::Moment;
@@ -155,10 +155,15 @@ impl<H: Host> Units<H> {
 
     pub(crate) fn emit_state(&mut self, id: UnitId) {
         let state = self.describe(id);
-        self.host.emit(&Event::UnitChanged(Box::new(state)));
+        self.host.perform(Effect::Emit(&Event::UnitChanged(Box::new(state))));
     }
 
     pub(crate) fn log_unit(&mut self, id: UnitId, priority: u8, message: &str) {
-        self.host.log(priority, self.units[id.0 as usize].name.as_str(), message);
+        self.host.perform(Effect::Log { priority, unit: self.units[id.0 as usize].name.as_str(), message });
+    }
+
+    /// Writes a message about no unit to the journal.
+    pub(crate) fn log(&mut self, priority: u8, message: &str) {
+        self.host.perform(Effect::Log { priority, unit: "", message });
     }
 }

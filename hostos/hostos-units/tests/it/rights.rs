@@ -50,8 +50,8 @@ fn all_users_query_and_administrators_change() {
 }
 
 #[test]
-fn asking_for_what_is_not_there_fills_no_memory() {
-    let Some(world) = World::ours_with("asking", &[]) else { return };
+fn queries_for_missing_units_fill_no_memory() {
+    let Some(world) = World::ours_with("queries", &[]) else { return };
     let socket = world.socket();
     for dir in socket.ancestors().skip(1).take(2) {
         fs::set_permissions(dir, fs::Permissions::from_mode(0o755)).expect("ours");

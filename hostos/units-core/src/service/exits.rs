@@ -72,7 +72,7 @@ impl<H: Host> Units<H> {
 
     /// Has the kernel killed a process of the unit for lack of memory since the last look?
     fn note_oom_kills(&mut self, id: UnitId) -> bool {
-        let Some(kills) = self.unit(id).cgroup.as_deref().map(|path| self.host.oom_kills(path)) else {
+        let Some(kills) = self.unit(id).cgroup.as_deref().map(|path| self.host.cgroup(path).oom_kills) else {
             return false;
         };
         if kills <= self.service(id).oom_kills {

@@ -8,7 +8,7 @@ use crate::config::conditions::ConditionKind;
 use crate::config::resources::{Setting, slices_above};
 use crate::config::service::{NotifyAccess, ServiceConfig, ServiceType, Step};
 use crate::exit::Exit;
-use crate::host::Host;
+use crate::host::{Effect, Host, Program};
 use crate::ids::UnitId;
 use crate::options::Options;
 use crate::service::{Execution, Service};
@@ -110,7 +110,7 @@ impl<H: Host> Units<H> {
             service,
             options: &self.options,
         };
-        match self.host.spawn(&launch) {
+        match self.host.spawn(Program::Command(&launch)) {
             Ok(pid) => {
                 self.pids.insert(pid, id);
                 Some(pid)
@@ -132,7 +132,7 @@ impl<H: Host> Units<H> {
         let unit = &mut self.units[id.0 as usize];
         let Detail::Service(service) = &mut unit.detail else { return };
         if let Some(path) = self.host.create_cgroup(id, &unit.name, &service.config, &slices) {
-            service.oom_kills = self.host.oom_kills(&path);
+            service.oom_kills = self.host.cgroup(&path).oom_kills;
             unit.cgroup = Some(path);
         }
     }
@@ -152,7 +152,8 @@ impl<H: Host> Units<H> {
     pub(crate) fn clean_up_service(&mut self, id: UnitId) {
         let unit = &mut self.units[id.0 as usize];
         let Detail::Service(service) = &unit.detail else { return };
-        self.host.clean_up(&unit.name, &service.config, service.state == ServiceState::AutoRestart);
+        let restarts = service.state == ServiceState::AutoRestart;
+        self.host.perform(Effect::CleanUp { name: &unit.name, config: &service.config, restarts });
         unit.cgroup.take_if(|path| self.host.remove_cgroup(id, path));
     }
 }

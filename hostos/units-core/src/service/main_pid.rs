@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::deadlines::Timeout;
-use crate::host::Host;
+use crate::host::{Group, Host};
 use crate::ids::UnitId;
 use crate::service::Execution;
 use crate::states::{ServiceResult, ServiceState};
@@ -47,7 +47,7 @@ impl<H: Host> Units<H> {
     fn read_pid_file(&mut self, id: UnitId) -> bool {
         let Some(path) = &self.service(id).config.pid_file else { return false };
         let pid = self.host.read(Path::new(path)).ok().and_then(|text| text.trim().parse::<i32>().ok());
-        let Some(pid) = pid.filter(|pid| *pid > 1 && self.host.is_alive(*pid)) else { return false };
+        let Some(pid) = pid.filter(|pid| *pid > 1 && self.is_alive(*pid)) else { return false };
         self.set_main_pid(id, pid);
         true
     }
@@ -55,12 +55,13 @@ impl<H: Host> Units<H> {
     /// With exactly one process left (or one that is the parent of all), that is the daemon.
     fn guess_main_pid(&mut self, id: UnitId) {
         let Some(path) = &self.unit(id).cgroup else { return };
-        let pids = self.host.processes(path);
-        let me = self.host.own_pid();
+        let pids = self.host.processes(Group::Cgroup(path));
         let roots: Vec<_> = pids
             .iter()
             .filter(|pid| {
-                self.host.parent_of(**pid).is_some_and(|parent| parent == me || !pids.contains(&parent))
+                self.host
+                    .process(**pid)
+                    .is_some_and(|status| status.is_child || !pids.contains(&status.parent))
             })
             .copied()
             .collect();
@@ -70,8 +71,7 @@ impl<H: Host> Units<H> {
     }
 
     pub(crate) fn set_main_pid(&mut self, id: UnitId, pid: i32) {
-        let me = self.host.own_pid();
-        let foreign = self.host.parent_of(pid) != Some(me);
+        let foreign = !self.host.process(pid).is_some_and(|status| status.is_child);
         if let Some(old) = self.service(id).main_pid {
             self.pids.remove(&old);
         }

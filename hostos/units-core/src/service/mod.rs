@@ -20,7 +20,7 @@ use std::time::Duration;
 use crate::config::service::{Restart, ServiceConfig, ServiceType, Step};
 use crate::deadlines::Timeout;
 use crate::exit::Exit;
-use crate::host::Host;
+use crate::host::{Effect, Host};
 use crate::ids::UnitId;
 use crate::states::{ServiceResult, ServiceState};
 use crate::unit::Detail;
@@ -168,7 +168,7 @@ impl<H: Host> Units<H> {
     /// What control commands left behind is killed before the next step.
     fn kill_leftovers_of_control(&mut self, id: UnitId) {
         if let Some(path) = self.unit(id).cgroup.as_ref().map(|path| path.join(".control")) {
-            self.host.kill_all(&path);
+            self.host.perform(Effect::KillCgroup(&path));
         }
     }
 
@@ -183,6 +183,6 @@ impl<H: Host> Units<H> {
         let service = self.service(id);
         service.main_pid.is_some()
             || service.control_pid.is_some()
-            || self.unit(id).cgroup.as_deref().is_some_and(|path| self.host.is_populated(path))
+            || self.unit(id).cgroup.as_deref().is_some_and(|path| self.host.cgroup(path).populated)
     }
 }

@@ -60,8 +60,7 @@ impl<H: Host> Units<H> {
             }
             ("STATUS", text) => self.service_mut(id).status_text = text.to_owned(),
             ("MAINPID", pid) => {
-                if let Some(pid) = pid.parse::<i32>().ok().filter(|pid| *pid > 1 && self.host.is_alive(*pid))
-                {
+                if let Some(pid) = pid.parse::<i32>().ok().filter(|pid| *pid > 1 && self.is_alive(*pid)) {
                     self.set_main_pid(id, pid);
                 }
             }

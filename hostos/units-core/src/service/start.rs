@@ -169,6 +169,6 @@ impl<H: Host> Units<H> {
         }
         // Without a known main process, any process of the unit will do.
         !service.main_known
-            && self.unit(id).cgroup.as_deref().is_some_and(|path| self.host.is_populated(path))
+            && self.unit(id).cgroup.as_deref().is_some_and(|path| self.host.cgroup(path).populated)
     }
 }

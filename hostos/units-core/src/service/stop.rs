@@ -3,7 +3,7 @@
 use crate::config::kill::KillMode;
 use crate::config::service::Step;
 use crate::deadlines::Timeout;
-use crate::host::Host;
+use crate::host::{Effect, Group, Host};
 use crate::ids::UnitId;
 use crate::states::{JobKind, ServiceResult, ServiceState};
 use crate::units::Units;
@@ -111,7 +111,7 @@ impl<H: Host> Units<H> {
         let foreign = service.main_pid.filter(|_| service.main_is_foreign);
         let mut wait = false;
         for pid in &known {
-            wait |= self.send(*pid, signals) && (foreign != Some(*pid) || self.host.is_alive(*pid));
+            wait |= self.send(*pid, signals) && (foreign != Some(*pid) || self.is_alive(*pid));
         }
         if kill.mode == KillMode::ControlGroup || (kill.mode == KillMode::Mixed && hard) {
             wait |= self.kill_others(id, known, signals);
@@ -128,13 +128,14 @@ impl<H: Host> Units<H> {
             return false;
         };
         for round in 0..ROUNDS {
-            let mut fresh = self.host.processes(&path);
+            let mut fresh = self.host.processes(Group::Cgroup(&path));
             fresh.retain(|pid| !signalled.contains(pid));
             if fresh.is_empty() {
                 return round > 0;
             }
-            if signals[0] == libc::SIGKILL && self.host.kill_all(&path) {
-                break;
+            if signals[0] == libc::SIGKILL {
+                // Reaches processes that fork meanwhile; kernels before 5.14 rely on the rounds.
+                self.host.perform(Effect::KillCgroup(&path));
             }
             for pid in &fresh {
                 self.send(*pid, signals);

@@ -5,16 +5,18 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use unit_file::UnitName;
-use units_api::{JobState, UnitState};
+use units_api::UnitState;
 use units_core::config::Capacity;
 use units_core::config::conditions::ConditionKind;
 use units_core::config::general::InstallConfig;
 use units_core::config::mounts::SwapConfig;
 use units_core::config::resources::Setting;
 use units_core::config::service::ServiceConfig;
-use units_core::config::triggers::{PathConfig, PathEvent, SocketConfig};
+use units_core::config::triggers::{PathEvent, SocketConfig};
 use units_core::exit::Exit;
-use units_core::host::{Fragment, Host, Launch, Processes, Task, Triggers, UnitFiles};
+use units_core::host::{
+    CgroupStatus, Effect, Fragment, Group, Host, Launch, ProcessStatus, Program, Task, UnitFiles,
+};
 use units_core::{Event, JobId, Moment, UnitId};
 
 use crate::shell::Process;
@@ -62,6 +64,38 @@ impl Fake {
             }
         }
     }
+
+    pub(crate) fn members(&self, cgroup: &Path) -> Vec<i32> {
+        self.processes
+            .iter()
+            .filter(|(_, process)| process.cgroup.as_deref() == Some(cgroup))
+            .map(|(pid, _)| *pid)
+            .collect()
+    }
+
+    fn spawn_command(&mut self, launch: &Launch<'_>) -> Result<i32, String> {
+        if self.out_of_processes {
+            return Err("could not fork".into());
+        }
+        let script = self.script(launch)?;
+        if launch.reports_exec() && !script.starts_with("exit 2") {
+            self.notices.push_back(Notice::Executed(launch.id));
+        }
+        Ok(self.start_process(Some(launch.id), launch.cgroup.map(Path::to_owned), &script))
+    }
+
+    fn spawn_task(&mut self, task: Task) -> Result<i32, String> {
+        let script = match task {
+            _ if self.out_of_processes => return Err("could not fork".into()),
+            Task::Mount(config) => format!("while [ ! -e {} ]; touch {}", config.what, config.mount_point),
+            Task::Unmount(mount_point) => format!("rm {mount_point}"),
+            Task::SwapOn(SwapConfig { what, .. }) | Task::AwaitDevice(what) => {
+                format!("while [ ! -e {what} ]")
+            }
+            Task::SwapOff(_) => "true".into(),
+        };
+        Ok(self.start_process(None, None, &script))
+    }
 }
 
 impl Host for Fake {
@@ -77,10 +111,6 @@ impl Host for Fake {
         format!("{:032x}", self.now.0)
     }
 
-    fn capacity(_: Capacity) -> Option<u64> {
-        Some(1 << 30)
-    }
-
     fn test(&self, kind: ConditionKind, parameter: &str) -> bool {
         match kind {
             ConditionKind::KernelVersion => true,
@@ -91,23 +121,82 @@ impl Host for Fake {
         }
     }
 
-    fn is_device_name(name: &str) -> bool {
-        name.starts_with("/dev/")
+    fn process(&self, pid: i32) -> Option<ProcessStatus> {
+        self.processes.get(&pid).map(|_| ProcessStatus { alive: true, parent: 1, is_child: true })
     }
 
-    fn log(&mut self, _: u8, unit: &str, message: &str) {
-        self.journal.push(format!("{} {unit}: {message}", self.now.0 / 1000));
-        assert!(self.journal.len() < 20_000, "the core does not come to rest");
-    }
-
-    fn emit(&mut self, event: &Event) {
-        if let Event::UnitChanged(state) = event {
-            self.reported.insert(state.name.clone(), (**state).clone());
+    fn processes(&self, group: Group<'_>) -> Vec<i32> {
+        match group {
+            Group::Cgroup(path) => self.members(path),
+            Group::Containers => Vec::new(),
         }
     }
 
-    fn job_ended(&mut self, job: JobId, state: &JobState) {
-        assert!(self.results.insert(job, state.result.clone()).is_none(), "{state:?} ended twice");
+    fn cgroup(&self, path: &Path) -> CgroupStatus {
+        let oom_kills = self.oom_kills.iter().filter(|victim| *victim == path).count() as u64;
+        CgroupStatus { populated: !self.members(path).is_empty(), oom_kills }
+    }
+
+    fn spawn(&mut self, program: Program<'_>) -> Result<i32, String> {
+        match program {
+            Program::Command(launch) => self.spawn_command(launch),
+            Program::Task(_, task) => self.spawn_task(task),
+        }
+    }
+
+    fn kill(&mut self, pid: i32, signal: i32) -> bool {
+        self.signal(pid, signal)
+    }
+
+    fn create_cgroup(
+        &mut self,
+        _: UnitId,
+        name: &UnitName,
+        _: &ServiceConfig,
+        _: &[(String, Vec<Setting>)],
+    ) -> Option<PathBuf> {
+        Some(Path::new("/cgroup").join(name.as_str()))
+    }
+
+    fn remove_cgroup(&mut self, _: UnitId, cgroup: &Path) -> bool {
+        self.members(cgroup).is_empty()
+    }
+
+    fn open_sockets(&mut self, _: UnitId, _: &UnitName, _: &SocketConfig) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn perform(&mut self, effect: Effect<'_>) {
+        match effect {
+            Effect::Log { unit, message, .. } => {
+                self.journal.push(format!("{} {unit}: {message}", self.now.0 / 1000));
+                assert!(self.journal.len() < 20_000, "the core does not come to rest");
+            }
+            Effect::Emit(Event::UnitChanged(state)) => {
+                _ = self.reported.insert(state.name.clone(), (**state).clone())
+            }
+            Effect::Emit(_) => {}
+            Effect::ReportJob(job, state) => {
+                assert!(self.results.insert(job, state.result.clone()).is_none(), "{state:?} ended twice");
+            }
+            Effect::KillCgroup(path) => {
+                for pid in self.members(path) {
+                    self.signal(pid, libc::SIGKILL);
+                }
+            }
+            Effect::CleanUp { config, .. } => {
+                if let Some(path) = &config.pid_file {
+                    self.files.remove(Path::new(path));
+                }
+            }
+            Effect::Detach(mount_point) => _ = self.files.remove(Path::new(mount_point)),
+            Effect::WatchSockets(id) => _ = self.listening.insert(id),
+            Effect::UnwatchSockets(id) | Effect::CloseSockets(id, _) => _ = self.listening.remove(&id),
+            Effect::MakeDirectory(path) => self.write(Path::new(path), ""),
+            Effect::WatchPaths(id, config) => _ = self.watches.insert(id, config.watches.clone()),
+            Effect::UnwatchPaths(id) => _ = self.watches.remove(&id),
+            Effect::StampTimer(name) => _ = self.stamps.insert(name.clone(), self.wall_clock()),
+        }
     }
 }
 
@@ -142,132 +231,16 @@ impl UnitFiles for Fake {
     fn read(&self, path: &Path) -> io::Result<String> {
         self.files.get(path).cloned().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
-}
-
-impl Processes for Fake {
-    fn spawn(&mut self, launch: &Launch<'_>) -> Result<i32, String> {
-        if self.out_of_processes {
-            return Err("could not fork".into());
-        }
-        let script = self.script(launch)?;
-        if launch.reports_exec() && !script.starts_with("exit 2") {
-            self.notices.push_back(Notice::Executed(launch.id));
-        }
-        Ok(self.start_process(Some(launch.id), launch.cgroup.map(Path::to_owned), &script))
-    }
-
-    fn spawn_task(&mut self, _: &UnitName, task: Task) -> Result<i32, String> {
-        let script = match task {
-            _ if self.out_of_processes => return Err("could not fork".into()),
-            Task::Mount(config) => format!("while [ ! -e {} ]; touch {}", config.what, config.mount_point),
-            Task::Unmount(mount_point) => format!("rm {mount_point}"),
-            Task::SwapOn(SwapConfig { what, .. }) | Task::AwaitDevice(what) => {
-                format!("while [ ! -e {what} ]")
-            }
-            Task::SwapOff(_) => "true".into(),
-        };
-        Ok(self.start_process(None, None, &script))
-    }
-
-    fn kill(&mut self, pid: i32, signal: i32) -> bool {
-        self.signal(pid, signal)
-    }
-
-    fn is_alive(&self, pid: i32) -> bool {
-        self.processes.contains_key(&pid)
-    }
-
-    fn parent_of(&self, pid: i32) -> Option<i32> {
-        self.is_alive(pid).then_some(1)
-    }
-
-    fn own_pid(&self) -> i32 {
-        1
-    }
-
-    fn containers(&self) -> Vec<i32> {
-        Vec::new()
-    }
-
-    fn create_cgroup(
-        &mut self,
-        _: UnitId,
-        name: &UnitName,
-        _: &ServiceConfig,
-        _: &[(String, Vec<Setting>)],
-    ) -> Option<PathBuf> {
-        Some(Path::new("/cgroup").join(name.as_str()))
-    }
-
-    fn remove_cgroup(&mut self, _: UnitId, cgroup: &Path) -> bool {
-        !self.is_populated(cgroup)
-    }
-
-    fn processes(&self, cgroup: &Path) -> Vec<i32> {
-        self.processes
-            .iter()
-            .filter(|(_, process)| process.cgroup.as_deref() == Some(cgroup))
-            .map(|(pid, _)| *pid)
-            .collect()
-    }
-
-    fn is_populated(&self, cgroup: &Path) -> bool {
-        !self.processes(cgroup).is_empty()
-    }
-
-    fn oom_kills(&self, cgroup: &Path) -> u64 {
-        self.oom_kills.iter().filter(|path| *path == cgroup).count() as u64
-    }
-
-    fn kill_all(&mut self, cgroup: &Path) -> bool {
-        self.processes(cgroup).into_iter().all(|pid| self.signal(pid, libc::SIGKILL))
-    }
-
-    fn clean_up(&mut self, _: &UnitName, config: &ServiceConfig, _: bool) {
-        if let Some(path) = &config.pid_file {
-            self.files.remove(Path::new(path));
-        }
-    }
-
-    fn detach(&mut self, mount_point: &str) {
-        self.files.remove(Path::new(mount_point));
-    }
-}
-
-impl Triggers for Fake {
-    fn open_sockets(&mut self, _: UnitId, _: &UnitName, _: &SocketConfig) -> Result<(), String> {
-        Ok(())
-    }
-
-    fn poll_sockets(&mut self, id: UnitId, enabled: bool) {
-        if enabled {
-            self.listening.insert(id);
-        } else {
-            self.listening.remove(&id);
-        }
-    }
-
-    fn close_sockets(&mut self, id: UnitId, _: &[&Path]) {
-        self.listening.remove(&id);
-    }
-
-    fn make_directory(&mut self, path: &str) {
-        self.write(Path::new(path), "");
-    }
-
-    fn watch_paths(&mut self, id: UnitId, config: &PathConfig) {
-        self.watches.insert(id, config.watches.clone());
-    }
-
-    fn unwatch_paths(&mut self, id: UnitId) {
-        self.watches.remove(&id);
-    }
 
     fn timer_stamp(&self, name: &UnitName) -> Option<u64> {
         self.stamps.get(name).copied()
     }
 
-    fn touch_timer_stamp(&mut self, name: &UnitName) {
-        self.stamps.insert(name.clone(), self.wall_clock());
+    fn capacity(_: Capacity) -> Option<u64> {
+        Some(1 << 30)
+    }
+
+    fn is_device_name(name: &str) -> bool {
+        name.starts_with("/dev/")
     }
 }

@@ -10,7 +10,7 @@ use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 use rand::{Rng as _, SeedableRng as _};
 use units_api::{JobMode, JobState, UnitState};
 use units_core::exit::Exit;
-use units_core::host::Processes as _;
+use units_core::host::Host as _;
 use units_core::{JobKind, UnitId};
 
 use crate::fake::unit_path;
@@ -196,7 +196,7 @@ impl History {
     fn check_processes(&self) {
         let units = &self.simulation.units;
         for (name, id) in &self.units[1..] {
-            let (state, pids) = (units.describe(*id), units.host.processes(&Path::new("/cgroup").join(name)));
+            let (state, pids) = (units.describe(*id), units.host.members(&Path::new("/cgroup").join(name)));
             assert!(!is_down(&state) || pids.is_empty(), "{name} is down but has processes");
             assert!(state.sub != "running" || !pids.is_empty(), "{name} runs without a process");
         }

@@ -1,0 +1,42 @@
+//! Actions of the core whose outcome it does not need. A new one is a variant here, not a method of the host.
+
+use std::path::Path;
+
+use unit_file::UnitName;
+use units_api::JobState;
+
+use crate::config::service::ServiceConfig;
+use crate::config::triggers::PathConfig;
+use crate::event::Event;
+use crate::ids::{JobId, UnitId};
+
+/// What [`Host::perform`](crate::host::Host::perform) is to do.
+#[derive(Clone, Copy)]
+pub enum Effect<'a> {
+    /// Write to the journal; `unit` is empty for a message about no unit.
+    Log { priority: u8, unit: &'a str, message: &'a str },
+    /// Report to the supervisor's owner and its subscribers.
+    Emit(&'a Event),
+    /// Report to the clients that wait for this job.
+    ReportJob(JobId, &'a JobState),
+    /// Kill all processes of a cgroup at once, if the kernel can.
+    KillCgroup(&'a Path),
+    /// Remove the files of a service that has ended; one that `restarts` keeps some.
+    CleanUp { name: &'a UnitName, config: &'a ServiceConfig, restarts: bool },
+    /// Detach a mount point whose unmounting timed out.
+    Detach(&'a str),
+    /// Report traffic on the sockets of a unit.
+    WatchSockets(UnitId),
+    /// Stop reporting it.
+    UnwatchSockets(UnitId),
+    /// Close the sockets of a unit and remove these files.
+    CloseSockets(UnitId, &'a [&'a Path]),
+    /// Create a directory that a path unit is to watch.
+    MakeDirectory(&'a str),
+    /// Report changes of these paths as [`Units::path_changed`](crate::Units::path_changed).
+    WatchPaths(UnitId, &'a PathConfig),
+    /// End the watches of a path unit.
+    UnwatchPaths(UnitId),
+    /// Record that a persistent timer elapsed now.
+    StampTimer(&'a UnitName),
+}
