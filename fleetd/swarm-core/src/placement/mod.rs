@@ -1,10 +1,12 @@
 //! Chooses machines for containers. It knows neither services nor tasks: describe the container as a
-//! [`Request`], the machines as [`Candidate`]s, and call [`Search::place`] once for each copy.
+//! [`Request`], the machines as [`Candidate`]s, and call [`Search::place`] once for each copy. A container that has
+//! no copies is placed by a [`Strategy`].
 
 mod candidate;
 mod constraint;
 mod obstacle;
 mod request;
+mod strategy;
 
 use std::collections::BTreeMap;
 
@@ -12,6 +14,7 @@ pub use candidate::{Candidate, Candidates, Reservation, Reservations, candidates
 pub use constraint::{Attributes, Constraint};
 pub use obstacle::{Obstacle, summary};
 pub use request::Request;
+pub use strategy::Strategy;
 use swarm_api::GenericResource;
 
 /// Places any number of copies of one container. Machines are filtered once, then only the chosen one again.
