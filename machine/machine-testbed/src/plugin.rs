@@ -2,7 +2,8 @@
 //! each connection stands for one plugin process.
 //!
 //! Its flags are the bytes that a Go server sent: a string `s`, an int `i`, a bool `b`, and the lists `l` and `e`. The
-//! value of `--s` selects what happens after `Create` has made a server: `fail`, `exit` or `hang`.
+//! value of `--s` selects what happens after `Create` has made a server: `fail`, `exit` or `hang`. With `crash` it
+//! exits before its state can be read; `crash-named` does so too, but finds its server by the machine's name.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -83,6 +84,7 @@ impl Plugin {
                     is_exiting = fault == "exit";
                     continue;
                 }
+                Err("crash" | "crash-named") => return None,
                 Err(error) => (Value::empty(), error),
             };
             let [name, sequence] = ["ServiceMethod", "Seq"].map(|field| (field, header.get(field).clone()));
@@ -113,7 +115,11 @@ impl Account {
         state: &mut serde_json::Value,
     ) -> Result<Value, &'static str> {
         self.calls.push(method.into());
-        let id = state["ServerID"].as_str().unwrap_or_default().to_owned();
+        let is_by_name = state["Mode"] == "crash-named";
+        let id = state[if is_by_name { "MachineName" } else { "ServerID" }]
+            .as_str()
+            .unwrap_or_default()
+            .to_owned();
         let server = self.servers.get_mut(&id).ok_or("server not found");
         match (method, argument) {
             ("GetVersion", _) => return Ok(Value::Int(1)),
@@ -134,12 +140,12 @@ impl Account {
             }
             ("PreCreateCheck", _) if state["Mode"] == "reject" => return Err("quota exceeded"),
             ("Create", _) => {
-                let (key, id) =
-                    (KeyPair::generate("plugin").expect("a key"), uuid::Uuid::new_v4().to_string());
+                let key = KeyPair::generate("plugin").expect("a key");
+                let id = if is_by_name { id } else { uuid::Uuid::new_v4().to_string() };
                 std::fs::write(key_path(state), key.private).map_err(|_| "no machine directory")?;
                 state["ServerID"] = id.as_str().into();
                 self.servers.insert(id, (Host::start("docker-user", &key.public), 1));
-                ["fail", "exit", "hang"]
+                ["fail", "exit", "hang", "crash", "crash-named"]
                     .into_iter()
                     .find(|mode| state["Mode"] == *mode)
                     .map_or(Ok(()), Err)?;

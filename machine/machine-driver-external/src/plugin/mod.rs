@@ -50,7 +50,7 @@ impl DriverKind for PluginKind {
 
     fn load(&self, _machine: &MachineDir, data: serde_json::Value) -> Result<Box<dyn Driver>, DriverError> {
         let config = data.as_object().filter(|_| stored_settings(&data).is_none()).cloned();
-        let adopted = config.map(|config| PluginState { is_created: true, config });
+        let adopted = config.map(|config| PluginState { is_created: true, is_uncertain: false, config });
         let plugin = Plugin { program: self.0, flags: Value::Nil, adopted };
         Ok(Box::new(ServerDriver::load(self.0.name, plugin, data)?))
     }

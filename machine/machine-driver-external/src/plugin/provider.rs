@@ -52,6 +52,26 @@ impl Plugin {
         state.map(|state| PluginSession::open(self.program, call, machine, state)).transpose()
     }
 
+    /// Whether `Remove` covers all that `Create` made. After an interrupted `Create` it does if the plugin finds its server,
+    /// by a saved id or by the machine's name.
+    fn knows_its_server(&self, call: &Call<'_>, machine: &MachineDir) -> Result<bool, DriverError> {
+        let Some(state) = PluginState::load(machine)?.filter(|state| state.is_uncertain) else {
+            return Ok(true);
+        };
+        let mut session = PluginSession::open(self.program, call, machine, state)?;
+        let is_found = server_state(&mut session.connection).is_ok_and(|state| state != State::Error);
+        session.set_uncertain(!is_found)?;
+        Ok(is_found)
+    }
+
+    fn possible_leak(&self, MachineDir { name, .. }: &MachineDir) -> DriverError {
+        DriverError::failed(format!(
+            "the driver `{}` ended before it reported a server: one named `{name}` may exist and be billed",
+            self.program.name
+        ))
+        .hint("look for it at the provider and delete it there")
+    }
+
     fn change(&self, call: &Call<'_>, machine: &MachineDir, method: &str) -> ApiResult<()> {
         Ok(self.stored(call, machine)?.map_or(Ok(()), |mut session| session.change(method))?)
     }
@@ -74,7 +94,7 @@ impl Provider for Plugin {
             None => {}
         }
         let mut session = self.configured(call, machine)?;
-        session.change("Create")?;
+        session.create()?;
         let key = match session.connection.get("GetSSHKeyPath")?.text() {
             // The keys of ssh-agent.
             "" => Vec::new(),
@@ -87,16 +107,7 @@ impl Provider for Plugin {
 
     fn server(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<Option<Server>> {
         let Some(mut session) = self.stored(call, machine)? else { return Ok(None) };
-        let state = match session.connection.get("GetState")?.number() {
-            1 => State::Running,
-            2 => State::Paused,
-            3 => State::Saved,
-            4 => State::Stopped,
-            5 => State::Stopping,
-            6 => State::Starting,
-            8 => State::Timeout,
-            _ => State::Error,
-        };
+        let state = server_state(&mut session.connection)?;
         let mut server = Server { id: machine.name.to_string(), state, ..Server::default() };
         // Commands that only read the state have no observer. They hold no lock, and must not write.
         if state == State::Running && call.observer.is_some() {
@@ -122,9 +133,29 @@ impl Provider for Plugin {
     }
 
     fn remove(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<()> {
-        self.change(call, machine, "Remove")?;
+        let is_complete = self.knows_its_server(call, machine)?;
+        // Even without the server's id it removes keys and the like.
+        let removed = self.change(call, machine, "Remove");
+        if !is_complete {
+            let causes = removed.err().map(|error| DriverError::from(error).message);
+            return Err(self.possible_leak(machine).evidence(causes.into_iter().collect()).into());
+        }
+        removed?;
         Ok(PluginState::delete(machine)?)
     }
+}
+
+fn server_state(connection: &mut Connection<'_>) -> Result<State, DriverError> {
+    Ok(match connection.get("GetState")?.number() {
+        1 => State::Running,
+        2 => State::Paused,
+        3 => State::Saved,
+        4 => State::Stopped,
+        5 => State::Stopping,
+        6 => State::Starting,
+        8 => State::Timeout,
+        _ => State::Error,
+    })
 }
 
 /// Plugins return errors from these calls until the server has an address.

@@ -33,11 +33,32 @@ impl<'a> PluginSession<'a> {
         Ok(Self { connection, state, machine })
     }
 
+    /// Calls `Create`, and records whether the saved state covers all that it did.
+    pub(super) fn create(&mut self) -> Result<(), DriverError> {
+        let limit = change_timeout()?;
+        self.save_state()?;
+        self.set_uncertain(true)?;
+        let reply = self.call_with_snapshots("Create", limit)?;
+        self.set_uncertain(false)?;
+        reply.map(drop).map_err(|text| self.connection.rejection("Create", &text))
+    }
+
+    pub(super) fn set_uncertain(&mut self, is_uncertain: bool) -> Result<(), DriverError> {
+        self.state.is_uncertain = is_uncertain;
+        self.state.save(self.machine)
+    }
+
     /// Makes a call that changes the machine. The plugin's state is saved before, during and after it, so that `Remove`
     /// knows what was created even if the plugin hangs or crashes, or rmachine is killed.
     pub(super) fn change(&mut self, method: &str) -> Result<(), DriverError> {
         let limit = change_timeout()?;
         self.save_state()?;
+        self.call_with_snapshots(method, limit)?
+            .map(drop)
+            .map_err(|text| self.connection.rejection(method, &text))
+    }
+
+    fn call_with_snapshots(&mut self, method: &str, limit: Duration) -> Result<Reply, DriverError> {
         let (sequence, start) = (self.connection.begin(method, &Value::empty()), Instant::now());
         let (mut reply, mut cancelled) = (None, None);
         // The pending `GetConfigRaw`, and whether it was sent after the reply.
@@ -54,7 +75,7 @@ impl<'a> PluginSession<'a> {
                 self.store(config)?;
                 (snapshot, last_snapshot) = (None, Instant::now());
                 if let Some(reply) = reply.take_if(|_| is_final) {
-                    return reply.map(drop).map_err(|text| self.connection.rejection(method, &text));
+                    return Ok(reply);
                 }
             }
             if self.connection.context.cancel.is_cancelled()

@@ -13,13 +13,20 @@ const FILE: &str = "plugin.json";
 pub(super) struct PluginState {
     /// Whether the plugin's `Create` has succeeded.
     pub(super) is_created: bool,
+    /// `Create` was called and has not replied, so `config` may lack the id of a server that exists.
+    #[serde(default)]
+    pub(super) is_uncertain: bool,
     /// The result of `GetConfigRaw`.
     pub(super) config: Map<String, Value>,
 }
 
 impl PluginState {
     pub(super) fn new(name: &str) -> Self {
-        Self { is_created: false, config: Map::from_iter([("MachineName".into(), name.into())]) }
+        Self {
+            is_created: false,
+            is_uncertain: false,
+            config: Map::from_iter([("MachineName".into(), name.into())]),
+        }
     }
 
     /// `None` if `Create` was never called, or `Remove` has succeeded.

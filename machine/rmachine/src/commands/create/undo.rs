@@ -30,8 +30,15 @@ pub(super) fn undo(context: &Context, mut machine: Machine, mut failure: Failure
     let removed = machine.remove_resources(&Cancel::default());
     let gone = removed.and_then(|()| Ok(context.store.remove(&name)?));
     if let Err(left) = gone {
-        failure.message.push_str(&format!("\nerror: what was made is still there: {}", left.message));
-        failure.hint = format!("remove it with `rmachine rm {name}`");
+        // A repeated create may have failed at this very removal.
+        if left.message != failure.message {
+            failure.message.push_str(&format!("\nerror: `{name}` is not removed: {}", left.message));
+        }
+        failure.hint = left.hint;
+        add_hint(
+            &mut failure,
+            &format!("`rmachine rm {name}` tries again; `rm -f` frees the name in any case"),
+        );
     }
     failure
 }

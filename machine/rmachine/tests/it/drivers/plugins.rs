@@ -65,6 +65,7 @@ fn a_plugin_that_fails_exits_or_hangs_leaves_no_server() {
         ("reject", 3, "demo: PreCreateCheck: quota exceeded"),
         ("fail", 1, "demo: Create: fail"),
         ("exit", 1, "the driver `demo` exited during Create"),
+        ("crash-named", 1, "the driver `demo` exited during Create"),
         ("hang", 1, "the driver `demo` did not finish Create within 5 s"),
     ] {
         home.fails(&format!("create -d demo --s {mode} web"), code, message);
@@ -87,4 +88,22 @@ fn a_killed_create_and_a_forced_removal_lose_no_server() {
     plugin.account().is_down = false;
     home.ok("gc -y");
     assert!(plugin.account().servers.is_empty());
+}
+
+#[test]
+fn a_server_that_a_crashed_plugin_never_reported_is_not_forgotten() {
+    let (home, plugin) = with_plugin();
+    let warning = "one named `web` may exist and be billed";
+    for (line, code) in [
+        ("create -d demo --s crash web", 1),
+        ("create -d demo web", 1),
+        ("rm -y web", 1),
+        ("rm -f web", 0),
+        ("gc -y", 1),
+    ] {
+        home.fails(line, code, warning);
+        assert_eq!(plugin.account().servers.len(), 1, "{line}");
+    }
+    home.ok("gc --forget -y");
+    assert_eq!(home.ok("gc -n") + &home.ok("ls -q"), "");
 }
