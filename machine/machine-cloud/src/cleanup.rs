@@ -44,15 +44,25 @@ pub fn create_once<T>(
 
 /// Deletes the machine's resources until the provider lists none.
 pub fn remove_all(call: &Call<'_>, machine: &MachineDir, cloud: &impl Cloud) -> ApiResult<()> {
-    let mut list = CleanupList::load(machine);
-    if !list.path.exists() {
+    if !machine.dir.join(FILE).exists() {
         return Ok(());
     }
+    remove_listed(call, machine, || cloud.resources(call, Some(machine.id)), |it| cloud.delete(call, it))
+}
+
+/// Deletes the machine's resources until `find` returns none, even if it has no cleanup list.
+pub fn remove_listed(
+    call: &Call<'_>,
+    machine: &MachineDir,
+    find: impl Fn() -> ApiResult<Vec<Resource>>,
+    delete: impl Fn(&Resource) -> ApiResult<()>,
+) -> ApiResult<()> {
+    let mut list = CleanupList::load(machine);
     let mut deleted: Vec<Resource> = Vec::new();
     call.wait_for("the machine's resources to disappear", || {
         let mut recent: Vec<String> = list.requested.keys().cloned().collect();
         recent.retain(|kind| !list.may_appear_within(call, kind).is_zero());
-        let mut resources = cloud.resources(call, Some(machine.id))?;
+        let mut resources = find()?;
         // Never rely on the provider's filter alone.
         resources.retain(|resource| resource.machine == machine.id);
         // A server that is not listed yet would block the deletion of what it uses.
@@ -61,7 +71,7 @@ pub fn remove_all(call: &Call<'_>, machine: &MachineDir, cloud: &impl Cloud) -> 
         }
         for resource in &resources {
             if !deleted.contains(resource) {
-                cloud.delete(call, resource)?;
+                delete(resource)?;
                 list.requested.remove(&resource.kind);
                 deleted.push(resource.clone());
             }
@@ -72,7 +82,7 @@ pub fn remove_all(call: &Call<'_>, machine: &MachineDir, cloud: &impl Cloud) -> 
         call.warn("the account has nothing of this machine; if it is in another account, run `rmachine gc -d` there");
     }
     // Nothing is written during a removal, so that it works on a full disk.
-    let removed = std::fs::remove_file(&list.path);
+    let removed = if list.path.exists() { std::fs::remove_file(&list.path) } else { Ok(()) };
     Ok(removed.map_err(|error| DriverError::failed("could not delete the cleanup list").source(error))?)
 }
 

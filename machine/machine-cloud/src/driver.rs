@@ -60,6 +60,12 @@ impl ServerDriver {
         Self { timing, ..self }
     }
 
+    /// The provider's id of the server, once that has run.
+    #[must_use]
+    pub fn server_id(&self) -> Option<&str> {
+        self.record.provider_id.as_deref()
+    }
+
     fn launch(&mut self, session: &Session<'_>, ignition: Option<&str>) -> Result<(), DriverError> {
         if self.record.has_server() {
             return Ok(());
@@ -161,7 +167,7 @@ impl Driver for ServerDriver {
     fn start(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
         let (call, machine) = (Call::of(session, self.timing), session.place);
         let mut requested = false;
-        let mut server = call.wait_for("the server to run and have an address", || {
+        let mut server = call.wait_for("the server, which does not run or has no address", || {
             let server = self.server(&call, machine)?;
             if !requested && matches!(server.state, State::Stopped | State::Paused | State::Saved) {
                 self.request(&call, machine, Power::On)?;
@@ -251,6 +257,10 @@ impl Driver for ServerDriver {
     fn ssh(&self) -> Option<SshEndpoint> {
         let (address, user) = (self.record.ssh()?, self.record.ssh_user.clone());
         Some(SshEndpoint { host: address.ip().to_string(), port: address.port(), user })
+    }
+
+    fn login_user(&self) -> &str {
+        self.provider.login_user()
     }
 
     fn certificate_names(&self) -> Vec<String> {

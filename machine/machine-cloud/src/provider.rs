@@ -14,6 +14,11 @@ pub trait Provider: Send {
     /// What the server boots.
     fn system(&self) -> System;
 
+    /// The login on a [`System::Hostos`].
+    fn login_user(&self) -> &str {
+        "core"
+    }
+
     /// Validates settings and credentials. Creates nothing.
     fn check(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<()>;
 

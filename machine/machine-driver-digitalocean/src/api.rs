@@ -1,19 +1,15 @@
-//! DigitalOcean's API (v2) as far as a driver needs it: requests, and making and removing droplets. Calls that
-//! change nothing, or can be repeated without harm, are repeated here; making a droplet is not one of them.
+//! The driver's client with an asynchronous interface, for users of this library.
 
-use std::time::{Duration, Instant, SystemTime};
+use std::time::Duration;
 
-use machine_cloud::retry::{Backoff, requested_delay};
-use machine_cloud::{Timing, http_client};
-use reqwest::{Client, Method, StatusCode};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use machine_cloud::{ApiResult, Call, Timing, http_client};
+use machine_core::driver::{Cancel, DriverError};
 
-use crate::config::DropletConfig;
+use crate::DropletConfig;
+use crate::client::{Client, Rejection};
+use crate::droplets::Droplet;
 
-const MAX_PAGES: u32 = 1000;
-
-/// Why a call did not do what it should.
+/// Why a call failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ApiError {
     /// The client could not be built.
@@ -22,98 +18,72 @@ pub enum ApiError {
     /// The request was rejected.
     #[error("DigitalOcean refuses to {what}: {said} ({status})")]
     Refused {
-        /// What was asked for.
+        /// The operation.
         what: String,
         /// Its status code.
         status: u16,
-        /// Its words.
+        /// Its message.
         said: String,
     },
     /// It has no such thing.
     #[error("DigitalOcean has no such thing: {0}")]
     Gone(String),
     /// It is unknown whether it was done: no response, or an invalid one.
-    #[error("DigitalOcean gave no answer when asked to {what}: {reason}")]
+    #[error("DigitalOcean did not respond to the request to {what}: {reason}")]
     Lost {
-        /// What was asked for.
+        /// The operation.
         what: String,
         /// What happened.
         reason: String,
-        /// When it asks to be asked again.
+        /// The delay that it requested.
         after: Option<Duration>,
     },
 }
 
 impl ApiError {
-    /// Whether asking again may help.
+    /// Whether a retry may help.
     #[must_use]
     pub fn is_lost(&self) -> bool {
         matches!(self, Self::Lost { .. })
     }
 
-    /// Whether the droplet was busy with another action.
-    #[must_use]
-    pub fn is_pending(&self) -> bool {
-        matches!(self, Self::Refused { status: 422, said, .. } if said.to_lowercase().contains("pending"))
+    fn new(what: &str, error: machine_cloud::ApiError) -> Self {
+        let what = what.to_owned();
+        if let Some(Rejection { status, message }) = Rejection::of(&error) {
+            return Self::Refused { what, status: *status, said: message.clone() };
+        }
+        match error {
+            machine_cloud::ApiError::NotFound(_) => Self::Gone(what),
+            machine_cloud::ApiError::Exists(said) => Self::Refused { what, status: 422, said },
+            machine_cloud::ApiError::Busy { message, retry_after } => {
+                Self::Lost { what, reason: message, after: retry_after }
+            }
+            other => Self::Lost { what, reason: DriverError::from(other).message, after: None },
+        }
     }
 }
 
-/// A droplet as the API describes it.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub struct Droplet {
-    /// Its number.
-    pub id: u64,
-    /// new, active, off or archive.
-    pub status: String,
-    /// Whether an action is pending. DigitalOcean refuses all others until it is done.
-    #[serde(default)]
-    pub locked: bool,
-    #[serde(default)]
-    networks: Networks,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-struct Networks {
-    #[serde(default)]
-    v4: Vec<Address>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-struct Address {
-    ip_address: String,
-    #[serde(rename = "type")]
-    kind: String,
-}
-
-impl Droplet {
-    /// Its public IPv4 address, once it has one.
-    #[must_use]
-    pub fn address(&self) -> Option<&str> {
-        let public = self.networks.v4.iter().find(|address| address.kind == "public")?;
-        Some(&public.ip_address)
-    }
-
-    pub(crate) fn private_address(&self) -> Option<String> {
-        Some(self.networks.v4.iter().find(|address| address.kind == "private")?.ip_address.clone())
-    }
-}
-
-/// A client of the API.
+/// A client of the API. Its calls need a tokio runtime, and all but `create_droplet` are retried.
 pub struct Api {
-    client: Client,
     base: String,
     token: String,
     timing: Timing,
 }
 
+/// Ends a call whose future is dropped.
+struct CancelOnDrop(Cancel);
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.0.cancel();
+    }
+}
+
 impl Api {
     /// To this endpoint with this token, which stays in memory.
-    ///
-    /// # Errors
-    /// TLS cannot be set up.
     pub fn new(base: &str, token: &str, timing: Timing) -> Result<Self, ApiError> {
-        let client = http_client(base, None).map_err(ApiError::Setup)?;
-        Ok(Self { client, base: base.trim_end_matches('/').to_owned(), token: token.to_owned(), timing })
+        http_client(base, None).map_err(ApiError::Setup)?;
+        Ok(Self { base: base.to_owned(), token: token.to_owned(), timing })
     }
 
     /// Its timeouts.
@@ -123,189 +93,78 @@ impl Api {
     }
 
     /// The droplets with this tag.
-    ///
-    /// # Errors
-    /// No answer within the limit, or a refusal.
     pub async fn droplets(&self, tag: &str) -> Result<Vec<Droplet>, ApiError> {
-        let path = format!("/v2/droplets?tag_name={tag}&per_page=200");
-        let answer = self.with_retries(Method::GET, &path, None, "list droplets").await?;
-        take(&answer["droplets"], "list droplets")
-    }
-
-    /// All pages of a collection. `path` ends in `?` or `&`.
-    pub(crate) async fn list<T: serde::de::DeserializeOwned>(
-        &self,
-        path: &str,
-        field: &str,
-    ) -> Result<Vec<T>, ApiError> {
-        let (mut all, what) = (Vec::new(), format!("list {field}"));
-        for page in 1..=MAX_PAGES {
-            let response = self
-                .with_retries(Method::GET, &format!("{path}per_page=200&page={page}"), None, &what)
-                .await?;
-            all.extend(take::<Vec<T>>(&response[field], &what)?);
-            if response["links"]["pages"]["next"].is_null() {
-                break;
-            }
-        }
-        Ok(all)
+        let tag = tag.to_owned();
+        self.run("list droplets", move |client| client.droplets(&tag)).await
     }
 
     /// One droplet.
-    ///
-    /// # Errors
-    /// It is gone, no answer within the limit, or a refusal.
     pub async fn droplet(&self, id: u64) -> Result<Droplet, ApiError> {
-        let answer =
-            self.with_retries(Method::GET, &format!("/v2/droplets/{id}"), None, "show the droplet").await?;
-        take(&answer["droplet"], "show the droplet")
+        self.run("show the droplet", move |client| client.droplet(id)).await
     }
 
-    /// Makes a droplet. Asks once only: whether it was made must be looked up before asking again.
-    ///
-    /// # Errors
-    /// A refusal, or a lost answer.
+    /// Creates a droplet. After a lost response, look it up by its tag before calling this again.
     pub async fn create_droplet(
         &self,
         config: &DropletConfig,
         key: u64,
         user_data: &str,
     ) -> Result<Droplet, ApiError> {
-        let mut tags = config.tags.clone();
-        tags.push(config.tag());
-        let image = config.image.parse::<u64>().map_or_else(|_| json!(config.image), |id| json!(id));
-        let request = json!({
-            "name": config.machine_name, "region": config.region, "size": config.size, "image": image,
-            "ssh_keys": [key], "backups": config.backups, "ipv6": config.ipv6,
-            "monitoring": config.monitoring, "tags": tags, "user_data": user_data,
-        });
-        let answer = self.once(Method::POST, "/v2/droplets", Some(&request), "make the droplet").await?;
-        take(&answer["droplet"], "make the droplet")
+        let (config, user_data) = (config.clone(), user_data.to_owned());
+        self.run("create the droplet", move |client| client.create_droplet(&config, key, &user_data)).await
     }
 
-    /// Removes all droplets with this tag; none is fine.
-    ///
-    /// # Errors
-    /// No answer within the limit, or a refusal.
+    /// Removes all droplets with this tag, if there are any.
     pub async fn delete_droplets(&self, tag: &str) -> Result<(), ApiError> {
-        let path = format!("/v2/droplets?tag_name={tag}");
-        self.delete(&path, "remove the droplet").await
+        let tag = tag.to_owned();
+        self.run("remove the droplet", move |client| client.delete_droplets(&tag)).await
     }
 
-    /// Removes one droplet; gone is fine.
-    ///
-    /// # Errors
-    /// No answer within the limit, or a refusal.
+    /// Removes one droplet, if it exists.
     pub async fn delete_droplet(&self, id: u64) -> Result<(), ApiError> {
-        self.delete(&format!("/v2/droplets/{id}"), "remove the droplet").await
+        self.run("remove the droplet", move |client| client.delete_droplet(id)).await
     }
 
-    /// Removes what is at this path; gone is fine. A droplet with a pending action is removed after it.
-    pub(crate) async fn delete(&self, path: &str, what: &str) -> Result<(), ApiError> {
-        let start = Instant::now();
-        loop {
-            match self.with_retries(Method::DELETE, path, None, what).await {
-                Ok(_) | Err(ApiError::Gone(_)) => return Ok(()),
-                Err(error) if error.is_pending() && start.elapsed() < self.timing.call => {
-                    tokio::time::sleep(self.timing.poll).await;
-                }
-                Err(error) => return Err(error),
-            }
-        }
+    /// Performs an action such as `power_on`, and waits until it is completed.
+    pub async fn act(&self, id: u64, action: &str) -> Result<(), ApiError> {
+        let (what, action) = (format!("{} the droplet", action.replace('_', " ")), action.to_owned());
+        self.run(&what, move |client| client.call.retry(|| client.act(id, &action))).await
     }
 
-    /// Retries while the response is lost, until the limit.
-    pub(crate) async fn with_retries(
+    /// The id of this key, which is added under this name if it is missing.
+    pub async fn key(&self, name: &str, public: &str) -> Result<u64, ApiError> {
+        let (name, public) = (name.to_owned(), public.to_owned());
+        self.run("add the ssh key", move |client| {
+            client.call.retry(|| {
+                client.find_key(&name, &public)?.map_or_else(|| client.create_key(&name, &public), Ok)
+            })
+        })
+        .await
+    }
+
+    /// The id of the key with this name, from the list of all keys.
+    pub async fn find_key(&self, name: &str) -> Result<Option<u64>, ApiError> {
+        let name = name.to_owned();
+        self.run("list ssh keys", move |client| client.find_key(&name, "")).await
+    }
+
+    /// Removes a key, if it exists.
+    pub async fn delete_key(&self, id: u64) -> Result<(), ApiError> {
+        self.run("remove the ssh key", move |client| client.delete_key(id)).await
+    }
+
+    async fn run<T: Send + 'static>(
         &self,
-        method: Method,
-        path: &str,
-        body: Option<&Value>,
         what: &str,
-    ) -> Result<Value, ApiError> {
-        let start = Instant::now();
-        for attempt in 0.. {
-            match self.once(method.clone(), path, body, what).await {
-                Err(ApiError::Lost { what, reason, after }) => {
-                    let pause = after.unwrap_or_else(|| self.backoff().pause(attempt, rand::random()));
-                    if start.elapsed() + pause >= self.timing.call {
-                        return Err(ApiError::Lost { what, reason, after: None });
-                    }
-                    tracing::debug!(what, reason, ?pause, "asking DigitalOcean again");
-                    tokio::time::sleep(pause).await;
-                }
-                done => return done,
-            }
-        }
-        unreachable!("the loop ends by the limit only")
+        operation: impl FnOnce(&Client<'_>) -> ApiResult<T> + Send + 'static,
+    ) -> Result<T, ApiError> {
+        let (base, token, timing, cancel) =
+            (self.base.clone(), self.token.clone(), self.timing, Cancel::default());
+        let _guard = CancelOnDrop(cancel.clone());
+        let task = tokio::task::spawn_blocking(move || {
+            operation(&Client::new(&base, &token, &Call { cancel: &cancel, observer: None, timing })?)
+        });
+        let result = task.await.unwrap_or_else(|error| Err(machine_cloud::ApiError::Lost(error.to_string())));
+        result.map_err(|error| ApiError::new(what, error))
     }
-
-    /// One request.
-    pub(crate) async fn once(
-        &self,
-        method: Method,
-        path: &str,
-        body: Option<&Value>,
-        what: &str,
-    ) -> Result<Value, ApiError> {
-        let lost = |reason: String, after| ApiError::Lost { what: what.to_owned(), reason, after };
-        let is_delete = method == Method::DELETE;
-        let mut request = self
-            .client
-            .request(method, format!("{}{path}", self.base))
-            .bearer_auth(&self.token)
-            .timeout(self.timing.request);
-        if let Some(body) = body {
-            request = request.json(body);
-        }
-        // The URL is in reqwest's errors, the token is not.
-        let response = request.send().await.map_err(|error| lost(chain(&error), None))?;
-        let status = response.status();
-        let header = |name: &str| response.headers().get(name).and_then(|value| value.to_str().ok());
-        let after = requested_delay(header, SystemTime::now()).filter(|_| !status.is_success());
-        let text = response.text().await.map_err(|error| lost(chain(&error), after))?;
-        let answer: Option<Value> = serde_json::from_str(&text).ok();
-        match status {
-            StatusCode::NO_CONTENT => Ok(Value::Null),
-            StatusCode::NOT_FOUND => Err(ApiError::Gone(what.to_owned())),
-            status if status.is_success() && is_delete => Ok(Value::Null),
-            status if status.is_success() => {
-                answer.ok_or_else(|| lost("its answer is not JSON".to_owned(), after))
-            }
-            StatusCode::TOO_MANY_REQUESTS => {
-                let until =
-                    after.map(|after| format!("; it accepts requests again in {} s", after.as_secs()));
-                Err(lost(format!("{status}{}", until.unwrap_or_default()), after))
-            }
-            StatusCode::REQUEST_TIMEOUT => Err(lost(status.to_string(), after)),
-            status if status.is_server_error() => Err(lost(status.to_string(), after)),
-            status => {
-                let said =
-                    answer.as_ref().and_then(|answer| answer["message"].as_str()).unwrap_or("no reason");
-                let (what, said) = (what.to_owned(), said.to_owned());
-                Err(ApiError::Refused { what, status: status.as_u16(), said })
-            }
-        }
-    }
-
-    pub(crate) fn backoff(&self) -> Backoff {
-        Backoff { first: self.timing.pause, most: self.timing.pause * 32 }
-    }
-}
-
-pub(crate) fn take<T: serde::de::DeserializeOwned>(value: &Value, what: &str) -> Result<T, ApiError> {
-    serde_json::from_value(value.clone()).map_err(|error| ApiError::Lost {
-        what: what.to_owned(),
-        reason: format!("its answer makes no sense: {error}"),
-        after: None,
-    })
-}
-
-fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text = format!("{text}: {cause}");
-        source = cause.source();
-    }
-    text
 }

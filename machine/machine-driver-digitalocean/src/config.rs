@@ -1,7 +1,6 @@
 //! What `config.json` keeps for a droplet. The first keys are docker-machine's. No token among them.
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 use uuid::Uuid;
 
 /// DigitalOcean's own API.
@@ -50,9 +49,6 @@ pub struct DropletConfig {
     pub endpoint: String,
     /// The machine's identity, which is in the tag.
     pub id: Uuid,
-    /// What docker-machine kept besides, for a droplet that it made: the token and the number of the ssh key.
-    #[serde(flatten)]
-    pub docker_machine: Map<String, Value>,
 }
 
 impl DropletConfig {
@@ -75,26 +71,12 @@ impl DropletConfig {
             tags: Vec::new(),
             endpoint: String::new(),
             id,
-            docker_machine: Map::new(),
         }
     }
 
-    /// Only DigitalOcean's own images have slugs, and docker-machine never booted ours.
+    /// Only DigitalOcean's own images have slugs.
     pub(crate) fn boots_distribution(&self) -> bool {
-        let is_slug = !self.image.contains("://") && self.image.parse::<u64>().is_err();
-        is_slug || !self.docker_machine.is_empty()
-    }
-
-    /// The token that docker-machine kept. It belongs to the account that has the droplet.
-    pub(crate) fn kept_token(&self) -> Option<String> {
-        self.docker_machine.get("AccessToken")?.as_str().map(str::to_owned)
-    }
-
-    /// The ssh key that docker-machine added for this droplet alone.
-    pub(crate) fn kept_key(&self) -> Option<u64> {
-        let kept = |field: &str| self.docker_machine.get(field);
-        let was_there = kept("SSHKeyFingerprint").and_then(Value::as_str).is_some_and(|it| !it.is_empty());
-        kept("SSHKeyID").and_then(Value::as_u64).filter(|id| *id != 0 && !was_there)
+        !self.image.contains("://") && self.image.parse::<u64>().is_err()
     }
 
     /// The tag by which everything of this machine is found.
@@ -107,5 +89,24 @@ impl DropletConfig {
     #[must_use]
     pub fn endpoint(&self) -> &str {
         if self.endpoint.is_empty() { DEFAULT_ENDPOINT } else { &self.endpoint }
+    }
+}
+
+/// What only the record of a droplet that docker-machine created has. Such a droplet has no tag of ours.
+#[derive(Deserialize)]
+pub(crate) struct Adopted {
+    #[serde(rename = "AccessToken")]
+    pub(crate) token: String,
+    #[serde(rename = "SSHKeyID", default)]
+    key: u64,
+    /// Set if the account had the key before.
+    #[serde(rename = "SSHKeyFingerprint", default)]
+    fingerprint: String,
+}
+
+impl Adopted {
+    /// The ssh key that docker-machine added for this droplet alone.
+    pub(crate) fn own_key(&self) -> Option<u64> {
+        (self.key != 0 && self.fingerprint.is_empty()).then_some(self.key)
     }
 }

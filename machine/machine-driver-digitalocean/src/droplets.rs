@@ -1,72 +1,113 @@
-//! Creates exactly one droplet for a tag, and removes all droplets with a tag.
+//! Droplets and their actions. A completed `shutdown` was only issued: the droplet's status shows whether it is off.
 
-use std::time::Instant;
+use std::fmt::Display;
+
+use machine_cloud::ApiResult;
+use machine_core::driver::DriverError;
+use serde::Deserialize;
+use serde_json::json;
 
 use crate::DropletConfig;
-use crate::api::{Api, ApiError, Droplet};
+use crate::client::{Client, Rejection};
 
-/// Finds the droplet or creates it. After a lost response it is looked up before the request is repeated.
-pub(crate) async fn find_or_create(
-    api: &Api,
-    config: &DropletConfig,
-    key: u64,
-    user_data: &str,
-) -> Result<Droplet, ApiError> {
-    let tag = config.tag();
-    let mut found = api.droplets(&tag).await?;
-    let begun = Instant::now();
-    while found.is_empty() {
-        match api.create_droplet(config, key, user_data).await {
-            Ok(droplet) => {
-                found.push(droplet);
-                break;
-            }
-            Err(ApiError::Lost { what, reason, after })
-                if begun.elapsed() + after.unwrap_or_default() < api.timing().call =>
-            {
-                let error = ApiError::Lost { what, reason, after };
-                tracing::warn!(%error, "looking whether the droplet was made");
-                let start = Instant::now();
-                while found.is_empty() && start.elapsed() < api.timing().settle {
-                    tokio::time::sleep(api.timing().poll).await;
-                    found = api.droplets(&tag).await?;
-                }
-                if let ApiError::Lost { after: Some(after), .. } = error
-                    && found.is_empty()
-                {
-                    tokio::time::sleep(after.saturating_sub(start.elapsed())).await;
-                }
-            }
-            Err(error) => return Err(error),
-        }
-    }
-    let all = api.droplets(&tag).await?;
-    let first = found.iter().chain(&all).map(|droplet| droplet.id).min().unwrap_or_default();
-    for extra in all.iter().filter(|droplet| droplet.id != first) {
-        tracing::warn!(id = extra.id, "removing a second droplet of the same machine");
-        api.delete_droplet(extra.id).await?;
-    }
-    Ok(found.into_iter().chain(all).find(|droplet| droplet.id == first).expect("it was just found"))
+pub(crate) const DROPLETS: &str = "/v2/droplets";
+
+/// A droplet as the API describes it.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct Droplet {
+    /// Its number.
+    pub id: u64,
+    /// new, active, off or archive.
+    pub status: String,
+    /// Whether an action is pending. DigitalOcean refuses all others until it is done.
+    #[serde(default)]
+    pub locked: bool,
+    #[serde(default)]
+    networks: Networks,
 }
 
-/// Removes droplets until lists show none for a while: one whose making was answered late shows late.
-pub(crate) async fn remove(api: &Api, tag: &str) -> Result<(), ApiError> {
-    let mut clean_since = None;
-    let start = Instant::now();
-    loop {
-        if api.droplets(tag).await?.is_empty() {
-            let since = *clean_since.get_or_insert_with(Instant::now);
-            if since.elapsed() >= api.timing().settle {
-                return Ok(());
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+struct Networks {
+    #[serde(default)]
+    v4: Vec<Address>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+struct Address {
+    ip_address: String,
+    #[serde(rename = "type")]
+    kind: String,
+}
+
+impl Droplet {
+    /// Its public IPv4 address, once it has one.
+    #[must_use]
+    pub fn address(&self) -> Option<&str> {
+        let public = self.networks.v4.iter().find(|address| address.kind == "public")?;
+        Some(&public.ip_address)
+    }
+
+    pub(crate) fn private_address(&self) -> Option<String> {
+        Some(self.networks.v4.iter().find(|address| address.kind == "private")?.ip_address.clone())
+    }
+}
+
+#[derive(Deserialize)]
+struct Action {
+    id: u64,
+    #[serde(default)]
+    status: String,
+}
+
+impl Client<'_> {
+    pub(crate) fn droplets(&self, tag: &str) -> ApiResult<Vec<Droplet>> {
+        self.list(&format!("{DROPLETS}?tag_name={tag}&"), "droplets")
+    }
+
+    pub(crate) fn droplet(&self, id: u64) -> ApiResult<Droplet> {
+        self.get(&format!("{DROPLETS}/{id}"), "droplet")
+    }
+
+    /// Sends the request once.
+    pub(crate) fn create_droplet(
+        &self,
+        config: &DropletConfig,
+        key: u64,
+        user_data: &str,
+    ) -> ApiResult<Droplet> {
+        let mut tags = config.tags.clone();
+        tags.push(config.tag());
+        let image = config.image.parse::<u64>().map_or_else(|_| json!(config.image), |id| json!(id));
+        let request = json!({
+            "name": config.machine_name, "region": config.region, "size": config.size, "image": image,
+            "ssh_keys": [key], "backups": config.backups, "ipv6": config.ipv6,
+            "monitoring": config.monitoring, "tags": tags, "user_data": user_data,
+        });
+        self.send("POST", DROPLETS, &request)?.field("droplet")
+    }
+
+    pub(crate) fn delete_droplets(&self, tag: &str) -> ApiResult<()> {
+        self.delete(&format!("{DROPLETS}?tag_name={tag}"))
+    }
+
+    pub(crate) fn delete_droplet(&self, id: impl Display) -> ApiResult<()> {
+        self.delete(&format!("{DROPLETS}/{id}"))
+    }
+
+    /// Requests an action once, and waits for its end.
+    pub(crate) fn act(&self, droplet: impl Display, kind: &str) -> ApiResult<()> {
+        // `/v2/actions` would need another scope of the token.
+        let path = format!("{DROPLETS}/{droplet}/actions");
+        let Action { id, .. } = self.send("POST", &path, &json!({ "type": kind }))?.field("action")?;
+        self.call.wait_for(&format!("the action {kind}"), || {
+            match self.get::<Action>(&format!("{path}/{id}"), "action")?.status.as_str() {
+                "completed" => Ok(Some(())),
+                "errored" => Err(DriverError::failed(format!("DigitalOcean: {kind}"))
+                    .source(Rejection { status: 200, message: "the action failed".into() })
+                    .hint("see the droplet's history in DigitalOcean's control panel")
+                    .into()),
+                _ => Ok(None),
             }
-        } else {
-            clean_since = None;
-            if start.elapsed() > api.timing().call {
-                let reason = "it is still there".to_owned();
-                return Err(ApiError::Lost { what: "remove the droplet".into(), reason, after: None });
-            }
-            api.delete_droplets(tag).await?;
-        }
-        tokio::time::sleep(api.timing().poll).await;
+        })
     }
 }

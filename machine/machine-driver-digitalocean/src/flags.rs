@@ -8,7 +8,7 @@ use machine_core::driver::DriverError;
 use machine_driver::CreateRequest;
 use machine_driver::flags::invalid;
 
-use crate::driver::MAX_USER_DATA;
+use crate::provider::{DropletProvider, MAX_USER_DATA};
 use crate::{DigitalOceanDriver, DropletConfig};
 
 /// The name of the token among the stored credentials.
@@ -86,21 +86,18 @@ impl DigitalOcean {
             return Err(invalid("rmachine's image takes --ignition instead of --digitalocean-userdata"));
         }
         config.ssh_user = self.digitalocean_ssh_user.clone().unwrap_or(config.ssh_user);
-        let mut driver = self.in_account(config)?;
-        driver.creation.hostbox = workstation.hostbox();
-        driver.creation.user_data = user_data(None, self.digitalocean_userdata.as_deref(), MAX_USER_DATA)?;
+        let mut provider = self.in_account(config)?;
+        provider.user_data = user_data(None, self.digitalocean_userdata.as_deref(), MAX_USER_DATA)?;
         // Callers of docker-machine pass the token to `create` only.
-        if workstation.is_docker_machine() {
-            driver.creation.secrets =
-                credentials::from_command_line(request.flags, &[("digitalocean_access_token", TOKEN)]);
-        }
-        Ok(driver)
+        let stored = workstation.is_docker_machine().then_some(("digitalocean_access_token", TOKEN));
+        let secrets = credentials::from_command_line(request.flags, stored.as_slice());
+        Ok(DigitalOceanDriver::for_create(provider, request, secrets))
     }
 
-    /// A driver with the endpoint and the token of these flags.
-    pub(crate) fn in_account(&self, config: DropletConfig) -> Result<DigitalOceanDriver, DriverError> {
+    /// A provider with the endpoint and the token of these flags.
+    pub(crate) fn in_account(&self, config: DropletConfig) -> Result<DropletProvider, DriverError> {
         let config = DropletConfig { endpoint: self.digitalocean_endpoint.clone(), ..config };
         check_endpoint(config.endpoint())?;
-        Ok(DigitalOceanDriver::new(config, self.digitalocean_access_token.clone()))
+        Ok(DropletProvider::new(config, self.digitalocean_access_token.clone()))
     }
 }

@@ -1,15 +1,13 @@
 //! Imports our disk image as a custom image, once for each URL and region. All machines share it, so `rm` keeps it.
 
-use std::time::Instant;
+use std::time::Duration;
 
-use machine_cloud::Call;
-use reqwest::Method;
+use machine_cloud::ApiResult;
+use machine_core::driver::{DriverError, ErrorKind};
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::api::{Api, ApiError, take};
-
-const IMPORT: &str = "import the image";
+use crate::client::Client;
 
 #[derive(Deserialize)]
 struct Image {
@@ -26,62 +24,43 @@ impl Image {
     }
 }
 
-impl Api {
+impl Client<'_> {
     /// The id of the image at `url`, once it is available in `region`.
-    pub(crate) async fn import_image(
-        &self,
-        call: &Call<'_>,
-        url: &str,
-        region: &str,
-    ) -> Result<u64, ApiError> {
-        let (mut image, start) = (self.find_or_import(url, region).await?, Instant::now());
-        let path = format!("/v2/images/{}", image.id);
-        if image.status != "available" {
-            call.step(format!(
-                "importing the image {}; this happens once and takes some minutes",
-                image.name
-            ));
+    pub(crate) fn import_image(&self, url: &str, region: &str) -> ApiResult<u64> {
+        let Image { id, name, status, .. } = self.find_or_import(url, region)?;
+        if status == "available" {
+            return Ok(id);
         }
-        while image.status != "available" {
-            if let Some(reason) = image.error() {
-                self.delete(&path, "remove the failed image").await?;
-                return Err(ApiError::Refused {
-                    what: format!("import {url}"),
-                    status: 422,
-                    said: reason.into(),
-                });
-            }
-            if start.elapsed() >= self.timing().import() {
-                return Err(ApiError::Lost {
-                    what: IMPORT.into(),
-                    reason: "it is still pending".into(),
-                    after: None,
-                });
-            }
-            tokio::time::sleep(self.timing().poll).await;
-            image = take(&self.with_retries(Method::GET, &path, None, IMPORT).await?["image"], IMPORT)?;
-        }
-        Ok(image.id)
+        self.call.step(format!("importing the image {name}; this happens once and takes some minutes"));
+        let path = format!("/v2/images/{id}");
+        let imported = self.call.poll(self.call.timing.import(), || {
+            let image: Image = self.get(&path, "image")?;
+            let Some(reason) = image.error() else { return Ok((image.status == "available").then_some(id)) };
+            self.delete(&path)?;
+            let error = DriverError::failed(format!("DigitalOcean could not import {url}: {reason}"));
+            Err(error.hint("the URL must be public, and its file one of `rmachine image disk`").into())
+        })?;
+        imported.ok_or_else(|| {
+            let error =
+                DriverError::new(ErrorKind::TimedOut, format!("the import of {url} is still pending"));
+            error.hint("try again later: the import goes on").into()
+        })
     }
 
-    async fn find_or_import(&self, url: &str, region: &str) -> Result<Image, ApiError> {
+    fn find_or_import(&self, url: &str, region: &str) -> ApiResult<Image> {
         let name = format!("hostos-{region}-{:x}", md5::compute(url));
         let request = json!({ "name": name, "url": url, "region": region, "distribution": "Unknown", "tags": ["rmachine"] });
-        let start = Instant::now();
-        loop {
-            let images: Vec<Image> = self.list("/v2/images?private=true&", "images").await?;
-            if let Some(image) =
-                images.into_iter().find(|image| image.name == name && image.error().is_none())
-            {
+        let find = || {
+            let images: Vec<Image> = self.list("/v2/images?private=true&", "images")?;
+            Ok(images.into_iter().find(|image| image.name == name && image.error().is_none()))
+        };
+        let mut may_appear_within = Duration::ZERO;
+        self.call.retry(|| {
+            if let Some(image) = self.call.poll(may_appear_within, find)? {
                 return Ok(image);
             }
-            let response = self.once(Method::POST, "/v2/images", Some(&request), IMPORT).await;
-            match response.and_then(|response| take(&response["image"], IMPORT)) {
-                Err(error) if error.is_lost() && start.elapsed() < self.timing().call => {
-                    tokio::time::sleep(self.timing().settle).await
-                }
-                result => return result,
-            }
-        }
+            may_appear_within = self.call.timing.settle;
+            self.send("POST", "/v2/images", &request)?.field("image")
+        })
     }
 }

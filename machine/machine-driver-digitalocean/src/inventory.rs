@@ -1,15 +1,15 @@
 //! The droplets and ssh keys of an account that belong to machines, for `rmachine gc`.
 
-use machine_cloud::Owner;
+use machine_cloud::{Call, Owner, Timing};
 use machine_core::driver::{Cancel, DriverError};
 use machine_driver::{Inventory, Resource};
 use serde::Deserialize;
 
-use crate::DigitalOceanDriver;
+use crate::droplets::DROPLETS;
+use crate::keys::KEYS;
+use crate::provider::{DROPLET, DropletProvider, KEY};
 
-const DROPLET: &str = "droplet";
-const DROPLETS: &str = "/v2/droplets";
-const KEYS: &str = "/v2/account/keys";
+pub(crate) struct Account(pub(crate) DropletProvider, pub(crate) Timing);
 
 #[derive(Deserialize)]
 struct Object {
@@ -19,15 +19,12 @@ struct Object {
     tags: Option<Vec<String>>,
 }
 
-impl Inventory for DigitalOceanDriver {
+impl Inventory for Account {
     fn list(&self, cancel: &Cancel) -> Result<Vec<Resource>, DriverError> {
-        let ((runtime, api), mut resources) = (self.api()?, Vec::new());
-        for (kind, path) in [(DROPLET, DROPLETS), ("ssh_key", KEYS)] {
-            cancel.check()?;
-            let objects = runtime.block_on(api.list::<Object>(&format!("{path}?"), &format!("{kind}s")));
-            for Object { id, name, tags } in
-                objects.map_err(|error| DriverError::failed(error.to_string()))?
-            {
+        let call = Call { cancel, observer: None, timing: self.1 };
+        let (client, mut resources) = (self.0.client(&call)?, Vec::new());
+        for (kind, path) in [(DROPLET, DROPLETS), (KEY, KEYS)] {
+            for Object { id, name, tags } in client.list(&format!("{path}?"), &format!("{kind}s"))? {
                 let owner = Owner::from_tags(&tags.map_or_else(|| name.clone(), |tags| tags.join(" ")));
                 resources.extend(owner.map(|owner| owner.resource(kind, &id, &name)));
             }
@@ -36,9 +33,8 @@ impl Inventory for DigitalOceanDriver {
     }
 
     fn delete(&self, cancel: &Cancel, Resource { kind, id, .. }: &Resource) -> Result<(), DriverError> {
-        cancel.check()?;
-        let ((runtime, api), path) = (self.api()?, if kind == DROPLET { DROPLETS } else { KEYS });
-        let deleted = runtime.block_on(api.delete(&format!("{path}/{id}"), &format!("remove {kind} {id}")));
-        deleted.map_err(|error| DriverError::failed(error.to_string()))
+        let call = Call { cancel, observer: None, timing: self.1 };
+        let client = self.0.client(&call)?;
+        Ok(if kind == DROPLET { client.delete_droplet(id) } else { client.delete_key(id) }?)
     }
 }

@@ -8,6 +8,7 @@ use machine_driver::{CreateRequest, DriverInfo, DriverKind, Inventory, Scope, Si
 use serde_json::Value;
 
 use crate::flags::{DigitalOcean, TOKEN};
+use crate::inventory::Account;
 use crate::{DigitalOceanDriver, DropletConfig};
 
 /// The driver `digitalocean`.
@@ -35,16 +36,12 @@ impl DriverKind for DigitalOceanKind {
     }
 
     fn load(&self, machine: &MachineDir, data: Value) -> Result<Box<dyn Driver>, DriverError> {
-        let mut driver = DigitalOceanDriver::load(data)?;
-        driver.token = credentials::load(machine)?.get(TOKEN).and_then(Value::as_str).map(str::to_owned);
-        Ok(Box::new(driver.with_timing(self.0)))
+        let token = credentials::load(machine)?.get(TOKEN).and_then(Value::as_str).map(str::to_owned);
+        Ok(Box::new(DigitalOceanDriver::load_with_token(data, token)?.with_timing(self.0)))
     }
 
     fn inventory(&self, flags: &ArgMatches) -> Result<Box<dyn Inventory>, DriverError> {
-        Ok(Box::new(parse::<DigitalOcean>(flags)?.in_account(DropletConfig::new(
-            "",
-            uuid::Uuid::nil(),
-            "",
-        ))?))
+        let no_machine = DropletConfig::new("", uuid::Uuid::nil(), "");
+        Ok(Box::new(Account(parse::<DigitalOcean>(flags)?.in_account(no_machine)?, self.0)))
     }
 }

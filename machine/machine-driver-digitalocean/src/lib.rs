@@ -1,15 +1,10 @@
-//! Machines as droplets of DigitalOcean.
-//!
-//! Responses get lost, and calls are repeated; so everything that is made carries a tag with the
-//! machine's UUID, and is looked for by that tag before it is made again and when it is removed. What
-//! is about to be made is written down before the call ([`files::CLEANUP`]), so that `rm` finds it even
-//! if rmachine is killed in between.
+//! Machines as droplets of DigitalOcean. Life cycle, retries and cleanup are `machine_cloud`'s.
 //!
 //! A droplet boots our disk image, which DigitalOcean imports from a URL, or a distribution on which the daemons are
 //! installed over ssh.
 
-mod actions;
 mod api;
+mod client;
 mod config;
 mod driver;
 mod droplets;
@@ -18,10 +13,12 @@ mod images;
 mod inventory;
 mod keys;
 mod kind;
+mod provider;
 
 pub use api::{Api, ApiError};
 pub use config::{DEFAULT_ENDPOINT, DropletConfig, TOKEN_VARIABLE};
 pub use driver::DigitalOceanDriver;
+pub use droplets::Droplet;
 pub use keys::fingerprint;
 pub use kind::{DRIVER, DigitalOceanKind};
 pub use machine_cloud::Timing;

@@ -15,7 +15,11 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
 use crate::server::{Listener, acceptor};
+use crate::sftp::Uploads;
 use crate::{Request, Response};
+
+/// The contents of files, by path.
+pub(crate) type Files = Arc<Mutex<BTreeMap<String, Vec<u8>>>>;
 
 /// Runs until it is dropped.
 pub struct Host {
@@ -27,9 +31,11 @@ pub struct Host {
 
 #[derive(Clone, Default)]
 struct System {
+    users: Vec<String>,
+    /// Who has logged in on this connection.
     user: String,
     authorized_keys: String,
-    files: Arc<Mutex<BTreeMap<String, Vec<u8>>>>,
+    files: Files,
     engine: Arc<Mutex<Option<TlsAcceptor>>>,
 }
 
@@ -48,8 +54,31 @@ impl Host {
     }
 
     pub(crate) fn start_at(address: Ipv4Addr, user: &str, authorized_keys: &str) -> Self {
-        let system =
-            System { user: user.into(), authorized_keys: authorized_keys.into(), ..System::default() };
+        Self::listen(
+            address,
+            System { users: vec![user.into()], authorized_keys: authorized_keys.into(), ..System::default() },
+        )
+    }
+
+    /// Stands in for our own image: users, keys and files come from an Ignition config, and the engine starts.
+    pub(crate) fn boot(address: Ipv4Addr, ignition: &str) -> Self {
+        let config: serde_json::Value = serde_json::from_str(ignition).expect("an Ignition config");
+        let items = |pointer| config.pointer(pointer).and_then(|list| list.as_array()).into_iter().flatten();
+        let files = items("/storage/files").filter_map(|file| {
+            let contents = hostos_config::data_url::decode(file["contents"]["source"].as_str()?).ok()?;
+            Some((file["path"].as_str()?.to_owned(), contents))
+        });
+        let system = System {
+            users: items("/passwd/users").filter_map(|user| Some(user["name"].as_str()?.into())).collect(),
+            authorized_keys: config["passwd"].to_string(),
+            files: Arc::new(Mutex::new(files.collect())),
+            ..System::default()
+        };
+        system.run("systemctl restart docker.service", Vec::new());
+        Self::listen(address, system)
+    }
+
+    fn listen(address: Ipv4Addr, system: System) -> Self {
         let (for_ssh, for_engine) = (system.clone(), system.clone());
         let ssh = Listener::start((address, Self::SSH_PORT).into(), move |stream| {
             for_ssh.clone().serve_ssh(stream)
@@ -69,7 +98,9 @@ impl Host {
 
 impl System {
     async fn serve_ssh(self, stream: TcpStream) -> Option<()> {
-        let keys = vec![PrivateKey::from(Ed25519Keypair::from_seed(&[7; 32]))];
+        let configured =
+            self.files.lock().ok()?.get("/etc/ssh/ssh_host_ed25519_key").map(PrivateKey::from_openssh);
+        let keys = vec![configured.unwrap_or_else(|| Ok(Ed25519Keypair::from_seed(&[7; 32]).into())).ok()?];
         run_stream(Arc::new(Config { keys, ..Config::default() }), stream, self).await.ok()?.await.ok()
     }
 
@@ -87,6 +118,10 @@ impl System {
             match channel.wait().await? {
                 ChannelMsg::Exec { command: text, .. } => command = text,
                 ChannelMsg::Data { data } => input.extend_from_slice(&data),
+                ChannelMsg::RequestSubsystem { .. } => {
+                    russh_sftp::server::run(channel.into_stream(), Uploads(self.files)).await;
+                    return Some(());
+                }
                 ChannelMsg::Eof => break,
                 _ => {}
             }
@@ -128,7 +163,8 @@ impl Handler for System {
             .split(' ')
             .nth(1)
             .is_some_and(|key| self.authorized_keys.contains(key));
-        Ok(if is_known && user == self.user { Auth::Accept } else { Auth::reject() })
+        self.user = user.into();
+        Ok(if is_known && self.users.contains(&self.user) { Auth::Accept } else { Auth::reject() })
     }
 
     async fn channel_open_session(

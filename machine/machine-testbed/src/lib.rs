@@ -1,6 +1,7 @@
 //! What tests of drivers share: mocks of providers that follow their documentation, a docker-machine plugin, and a fake
 //! host to install on. Everything listens on loopback. This is test code, and panics on a request that it cannot read.
 
+mod digitalocean;
 mod ec2;
 mod fixture;
 mod hetzner;
@@ -9,7 +10,9 @@ mod mock;
 mod plugin;
 mod proxmox;
 mod server;
+mod sftp;
 
+pub use digitalocean::DigitalOceanMock;
 pub use ec2::Ec2Mock;
 pub use fixture::{Fixture, QUICK};
 pub use hetzner::HetznerMock;

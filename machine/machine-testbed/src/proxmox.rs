@@ -138,7 +138,8 @@ impl ProxmoxMock {
         let config = String::from_utf8_lossy(&drive[..64 << 10]);
         let address =
             config.split_once("%0AAddress=").and_then(|(_, rest)| rest.split('/').next()?.parse().ok());
-        let host = Host::start_at(address.expect("an address"), "core", &config);
+        let ignition = config.split('\0').find(|text| text.starts_with("{\"")).expect("a config");
+        let host = Host::boot(address.expect("an address"), ignition);
         self.vms.insert(
             id,
             Vm { config: request.fields.clone(), created: self.clock + 2, is_running: false, _host: host },

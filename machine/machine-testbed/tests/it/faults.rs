@@ -5,15 +5,18 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use machine_cloud::{Cloud, CloudKind, Timing};
+use machine_cloud::{CloudKind, Timing};
 use machine_core::driver::Cancel;
 use machine_driver::DriverKind;
 use machine_driver_amazonec2::AmazonEc2;
+use machine_driver_digitalocean::DigitalOceanKind;
 use machine_driver_hetzner::Hetzner;
 use machine_driver_proxmox::Proxmox;
-use machine_testbed::{Ec2Mock, Fault, Fixture, HetznerMock, Mock, ProxmoxMock, QUICK, Service};
+use machine_testbed::{
+    DigitalOceanMock, Ec2Mock, Fault, Fixture, HetznerMock, Mock, ProxmoxMock, QUICK, Service,
+};
 
-use crate::{kind, launch};
+use crate::launch;
 
 const TRANSIENT: [Fault; 6] = [
     Fault::Unavailable,
@@ -50,23 +53,23 @@ fn life<S: Service>(kind: &dyn DriverKind, fault: Option<(Fault, usize)>) -> (Ve
     (mock.world().requests.clone(), of_create)
 }
 
-fn transient_faults<C: Cloud, S: Service>() {
-    let (requests, of_create) = life::<S>(&kind::<C>(), None);
+fn transient_faults<K: DriverKind, S: Service>(kind: fn(Timing) -> K) {
+    let (requests, of_create) = life::<S>(&kind(QUICK), None);
     for (at, is_change) in requests.iter().enumerate() {
         let is_all = *is_change && at < of_create || std::env::var_os("ALL_FAULTS").is_some();
         let count = if is_all { TRANSIENT.len() } else { usize::from(*is_change || at % 5 == 0) };
         for fault in TRANSIENT.into_iter().cycle().skip(at).take(count) {
-            life::<S>(&kind::<C>(), Some((fault, at)));
+            life::<S>(&kind(QUICK), Some((fault, at)));
         }
     }
     let last_change = requests[..of_create].iter().rposition(|is_change| *is_change).unwrap();
-    let impatient = CloudKind::<C>::new(Timing { request: Duration::from_secs(2), ..QUICK });
+    let impatient = kind(Timing { request: Duration::from_secs(2), ..QUICK });
     life::<S>(&impatient, Some((Fault::HangAfter, last_change)));
 }
 
 /// What follows knows only the record from before the first request.
-fn aborted_creates<C: Cloud, S: Service>() {
-    let kind = &CloudKind::<C>::new(Timing { settle: Duration::from_secs(3), ..QUICK });
+fn aborted_creates<K: DriverKind, S: Service>(kind: fn(Timing) -> K) {
+    let kind = &kind(Timing { settle: Duration::from_secs(3), ..QUICK });
     let (requests, of_create) = life::<S>(kind, None);
     for at in (0..of_create).filter(|at| requests[*at]) {
         for next in ["create", "rm", "gc"] {
@@ -103,30 +106,31 @@ fn collect_garbage(kind: &dyn DriverKind, flags: &[String]) {
 }
 
 macro_rules! suite {
-    ($name:ident, $cloud:ty, $mock:ty) => {
+    ($name:ident, $kind:expr, $mock:ty) => {
         mod $name {
             use super::*;
 
             #[test]
             fn passes_the_conformance_suite() {
                 let mock = Mock::<$mock>::start();
-                Fixture::default().check_conformance(&kind::<$cloud>(), &mock.flags());
+                Fixture::default().check_conformance(&$kind(QUICK), &mock.flags());
                 assert_eq!(mock.resources(), [""; 0]);
             }
 
             #[test]
             fn overcomes_transient_faults() {
-                transient_faults::<$cloud, $mock>();
+                transient_faults::<_, $mock>($kind);
             }
 
             #[test]
             fn an_aborted_create_can_be_resumed_removed_or_collected() {
-                aborted_creates::<$cloud, $mock>();
+                aborted_creates::<_, $mock>($kind);
             }
         }
     };
 }
 
-suite!(amazonec2, AmazonEc2, Ec2Mock);
-suite!(hetzner, Hetzner, HetznerMock);
-suite!(proxmox, Proxmox, ProxmoxMock);
+suite!(amazonec2, CloudKind::<AmazonEc2>::new, Ec2Mock);
+suite!(digitalocean, DigitalOceanKind, DigitalOceanMock);
+suite!(hetzner, CloudKind::<Hetzner>::new, HetznerMock);
+suite!(proxmox, CloudKind::<Proxmox>::new, ProxmoxMock);

@@ -1,5 +1,6 @@
 //! The built-in cloud drivers against their mocks.
 
+mod droplets;
 mod faults;
 mod providers;
 

@@ -1,6 +1,6 @@
 //! The built-in clouds: machines of ours and of docker-machine, credentials, and `gc`.
 
-use machine_testbed::{Ec2Mock, Fault, HetznerMock, Host, Mock, SECRET};
+use machine_testbed::{DigitalOceanMock, Ec2Mock, Fault, HetznerMock, Host, Mock, ProxmoxMock, SECRET};
 use serde_json::json;
 
 use super::Home;
@@ -39,6 +39,36 @@ fn a_server_of_the_hetzner_plugin_is_removed_by_its_ids() {
         json!({ "AccessToken": SECRET, "KeyID": 1, "IsExistingKey": false, "ServerID": 2 }),
     );
     home.ok("config web");
+    home.ok("rm -y web");
+    assert_eq!(mock.resources(), [""; 0]);
+}
+
+#[test]
+fn droplets_boot_our_image_or_a_distribution() {
+    let (home, mock) = (Home::new(), Mock::<DigitalOceanMock>::start());
+    let driver = format!("-d digitalocean {}", mock.flags().join(" "));
+    home.ok(&format!("create {driver} --digitalocean-image https://releases.example/hostos.qcow2.gz web"));
+    home.ok(&format!("create {driver} lost"));
+    assert_eq!(home.ok("ls -f {{.DockerVersion}}"), "v20.10.99\nv20.10.99");
+    assert_eq!(home.ok("inspect -f {{.Driver.DropletID}},{{.Driver.SSHUser}} web"), "3,core");
+    std::fs::remove_dir_all(home.machine("lost")).unwrap();
+    assert!(home.ok(&format!("gc {driver} -y")).starts_with("droplet lost ("));
+    home.exercise("web");
+    home.ok("rm -y web");
+    assert_eq!(mock.resources(), [""; 0]);
+}
+
+#[test]
+fn a_proxmox_machine_boots_our_disk_image() {
+    let (home, (mock, fingerprint)) = (Home::new(), Mock::<ProxmoxMock>::start_with_tls());
+    let release = boot_disk::testing::release(&home.path("image"), "1.0.0").unwrap();
+    let flags = format!("{} --proxmox-fingerprint {fingerprint}", mock.flags().join(" "));
+    home.ok(&format!(
+        "create -d proxmox {flags} --proxmox-image {} --memory 2G web",
+        release.dir().display()
+    ));
+    assert_eq!(home.ok("ssh web uname -sm"), "Linux x86_64");
+    home.exercise("web");
     home.ok("rm -y web");
     assert_eq!(mock.resources(), [""; 0]);
 }

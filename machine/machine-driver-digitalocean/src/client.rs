@@ -1,0 +1,92 @@
+//! Requests to DigitalOcean's API (v2), and what its errors mean.
+
+use machine_cloud::{ApiError, ApiResult, Call, Http, Request, Response, optional};
+use machine_core::driver::DriverError;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+const MAX_PAGES: u32 = 1000;
+
+/// The client of one operation.
+pub(crate) struct Client<'a> {
+    pub(crate) call: &'a Call<'a>,
+    http: Http,
+    headers: [(&'static str, String); 2],
+}
+
+/// The cause of an error that DigitalOcean itself reported.
+#[derive(Debug, thiserror::Error)]
+#[error("{message} ({status})")]
+pub(crate) struct Rejection {
+    pub(crate) status: u16,
+    pub(crate) message: String,
+}
+
+impl Rejection {
+    pub(crate) fn of(error: &ApiError) -> Option<&Self> {
+        let ApiError::Fatal(error) = error else { return None };
+        error.source.as_ref()?.downcast_ref()
+    }
+}
+
+impl<'a> Client<'a> {
+    pub(crate) fn new(endpoint: &str, token: &str, call: &'a Call<'a>) -> ApiResult<Self> {
+        let headers =
+            [("authorization", format!("Bearer {token}")), ("content-type", "application/json".into())];
+        Ok(Self { call, http: Http::new("DigitalOcean", endpoint, None)?, headers })
+    }
+
+    /// Sends a request once.
+    pub(crate) fn send(&self, method: &str, path: &str, body: &Value) -> ApiResult<Response> {
+        let operation = &format!("{method} {}", path.split('?').next().unwrap_or(path));
+        let body = body.to_string();
+        let request = Request { operation, method, path, headers: &self.headers, body: body.as_bytes() };
+        let response = self.http.send(self.call, &request)?;
+        if response.is_success() { Ok(response) } else { Err(classify(operation, &response)) }
+    }
+
+    /// One field of the object at `path`.
+    pub(crate) fn get<T: DeserializeOwned>(&self, path: &str, field: &str) -> ApiResult<T> {
+        self.call.retry(|| self.send("GET", path, &Value::Null)?.field(field))
+    }
+
+    /// All pages of a collection. `path` ends in `?` or `&`.
+    pub(crate) fn list<T: DeserializeOwned>(&self, path: &str, field: &str) -> ApiResult<Vec<T>> {
+        let mut all = Vec::new();
+        for page in 1..=MAX_PAGES {
+            let (items, links): (Vec<T>, Value) = self.call.retry(|| {
+                let response = self.send("GET", &format!("{path}per_page=200&page={page}"), &Value::Null)?;
+                Ok((response.field(field)?, response.field("links")?))
+            })?;
+            all.extend(items);
+            if links["pages"]["next"].is_null() {
+                break;
+            }
+        }
+        Ok(all)
+    }
+
+    /// Deletes what is at `path`, if anything is.
+    pub(crate) fn delete(&self, path: &str) -> ApiResult<()> {
+        self.call.retry(|| optional(self.send("DELETE", path, &Value::Null)).map(drop))
+    }
+}
+
+fn classify(operation: &str, response: &Response) -> ApiError {
+    let message: String = response.field("message").unwrap_or_else(|_| response.reason.clone());
+    let hint = match response.status {
+        404 => return ApiError::NotFound(response.describe(&message)),
+        408 | 429 | 500.. => return response.error(&message, ""),
+        // A droplet performs one action at a time.
+        422 if message.to_lowercase().contains("pending") => return response.busy(&message),
+        422 if message.contains("already in use") => return ApiError::Exists(response.describe(&message)),
+        401 => "check DIGITALOCEAN_ACCESS_TOKEN",
+        403 => {
+            "the token must read, create, change and remove droplets and ssh keys, and create images and tags"
+        }
+        422 if operation == "POST /v2/droplets" => "check the flags --digitalocean-region, -size and -image",
+        _ => "see DigitalOcean's control panel",
+    };
+    let cause = Rejection { status: response.status, message };
+    DriverError::failed(format!("DigitalOcean: {operation}")).source(cause).hint(hint).into()
+}

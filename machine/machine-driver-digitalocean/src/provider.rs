@@ -1,0 +1,173 @@
+//! DigitalOcean as a provider of one droplet.
+
+use std::cell::Cell;
+use std::fs;
+
+use machine_cloud::cleanup::{create_once, remove_listed};
+use machine_cloud::{
+    ApiResult, Call, Launch, Owner, Power, Provider, Server, System, credentials, optional, user_data,
+};
+use machine_core::driver::{DriverError, MachineDir};
+use machine_driver::Resource;
+use machine_types::State;
+use serde_json::json;
+
+use crate::client::{Client, Rejection};
+use crate::config::Adopted;
+use crate::{DropletConfig, TOKEN_VARIABLE, files};
+
+pub(crate) const DROPLET: &str = "droplet";
+pub(crate) const KEY: &str = "ssh_key";
+/// DigitalOcean's limit on user data, in bytes.
+pub(crate) const MAX_USER_DATA: usize = 64 * 1024;
+
+pub(crate) struct DropletProvider {
+    pub(crate) config: DropletConfig,
+    pub(crate) adopted: Option<Adopted>,
+    /// For a distribution's cloud-init.
+    pub(crate) user_data: String,
+    token: Option<String>,
+    /// While it is unknown, the droplet is found by its tag.
+    droplet: Cell<Option<u64>>,
+}
+
+impl DropletProvider {
+    pub(crate) fn new(config: DropletConfig, token: Option<String>) -> Self {
+        let droplet = Cell::new(Some(config.droplet_id).filter(|id| *id != 0));
+        Self { config, adopted: None, user_data: String::new(), token, droplet }
+    }
+
+    pub(crate) fn client<'a>(&self, call: &'a Call<'a>) -> ApiResult<Client<'a>> {
+        let stored = self.adopted.as_ref().map(|adopted| &adopted.token);
+        let token = credentials::or_from_env(
+            self.token.as_ref().or(stored),
+            "token for DigitalOcean",
+            &[TOKEN_VARIABLE],
+        )?;
+        Client::new(self.config.endpoint(), &token, call)
+    }
+
+    fn find_droplet(&self, client: &Client<'_>) -> ApiResult<Option<u64>> {
+        Ok(client.droplets(&self.config.tag())?.iter().map(|droplet| droplet.id).min())
+    }
+
+    /// Every release removes a machine's resources only if this file exists.
+    fn mark_for_cleanup(&self, machine: &MachineDir, key_name: &str) -> Result<(), DriverError> {
+        let mark = json!({ "endpoint": self.config.endpoint(), "droplet_tag": self.config.tag(), "key_name": key_name });
+        machine_store::write_atomic(&machine.dir.join(files::CLEANUP), mark.to_string().as_bytes(), 0o600)
+            .map_err(|error| DriverError::failed("could not write the cleanup list").source(error))
+    }
+
+    fn remove_tagged(&self, client: &Client<'_>, machine: &MachineDir) -> ApiResult<()> {
+        let (owner, tag) = (Owner { machine: machine.id, store: None }, &self.config.tag());
+        let public_key = fs::read_to_string(machine.dir.join(files::PUBLIC_KEY)).unwrap_or_default();
+        let list = || {
+            let droplets = client.droplets(tag)?.into_iter().map(|droplet| (DROPLET, droplet.id));
+            let key = client.find_key(tag, &public_key)?.map(|id| (KEY, id));
+            Ok(droplets.chain(key).map(|(kind, id)| owner.resource(kind, &id, tag)).collect())
+        };
+        remove_listed(client.call, machine, list, |resource: &Resource| match resource.kind.as_str() {
+            DROPLET => client.delete_droplets(tag),
+            _ => client.delete_key(&resource.id),
+        })
+    }
+}
+
+impl Provider for DropletProvider {
+    fn system(&self) -> System {
+        if self.adopted.is_some() || self.config.boots_distribution() {
+            System::Linux
+        } else {
+            System::Hostos
+        }
+    }
+
+    fn login_user(&self) -> &str {
+        &self.config.ssh_user
+    }
+
+    fn check(&self, call: &Call<'_>, _machine: &MachineDir) -> ApiResult<()> {
+        if self.config.image.is_empty() {
+            let hint = "put the file of `rmachine image disk hostos.qcow2.gz` on a web server and add \
+                `--digitalocean-image URL`, or use a distribution: `--digitalocean-image ubuntu-24-04-x64`";
+            return Err(DriverError::check("DigitalOcean imports images from a URL, and there is none")
+                .hint(hint)
+                .into());
+        }
+        self.find_droplet(&self.client(call)?).map(drop)
+    }
+
+    fn create(&self, call: &Call<'_>, launch: &Launch<'_>) -> ApiResult<()> {
+        let user_data = user_data(launch.ignition.or(Some(&self.user_data)), None, MAX_USER_DATA)?;
+        let (client, machine, tag) = (self.client(call)?, launch.machine, self.config.tag());
+        let mut config = self.config.clone();
+        config.tags.extend(launch.owner.tags().into_iter().filter(|other| *other != tag));
+        if config.image.contains("://") {
+            let _lock = call.lock_imports(machine)?;
+            config.image = client.import_image(&config.image, &config.region)?.to_string();
+        }
+        // Keys have no tags, so the name holds them. Without a key DigitalOcean sends a password by mail.
+        let key_name = launch.owner.tags().join(" ");
+        self.mark_for_cleanup(machine, &key_name)?;
+        let find_key = || client.find_key(&key_name, launch.public_key);
+        let key =
+            create_once(call, machine, KEY, find_key, || client.create_key(&key_name, launch.public_key))?;
+        let create = || Ok(client.create_droplet(&config, key, &user_data)?.id);
+        let id = create_once(call, machine, DROPLET, || self.find_droplet(&client), create)?;
+        self.droplet.set(Some(id));
+        // Names are not unique here, so a request that took effect very late leaves a second droplet.
+        client.droplets(&tag)?.iter().filter(|it| it.id != id).try_for_each(|it| client.delete_droplet(it.id))
+    }
+
+    fn server(&self, call: &Call<'_>, _machine: &MachineDir) -> ApiResult<Option<Server>> {
+        let client = self.client(call)?;
+        if self.droplet.get().is_none() {
+            self.droplet.set(self.find_droplet(&client)?);
+        }
+        let Some(id) = self.droplet.get() else { return Ok(None) };
+        Ok(optional(client.droplet(id))?.map(|droplet| Server {
+            id: id.to_string(),
+            state: match droplet.status.as_str() {
+                "active" => State::Running,
+                "new" => State::Starting,
+                _ => State::Stopped,
+            },
+            address: droplet.address().and_then(|address| address.parse().ok()),
+            private_address: droplet.private_address().and_then(|address| address.parse().ok()),
+            ssh_port: self.config.ssh_port,
+            ssh_user: self.config.ssh_user.clone(),
+            ..Server::default()
+        }))
+    }
+
+    fn power(&self, call: &Call<'_>, _machine: &MachineDir, server: &Server, power: Power) -> ApiResult<()> {
+        let action = match power {
+            Power::On => "power_on",
+            Power::Shutdown => "shutdown",
+            Power::Off => "power_off",
+        };
+        self.client(call)?.act(&server.id, action).or_else(|error| match Rejection::of(&error) {
+            // The caller powers off a droplet that stays on.
+            Some(cause @ Rejection { status: 200 | 422, .. }) if power == Power::Shutdown => {
+                call.warn(format!("the shutdown failed: {}", cause.message));
+                Ok(())
+            }
+            _ => Err(error),
+        })
+    }
+
+    fn remove(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<()> {
+        let mark = machine.dir.join(files::CLEANUP);
+        if let Some(adopted) = &self.adopted {
+            let client = self.client(call)?;
+            self.droplet.get().map_or(Ok(()), |id| client.delete_droplet(id))?;
+            adopted.own_key().map_or(Ok(()), |id| client.delete_key(id))?;
+        } else if mark.exists() {
+            self.remove_tagged(&self.client(call)?, machine)?;
+            fs::remove_file(mark)
+                .map_err(|error| DriverError::failed("could not delete the cleanup list").source(error))?;
+        }
+        self.droplet.set(None);
+        Ok(())
+    }
+}

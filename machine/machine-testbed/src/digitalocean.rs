@@ -1,0 +1,206 @@
+//! DigitalOcean: a new droplet that is invisible at first, one action at a time, a shutdown that is completed before the
+//! droplet is off, unique keys, custom images that are imported from a URL, and pages.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+
+use crate::{Host, Request, Response, SECRET, Service};
+
+/// The status of a droplet that no request finds yet.
+const INVISIBLE: &str = "invisible";
+
+/// One account.
+#[derive(Default)]
+pub struct DigitalOceanMock {
+    /// Droplets ignore the power button.
+    pub ignores_shutdown: bool,
+    /// The type of each accepted action.
+    pub actions: Vec<String>,
+    /// How often all keys were listed, which DigitalOcean allows ten times a minute.
+    pub key_lists: u32,
+    /// The custom images.
+    pub images: BTreeMap<u64, Value>,
+    droplets: BTreeMap<u64, Droplet>,
+    keys: BTreeMap<u64, Value>,
+    last_id: u64,
+}
+
+struct Droplet {
+    object: Value,
+    /// The statuses that it goes through, the next one last.
+    upcoming: Vec<&'static str>,
+    /// For how many more requests its action is pending.
+    locked: u32,
+    _host: Host,
+}
+
+impl Service for DigitalOceanMock {
+    fn flags(url: &str) -> Vec<String> {
+        [format!("endpoint={url}"), format!("access-token={SECRET}"), format!("ssh-port={}", Host::SSH_PORT)]
+            .map(|flag| format!("--digitalocean-{flag}"))
+            .into()
+    }
+
+    fn handle(&mut self, request: &Request) -> Response {
+        if request.header("authorization") != format!("Bearer {SECRET}") {
+            return error(401, "Unable to authenticate you");
+        }
+        for droplet in self.droplets.values_mut() {
+            droplet.locked = droplet.locked.saturating_sub(1);
+            droplet.upcoming.pop().inspect(|status| droplet.object["status"] = json!(status));
+        }
+        self.route(request).unwrap_or_else(|| error(404, "The resource could not be found."))
+    }
+
+    fn resources(&self) -> Vec<&'static str> {
+        self.droplets.keys().map(|_| "droplet").chain(self.keys.keys().map(|_| "key")).collect()
+    }
+}
+
+impl DigitalOceanMock {
+    /// Keeps every droplet busy for some requests, as a snapshot from the control panel does.
+    pub fn begin_snapshot(&mut self) {
+        self.droplets.values_mut().for_each(|droplet| droplet.locked = 6);
+    }
+
+    fn route(&mut self, request: &Request) -> Option<Response> {
+        let path: Vec<&str> = request.path.strip_prefix("/v2/")?.split('/').collect();
+        let (id, tag) = (path.get(1).and_then(|id| id.parse::<u64>().ok()), request.field("tag_name"));
+        let is_selected = |object: &Value| {
+            let has_tag = object["tags"].as_array().is_some_and(|tags| tags.contains(&tag.into()));
+            object["status"] != INVISIBLE && id.map_or(tag.is_empty() || has_tag, |id| object["id"] == id)
+        };
+        let mut selected = self.droplets.values().filter(|droplet| is_selected(&droplet.object));
+        let body: Value = serde_json::from_slice(&request.body).unwrap_or_default();
+        Some(match (request.method.as_str(), path.as_slice()) {
+            ("GET", ["droplets"]) => page(request, "droplets", selected.map(|droplet| &droplet.object)),
+            ("GET", ["droplets", _]) => Response::ok(json!({ "droplet": selected.next()?.object })),
+            ("GET", ["droplets", _, "actions", _]) => selected.next()?.action(),
+            ("POST", ["droplets"]) => self.create(body)?,
+            (_, ["droplets", ..]) if selected.any(|it| it.locked > 0) => {
+                error(422, "Droplet already has a pending event.")
+            }
+            ("POST", ["droplets", _, "actions"]) => self.act(id?, body["type"].as_str()?)?,
+            ("DELETE", ["droplets", ..]) => {
+                self.droplets.retain(|_, droplet| !is_selected(&droplet.object));
+                no_content()
+            }
+            ("GET", ["account", "keys"]) => {
+                self.key_lists += 1;
+                page(request, "ssh_keys", self.keys.values())
+            }
+            ("POST", ["account", "keys"]) => self.add_key(body)?,
+            ("GET", ["account", "keys", key]) => {
+                Response::ok(json!({ "ssh_key": self.keys[&self.key_id(key)?] }))
+            }
+            ("DELETE", ["account", "keys", key]) => {
+                self.keys.remove(&self.key_id(key)?).map(|_| no_content())?
+            }
+            ("GET", ["images"]) => page(request, "images", self.images.values()),
+            ("POST", ["images"]) => {
+                let image = self.new_object(body, "NEW");
+                Response::ok(json!({ "image": self.images.entry(self.last_id).or_insert(image) }))
+            }
+            ("GET", ["images", _]) => advance_import(self.images.get_mut(&id?)?),
+            ("DELETE", ["images", _]) => self.images.remove(&id?).map(|_| no_content())?,
+            _ => error(403, "You are missing the required permission"),
+        })
+    }
+
+    fn new_object(&mut self, mut object: Value, status: &str) -> Value {
+        self.last_id += 1;
+        (object["id"], object["status"]) = (self.last_id.into(), status.into());
+        object
+    }
+
+    fn key_id(&self, text: &str) -> Option<u64> {
+        self.keys
+            .iter()
+            .find(|(id, key)| text.parse() == Ok(**id) || key["fingerprint"] == text)
+            .map(|(id, _)| *id)
+    }
+
+    fn add_key(&mut self, mut key: Value) -> Option<Response> {
+        let bytes = STANDARD.decode(key["public_key"].as_str()?.split(' ').nth(1)?).ok()?;
+        let fingerprint = md5::compute(bytes).0.map(|byte| hex::encode([byte])).join(":");
+        if self.key_id(&fingerprint).is_some() {
+            return Some(error(422, "SSH Key is already in use on your account"));
+        }
+        self.last_id += 1;
+        (key["id"], key["fingerprint"]) = (self.last_id.into(), fingerprint.into());
+        Some(Response::ok(json!({ "ssh_key": self.keys.entry(self.last_id).or_insert(key) })))
+    }
+
+    /// In the region `stuck` a droplet never runs, and in `offline` it gets no address.
+    fn create(&mut self, body: Value) -> Option<Response> {
+        let key = &self.keys.get(&body["ssh_keys"][0].as_u64()?)?["public_key"];
+        let host = match body["image"].as_u64().and_then(|id| self.images.get(&id)) {
+            Some(image) if image["status"] == "available" => {
+                Host::boot(Host::random_address(), body["user_data"].as_str()?)
+            }
+            None if body["image"] == "ubuntu-24-04-x64" => Host::start("root", key.as_str()?),
+            _ => return Some(error(422, "You specified an invalid image")),
+        };
+        let mut object = self.new_object(body, "new");
+        let response = Response::ok(json!({ "droplet": object }));
+        if object["region"] != "offline" {
+            object["networks"]["v4"] = json!([
+                { "ip_address": "10.10.0.5", "type": "private" },
+                { "ip_address": host.address, "type": "public" },
+            ]);
+        }
+        let last = if object["region"] == "stuck" { "new" } else { "active" };
+        let upcoming = vec![last, "new", "new", INVISIBLE, INVISIBLE];
+        self.droplets.insert(self.last_id, Droplet { object, upcoming, locked: 5, _host: host });
+        Some(response)
+    }
+
+    fn act(&mut self, id: u64, kind: &str) -> Option<Response> {
+        let droplet = self.droplets.get_mut(&id)?;
+        droplet.upcoming = match kind {
+            "power_on" => vec!["active", "off"],
+            "shutdown" if self.ignores_shutdown => Vec::new(),
+            "shutdown" | "power_off" => vec!["off", "active", "active", "active"],
+            _ => return None,
+        };
+        droplet.locked = 2;
+        self.actions.push(kind.into());
+        Some(droplet.action())
+    }
+}
+
+impl Droplet {
+    fn action(&self) -> Response {
+        let status = if self.locked > 0 { "in-progress" } else { "completed" };
+        Response::ok(json!({ "action": { "id": 1, "status": status } }))
+    }
+}
+
+fn advance_import(image: &mut Value) -> Response {
+    let is_disk = image["url"].as_str().is_some_and(|url| url.ends_with(".qcow2.gz"));
+    match (image["status"] == "NEW", is_disk) {
+        (true, _) => (image["status"], image["error_message"]) = ("pending".into(), " ".into()),
+        (false, true) => image["status"] = "available".into(),
+        (false, false) => image["error_message"] = "unsupported format".into(),
+    }
+    Response::ok(json!({ "image": image }))
+}
+
+/// One object per page, so that clients must follow the links.
+fn page<'a>(request: &Request, field: &str, mut objects: impl Iterator<Item = &'a Value>) -> Response {
+    let number: usize = request.field("page").parse().unwrap_or(1);
+    let object = objects.nth(number - 1);
+    let next = objects.next().map(|_| format!("{}?page={}", request.path, number + 1));
+    Response::ok(json!({ field: object.as_slice(), "links": { "pages": { "next": next } } }))
+}
+
+fn no_content() -> Response {
+    Response("204 No Content".into(), String::new())
+}
+
+fn error(status: u16, message: &str) -> Response {
+    Response(format!("{status} Error"), json!({ "message": message }).to_string())
+}

@@ -1,0 +1,53 @@
+//! The part of SFTP by which rmachine replaces a file on the fake host.
+
+use russh_sftp::protocol::{FileAttributes, Handle, OpenFlags, Status, StatusCode};
+use russh_sftp::server::Handler;
+
+use crate::host::Files;
+
+/// A file's handle is its path.
+pub(crate) struct Uploads(pub(crate) Files);
+
+impl Handler for Uploads {
+    type Error = StatusCode;
+
+    fn unimplemented(&self) -> StatusCode {
+        StatusCode::OpUnsupported
+    }
+
+    async fn open(
+        &mut self,
+        id: u32,
+        path: String,
+        _: OpenFlags,
+        _: FileAttributes,
+    ) -> Result<Handle, StatusCode> {
+        Ok(Handle { id, handle: path })
+    }
+
+    async fn write(
+        &mut self,
+        id: u32,
+        path: String,
+        _offset: u64,
+        data: Vec<u8>,
+    ) -> Result<Status, StatusCode> {
+        self.0.lock().map_err(|_| StatusCode::Failure)?.entry(path).or_default().extend(data);
+        Ok(success(id))
+    }
+
+    async fn close(&mut self, id: u32, _path: String) -> Result<Status, StatusCode> {
+        Ok(success(id))
+    }
+
+    async fn rename(&mut self, id: u32, from: String, to: String) -> Result<Status, StatusCode> {
+        let mut files = self.0.lock().map_err(|_| StatusCode::Failure)?;
+        let contents = files.remove(&from).ok_or(StatusCode::NoSuchFile)?;
+        files.insert(to, contents);
+        Ok(success(id))
+    }
+}
+
+fn success(id: u32) -> Status {
+    Status { id, status_code: StatusCode::Ok, error_message: String::new(), language_tag: String::new() }
+}
