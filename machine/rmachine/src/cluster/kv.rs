@@ -76,6 +76,11 @@ impl Kv {
         })
     }
 
+    /// Sends later requests only to the machines for which `keep` holds.
+    pub(crate) fn retain(&mut self, keep: impl Fn(&MachineName) -> bool) {
+        self.machines.retain(|(name, ..)| keep(name));
+    }
+
     /// The kv endpoints, by machine.
     pub(crate) fn endpoints(&self) -> impl Iterator<Item = (&MachineName, &str)> {
         self.machines.iter().filter_map(|(name, kv, _)| Some((name, kv.as_deref()?)))

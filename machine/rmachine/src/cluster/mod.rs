@@ -3,8 +3,10 @@
 
 pub(crate) mod backup;
 pub(crate) mod daemons;
+pub(crate) mod detached;
 pub(crate) mod keys;
 pub(crate) mod kv;
+pub(crate) mod liveness;
 pub(crate) mod membership;
 pub(crate) mod quorum;
 pub(crate) mod routing;

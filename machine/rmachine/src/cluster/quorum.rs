@@ -25,9 +25,24 @@ pub(crate) struct Observation {
     pub(crate) statuses: BTreeMap<MachineName, KvStatus>,
 }
 
-/// Asks all members of a cluster at once. Works without a majority, and does not wait for machines that are off.
+impl Observation {
+    /// The id of the member that leads by its own report and by that of a majority. Followers go on naming a dead leader
+    /// until the next election, and a leader that is cut off goes on naming itself.
+    pub(crate) fn leader(&self) -> Option<u64> {
+        let is_voter = |id| self.members.iter().any(|member| member.id == id && !member.is_learner);
+        let votes = |id| self.statuses.values().filter(|it| it.leader == id && is_voter(it.id)).count();
+        let claims = self.statuses.values().filter(|status| status.leader == status.id);
+        claims.map(|status| status.id).find(|id| votes(*id) >= self.quorum.needed())
+    }
+}
+
+/// Queries all members of a cluster at once. Works without a majority, and does not wait for machines that are off.
 pub(crate) fn observe(context: &Context, kept: &Cluster) -> Result<Observation, Failure> {
-    let kv = Kv::of(context, &kept.name)?;
+    observe_through(&Kv::of(context, &kept.name)?, kept)
+}
+
+/// As [`observe`], with the machines of this client only.
+pub(crate) fn observe_through(kv: &Kv, kept: &Cluster) -> Result<Observation, Failure> {
     let statuses = kv.statuses();
     let newest = statuses.iter().max_by_key(|(_, status)| status.revision).map(|(name, _)| name);
     let members = newest.map(|name| kv.members_seen_by(name)).transpose()?.unwrap_or_default();

@@ -181,8 +181,9 @@ fn show(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
 fn remove(context: &Context, args: &Remove) -> Result<ExitCode, Failure> {
     cluster::reject_newer(context, &args.name)?;
     let name = &args.name;
-    let machines: Vec<MachineName> =
+    let mut machines: Vec<MachineName> =
         cluster::machines(context, name)?.into_iter().map(|machine| machine.record.name).collect();
+    machines.extend(cluster::detached::machines(context, name)?);
     let dir = context.store.cluster(name);
     if machines.is_empty() && !machine_store::is_there(&dir)? {
         cluster::load(context, name)?;

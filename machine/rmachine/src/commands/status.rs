@@ -12,7 +12,8 @@ use time::OffsetDateTime;
 use crate::cluster;
 use crate::cluster::keys::MEMBER;
 use crate::cluster::kv::{Kv, KvMember};
-use crate::cluster::quorum::{Observation, machine_of, observe};
+use crate::cluster::liveness;
+use crate::cluster::quorum::{Observation, machine_of, observe_through};
 use crate::colour::red;
 use crate::commands::upgrade::status::Updates;
 use crate::context::Context;
@@ -63,13 +64,19 @@ pub(crate) fn run(context: &Context, args: &Status) -> Result<ExitCode, Failure>
 /// Everything that is worth knowing of a cluster, as it is now.
 fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
     let kept = cluster::load(context, name)?;
-    let Observation { quorum, members, statuses } = observe(context, &kept)?;
-    let kv = Kv::of(context, name)?;
+    let probed = liveness::probe(context, &kept);
+    let mut kv = Kv::of(context, name)?;
+    kv.retain(|machine| !probed.get(machine).is_some_and(|it| it.is_unreachable));
+    let observation = observe_through(&kv, &kept)?;
+    let leader = observation.leader();
+    let Observation { quorum, members, statuses } = observation;
+    // All other machines would hold a request until they have a leader.
+    kv.retain(|machine| statuses.get(machine).is_some_and(|status| Some(status.leader) == leader));
     let mut problems = Vec::new();
     let fleet = match kv.fleet("/fleet/v1/machines") {
         Ok(fleet) => fleet,
         // Without the store there is no fleet either, and only one of the two is the cause.
-        Err(_) if !quorum.has_majority() => Value::Null,
+        Err(_) if leader.is_none() => Value::Null,
         Err(failure) => {
             problems.push(format!("the fleet does not answer: {}", failure.message));
             Value::Null
@@ -77,22 +84,25 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
     };
     if !quorum.has_majority() {
         problems.push(format!("{quorum}: {}", quorum.advice()));
+    } else if leader.is_none() {
+        problems.push(
+            "the kv has no leader: an election takes a few seconds, if its members reach each other".into(),
+        );
     }
-    let states = kv.fleet("/fleet/v1/state").unwrap_or_default();
+    let states = if fleet.is_null() { Value::Null } else { kv.fleet("/fleet/v1/state").unwrap_or_default() };
     let units = states["states"].as_array().cloned().unwrap_or_default();
-    let leader = statuses.values().map(|status| status.leader).max().unwrap_or_default();
     let updates = if fleet.is_null() { Updates::default() } else { Updates::fetch(&kv) };
     let mut machines = Vec::new();
     for (machine, member) in &kept.members {
-        let own = Machine::load(context, machine).ok();
-        let state = own.as_ref().and_then(|machine| machine.state(LIMIT).ok());
+        let own = probed.get(machine).map(|it| &it.machine);
+        let state = probed.get(machine).and_then(|it| it.state);
         let status = statuses.get(machine);
         let vote = members.iter().find(|found| found.peer_urls.contains(&member.peer_url()));
         let id = member.machine.map(|id| id.simple().to_string()).unwrap_or_default();
         let registered = fleet["machines"].as_array().and_then(|all| all.iter().find(|it| it["id"] == *id));
         let in_fleet = registered.is_some();
         let is_there = member.worker || is_there(context, machine);
-        let diagnosis = own.as_ref().zip(state).and_then(|(own, state)| diagnosis::problem(own, state));
+        let diagnosis = own.zip(state).and_then(|(own, state)| diagnosis::problem(own, state));
         let diagnosis = diagnosis.map(|problem| format!("`{machine}`: {problem}"));
         if let Some(problem) = diagnosis.or_else(|| absence(name, machine, is_there, state)) {
             // Without a majority `rm` is no way out, and what to start is said above.
@@ -114,14 +124,14 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
                 None => "Unknown".to_owned(),
             },
             "Address": member.address,
-            "Kv": role(vote, status.map(|status| status.leader)),
+            "Kv": role(vote, leader),
             "Revision": status.map(|status| status.revision),
             "Fleet": in_fleet,
             "Draining": registered.is_some_and(|it| it["draining"] == true),
-            "Release": updates.release(&id, own.as_ref()),
+            "Release": updates.release(&id, own),
             "Update": updates.activity(&id),
             "Units": units.iter().filter(|unit| unit["machineID"] == *id).count(),
-            "CertificateDays": own.as_ref().and_then(|machine| days_left(context, &kept.name, machine)),
+            "CertificateDays": own.and_then(|machine| days_left(context, &kept.name, machine)),
         }));
     }
     let runs = |machine: &Value| machine["State"] == "Running";
@@ -129,13 +139,13 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
         problems
             .push(format!("the switch is gone: `rmachine cluster start {name}` plugs its machines in anew"));
     }
-    let strangers = members.iter().filter(|member| machine_of(&kept, member).is_none());
-    problems.extend(strangers.map(|member| unknown_member(name, member)));
-    let alarms = if quorum.has_majority() { kv.alarms().unwrap_or_default() } else { Vec::new() };
+    let unknown = members.iter().filter(|member| machine_of(&kept, member).is_none());
+    problems.extend(unknown.map(|member| unknown_member(name, member)));
+    let alarms = kv.alarms().unwrap_or_default();
     problems.extend(alarms.iter().map(|alarm| format!("alarm {alarm}")));
     let failed = units.iter().filter(|unit| unit["systemdActiveState"] == "failed");
     problems.extend(failed.map(|unit| format!("unit {} failed", unit["name"].as_str().unwrap_or_default())));
-    let leading = members.iter().find(|member| member.id == leader).map(|member| member.name.clone());
+    let leading = members.iter().find(|member| Some(member.id) == leader).map(|member| member.name.clone());
     Ok(json!({
         "Name": name,
         "Healthy": problems.is_empty() && leading.is_some(),

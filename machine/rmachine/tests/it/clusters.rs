@@ -22,6 +22,10 @@ struct Member {
     name: String,
     url: String,
     serves: bool,
+    /// The leader that it names, if not the real one.
+    stale_leader: Option<u64>,
+    /// Requests that a real member would have held until it had a leader.
+    held_requests: u32,
 }
 
 struct Demo {
@@ -64,7 +68,8 @@ impl Demo {
         let kept = cluster.members.get_mut(&name).expect("it was admitted");
         (kept.complete, kept.founder, kept.machine) = (true, true, Some(id));
         let number = u64::from(kept.address.octets()[3]);
-        let member = Member { name: text.into(), url: kept.peer_url(), serves };
+        let member =
+            Member { name: text.into(), url: kept.peer_url(), serves, stale_leader: None, held_requests: 0 };
         self.members.lock().expect("whole").insert(number, member);
         // Where no member serves, nothing listens.
         let port = if serves { self.serve(number) } else { 1 };
@@ -120,10 +125,11 @@ fn answer(members: &Members, own: u64, request: &Request) -> (u16, String) {
     let requested: Value = serde_json::from_str(&request.body).unwrap_or_default();
     let majority = members.values().filter(|it| it.serves).count() > members.len() / 2;
     let leader = members.iter().find(|(_, it)| it.serves).map_or(0, |(id, _)| *id);
-    let refused = || (503, json!({ "message": "etcdserver: no leader" }).to_string());
+    let stale_leader = members.get(&own).and_then(|member| member.stale_leader);
+    let majority = majority && stale_leader.is_none();
     match request.path.as_str() {
         "/v3/maintenance/status" => {
-            let leader = if majority { leader } else { 0 };
+            let leader = if majority { leader } else { stale_leader.unwrap_or(0) };
             let status = json!({
                 "header": { "member_id": own.to_string(), "revision": "7" }, "leader": leader.to_string(),
             });
@@ -145,7 +151,10 @@ fn answer(members: &Members, own: u64, request: &Request) -> (u16, String) {
         path if path.starts_with("/fleet/") && majority => {
             (200, json!({ "machines": [], "states": [], "units": [] }).to_string())
         }
-        _ => refused(),
+        _ => {
+            members.entry(own).and_modify(|member| member.held_requests += 1);
+            (503, json!({ "message": "etcdserver: no leader" }).to_string())
+        }
     }
 }
 
@@ -242,4 +251,43 @@ fn a_member_without_its_disk_names_its_replacement() {
     demo.refused(&["start", "c"], &[advice]);
     assert_eq!(demo.here.ok(&["ls"]).matches("its disk is gone").count(), 1);
     assert!(demo.here.run(&["status", "--cluster", "demo"]).out.contains(advice));
+}
+
+#[test]
+fn status_names_no_stale_leader_and_sends_nothing_that_waits_for_one() {
+    // The members are 10, 11 and 12; these are the leaders that they name.
+    for (machines, named, leader, problem) in [
+        (["a", "b!", "c!"], [12; 3], None, "1 of 3 kv members"),
+        (["a", "b!", "c!"], [10; 3], None, "1 of 3 kv members"),
+        (["a", "b", "c!"], [12; 3], None, "the kv has no leader"),
+        (["a", "b", "c"], [10, 11, 11], Some("b"), "the fleet does not answer"),
+    ] {
+        let demo = Demo::new(&machines);
+        for (member, id) in demo.members.lock().unwrap().values_mut().zip(named) {
+            member.stale_leader = Some(id);
+        }
+        let text = demo.here.run(&["status", "--cluster", "demo", "--format", "json"]).out;
+        let status: Value = serde_json::from_str(&text).unwrap();
+        assert_eq!(status["Leader"].as_str(), leader, "{text}");
+        assert!(status["Machines"][0]["Kv"] == "voter" && text.contains(problem), "{text}");
+        assert_eq!(demo.members.lock().unwrap()[&10].held_requests, 0, "{text}");
+    }
+}
+
+#[test]
+fn machines_that_a_recovery_detached_go_with_the_cluster_unless_they_were_released() {
+    let demo = Demo::new(&["a"]);
+    let create = |name| demo.here.ok(&["create", "-d", "none", "--url", crate::SILENT, name]);
+    std::fs::create_dir(demo.dir().join("detached")).unwrap();
+    for name in ["lost", "released", "replaced"] {
+        create(name);
+        let id = demo.here.ok(&["inspect", "-f", "{{.Id}}", name]);
+        std::fs::write(demo.dir().join("detached").join(id.trim()), "").unwrap();
+    }
+    demo.here.ok(&["cluster", "leave", "released"]);
+    demo.here.ok(&["rm", "-y", "replaced"]);
+    create("replaced");
+    demo.refused(&["cluster", "rm", "demo"], &["still has machines: a, lost\n"]);
+    demo.here.ok(&["cluster", "rm", "-f", "demo"]);
+    assert_eq!(demo.here.ok(&["ls", "-q"]).trim(), "released\nreplaced");
 }

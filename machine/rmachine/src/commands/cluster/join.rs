@@ -151,7 +151,7 @@ fn become_member(
         bring_up(context, machine, printer, READY_LIMIT)?;
     }
     daemons::start(machine, "systemctl stop kv.service; rm -rf /var/lib/kv", "true")?;
-    wait_until_voting(context, None, &plan, machine, printer)
+    wait_until_voting(context, &plan, machine, printer)
 }
 
 /// Saves the record with this attachment, and returns whether a local machine's network changes at its next start.

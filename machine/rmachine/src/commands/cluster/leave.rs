@@ -1,5 +1,7 @@
 //! `rmachine cluster leave`: a machine goes on alone, and what it ran moves to others first.
 
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -23,12 +25,18 @@ pub(super) fn leave(
     machines: &[MachineName],
     answer: Answer,
 ) -> Result<ExitCode, Failure> {
+    let mut marks = BTreeSet::new();
     for name in machines {
-        if Machine::load(context, name)?.record.host_options.cluster.is_none() {
+        let record = Machine::load(context, name)?.record;
+        let own_marks = cluster::detached::marks(context, record.id)?;
+        if record.host_options.cluster.is_none() && own_marks.is_empty() {
             return Err(Failure::new(format!("machine `{name}` is in no cluster")));
         }
+        marks.extend(own_marks);
     }
-    for departure in plan_departures(context, cluster::all(context)?, machines, answer)? {
+    let departures = plan_departures(context, cluster::all(context)?, machines, answer)?;
+    marks.into_iter().try_for_each(remove_file)?;
+    for departure in departures {
         for name in departure.machines() {
             leave_one(context, &departure, name)?;
         }
@@ -52,14 +60,16 @@ fn leave_one(context: &Context, departure: &Departure, name: &MachineName) -> Re
 pub(super) fn detach(context: &Context, name: &MachineName) -> Result<Machine, Failure> {
     let mut machine = Machine::load(context, name)?;
     // Its certificate was revoked: should the machine join again, it needs another.
-    for path in MEMBER.map(|file| machine.place.dir.join(file)) {
-        std::fs::remove_file(&path)
-            .or_else(|error| if error.kind() == std::io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
-            .map_err(|error| Failure::because(format!("could not remove {}", path.display()), &error))?;
-    }
+    MEMBER.iter().try_for_each(|file| remove_file(machine.place.dir.join(file)))?;
     machine.record.host_options.cluster = None;
     super::join::attach(context, &mut machine, Attachment::Detached)?;
     Ok(machine)
+}
+
+fn remove_file(path: PathBuf) -> Result<(), Failure> {
+    std::fs::remove_file(&path)
+        .or_else(|error| if error.kind() == std::io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+        .map_err(|error| Failure::because(format!("could not remove {}", path.display()), &error))
 }
 
 /// Waits until a machine's units have moved to others, if there are any.

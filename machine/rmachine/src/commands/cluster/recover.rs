@@ -88,6 +88,9 @@ pub(super) fn recover(context: &Context, args: &Recover) -> Result<ExitCode, Fai
             "hint: add those that still start with `rmachine cluster join {name} {}`",
             others.join(" ")
         );
+        eprintln!(
+            "hint: `rmachine cluster rm -f {name}` removes them too, except after `rmachine cluster leave NAME`"
+        );
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -138,7 +141,7 @@ fn restart(context: &Context, name: &MachineName, from: &MachineName) -> Result<
     let plan = Plan::of_one(name, from, Entry::Found);
     register(context, &plan, &machine, &printer)?;
     daemons::start(&machine, SET_ASIDE, BEGIN_WITH_IT)?;
-    wait_until_voting(context, None, &plan, &machine, &printer)?;
+    wait_until_voting(context, &plan, &machine, &printer)?;
     printer.step("serves the cluster's kv alone");
     let kv = Kv::of(context, name)?;
     for id in ids {
@@ -162,8 +165,9 @@ fn reset_membership(
     let mut kept = cluster::load(context, name)?;
     let before = kept.members.clone();
     let left = kept.restart_from(from, Uuid::new_v4().simple().to_string());
+    let ids: Vec<Uuid> = left.iter().filter_map(|name| before.get(name)?.machine).collect();
+    cluster::detached::add(context, name, &ids)?;
     cluster::save(context, &kept)?;
-    let ids = left.iter().filter_map(|name| before.get(name)?.machine).collect();
     Ok((left, ids))
 }
 
