@@ -1,5 +1,5 @@
-//! Builds a release of this checkout (`vm`, or `metal` if asked) as `cargo xtask image` does, for work
-//! on the image itself.
+//! Builds a release of this checkout (`vm`, or `metal` if named) as `cargo xtask image` does, for work
+//! on the image itself. A second argument names a directory of static programs to use instead of building them.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +10,14 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).parent().ok_or("images/ has no parent")?;
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| workspace.join("target"), PathBuf::from);
     let progress = |text: &str| eprintln!("{text}");
-    let programs = programs::build(workspace, &[], &progress)?;
+    let programs = match std::env::args_os().nth(2).map(PathBuf::from) {
+        Some(dir) => programs::Programs {
+            stage1: dir.join("hostos-stage1"),
+            hostbox: dir.join("hostbox"),
+            engine_shim: Some(dir.join("engine-shim")),
+        },
+        None => programs::build(workspace, &[], &progress)?,
+    };
     let metal = std::env::args().nth(1).is_some_and(|flavor| flavor == "metal");
     let flavor = if metal { Flavor::Metal } else { Flavor::Vm };
     let release = build(&Options::for_workspace(workspace, &target, flavor, programs), &progress)?;

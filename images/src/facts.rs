@@ -1,4 +1,4 @@
-//! What a build is made from: the commit and its date, for the programs to tell (`docker version`).
+//! What a build is made from: the commit and its date, for the programs to report (`docker version`).
 //!
 //! Both belong to the source, not to the moment or the machine, so the same source gives the same bytes.
 //! `RMACHINE_COMMIT` and `SOURCE_DATE_EPOCH` of the environment win; then git's word; then that of the
@@ -37,7 +37,7 @@ impl Facts {
         }
     }
 
-    /// Tells a cargo that is about to run.
+    /// Passes them to a cargo that is about to run.
     pub fn tell(&self, cargo: &mut Command) {
         cargo.env_remove(COMMIT).env_remove(TIME);
         if let Some(commit) = &self.commit {
@@ -92,8 +92,8 @@ mod tests {
         std::fs::write(dir.path().join(".commit"), "89abcdef0123456789abcdef0123456789abcdef 5\n").unwrap();
         let mut command = Command::new("true");
         parse("89abcdef0123456789abcdef0123456789abcdef 5", false).unwrap().tell(&mut command);
-        let told: Vec<_> = command.get_envs().filter_map(|(_, value)| value?.to_str()).collect();
-        assert_eq!(told, ["89abcdef0123", "5"]);
+        let values: Vec<_> = command.get_envs().filter_map(|(_, value)| value?.to_str()).collect();
+        assert_eq!(values, ["89abcdef0123", "5"]);
         if std::env::var_os("RMACHINE_COMMIT").is_none() {
             assert_eq!(Facts::of(dir.path()).commit.as_deref(), Some("89abcdef0123"));
         }

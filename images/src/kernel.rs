@@ -38,6 +38,8 @@ pub(crate) struct Kernel {
     pub(crate) root: Vec<Module>,
     /// For the initramfs too, loaded when an update is on trial.
     pub(crate) trial: Vec<Module>,
+    /// For the initramfs of boot disks, loaded in this order until the disk appears.
+    pub(crate) disk: Vec<Module>,
     /// Before network and config, in load order.
     pub(crate) early: Vec<Module>,
     /// After those, in load order.
@@ -91,12 +93,13 @@ pub(crate) fn take(
     let root = ordered(&wanted.root, &mut loaded)?;
     // Most boots do not load these, so later lists cannot rely on them.
     let trial = ordered(&wanted.trial, &mut loaded.clone())?;
+    let disk = ordered(&wanted.disk, &mut loaded.clone())?;
     let mut choose = |names| ordered(names, &mut loaded);
     let early = choose(&wanted.early)?;
     let late = choose(&wanted.late)?;
     let idle = choose(&wanted.idle)?;
     let spare = choose(&wanted.spare)?;
-    Ok(Kernel { release, image, root, trial, early, late, idle, spare, built_in })
+    Ok(Kernel { release, image, root, trial, disk, early, late, idle, spare, built_in })
 }
 
 /// Names of what other configurations have as modules and this kernel has inside.

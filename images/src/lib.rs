@@ -6,6 +6,7 @@
 
 mod cpio;
 mod facts;
+mod initramfs;
 pub mod kernel;
 mod loader;
 mod modinfo;

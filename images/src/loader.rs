@@ -10,9 +10,9 @@ use hostos_api::manifest::{BIOS_LOADER_FILE, EFI_LOADER_FILE, SHIM_FILE};
 use crate::package::{candidate, unpacked};
 use crate::{BuildError, Progress};
 
-/// What the script of `boot-disk` needs. The signed GRUB for UEFI has the same built in.
+/// What the script of `boot-disk` needs. The signed GRUB for UEFI has its own built in.
 const BIOS_MODULES: &str =
-    "biosdisk part_gpt fat normal linux loadenv test echo minicmd serial terminal sleep regexp";
+    "biosdisk part_gpt fat normal linux16 loadenv test echo minicmd serial terminal sleep regexp";
 
 /// The directory of that script: where the signed GRUB expects it, on the disk that was booted.
 const BIOS_PREFIX: &str = "(,gpt2)/EFI/debian";

@@ -1,17 +1,17 @@
 //! Reads the `.modinfo` section of a kernel module: `key=value` strings ended by zero bytes.
 
-/// What loading a module asks for first.
+/// What loading a module requests first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ModInfo {
     /// Modules it cannot do without.
     pub(crate) depends: Vec<String>,
     /// Modules to load before it, where they exist.
     pub(crate) soft_before: Vec<String>,
-    /// Patterns of what the kernel asks for when it needs this module, such as `rtnl-link-veth`.
+    /// Patterns of what the kernel requests when it needs this module, such as `rtnl-link-veth`.
     pub(crate) aliases: Vec<String>,
 }
 
-/// The facts of the module whose ELF file is `elf`; nothing if it is no such file.
+/// The facts of the module whose ELF file is `elf`; nothing if it is not an ELF file.
 pub(crate) fn parse(elf: &[u8]) -> Option<ModInfo> {
     let section = section(elf, ".modinfo")?;
     let mut info = ModInfo::default();

@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 
 use crate::{modinfo, packed};
 
-/// What a list file asks for, by section.
+/// What a list file requests, by section.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Wanted {
     pub(crate) root: Vec<String>,
     pub(crate) trial: Vec<String>,
+    pub(crate) disk: Vec<String>,
     pub(crate) early: Vec<String>,
     pub(crate) late: Vec<String>,
     pub(crate) idle: Vec<String>,
@@ -62,13 +63,14 @@ fn parse_list(text: &str) -> Result<Wanted, (usize, String)> {
         let word = line.split('#').next().unwrap_or_default().trim();
         match word {
             "" => {}
-            "[root]" | "[trial]" | "[early]" | "[late]" | "[idle]" | "[spare]" => {
+            "[root]" | "[trial]" | "[disk]" | "[early]" | "[late]" | "[idle]" | "[spare]" => {
                 section = Some(word.to_owned())
             }
             _ if word.starts_with('[') => return Err((index + 1, format!("there is no section {word}"))),
             name => match section.as_deref() {
                 Some("[root]") => wanted.root.push(modinfo::normal(name)),
                 Some("[trial]") => wanted.trial.push(modinfo::normal(name)),
+                Some("[disk]") => wanted.disk.push(modinfo::normal(name)),
                 Some("[early]") => wanted.early.push(modinfo::normal(name)),
                 Some("[late]") => wanted.late.push(modinfo::normal(name)),
                 Some("[idle]") => wanted.idle.push(modinfo::normal(name)),
@@ -173,7 +175,7 @@ const SIGNED: &[u8] = b"~Module signature appended~\n";
 const SIGNATURE_INFO: usize = 12;
 
 impl Module {
-    /// Takes the signature off, where nobody would refuse an unsigned module. Checking one costs an
+    /// Takes the signature off, for kernels that accept unsigned modules. Checking one costs an
     /// emulated processor ten milliseconds.
     pub(crate) fn unsigned(mut self) -> Self {
         let bare = || {
@@ -260,8 +262,18 @@ mod tests {
         signed.extend(SIGNED);
         assert_eq!(module(&signed).unsigned().content, b"ELF");
         assert_eq!(module(b"ELF").unsigned().content, b"ELF");
-        // A length that cannot be is no signature.
+        // An impossible length is not a signature.
         assert_eq!(module(SIGNED).unsigned().content, SIGNED);
+    }
+
+    #[test]
+    fn both_images_have_the_modules_of_ec2_and_of_a_kubelet() {
+        for text in [include_str!("../modules/vm.list"), include_str!("../modules/metal.list")] {
+            let list = parse_list(text).unwrap();
+            for name in ["ena", "nft_compat", "xt_conntrack", "ip_set"] {
+                assert!(list.early.iter().chain(&list.spare).any(|module| module == name), "{name}");
+            }
+        }
     }
 
     #[test]

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use ed25519_dalek::SigningKey;
 use hostos_api::manifest::{
-    FORMAT, Flavor, MANIFEST_FILE, Manifest, NEW_IDENTITY, ReleaseFile, SIGNATURE_FILE,
+    DISK_INITRAMFS_FILE, FORMAT, Flavor, MANIFEST_FILE, Manifest, NEW_IDENTITY, ReleaseFile, SIGNATURE_FILE,
 };
 use sha2::{Digest, Sha256};
 
@@ -18,7 +19,7 @@ use crate::programs::Programs;
 use crate::rootfs::{self, Identity, RootError};
 use crate::sign::{self, SignError};
 use crate::tree::{Node, Tree};
-use crate::{cpio, loader, squashfs};
+use crate::{initramfs, loader, squashfs};
 
 /// What every boot needs: a console for the last words, an end instead of a hang after a panic, and
 /// no timer check, which fails at times under an emulated CPU.
@@ -168,11 +169,15 @@ fn assemble(
     progress("compressing the root");
     let root = squashfs::write(&root, options.date).map_err(BuildError::Squashfs)?;
     progress("compressing the initramfs");
-    let initramfs = initramfs(&kernel, &options.programs, root)?;
+    let path = &options.programs.stage1;
+    let stage1 = fs::read(path).map_err(|source| BuildError::Read { path: path.clone(), source })?;
+    let initramfs = initramfs::with_root(&kernel, &stage1, root).map_err(BuildError::Compress)?;
+    let for_disks = initramfs::for_disks(&kernel, &stage1).map_err(BuildError::Compress)?;
     let mut contents = BTreeMap::from([
         (PXE_SCRIPT.to_owned(), pxe_script().into_bytes()),
         (KERNEL_FILE.to_owned(), kernel.image),
         (INITRAMFS_FILE.to_owned(), initramfs),
+        (DISK_INITRAMFS_FILE.to_owned(), for_disks),
     ]);
     contents.extend(loader);
     let manifest = Manifest {
@@ -190,24 +195,6 @@ fn assemble(
     write(&options.output, &contents, &manifest, &key)
         .map_err(|source| BuildError::Write { path: options.output.clone(), source })?;
     Ok(Release { dir: options.output.clone(), manifest, components })
-}
-
-fn initramfs(kernel: &Kernel, programs: &Programs, root: Vec<u8>) -> Result<Vec<u8>, BuildError> {
-    let path = &programs.stage1;
-    let stage1 = fs::read(path).map_err(|source| BuildError::Read { path: path.clone(), source })?;
-    let mut tree = Tree::default();
-    tree.char_device("dev/console", 0o600, 5, 1);
-    tree.dir("newroot", 0o755);
-    tree.dir("proc", 0o755);
-    tree.dir("sys", 0o755);
-    tree.file("init", 0o755, stage1);
-    tree.file("modules/load", 0o644, rootfs::load_list(&kernel.root).into_bytes());
-    tree.file("modules/load.trial", 0o644, rootfs::load_list(&kernel.trial).into_bytes());
-    for module in kernel.root.iter().chain(&kernel.trial) {
-        tree.file(&format!("modules/{}", module.path), 0o644, module.content.clone());
-    }
-    tree.file("root.squashfs", 0o644, root);
-    zstd::bulk::compress(&cpio::write(&tree), 19).map_err(BuildError::Compress)
 }
 
 /// How much each file of programs, and all modules together, contribute to the root.
@@ -263,9 +250,7 @@ fn write(
 
 /// Puts `fresh` where `output` is. A reader sees the old or the new, or for an instant neither.
 fn replace(fresh: &Path, output: &Path) -> io::Result<()> {
-    let mut permissions = fs::metadata(fresh)?.permissions();
-    std::os::unix::fs::PermissionsExt::set_mode(&mut permissions, 0o755);
-    fs::set_permissions(fresh, permissions)?;
+    fs::set_permissions(fresh, fs::Permissions::from_mode(0o755))?;
     if output.exists() {
         let old = output.with_extension("old");
         let _ = fs::remove_dir_all(&old);
@@ -278,14 +263,14 @@ fn replace(fresh: &Path, output: &Path) -> io::Result<()> {
 
 fn write_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = File::create(path)?;
+    // Whatever the umask: packages and web servers take the files as they are.
+    file.set_permissions(fs::Permissions::from_mode(0o644))?;
     file.write_all(bytes)?;
     file.sync_all()
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt;
-
     use super::*;
     use crate::modules::Module;
 
@@ -304,6 +289,7 @@ mod tests {
             image: vec![7; 100_000],
             root: vec![module("loop"), module("squashfs")],
             trial: vec![module("softdog")],
+            disk: vec![module("virtio_blk")],
             early: vec![module("virtio_net")],
             late: vec![module("bridge")],
             idle: vec![module("veth")],
@@ -348,7 +334,9 @@ mod tests {
         let first = assemble(&first, kernel(), Vec::new(), &|_| {}).unwrap();
         let second = assemble(&second, kernel(), Vec::new(), &|_| {}).unwrap();
         let mut names: Vec<_> = first.manifest.files.keys().map(String::as_str).collect();
-        assert_eq!(names, [PXE_SCRIPT, INITRAMFS_FILE, KERNEL_FILE]);
+        assert_eq!(names, [PXE_SCRIPT, DISK_INITRAMFS_FILE, INITRAMFS_FILE, KERNEL_FILE]);
+        let initramfs = fs::read(first.dir.join(INITRAMFS_FILE)).unwrap();
+        assert!(initramfs[hostos_api::manifest::ROOT_OFFSET as usize..].starts_with(b"hsqs"));
         names.extend([MANIFEST_FILE, SIGNATURE_FILE]);
         for name in names {
             let read = |release: &Release| fs::read(release.dir.join(name)).unwrap();

@@ -153,7 +153,7 @@ fn add_programs(programs: &Programs, tree: &mut Tree) -> Result<(), RootError> {
     Ok(())
 }
 
-/// The names under which `hostbox` does something: it is asked itself, so that the two cannot differ.
+/// The names under which `hostbox` does something: it lists them itself, so that the two cannot differ.
 fn applets(hostbox: &Path) -> Result<Vec<String>, RootError> {
     let output = Command::new(hostbox)
         .arg("--list")

@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
+use hostos_api::manifest::{DISK_INITRAMFS_FILE, ROOT_OFFSET};
 use sha2::{Digest, Sha256};
 use update_core::{BootState, Slot, environment_block};
 
 use crate::fat::{Node, Plan, Volume};
-use crate::layout::{self, COMMAND_LINE, CONFIG, ENVIRONMENT, INITRAMFS, KERNEL, MANIFEST, MIB};
+use crate::layout::{self, COMMAND_LINE, CONFIG, ENVIRONMENT, INITRAMFS, KERNEL, MANIFEST, MIB, ROOT};
 use crate::release::CHUNK;
 use crate::{DiskError, Extent, MINIMUM_SIZE, Medium, Release, gpt};
 
@@ -71,7 +72,13 @@ impl<M: Medium> BootDisk<M> {
         Release::new(Path::new(""), manifest.ok_or(DiskError::EmptySlot(slot))?)
     }
 
-    /// The release in a slot, after comparing kernel and initramfs with its manifest.
+    /// Where the root filesystem of a slot is.
+    pub fn root(&self, slot: Slot) -> Result<Extent, DiskError> {
+        let file = self.file(slot, ROOT)?;
+        Ok(Extent { start: file.start + ROOT_OFFSET, size: file.size.saturating_sub(ROOT_OFFSET) })
+    }
+
+    /// The release in a slot, after comparing its files with its manifest.
     pub fn verify(&self, slot: Slot) -> Result<Release, DiskError> {
         let release = self.release(slot)?;
         self.compare(slot, &release).map(|()| release)
@@ -132,7 +139,8 @@ pub(crate) fn plan_slot(slot: Slot, release: &Release) -> Result<Plan, DiskError
     let command_line = environment_block(&[("cmdline", manifest.cmdline.clone())], 1024)?;
     slot_volume(slot).plan(&[
         Node::Reserved(KERNEL, release.size_of(&manifest.kernel)?),
-        Node::Reserved(INITRAMFS, release.size_of(&manifest.initramfs)?),
+        Node::Reserved(INITRAMFS, release.size_of(DISK_INITRAMFS_FILE)?),
+        Node::Reserved(ROOT, release.size_of(&manifest.initramfs)?),
         Node::File(COMMAND_LINE, &command_line),
         Node::File(MANIFEST, release.manifest_bytes()),
     ])
@@ -143,6 +151,7 @@ pub(crate) fn verify_payload(release: &Release) -> Result<(), DiskError> {
 }
 
 /// The large files of a slot, each with its name in the release.
-fn payload(release: &Release) -> [(&'static str, &str); 2] {
-    [(KERNEL, &release.manifest().kernel), (INITRAMFS, &release.manifest().initramfs)]
+fn payload(release: &Release) -> [(&'static str, &str); 3] {
+    let [kernel, initramfs, root] = release.slot_files();
+    [(KERNEL, kernel), (INITRAMFS, initramfs), (ROOT, root)]
 }

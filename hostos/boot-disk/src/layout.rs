@@ -48,6 +48,8 @@ pub(crate) const CONFIG: &str = "config.ign";
 
 pub(crate) const KERNEL: &str = "vmlinuz";
 pub(crate) const INITRAMFS: &str = "initrd";
+/// The release's whole initramfs, of which a boot disk uses only the root filesystem.
+pub(crate) const ROOT: &str = "root";
 pub(crate) const MANIFEST: &str = "manifest";
 pub(crate) const COMMAND_LINE: &str = "cmdline";
 

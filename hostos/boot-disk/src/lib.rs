@@ -5,7 +5,7 @@
 //! | --- | --- | --- | --- |
 //! | 1 | 1 | GRUB's core for BIOS | at installation |
 //! | 2 | 32 | FAT: shim, GRUB, its script and environment block | at installation; later one sector of the block |
-//! | 3, 4 | 256 each | FAT: slots A and B with kernel, initramfs and manifest | whole, by an update |
+//! | 3, 4 | 256 each | FAT: slots A and B with kernel, initramfs, root and manifest | whole, by an update |
 //! | 5 | the rest | ext4: the machine's state | by the machine |
 //!
 //! Every change takes effect with one last sector, written after all others are synced: sector 0 for an installation,

@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn qemu_finds_no_fault_in_a_disk() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("disk.qcow2");
         for size in [1, 20_000_000_000, 9 << 40] {
             for offsets in [vec![], vec![0, size / 2, size - 1]] {
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn qemu_reads_what_was_written_where_it_was_written() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let (path, raw) = (dir.path().join("disk.qcow2"), dir.path().join("disk.raw"));
         // Over the end of a cluster, over the end of a second-level table, and over what was written.
         let writes = [(CLUSTER as u64 - 3, b"abcdef"), ((PER_TABLE * CLUSTER) as u64 - 2, b"ghijkl")];

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use hostos_api::manifest::{BIOS_LOADER_FILE, FORMAT, MANIFEST_FILE, Manifest};
+use hostos_api::manifest::{DISK_INITRAMFS_FILE, FORMAT, MANIFEST_FILE, Manifest};
 use hostos_api::update::ReleaseId;
 use sha2::{Digest, Sha256};
 use update_core::Version;
@@ -87,7 +87,13 @@ impl Release {
 
     /// Fails for a release that predates boot disks: it has no loader, and could not end its own trial.
     pub fn check_bootable(&self) -> Result<(), DiskError> {
-        self.size_of(BIOS_LOADER_FILE).map(drop)
+        self.size_of(DISK_INITRAMFS_FILE).map(drop)
+    }
+
+    /// The files that an update needs: the kernel, the loader's initramfs, and the initramfs with the root.
+    #[must_use]
+    pub fn slot_files(&self) -> [&str; 3] {
+        [&self.manifest.kernel, DISK_INITRAMFS_FILE, &self.manifest.initramfs]
     }
 
     pub(crate) fn size_of(&self, name: &str) -> Result<u64, DiskError> {

@@ -5,7 +5,8 @@ use std::fs;
 use std::path::Path;
 
 use hostos_api::manifest::{
-    BIOS_LOADER_FILE, EFI_LOADER_FILE, FORMAT, Flavor, MANIFEST_FILE, Manifest, ReleaseFile, SHIM_FILE,
+    BIOS_LOADER_FILE, DISK_INITRAMFS_FILE, EFI_LOADER_FILE, FORMAT, Flavor, MANIFEST_FILE, Manifest,
+    ReleaseFile, SHIM_FILE,
 };
 use sha2::{Digest, Sha256};
 
@@ -16,7 +17,7 @@ pub fn release(dir: &Path, version: &str) -> Result<Release, DiskError> {
     let content = |name: &str, count| format!("{name} {version}\n").repeat(count).into_bytes();
     let mut contents =
         vec![("vmlinuz", content("kernel", 3000)), ("initrd.zst", content("initramfs", 20_000))];
-    for name in [BIOS_LOADER_FILE, SHIM_FILE, EFI_LOADER_FILE] {
+    for name in [DISK_INITRAMFS_FILE, BIOS_LOADER_FILE, SHIM_FILE, EFI_LOADER_FILE] {
         contents.push((name, zstd::bulk::compress(&content(name, 300), 1)?));
     }
     fs::create_dir_all(dir)?;

@@ -1,5 +1,5 @@
 //! How a machine gets at directories of the workstation: FUSE's messages over a virtio-serial port, one port for each
-//! directory. The kernel of the machine asks, a file server on the workstation answers, and a program on the machine
+//! directory. The kernel of the machine sends requests, a file server on the workstation answers, and a program on the machine
 //! (`hostos-directories`) carries the messages between the kernel and the port.
 //!
 //! A port is a stream that outlives both ends, so each session begins anew:
@@ -46,7 +46,7 @@ pub const OPCODE_CAN_INVALIDATE: u32 = 0xffff_0002;
 pub const NOTICE_INVALID_NAME: i32 = 3;
 
 /// A notice for the machine's program instead of its kernel: a file was changed on the workstation. Its path below the
-/// mount follows the header. The program sets the file's time of change to [`NOTICE_TIME`], which tells all who watch
+/// mount follows the header. The program sets the file's time of change to [`NOTICE_TIME`], which notifies all who watch
 /// the file on the machine; the server knows that time and changes nothing.
 pub const NOTICE_CHANGED: i32 = 1000;
 

@@ -2,7 +2,7 @@
 //! [`PORT_NAME`], written by `hostos-init`, read by `rmachine`.
 //!
 //! The port is one way for now. A reader skips lines it does not understand, so a newer machine can
-//! tell an older `rmachine` more than it knows. Nothing secret ever travels here.
+//! report more than an older `rmachine` knows. Nothing secret ever travels here.
 
 pub mod directories;
 pub mod manifest;
@@ -84,8 +84,8 @@ pub enum Report {
         /// One sentence.
         message: String,
     },
-    /// The kernel must be started with other arguments than it was: the machine restarts now, and whoever
-    /// starts it gives it these. It asks once; nothing of its config is applied before.
+    /// The kernel must be started with other arguments than it was: the machine restarts now, and what
+    /// starts it gives it these. It is sent once; nothing of its config is applied before.
     Restart {
         /// Words that the command line must have.
         should_exist: Vec<String>,
@@ -94,7 +94,7 @@ pub enum Report {
     },
     /// The machine is going down in an orderly way.
     Stopping {
-        /// Who asked: `power button`, `systemctl poweroff`, …
+        /// The origin: `power button`, `systemctl poweroff`, …
         reason: String,
     },
 }

@@ -17,6 +17,12 @@ pub const FORMAT: u32 = 1;
 /// Among [`Manifest::features`]: machines take a new identity from [`crate::FW_CFG_IDENTITY`].
 pub const NEW_IDENTITY: &str = "new-identity";
 
+/// The initramfs that the boot loader loads. It has disk drivers instead of the root.
+pub const DISK_INITRAMFS_FILE: &str = "initrd-disk.zst";
+
+/// Where the root filesystem begins in [`Manifest::initramfs`], in releases that have a [`DISK_INITRAMFS_FILE`].
+pub const ROOT_OFFSET: u64 = 124;
+
 /// GRUB for BIOS, compressed with zstd: its boot sector, then its core image.
 pub const BIOS_LOADER_FILE: &str = "grub-bios.zst";
 

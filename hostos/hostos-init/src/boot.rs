@@ -226,7 +226,7 @@ async fn accompany(
             identity::name_machine(network.hostname().as_deref());
             report_network(reporter, &network);
         }
-        // Time servers that cannot be reached yet would be asked ever less.
+        // Time servers that cannot be reached yet would be queried ever less often.
         clock::keep_right(network.ask_time_servers()).await;
     };
     let ready = async {
@@ -239,7 +239,8 @@ async fn accompany(
         if let Ok(Err(error)) = task::spawn_blocking(load_idle_modules).await {
             reporter.warn(format!("{}: {DAMAGED}", failure::sentence(&error)));
         }
-        if on_disk {
+        // A machine with a boot disk reads its root from the slot.
+        if on_disk && own_disk::boot().is_none() {
             free_root_memory().await;
         }
         std::future::pending::<()>().await;
@@ -311,8 +312,8 @@ async fn wait_for_daemons(
     address: IpAddr,
     events: &mut mpsc::UnboundedReceiver<UnitEvent>,
 ) -> Result<(), Failure> {
-    let asked = expected.iter().filter(|unit| !units::NOTIFYING.contains(unit));
-    let mut coming: JoinSet<_> = asked.map(|unit| answers(unit, address)).collect();
+    let polled = expected.iter().filter(|unit| !units::NOTIFYING.contains(unit));
+    let mut coming: JoinSet<_> = polled.map(|unit| answers(unit, address)).collect();
     let mut waiting = expected.to_vec();
     let end = tokio::time::Instant::now() + DAEMON_LIMIT;
     while let Some(first) = waiting.first() {

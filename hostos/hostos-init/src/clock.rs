@@ -14,7 +14,7 @@ use x509_parser::pem::parse_x509_pem;
 /// clock shows, and certificates are judged by that.
 const BEFORE_FETCH: Duration = Duration::from_secs(3);
 
-/// What this machine's engine shows its clients; whoever made the machine put it there.
+/// What this machine's engine shows its clients; the machine's creator put it there.
 const CERTIFICATE: &str = "/etc/docker/server.pem";
 
 /// Exists while the clock is known to be right; systemd-timesyncd's file.

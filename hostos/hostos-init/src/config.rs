@@ -1,6 +1,6 @@
 //! Finds the machine's Ignition config and has it applied, on the first boot only.
 //!
-//! A state disk may come into another machine: a copy, an import, one that was renamed. Whoever did that says so with a
+//! A state disk may come into another machine: a copy, an import, one that was renamed. That is announced with a
 //! second config, of nothing but the new identity, and that one is applied whenever it is another than the last.
 
 use std::fs;
@@ -113,7 +113,7 @@ pub(crate) fn apply() -> Result<Outcome, ConfigError> {
     found.map_or(Ok(Outcome::None), apply_source)
 }
 
-/// Becomes another machine, if that is asked for and not done yet.
+/// Becomes another machine, if that is requested and not done yet.
 fn take_identity() -> Result<Outcome, ConfigError> {
     let file = Path::new(FIRMWARE).join(FW_CFG_IDENTITY).join("raw");
     let Some(source) = hostos_provision::from_fw_cfg(&file)? else { return Ok(Outcome::Before) };

@@ -20,9 +20,9 @@ use crate::report::Reporter;
 use crate::state::State;
 use crate::{failure, keep, own_disk, system};
 
-const ASKED: &str = "/var/lib/hostos/kernel-arguments-asked";
+const REQUESTED: &str = "/var/lib/hostos/kernel-arguments-asked";
 
-/// Asks for a start with the arguments, or says why that would be of no use. `wanted` is the whole
+/// Requests a start with the arguments, or says why that would be of no use. `wanted` is the whole
 /// command line that would be right.
 pub(crate) fn request(
     reporter: &Reporter,
@@ -42,7 +42,7 @@ pub(crate) fn request(
                 .to_owned(),
         );
     }
-    if Path::new(ASKED).exists() {
+    if Path::new(REQUESTED).exists() {
         return failure(
             "the config wants other kernelArguments than this kernel runs with, and restarting did not bring them: \
              whatever starts this machine has to be told"
@@ -53,7 +53,7 @@ pub(crate) fn request(
     if has_loader && let Err(error) = own_disk::set_kernel_arguments(arguments) {
         return failure::failure(Stage::Ignition, &error, "change the kernelArguments of the config");
     }
-    if let Err(error) = keep::replace(Path::new(ASKED), "asked\n") {
+    if let Err(error) = keep::replace(Path::new(REQUESTED), "asked\n") {
         return failure(format!("cannot note on the state disk that the machine restarts: {error}"));
     }
     println!("rmachine: restarting once, for the kernelArguments that the config wants");
@@ -69,8 +69,8 @@ pub(crate) fn request(
     system::end(RebootMode::RB_AUTOBOOT)
 }
 
-/// The arguments are right: a config to come may ask anew.
+/// The arguments are right: a later config may request others.
 pub(crate) fn settled() {
     // Mostly there is none.
-    let _ = fs::remove_file(ASKED);
+    let _ = fs::remove_file(REQUESTED);
 }

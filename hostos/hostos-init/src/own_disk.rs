@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
-use std::time::{Duration, Instant};
 
 use boot_disk::device::{Device, state_partition};
 use boot_disk::{BootDisk, DiskError};
@@ -11,27 +10,13 @@ use hostos_api::Report;
 use hostos_config::KernelArguments;
 use hostos_provision::Source;
 use hostos_stage1::drivers::Drivers;
+use hostos_stage1::own_disk::{OwnDiskError, find, wait_for};
 use update_core::{Boot, Outcome, kernel_argument, paths};
 
-use crate::{keep, state_disk};
-
-/// USB disks and RAID controllers take their time.
-const APPEAR_TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+use crate::keep;
 
 static COMMAND_LINE: LazyLock<String> =
     LazyLock::new(|| fs::read_to_string("/proc/cmdline").unwrap_or_default());
-
-/// Why the boot disk cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum OwnDiskError {
-    #[error(
-        "the boot disk did not appear: attach it by virtio or NVMe, or use the metal image, which has more drivers"
-    )]
-    Missing,
-    #[error("cannot prepare the boot disk {}", .0.display())]
-    Prepare(PathBuf, #[source] DiskError),
-}
 
 /// What the loader passed on; `None` if the kernel came from outside.
 pub(crate) fn boot() -> Option<Boot> {
@@ -44,36 +29,15 @@ pub(crate) fn unit() -> Option<&'static str> {
     boot().map(|_| "hostos-update.service").or_else(install)
 }
 
-/// Waits for the boot disk, and returns its state partition.
+/// Grows the boot disk, and returns its state partition.
 pub(crate) fn prepare(boot: &Boot) -> Result<PathBuf, OwnDiskError> {
+    let (path, disk) = wait_for(|| find(boot))?;
+    adopt(&path, disk).map_err(|error| OwnDiskError::Unusable(path.clone(), error))?;
+    // Twice: a config drive may sit behind a controller that gets its driver only now.
     let mut drivers = Drivers::default();
-    let (path, disk) = wait_for(|| {
-        drivers.load_missing();
-        find(boot)
-    })?;
-    adopt(&path, disk).map_err(|error| OwnDiskError::Prepare(path.clone(), error))?;
-    // A config drive may sit behind the controller that has just got its driver.
+    drivers.load_missing();
     drivers.load_missing();
     wait_for(|| Some(state_partition(&path)).filter(|partition| partition.exists()))
-}
-
-fn wait_for<T>(mut attempt: impl FnMut() -> Option<T>) -> Result<T, OwnDiskError> {
-    let start = Instant::now();
-    while start.elapsed() < APPEAR_TIMEOUT {
-        if let Some(found) = attempt() {
-            return Ok(found);
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
-    Err(OwnDiskError::Missing)
-}
-
-fn find(boot: &Boot) -> Option<(PathBuf, BootDisk<Device>)> {
-    state_disk::disks(Path::new("/sys/block")).into_iter().find_map(|name| {
-        let path = Path::new("/dev").join(name);
-        let disk = open(&path).ok()?;
-        (disk.state().ok()?.disk == boot.disk).then_some((path, disk))
-    })
 }
 
 fn adopt(path: &Path, mut disk: BootDisk<Device>) -> Result<(), DiskError> {

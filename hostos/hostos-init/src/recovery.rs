@@ -1,6 +1,6 @@
 //! A shell on the serial console of a machine that cannot start, on request.
 //!
-//! It is asked for by the kernel argument `rmachine.recovery=1`: in `rmachine create --qemu-cmdline`, in
+//! It is requested by the kernel argument `rmachine.recovery=1`: in `rmachine create --qemu-cmdline`, in
 //! a PXE script, or in the config's own `kernelArguments`. A file would not do, as a config that fails
 //! writes none; and nothing that runs on the machine can set it. Without it, nobody who can reach the
 //! console gets in.
@@ -16,7 +16,7 @@ use nix::unistd::Pid;
 
 const ARGUMENT: &str = "rmachine.recovery";
 
-/// Whether the command line asks for it.
+/// Whether the command line requests it.
 pub(crate) fn is_wanted(command_line: &str) -> bool {
     let mut value = command_line.split_whitespace().filter_map(|word| {
         let (key, value) = word.split_once('=').unwrap_or((word, "1"));
@@ -25,7 +25,7 @@ pub(crate) fn is_wanted(command_line: &str) -> bool {
     value.next_back().is_some_and(|value| ["1", "yes", "true", "on"].contains(&value))
 }
 
-/// Runs a shell until it ends, if one is asked for.
+/// Runs a shell until it ends, if one is requested.
 pub(crate) fn offer() {
     if !is_wanted(&std::fs::read_to_string("/proc/cmdline").unwrap_or_default()) {
         return;

@@ -1,4 +1,4 @@
-//! Tells the one who made the machine how far it is, on the virtio-serial port, without ever waiting
+//! Reports the progress of the boot to the machine's creator, on the virtio-serial port, without ever waiting
 //! for a reader.
 
 use std::fs::{self, File, OpenOptions};
@@ -16,7 +16,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use crate::system::uptime_ms;
 
-/// More lines than a boot has; when nobody reads, further ones are dropped.
+/// More lines than a boot has; without a reader, further ones are dropped.
 const QUEUE: usize = 256;
 
 /// A port that exists appears within this time.

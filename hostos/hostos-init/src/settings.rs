@@ -15,7 +15,7 @@ const PARAMETERS: &str = "/proc/sys";
 
 /// Many parameters come with a module or an interface that is made once the machine is ready.
 const APPEAR_WITHIN: Duration = Duration::from_secs(120);
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Sets what an earlier boot has left, before there is a network. What a config brings only now follows with
 /// [`apply`].
@@ -48,7 +48,7 @@ pub(crate) fn apply(reporter: &Reporter) {
 fn apply_when_there(mut missing: Parameters, reporter: &Reporter) {
     let end = Instant::now() + APPEAR_WITHIN;
     loop {
-        thread::sleep(LOOK_EVERY);
+        thread::sleep(POLL_INTERVAL);
         let failed = missing.apply(Path::new(PARAMETERS), |_| {});
         if failed.is_empty() {
             return;

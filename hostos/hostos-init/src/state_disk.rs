@@ -15,9 +15,10 @@ use ext4_format::{BLOCK_SIZE, FormatError, Options};
 use hostos_api::STATE_DISK;
 use hostos_api::state_format::{self, UNFORMATTED as MARK};
 use hostos_stage1::mounts::{MountError, mount_at};
+use hostos_stage1::own_disk::{OwnDiskError, disks};
 use nix::mount::MsFlags;
 
-use crate::own_disk::{self, OwnDiskError};
+use crate::own_disk;
 
 /// What is looked at to call a disk blank, at its start and at its end.
 const BLANK: usize = 128 * 1024;
@@ -67,7 +68,7 @@ pub(crate) fn mount(at: &Path) -> Result<Option<StateDisk>, DiskError> {
     let Some((device, fresh)) = found else { return Ok(None) };
     check_format(&device)?;
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOATIME;
-    // What nobody uses need not be written with zeros: on a disk image that would take space.
+    // Unused blocks need not be written with zeros: on a disk image that would take space.
     let data = Some("noinit_itable,errors=remount-ro");
     mount_at(Some(&device), at, Some("ext4"), flags, data)?;
     let size = size_of(&device).unwrap_or(0);
@@ -112,16 +113,6 @@ fn find_or_make(class: &Path) -> Result<Option<(PathBuf, bool)>, DiskError> {
         fs::read_to_string(class.join(name).join("serial")).is_ok_and(|serial| serial.trim() == STATE_DISK)
     });
     ours.map(device).map(use_or_make).transpose()
-}
-
-/// Disks and partitions in the order of their names; no loop devices, no memory disks.
-pub(crate) fn disks(class: &Path) -> Vec<String> {
-    let Ok(entries) = fs::read_dir(class) else { return Vec::new() };
-    let mut names: Vec<_> =
-        entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
-    names.retain(|name| !["loop", "ram", "zram", "sr", "fd", "dm-"].iter().any(|no| name.starts_with(no)));
-    names.sort();
-    names
 }
 
 /// The superblock of an ext4 filesystem.

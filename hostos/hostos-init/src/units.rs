@@ -55,7 +55,7 @@ fn options() -> Options {
 /// Exists once presets were applied. A power cut before that has them applied again.
 const PRESETS_APPLIED: &str = "/var/lib/hostos/presets-applied";
 
-/// Links enabled units where a config or the image asks for it: once, so that what an administrator
+/// Links enabled units where a config or the image requests it: once, so that what an administrator
 /// disables stays so. `fresh` says that a config was applied just now.
 pub(crate) fn apply_presets(fresh: bool) {
     let mark = Path::new(PRESETS_APPLIED);

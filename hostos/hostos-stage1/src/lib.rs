@@ -8,6 +8,7 @@ pub mod drivers;
 pub mod loopdev;
 pub mod modules;
 pub mod mounts;
+pub mod own_disk;
 pub mod root;
 pub mod watchdog;
 

@@ -49,6 +49,11 @@ pub struct LoopDevice {
 
 /// Binds `file` to the next free loop device, read-only.
 pub fn attach_read_only(file: &Path) -> io::Result<LoopDevice> {
+    attach_range(file, 0, 0)
+}
+
+/// Binds `size` bytes from `offset` of a file or disk; a size of 0 means all the rest.
+pub(crate) fn attach_range(file: &Path, offset: u64, size: u64) -> io::Result<LoopDevice> {
     let backing = File::open(file)?;
     let control = OpenOptions::new().read(true).write(true).open("/dev/loop-control")?;
     // SAFETY: this ioctl takes no argument and returns a number.
@@ -58,7 +63,8 @@ pub fn attach_read_only(file: &Path) -> io::Result<LoopDevice> {
     }
     let path = PathBuf::from(format!("/dev/loop{number}"));
     let device = File::open(&path)?;
-    let config = config_for(&backing);
+    let mut config = config_for(&backing);
+    (config.info.offset, config.info.sizelimit) = (offset, size);
     // SAFETY: `config` is a whole `struct loop_config` that outlives the call.
     if unsafe { libc::ioctl(device.as_raw_fd(), LOOP_CONFIGURE, &raw const config) } < 0 {
         return Err(io::Error::last_os_error());
@@ -67,7 +73,7 @@ pub fn attach_read_only(file: &Path) -> io::Result<LoopDevice> {
 }
 
 impl LoopDevice {
-    /// Has what is read from it read for itself alone. A page of a program costs the unpacking of its block;
+    /// Turns read-ahead off. A page of a program costs the unpacking of its block;
     /// reading ahead would have the next block unpacked as well, for nothing.
     pub fn read_nothing_ahead(&self) -> io::Result<()> {
         let name = self.path.file_name().unwrap_or_default();

@@ -7,11 +7,12 @@ use std::ffi::CString;
 use std::path::Path;
 use std::time::Duration;
 
-use hostos_stage1::{INIT, ROOT_IMAGE, loopdev, modules, mounts, root, watchdog};
+use hostos_stage1::{INIT, ROOT_IMAGE, loopdev, modules, mounts, own_disk, root, watchdog};
 use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
 use nix::sys::reboot::{RebootMode, reboot};
 use nix::unistd::execv;
+use update_core::Boot;
 
 fn main() {
     if std::process::id() != 1 {
@@ -33,8 +34,11 @@ fn boot() -> Result<Infallible, Box<dyn Error>> {
             .map_err(|error| format!("cannot arm the watchdog: {error}"))?;
     }
     modules::load_list(Path::new("/modules"), Path::new("/modules/load")).map_err(explain_secure_boot)?;
-    let device = loopdev::attach_read_only(Path::new(ROOT_IMAGE))
-        .map_err(|error| format!("cannot bind {ROOT_IMAGE} to a loop device: {error}"))?;
+    let device = match Boot::parse(&std::fs::read_to_string("/proc/cmdline")?) {
+        Some(boot) => own_disk::attach_root(&boot, Path::new("/modules"))?,
+        None => loopdev::attach_read_only(Path::new(ROOT_IMAGE))
+            .map_err(|error| format!("cannot bind {ROOT_IMAGE} to a loop device: {error}"))?,
+    };
     // Only slower without.
     let _ = device.read_nothing_ahead();
     let new = Path::new("/newroot");

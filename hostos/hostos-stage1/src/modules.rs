@@ -45,6 +45,11 @@ pub fn load_list(tree: &Path, list: &Path) -> Result<usize, LoadModulesError> {
 /// Loads one module file; false if the kernel has it already.
 pub fn load(path: &Path) -> Result<bool, LoadModulesError> {
     let fail = |source| LoadModulesError::Load { path: path.to_owned(), source };
+    // The kernel would notice too, but only after the file was unpacked and read.
+    let name = path.file_stem().unwrap_or_default().to_string_lossy().replace('-', "_");
+    if fs::read(format!("/sys/module/{name}/initstate")).is_ok_and(|state| state == b"live\n") {
+        return Ok(false);
+    }
     let file = File::open(path).map_err(fail)?;
     match finit_module(&file, c"", ModuleInitFlags::empty()) {
         Ok(()) => Ok(true),

@@ -26,6 +26,9 @@ const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_secs(120);
 /// For swarm tasks to leave a drained machine.
 const TASK_TIMEOUT: Duration = Duration::from_secs(60);
+/// Longer than PID 1 waits for its daemons.
+const BOOT_TIMEOUT: Duration = Duration::from_secs(150);
+const BOOT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) struct Daemon<'a> {
     host: &'a Host,
@@ -53,11 +56,23 @@ impl<'a> Daemon<'a> {
         std::fs::create_dir_all(&directory).context(paths::STATE_DIRECTORY)?;
         let changes = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC)?;
         changes.add_watch(&directory, AddWatchFlags::IN_MOVED_TO)?;
+        // The health check of a trial waits for the boot itself, with its own deadline.
+        if !self.watchdog_runs {
+            self.wait_for_boot();
+        }
         loop {
             let pause = self.round()?;
             // An interrupted wait and an empty queue both just lead to the next round.
             let _ = poll(&mut [PollFd::new(changes.as_fd(), PollFlags::POLLIN)], pause.as_millis() as u16);
             let _ = changes.read_events();
+        }
+    }
+
+    /// An earlier round would slow the boot down, and could take a half-started machine as the baseline of an update.
+    fn wait_for_boot(&self) {
+        let start = Instant::now();
+        while !self.host.path(paths::BOOT_REPORT).exists() && start.elapsed() < BOOT_TIMEOUT {
+            std::thread::sleep(BOOT_POLL_INTERVAL);
         }
     }
 

@@ -96,7 +96,7 @@ fn install(host: &Host, args: &Install, line: &str) -> Result<String> {
 
     let offer = Offer::open(host, &release_address(args, line)?, None)?;
     let manifest = offer.release.manifest();
-    offer.fetch(host, &manifest.files.keys().collect::<Vec<_>>())?;
+    offer.fetch(host, &manifest.files.keys().map(String::as_str).collect::<Vec<_>>())?;
     let kernel_arguments = [lasting_arguments(line, &manifest.cmdline), args.append_karg.clone()].concat();
     let options = InstallOptions { kernel_arguments, config, format_state: keeps_state };
     let write = || {

@@ -44,21 +44,20 @@ impl Offer {
 
     /// Puts it into the spare slot.
     pub(crate) fn stage(&self, updater: &mut Updater<'_>, urgency: Urgency) -> Result<()> {
-        let (host, manifest) = (updater.host, self.release.manifest());
-        updater
-            .stage(&self.release, urgency, || self.fetch(host, &[&manifest.kernel, &manifest.initramfs]))?;
+        let host = updater.host;
+        updater.stage(&self.release, urgency, || self.fetch(host, &self.release.slot_files()))?;
         remove_download(host);
         Ok(())
     }
 
     /// Makes these files of the manifest available in the release's directory.
-    pub(crate) fn fetch(&self, host: &Host, names: &[&String]) -> Result<()> {
+    pub(crate) fn fetch(&self, host: &Host, names: &[&str]) -> Result<()> {
         if !is_url(&self.address) {
             return Ok(());
         }
         let (dir, files) = (self.release.dir(), &self.release.manifest().files);
         fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
-        let missing = |name: &&String| {
+        let missing = |name: &&str| {
             files[*name].size.saturating_sub(fs::metadata(dir.join(name)).map_or(0, |file| file.len()))
         };
         check_room(dir, names.iter().map(missing).fold(RESERVE, u64::saturating_add))?;

@@ -37,6 +37,8 @@ pub(crate) struct Updater<'a> {
     record: Record,
     boot: Boot,
     disk: BootDisk<Device>,
+    /// The spare slot was written and read back during this access.
+    spare_is_verified: bool,
     _lock: File,
 }
 
@@ -52,6 +54,7 @@ impl<'a> Updater<'a> {
             record: Record::load(host)?,
             boot,
             disk,
+            spare_is_verified: false,
             _lock: lock,
         })
     }
@@ -147,6 +150,7 @@ impl<'a> Updater<'a> {
             fetch()?;
             self.change(|record| record.pending = None)?;
             self.disk.write_slot(self.boot.slot.other(), release)?;
+            self.spare_is_verified = true;
         }
         self.change(|record| {
             record.pending = Some(Pending { release: release.id(), urgency });
@@ -192,7 +196,9 @@ impl<'a> Updater<'a> {
 
     /// Has the next boot try the pending update, unless its slot was damaged while it waited.
     pub(crate) fn arm(&mut self, baseline: Baseline, trial: Trial) -> Result<Phase> {
-        if self.disk.verify(self.boot.slot.other()).ok().map(|release| release.id()) != self.pending() {
+        let spare = self.boot.slot.other();
+        let found = if self.spare_is_verified { self.disk.release(spare) } else { self.disk.verify(spare) };
+        if found.ok().map(|release| release.id()) != self.pending() {
             return self.record_damage().map(|()| Phase::Steady);
         }
         // Mostly there is none.

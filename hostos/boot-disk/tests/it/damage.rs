@@ -29,7 +29,7 @@ fn a_changed_byte_in_a_slot_is_found() {
     medium.write_at(b"!", Extent::of_slot(Slot::A).start + 200_000).unwrap();
     assert!(matches!(
         BootDisk::open(medium).unwrap().verify(Slot::A),
-        Err(DiskError::DamagedSlot(_, "initrd"))
+        Err(DiskError::DamagedSlot(_, "root"))
     ));
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use boot_disk::Release;
 use hostos_api::manifest::MANIFEST_FILE;
 use hostos_api::update::Status;
 use machine_ssh::Session;
@@ -13,7 +14,7 @@ use crate::machine::Machine;
 
 const UPLOAD: &str = "/var/lib/hostos/update/upload";
 const STATUS_TIMEOUT: Duration = Duration::from_secs(15);
-const POLL_INTERVAL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// For the upload, and for each later step. It covers three tries that end by the watchdog.
 const STEP_TIMEOUT: Duration = Duration::from_secs(40 * 60);
 
@@ -45,6 +46,9 @@ pub(super) fn upgrade(job: &mut Job<'_>) -> Result<(), Failure> {
 }
 
 fn upload(job: &Job<'_>) -> Result<(), Failure> {
+    let release = Release::open(&job.image.dir)
+        .and_then(|release| release.check_bootable().map(|()| release))
+        .map_err(|error| Failure::because("the image cannot be used", &error))?;
     run_as_root(&job.machine, &format!("rm -rf {UPLOAD} && mkdir -p {UPLOAD}"))?;
     let mut target = target(&job.machine)?;
     target.user = "root".into();
@@ -52,9 +56,9 @@ fn upload(job: &Job<'_>) -> Result<(), Failure> {
         let failed = |error| Failure::because("could not copy the image", &error);
         let session = Session::connect(&target).await.map_err(|error| ssh_failure(&error))?;
         let files = session.files().await.map_err(failed)?;
-        for path in [job.image.kernel(), job.image.initramfs(), job.image.dir.join(MANIFEST_FILE)] {
+        for name in release.slot_files().into_iter().chain([MANIFEST_FILE]) {
             job.context.cancel().check()?;
-            files.upload(&path, UPLOAD, false).await.map_err(failed)?;
+            files.upload(&release.dir().join(name), UPLOAD, false).await.map_err(failed)?;
         }
         Ok(())
     };

@@ -1,0 +1,79 @@
+//! Finds the disk that the machine booted from, and the root in its slot.
+//!
+//! The boot loader reads slowly, so it loads an initramfs without the root. The root is read from the slot as it is
+//! needed, which is safe because the running slot is never written.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use boot_disk::device::Device;
+use boot_disk::{BootDisk, DiskError};
+use update_core::Boot;
+
+use crate::loopdev::{self, LoopDevice};
+use crate::modules;
+
+/// USB disks and RAID controllers take their time.
+const APPEAR_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Why the boot disk cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum OwnDiskError {
+    /// No disk has the id that the loader passed on.
+    #[error(
+        "the boot disk did not appear: attach it by virtio or NVMe, or use the metal image, which has more drivers"
+    )]
+    Missing,
+    /// It cannot be read or written.
+    #[error("cannot use the boot disk {}", .0.display())]
+    Unusable(PathBuf, #[source] DiskError),
+}
+
+/// Binds the root of the booted slot to a loop device. Loads drivers from the directory `tree` until the disk appears.
+pub fn attach_root(boot: &Boot, tree: &Path) -> Result<LoopDevice, OwnDiskError> {
+    let drivers = fs::read_to_string(tree.join("load.disk")).unwrap_or_default();
+    for driver in drivers.lines().take_while(|_| find(boot).is_none()) {
+        // A driver for another hypervisor refuses to load.
+        let _ = modules::load(&tree.join(driver));
+    }
+    let (path, disk) = wait_for(|| find(boot))?;
+    // On the whole disk: an open partition would keep PID 1 from growing the partition table.
+    disk.root(boot.slot)
+        .and_then(|root| Ok(loopdev::attach_range(&path, root.start, root.size)?))
+        .map_err(|error| OwnDiskError::Unusable(path, error))
+}
+
+/// The boot disk and its device, if the kernel has found it yet.
+#[must_use]
+pub fn find(boot: &Boot) -> Option<(PathBuf, BootDisk<Device>)> {
+    disks(Path::new("/sys/block")).into_iter().find_map(|name| {
+        let path = Path::new("/dev").join(name);
+        let disk = BootDisk::open(Device::open(&path).ok()?).ok()?;
+        (disk.state().ok()?.disk == boot.disk).then_some((path, disk))
+    })
+}
+
+/// Repeats `attempt` for as long as a disk may take to appear.
+pub fn wait_for<T>(mut attempt: impl FnMut() -> Option<T>) -> Result<T, OwnDiskError> {
+    let start = Instant::now();
+    while start.elapsed() < APPEAR_TIMEOUT {
+        if let Some(found) = attempt() {
+            return Ok(found);
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Err(OwnDiskError::Missing)
+}
+
+/// The sorted names of the block devices in the sysfs directory `class`, without virtual devices and CD drives.
+#[must_use]
+pub fn disks(class: &Path) -> Vec<String> {
+    let Ok(entries) = fs::read_dir(class) else { return Vec::new() };
+    let mut names: Vec<_> =
+        entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+    names.retain(|name| !["loop", "ram", "zram", "sr", "fd", "dm-"].iter().any(|no| name.starts_with(no)));
+    names.sort();
+    names
+}
