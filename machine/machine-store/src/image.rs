@@ -173,6 +173,7 @@ impl Image {
 
     /// Reads every byte again and compares it with the manifest.
     pub fn verify(&self) -> Result<(), ImageError> {
+        self.check_manifest()?;
         // Whatever the outcome, the old verdict no longer counts.
         let _ = fs::remove_file(self.dir.join(STAMP));
         for (name, file) in &self.manifest.files {
@@ -194,9 +195,20 @@ impl Image {
 
     /// Believes an earlier [`Self::verify`] when no file changed since.
     fn check_quickly(&self) -> Result<(), ImageError> {
+        self.check_manifest()?;
         let stamp: Option<BTreeMap<String, FileStamp>> =
             fs::read(self.dir.join(STAMP)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
         if stamp.is_some() && stamp == self.stamps().ok() { Ok(()) } else { self.verify() }
+    }
+
+    /// The id holds the digest that the manifest had when the image was added.
+    fn check_manifest(&self) -> Result<(), ImageError> {
+        let (bytes, manifest) = read_manifest(&self.dir)?;
+        if id_of(&manifest, &bytes) == self.id {
+            return Ok(());
+        }
+        let what = "it has changed since the image was added".into();
+        Err(ImageError::Damaged { path: self.dir.join(MANIFEST_FILE), what })
     }
 
     fn stamps(&self) -> Result<BTreeMap<String, FileStamp>, ImageError> {
@@ -395,6 +407,11 @@ mod tests {
         let source = dir.path().join("release");
         release(&source, b"one");
         let image = Image::add(&store, &source).expect("added");
+        let manifest = image.dir.join(MANIFEST_FILE);
+        let text = fs::read_to_string(&manifest).expect("a manifest");
+        fs::write(&manifest, text.replace("quiet", "debug")).expect("changed");
+        assert!(Image::find(&store, &image.id).is_err());
+        fs::write(&manifest, text).expect("restored");
         fs::write(image.kernel(), b"two").expect("damaged");
         assert!(Image::find(&store, &image.id).is_err());
         fs::remove_file(image.kernel()).expect("removed");
