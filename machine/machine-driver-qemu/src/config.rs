@@ -148,7 +148,7 @@ pub struct QemuConfig {
     /// Further words for the kernel command line.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cmdline: String,
-    /// What the machine's config wants of it, once the machine has asked.
+    /// What the machine's config wants of it, once the machine has reported it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kernel_arguments: Option<KernelArguments>,
     /// Directories of this workstation that it sees.

@@ -1,4 +1,4 @@
-//! The driver itself: starts QEMU, asks it, ends it.
+//! The driver itself: starts, queries and stops QEMU.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -279,7 +279,7 @@ impl Driver for QemuDriver {
             Ok(Some(qmp)) => qmp,
             Ok(None) => return Ok(State::Stopped),
             Err(QmpError::TimedOut { .. }) => return Ok(State::Timeout),
-            Err(error) => return Err(DriverError::failed("could not ask QEMU").source(error)),
+            Err(error) => return Err(DriverError::failed("could not query QEMU").source(error)),
         };
         let status = check_identity(&mut qmp, place, left())
             .and_then(|()| Ok(qmp.execute("query-status", json!({}), left())?));
@@ -288,7 +288,7 @@ impl Driver for QemuDriver {
             Err(IdentityError::Foreign(uuid)) => Err(foreign(place, &uuid)),
             Err(IdentityError::Qmp(QmpError::Closed)) => Ok(State::Stopped),
             Err(IdentityError::Qmp(QmpError::TimedOut { .. })) => Ok(State::Timeout),
-            Err(IdentityError::Qmp(error)) => Err(DriverError::failed("could not ask QEMU").source(error)),
+            Err(IdentityError::Qmp(error)) => Err(DriverError::failed("could not query QEMU").source(error)),
         }
     }
 

@@ -3,14 +3,14 @@
 //! Only QEMU's `-append` can give them, and QEMU reads it when it starts, not when the machine resets. So
 //! a machine that finds them missing on its first boot says which and goes down (`hostos-init` has its
 //! side of it); they are kept in the machine's configuration, and QEMU is started again with them, now
-//! and every time from then on. It happens once: a machine that asks again is not started a third time.
+//! and every time from then on. It happens once: a machine that repeats it is not started a third time.
 
 use hostos_config::KernelArguments;
 use machine_core::driver::{DriverError, ErrorKind, Event, Session};
 
 use crate::config::QemuConfig;
 
-/// Keeps what a machine asks for.
+/// Keeps what a machine requests.
 pub(crate) fn accept(
     config: &mut QemuConfig,
     session: &Session<'_>,

@@ -1,7 +1,7 @@
 //! Machines as QEMU processes of this user: no daemon, no root, nothing listening but on loopback.
 //!
 //! A machine is a directory: a disk, a config, sockets, logs. QEMU is started detached in it, with
-//! relative names only, so the directory can move. Who runs is told by QEMU itself: it answers on the
+//! relative names only, so the directory can move. QEMU itself reports whether it runs: it answers on the
 //! machine's socket with the machine's UUID. A pid alone proves nothing.
 //!
 //! Deliberately not here: keys, certificates, ssh, the store's records.

@@ -17,7 +17,7 @@ use crate::files;
 /// How our QEMUs are started, as it stands in their command line.
 const PID_OPTION: &[u8] = b"\0-pidfile\0qemu.pid\0";
 
-/// A QEMU of ours, with the start time that tells it from a later process of the same number.
+/// A QEMU of ours, with the start time that distinguishes it from a later process of the same number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Process {
     pid: i32,

@@ -1,5 +1,5 @@
 //! QEMU's control protocol: one JSON object a line, replies matched to commands, events kept for
-//! whoever asks. Every call has a limit.
+//! the caller. Every call has a limit.
 //!
 //! A socket's path may be longer than the kernel takes, so it is reached through its directory.
 
@@ -16,7 +16,7 @@ use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, UnixAddr, connect, socket};
 use serde_json::{Value, json};
 
-/// Why QEMU did not do as it was told.
+/// Why a command to QEMU failed.
 #[derive(Debug, thiserror::Error)]
 pub enum QmpError {
     /// The socket cannot be used.
@@ -56,7 +56,7 @@ pub struct Qmp {
 }
 
 impl Qmp {
-    /// Connects to a socket in a directory; nothing when nobody listens there.
+    /// Connects to a socket in a directory; `None` if it has no listener.
     pub fn connect(dir: &Path, socket_name: &str, limit: Duration) -> Result<Option<Self>, QmpError> {
         let deadline = Instant::now() + limit;
         let Some(stream) = open(dir, socket_name, deadline, limit)? else { return Ok(None) };
@@ -75,7 +75,7 @@ impl Qmp {
         Ok(Some(qmp))
     }
 
-    /// Tells QEMU to do something and waits for its reply.
+    /// Sends a command and waits for its reply.
     pub fn execute(&mut self, command: &str, arguments: Value, limit: Duration) -> Result<Value, QmpError> {
         self.next_id += 1;
         let id = self.next_id;
@@ -184,7 +184,7 @@ fn open(
         match connect(fd.as_raw_fd(), &address) {
             Ok(()) => break,
             Err(Errno::ENOENT | Errno::ECONNREFUSED | Errno::ENOTSOCK) => return Ok(None),
-            // Its queue is full: others ask as well.
+            // Its queue is full: there are other clients.
             Err(Errno::EAGAIN | Errno::EINTR) if Instant::now() < deadline => {
                 thread::sleep(Duration::from_millis(5));
             }

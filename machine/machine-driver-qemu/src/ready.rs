@@ -1,6 +1,6 @@
 //! Waiting for a machine to say that it is ready.
 //!
-//! Nothing is polled but the user's wish to give up: the kernel tells when the report or the console
+//! Nothing is polled but cancellation: the kernel signals when the report or the console
 //! grows, and QEMU's socket closes when it ends.
 
 use std::fs::File;
@@ -62,7 +62,7 @@ pub(crate) fn wait(
                     format!("machine `{}` went down before it was ready: {reason}", session.place.name),
                 ));
             }
-            // It only asks; QEMU ends when it goes down.
+            // This is only a request; QEMU ends when it goes down.
             Phase::Restarting { should_exist, should_not_exist } if ended => {
                 return Ok(Outcome::Restart(KernelArguments {
                     should_exist: should_exist.clone(),

@@ -44,13 +44,13 @@ impl Stage {
             must_run::skip("qemu-system-x86_64 is not installed");
             return None;
         }
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let store = Store::at(dir.path()).expect("a store");
         let image = Image::add(&store, &source).expect("an image").id;
         let name = "m1".parse().expect("a name");
         let place =
             Place { store: store.root().to_owned(), dir: store.machine(&name), name, id: Uuid::new_v4() };
-        store.make_dir(&place.dir).expect("the machine's folder");
+        store.make_dir(&place.dir).expect("the machine's directory");
         Some(Self { _dir: dir, place, image })
     }
 
@@ -121,11 +121,11 @@ fn a_panic_is_told_with_the_kernels_own_words() {
     });
     let (error, _) = stage.failure(driver, IGNITION, READY_LIMIT);
     let after = panicked.join().expect("watched").elapsed();
-    println!("told {after:?} after the panic");
+    println!("reported {after:?} after the panic");
     assert_eq!(error.kind, ErrorKind::Guest);
     assert!(error.message.contains("Kernel panic"), "{error}");
     assert!(!error.evidence.is_empty());
-    assert!(after < Duration::from_secs(3), "told {after:?} after the panic");
+    assert!(after < Duration::from_secs(3), "reported {after:?} after the panic");
 }
 
 #[test]
@@ -175,7 +175,7 @@ fn a_qemu_whose_folder_was_removed_by_hand_is_found_by_the_disk_it_holds() {
         Session { place: &stage.place, observer: &Quiet, cancel: &cancel, ready_limit: READY_LIMIT };
     driver.create(&session, IGNITION).expect("made");
     driver.start(&session).expect("started");
-    assert_eq!(machine_driver_qemu::sweep_orphans(&stage.place.dir), 0, "its folder is there");
+    assert_eq!(machine_driver_qemu::sweep_orphans(&stage.place.dir), 0, "its directory is there");
     std::fs::remove_dir_all(&stage.place.dir).expect("removed by hand");
     assert_eq!(machine_driver_qemu::sweep_orphans(&stage.place.dir), 1);
     assert_eq!(machine_driver_qemu::sweep_orphans(&stage.place.dir), 0);
@@ -189,7 +189,7 @@ fn a_machine_gets_what_it_was_promised_at_its_next_start() {
     let session =
         Session { place: &stage.place, observer: &Quiet, cancel: &cancel, ready_limit: READY_LIMIT };
     driver.create(&session, IGNITION).expect("made");
-    let ask = |command: &str| {
+    let query = |command: &str| {
         let qmp = machine_driver_qemu::Qmp::connect(&stage.place.dir, "query.sock", Duration::from_secs(5));
         let mut qmp = qmp.expect("it answers").expect("it runs");
         qmp.execute(command, serde_json::json!({}), Duration::from_secs(5)).expect("an answer")
@@ -197,13 +197,13 @@ fn a_machine_gets_what_it_was_promised_at_its_next_start() {
     driver.start(&session).expect("started");
     let change = machine_core::resources::Change { memory: Some(768), cpus: Some(2), disk: Some(3000) };
     driver.change_resources(&session, &change).expect("fine");
-    assert_eq!(ask("query-memory-size-summary")["base-memory"], 512 << 20, "it runs as it was started");
+    assert_eq!(query("query-memory-size-summary")["base-memory"], 512 << 20, "it runs as it was started");
     driver.kill(&session).expect("off");
     driver.start(&session).expect("started");
-    assert_eq!(ask("query-memory-size-summary")["base-memory"], 768 << 20);
-    assert_eq!(ask("query-cpus-fast").as_array().map(Vec::len), Some(2));
-    assert_eq!(ask("query-block")[0]["inserted"]["image"]["virtual-size"], 3_000_000_000_u64);
-    assert_eq!(ask("query-status")["status"], "running");
+    assert_eq!(query("query-memory-size-summary")["base-memory"], 768 << 20);
+    assert_eq!(query("query-cpus-fast").as_array().map(Vec::len), Some(2));
+    assert_eq!(query("query-block")[0]["inserted"]["image"]["virtual-size"], 3_000_000_000_u64);
+    assert_eq!(query("query-status")["status"], "running");
     driver.wait_ready(&session).expect("its filesystem is as it was");
     driver.remove(&session).expect("removed");
 }

@@ -16,7 +16,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::{PublicKey, ReleaseError};
 
-/// Told the bytes that are there and those there will be.
+/// Called with the bytes received and the bytes expected.
 pub type Progress<'a> = &'a dyn Fn(u64, u64);
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(20);
@@ -256,7 +256,7 @@ mod tests {
     const KERNEL: &[u8] = &[7; 300_000];
 
     /// A web server with these files. It breaks the first answer with a kernel off in the middle, and keeps the ranges
-    /// it was asked for.
+    /// it was requested.
     struct Server {
         url: String,
         ranges: Arc<Mutex<Vec<String>>>,

@@ -8,7 +8,7 @@ use ring::signature::{ED25519, UnparsedPublicKey};
 pub(crate) const DER_HEAD: [u8; 12] =
     [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
 
-/// The text is no key.
+/// The text is not a key.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this is not an ed25519 public key in PEM")]
 pub struct KeyError;

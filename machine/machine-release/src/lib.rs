@@ -22,7 +22,7 @@ pub enum ReleaseError {
     /// No server, no answer, or one that broke off too often.
     #[error("could not fetch {url}")]
     Unreachable {
-        /// What was asked for.
+        /// What was requested.
         url: String,
         /// Why.
         #[source]
@@ -31,7 +31,7 @@ pub enum ReleaseError {
     /// The server has something else to say.
     #[error("the server answers {status} for {url}")]
     Refused {
-        /// What was asked for.
+        /// What was requested.
         url: String,
         /// Its status.
         status: u16,
@@ -39,12 +39,12 @@ pub enum ReleaseError {
     /// An answer that cannot be a release, such as the page of a proxy.
     #[error("{url} is not a release: {reason}")]
     NotARelease {
-        /// What was asked for.
+        /// What was requested.
         url: String,
         /// What is wrong with it.
         reason: String,
     },
-    /// Signed by somebody else, or changed afterwards.
+    /// Signed with another key, or changed afterwards.
     #[error("the release at {0} is not signed with the expected key")]
     Signature(String),
     /// A file that was changed or damaged on its way.
