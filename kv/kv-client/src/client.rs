@@ -5,7 +5,7 @@ use std::{
     future::Future,
     sync::{
         Arc,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -51,6 +51,8 @@ struct Inner {
     names: Vec<String>,
     channels: Vec<Channel>,
     current: AtomicUsize,
+    /// See [`Client::prefer_first`].
+    prefers_first: AtomicBool,
     config: Config,
 }
 
@@ -79,7 +81,8 @@ impl Client {
             .map(|e| connect::channel(e, &config))
             .collect::<std::result::Result<_, _>>()?;
         let names = config.endpoints.clone();
-        Ok(Self { inner: Arc::new(Inner { names, channels, current: AtomicUsize::new(0), config }) })
+        let (current, prefers_first) = Default::default();
+        Ok(Self { inner: Arc::new(Inner { names, channels, current, prefers_first, config }) })
     }
 
     /// A client of only the `index`th endpoint, for status calls and the like.
@@ -92,6 +95,7 @@ impl Client {
                 names: vec![names[at].clone()],
                 channels: vec![channels[at].clone()],
                 current: AtomicUsize::new(0),
+                prefers_first: AtomicBool::new(false),
                 config: config.clone(),
             }),
         }
@@ -132,7 +136,7 @@ impl Client {
         }
     }
 
-    /// The connection calls go to at present, whether anybody is there or not. See [`Client::pinned`].
+    /// The connection calls go to at present, reachable or not. See [`Client::pinned`].
     #[must_use]
     pub fn channel(&self) -> Channel {
         self.inner.channels[self.inner.current.load(Ordering::Relaxed) % self.inner.channels.len()].clone()
@@ -144,7 +148,20 @@ impl Client {
 
     /// From now on calls go to the next endpoint.
     pub(crate) fn move_on(&self) {
-        self.inner.current.fetch_add(1, Ordering::Relaxed);
+        if !self.inner.prefers_first.load(Ordering::Relaxed) {
+            self.inner.current.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Stays with the first endpoint, through elections too, until it is unreachable or a call runs out of time.
+    /// For a member on the caller's machine: during an election, the next endpoint may be the leader that was lost.
+    pub fn prefer_first(&self) {
+        self.inner.prefers_first.store(true, Ordering::Relaxed);
+        self.inner.current.store(0, Ordering::Relaxed);
+    }
+
+    fn prefer_none(&self) {
+        self.inner.prefers_first.store(false, Ordering::Relaxed);
     }
 
     /// Makes a call, on another endpoint when one does not serve, until the request timeout.
@@ -163,6 +180,7 @@ impl Client {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
                 Ok(Err(status)) => status,
                 Err(_) => {
+                    self.prefer_none();
                     self.move_on();
                     return Err(Error::Timeout(limit));
                 }
@@ -170,12 +188,16 @@ impl Client {
             if !worth_another_try(kind, &status) {
                 return Err(status.into());
             }
+            if never_sent(&status) {
+                self.prefer_none();
+            }
             self.move_on();
             failed += 1;
             let round = self.inner.channels.len() as u32;
             let pause =
                 if failed.is_multiple_of(round) { pause_after(failed / round) } else { Duration::ZERO };
             if Instant::now() + pause >= end {
+                self.prefer_none();
                 return Err(Error::NoEndpoint {
                     tried: self.inner.names.join(", "),
                     last: with_causes(&status),
@@ -339,7 +361,7 @@ pub fn never_sent(status: &Status) -> bool {
     false
 }
 
-/// What a call that failed says, and what was the matter below it: "transport error" alone helps nobody.
+/// What a call that failed says, and what was the matter below it: "transport error" alone is of no help.
 pub(crate) fn with_causes(status: &Status) -> String {
     let mut text = status.message().to_owned();
     let mut cause = status.source();
