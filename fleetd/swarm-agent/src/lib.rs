@@ -63,6 +63,8 @@ pub struct Config {
 struct Agent {
     config: Config,
     engine: Engine,
+    /// Set while the stream of its events is broken.
+    engine_down: watch::Sender<bool>,
     store: MachineStore,
     /// `None` until the store has answered.
     assignments: watch::Sender<Option<Assignments>>,
@@ -76,6 +78,7 @@ struct Agent {
 pub async fn run(config: Config, client: kv_client::Client) {
     let agent = Arc::new(Agent {
         engine: Engine::new(&config.engine_socket),
+        engine_down: watch::Sender::default(),
         store: MachineStore::new(client.clone(), &config.machine),
         assignments: watch::Sender::default(),
         networks: watch::Sender::default(),

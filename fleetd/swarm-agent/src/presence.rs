@@ -53,6 +53,7 @@ async fn describe(agent: &Agent, latest: watch::Sender<Option<Presence>>) {
             description: info.into_description(),
             addr: agent.config.address.to_string(),
             data_path_addr: agent.config.data_address.to_string(),
+            ..Presence::default()
         };
         latest.send_if_modified(|latest| latest.replace(presence) != *latest);
         sleep(REFRESH).await;
@@ -60,10 +61,12 @@ async fn describe(agent: &Agent, latest: watch::Sender<Option<Presence>>) {
 }
 
 async fn announce(agent: &Agent, client: &Client, mut changes: watch::Receiver<Option<Presence>>) {
+    let mut engine = agent.engine_down.subscribe();
     loop {
         let lease = retry(|| client.lease(LEASE)).await;
         while !lease.is_lost() {
-            let presence = changes.borrow_and_update().clone();
+            let engine_down = *engine.borrow_and_update();
+            let presence = changes.borrow_and_update().clone().map(|it| Presence { engine_down, ..it });
             if let Some(presence) = presence
                 && let Err(error) = agent.store.announce(&presence, lease.id()).await
             {
@@ -74,6 +77,7 @@ async fn announce(agent: &Agent, client: &Client, mut changes: watch::Receiver<O
             tokio::select! {
                 _ = lease.lost() => {}
                 _ = changes.changed() => {}
+                _ = engine.changed() => {}
             }
         }
     }

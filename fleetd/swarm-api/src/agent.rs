@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ContainerSpec, Driver, Labels, NodeDescription, PortConfig, ResourceRequirements, TaskState};
 
-/// What a machine publishes on its lease. The node is ready while this exists.
+/// What a machine publishes on its lease. The node is in contact while this exists.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Presence {
@@ -15,6 +15,8 @@ pub struct Presence {
     pub addr: String,
     /// Where VXLAN packets go; `addr` when empty.
     pub data_path_addr: String,
+    /// The engine does not answer: the node keeps its tasks, whose containers run on, but gets no new ones.
+    pub engine_down: bool,
 }
 
 /// All that a machine needs to run a task. Only `desired` ever changes. When the assignment is deleted, the

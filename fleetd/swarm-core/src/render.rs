@@ -176,6 +176,7 @@ pub fn node(state: &State, machine: &str, node: &NodeRecord) -> Node {
     let (node_state, message) = match presence {
         None => (NodeState::Unknown, ""),
         Some(_) if state.is_down(machine) => (NodeState::Down, "heartbeat failure"),
+        Some(presence) if presence.engine_down => (NodeState::Unknown, "the engine does not answer"),
         Some(_) if state.availability(machine) != node.spec.availability => {
             (NodeState::Ready, "drained through fleet")
         }

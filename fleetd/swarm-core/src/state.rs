@@ -114,6 +114,11 @@ impl State {
         self.presences.get(machine).or_else(|| Some(&self.health.get(machine)?.last_presence))
     }
 
+    /// Whether a machine is in contact and its engine answers.
+    pub fn can_start_tasks(&self, machine: &str) -> bool {
+        self.presences.get(machine).is_some_and(|presence| !presence.engine_down)
+    }
+
     /// Whether the leader has given a machine up, or it was removed.
     pub fn is_down(&self, machine: &str) -> bool {
         !self.nodes.contains_key(machine)

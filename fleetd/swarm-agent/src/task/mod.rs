@@ -50,11 +50,16 @@ pub(crate) async fn supervise(agent: &Arc<Agent>) {
         if let Err(error) = supervisor.follow_engine().await {
             tracing::debug!(%error, "waiting for the engine");
         }
+        supervisor.set_engine_down(true);
         tokio::time::sleep(RETRY).await;
     }
 }
 
 impl Supervisor<'_> {
+    fn set_engine_down(&self, down: bool) {
+        self.agent.engine_down.send_if_modified(|known| std::mem::replace(known, down) != down);
+    }
+
     /// Returns when the engine is gone.
     async fn follow_engine(&mut self) -> Result<()> {
         let engine = &self.agent.engine;
@@ -62,6 +67,7 @@ impl Supervisor<'_> {
         let request = Request::get(format!("/events?filters={}", task_filter(None)));
         let mut events = JsonLines::new(engine.stream(request).await?);
         let containers = engine.task_containers(None).await?;
+        self.set_engine_down(false);
         self.distribute(containers.into_keys().collect());
         // Events were missed.
         self.inputs.values().for_each(|input| input.send_modify(|_| {}));

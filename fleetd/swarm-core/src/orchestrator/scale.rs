@@ -98,7 +98,7 @@ fn cover_nodes(
 
 /// Whether a global service gets a new task on a machine.
 pub(super) fn accepts_tasks(state: &State, machine: &str, constraints: &[Constraint]) -> bool {
-    state.presences.contains_key(machine)
+    state.can_start_tasks(machine)
         && state.availability(machine) == Availability::Active
         && state.satisfies(machine, constraints)
 }

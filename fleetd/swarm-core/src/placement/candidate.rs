@@ -43,7 +43,9 @@ impl Reservation {
         sums
     }
 
-    fn minus(self, other: Self) -> Self {
+    /// What is left, at least nothing.
+    #[must_use]
+    pub fn minus(self, other: Self) -> Self {
         Self {
             nano_cpus: self.nano_cpus.saturating_sub(other.nano_cpus),
             memory: self.memory.saturating_sub(other.memory),
@@ -64,7 +66,7 @@ impl From<&swarm_api::Resources> for Reservation {
 #[derive(Clone, Debug)]
 pub struct Candidate<'a> {
     pub node: Attributes<'a>,
-    /// Whether it is in contact with the managers.
+    /// Whether it is in contact with the managers, and its engine answers.
     pub present: bool,
     pub availability: Availability,
     pub free: Reservation,
@@ -87,7 +89,7 @@ pub fn candidates<'a, 't>(
     let mut candidates = Candidates::new();
     for node in state.nodes.keys().filter_map(|machine| state.attributes(machine)) {
         let mut candidate = Candidate::new(node);
-        candidate.present = state.presences.contains_key(node.machine);
+        candidate.present = state.can_start_tasks(node.machine);
         candidate.availability = state.availability(node.machine);
         candidate.free = candidate.free.minus(units.get(node.machine).copied().unwrap_or_default());
         candidates.insert(node.machine, candidate);

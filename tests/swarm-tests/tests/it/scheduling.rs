@@ -50,3 +50,20 @@ fn a_rolling_update_goes_on_after_its_leader_was_killed() {
     assert_eq!(node.must(&status("StartedAt")), started);
     node.wait_for(r#"docker ps --format '{{.Label "new"}}' | xargs"#, "yes yes yes");
 }
+
+#[test]
+fn a_node_without_its_engine_keeps_its_tasks_and_gets_no_more() {
+    let Some(lab) = Lab::new() else { return };
+    let [manager, worker] = lab.swarm();
+    let status = "docker node inspect -f '{{.Status.State}} {{.Status.Message}}' node2";
+    manager.must(&format!("{CREATE} --name web --replicas 2 busybox sleep 999"));
+    manager.wait_for("docker service ls --format '{{.Replicas}}'", "2/2");
+    let task = worker.must("docker ps -q");
+    worker.kill_engine();
+    manager.wait_for(status, "unknown the engine does not answer");
+    manager.must("docker service scale -d web=4");
+    manager.wait_for("docker ps -q | wc -l", "3");
+    worker.start_engine();
+    manager.wait_for(status, "ready");
+    assert_eq!(worker.must("docker ps -q"), task);
+}
