@@ -23,6 +23,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "kv-api",
             "kv-client",
             "fleet-join",
+            "dashboard",
         ],
     ),
     ("hostos", &["fleet-join", "machine-release"]),
@@ -32,6 +33,7 @@ const EDGES: &[(&str, &[&str])] = &[
         "fleetd",
         &[
             "engine-api",
+            "engine-http",
             "engine-node-api",
             "hostos-api",
             "kv-client",
@@ -42,7 +44,18 @@ const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     ("images", &["hostos-api"]),
-    ("tests", &["hostos-api"]),
+    (
+        "tests",
+        &[
+            "fleet-join",
+            "hostos-api",
+            "hostos-config",
+            "kv-client",
+            "machine-core",
+            "swarm-api",
+            "swarm-store",
+        ],
+    ),
 ];
 
 /// Crates of no area's own business, which every area may use.
@@ -56,6 +69,8 @@ const EVERYWHERE: &[&str] = &[
     "go-template",
     "hostos-names",
     "iso9660",
+    "metrics-api",
+    "metrics-recorder",
     "must-run",
     "passwd-file",
     "quiet-stdout",
@@ -67,6 +82,7 @@ const LINKS_EVERYTHING: &[&str] = &["hostbox", "upgrade-tests", "xtask"];
 
 /// Crates that take time, disk and network as arguments, and what that forbids them.
 const PURE: &[&str] = &[
+    "autoscale-core",
     "engine-core",
     "engine-options",
     "engine-types",
@@ -77,6 +93,7 @@ const PURE: &[&str] = &[
     "kv-core",
     "machine-core",
     "machine-types",
+    "metrics-api",
     "swarm-api",
     "swarm-core",
     "unit-file",

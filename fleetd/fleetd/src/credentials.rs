@@ -26,7 +26,7 @@ pub(crate) struct Credentials {
     /// Of authorities, then all others.
     files: [Vec<PathBuf>; 2],
     acted: [Vec<Stamp>; 2],
-    authorities: Vec<Option<Vec<u8>>>,
+    authorities: Vec<String>,
 }
 
 impl Credentials {
@@ -63,9 +63,9 @@ impl Credentials {
             let now = self.stamps();
             let is_whole = now.iter().flatten().all(Option::is_some);
             if is_whole && now != self.acted && now == before {
-                let authorities = self.authorities();
-                let change =
-                    if authorities == self.authorities { Change::Renewed } else { Change::Authority };
+                let is_same_cluster =
+                    self.authorities().iter().zip(&self.authorities).all(|(a, b)| share_a_root(a, b));
+                let change = if is_same_cluster { Change::Renewed } else { Change::Authority };
                 self.take_note();
                 return change;
             }
@@ -86,9 +86,15 @@ impl Credentials {
         [0, 1].map(|at| self.files[at].iter().map(stamp).collect())
     }
 
-    fn authorities(&self) -> Vec<Option<Vec<u8>>> {
-        self.files[0].iter().map(|file| std::fs::read(file).ok()).collect()
+    fn authorities(&self) -> Vec<String> {
+        self.files[0].iter().map(|file| std::fs::read_to_string(file).unwrap_or_default()).collect()
     }
+}
+
+/// True for each step of a root rotation.
+fn share_a_root(one: &str, other: &str) -> bool {
+    let roots = swarm_node::certificates_in(one);
+    one == other || swarm_node::certificates_in(other).iter().any(|root| roots.contains(root))
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, watch};
 use crate::config::{Cli, Config};
 use crate::credentials::{Change, Credentials};
 use crate::session::Session;
-use crate::swarm::hosted;
+use crate::swarm::hosted::{self, EngineSocket, Follower};
 use crate::{api, endpoints, renewal, revocations, sign_off};
 
 /// Runs until SIGTERM or SIGINT. Units go on when it has ended, unless its service was stopped for good.
@@ -22,63 +22,109 @@ use crate::{api, endpoints, renewal, revocations, sign_off};
 /// What keeps it from starting: an unusable configuration, a socket that is taken.
 pub(crate) async fn serve(mut config: Config, cli: Cli) -> Result<()> {
     let mut signals = Signals::listen()?;
+    let mut engine = EngineSocket::new(&config, &cli);
     loop {
+        config = hosted::complete(config);
         let mut credentials = Credentials::of(&config);
+        let usable = async {
+            engine.until_unlocked(&config).await?;
+            credentials.complete().await;
+            anyhow::Ok(())
+        };
         tokio::select! {
-            () = credentials.complete() => {}
+            outcome = usable => outcome?,
             () = signals.end() => return Ok(()),
         }
-        match serve_one_cluster(config, &cli, &mut signals, credentials).await? {
+        match serve_session(config, &cli, &mut signals, credentials, &mut engine).await? {
             Ended::Signalled => return Ok(()),
-            Ended::InAnotherCluster => config = Config::load(&cli, &|key| std::env::var(key).ok())?,
+            Ended::MembershipChanged => config = Config::load(&cli, &|key| std::env::var(key).ok())?,
         }
     }
 }
 
-/// Why the daemon serves no longer.
+/// Why a session ends.
 enum Ended {
     Signalled,
-    InAnotherCluster,
+    /// The machine has another role, is in another cluster, or in none.
+    MembershipChanged,
 }
 
-async fn serve_one_cluster(
+async fn serve_session(
     config: Config,
     cli: &Cli,
     signals: &mut Signals,
-    credentials: Credentials,
+    mut credentials: Credentials,
+    engine: &mut EngineSocket,
 ) -> Result<Ended> {
     let endpoints = tokio::select! {
         found = endpoints::of(&config) => found?,
         () = signals.end() => return Ok(Ended::Signalled),
     };
-    let record = record(&config);
-    let swarm = hosted::setup(&config, cli, &record);
-    let mut session = Session::start(&config, client(&config, endpoints)?, record, swarm).await?;
-    let api = session.api.clone();
-    let (renewed_in, renewed) = mpsc::channel(1);
-    if let Some(identity) = renewal::identity_of(&config) {
-        session.spawn(renewal::keep(api.clone(), identity, renewed_in));
-    }
-    if let Some(file) = revocations::file_of(&config) {
-        session.spawn(revocations::keep(session.registry.clone(), api.clone(), file));
-    }
+    let ((renewed_in, mut renewed), (role_changed_in, mut role_changed)) =
+        (mpsc::channel(1), mpsc::channel(1));
+    let mut session = start_session(&config, cli, endpoints, renewed_in, role_changed_in).await?;
     if let Some(node) = session.node.clone() {
-        session.tasks.spawn(hosted::serve(node, config.listen.iter().any(|it| it.starts_with("0.0.0.0:"))));
+        engine.activate(node).await;
     }
     config.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     tracing::info!(machine = %config.machine_id, listen = ?config.listen, "fleetd serves");
     let units_directory = config.units_directory.clone();
-    let reloaded = Reloaded { units_directory, record_in: session.record.clone(), api };
-    let ended = tokio::select! {
-        ended = until_ended(cli, &reloaded, signals, renewed, credentials) => ended,
-        newer = reloaded.api.format.until_newer() => bail!(newer),
+    let reloaded = Reloaded { units_directory, record_in: session.record.clone(), api: session.api.clone() };
+    let ended = loop {
+        let request = tokio::select! {
+            ended = until_ended(cli, &reloaded, signals, &mut renewed, &mut credentials) => break ended,
+            Some(()) = role_changed.recv() => break Ended::MembershipChanged,
+            newer = reloaded.api.format.until_newer() => bail!(newer),
+            request = engine.next() => request,
+        };
+        if engine.answer(request, &config, Some(&mut session)).await {
+            break Ended::MembershipChanged;
+        }
     };
     session.agents.shutdown().await;
     if matches!(ended, Ended::Signalled) {
         sign_off::if_stopped_for_good(&config, &session).await;
     }
+    engine.suspend();
     session.tasks.shutdown().await;
     Ok(ended)
+}
+
+/// A session with the tasks that look after the machine's certificates.
+async fn start_session(
+    config: &Config,
+    cli: &Cli,
+    endpoints: Vec<String>,
+    renewed: mpsc::Sender<()>,
+    role_changed: mpsc::Sender<()>,
+) -> Result<Session> {
+    let record = record(config);
+    let swarm = hosted::setup(config, cli, &record);
+    let follower = swarm.as_ref().and_then(|_| Follower::new(config));
+    let client = match (&follower, store_tls(config)?) {
+        (Some(follower), Some(tls)) => follower.client(tls)?,
+        (_, tls) => {
+            let request_timeout = config.etcd_request_timeout;
+            let settings = kv_client::Config { tls, request_timeout, ..kv_client::Config::new(endpoints) };
+            kv_client::Client::new(settings).context("could not use etcd_servers")?
+        }
+    };
+    let mut session = Session::start(config, client, record, swarm).await?;
+    let api = session.api.clone();
+    if let Some((follower, node)) = follower.zip(session.node.clone()) {
+        // Stops with the agents: a machine that leaves must not follow its own removal.
+        session.agents.spawn(api.format.clone().guard(follower.run(node, role_changed)));
+    } else if let Some(identity) = renewal::identity_of(config) {
+        session.spawn(renewal::keep(api.clone(), identity, renewed));
+    }
+    if let Some(file) = revocations::file_of(config) {
+        session.spawn(revocations::keep(session.registry.clone(), api.clone(), file));
+    }
+    if let Some(node) = session.node.clone() {
+        let on_all_addresses = config.listen.iter().any(|it| it.starts_with("0.0.0.0:"));
+        session.tasks.spawn(hosted::serve_default_port(node, on_all_addresses));
+    }
+    Ok(session)
 }
 
 /// What a reload reaches.
@@ -100,7 +146,7 @@ impl Reloaded {
     fn reload(&self, cli: &Cli) {
         tracing::info!("Reloading configuration");
         let config = match Config::load(cli, &|key| std::env::var(key).ok()) {
-            Ok(config) => config,
+            Ok(config) => hosted::complete(config),
             Err(error) => {
                 tracing::warn!(%error, "configuration stays as it was");
                 return;
@@ -144,8 +190,8 @@ async fn until_ended(
     cli: &Cli,
     reloaded: &Reloaded,
     signals: &mut Signals,
-    mut renewed: mpsc::Receiver<()>,
-    mut credentials: Credentials,
+    renewed: &mut mpsc::Receiver<()>,
+    credentials: &mut Credentials,
 ) -> Ended {
     loop {
         tokio::select! {
@@ -158,23 +204,21 @@ async fn until_ended(
                 Change::Renewed => reloaded.reload(cli),
                 Change::Authority => {
                     tracing::warn!("the authority is another: beginning anew as a member of its cluster");
-                    return Ended::InAnotherCluster;
+                    return Ended::MembershipChanged;
                 }
             },
         }
     }
 }
 
-fn client(config: &Config, endpoints: Vec<String>) -> Result<kv_client::Client> {
-    let mut client = kv_client::Config::new(endpoints);
-    client.request_timeout = config.etcd_request_timeout;
+/// The identity towards the store; it follows its files.
+pub(crate) fn store_tls(config: &Config) -> Result<Option<Tls>> {
     let [ca, cert, key] = config.etcd_tls.each_ref().map(Option::as_deref);
     if cert.is_some() != key.is_some() {
         bail!("etcd_certfile and etcd_keyfile go together; one of them is missing");
     }
     let tls = ca.map(|ca| Tls::reloading(Trust::Ca(ca), cert.zip(key)));
-    client.tls = tls.transpose().context("the TLS identity towards the store")?;
-    kv_client::Client::new(client).context("could not use etcd_servers")
+    tls.transpose().context("the TLS identity towards the store")
 }
 
 /// What this machine says of itself.

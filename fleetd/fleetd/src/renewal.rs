@@ -1,4 +1,5 @@
-//! Renews this machine's certificate before it runs out, without a restart.
+//! Renews this machine's certificate before it runs out, without a restart. Nodes that follow their swarm have
+//! `swarm::certificate` instead.
 //!
 //! Only a certificate that came by joining is renewed: one that lies in an [`Identity`] directory. A
 //! manager signs for itself; a worker asks the managers.
@@ -31,7 +32,7 @@ pub(crate) fn identity_of(config: &Config) -> Option<Identity> {
 /// Looks and renews until it is cancelled; signals when there are new files.
 pub(crate) async fn keep(api: Api, identity: Identity, renewed: mpsc::Sender<()>) {
     loop {
-        let pause = match look(&api, &identity).await {
+        let pause = match check(&api, &identity).await {
             Ok((renewed_now, pause)) => {
                 if renewed_now && renewed.send(()).await.is_err() {
                     return;
@@ -61,13 +62,17 @@ pub(crate) async fn note(api: &Api, certificate: &CertificateDer<'_>) -> Result<
     Ok(api.note_certificate(member, issued, OffsetDateTime::now_utc().unix_timestamp()).await?)
 }
 
-async fn look(api: &Api, identity: &Identity) -> Result<(bool, Duration)> {
+/// Makes this machine's certificate known to the cluster.
+pub(crate) async fn register(api: &Api, identity: &Identity) -> Result<()> {
     if api.signer().is_worker() {
         // The store does not take it from a worker. A manager notes the certificate of each machine that calls.
-        api.call_manager().await?;
-    } else {
-        note(api, &identity.load()?.0[0]).await?;
+        return api.call_manager().await;
     }
+    note(api, &identity.load()?.0[0]).await
+}
+
+async fn check(api: &Api, identity: &Identity) -> Result<(bool, Duration)> {
+    register(api, identity).await?;
     let validity = identity.validity()?;
     let life = validity.until - validity.from;
     let pause = Duration::try_from(life / 20).unwrap_or(POLL_INTERVAL).min(POLL_INTERVAL);

@@ -2,9 +2,11 @@
 //! daemon there rejects the certificates in it.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use fleet_join::Authority;
 use fleet_registry::Registry;
 use time::OffsetDateTime;
 
@@ -39,22 +41,36 @@ async fn follow(registry: &Registry, api: &Api, file: &Path) -> Result<()> {
     let mut written = None;
     let (_, revision) = registry.revoked().await?;
     let mut watch = registry.watch_revoked(revision).await?;
+    let mut roots_changed = api.node().map(|node| node.changed.subscribe());
     loop {
         let (serials, number) = serials(registry).await?;
-        if let Some(authority) = api.signer().authority()
-            && written.as_ref() != Some(&serials)
-        {
-            let list = authority.revocation_list(&serials, number, OffsetDateTime::now_utc())?;
+        let authorities = authorities(api).await?;
+        let content = (Vec::from_iter(authorities.iter().map(|it| it.pair().cert.clone())), serials.clone());
+        if written.as_ref() != Some(&content) {
+            let lists =
+                authorities.iter().map(|it| it.revocation_list(&serials, number, OffsetDateTime::now_utc()));
+            let list: String = lists.collect::<Result<_, _>>()?;
             fleet_join::write_durably(file, list.as_bytes(), 0o644)
                 .with_context(|| format!("could not write {}", file.display()))?;
             tracing::info!(revoked = serials.len(), file = %file.display(), "revocation list written");
-            written = Some(serials);
+            written = Some(content);
         }
         tokio::select! {
             changed = watch.next() => drop(changed?),
+            Some(()) = async { roots_changed.as_mut()?.changed().await.ok() } => {}
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
+}
+
+/// Two during a root rotation. Revoking does not depend on swarm mode being in order.
+async fn authorities(api: &Api) -> Result<Vec<Arc<Authority>>> {
+    if let Some(node) = api.node()
+        && let Ok(authorities) = node.authorities().await
+    {
+        return Ok(authorities.into_iter().map(Arc::new).collect());
+    }
+    Ok(vec![api.signer().into_authority().context("this machine no longer holds the authority's key")?])
 }
 
 /// The revoked certificates that have not expired, and a number that grows with the list.

@@ -13,7 +13,7 @@ use crate::wire::EntryRequest;
 pub const DEFAULT_PORT: u16 = 2377;
 
 /// Every machine has this address in the NAT of QEMU and VirtualBox, where no other machine reaches it.
-const BEHIND_NAT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 2, 15));
+pub(crate) const BEHIND_NAT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 2, 15));
 
 /// Where a standalone node listens and is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +53,12 @@ impl Addresses {
         Ok(addresses)
     }
 
+    /// The names in the node's certificate.
+    #[must_use]
+    pub fn names(&self) -> [String; 2] {
+        [self.advertise.ip().to_string(), "127.0.0.1".to_owned()]
+    }
+
     fn choose(request: &EntryRequest, host: &[Interface], towards_manager: Option<IpAddr>) -> Result<Self> {
         const OPTIONAL_PORT: &str = "IP address or network interface (with optional port number)";
         if request.listen_addr.is_empty() {
@@ -79,12 +85,15 @@ impl Addresses {
     }
 }
 
+pub(crate) fn own_addresses() -> Result<Vec<IpAddr>> {
+    Ok(interfaces()?.iter().map(|it| it.address).collect())
+}
+
 /// What to add when a manager cannot be reached from a local virtual machine.
 #[must_use]
 pub fn advice() -> &'static str {
-    if interfaces().is_ok_and(|all| all.iter().any(|it| it.address == BEHIND_NAT)) {
-        ". QEMU machines reach each other if both were created with `--qemu-network shared`, at the address that \
-         `docker swarm init` chooses without --advertise-addr"
+    if own_addresses().is_ok_and(|all| all.contains(&BEHIND_NAT)) {
+        ". QEMU machines reach each other if both are in one cluster or on `--qemu-network shared`"
     } else {
         ""
     }

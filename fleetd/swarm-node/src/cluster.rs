@@ -5,7 +5,7 @@
 //! | `record` | [`Record`] | managers | |
 //! | `public/roots` | the record's root certificates | with the record | read |
 //! | `public/manager/M` | the manager's address | that manager | read |
-//! | `public/role/M` | the role that a standalone node is to have | the leader | read |
+//! | `public/role/M` | the role that a node is to have | the leader | read |
 //! | `report/M` | [`TrustReport`] | M | write its own |
 
 use std::collections::BTreeMap;
@@ -20,6 +20,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use crate::record::{Record, TrustReport};
+use crate::voters;
 
 const RECORD: &str = "/_rmachine/cluster/record";
 const PUBLIC: &str = "/_rmachine/cluster/public/";
@@ -72,12 +73,12 @@ impl Cluster {
         Ok(self.0.delete(format!("{MANAGERS}{machine}")).await.map(drop)?)
     }
 
-    /// The role that a machine is to have; `None` for a hosted one.
+    /// The role that a machine is to have; `None` for a hosted one whose role was never changed.
     pub async fn role(&self, machine: &str) -> Result<Option<MemberRole>> {
         self.0.get(format!("{ROLES}{machine}")).await?.as_ref().map(parse).transpose()
     }
 
-    /// The same of all standalone nodes.
+    /// The same of all nodes.
     pub async fn roles(&self) -> Result<BTreeMap<String, MemberRole>> {
         self.table(ROLES).await
     }
@@ -87,7 +88,21 @@ impl Cluster {
         self.put(ROLES, machine, &role).await
     }
 
-    /// What all standalone nodes trust.
+    /// Leaves a machine's role to its certificate.
+    pub async fn clear_role(&self, machine: &str) -> Result<()> {
+        Ok(self.0.delete(format!("{ROLES}{machine}")).await.map(drop)?)
+    }
+
+    /// Where the store serves clients. A manager is listed before it votes, and may soon be the only voter.
+    pub async fn stores(&self) -> Result<Vec<SocketAddr>> {
+        let mut stores = voters::addresses(&self.0).await?;
+        stores.extend(self.managers().await?.iter().map(|(machine, at)| voters::ports(machine, *at).clients));
+        stores.sort();
+        stores.dedup();
+        Ok(stores)
+    }
+
+    /// What the nodes trust. Only those report that can follow a change of their role, the root or the lock.
     pub async fn reports(&self) -> Result<BTreeMap<String, TrustReport>> {
         self.table(REPORTS).await
     }

@@ -1,43 +1,49 @@
-//! A standalone node's client of the store, whose members come and go. The client's endpoints are fixed, so they
+//! A node's client of the store, whose members come and go. The client's endpoints are fixed, so they
 //! are numbered slots that get an address whenever they connect: this node's own kvd first, then the others.
 
 use std::io;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use kv_client::connect::Wire;
-use kv_client::{Client, Config, ConfigError, Dialer, Tls, Trust};
+use kv_client::{Client, Config, ConfigError, Dialer, Tls};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
 
 use crate::kvd::Ports;
-use crate::state::Directories;
 
-/// Any majority of up to eleven managers has one among the first six.
-const SLOTS: u16 = 6;
+/// The node's own and six others: any majority of up to eleven managers has one among the first six.
+const SLOTS: u16 = 7;
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A client that follows `own` and `others`, and the credentials in the run directory.
-///
-/// # Errors
-/// The credentials are unreadable.
+/// A client that follows `own` and `others`.
 pub fn client(
-    directories: &Directories,
+    tls: Tls,
+    request_timeout: Duration,
     own: watch::Receiver<Option<Ports>>,
     others: watch::Receiver<Vec<SocketAddr>>,
 ) -> Result<Client, ConfigError> {
-    let identity = directories.tls("identity.pem");
-    let tls = Tls::reloading(Trust::Ca(&directories.tls("ca.pem")), Some((&identity, &identity)))?;
-    let mut config = Config::new((0..SLOTS).map(|slot| format!("manager:{slot}")));
+    // `http` leaves TLS to the dialer.
+    let slots = Config::new((0..SLOTS).map(|slot| format!("http://manager:{slot}")));
+    let mut config = Config { request_timeout, ..slots.with_tls(tls.clone()) };
     config.dialer = Some(Dialer::new(move |_, slot| {
         let own = own.borrow().map(|ports| ports.clients);
-        let address = own.iter().chain(others.borrow().iter()).cycle().nth(slot.into()).copied();
-        Box::pin(connect(address, tls.clone()))
+        let other = slot.checked_sub(1).and_then(|at| others.borrow().iter().cycle().nth(at.into()).copied());
+        Box::pin(connect(other.or(own), tls.clone()))
     }));
     Client::new(config)
 }
 
+/// Keeps the client with the node's own member if that serves, so that it never waits for a manager that is lost.
+pub async fn prefer_own(client: &Client) {
+    if let Ok(Ok(_)) = tokio::time::timeout(PROBE_TIMEOUT, client.pinned(0).get("health")).await {
+        client.prefer_first();
+    }
+}
+
 async fn connect(address: Option<SocketAddr>, tls: Tls) -> io::Result<Box<dyn Wire>> {
-    let address = address.ok_or_else(|| io::Error::other("no manager is known"))?;
+    let address = address.ok_or_else(|| io::Error::other("this node is not a member of the store"))?;
     let named = |error: io::Error| io::Error::new(error.kind(), format!("{address}: {error}"));
     let stream = TcpStream::connect(address).await.map_err(named)?;
     stream.set_nodelay(true)?;

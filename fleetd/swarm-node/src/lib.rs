@@ -8,16 +8,19 @@
 pub mod address;
 pub mod cluster;
 pub mod dial;
+pub mod hosted;
 mod key;
 pub mod kvd;
 pub mod port;
 pub mod record;
 pub mod rules;
+pub mod shared_network;
 pub mod spec;
 pub mod state;
 pub mod voters;
 pub mod wire;
 
+use fleet_join::{Authority, Joined, MemberRole, PkiError, SigningRequest};
 pub use key::Key;
 
 /// A random id of a node or a swarm.
@@ -30,4 +33,33 @@ pub fn new_id() -> String {
 #[must_use]
 pub fn fingerprint(root: &str) -> String {
     hex::encode(fleet_join::digest_of(root))
+}
+
+/// Whether a machine is a standalone node: only those use their node id as their machine id.
+#[must_use]
+pub fn is_standalone(machine: &str) -> bool {
+    swarm_api::node_id(machine) == machine
+}
+
+/// The certificates of a PEM file, each in canonical form.
+#[must_use]
+pub fn certificates_in(bundle: &str) -> Vec<String> {
+    bundle
+        .split_inclusive("-----END CERTIFICATE-----")
+        .filter_map(|it| fleet_join::canonical_pem(it).ok())
+        .collect()
+}
+
+/// A manager's certificate for itself, with a new key.
+pub fn certify(
+    authority: &Authority,
+    id: &str,
+    names: &[String],
+    life: time::Duration,
+) -> Result<Joined, PkiError> {
+    let (request, role) = (SigningRequest::create(id)?, MemberRole::Manager);
+    let certificate =
+        authority.sign(&request.request, id, names, role, time::OffsetDateTime::now_utc(), life)?;
+    let pair = authority.pair().clone();
+    Ok(Joined { authority: pair.cert, certificate, key: request.key, role, authority_key: Some(pair.key) })
 }

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 /// The same rules that rmachine gives a new cluster.
 pub const RULES: &str = include_str!("../../../machine/machine-core/src/store-rules.json");
 /// Only the store of an rmachine cluster has this line.
-const OF_A_CLUSTER: &str = "ETCD_TRUSTED_CA_FILE=/var/lib/fleet/tls/ca.pem";
+pub(crate) const OF_A_CLUSTER: &str = "ETCD_TRUSTED_CA_FILE=/var/lib/fleet/tls/ca.pem";
 const RULES_VARIABLE: &str = "ETCD_CLIENT_CERT_RULES_FILE=";
 const SWARM_KEYS: &str = "/_rmachine/swarm/*";
 /// A unit runs as root on any machine, so it can read any secret.
@@ -89,7 +89,7 @@ fn append(path: &Path, line: &str) -> Result<()> {
     write(path, &format!("{}\n{line}\n", text.trim_end()))
 }
 
-fn write(path: &Path, text: &str) -> Result<()> {
+pub(crate) fn write(path: &Path, text: &str) -> Result<()> {
     let mode = path.metadata().map_or(0o644, |it| std::os::unix::fs::MetadataExt::mode(&it));
     fleet_join::write_durably(path, text.as_bytes(), mode)
         .with_context(|| format!("could not write {}", path.display()))

@@ -53,6 +53,14 @@ impl Credentials {
         Self { role, roots, issuer, certificate, key, issuer_key }
     }
 
+    /// All roots as one file, the issuer first.
+    pub(crate) fn bundle(&self) -> String {
+        self.roots
+            .iter()
+            .filter(|root| **root != self.issuer)
+            .fold(self.issuer.clone(), |all, root| all + root)
+    }
+
     /// What a rotation needs to know of them.
     #[must_use]
     pub fn report(&self) -> TrustReport {
@@ -145,11 +153,10 @@ impl Directories {
         self.state.join("store")
     }
 
-    /// Puts the credentials where the daemons read them. The issuer is the first root there.
+    /// Puts the credentials where the daemons read them.
     pub fn expose(&self, credentials: &Credentials) -> Result<()> {
-        let Credentials { roots, issuer, certificate, key, issuer_key, .. } = credentials;
-        let others: String = roots.iter().filter(|root| *root != issuer).map(String::as_str).collect();
-        write(&self.tls("ca.pem"), &format!("{issuer}{others}"))?;
+        let Credentials { certificate, key, issuer_key, .. } = credentials;
+        write(&self.tls("ca.pem"), &credentials.bundle())?;
         write(&self.tls("identity.pem"), &format!("{certificate}{key}"))?;
         match issuer_key {
             Some(key) => write(&self.tls("ca-key.pem"), key),
@@ -184,7 +191,7 @@ pub fn write(path: &Path, text: &str) -> Result<()> {
     written.with_context(|| format!("could not write {}", path.display()))
 }
 
-fn remove(path: &Path) -> Result<()> {
+pub(crate) fn remove(path: &Path) -> Result<()> {
     match if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) } {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed.with_context(|| format!("could not remove {}", path.display())),

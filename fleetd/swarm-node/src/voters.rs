@@ -1,4 +1,5 @@
-//! Standalone managers as members of the store, named by their node ids. A new one is a learner until it has
+//! Managers as members of the store, given by machine id and the address of their fleetd.
+//! A new one is a learner until it has
 //! caught up, so one that cannot be reached never costs the quorum. Every call can be repeated after a failure.
 
 use std::net::SocketAddr;
@@ -9,6 +10,8 @@ use kv_client::pb::cluster_client::ClusterClient;
 use kv_client::pb::{Member, MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest};
 use kv_client::{Client, Error};
 
+use crate::kvd::Ports;
+
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The URL of a member at this address.
@@ -17,29 +20,40 @@ pub fn url(address: SocketAddr) -> String {
     format!("https://{address}")
 }
 
+/// Where a manager's member listens.
+#[must_use]
+pub fn ports(id: &str, address: SocketAddr) -> Ports {
+    if crate::is_standalone(id) {
+        Ports { clients: address, peers: address }
+    } else {
+        crate::hosted::ports(address.ip())
+    }
+}
+
 /// Where the voting members serve clients.
-pub async fn addresses(client: &Client) -> Result<Vec<SocketAddr>> {
-    let address = |member: &Member| {
-        // A member publishes its client URLs a moment after its start; a standalone one's are its peer URLs.
-        member.client_ur_ls.first().or(member.peer_ur_ls.first())?.strip_prefix("https://")?.parse().ok()
-    };
+pub(crate) async fn addresses(client: &Client) -> Result<Vec<SocketAddr>> {
+    let address = |member: &Member| member.client_ur_ls.first()?.strip_prefix("https://")?.parse().ok();
     Ok(client.members().await?.iter().filter(|it| !it.is_learner).filter_map(address).collect())
 }
 
 /// Adds a node without data as a learner, in place of any former member at its address. Returns its
 /// `--initial-cluster`.
 pub async fn add(client: &Client, id: &str, address: SocketAddr) -> Result<String> {
-    let url = url(address);
-    let mut initial = vec![format!("{id}={url}")];
-    for member in client.members().await? {
-        if member.peer_ur_ls.contains(&url) {
-            remove_member(client, member.id).await?;
-        } else {
-            initial.extend(member.peer_ur_ls.iter().map(|url| format!("{:x}={url}", member.id)));
-        }
+    let peer = ports(id, address).peers;
+    for member in client.members().await?.iter().filter(|it| it.peer_ur_ls.contains(&url(peer))) {
+        remove_member(client, member.id).await?;
     }
-    let request = MemberAddRequest { peer_ur_ls: vec![url], is_learner: true };
+    let request = MemberAddRequest { peer_ur_ls: vec![url(peer)], is_learner: true };
     bounded(ClusterClient::new(client.reach().await?).member_add(request)).await?;
+    initial_cluster(client, id, peer).await
+}
+
+/// The `--initial-cluster` of a member with this name and peer address.
+pub async fn initial_cluster(client: &Client, name: &str, peer: SocketAddr) -> Result<String> {
+    let mut initial = vec![format!("{name}={}", url(peer))];
+    for member in client.members().await?.iter().filter(|it| !it.peer_ur_ls.contains(&url(peer))) {
+        initial.extend(member.peer_ur_ls.iter().map(|url| format!("{:x}={url}", member.id)));
+    }
     Ok(initial.join(","))
 }
 
@@ -61,9 +75,11 @@ pub async fn remove(client: &Client, id: &str, address: SocketAddr) -> Result<()
     }
 }
 
-/// A member has no name until it has started.
-async fn find(client: &Client, id: &str, address: SocketAddr) -> Result<Option<Member>> {
-    let is_it = |it: &Member| it.name == id || it.name.is_empty() && it.peer_ur_ls.contains(&url(address));
+/// A node's member. That of a standalone node is named by its id, once it has started.
+pub async fn find(client: &Client, id: &str, address: SocketAddr) -> Result<Option<Member>> {
+    let (url, is_hosted) = (url(ports(id, address).peers), !crate::is_standalone(id));
+    let is_it =
+        |it: &Member| it.name == id || (is_hosted || it.name.is_empty()) && it.peer_ur_ls.contains(&url);
     Ok(client.members().await?.into_iter().find(is_it))
 }
 

@@ -8,10 +8,9 @@ use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
-use nix::sched::{CloneFlags, setns};
-use swarm_tests::{Lab, Node};
+use swarm_tests::{Lab, Node, inside};
 
-const ROUND: Duration = Duration::from_millis(500);
+const ROUND: Duration = Duration::from_millis(200);
 const BUFFER: usize = 128 << 10;
 
 /// A client's network namespace, the address it connects to, and the listener that it reaches there.
@@ -30,11 +29,11 @@ fn main() -> io::Result<()> {
     );
     let task = manager.must("docker ps -q");
     let client = |node: &Node| {
-        container_network(node, &node.must("docker run -d --name client --network app busybox sleep 3600"))
+        node.container_network(&node.must("docker run -d --name client --network app busybox sleep 3600"))
     };
-    let (near, far) = (client(&manager)?, client(&worker)?);
+    let (near, far) = (client(&manager), client(&worker));
     let outside = worker.inside(|| File::open("/proc/thread-self/ns/net"))?;
-    let in_task = inside(&container_network(&manager, &task)?, || TcpListener::bind("0.0.0.0:80"))?;
+    let in_task = inside(&manager.container_network(&task), || TcpListener::bind("0.0.0.0:80"))?;
     let on_host = manager.inside(|| TcpListener::bind("0.0.0.0:80"))?;
     let named = |name| {
         manager.must(&format!("docker exec client nslookup -type=a {name}. | grep -o '10.9.0.*'")) + ":80"
@@ -64,25 +63,6 @@ fn main() -> io::Result<()> {
         println!("{name:<28}{with:>8.1}{without:>8.1}{:>7.2}{target:>8.2}", with / without);
     }
     Ok(())
-}
-
-/// The node has process ids of its own, so the namespace is found by its inode.
-fn container_network(node: &Node, container: &str) -> io::Result<File> {
-    let link = node.must(&format!("docker exec {container} readlink /proc/self/ns/net"));
-    let mut paths = std::fs::read_dir("/proc")?.flatten().map(|process| process.path().join("ns/net"));
-    File::open(
-        paths
-            .find(|path| path.read_link().is_ok_and(|it| it.as_os_str() == &*link))
-            .ok_or(io::ErrorKind::NotFound)?,
-    )
-}
-
-fn inside<T>(network: &File, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-    let own = File::open("/proc/thread-self/ns/net")?;
-    setns(network, CloneFlags::CLONE_NEWNET)?;
-    let result = work();
-    setns(own, CloneFlags::CLONE_NEWNET)?;
-    result
 }
 
 /// Gbit/s of one connection.

@@ -3,7 +3,7 @@
 //! Each [`Node`] has its own network, mount, process and host name namespaces. The nodes of a [`Lab`] share a bridge
 //! that leads nowhere else. Everything ends with its value, and a failing test prints the daemons' logs.
 //!
-//! Build the daemons first: `cargo build -p engined -p fleetd -p kvd`.
+//! Build the daemons first: `cargo build -p engined -p fleetd -p kvd -p hostos-units -p kvctl -p swarm-classic`.
 
 mod faults;
 mod lab;
@@ -13,7 +13,7 @@ mod node;
 use std::time::{Duration, Instant};
 
 pub use lab::{Lab, built, installed};
-pub use node::Node;
+pub use node::{Node, inside};
 
 /// Of each command and each wait; generous, because tests share their processors.
 const TIMEOUT: Duration = Duration::from_secs(90);

@@ -71,7 +71,7 @@ impl Node {
         format!("rmtest-{}", self.dir().file_name().unwrap_or_default().display())
     }
 
-    /// The working directory and home of its commands.
+    /// The working directory and home of its commands. `bin` in it leads their `PATH`.
     #[must_use]
     pub fn dir(&self) -> &Path {
         self.dir.path()
@@ -112,7 +112,8 @@ impl Node {
         let mut command = self.namespaces().command();
         command.args(["env", "-C"]).arg(self.dir());
         command.args(["timeout", &TIMEOUT.as_secs().to_string(), "sh", "-c", line]);
-        command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
+        let path = format!("{}/bin:{}", self.dir().display(), std::env::var("PATH").unwrap_or_default());
+        command.env_clear().env("PATH", path);
         command.env("DOCKER_HOST", format!("unix://{}", self.socket().display()));
         command.env("DOCKER_BUILDKIT", "0").env("HOME", self.dir());
         command
@@ -159,16 +160,33 @@ impl Node {
         assert!(printed, "{}: {line}: expected {expected:?}, last {last:?}", self.name);
     }
 
+    /// The network namespace of one of its containers.
+    #[must_use]
+    pub fn container_network(&self, container: &str) -> std::fs::File {
+        let pid = self.must(&format!("docker inspect -f '{{{{.State.Pid}}}}' {container}"));
+        std::fs::File::open(self.path(&format!("/proc/{pid}/ns/net"))).expect("the container runs")
+    }
+
+    /// Where the test finds an absolute path of the node.
+    #[must_use]
+    pub fn path(&self, path: &str) -> PathBuf {
+        format!("/proc/{}/root{path}", self.namespaces().pid()).into()
+    }
+
     /// Runs a closure in the node's network.
     pub fn inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         let network = std::fs::File::open(self.namespaces().file("net")).expect("the node is on");
-        let entered = || {
-            nix::sched::setns(network, nix::sched::CloneFlags::CLONE_NEWNET).expect("root may enter");
-            work()
-        };
-        std::thread::scope(|scope| scope.spawn(entered).join())
-            .unwrap_or_else(|it| std::panic::resume_unwind(it))
+        inside(&network, work)
     }
+}
+
+/// Runs a closure in a network namespace.
+pub fn inside<T: Send>(network: &std::fs::File, work: impl FnOnce() -> T + Send) -> T {
+    let entered = || {
+        nix::sched::setns(network, nix::sched::CloneFlags::CLONE_NEWNET).expect("root may enter");
+        work()
+    };
+    std::thread::scope(|scope| scope.spawn(entered).join()).unwrap_or_else(|it| std::panic::resume_unwind(it))
 }
 
 impl Drop for Node {

@@ -115,6 +115,8 @@ impl Api {
             return Err(api_error(StatusCode::FORBIDDEN, &why.to_string()));
         }
         let (role, names) = (invitation.role, invitation.names);
+        // An invitation travels in the clear, so it must not lead to the role of a machine that was promoted.
+        self.reset_role(id).await?;
         // Used up before the certificate leaves this machine: of two that show it, one gets in.
         if !self.registry.use_invitation(secret, revision).await? {
             return Err(api_error(StatusCode::FORBIDDEN, &TokenRefusal::Unknown.to_string()));
@@ -263,6 +265,9 @@ impl Api {
             return Err(api_error(StatusCode::FORBIDDEN, "only an administrator lets machines in again"));
         }
         check_id(id)?;
+        if self.registry.is_removed(id).await? {
+            self.reset_role(id).await?;
+        }
         self.registry.forgive(id).await?;
         tracing::info!(machine = %id, "machine may register again");
         Ok(empty(StatusCode::NO_CONTENT))
@@ -283,6 +288,7 @@ impl Api {
             return Err(api_error(StatusCode::CONFLICT, &message));
         }
         self.registry.remove_machine(id).await?;
+        self.reset_role(id).await?;
         tracing::info!(machine = %id, by = ?role, "machine removed");
         Ok(empty(StatusCode::NO_CONTENT))
     }

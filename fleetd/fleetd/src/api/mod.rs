@@ -7,6 +7,8 @@
 
 mod activation;
 mod api_error;
+mod autoscale;
+mod dashboard;
 mod discovery;
 mod journal;
 mod listen;
@@ -22,6 +24,7 @@ mod swarm;
 mod tokens;
 mod units;
 mod updates;
+pub(crate) mod usage;
 
 use std::sync::{Arc, OnceLock, RwLock, Weak};
 
@@ -62,11 +65,14 @@ pub(crate) struct Api {
     pub(crate) format: FormatGate,
     /// What the machine says of itself; other machines that have its id say something else.
     record: watch::Receiver<MachineRecord>,
+    dashboard: ::dashboard::Member,
     token_limit: u16,
     metrics: Arc<Metrics>,
+    pub(crate) recorder: metrics_recorder::Recorder,
+    autoscale_usage: fleet_autoscale::Usage,
     identity: Arc<RwLock<Option<Identity>>>,
     signer: Arc<RwLock<Signer>>,
-    member_life: time::Duration,
+    pub(crate) member_life: time::Duration,
     node: Arc<OnceLock<Weak<crate::swarm::Node>>>,
     /// The address of the client, in the clone that serves a TLS connection.
     source: Option<std::net::IpAddr>,
@@ -78,18 +84,22 @@ impl Api {
         config: &Config,
         record: watch::Receiver<MachineRecord>,
         metrics: Arc<Metrics>,
+        recorder: metrics_recorder::Recorder,
     ) -> Result<Self> {
         let identity = Arc::new(RwLock::new(Identity::load(config)?));
         let signer = Arc::new(RwLock::new(signer_of(config)?));
         Ok(Self {
             format: FormatGate::new(registry.clone()),
             node: Arc::default(),
+            dashboard: ::dashboard::Member::default(),
             source: None,
             registry,
             machine: config.machine_id.clone(),
             record,
             token_limit: config.token_limit,
             metrics,
+            recorder,
+            autoscale_usage: Default::default(),
             identity,
             signer,
             member_life: time::Duration::try_from(config.member_life).unwrap_or(fleet_join::MEMBER_LIFE),
@@ -145,6 +155,9 @@ impl Api {
     pub(crate) async fn answer(&self, role: Role, request: Request<Incoming>) -> Reply {
         self.metrics.request();
         let path = request.uri().path().to_owned();
+        if let Some(refusal) = dashboard::refuse_other_sites(self, &request) {
+            return refusal;
+        }
         if let Err(message) = self.permit(&role, request.method(), &path).await {
             return error(StatusCode::FORBIDDEN, &message);
         }
@@ -153,11 +166,14 @@ impl Api {
         {
             return ApiError::from(failure).into_reply();
         }
+        if let (Role::Known(role), true) = (&role, ::dashboard::Member::serves(&request)) {
+            return dashboard::serve(self, role, request).await;
+        }
         if path.starts_with(crate::swarm::PEER_PATH) {
             return self.answer_node(&role, request).await.unwrap_or_else(ApiError::into_reply);
         }
         if path == "/metrics" {
-            return reply::text(self.metrics.render(&self.registry.operations()));
+            return self.prometheus(&request).await.unwrap_or_else(ApiError::into_reply);
         }
         if path == "/" {
             return error(StatusCode::METHOD_NOT_ALLOWED, "");
@@ -243,7 +259,8 @@ impl Api {
             return Err(api_error(StatusCode::NOT_FOUND, ""));
         }
         let item = item.filter(|item| !item.is_empty());
-        let only_read = ["discovery", "why", "previous", "journal", "status", "events"].contains(&resource);
+        let only_read =
+            ["discovery", "why", "previous", "journal", "status", "events", "metrics"].contains(&resource);
         if only_read && request.method() != Method::GET {
             let message = "only GET supported against this resource";
             return Err(api_error(StatusCode::METHOD_NOT_ALLOWED, message));
@@ -261,6 +278,9 @@ impl Api {
             ("previous", Some(name)) => self.previous(name).await,
             ("journal", Some(name)) => self.journal(name, &request).await,
             ("status", Some(name)) => self.status(name, &request).await,
+            ("metrics", Some("history")) => self.history(&request).await,
+            ("metrics", Some("readings")) => self.probe(role, &request).await,
+            ("autoscale", template) => self.autoscale(template, request).await,
             ("events", None) => Ok(self.events()),
             ("updates", path) => self.updates(path.unwrap_or_default(), role, request).await,
             ("drain", Some(machine)) => self.drain(machine, request.method()).await,

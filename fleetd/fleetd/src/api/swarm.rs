@@ -18,7 +18,7 @@ impl Api {
         let _ = self.node.set(Arc::downgrade(node));
     }
 
-    pub(super) fn node(&self) -> Option<Arc<Node>> {
+    pub(crate) fn node(&self) -> Option<Arc<Node>> {
         self.node.get()?.upgrade()
     }
 
@@ -49,6 +49,14 @@ impl Api {
     /// The stores of older clusters take units from a worker directly.
     pub(super) async fn must_submit_by_manager(&self, method: &Method, inside: &str) -> bool {
         changes_unit(method, inside) && self.signer().is_worker() && self.registry.units_are_closed().await
+    }
+
+    /// See [`Node::reset_role`].
+    pub(super) async fn reset_role(&self, id: &str) -> Result<(), ApiError> {
+        let Some(node) = self.node() else { return Ok(()) };
+        node.reset_role(id)
+            .await
+            .map_err(|error| api_error(StatusCode::SERVICE_UNAVAILABLE, &format!("{error:#}")))
     }
 
     /// The role that the swarm has assigned to a machine, and how long its next certificate is valid.

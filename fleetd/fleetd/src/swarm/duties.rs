@@ -8,7 +8,7 @@ use swarm_api::{Availability, NodeRole};
 use swarm_node::record::Record;
 use swarm_node::spec::{DEFAULT_CERT_EXPIRY, new_swarm};
 
-use super::{Node, Result};
+use super::{HANDOVER, Node, Result};
 
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// For what is not watched: a new leader, a machine that rmachine removed.
@@ -39,12 +39,12 @@ impl Node {
         let _ = self.membership.data_key.set(record.data_key(&authority)?);
         self.control.configure(record.swarm).await?;
         self.control.register_node(self.machine(), NodeRole::Manager, availability).await?;
-        if !setup.standalone {
+        if cluster.role(self.machine()).await?.is_none() {
             // The leader takes a machine that it sees first for a worker.
             self.control.set_role(self.machine(), NodeRole::Manager).await?;
-        } else if cluster.role(self.machine()).await?.is_none() {
-            self.control.set_role(self.machine(), NodeRole::Manager).await?;
-            cluster.set_role(self.machine(), MemberRole::Manager).await?;
+            if setup.standalone {
+                cluster.set_role(self.machine(), MemberRole::Manager).await?;
+            }
         }
         cluster.add_manager(self.machine(), setup.address).await
     }
@@ -113,6 +113,27 @@ impl Node {
             }
         }
         Ok(())
+    }
+
+    /// For a manager whose member of the store was removed: waits for what follows a demotion or a removal.
+    pub(super) async fn stays_manager(&self) -> Result<bool> {
+        tokio::time::sleep(HANDOVER).await;
+        let role = self.control.nodes().await?.get(self.machine()).map(|node| node.spec.role);
+        Ok(role == Some(NodeRole::Manager)
+            && !self.membership.api.registry.is_removed(self.machine()).await?)
+    }
+
+    /// A hosted machine that an administrator removes or admits anew has the role of its next certificate.
+    pub(crate) async fn reset_role(&self, machine: &str) -> Result<()> {
+        let cluster = &self.membership.cluster;
+        let Some(role) = cluster.role(machine).await?.filter(|_| !swarm_node::is_standalone(machine)) else {
+            return Ok(());
+        };
+        if role == MemberRole::Manager {
+            self.control.set_role(machine, NodeRole::Worker).await?;
+            self.membership.retire_manager(machine).await?;
+        }
+        cluster.clear_role(machine).await
     }
 
     /// A hosted worker that was removed and has joined again has its former id.

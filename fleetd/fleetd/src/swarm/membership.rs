@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
 
 use anyhow::{Context as _, bail};
+use fleet_join::MemberRole;
 use swarm_api::agent::LogSource;
 use swarm_api::{ApiError, ManagerStatus, NodeRole, Reachability};
 use swarm_control::{BoxFuture, Host};
@@ -16,6 +17,10 @@ use super::error::classify;
 use super::{Result, Setup};
 use crate::api::Api;
 use crate::api::reply::Reply;
+
+/// Why a node has not reported its roots.
+pub(super) const UNMANAGED: &str = "it is still starting, runs an older release (see `rmachine upgrade`), or has \
+                                    daemons that were configured by hand";
 
 pub(super) struct Membership {
     pub(super) setup: Setup,
@@ -64,11 +69,9 @@ impl Membership {
     }
 
     async fn check_role_change(&self, machine: &str, role: NodeRole) -> Result<()> {
-        if self.cluster.role(machine).await?.is_none() {
-            bail!(ApiError::precondition(
-                "this node is a machine of an rmachine cluster and keeps the role that it was created with; \
-                 `rmachine create --cluster` adds a manager, `rmachine cluster leave` takes one out"
-            ));
+        let is_first_change = self.cluster.role(machine).await?.is_none();
+        if is_first_change && !self.cluster.reports().await?.contains_key(machine) {
+            bail!(ApiError::precondition(format!("this node cannot change its role: {UNMANAGED}")));
         }
         let mut others = self.manager_statuses().await?;
         let is_demoted = role == NodeRole::Worker && others.remove(machine).is_some();
@@ -78,13 +81,21 @@ impl Membership {
                 "can't remove member from the raft: this would result in a loss of quorum"
             ));
         }
+        if is_first_change {
+            // From now on the leader keeps it in step with the node's spec.
+            let present = if role == NodeRole::Worker { MemberRole::Manager } else { MemberRole::Worker };
+            self.cluster.set_role(machine, present).await?;
+        }
         Ok(())
     }
 
-    /// Takes a standalone node out of the store's members and off the list of managers.
+    /// Takes a node out of the store's members and off the list of managers.
     pub(super) async fn retire_manager(&self, machine: &str) -> Result<()> {
         if let Some(address) = self.cluster.managers().await?.get(machine) {
-            voters::remove(&self.cluster.0, machine, *address).await?;
+            // The address of a machine that rmachine removed may be its successor's by now.
+            if swarm_node::is_standalone(machine) || !self.api.registry.is_removed(machine).await? {
+                voters::remove(&self.cluster.0, machine, *address).await?;
+            }
             self.cluster.remove_manager(machine).await?;
         }
         Ok(())

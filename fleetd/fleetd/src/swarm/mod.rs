@@ -4,16 +4,21 @@
 //! | module | job |
 //! | --- | --- |
 //! | `standalone`, `hosted` | the two ways to be a node |
+//! | `certificate`, `leave` | what both do alike |
 //! | `socket`, `info`, `settings` | what the engine passes on |
 //! | `peers` | calls between nodes |
 //! | `membership` | what the control API needs of the cluster |
 //! | `duties` | what managers keep in step |
+//! | `endpoint` | one Docker API for all nodes |
 //! | `tasks` | runs the agent |
 
+mod certificate;
 mod duties;
+pub(crate) mod endpoint;
 mod error;
 pub(crate) mod hosted;
 mod info;
+mod leave;
 mod membership;
 mod peers;
 mod settings;
@@ -35,6 +40,9 @@ use error::{Error, Result};
 use membership::Membership;
 pub(crate) use peers::PEER_PATH;
 
+/// A removed member of the store stays this long: the change of voters follows the removal and needs its vote.
+const HANDOVER: std::time::Duration = std::time::Duration::from_secs(2);
+
 /// How a machine takes part in its swarm.
 pub(crate) struct Setup {
     /// Where the engine's and fleetd's sockets are.
@@ -49,14 +57,21 @@ pub(crate) struct Setup {
     initial: Option<(Swarm, Availability)>,
 }
 
+impl Setup {
+    pub(crate) fn engine_socket(&self) -> PathBuf {
+        self.directory.join("engine.sock")
+    }
+}
+
 /// This machine as a node.
 pub(crate) struct Node {
     membership: Arc<Membership>,
     pub(crate) control: Control,
+    endpoint: Arc<swarm_endpoint::Endpoint>,
     /// Set once the swarm's record exists and lists this manager.
     prepared: OnceCell<()>,
     /// Signals changes of the record, the managers and the roles.
-    changed: watch::Sender<()>,
+    pub(crate) changed: watch::Sender<()>,
     removed: AtomicBool,
 }
 
@@ -65,7 +80,8 @@ impl Node {
         let membership = Membership::new(setup, api.clone(), client.clone());
         let control = Control::new(client, Arc::<Membership>::clone(&membership));
         let (prepared, changed, removed) = Default::default();
-        let node = Arc::new(Self { membership, control, prepared, changed, removed });
+        let endpoint = endpoint::new(&membership, &control);
+        let node = Arc::new(Self { membership, control, endpoint, prepared, changed, removed });
         api.attach(&node);
         node
     }

@@ -16,7 +16,6 @@ use fleet_join::MemberRole;
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full};
 use swarm_api::{Availability, NodeRole, NodeState};
-use swarm_node::voters;
 use swarm_node::wire::Registration;
 
 use super::error::{self, status};
@@ -73,7 +72,7 @@ impl Node {
         if cluster.role(machine).await?.is_none() {
             cluster.set_role(machine, role).await?;
         }
-        Ok(Registration { roots: cluster.roots().await?, stores: voters::addresses(&cluster.0).await? })
+        Ok(Registration { roots: cluster.roots().await?, stores: cluster.stores().await? })
     }
 
     pub(super) async fn until_ready(&self, machine: &str) -> Result<()> {
@@ -97,6 +96,7 @@ impl Node {
     pub(super) async fn expel(&self, machine: &str) -> Result<()> {
         self.membership.retire_manager(machine).await?;
         self.control.set_role(machine, NodeRole::Worker).await?;
+        self.membership.cluster.set_role(machine, MemberRole::Worker).await?;
         Ok(self.membership.api.registry.remove_machine(machine).await?)
     }
 
@@ -164,6 +164,6 @@ impl Membership {
     }
 
     pub(super) fn engine_socket(&self) -> std::path::PathBuf {
-        self.setup.directory.join("engine.sock")
+        self.setup.engine_socket()
     }
 }

@@ -13,6 +13,7 @@ use swarm_node::spec;
 use swarm_node::wire::UnlockKey;
 
 use super::error::status;
+use super::membership::UNMANAGED;
 use super::socket::flag;
 use super::{Node, Result};
 use crate::api::query;
@@ -61,7 +62,7 @@ impl Node {
             )
         })?;
         let mut record = self.record().await?;
-        self.apply(&mut record, requested)?;
+        self.apply(&mut record, requested).await?;
         record.update_unlock_key(self.membership.data_key()?, flag(request, "rotateManagerUnlockKey"));
         if version != record.swarm.version.index || !self.membership.cluster.save(&record).await? {
             bail!(ApiError::out_of_sequence());
@@ -73,15 +74,28 @@ impl Node {
         Ok(self.control.configure(record.swarm).await?)
     }
 
-    fn apply(&self, record: &mut Record, requested: SwarmSpec) -> Result<()> {
+    /// Fails if a hosted node would not follow.
+    async fn check_hosted_nodes(&self) -> Result<()> {
+        let reports = self.membership.cluster.reports().await?;
+        for (machine, node) in self.control.nodes().await? {
+            let follows = swarm_node::is_standalone(&machine) || reports.contains_key(&machine);
+            if !follows && !self.membership.api.registry.is_removed(&machine).await? {
+                let name = node.description.hostname;
+                bail!(ApiError::precondition(format!(
+                    "node {name} cannot rotate or lock its keys: {UNMANAGED}"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    async fn apply(&self, record: &mut Record, requested: SwarmSpec) -> Result<()> {
         let ca = &requested.ca_config;
         let brings_root = !ca.signing_ca_cert.is_empty() || !ca.signing_ca_key.is_empty();
         let rotates = brings_root || ca.force_rotate > record.swarm.spec.ca_config.force_rotate;
-        if !record.standalone && (rotates || requested.encryption_config.auto_lock_managers) {
-            bail!(ApiError::precondition(
-                "the authority of this cluster is kept by rmachine or fleetctl, so it can be neither rotated nor \
-                 locked from here; both work in a swarm made by `docker swarm init`"
-            ));
+        let was_locked = record.swarm.spec.encryption_config.auto_lock_managers;
+        if rotates || requested.encryption_config.auto_lock_managers && !was_locked {
+            self.check_hosted_nodes().await?;
         }
         record.swarm.spec = spec::complete(requested.clone())?;
         record.swarm.updated_at = SystemTime::now().into();

@@ -11,7 +11,8 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use swarm_api::ApiError;
-use swarm_node::wire::Info;
+use swarm_node::Key;
+use swarm_node::wire::{Info, UnlockKey};
 use tokio::net::UnixListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -153,6 +154,14 @@ impl Node {
         let minor = request.headers().get("api-minor").and_then(|it| it.to_str().ok()?.parse().ok());
         Ok(self.control.handle(request, minor.unwrap_or(u32::MAX)).await)
     }
+}
+
+/// Tries the key of `docker swarm unlock`.
+pub(super) fn unlock<T>(request: &UnlockKey, open: impl FnOnce(&Key) -> Option<T>) -> Result<(T, Key)> {
+    let key = Key::parse(&request.unlock_key).ok_or_else(|| status(400, "invalid key string"))?;
+    let opened =
+        open(&key).ok_or_else(|| status(401, "swarm could not be unlocked: invalid key provided"))?;
+    Ok((opened, key))
 }
 
 /// A boolean query parameter, as Docker reads it.

@@ -1,7 +1,10 @@
 //! Swarm mode as its users see it.
 
 mod authority;
+mod endpoint;
 mod failures;
+mod hosted;
+mod machines;
 mod membership;
 mod networks;
 mod scheduling;

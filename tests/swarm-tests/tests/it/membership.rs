@@ -5,7 +5,7 @@ use swarm_tests::{Lab, built};
 pub(crate) const STATE: &str = "docker info --format '{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}}'";
 /// Ends at once when it is stopped.
 pub(crate) const IDLE: &str = "--no-resolve-image --stop-grace-period 0s busybox sleep 1000";
-const ROLES: &str =
+pub(crate) const ROLES: &str =
     "docker node ls --format '{{.Hostname}} {{.Status}}{{if .ManagerStatus}} manager{{end}}' | sort";
 
 #[test]
@@ -76,6 +76,23 @@ fn nodes_join_change_their_roles_and_are_removed() {
     second.must("docker swarm leave --force");
     first.wait_for(ROLES, "node1 Ready manager\nnode2 Down");
     first.must("docker node rm node2");
+}
+
+#[test]
+fn local_machines_form_a_swarm_at_the_address_that_rmachine_prints() {
+    let Some(lab) = Lab::new() else { return };
+    let [other, manager, worker] = [10, 11, 12].map(|host| {
+        let node = lab.node();
+        node.must(&format!(
+            "ip address add 10.67.0.{host}/24 dev eth0 && ip address add 10.0.2.15/32 dev eth0"
+        ));
+        node
+    });
+    other.must("docker swarm init --advertise-addr 127.0.0.1");
+    assert!(manager.must("docker swarm init --advertise-addr 127.0.0.1").contains(" 10.67.0.11:2377"));
+    let token = manager.must("docker swarm join-token -q worker");
+    worker.must(&format!("docker swarm join --token {token} 127.0.0.1:2377"));
+    assert_eq!(manager.must(ROLES), "node2 Ready manager\nnode3 Ready");
 }
 
 #[test]

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, TcpStream};
+use std::net::{Ipv4Addr, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
-use swarm_tests::{Lab, Node, eventually};
+use swarm_tests::{Lab, Node, eventually, inside};
 
 /// Creates a service whose tasks serve their host name, `NAME-SLOT`, on port 80 after `$DELAY` seconds.
 fn web(manager: &Node, name: &str, options: &str) {
@@ -148,6 +148,36 @@ fn published_ports_answer_on_every_node_until_it_leaves() {
     worker.must("docker swarm leave");
     assert_eq!(worker.must("docker ps -aq; docker network ls -qf type=custom; ss -Hlun; ss -Hltn"), "");
     worker.fails("grep overlays /proc/mounts");
+}
+
+#[test]
+fn udp_crosses_the_mesh_and_follows_a_replaced_task() {
+    let Some(lab) = Lab::new() else { return };
+    let [manager, worker] = lab.swarm();
+    let bind = |port| {
+        let socket = UdpSocket::bind(("0.0.0.0", port)).unwrap();
+        socket.set_read_timeout(Some(Duration::from_millis(300))).map(|()| socket).unwrap()
+    };
+    // One flow throughout, to the node without a task; larger than a packet of the overlay.
+    let (client, message) = (worker.inside(|| bind(0)), [7; 3000]);
+    client.connect((manager.address, 5353)).unwrap();
+    web(&manager, "echo", "--constraint node.role==worker -p 5353:5300/udp --container-label round=0");
+    for round in 0..2 {
+        manager.must(&format!(
+            "docker service update -d --no-resolve-image --container-label-add round={round} echo"
+        ));
+        let task = format!("docker ps -qf label=round={round}");
+        worker.wait_for(&format!("{task} | wc -l"), "1");
+        let server = inside(&worker.container_network(&worker.must(&task)), || bind(5300));
+        let echo = || {
+            let mut buffer = [0; 4096];
+            client.send(&message)?;
+            let (length, sender) = server.recv_from(&mut buffer)?;
+            server.send_to(&buffer[..length], sender)?;
+            client.recv(&mut buffer)
+        };
+        eventually("the datagram returns", || echo().is_ok_and(|length| length == message.len()));
+    }
 }
 
 #[test]

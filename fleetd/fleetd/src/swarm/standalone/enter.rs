@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
-use fleet_join::{Authority, JoinError, JoinOrder, Joined, MEMBER_LIFE, MemberRole, SigningRequest};
+use fleet_join::{Authority, JoinError, JoinOrder, Joined, MEMBER_LIFE};
 use http::Method;
 use swarm_api::{ApiError, NodeRole};
 use swarm_node::address::{Addresses, with_port};
 use swarm_node::state::{self, Credentials, NodeState, Stored};
 use swarm_node::wire::{EntryRequest, Registration};
-use swarm_node::{spec, voters};
+use swarm_node::{certify, shared_network, spec, voters};
 use time::OffsetDateTime;
 use tokio::time::Instant;
 
@@ -37,7 +37,7 @@ impl Daemon {
         let life = time::Duration::nanoseconds(swarm.spec.ca_config.node_cert_expiry);
         let state = NodeState {
             credentials: Credentials::new(
-                certify(&authority, &id, addresses, life)?,
+                certify(&authority, &id, &addresses.names(), life)?,
                 vec![authority.pair().cert.clone()],
             ),
             initial_cluster: Some(format!("{id}={}", voters::url(addresses.advertise))),
@@ -86,7 +86,7 @@ impl Daemon {
             state.addresses = Addresses::resolve(request).await.map_err(bad_request)?;
         }
         state.credentials = Credentials::new(
-            certify(&authority, &id, state.addresses, MEMBER_LIFE)?,
+            certify(&authority, &id, &state.addresses.names(), MEMBER_LIFE)?,
             state.credentials.roots,
         );
         state.initial_cluster = Some(format!("{id}={}", voters::url(state.addresses.advertise)));
@@ -123,17 +123,15 @@ impl Daemon {
         // A port that is taken must show before the swarm learns of this node.
         drop(listen(addresses.listen).await?);
         let (id, names) = (swarm_node::new_id(), [addresses.advertise.ip().to_string()]);
-        let order = JoinOrder {
+        let mut order = JoinOrder {
             members: &members,
             token: &token,
             machine_id: &id,
             names: &names,
             limit: JOIN_TIMEOUT,
         };
-        let joined = fleet_join::join(&order).await.map_err(join_error)?;
-        let (path, body) = (format!("{PEER_PATH}register"), serde_json::to_vec(&request.availability)?);
-        let reply = fleet_join::client::post(&order, &joined, &path, body).await.map_err(join_error)?;
-        let Registration { roots, stores } = serde_json::from_slice(&reply)?;
+        let joined = join_any(&mut order).await.map_err(join_error)?;
+        let Registration { roots, stores } = register(&order, &joined, &request).await?;
         let state = NodeState {
             id,
             addresses,
@@ -170,18 +168,35 @@ impl Daemon {
     }
 }
 
-/// A manager's certificate for itself.
-pub(super) fn certify(
-    authority: &Authority,
-    id: &str,
-    addresses: Addresses,
-    life: time::Duration,
-) -> Result<Joined> {
-    let (request, role) = (SigningRequest::create(id)?, MemberRole::Manager);
-    let names = [addresses.advertise.ip().to_string(), "127.0.0.1".to_owned()];
-    let certificate = authority.sign(&request.request, id, &names, role, OffsetDateTime::now_utc(), life)?;
-    let pair = authority.pair().clone();
-    Ok(Joined { authority: pair.cert, certificate, key: request.key, role, authority_key: Some(pair.key) })
+/// The body of either call.
+pub(super) async fn read(request: &http::Request<Bytes>) -> Result<EntryRequest> {
+    let mut entry = swarm_api::decode(request.body())?;
+    shared_network::translate(&mut entry).await.map(|()| entry)
+}
+
+/// Drops members of other swarms from the order.
+async fn join_any(order: &mut JoinOrder<'_>) -> Result<Joined, JoinError> {
+    loop {
+        match fleet_join::join(order).await {
+            Err(JoinError::WrongAuthority { .. }) if order.members.len() > 1 => {
+                order.members = &order.members[1..]
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+/// A worker passes a join on, but only a manager registers the node.
+async fn register(order: &JoinOrder<'_>, joined: &Joined, request: &EntryRequest) -> Result<Registration> {
+    let (path, body) = (format!("{PEER_PATH}register"), serde_json::to_vec(&request.availability)?);
+    let mut outcome = Err(status(400, "no manager was named"));
+    for members in order.members.chunks(1) {
+        match fleet_join::client::post(&JoinOrder { members, ..*order }, joined, &path, body.clone()).await {
+            Ok(reply) => return Ok(serde_json::from_slice(&reply)?),
+            Err(error) => outcome = Err(join_error(error)),
+        }
+    }
+    outcome
 }
 
 /// Docker's phrase, which scripts look for, then our reason.

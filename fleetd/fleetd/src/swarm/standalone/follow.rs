@@ -1,22 +1,15 @@
 //! One pass that brings a standalone node in step with its swarm: roots, certificate, role, lock, revocations and
 //! vote. Every step can be repeated, so a pass that fails half way is simply run again.
 
-use std::time::Duration;
-
-use anyhow::{Context as _, ensure};
-use fleet_join::{Identity, JoinReply, Joined, MEMBER_LIFE, MemberRole, RenewRequest, SigningRequest};
-use http::Method;
+use anyhow::Context as _;
+use fleet_join::Identity;
 use swarm_node::record::TrustReport;
 use swarm_node::state::{self, Credentials, NodeState};
-use swarm_node::voters;
+use swarm_node::{dial, voters};
 use time::OffsetDateTime;
 
-use super::enter::certify;
 use super::{Daemon, Running, Start};
-use crate::swarm::Result;
-
-/// A removed member of the store stays this long: the change of voters follows the removal and needs its vote.
-pub(super) const HANDOVER: Duration = Duration::from_secs(2);
+use crate::swarm::{HANDOVER, Result};
 
 /// What need not be written again.
 #[derive(Default)]
@@ -36,7 +29,7 @@ impl Daemon {
                 tokio::time::sleep(HANDOVER).await;
             }
             tracing::info!(role = %credentials.role, "node changes its role");
-            // The store judges a connection by the certificate that opened it, so everything starts anew.
+            // The store authorizes a connection by the certificate that opened it, so everything starts anew.
             let state = NodeState { credentials, initial_cluster: None, ..running.state.clone() };
             self.directories.save(&state, None)?;
             running = self.start(slot, state, None, Start::Resume).await?;
@@ -63,12 +56,11 @@ impl Daemon {
             running.kvd = self.start_store(&running.state, &running.ports, false).await?;
         }
         if voters::promote(&cluster.0, &id, address).await? {
+            dial::prefer_own(&cluster.0).await;
             return Ok(());
         }
         // Its member was removed: it is being demoted, or was demoted and promoted again before it noticed.
-        tokio::time::sleep(HANDOVER).await;
-        let role = running.node.control.nodes().await?.get(&id).map(|node| node.spec.role);
-        if role == Some(swarm_api::NodeRole::Manager)
+        if running.node.stays_manager().await?
             && let Some(kvd) = running.kvd.take()
         {
             kvd.stop().await;
@@ -86,53 +78,21 @@ impl Running {
     }
 
     async fn follow_stores(&mut self) -> Result<()> {
-        let cluster = &self.node.membership.cluster;
-        let mut stores = voters::addresses(&cluster.0).await?;
-        // A standalone manager is listed before it votes, and may be the only one by the next pass.
-        for (machine, address) in cluster.managers().await? {
-            if !stores.contains(&address) && cluster.role(&machine).await?.is_some() {
-                stores.push(address);
-            }
-        }
+        let mut stores = self.node.membership.cluster.stores().await?;
         stores.retain(|address| *address != self.state.addresses.advertise);
         self.update(|state| state.stores = stores)
     }
 
     /// Renews the certificate when that is due. One of another role is returned instead of being used.
     async fn follow_certificate(&mut self) -> Result<Option<Credentials>> {
-        let cluster = &self.node.membership.cluster;
-        let (roots, role) = (cluster.roots().await?, cluster.role(&self.state.id).await?);
-        self.update(|state| state.credentials.roots = roots.clone())?;
-        let own = &self.state.credentials;
-        let role = role.unwrap_or(own.role);
-        let is_old = self.identity().validity()?.is_old(OffsetDateTime::now_utc());
-        if role == own.role && roots.first() == Some(&own.issuer) && !is_old {
-            return Ok(None);
+        let roots = self.node.membership.cluster.roots().await?;
+        self.update(|state| state.credentials.roots = roots)?;
+        match self.node.renew(&self.state.credentials, &self.identity()).await? {
+            Some(next) if next.role == self.state.credentials.role => {
+                self.update(|state| state.credentials = next).map(|()| None)
+            }
+            other => Ok(other),
         }
-        let stays_manager = (role, own.role) == (MemberRole::Manager, MemberRole::Manager);
-        let joined = if stays_manager { self.sign_own().await? } else { self.request_certificate().await? };
-        ensure!(roots.first() == Some(&joined.authority), "the manager does not sign with the new root yet");
-        let next = Credentials::new(joined, roots);
-        if next.role != own.role {
-            return Ok(Some(next));
-        }
-        self.update(|state| state.credentials = next).map(|()| None)
-    }
-
-    async fn sign_own(&self) -> Result<Joined> {
-        let authorities = self.node.record().await?.authorities(&*self.node.authority()?)?;
-        let (_, life) = self.node.certificate_terms(&self.state.id).await?;
-        certify(&authorities[0], &self.state.id, self.state.addresses, life.unwrap_or(MEMBER_LIFE))
-    }
-
-    async fn request_certificate(&self) -> Result<Joined> {
-        let SigningRequest { request, key } = SigningRequest::create(&self.state.id)?;
-        let names = vec![self.state.addresses.advertise.ip().to_string()];
-        let body = serde_json::to_vec(&RenewRequest { names, request })?;
-        let reply =
-            self.node.membership.call_manager(Method::POST, "/fleet/v1/join/renew", body.into()).await?;
-        let JoinReply { authority, certificate, role, authority_key } = serde_json::from_slice(&reply)?;
-        Ok(Joined { authority, certificate, key, role, authority_key })
     }
 
     pub(super) async fn follow_lock(&mut self) -> Result<()> {

@@ -1,11 +1,10 @@
 //! fleetd as the engine starts it for `docker swarm init` or `join`: configured by its state directory alone.
 //!
-//! `enter` and `leave` serve the calls of those names, `running` starts and stops a node's parts, and `follow` keeps
+//! `enter` serves `init` and `join`, `running` starts and stops a node's parts, and `follow` keeps
 //! its role, certificate and lock as the swarm wants them. One lock orders all of that; other calls do not take it.
 
 mod enter;
 mod follow;
-mod leave;
 mod running;
 
 use std::path::PathBuf;
@@ -73,8 +72,8 @@ impl Daemon {
     async fn change(&self, request: Request<Bytes>) -> Result<Reply> {
         let slot = &mut *self.running.lock().await;
         match request.uri().path() {
-            "/swarm/init" => return Ok(json(&self.init(slot, decode(request.body())?).await?)),
-            "/swarm/join" => self.join(slot, decode(request.body())?).await?,
+            "/swarm/init" => return Ok(json(&self.init(slot, enter::read(&request).await?).await?)),
+            "/swarm/join" => self.join(slot, enter::read(&request).await?).await?,
             "/swarm/leave" => self.leave(slot, socket::flag(&request, "force")).await?,
             "/swarm/unlock" => self.unlock(slot, decode(request.body())?).await?,
             _ => {
@@ -124,13 +123,27 @@ impl Daemon {
         Ok(())
     }
 
+    async fn leave(&self, slot: &mut Option<Running>, force: bool) -> Result<()> {
+        if matches!(self.directories.load(), Ok(None)) {
+            return Err(status(503, "This node is not part of a swarm"));
+        }
+        let running = slot.as_mut().map(|running| (&mut running.session, &running.config));
+        super::leave::withdraw(running, &self.directories.run, force).await?;
+        self.erase(slot).await
+    }
+
+    async fn erase(&self, slot: &mut Option<Running>) -> Result<()> {
+        self.stop(slot).await;
+        self.directories.erase()?;
+        self.phase.send_replace(Phase::Inactive);
+        Ok(())
+    }
+
     async fn unlock(&self, slot: &mut Option<Running>, request: UnlockKey) -> Result<()> {
         let (None, Some(Stored::Locked(sealed))) = (&slot, self.directories.load()?) else {
             return Err(status(409, "swarm is not locked"));
         };
-        let key = Key::parse(&request.unlock_key).ok_or_else(|| status(400, "invalid key string"))?;
-        let state = state::unlock(&sealed, &key)
-            .ok_or_else(|| status(401, "swarm could not be unlocked: invalid key provided"))?;
+        let (state, key) = socket::unlock(&request, |key| state::unlock(&sealed, key))?;
         self.start(slot, state, Some(key), Start::Resume).await.map(drop)
     }
 

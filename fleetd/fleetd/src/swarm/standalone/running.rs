@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use fleet_registry::MachineRecord;
@@ -18,6 +19,8 @@ use crate::api::{self, Api};
 use crate::config::{Config, own_hostname};
 use crate::session::Session;
 use crate::swarm::{Node, Result, Setup};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a node starts.
 pub(super) enum Start {
@@ -54,8 +57,9 @@ impl Running {
         directories.expose(&state.credentials)?;
         let (ports, stores) = (watch::Sender::new(None), watch::Sender::new(state.stores.clone()));
         let kvd = daemon.start_store(&state, &ports, matches!(how, Start::ForceNewCluster)).await?;
-        let client = dial::client(&directories, ports.subscribe(), stores.subscribe())?;
         let config = config(&directories, &state);
+        let tls = crate::daemon::store_tls(&config)?.context("the node has no certificate")?;
+        let client = dial::client(tls, REQUEST_TIMEOUT, ports.subscribe(), stores.subscribe())?;
         let record = MachineRecord {
             api: format!("https://{}", addresses.advertise),
             ..crate::daemon::record(&config)

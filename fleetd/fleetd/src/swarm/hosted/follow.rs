@@ -1,0 +1,176 @@
+//! Keeps a machine that rmachine configured in step with its swarm: the store's endpoints, roots, certificate, role,
+//! lock and vote. Every step can be repeated, so a pass that fails half way is simply run again.
+
+use std::net::SocketAddr;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::ensure;
+use fleet_join::MemberRole;
+use kv_client::{Client, Tls};
+use swarm_node::hosted::keys::Keys;
+use swarm_node::hosted::{self, OWN_PORTS, services, settings};
+use swarm_node::state::Credentials;
+use swarm_node::{Key, dial, voters};
+use tokio::sync::{mpsc, watch};
+
+use crate::config::Config;
+use crate::swarm::{HANDOVER, Node, Result};
+
+/// For what is not watched: the store's members, the age of the certificate.
+const IDLE_INTERVAL: Duration = Duration::from_secs(10);
+/// Changes that come close together cost one pass.
+const DEBOUNCE: Duration = Duration::from_millis(500);
+
+/// Lives for one session, in which the role stays the same.
+pub(crate) struct Follower {
+    config: Config,
+    keys: Keys,
+    /// The other members of the store.
+    stores: watch::Sender<Vec<SocketAddr>>,
+    /// What the store knows of.
+    reported: Option<Credentials>,
+}
+
+impl Follower {
+    /// `None` where the daemons were configured by hand.
+    pub(crate) fn new(config: &Config) -> Option<Self> {
+        let mut others = super::stores(config);
+        others.retain(|address| *address != OWN_PORTS.clients);
+        let (keys, stores) = (Keys::default(), watch::Sender::new(others));
+        super::is_managed(config).then(|| Self { config: config.clone(), keys, stores, reported: None })
+    }
+
+    /// A client of the store that follows its members.
+    pub(crate) fn client(&self, tls: Tls) -> Result<Client> {
+        let (_, own) = watch::channel(Some(OWN_PORTS));
+        Ok(dial::client(tls, self.config.etcd_request_timeout, own, self.stores.subscribe())?)
+    }
+
+    /// Runs until the machine has the certificate of another role. The store authorizes a connection by the
+    /// certificate that opened it, so the session must then start anew.
+    pub(crate) async fn run(mut self, node: Arc<Node>, role_changed: mpsc::Sender<()>) {
+        let (mut changed, mut last_error) = (node.changed.subscribe(), String::new());
+        loop {
+            changed.mark_unchanged();
+            match Box::pin(self.pass(&node)).await.map_err(|error| format!("{error:#}")) {
+                Ok(ControlFlow::Break(())) => break,
+                Ok(ControlFlow::Continue(())) => {
+                    drop(tokio::time::timeout(IDLE_INTERVAL, changed.changed()).await)
+                }
+                Err(error) if error != last_error => {
+                    tracing::warn!(%error, "node is not in step with its swarm; trying again");
+                    last_error = error;
+                }
+                Err(_) => {}
+            }
+            tokio::time::sleep(DEBOUNCE).await;
+        }
+        let _ = role_changed.send(()).await;
+    }
+
+    async fn pass(&mut self, node: &Node) -> Result<ControlFlow<()>> {
+        let mut unlock_key = None;
+        if node.is_manager() {
+            node.prepare().await?;
+            unlock_key = node.record().await?.unlock_key(node.membership.data_key()?)?;
+        }
+        self.follow_stores(node).await?;
+        self.keys.replay()?;
+        let mut own = self.follow_roots(node, unlock_key.as_ref()).await?;
+        if let Some(next) = node.renew(&own, &self.keys.identity()).await? {
+            if next.role != own.role {
+                if node.is_manager() {
+                    tokio::time::sleep(HANDOVER).await;
+                }
+                tracing::info!(role = %next.role, "node changes its role");
+                return self.keys.save(&next, None).map(|_| ControlFlow::Break(()));
+            }
+            self.save(node, &next, unlock_key.as_ref())?;
+            tracing::info!("certificate renewed");
+            own = next;
+        }
+        self.report(node, own).await?;
+        self.follow_vote(node).await.map(ControlFlow::Continue)
+    }
+
+    async fn follow_stores(&mut self, node: &Node) -> Result<()> {
+        let mut others = node.membership.cluster.stores().await?;
+        others.retain(|address| *address != hosted::ports(node.membership.setup.address.ip()).clients);
+        let all: Vec<_> =
+            node.is_manager().then_some(OWN_PORTS.clients).into_iter().chain(others.clone()).collect();
+        if all != super::stores(&self.config) && !all.is_empty() {
+            self.stores.send_replace(others);
+            settings::set_endpoints(&all)?;
+            self.config.etcd_servers = all.into_iter().map(voters::url).collect();
+        }
+        Ok(())
+    }
+
+    async fn follow_roots(&self, node: &Node, unlock_key: Option<&Key>) -> Result<Credentials> {
+        let roots = match node.membership.cluster.roots().await {
+            // Managers of an older release publish none.
+            Err(_) if !self.keys.is_rotating() => Vec::new(),
+            roots => roots?,
+        };
+        let (mut own, is_rotating) = (self.keys.load()?, roots.len() > 1);
+        if is_rotating || self.keys.is_rotating() {
+            self.keys.set_rotating(true)?;
+            own.roots = roots;
+        }
+        self.save(node, &own, unlock_key)?;
+        self.keys.set_rotating(is_rotating).map(|()| own)
+    }
+
+    fn save(&self, node: &Node, credentials: &Credentials, unlock_key: Option<&Key>) -> Result<()> {
+        if self.keys.save(credentials, unlock_key)? {
+            node.membership.api.reload(&self.config)
+        } else {
+            Ok(())
+        }
+    }
+
+    async fn report(&mut self, node: &Node, own: Credentials) -> Result<()> {
+        if self.reported.as_ref() != Some(&own) {
+            crate::renewal::register(&node.membership.api, &self.keys.identity()).await?;
+            node.membership.cluster.report(node.machine(), &own.report()).await?;
+            self.reported = Some(own);
+        }
+        Ok(())
+    }
+
+    /// The member of a machine whose role was never changed is rmachine's to add and remove.
+    async fn follow_vote(&self, node: &Node) -> Result<()> {
+        let (cluster, id, address) =
+            (&node.membership.cluster, node.machine(), node.membership.setup.address);
+        match (voters::find(&cluster.0, id, address).await?, cluster.role(id).await?) {
+            (Some(member), _) if !member.is_learner => dial::prefer_own(&cluster.0).await,
+            (None, Some(MemberRole::Worker)) if services::has_store() && !node.is_manager() => {
+                services::erase_store().await?;
+            }
+            (None, Some(MemberRole::Manager)) if node.is_manager() && node.stays_manager().await? => {
+                services::erase_store().await?;
+                cluster.add_manager(id, address).await?;
+                voters::add(&cluster.0, id, address).await?;
+                self.start_learner(node).await?;
+            }
+            (Some(learner), Some(MemberRole::Manager)) if learner.name.is_empty() => {
+                self.start_learner(node).await?
+            }
+            (Some(_), Some(MemberRole::Manager)) => drop(voters::promote(&cluster.0, id, address).await?),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    async fn start_learner(&self, node: &Node) -> Result<()> {
+        let (client, address) = (&node.membership.cluster.0, node.membership.setup.address);
+        ensure!(self.keys.path("crl.pem").exists(), "kvd's revocation list is not written yet");
+        let name = if self.config.hostname.is_empty() { node.machine() } else { &self.config.hostname };
+        let initial = voters::initial_cluster(client, name, hosted::ports(address.ip()).peers).await?;
+        settings::configure_store(name, address.ip(), &initial)?;
+        services::start_store().await?;
+        voters::promote(client, node.machine(), address).await.map(drop)
+    }
+}

@@ -1,0 +1,89 @@
+//! A machine of an rmachine cluster is a node without another step.
+//!
+//! `engine` serves the engine. On a machine that rmachine configured, `follow` keeps role, root and lock as the swarm
+//! wants them; daemons that were configured by hand are left as they are.
+
+mod engine;
+mod follow;
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fleet_registry::MachineRecord;
+use swarm_node::address::DEFAULT_PORT;
+use swarm_node::hosted::keys::Keys;
+use swarm_node::hosted::settings;
+use tokio::net::TcpListener;
+
+use super::{Node, Setup};
+use crate::api;
+use crate::config::{Cli, Config};
+pub(crate) use engine::EngineSocket;
+pub(crate) use follow::Follower;
+
+/// Below the default exec root of the engine.
+const DEFAULT_DIRECTORY: &str = "/run/docker/swarm";
+const FLEET_SOCKET: &str = "/run/fleet.sock";
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// `None` unless the machine has a member's certificate and a port, and this is its one main fleetd.
+pub(crate) fn setup(config: &Config, cli: &Cli, record: &MachineRecord) -> Option<Setup> {
+    crate::renewal::identity_of(config)?;
+    let directory = directory(config, cli)?;
+    let address: SocketAddr = record.api.strip_prefix("https://")?.parse().ok()?;
+    let worker_units = !cli.no_worker_units;
+    Some(Setup {
+        directory,
+        address,
+        data_address: address.ip(),
+        standalone: false,
+        worker_units,
+        initial: None,
+    })
+}
+
+fn directory(config: &Config, cli: &Cli) -> Option<PathBuf> {
+    cli.swarm_directory.clone().or_else(|| is_main(config).then(|| PathBuf::from(DEFAULT_DIRECTORY)))
+}
+
+fn is_main(config: &Config) -> bool {
+    config.etcd_key_prefix == fleet_registry::DEFAULT_PREFIX
+        && config.listen.iter().any(|it| it == FLEET_SOCKET)
+}
+
+/// Whether the machine's daemons are as rmachine configured them, so that fleetd may change them.
+fn is_managed(config: &Config) -> bool {
+    let files = ["ca.pem", "cert.pem", "key.pem"].map(|name| Some(Keys::default().path(name)));
+    is_main(config)
+        && config.tls == files
+        && config.etcd_tls == files
+        && config.discovery.is_none()
+        && stores(config).len() == config.etcd_servers.len()
+        && settings::are_rmachines()
+}
+
+fn stores(config: &Config) -> Vec<SocketAddr> {
+    config.etcd_servers.iter().filter_map(|url| url.strip_prefix("https://")?.parse().ok()).collect()
+}
+
+/// A worker's configuration does not name the authority's key, which it gets when it is promoted.
+pub(crate) fn complete(mut config: Config) -> Config {
+    if is_managed(&config) {
+        config.authority_key.get_or_insert_with(|| Keys::default().path("ca-key.pem"));
+    }
+    config
+}
+
+/// People join at port 2377 from habit. It is left alone on a host whose engine is not ours.
+pub(crate) async fn serve_default_port(node: Arc<Node>, on_all_addresses: bool) {
+    while !node.membership.engine_socket().exists() {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    if on_all_addresses
+        && let Ok(listener) = TcpListener::bind((node.membership.setup.address.ip(), DEFAULT_PORT)).await
+    {
+        api::serve_tls(listener, node.membership.api.clone()).await;
+    }
+}

@@ -1,0 +1,49 @@
+//! `kv.service` and `fleet.service`, through `systemctl`, which both our supervisor and systemd have.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use tokio::process::Command;
+
+const STORE: &str = "/var/lib/kv";
+/// More than a service has to stop by default.
+const TIMEOUT: Duration = Duration::from_secs(100);
+
+/// Whether a member of the store has run here.
+#[must_use]
+pub fn has_store() -> bool {
+    Path::new(STORE).exists()
+}
+
+/// Starts the member unless it runs, and at every boot.
+pub async fn start_store() -> Result<()> {
+    // Without keys, or as a removed member, it may have reached its start limit.
+    let _ = systemctl("reset-failed kv.service").await;
+    systemctl("enable --now kv.service").await
+}
+
+/// Stops the member until the next boot.
+pub async fn stop_store() -> Result<()> {
+    systemctl("stop kv.service").await
+}
+
+/// Stops the member for good and deletes its data.
+pub async fn erase_store() -> Result<()> {
+    systemctl("disable --now kv.service").await?;
+    crate::state::remove(Path::new(STORE))
+}
+
+/// Has the calling fleetd stopped for good.
+pub async fn disable_fleet() -> Result<()> {
+    systemctl("disable fleet.service").await?;
+    systemctl("stop --no-block fleet.service").await
+}
+
+async fn systemctl(arguments: &str) -> Result<()> {
+    let failed = || format!("`systemctl {arguments}` failed");
+    let output = Command::new("systemctl").args(arguments.split(' ')).kill_on_drop(true).output();
+    let output = tokio::time::timeout(TIMEOUT, output).await.with_context(failed)?.with_context(failed)?;
+    ensure!(output.status.success(), "{}: {}", failed(), String::from_utf8_lossy(&output.stderr).trim());
+    Ok(())
+}

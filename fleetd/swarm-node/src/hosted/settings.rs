@@ -1,0 +1,80 @@
+//! The lines in `/etc` that say where the store is and how this machine's member starts. Other lines stay.
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+
+use anyhow::{Context as _, Result};
+
+use super::keys::Keys;
+use crate::rules::{self, OF_A_CLUSTER};
+use crate::voters::url;
+
+const KV: &str = "/etc/kv.env";
+const FLEET: &str = "/etc/fleet/fleet.conf";
+const ENVIRONMENT: &str = "/etc/environment";
+
+/// Whether rmachine configured this machine, and no other store has a member on it.
+#[must_use]
+pub fn are_rmachines() -> bool {
+    let has =
+        |path, line| text_input::read(Path::new(path)).is_ok_and(|text| text.lines().any(|it| it == line));
+    if Path::new(KV).exists() || super::services::has_store() {
+        return has(KV, OF_A_CLUSTER);
+    }
+    has(ENVIRONMENT, "ETCDCTL_CACERT=/var/lib/fleet/tls/ca.pem")
+}
+
+/// Notes where the next fleetd, and `etcdctl`, find the store.
+pub fn set_endpoints(stores: &[SocketAddr]) -> Result<()> {
+    let urls: Vec<String> = stores.iter().copied().map(url).collect();
+    edit(FLEET, &[], &[format!("etcd_servers = {urls:?}")])?;
+    edit(ENVIRONMENT, &[], &[format!("ETCDCTL_ENDPOINTS={}", urls.join(","))])
+}
+
+/// Lets kvd start as a new member of an existing store.
+pub fn configure_store(name: &str, address: IpAddr, initial_cluster: &str) -> Result<()> {
+    let entry = [
+        format!("ETCD_NAME={name}"),
+        format!("ETCD_INITIAL_CLUSTER={initial_cluster}"),
+        "ETCD_INITIAL_CLUSTER_STATE=existing".to_owned(),
+    ];
+    let defaults = if Path::new(KV).exists() { Vec::new() } else { store_defaults(address) };
+    edit(KV, &["ETCD_DISCOVERY", "ETCD_INITIAL_SNAPSHOT"], &[&defaults[..], &entry].concat())?;
+    rules::upgrade(Path::new("/etc"))
+}
+
+/// What rmachine gives a machine that it creates as a manager.
+fn store_defaults(address: IpAddr) -> Vec<String> {
+    let (own, any) = (super::ports(address), super::ports([0; 4].into()));
+    let mut lines = vec![
+        format!("ETCD_LISTEN_PEER_URLS={}", url(any.peers)),
+        format!("ETCD_LISTEN_CLIENT_URLS={}", url(any.clients)),
+        format!("ETCD_INITIAL_ADVERTISE_PEER_URLS={}", url(own.peers)),
+        format!("ETCD_ADVERTISE_CLIENT_URLS={}", url(own.clients)),
+        "ETCD_HEARTBEAT_INTERVAL=150".to_owned(),
+        "ETCD_ELECTION_TIMEOUT=1500".to_owned(),
+    ];
+    for (side, list) in [("", "CLIENT_CRL"), ("PEER_", "CRL")] {
+        lines.push(format!("ETCD_{side}CLIENT_CERT_AUTH=true"));
+        for (key, file) in
+            [("CERT", "cert.pem"), ("KEY", "key.pem"), ("TRUSTED_CA", "ca.pem"), (list, "crl.pem")]
+        {
+            lines.push(format!("ETCD_{side}{key}_FILE={}", Keys::default().path(file).display()));
+        }
+    }
+    lines
+}
+
+/// Removes the assignments to `dropped`, and puts `lines` in place of those to the same keys.
+fn edit(file: &str, dropped: &[&str], lines: &[String]) -> Result<()> {
+    fn key(line: &str) -> &str {
+        line.split('=').next().unwrap_or_default().trim()
+    }
+    let path = Path::new(file);
+    let old = path.exists().then(|| text_input::read(path)).transpose();
+    let old = old.with_context(|| format!("could not read {file}"))?.unwrap_or_default();
+    let stays = |old: &&str| !dropped.contains(&key(old)) && !lines.iter().any(|new| key(new) == key(old));
+    let new = old.lines().filter(stays).chain(lines.iter().map(String::as_str));
+    let new: String = new.flat_map(|line| [line, "\n"]).collect();
+    if new == old { Ok(()) } else { rules::write(path, &new) }
+}

@@ -1,0 +1,55 @@
+//! Lets `$(rmachine ip NAME)` stand in `docker swarm init` and `join` on local QEMU machines.
+//!
+//! That prints 127.0.0.1, where the workstation reaches a machine. Other machines reach it on rmachine's switch.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use anyhow::Result;
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+
+use crate::address::{BEHIND_NAT, own_addresses, with_port};
+use crate::wire::EntryRequest;
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// On such a machine, puts its address on the switch in place of 127.0.0.1 as the advertised one, and the neighbours
+/// that listen in place of a manager's. The token's digest then picks the right swarm among them.
+pub async fn translate(request: &mut EntryRequest) -> Result<()> {
+    let Some(own) = address_on_switch(&own_addresses()?) else { return Ok(()) };
+    for address in [&mut request.listen_addr, &mut request.advertise_addr, &mut request.data_path_addr] {
+        if loopback_port(address).is_some() {
+            *address = address.replacen("127.0.0.1", &own.to_string(), 1);
+        }
+    }
+    if let Some(port) = request.remote_addrs.first().and_then(|it| loopback_port(it)) {
+        let neighbours = listening(own, port).await;
+        if !neighbours.is_empty() {
+            request.remote_addrs = neighbours;
+        }
+    }
+    Ok(())
+}
+
+fn address_on_switch(host: &[IpAddr]) -> Option<Ipv4Addr> {
+    let on_switch = |address: &IpAddr| match address {
+        IpAddr::V4(address) if matches!(address.octets(), [10, 67, 0, _] | [10, 66, _, _]) => Some(*address),
+        _ => None,
+    };
+    host.iter().find_map(on_switch).filter(|_| host.contains(&BEHIND_NAT))
+}
+
+fn loopback_port(address: &str) -> Option<u16> {
+    with_port(address).ok()?.strip_prefix("127.0.0.1:")?.parse().ok()
+}
+
+async fn listening(own: Ipv4Addr, port: u16) -> Vec<String> {
+    let [a, b, c, _] = own.octets();
+    let probe = |host| async move {
+        let address = SocketAddr::from(([a, b, c, host], port));
+        tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await.ok()?.ok()?;
+        Some(address.to_string())
+    };
+    (2..255).map(probe).collect::<JoinSet<_>>().join_all().await.into_iter().flatten().collect()
+}

@@ -1,0 +1,89 @@
+//! Nodes as `rmachine create --cluster` and a network boot leave them: rmachine's files in their own `/etc` and
+//! `/var/lib`, and the image's services under its supervisor.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+
+use fleet_join::{Authority, MEMBER_LIFE, MemberRole, SigningRequest};
+use machine_core::cluster::{self, Bootstrap, Part, Proof};
+use swarm_tests::{Lab, Node, built};
+use time::OffsetDateTime;
+
+const SERVICES: [(&str, &str); 2] = [
+    ("kv", include_str!("../../../../images/rootfs/usr/lib/systemd/system/kv.service")),
+    ("fleet", include_str!("../../../../images/rootfs/usr/lib/systemd/system/fleet.service")),
+];
+
+/// A cluster whose first node is its manager; the others are workers.
+pub(crate) fn cluster<const N: usize>(lab: &Lab) -> [Node; N] {
+    let authority = Authority::create("cluster", OffsetDateTime::now_utc()).unwrap();
+    let nodes: [Node; N] = std::array::from_fn(|_| lab.node());
+    for node in &nodes {
+        provision(node, &nodes[0], &authority);
+        boot(node);
+    }
+    nodes[0].wait_for("docker node ls --format '{{.Status}}'", &["Ready"; N].join("\n"));
+    nodes
+}
+
+/// Starts the enabled services of a node that is powered on.
+pub(crate) fn boot(node: &Node) {
+    node.must(
+        "mount --bind etc /etc && mount --bind var/lib /var/lib && ln -s $PWD/host/run/units.sock /run && \
+         setsid -f hostos-units --below $PWD/host --start multi-user.target >>log 2>&1",
+    );
+}
+
+fn provision(node: &Node, manager: &Node, authority: &Authority) {
+    let write = |path: &str, contents: &[u8]| {
+        let path = node.dir().join(path.trim_start_matches('/'));
+        fs::create_dir_all(path.parent().unwrap()).and_then(|()| fs::write(path, contents)).unwrap();
+    };
+    let id = format!("{:032x}", node.address.to_bits());
+    write("etc/machine-id", id.as_bytes());
+    let config = ignition(node, &id, manager, authority);
+    for file in config["storage"]["files"].as_array().unwrap() {
+        let contents = hostos_config::data_url::decode(file["contents"]["source"].as_str().unwrap()).unwrap();
+        write(file["path"].as_str().unwrap(), &contents);
+    }
+    node.must("mkdir -p bin host/units/multi-user.target.wants; cp /etc/passwd /etc/group etc; echo core:x:500: >>etc/group");
+    for (name, program) in [
+        ("kvd", "kvd"),
+        ("fleetd", "fleetd"),
+        ("hostos-units", "hostos-units"),
+        ("systemctl", "hostos-units"),
+    ] {
+        symlink(built(program), node.dir().join("bin").join(name)).unwrap();
+    }
+    let dir = node.dir().display();
+    let settings = format!("[Service]\nEnvironment=PATH={dir}/bin\nStandardOutput=append:{dir}/log");
+    for (name, text) in SERVICES {
+        let text = text.replace("/usr/bin", &format!("{dir}/bin")).replace("[Service]", &settings);
+        write(&format!("host/units/{name}.service"), text.as_bytes());
+    }
+    write("host/units/multi-user.target", b"[Unit]\n");
+    for unit in config["systemd"]["units"].as_array().unwrap() {
+        node.must(&format!("ln -s $PWD/host/units/{} host/units/multi-user.target.wants", unit["name"]));
+    }
+}
+
+fn ignition(node: &Node, id: &str, manager: &Node, authority: &Authority) -> serde_json::Value {
+    let (is_manager, now) = (node.address == manager.address, OffsetDateTime::now_utc());
+    let role = if is_manager { MemberRole::Manager } else { MemberRole::Worker };
+    let (request, names) =
+        (SigningRequest::create(id).unwrap(), [node.address.to_string(), "127.0.0.1".into()]);
+    let cert = authority.sign(&request.request, id, &names, role, now, MEMBER_LIFE).unwrap();
+    let revoked = authority.revocation_list(&[], 0, now).unwrap();
+    cluster::config(&Part {
+        name: &node.name.parse().unwrap(),
+        address: node.address,
+        bootstrap: is_manager.then_some(&Bootstrap::Founders(vec![(node.name.clone(), node.address)])),
+        token: "token",
+        heartbeat_ms: 150,
+        metadata: &[],
+        others: (!is_manager).then_some(manager.address).as_slice(),
+        ca: &authority.pair().cert,
+        proof: Proof::Made { cert: &cert, key: &request.key },
+        authority: is_manager.then_some(cluster::Authority { key: &authority.pair().key, revoked: &revoked }),
+    })
+}
