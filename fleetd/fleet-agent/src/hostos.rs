@@ -1,7 +1,7 @@
 //! The host's own supervisor, over its control socket.
 //!
 //! Two connections: one for questions, one for events, so that an answer is never behind a queue of
-//! events that nobody reads. Each is opened when first needed and anew after an error.
+//! unread events. Each is opened when first needed and anew after an error.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ pub struct HostosManager {
     questions: Option<BufReader<UnixStream>>,
     events: Option<BufReader<UnixStream>>,
     last_id: u64,
-    /// Why the supervisor refused to start units; their states do not tell.
+    /// Why the supervisor refused to start units; their states do not show it.
     refused: BTreeMap<UnitName, String>,
 }
 
@@ -42,7 +42,7 @@ impl HostosManager {
         }
     }
 
-    async fn ask(&mut self, method: Method, limit: Duration) -> Result<Answer, ManagerError> {
+    async fn request(&mut self, method: Method, limit: Duration) -> Result<Answer, ManagerError> {
         let what = format!("{method:?}");
         let answered = tokio::time::timeout(limit, self.exchange(method)).await;
         let outcome = answered.unwrap_or(Err(ManagerError::Timeout { what }));
@@ -77,18 +77,18 @@ impl HostosManager {
     }
 
     async fn status(&mut self, name: &UnitName) -> Result<UnitState, ManagerError> {
-        let answer = self.ask(Method::Status { units: vec![name.to_string()] }, ANSWER_LIMIT).await?;
+        let answer = self.request(Method::Status { units: vec![name.to_string()] }, ANSWER_LIMIT).await?;
         Ok(answer.units.unwrap_or_default().into_iter().next().unwrap_or_default())
     }
 
     /// Why a unit that is loaded badly cannot be used.
     async fn load_error(&mut self, name: &UnitName) -> Result<String, ManagerError> {
-        let answer = self.ask(Method::Show { unit: name.to_string() }, ANSWER_LIMIT).await?;
+        let answer = self.request(Method::Show { unit: name.to_string() }, ANSWER_LIMIT).await?;
         Ok(answer.properties.unwrap_or_default().remove("LoadError").unwrap_or_default())
     }
 
     async fn text(&mut self, name: &UnitName) -> Result<String, ManagerError> {
-        let answer = self.ask(Method::Cat { unit: name.to_string() }, ANSWER_LIMIT).await?;
+        let answer = self.request(Method::Cat { unit: name.to_string() }, ANSWER_LIMIT).await?;
         Ok(answer.files.unwrap_or_default().into_iter().map(|file| file.text).collect())
     }
 
@@ -105,18 +105,18 @@ impl HostosManager {
 impl UnitManager for HostosManager {
     async fn load(&mut self, name: &UnitName, text: &str) -> Result<(), ManagerError> {
         let submit = Method::Submit { unit: name.to_string(), text: text.to_owned() };
-        self.ask(submit, ANSWER_LIMIT).await?;
+        self.request(submit, ANSWER_LIMIT).await?;
         if !text.lines().any(|line| line.trim() == "[Install]") {
             return Ok(());
         }
         let enable = units_api::InstallRequest { units: vec![name.to_string()], runtime: true };
-        self.ask(Method::Enable(enable), ANSWER_LIMIT).await.map(drop)
+        self.request(Method::Enable(enable), ANSWER_LIMIT).await.map(drop)
     }
 
     async fn unload(&mut self, name: &UnitName) -> Result<(), ManagerError> {
         self.refused.remove(name);
         let stop = JobRequest { units: vec![name.to_string()], wait: true, ..JobRequest::default() };
-        match self.ask(Method::Stop(stop), STOP_LIMIT).await {
+        match self.request(Method::Stop(stop), STOP_LIMIT).await {
             Ok(_) | Err(ManagerError::Refused(_)) => {}
             Err(error) => return Err(error),
         }
@@ -127,7 +127,7 @@ impl UnitManager for HostosManager {
             Method::ResetFailed { units: vec![name.to_string()] },
         ] {
             // A unit without links, without a file or without a failure is what is wanted.
-            if let Err(error) = self.ask(method, ANSWER_LIMIT).await
+            if let Err(error) = self.request(method, ANSWER_LIMIT).await
                 && !matches!(error, ManagerError::Refused(_))
             {
                 return Err(error);
@@ -138,7 +138,7 @@ impl UnitManager for HostosManager {
 
     async fn start(&mut self, name: &UnitName, _fence: i64) -> Result<(), ManagerError> {
         let start = JobRequest { units: vec![name.to_string()], ..JobRequest::default() };
-        let started = self.ask(Method::Start(start), ANSWER_LIMIT).await;
+        let started = self.request(Method::Start(start), ANSWER_LIMIT).await;
         match &started {
             Err(ManagerError::Refused(reason)) => drop(self.refused.insert(name.clone(), reason.clone())),
             _ => drop(self.refused.remove(name)),
@@ -148,7 +148,7 @@ impl UnitManager for HostosManager {
 
     async fn stop(&mut self, name: &UnitName) -> Result<(), ManagerError> {
         let stop = JobRequest { units: vec![name.to_string()], ..JobRequest::default() };
-        self.ask(Method::Stop(stop), ANSWER_LIMIT).await.map(drop)
+        self.request(Method::Stop(stop), ANSWER_LIMIT).await.map(drop)
     }
 
     async fn states(&mut self, names: &[UnitName]) -> Result<Vec<UnitStatus>, ManagerError> {
@@ -156,7 +156,7 @@ impl UnitManager for HostosManager {
             return Ok(Vec::new());
         }
         let units = names.iter().map(UnitName::to_string).collect();
-        let answer = self.ask(Method::Status { units }, ANSWER_LIMIT).await?;
+        let answer = self.request(Method::Status { units }, ANSWER_LIMIT).await?;
         let found = answer.units.unwrap_or_default();
         let status = |name: &UnitName| {
             let state = found.iter().find(|state| state.name == name.as_str());

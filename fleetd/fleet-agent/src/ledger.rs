@@ -99,7 +99,7 @@ impl Ledger {
         self.write()
     }
 
-    /// Units by name, each with its hash and whether it was told to start.
+    /// Units by name, each with its hash and whether its start was requested.
     #[must_use]
     pub fn to_json(&self) -> String {
         let entry = |it: &'_ Loaded| Entry { hash: it.hash.clone(), launched: it.launched };

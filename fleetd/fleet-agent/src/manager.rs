@@ -20,7 +20,7 @@ pub struct UnitStatus {
     pub job: String,
 }
 
-/// Why the manager did not do it.
+/// Why a request to the manager failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ManagerError {
     /// It cannot be reached.
@@ -35,7 +35,7 @@ pub enum ManagerError {
     /// It took too long.
     #[error("the unit manager did not answer to `{what}` within its limit")]
     Timeout {
-        /// What was asked.
+        /// The request.
         what: String,
     },
     /// It refused.
@@ -46,8 +46,8 @@ pub enum ManagerError {
     Protocol(String),
 }
 
-/// Loads, starts and stops units. Starting and stopping are asked for, not waited for: how it went is
-/// told by the states.
+/// Loads, starts and stops units. Starting and stopping are requested, not waited for: how it went is
+/// reported by the states.
 pub trait UnitManager: Send {
     /// Writes a unit's file and loads it; an `[Install]` section is honoured.
     fn load(&mut self, name: &UnitName, text: &str) -> impl Future<Output = Result<(), ManagerError>> + Send;
@@ -55,12 +55,12 @@ pub trait UnitManager: Send {
     /// Stops a unit and removes its file; returns when it has stopped.
     fn unload(&mut self, name: &UnitName) -> impl Future<Output = Result<(), ManagerError>> + Send;
 
-    /// Asks for a start. `fence` grows whenever the unit comes to a machine: of two machines that run it,
+    /// Requests a start. `fence` grows whenever the unit comes to a machine: of two machines that run it,
     /// the one with the lower fence has lost it and does not know yet. 0 for units that run everywhere.
     fn start(&mut self, name: &UnitName, fence: i64)
     -> impl Future<Output = Result<(), ManagerError>> + Send;
 
-    /// Asks for a stop.
+    /// Requests a stop.
     fn stop(&mut self, name: &UnitName) -> impl Future<Output = Result<(), ManagerError>> + Send;
 
     /// The states of these units, in the same order.
@@ -76,6 +76,6 @@ pub trait UnitManager: Send {
     }
 
     /// Returns when some unit may have changed its state since the last call; after an error, states
-    /// are to be asked for anew.
+    /// are to be queried again.
     fn changed(&mut self) -> impl Future<Output = Result<(), ManagerError>> + Send;
 }

@@ -18,7 +18,7 @@ pub struct Desired {
 pub struct Loaded {
     /// Hash of the content that was loaded.
     pub hash: String,
-    /// It was told to start, and not to stop since.
+    /// Its start was requested, and no stop since.
     pub launched: bool,
 }
 
@@ -129,13 +129,13 @@ mod tests {
     proptest! {
         #[test]
         fn a_plan_once_done_leaves_nothing_to_do(
-            wishes in prop::collection::btree_map(0..9u8, (0..3u8, 0..3u8), 0..9),
+            targets in prop::collection::btree_map(0..9u8, (0..3u8, 0..3u8), 0..9),
             have in prop::collection::btree_map(0..9u8, (0..3u8, any::<bool>()), 0..9),
         ) {
             let unit = |n: u8| name(&format!("u{n}.service"));
             let target = |n: u8| [TargetState::Inactive, TargetState::Loaded, TargetState::Launched][usize::from(n)];
             let desired: BTreeMap<_, _> =
-                wishes.iter().map(|(n, (h, t))| (unit(*n), desired_unit(&h.to_string(), target(*t)))).collect();
+                targets.iter().map(|(n, (h, t))| (unit(*n), desired_unit(&h.to_string(), target(*t)))).collect();
             let mut loaded: BTreeMap<_, _> =
                 have.iter().map(|(n, (h, l))| (unit(*n), has(&h.to_string(), *l))).collect();
             for task in plan(&desired, &loaded) {

@@ -2,7 +2,7 @@
 //! socket and over a real message bus. Everything that it could write to is private to these: /tmp, /var,
 //! /etc and /run above all.
 //!
-//! systemd takes nobody at its private socket whose process it cannot see, so each story is told by this
+//! systemd accepts no client at its private socket whose process it cannot see, so each test is run by this
 //! program run again inside.
 
 use std::future::Future;
@@ -26,7 +26,7 @@ mount -t cgroup2 cgroup2 /sys/fs/cgroup
 mount -t tmpfs tmpfs /run
 mkdir /run/keep
 mount --bind UNITS /run/keep
-for folder in /var /tmp /etc/systemd/system; do mount -t tmpfs tmpfs $folder; done
+for directory in /var /tmp /etc/systemd/system; do mount -t tmpfs tmpfs $directory; done
 # The manager outside and systemd inside call the units' directory by the same name.
 mkdir -p UNITS
 mount --bind /run/keep UNITS
@@ -46,8 +46,8 @@ cat >/tmp/bus.conf <<'CONF'
 <allow send_destination="*"/><allow receive_sender="*"/></policy></busconfig>
 CONF
 if [ -x /usr/bin/dbus-daemon ]; then
-    for folder in sockets:dbus.socket multi-user:dbus.service; do
-        ln -s ../${folder#*:} /tmp/lib/${folder%:*}.target.wants/
+    for directory in sockets:dbus.socket multi-user:dbus.service; do
+        ln -s ../${directory#*:} /tmp/lib/${directory%:*}.target.wants/
     done
 fi
 mount --bind /tmp/lib /usr/lib/systemd/system
@@ -164,7 +164,7 @@ async fn until(manager: &mut SystemdManager, unit: &UnitName, load: &str, active
 /// Set inside, to the directory of the units.
 const INSIDE: &str = "FLEET_SYSTEMD_UNITS";
 
-/// Tells the story of this test inside.
+/// Runs this test inside.
 fn with_systemd<F: Future<Output = ()>>(test: &str, story: impl FnOnce(PathBuf) -> F) {
     if let Some(units) = std::env::var_os(INSIDE) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -175,15 +175,15 @@ fn with_systemd<F: Future<Output = ()>>(test: &str, story: impl FnOnce(PathBuf) 
     // Wherever this program lies, inside it may be hidden.
     let program = units.join("test");
     std::fs::copy(std::env::current_exe().expect("its own path"), &program).expect("copies");
-    let told = Command::new("nsenter")
+    let output = Command::new("nsenter")
         .args(&systemd.inside[1..])
         .arg(&program)
         .args([test, "--exact", "--nocapture"])
         .env(INSIDE, &units)
         .output()
         .expect("nsenter runs");
-    let said = [told.stdout, told.stderr].map(|said| String::from_utf8_lossy(&said).into_owned());
-    assert!(told.status.success() && said[0].contains("1 passed"), "{}", said.concat());
+    let text = [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned());
+    assert!(output.status.success() && text[0].contains("1 passed"), "{}", text.concat());
 }
 
 #[test]
@@ -219,7 +219,7 @@ async fn units_are_run(new: impl Fn() -> SystemdManager) {
     manager.load(&b, "[Service]\nExecStart=/bin/false\n").await.expect("loads");
     until(&mut manager, &a, "loaded", "inactive", "dead").await;
     let mut watching = new();
-    watching.changed().await.expect("the first look tells");
+    watching.changed().await.expect("the first call returns at once");
     let quiet = tokio::time::timeout(Duration::from_secs(2), watching.changed()).await;
     assert!(quiet.is_err(), "nothing changed: {quiet:?}");
     manager.start(&a, 0).await.expect("starts");
@@ -266,7 +266,7 @@ async fn has_stopped(units: PathBuf) {
     manager.start(&slow, 0).await.expect("starts");
     until(&mut manager, &slow, "loaded", "active", "exited").await;
     assert!(!mark.exists());
-    manager.stop(&slow).await.expect("is told to stop");
+    manager.stop(&slow).await.expect("accepts the stop");
     assert_eq!(manager.states(std::slice::from_ref(&slow)).await.expect("states")[0].job, "stop");
     manager.unload(&slow).await.expect("unloads");
     assert!(mark.exists(), "it was still stopping");
@@ -282,10 +282,10 @@ async fn begins_anew(units: PathBuf) {
     let a = name("a.service");
     manager.load(&a, "[Service]\nExecStart=/bin/sleep infinity\n").await.expect("loads");
     manager.start(&a, 0).await.expect("starts");
-    manager.changed().await.expect("the first look tells");
+    manager.changed().await.expect("the first call returns at once");
     let anew = Command::new("systemctl").arg("daemon-reexec").status();
     assert!(anew.expect("systemctl runs").success());
-    // It hangs up; whoever listened is told so, or of a change before that, and listens again.
+    // It hangs up; a listener is notified of that, or of a change before that, and listens again.
     let began = Instant::now();
     while tokio::time::timeout(LIMIT, manager.changed()).await.expect("in time").is_ok() {
         assert!(began.elapsed() < LIMIT, "systemd did not hang up");
@@ -304,6 +304,6 @@ async fn a_machine_without_systemd_is_told_from_one_that_refuses() {
     let dir = tempfile::tempdir().expect("a directory");
     let nowhere = dir.path().join("private");
     let mut manager = SystemdManager::on_bus(dir.path(), &nowhere);
-    let failed = manager.start(&name("a.service"), 0).await.expect_err("nobody there");
+    let failed = manager.start(&name("a.service"), 0).await.expect_err("no systemd listens");
     assert!(matches!(failed, ManagerError::Unreachable { .. }), "{failed}");
 }

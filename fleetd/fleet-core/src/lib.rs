@@ -1,5 +1,5 @@
 //! Which unit runs on which machine, and why: an index of the cluster, [`schedule`] for one unit,
-//! [`reconcile`] for all that changed, [`Explanation`] for whoever asks.
+//! [`reconcile`] for all that changed, [`Explanation`] for users.
 //!
 //! Pure: no clock, no randomness, no store. The shell around it (fleetd) feeds what it sees in kv
 //! into [`Cluster`] and writes the [`Action`]s back; the same inputs always give the same actions.

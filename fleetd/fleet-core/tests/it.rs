@@ -1,5 +1,5 @@
-//! The scheduler told as stories (`scripts/*.txt`), against laws (random clusters), and timed.
-//! `UPDATE_SCRIPTS=1` writes what happens into the scripts, for a person to read and judge.
+//! The scheduler against scripts (`scripts/*.txt`), against laws (random clusters), and timed.
+//! `UPDATE_SCRIPTS=1` writes what happens into the scripts, for a person to review.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -35,14 +35,14 @@ fn machine(id: &str, facts: &BTreeMap<String, String>) -> Machine {
 /// One command of a script; what it answers is compared with the `>` lines below it.
 fn run(cluster: &mut Cluster, line: &str) -> String {
     let mut words = line.split_whitespace();
-    let (verb, rest) = (words.next().unwrap_or_default(), words.clone().collect::<Vec<_>>());
+    let (keyword, rest) = (words.next().unwrap_or_default(), words.clone().collect::<Vec<_>>());
     let subject = rest.first().copied().unwrap_or_default();
     let pair = |word: &&str| word.split_once('=').map(|(k, v)| (k.to_owned(), v.to_owned()));
-    match verb {
+    match keyword {
         "machine" => cluster.set_machine(machine(subject, &rest[1..].iter().filter_map(pair).collect())),
         "lose" => cluster.remove_machine(&subject.into()),
         "unit" | "inactive" => {
-            let target = if verb == "unit" { TargetState::Launched } else { TargetState::Inactive };
+            let target = if keyword == "unit" { TargetState::Launched } else { TargetState::Inactive };
             let section = rest[1..].join("\n");
             cluster.set_unit(spec(subject, &section.replace(',', " "), target));
         }
@@ -51,13 +51,13 @@ fn run(cluster: &mut Cluster, line: &str) -> String {
             cluster.set_assignment(&name(subject), rest.get(1).map(|id| MachineId::from(*id)).as_ref())
         }
         "why" => return format!("{}\n", cluster.explain(&name(subject)).expect("a known unit")),
-        "pass" => return reconcile(cluster).iter().map(tell).collect(),
+        "pass" => return reconcile(cluster).iter().map(describe).collect(),
         other => panic!("no command `{other}`"),
     }
     String::new()
 }
 
-fn tell(action: &Action) -> String {
+fn describe(action: &Action) -> String {
     match action {
         Action::Assign { unit, machine } => format!("{unit} -> {machine}\n"),
         Action::Unassign { unit, machine, reason } => format!("{unit} leaves {machine}: {reason}\n"),
@@ -73,24 +73,24 @@ fn scripts() {
         let path = entry.expect("an entry").path();
         let text = std::fs::read_to_string(&path).expect("a script");
         let mut cluster = Cluster::default();
-        let mut told = String::new();
+        let mut transcript = String::new();
         for line in text.lines() {
             if line.starts_with('>') {
                 continue;
             }
-            writeln!(told, "{line}").expect("a string grows");
+            writeln!(transcript, "{line}").expect("a string grows");
             if line.trim().is_empty() || line.starts_with('#') {
                 continue;
             }
             for answer in run(&mut cluster, line).lines() {
-                writeln!(told, "> {answer}").expect("a string grows");
+                writeln!(transcript, "> {answer}").expect("a string grows");
             }
         }
         if std::env::var_os("UPDATE_SCRIPTS").is_some() {
-            std::fs::write(&path, &told).expect("the script can be written");
+            std::fs::write(&path, &transcript).expect("the script can be written");
             continue;
         }
-        assert_eq!(told, text, "{}: told what happens (left), the script says (right)", path.display());
+        assert_eq!(transcript, text, "{}: what happens (left), the script says (right)", path.display());
         seen += 1;
     }
     assert!(seen >= 5 || std::env::var_os("UPDATE_SCRIPTS").is_some(), "only {seen} scripts were found");

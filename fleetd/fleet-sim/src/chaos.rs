@@ -32,7 +32,7 @@ pub struct Chaos {
 pub struct Survived {
     /// Faults of ways to the store.
     pub faults: usize,
-    /// Wishes of users that the store took.
+    /// Changes of target states that the store accepted.
     pub wishes: usize,
     /// From the last fault until all was as desired.
     pub healed: Duration,
@@ -73,11 +73,11 @@ impl Chaos {
         ways.extend(scheduling);
 
         let mut survived = Survived::default();
-        let mut wished: BTreeMap<UnitName, TargetState> = BTreeMap::new();
+        let mut desired: BTreeMap<UnitName, TargetState> = BTreeMap::new();
         for number in 0..self.units {
             let name: UnitName = format!("unit-{number}.service").parse()?;
             put(&users, &name, TargetState::Launched).await?;
-            wished.insert(name, TargetState::Launched);
+            desired.insert(name, TargetState::Launched);
         }
         let began = Instant::now();
         let mut until = vec![began; ways.len()];
@@ -97,7 +97,7 @@ impl Chaos {
                 let name: UnitName = format!("unit-{}.service", random.below(self.units as u64)).parse()?;
                 let target = if random.below(3) == 0 { TargetState::Loaded } else { TargetState::Launched };
                 put(&users, &name, target).await?;
-                wished.insert(name, target);
+                desired.insert(name, target);
                 survived.wishes += 1;
             }
             tokio::time::sleep(Duration::from_millis(100 + random.below(300))).await;
@@ -108,7 +108,7 @@ impl Chaos {
             }
         }
         ways.iter().for_each(|way| way.set(Fault::None));
-        survived.healed = heals(&fleet, &wished).await?;
+        survived.healed = heals(&fleet, &desired).await?;
         let stale = fleet.account.stale_starts();
         ensure!(stale == 0, "{stale} times a unit was started by a machine that had lost it");
         Ok(survived)
@@ -121,10 +121,10 @@ async fn put(registry: &Registry, name: &UnitName, target: TargetState) -> Resul
     Ok(())
 }
 
-async fn heals(fleet: &Fleet, wished: &BTreeMap<UnitName, TargetState>) -> Result<Duration> {
+async fn heals(fleet: &Fleet, desired: &BTreeMap<UnitName, TargetState>) -> Result<Duration> {
     let began = Instant::now();
     loop {
-        let wrong: Vec<String> = wished
+        let wrong: Vec<String> = desired
             .iter()
             .map(|(name, target)| {
                 (name, usize::from(*target == TargetState::Launched), fleet.account.runs_on(name))

@@ -110,7 +110,7 @@ impl Fleet {
     }
 
     /// How often machines and schedulers have read and written so far.
-    pub(crate) fn asked(&self) -> [u64; 2] {
+    pub(crate) fn requests(&self) -> [u64; 2] {
         let operations: Vec<_> = self.counted.iter().flat_map(Registry::operations).collect();
         ["get", "set"].map(|kind| operations.iter().filter(|it| it.kind == kind).map(|it| it.count).sum())
     }
@@ -158,7 +158,7 @@ impl Observer {
         self.running.iter().filter(|(_, machines)| on_one(machines)).map(|(name, _)| name.clone()).collect()
     }
 
-    /// Watches until it is so, and tells how long that took.
+    /// Watches until it is so, and returns how long that took.
     pub(crate) async fn until(
         &mut self,
         what: &str,

@@ -51,7 +51,7 @@ pub struct Options {
     /// Print one JSON object
     #[arg(long)]
     pub json: bool,
-    /// The processes of the store, whose CPU time is told
+    /// The processes of the store, whose CPU time is reported
     #[arg(skip)]
     pub store: Vec<u32>,
 }

@@ -86,15 +86,15 @@ pub async fn simulate(options: &Options) -> Result<Figures> {
     observer.until("all machines are registered", LIMIT, |seen| seen.machines == options.machines).await?;
 
     let cpu = || [options.store.as_slice(), &[std::process::id()]].map(cpu::used_by);
-    let (before, cpu_before) = (fleet.asked(), cpu());
+    let (before, cpu_before) = (fleet.requests(), cpu());
     let (all_running_s, running_s) = fill(&registry, &mut observer, total).await?;
-    let (after, cpu_after) = (fleet.asked(), cpu());
+    let (after, cpu_after) = (fleet.requests(), cpu());
     let cpu_s = [0, 1].map(|of| cpu_after[of] - cpu_before[of]);
     let requests_per_unit = [0, 1].map(|kind| (after[kind] - before[kind]) as f64 / total as f64);
 
     let p99_ms = one_by_one(&registry, &mut observer, options.single).await?;
     let total = total + options.single;
-    let storm_s = storm(&mut fleet, &mut observer, options.machines, total).await?;
+    let storm_s = mass_failure(&mut fleet, &mut observer, options.machines, total).await?;
     let leader_loss_s = lose_leader(&registry, &mut observer, &mut schedulers).await?;
     let stale = fleet.account.stale_starts();
     ensure!(stale == 0, "{stale} times a unit was started by a machine that had lost it");
@@ -135,7 +135,7 @@ async fn submit(registry: &Registry, names: &[UnitName]) -> Result<()> {
     Ok(())
 }
 
-/// Submits all units at once; tells when all run, and when these parts of them did.
+/// Submits all units at once; returns when all run, and when these parts of them did.
 async fn fill(registry: &Registry, observer: &mut Observer, total: usize) -> Result<(f64, [f64; 4])> {
     let began = Instant::now();
     let submitting = {
@@ -167,7 +167,12 @@ async fn one_by_one(registry: &Registry, observer: &mut Observer, count: usize) 
     Ok(took.get(at).map_or(0.0, |it| it.as_secs_f64() * 1000.0))
 }
 
-async fn storm(fleet: &mut Fleet, observer: &mut Observer, machines: usize, total: usize) -> Result<f64> {
+async fn mass_failure(
+    fleet: &mut Fleet,
+    observer: &mut Observer,
+    machines: usize,
+    total: usize,
+) -> Result<f64> {
     let lost = machines.div_ceil(10);
     let is_lost = |machine: &str| {
         machine
@@ -199,7 +204,7 @@ async fn lose_leader(
     observer: &mut Observer,
     schedulers: &mut [JoinSet<()>; 2],
 ) -> Result<f64> {
-    let leader = registry.leader().await?.context("nobody leads")?;
+    let leader = registry.leader().await?.context("there is no leader")?;
     let began = Instant::now();
     schedulers[usize::from(leader == "sim-b")].shutdown().await;
     let name = units("after", 1).remove(0);

@@ -26,7 +26,7 @@ const TYPES: [&str; 13] = [
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UnitName(String);
 
-/// Why a text is no unit name, in fleet's words.
+/// Why a text is not a valid unit name, in fleet's words.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     /// No text at all.

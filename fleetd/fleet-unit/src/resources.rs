@@ -37,7 +37,7 @@ impl Resources {
     /// What the unit reserves; zero where it says nothing.
     ///
     /// # Errors
-    /// A value that is no amount.
+    /// A value that is not a valid amount.
     pub fn of(options: &UnitOptions) -> Result<Self, ResourcesError> {
         let last =
             |section, name| options.values(section, name).next_back().filter(|value| !value.is_empty());

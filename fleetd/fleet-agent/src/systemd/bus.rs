@@ -1,6 +1,6 @@
 //! The way to systemd: its private socket, which is there also where no message bus runs and which
-//! only its own user may use, or else the message bus. A connection lives for one errand: systemd
-//! writes signals to whoever is connected to its private socket, so none may lie there unread.
+//! only its own user may use, or else the message bus. A connection lives for one operation: systemd
+//! writes signals to every client of its private socket, so none may lie there unread.
 
 use std::collections::VecDeque;
 use std::io;
@@ -84,12 +84,12 @@ impl Sockets {
 
     /// To the systemd of the user that this program runs as.
     pub(super) fn of_user() -> Self {
-        let folder = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from).unwrap_or_else(|| {
+        let directory = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from).unwrap_or_else(|| {
             let user = std::fs::metadata("/proc/self").map_or(0, |own| own.uid());
             format!("/run/user/{user}").into()
         });
-        let bus = bus_socket("DBUS_SESSION_BUS_ADDRESS").unwrap_or_else(|| folder.join("bus"));
-        Self { private: Some(folder.join("systemd/private")), bus: Some(bus) }
+        let bus = bus_socket("DBUS_SESSION_BUS_ADDRESS").unwrap_or_else(|| directory.join("bus"));
+        Self { private: Some(directory.join("systemd/private")), bus: Some(bus) }
     }
 
     /// Over this message bus only.
@@ -119,7 +119,7 @@ impl Sockets {
                 let mut connection = Connection::open(socket).await?;
                 connection.over_bus = true;
                 connection
-                    .ask(BUS, "Hello", &[])
+                    .call_method(BUS, "Hello", &[])
                     .await
                     .map_err(|error| io::Error::other(format!("{error:?}")))?;
                 Ok(connection)
@@ -190,7 +190,7 @@ impl Connection {
         method: &str,
         arguments: &[Argument<'_>],
     ) -> Result<Message, CallError> {
-        self.ask(SYSTEMD, method, arguments).await
+        self.call_method(SYSTEMD, method, arguments).await
     }
 
     /// Reads a property of a unit, by the path of its object.
@@ -201,7 +201,7 @@ impl Connection {
         name: &str,
     ) -> Result<Message, CallError> {
         let unit = Callee { path, interface: "org.freedesktop.DBus.Properties", ..SYSTEMD };
-        self.ask(unit, "Get", &[Argument::Text(interface), Argument::Text(name)]).await
+        self.call_method(unit, "Get", &[Argument::Text(interface), Argument::Text(name)]).await
     }
 
     /// From now on signals are kept, and come when they are asked for.
@@ -212,8 +212,8 @@ impl Connection {
         }
         let rule =
             format!("type='signal',sender='{}',path_namespace='{}'", SYSTEMD.destination, SYSTEMD.path);
-        self.ask(BUS, "AddMatch", &[Argument::Text(&rule)]).await?;
-        // It tells the bus of nothing until somebody asks.
+        self.call_method(BUS, "AddMatch", &[Argument::Text(&rule)]).await?;
+        // It sends no signals to the bus until a client subscribes.
         self.call("Subscribe", &[]).await.map(drop)
     }
 
@@ -234,7 +234,7 @@ impl Connection {
         }
     }
 
-    async fn ask(
+    async fn call_method(
         &mut self,
         callee: Callee<'_>,
         method: &str,

@@ -1,5 +1,5 @@
 //! systemd, for machines that are not ours, spoken to over D-Bus as its manual page
-//! org.freedesktop.systemd1(5) says: `bus` is the way there, `wire` the bytes, `signals` what it tells.
+//! org.freedesktop.systemd1(5) says: `bus` connects, `wire` encodes, `signals` reads notifications.
 //!
 //! Unit files lie in fleet's units directory and are linked into systemd for as long as the machine is
 //! up, as fleet does. Nothing outside that directory is written by this program itself.
@@ -192,7 +192,7 @@ impl UnitManager for SystemdManager {
     }
 }
 
-/// Asks for a stop on a connection that listens; returns when the unit has stopped.
+/// Requests a stop on a connection that listens; returns when the unit has stopped.
 async fn stopped(systemd: &mut Connection, name: &UnitName) -> Result<(), CallError> {
     let answer = systemd.call("StopUnit", &[Text(name.as_str()), MODE]).await?;
     let job = answer.reader("o")?.text()?;

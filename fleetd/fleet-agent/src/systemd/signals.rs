@@ -1,4 +1,4 @@
-//! What signals of systemd tell.
+//! Decodes systemd's signals.
 
 use super::wire::Message;
 

@@ -65,7 +65,7 @@ pub(super) fn call(serial: u32, callee: Callee<'_>, method: &str, arguments: &[A
         }
     }
     let mut message = Writer(vec![ORDER, CALL, 0, VERSION]);
-    message.number(u32::try_from(body.0.len()).expect("what is asked is short"));
+    message.number(u32::try_from(body.0.len()).expect("requests are short"));
     message.number(serial);
     message.array(8, |fields| {
         fields.field(PATH, "o", callee.path);
@@ -176,7 +176,7 @@ impl Writer {
     }
 
     fn text(&mut self, text: &str) {
-        self.number(u32::try_from(text.len()).expect("what is asked is short"));
+        self.number(u32::try_from(text.len()).expect("requests are short"));
         self.0.extend(text.as_bytes());
         self.0.push(0);
     }
@@ -194,7 +194,7 @@ impl Writer {
         self.align(alignment);
         let begins = self.0.len();
         elements(self);
-        let length = u32::try_from(self.0.len() - begins).expect("what is asked is short");
+        let length = u32::try_from(self.0.len() - begins).expect("requests are short");
         self.0[length_at..length_at + 4].copy_from_slice(&length.to_ne_bytes());
     }
 

@@ -1,4 +1,4 @@
-//! The reconcile loops of a whole fleet in a storm: real schedulers, agents and clients on turmoil's network,
+//! The reconcile loops of a whole fleet under fault injection: real schedulers, agents and clients on turmoil's network,
 //! under its clock, on a store in memory. All that goes wrong is drawn from one seed: ways to the store that
 //! are cut, one way or both, or that hold back what was said; daemons and machines that crash; a store that
 //! is gone for seconds; users who change their minds all the while. What must hold:
@@ -25,7 +25,7 @@ use world::World;
 
 const MACHINES: usize = 4;
 const UNITS: usize = 12;
-const STORM: Duration = Duration::from_secs(120);
+const FAULT_PERIOD: Duration = Duration::from_secs(120);
 /// From the last fault until all must be as desired: a lease, a patient scheduler, and what they wait.
 const HEALS_WITHIN: Duration = Duration::from_secs(60);
 /// Longer than a lease: a machine that is silent so long is given up.
@@ -50,13 +50,13 @@ enum Fault {
     Crashed(String),
 }
 
-/// A storm and what is known of it outside.
-struct Storm<'a> {
+/// A run with faults and what is known of it outside.
+struct FaultRun<'a> {
     sim: Sim<'a>,
     world: World,
     dice: Dice,
     faults: Vec<(Duration, Fault)>,
-    wished: BTreeMap<UnitName, TargetState>,
+    desired: BTreeMap<UnitName, TargetState>,
     draining: BTreeSet<String>,
     keys: Keys,
 }
@@ -76,7 +76,7 @@ fn content(number: u64, version: u64) -> UnitOptions {
     UnitOptions::parse(&text).expect("it parses")
 }
 
-impl Storm<'_> {
+impl FaultRun<'_> {
     fn new(seed: u64) -> Self {
         let mut sim = turmoil::Builder::new()
             .rng_seed(seed)
@@ -98,7 +98,7 @@ impl Storm<'_> {
             world,
             dice: Dice(seed),
             faults: Vec::new(),
-            wished: BTreeMap::new(),
+            desired: BTreeMap::new(),
             draining: BTreeSet::new(),
             keys: Keys::new(DEFAULT_PREFIX),
         }
@@ -113,20 +113,20 @@ impl Storm<'_> {
         assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     }
 
-    /// Users reach the store whatever happens: what they wish is in it at once.
+    /// Users reach the store whatever happens: their changes are in it at once.
     fn users_change_their_minds(&mut self) {
         let number = self.dice.below(UNITS as u64);
         let name = unit(number);
         let key = self.keys.text(&Key::Unit(name.clone()));
         let ops = match self.dice.below(8) {
             0 => {
-                self.wished.remove(&name);
+                self.desired.remove(&name);
                 op::delete(key)
             }
             1 => {
                 let at = machine(self.dice.below(MACHINES as u64));
                 let key = self.keys.text(&Key::Drain(at.clone()));
-                // Somebody must be left to run all those that keep apart: enough if three are.
+                // Machines must be left to run all those that keep apart: enough if three are.
                 if self.draining.remove(&at) || !self.draining.is_empty() {
                     op::delete(key)
                 } else {
@@ -137,7 +137,7 @@ impl Storm<'_> {
             dice => {
                 let target = if dice == 2 { TargetState::Loaded } else { TargetState::Launched };
                 let options = content(number, self.dice.below(3));
-                self.wished.insert(name, target);
+                self.desired.insert(name, target);
                 op::put(key, serde_json::to_vec(&StoredUnit { options, target }).expect("a unit is JSON"))
             }
         };
@@ -213,16 +213,16 @@ impl Storm<'_> {
     fn amiss(&self) -> Vec<String> {
         let all = (0..UNITS as u64).map(unit);
         all.filter_map(|name| {
-            let should = usize::from(self.wished.get(&name) == Some(&TargetState::Launched));
+            let should = usize::from(self.desired.get(&name) == Some(&TargetState::Launched));
             let on = self.world.runs_on(&name);
             (on.len() != should).then(|| format!("{name} runs on {on:?} instead of {should} machine(s)"))
         })
         .collect()
     }
 
-    fn rage(mut self) -> (usize, usize, usize) {
+    fn run_with_faults(mut self) -> (usize, usize, usize) {
         let mut faults = 0;
-        while self.sim.elapsed() < STORM {
+        while self.sim.elapsed() < FAULT_PERIOD {
             let pause = 50 + self.dice.below(400);
             self.go_on(Duration::from_millis(pause));
             self.heal(false);
@@ -264,14 +264,14 @@ fn no_unit_runs_twice_and_none_is_lost() {
     };
     let (mut faults, mut starts, mut handed_over) = (0, 0, 0);
     for seed in &seeds {
-        let raged = std::panic::catch_unwind(|| Storm::new(*seed).rage());
-        let Ok(seen) = raged else { panic!("it was seed {seed}: FLEET_SEED={seed} repeats it") };
+        let outcome = std::panic::catch_unwind(|| FaultRun::new(*seed).run_with_faults());
+        let Ok(seen) = outcome else { panic!("it was seed {seed}: FLEET_SEED={seed} repeats it") };
         println!("seed {seed}: {} faults, {} starts, {} of them handed over", seen.0, seen.1, seen.2);
         faults += seen.0;
         starts += seen.1;
         handed_over += seen.2;
     }
-    // A storm in which nothing happens proves nothing.
+    // A run in which nothing happens proves nothing.
     assert!(faults > 20 * seeds.len() && starts > 20 * seeds.len(), "{faults} faults, {starts} starts");
     assert!(seeds.len() < 4 || handed_over > 0, "no machine was given up while it lived");
 }

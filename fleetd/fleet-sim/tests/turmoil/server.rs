@@ -39,7 +39,7 @@ impl Store {
         self.core.lock().expect("no holder of this lock panics")
     }
 
-    /// Does something to it, and tells whoever watches.
+    /// Does something to it, and notifies the watchers.
     pub(crate) fn change<T>(&self, work: impl FnOnce(&mut Core) -> T) -> T {
         let done = work(&mut self.look());
         self.changed.send_replace(());
@@ -147,7 +147,7 @@ impl Kv for Store {
     }
 
     async fn compact(&self, _: Request<CompactionRequest>) -> Result<Response<CompactionResponse>, Status> {
-        Err(Status::unimplemented("nobody compacts here"))
+        Err(Status::unimplemented("compaction is not simulated"))
     }
 }
 
@@ -171,7 +171,7 @@ impl Watch for Store {
         request: Request<Streaming<WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let mut requests = request.into_inner();
-        let Some(WatchRequest { request_union: Some(RequestUnion::CreateRequest(wish)) }) =
+        let Some(WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }) =
             requests.message().await?
         else {
             return Err(Status::invalid_argument("a stream begins with a watch"));
@@ -180,7 +180,7 @@ impl Watch for Store {
         let (store, mut changed) = (self.clone(), self.changed.subscribe());
         tokio::spawn(async move {
             let header = store.look().header();
-            let mut from = match wish.start_revision {
+            let mut from = match create.start_revision {
                 0 => header.as_ref().map_or(0, |header| header.revision) + 1,
                 revision => revision,
             };
@@ -192,7 +192,7 @@ impl Watch for Store {
                 changed.mark_unchanged();
                 let (events, header) = {
                     let core = store.look();
-                    (core.events(from, &wish.key, &wish.range_end), core.header())
+                    (core.events(from, &create.key, &create.range_end), core.header())
                 };
                 from = header.as_ref().map_or(from, |header| header.revision + 1);
                 let answer = WatchResponse { header, events, ..Default::default() };
@@ -253,13 +253,13 @@ impl Lease for Store {
         &self,
         _: Request<LeaseTimeToLiveRequest>,
     ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
-        Err(Status::unimplemented("nobody asks for that here"))
+        Err(Status::unimplemented("this call is not simulated"))
     }
 
     async fn lease_leases(
         &self,
         _: Request<LeaseLeasesRequest>,
     ) -> Result<Response<LeaseLeasesResponse>, Status> {
-        Err(Status::unimplemented("nobody asks for that here"))
+        Err(Status::unimplemented("this call is not simulated"))
     }
 }

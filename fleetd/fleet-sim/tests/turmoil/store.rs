@@ -58,31 +58,33 @@ impl Core {
         self.history[at..].iter().filter(concerns).cloned().collect()
     }
 
-    pub(crate) fn range(&self, wish: &RangeRequest) -> RangeResponse {
+    pub(crate) fn range(&self, request: &RangeRequest) -> RangeResponse {
         let mut found: Vec<KeyValue> = self
             .keys
             .values()
-            .filter(|pair| is_in(&pair.key, &wish.key, &wish.range_end))
-            .filter(|pair| wish.max_create_revision == 0 || pair.create_revision <= wish.max_create_revision)
+            .filter(|pair| is_in(&pair.key, &request.key, &request.range_end))
+            .filter(|pair| {
+                request.max_create_revision == 0 || pair.create_revision <= request.max_create_revision
+            })
             .cloned()
             .collect();
-        if wish.sort_target == SortTarget::Create as i32 {
+        if request.sort_target == SortTarget::Create as i32 {
             found.sort_by_key(|pair| pair.create_revision);
         }
-        if wish.sort_order == SortOrder::Descend as i32 {
+        if request.sort_order == SortOrder::Descend as i32 {
             found.reverse();
         }
         let count = found.len() as i64;
-        if wish.limit > 0 {
-            found.truncate(wish.limit as usize);
+        if request.limit > 0 {
+            found.truncate(request.limit as usize);
         }
         RangeResponse { header: self.header(), more: (found.len() as i64) < count, count, kvs: found }
     }
 
     /// Nothing when a lease that is named is gone.
-    pub(crate) fn txn(&mut self, wish: &TxnRequest) -> Option<TxnResponse> {
-        let succeeded = wish.compare.iter().all(|compare| self.holds(compare));
-        let ops = if succeeded { &wish.success } else { &wish.failure };
+    pub(crate) fn txn(&mut self, request: &TxnRequest) -> Option<TxnResponse> {
+        let succeeded = request.compare.iter().all(|compare| self.holds(compare));
+        let ops = if succeeded { &request.success } else { &request.failure };
         let leases = ops.iter().filter_map(|op| match &op.request {
             Some(Request::RequestPut(put)) if put.lease != 0 => Some(put.lease),
             _ => None,

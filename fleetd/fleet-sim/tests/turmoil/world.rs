@@ -1,4 +1,4 @@
-//! The machines of the simulation: what runs on them outlives their daemons, and every start is judged.
+//! The machines of the simulation: what runs on them outlives their daemons, and every start is checked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -34,7 +34,7 @@ struct Inner {
     /// Of each machine: its units, and the fences of those that run. A fence is the store's revision when
     /// the unit was given to the machine.
     units: BTreeMap<String, BTreeMap<UnitName, Option<i64>>>,
-    /// Units that run on a machine that was given up, while others run them: nobody can stop those before
+    /// Units that run on a machine that was given up, while others run them: they cannot be stopped before
     /// the machine comes back.
     orphans: BTreeSet<(String, UnitName)>,
     fences: BTreeMap<UnitName, i64>,
