@@ -1,0 +1,120 @@
+//! `GET metrics/history`: its query and its response.
+
+use serde::{Deserialize, Serialize};
+
+use crate::ParseError;
+
+/// What is measured.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Kind {
+    /// The whole machine.
+    #[default]
+    Machine,
+    /// A service unit, with the containers that it runs.
+    Unit,
+    /// A container.
+    Container,
+}
+
+impl Kind {
+    /// All, in the order of a response.
+    pub const ALL: [Self; 3] = [Self::Machine, Self::Unit, Self::Container];
+
+    /// As in queries and in the names of metrics.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Machine => "machine",
+            Self::Unit => "unit",
+            Self::Container => "container",
+        }
+    }
+}
+
+/// Which part of a machine's history is requested.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HistoryQuery {
+    /// Only series of this kind.
+    pub kind: Option<Kind>,
+    /// Only the series with this name or container id.
+    pub name: Option<String>,
+    /// How far back.
+    pub seconds: u64,
+}
+
+impl HistoryQuery {
+    /// Reads the parameters `kind`, `name` and `seconds`; an empty one counts as absent.
+    pub fn parse(parameter: impl Fn(&str) -> Option<String>) -> Result<Self, ParseError> {
+        let parameter = |name| parameter(name).filter(|value| !value.is_empty());
+        let kind = parameter("kind").map(|text| {
+            let kind = Kind::ALL.into_iter().find(|kind| kind.as_str() == text);
+            kind.ok_or_else(|| ParseError::new(&text, "a valid kind: use machine, unit or container"))
+        });
+        let seconds = parameter("seconds").map(|text| {
+            let seconds = text.parse().ok().filter(|seconds| *seconds > 0);
+            seconds.ok_or_else(|| ParseError::new(&text, "a positive number of seconds"))
+        });
+        Ok(Self {
+            kind: kind.transpose()?,
+            name: parameter("name"),
+            seconds: seconds.transpose()?.unwrap_or(900),
+        })
+    }
+}
+
+/// The recent usage of one machine.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct History {
+    /// The Unix time of the first point.
+    pub start: u64,
+    /// Seconds between points.
+    pub step: u64,
+    /// The machine's cores.
+    pub cpus: u64,
+    /// Its memory, in bytes.
+    pub memory_total: u64,
+    /// The size of the filesystem that holds its data, in bytes.
+    pub disk_total: u64,
+    /// By kind and name.
+    pub series: Vec<Series>,
+}
+
+/// The points of a machine, unit or container. `None` is a gap; a list with nothing but gaps is empty.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Series {
+    /// What it is.
+    pub kind: Kind,
+    /// Empty for the machine.
+    pub name: String,
+    /// Of a container.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub id: String,
+    /// The unit that runs this container.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub unit: String,
+    /// Whether the latest sample found it.
+    pub running: bool,
+    /// Cores in use.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub cpu: Vec<Option<f32>>,
+    /// Bytes in use.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub memory: Vec<Option<f32>>,
+    /// Bytes used on the machine's data filesystem.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub disk: Vec<Option<f32>>,
+    /// Bytes read and written per second.
+    #[serde(rename = "diskIO", skip_serializing_if = "Vec::is_empty")]
+    pub disk_io: Vec<Option<f32>>,
+    /// Bytes received and sent per second.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub network: Vec<Option<f32>>,
+    /// TCP connections accepted per second.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub connections: Vec<Option<f32>>,
+    /// Requests per second, where the workload exports a counter of them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub requests: Vec<Option<f32>>,
+}

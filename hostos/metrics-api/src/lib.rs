@@ -1,0 +1,62 @@
+//! What a machine reports of its resource usage: a [`History`] for people, and [`Reading`]s for the autoscaler.
+//! It reads no clock, disk or network; `metrics-recorder` measures.
+
+mod exported;
+mod history;
+
+use serde::{Deserialize, Serialize};
+
+pub use exported::{Endpoint, Exported, Selector};
+pub use history::{History, HistoryQuery, Kind, Series};
+
+/// A text that is not what it should be.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("`{text}` is not {expected}")]
+pub struct ParseError {
+    text: String,
+    expected: &'static str,
+}
+
+impl ParseError {
+    /// `expected` completes the sentence "`text` is not".
+    pub fn new(text: &str, expected: &'static str) -> Self {
+        Self { text: text.to_owned(), expected }
+    }
+}
+
+/// Which [`Reading`]s a machine is to take.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Probe {
+    /// The name of a template, or the id of a swarm service.
+    pub workload: String,
+    /// What to fetch from each instance.
+    pub metric: Option<(Selector, Endpoint)>,
+}
+
+/// The counters of one instance at one moment. Two readings give a rate.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Reading {
+    /// The name of a unit, or the id of a task.
+    pub instance: String,
+    /// Seconds on a monotonic clock of its machine.
+    pub at: f64,
+    /// Since it started.
+    pub cpu_seconds: Option<f64>,
+    /// In cores.
+    pub cpu_limit: Option<f64>,
+    /// In bytes, without inactive page cache.
+    pub memory: Option<f64>,
+    /// In bytes.
+    pub memory_limit: Option<f64>,
+    /// The metric that the probe named.
+    pub metric: Option<Exported>,
+    /// Why a figure is missing.
+    pub error: Option<String>,
+}
+
+/// The growth of a counter per second; `None` if it or the clock was reset in between.
+pub fn rate(before: Option<f64>, after: Option<f64>, seconds: f64) -> Option<f64> {
+    let growth = after? - before?;
+    (growth >= 0.0 && seconds > 0.0).then(|| growth / seconds)
+}

@@ -1,0 +1,113 @@
+//! Finds the running containers and their cgroups through Docker's API.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use crate::cgroup::Cgroup;
+use crate::{lock, procfs};
+
+/// For all requests of one listing; containers that are not inspected by then join the next.
+const TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_RESPONSE: u64 = 32 << 20;
+
+#[derive(Clone)]
+pub(crate) struct Container {
+    pub(crate) id: String,
+    pub(crate) name: String,
+    pub(crate) pid: u32,
+    pub(crate) cgroup: Cgroup,
+    labels: BTreeMap<String, String>,
+}
+
+impl Container {
+    /// Empty if it has none of this name.
+    pub(crate) fn label(&self, name: &str) -> &str {
+        self.labels.get(name).map_or("", String::as_str)
+    }
+}
+
+pub(crate) struct Engine {
+    socket: PathBuf,
+    /// By id. A container is inspected once per run, and is still measured while the engine is down.
+    known: Mutex<BTreeMap<String, Container>>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Summary {
+    id: String,
+    names: Vec<String>,
+    labels: Option<BTreeMap<String, String>>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Details {
+    state: State,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct State {
+    pid: u32,
+}
+
+impl Engine {
+    pub(crate) fn new(socket: PathBuf) -> Self {
+        Self { socket, known: Mutex::default() }
+    }
+
+    pub(crate) fn containers(&self) -> Vec<Container> {
+        let deadline = Instant::now() + TIMEOUT;
+        let mut known = lock(&self.known);
+        known.retain(|id, container| cgroup_of(id, container.pid).is_some());
+        match self.get::<Vec<Summary>>("/containers/json", deadline) {
+            Ok(listed) => {
+                let found =
+                    listed.into_iter().filter_map(|it| self.locate(known.remove(&it.id), it, deadline));
+                *known = found.map(|container| (container.id.clone(), container)).collect();
+            }
+            Err(error) => tracing::debug!(%error, "could not list containers for metrics"),
+        }
+        known.values().cloned().collect()
+    }
+
+    fn locate(&self, known: Option<Container>, summary: Summary, deadline: Instant) -> Option<Container> {
+        let Summary { id, names, labels } = summary;
+        // Links add names of the form /parent/alias.
+        let name = names
+            .iter()
+            .filter_map(|name| name.strip_prefix('/'))
+            .find(|name| !name.contains('/'))?
+            .to_owned();
+        if let Some(known) = known {
+            return Some(Container { name, ..known });
+        }
+        let pid = self.get::<Details>(&format!("/containers/{id}/json"), deadline).ok()?.state.pid;
+        let mut labels = labels.unwrap_or_default();
+        labels.retain(|key, _| key.starts_with("rmachine.") || key.starts_with("com.docker.swarm."));
+        Some(Container { cgroup: cgroup_of(&id, pid)?, id, name, pid, labels })
+    }
+
+    fn get<T: DeserializeOwned>(&self, path: &str, deadline: Instant) -> io::Result<T> {
+        let left = deadline.checked_duration_since(Instant::now()).ok_or(io::ErrorKind::TimedOut)?;
+        let stream = UnixStream::connect(&self.socket)?;
+        stream.set_read_timeout(Some(left))?;
+        let response = blocking_http::Request::new("GET", "engine", path).send(stream, &[])?;
+        Ok(serde_json::from_slice(&response.into_bytes(MAX_RESPONSE)?)?)
+    }
+}
+
+/// The cgroup that is named after the container; its first process may have moved further down.
+fn cgroup_of(id: &str, pid: u32) -> Option<Cgroup> {
+    let text = procfs::read(format!("/proc/{pid}/cgroup"))?;
+    let (parent, rest) = text.lines().find_map(|line| line.splitn(3, ':').nth(2)?.split_once(id))?;
+    Some(Cgroup::at(&format!("{parent}{id}{}", rest.split('/').next()?)))
+}

@@ -1,0 +1,101 @@
+//! Measures a machine, its units and its containers, and keeps six hours of it in memory.
+//!
+//! Figures come from cgroups and `/proc`; the engine only names its containers. So this works with systemd and dockerd
+//! as with ours. Nothing is written to a disk or to the cluster's store.
+
+mod archive;
+mod cgroup;
+mod containers;
+mod procfs;
+mod prometheus;
+mod readings;
+mod ring;
+mod sample;
+mod scrape;
+mod units;
+mod usage;
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+use metrics_api::{History, HistoryQuery, Probe, Reading};
+use tokio::time::MissedTickBehavior;
+
+use archive::Archive;
+use containers::Engine;
+use sample::Sample;
+
+/// Keeps the first sample from slowing a boot.
+const START_DELAY: Duration = Duration::from_secs(3);
+
+/// The metrics of this machine. Clones share them.
+#[derive(Clone)]
+pub struct Recorder(Arc<Inner>);
+
+struct Inner {
+    engine: Option<Engine>,
+    data_directory: PathBuf,
+    /// Points are numbered from here, so setting the wall clock disturbs no history.
+    epoch: Instant,
+    archive: Mutex<Archive>,
+}
+
+impl Recorder {
+    /// Without an engine's socket no containers are measured. "Disk" is the filesystem of the data directory.
+    pub fn new(engine_socket: Option<PathBuf>, data_directory: PathBuf) -> Self {
+        let (engine, epoch) = (engine_socket.map(Engine::new), Instant::now() + START_DELAY);
+        Self(Arc::new(Inner { engine, data_directory, epoch, archive: Mutex::default() }))
+    }
+
+    /// Adds to the history until it is cancelled.
+    pub async fn run(self) {
+        let mut ticks =
+            tokio::time::interval_at(self.0.epoch.into(), Duration::from_secs(archive::SAMPLE_SECONDS));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        loop {
+            ticks.tick().await;
+            let second = self.0.epoch.elapsed().as_secs();
+            let sample = self.blocking(Inner::sample).await;
+            lock(&self.0.archive).record(second, sample);
+        }
+    }
+
+    /// What [`Recorder::run`] has recorded.
+    pub fn history(&self, query: &HistoryQuery) -> History {
+        let epoch = UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(self.0.epoch.elapsed());
+        lock(&self.0.archive).history(query, epoch.as_secs())
+    }
+
+    /// The present counters in Prometheus' text format.
+    pub async fn prometheus(&self) -> String {
+        self.blocking(|inner| prometheus::render(&inner.sample())).await
+    }
+
+    /// The present counters of a workload's instances on this machine.
+    pub async fn readings(&self, probe: Probe) -> Vec<Reading> {
+        self.blocking(move |inner| readings::take(&inner.containers(), &probe)).await
+    }
+
+    async fn blocking<T: Default + Send + 'static>(
+        &self,
+        work: impl FnOnce(&Inner) -> T + Send + 'static,
+    ) -> T {
+        let inner = Arc::clone(&self.0);
+        tokio::task::spawn_blocking(move || work(&inner)).await.unwrap_or_default()
+    }
+}
+
+impl Inner {
+    fn containers(&self) -> Vec<containers::Container> {
+        self.engine.as_ref().map(Engine::containers).unwrap_or_default()
+    }
+
+    fn sample(&self) -> Sample {
+        Sample::take(&self.containers(), &self.data_directory)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

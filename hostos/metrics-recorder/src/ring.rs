@@ -1,0 +1,51 @@
+//! The latest points of one subject at one resolution. Samples that fall into the same slot are averaged.
+
+use std::collections::VecDeque;
+
+use crate::usage::{FIGURES, Usage};
+
+/// NaN is a gap: half the size of an `Option`.
+type Point = [f32; FIGURES];
+/// Doubling would waste up to half of the memory.
+const GROWTH: usize = 30;
+
+#[derive(Default)]
+pub(crate) struct Ring {
+    /// Newest first.
+    points: VecDeque<Point>,
+    newest_slot: u64,
+    /// How many samples each figure of the newest point averages.
+    samples: [f32; FIGURES],
+}
+
+impl Ring {
+    /// Adds a sample, and keeps at most `length` points, which must not be 0.
+    pub(crate) fn add(&mut self, slot: u64, usage: Usage, length: usize) {
+        let elapsed = if self.points.is_empty() { 1 } else { slot.saturating_sub(self.newest_slot) };
+        let new = elapsed.min(length as u64) as usize;
+        self.points.truncate(length - new);
+        self.points.shrink_to(length);
+        let capacity = (self.points.len() + new).next_multiple_of(GROWTH).min(length);
+        self.points.reserve_exact(capacity - self.points.len());
+        for _ in 0..new {
+            self.points.push_front([f32::NAN; FIGURES]);
+            (self.newest_slot, self.samples) = (slot, [0.0; FIGURES]);
+        }
+        for ((mean, samples), value) in self.points[0].iter_mut().zip(&mut self.samples).zip(usage.figures())
+        {
+            let Some(value) = value.map(|value| value as f32) else { continue };
+            *samples += 1.0;
+            *mean = if mean.is_nan() { value } else { *mean + (value - *mean) / *samples };
+        }
+    }
+
+    pub(crate) fn get(&self, slot: u64, figure: usize) -> Option<f32> {
+        let point = self.points.get(self.newest_slot.checked_sub(slot)? as usize)?;
+        Some(point[figure]).filter(|value| value.is_finite())
+    }
+
+    #[cfg(test)]
+    pub(crate) fn bytes(&self) -> usize {
+        self.points.capacity() * size_of::<Point>()
+    }
+}

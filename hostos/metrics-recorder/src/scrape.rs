@@ -1,0 +1,63 @@
+//! Fetches metrics that workloads export, from the loopback of their own network namespaces. So no port needs to be
+//! published, and a task on an overlay is reached like any other.
+
+use std::fs::File;
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+use blocking_http::{Request, TcpConnection};
+use metrics_api::{Endpoint, Exported, Selector};
+use nix::sched::{CloneFlags, setns};
+
+use crate::procfs;
+
+/// For all scrapes of one call.
+const TIMEOUT: Duration = Duration::from_millis(2500);
+const CONCURRENCY: usize = 16;
+const MAX_PAGE: u64 = 2 << 20;
+
+pub(crate) struct Scrape {
+    /// A process in the workload's network.
+    pub(crate) pid: u32,
+    /// The value of `%i`.
+    pub(crate) instance: String,
+    pub(crate) selector: Selector,
+    pub(crate) endpoint: Endpoint,
+}
+
+/// The results in the order of the scrapes. Each has its own thread, which ends in the namespace that it entered.
+pub(crate) fn all(scrapes: &[Scrape]) -> Vec<io::Result<Exported>> {
+    let mut results = Vec::new();
+    let batches = scrapes.chunks(CONCURRENCY);
+    let (start, share) = (Instant::now(), TIMEOUT / batches.len().max(1) as u32);
+    for (number, batch) in (1..).zip(batches) {
+        // A workload that hangs leaves later batches their share of the time.
+        let deadline = start + share * number;
+        thread::scope(|scope| {
+            let spawn = |scrape| thread::Builder::new().spawn_scoped(scope, move || fetch(scrape, deadline));
+            for thread in batch.iter().map(spawn).collect::<Vec<_>>() {
+                results.push(
+                    thread.and_then(|it| it.join().map_err(|_| io::Error::other("the scrape panicked"))?),
+                );
+            }
+        });
+    }
+    results
+}
+
+fn fetch(scrape: &Scrape, deadline: Instant) -> io::Result<Exported> {
+    let (port, path) = scrape
+        .endpoint
+        .of_instance(&scrape.instance)
+        .ok_or_else(|| io::Error::other("%i gives no valid port"))?;
+    if procfs::has_own_network(scrape.pid) {
+        setns(File::open(format!("/proc/{}/ns/net", scrape.pid))?, CloneFlags::CLONE_NEWNET)?;
+    }
+    let request = Request::new("GET", &format!("localhost:{port}"), &path).header("Accept", "text/plain");
+    let response = request.send(TcpConnection::connect("127.0.0.1", port, deadline)?, &[])?;
+    if response.status != 200 {
+        return Err(io::Error::other(format!("status {}", response.status)));
+    }
+    let found = scrape.selector.find_in(&String::from_utf8_lossy(&response.into_bytes(MAX_PAGE)?));
+    found.ok_or_else(|| io::Error::other("the page has no such metric"))
+}

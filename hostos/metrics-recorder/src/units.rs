@@ -1,0 +1,98 @@
+//! Finds the running service units, and the containers that each runs.
+//!
+//! A unit with `ExecStart=docker run` has only the idle client in its cgroup. Its container is found by the name on the
+//! client's command line, or by the label `rmachine.unit`.
+
+use crate::cgroup::Cgroup;
+use crate::containers::Container;
+use crate::procfs;
+
+/// A client is among the first processes of its unit.
+const INSPECTED_PROCESSES: usize = 16;
+
+pub(crate) struct Unit {
+    pub(crate) name: String,
+    pub(crate) cgroup: Cgroup,
+    pub(crate) pids: Vec<u32>,
+}
+
+pub(crate) fn running() -> Vec<Unit> {
+    // A supervisor that is not PID 1 has its slices further down, and this process is one of its units.
+    let own = procfs::read("/proc/self/cgroup").unwrap_or_default();
+    let root = own.lines().find_map(|line| line.strip_prefix("0::")?.rsplit_once("/system.slice/"));
+    let (mut slices, mut units) = (vec![Cgroup::at(root.map_or("", |(root, _)| root))], Vec::new());
+    while let Some(slice) = slices.pop() {
+        for name in slice.entries() {
+            if name.ends_with(".slice") {
+                slices.push(slice.child(&name));
+            } else if name.ends_with(".service") {
+                let cgroup = slice.child(&name);
+                units.push(Unit { name, pids: cgroup.pids(), cgroup });
+            }
+        }
+    }
+    units.retain(|unit| !unit.pids.is_empty() || unit.cgroup.is_populated());
+    units
+}
+
+impl Unit {
+    /// Those of the machine's containers that it runs.
+    pub(crate) fn containers<'a>(&self, all: &'a [Container]) -> Vec<&'a Container> {
+        let names = if all.is_empty() { Vec::new() } else { self.attached() };
+        let is_own = |container: &&Container| match container.label("rmachine.unit") {
+            "" => names.contains(&container.name) || names.contains(&container.id),
+            unit => unit == self.name,
+        };
+        all.iter().filter(is_own).collect()
+    }
+
+    /// The container that each of its docker clients is attached to; empty for one without a name.
+    pub(crate) fn attached(&self) -> Vec<String> {
+        let of_process = |pid: &u32| {
+            let line = procfs::read(format!("/proc/{pid}/cmdline"))?;
+            attached_container(&line.split_terminator('\0').collect::<Vec<_>>()).map(str::to_owned)
+        };
+        self.pids.iter().take(INSPECTED_PROCESSES).filter_map(of_process).collect()
+    }
+
+    /// A variable of its first process.
+    pub(crate) fn variable(&self, name: &str) -> Option<String> {
+        let environment = procfs::read(format!("/proc/{}/environ", self.pids.first()?))?;
+        environment.split('\0').find_map(|item| item.strip_prefix(name)?.strip_prefix('=')).map(str::to_owned)
+    }
+}
+
+fn attached_container<'a>(arguments: &[&'a str]) -> Option<&'a str> {
+    if arguments.first()?.rsplit('/').next() != Some("docker") {
+        return None;
+    }
+    let subcommands = ["run", "start", "attach", "wait", "exec", "logs", "compose"];
+    match *arguments.iter().find(|argument| subcommands.contains(argument))? {
+        "run" => {
+            let name = |pair: &[&'a str]| {
+                if pair[0] == "--name" { Some(pair[1]) } else { pair[0].strip_prefix("--name=") }
+            };
+            arguments.windows(2).find_map(name).or(Some(""))
+        }
+        "start" | "attach" | "wait" => arguments.last().copied(),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_client_names_its_container() {
+        for (line, expected) in [
+            ("/usr/bin/docker run --rm --name web-1 nginx --name other", Some("web-1")),
+            ("docker -H unix:///a container run --name=web nginx", Some("web")),
+            ("docker start -a web", Some("web")),
+            ("docker run nginx", Some("")),
+            ("docker exec web npm run build", None),
+            ("docker logs -f web", None),
+            ("npm run --name web x", None),
+        ] {
+            assert_eq!(super::attached_container(&line.split(' ').collect::<Vec<_>>()), expected, "{line}");
+        }
+    }
+}
