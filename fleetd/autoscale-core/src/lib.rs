@@ -1,0 +1,13 @@
+//! How many instances a template or service should have, and why. It reads no clock, disk or network.
+//!
+//! A [`Policy`] says how much load one instance should carry. The [`Scaler`] divides the total load by that. Doubt never
+//! causes a step: an instance without a measurement counts as idle when scaling up and as busy when scaling down.
+
+mod policy;
+mod scaler;
+mod target;
+#[cfg(test)]
+mod tests;
+
+pub use policy::{LABEL, Policy, PolicyError, Settings, settings_of_labels};
+pub use scaler::{Decision, MAX_STEP, Scaler};

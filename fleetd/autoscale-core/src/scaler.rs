@@ -1,0 +1,122 @@
+//! Decides over time: up after two high measurements in a row, down only as far as the whole delay allows.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use metrics_api::Reading;
+
+use crate::Policy;
+use crate::target::Assessment;
+
+/// The most instances that one step adds or removes, so that it fits into one transaction of the store.
+pub const MAX_STEP: u32 = 100;
+/// A step may double the instances, or add this many.
+const SMALL_STEP: u32 = 4;
+/// Instances that start have no measurement for a round or two, which is not worth a report.
+const ROUNDS_BEFORE_REPORT: u32 = 4;
+
+/// The memory of one autoscaler. Losing it is safe: a new one waits out the whole delay before it scales down.
+#[derive(Debug)]
+pub struct Scaler {
+    policy: Policy,
+    readings: BTreeMap<String, Reading>,
+    /// When each number of instances was last needed, within the delay.
+    needed_at: BTreeMap<u32, Duration>,
+    /// What the previous round needed, unless it took a step.
+    needed_before: u32,
+    /// The outcome of the previous round; any other number is a user's choice.
+    expected: Option<u32>,
+    troubled_rounds: u32,
+}
+
+/// The outcome of one round.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Decision {
+    /// The new number of instances and the reason, if it changes.
+    pub step: Option<(u32, String)>,
+    /// The mean load per instance, as in `CPU 95%, memory 20 MiB`.
+    pub usage: String,
+    /// What an operator should look at. It has no measured figure, so it stays the same while its cause does.
+    pub problem: Option<String>,
+}
+
+impl Scaler {
+    /// One that has measured nothing yet.
+    pub fn new(policy: Policy) -> Self {
+        let (readings, needed_at) = Default::default();
+        Self { policy, readings, needed_at, needed_before: 0, expected: None, troubled_rounds: 0 }
+    }
+
+    /// What it scales by.
+    pub fn policy(&self) -> &Policy {
+        &self.policy
+    }
+
+    /// Notes that a problem is on record, perhaps from another leader: it stays until a round finds none.
+    pub fn keep_reporting(&mut self) {
+        self.troubled_rounds = ROUNDS_BEFORE_REPORT;
+    }
+
+    /// One round, at a monotonic time. `current` counts the requested instances, whether they run or not.
+    pub fn decide(&mut self, now: Duration, current: u32, readings: Vec<Reading>) -> Decision {
+        let targets = self.policy.targets.iter();
+        let all: Vec<Assessment> =
+            targets.map(|target| target.assess(current, &readings, &self.readings)).collect();
+        self.readings = readings.into_iter().map(|reading| (reading.instance.clone(), reading)).collect();
+        let highest = all.iter().max_by_key(|assessment| assessment.needed).expect("a policy has a target");
+        self.remember(now, current, highest.needed);
+        let to = self.next_count(current, highest.needed);
+        self.needed_before = if to == current { highest.needed } else { 0 };
+        self.expected = Some(to);
+        Decision {
+            step: (to != current).then(|| (to, self.reason(current, to, highest))),
+            usage: all.iter().filter_map(|it| it.usage.as_deref()).collect::<Vec<_>>().join(", "),
+            problem: self.problem(current, &all),
+        }
+    }
+
+    fn remember(&mut self, now: Duration, current: u32, needed: u32) {
+        self.needed_at.retain(|_, time| now.saturating_sub(*time) < self.policy.down_delay);
+        self.needed_at.insert(needed.min(self.policy.max), now);
+        if self.expected != Some(current) {
+            self.needed_at.insert(current, now);
+        }
+    }
+
+    fn next_count(&self, current: u32, needed: u32) -> u32 {
+        let sustained = needed.min(self.needed_before);
+        let count = if sustained > current {
+            sustained.min(current.saturating_add(current.max(SMALL_STEP)))
+        } else {
+            self.needed_at.keys().next_back().map_or(current, |peak| current.min(*peak))
+        };
+        let count = count.clamp(self.policy.min, self.policy.max);
+        count.clamp(current.saturating_sub(MAX_STEP), current.saturating_add(MAX_STEP))
+    }
+
+    fn reason(&self, current: u32, to: u32, Assessment { usage, target, .. }: &Assessment) -> String {
+        let (Policy { min, max, down_delay, .. }, usage) =
+            (&self.policy, usage.as_deref().unwrap_or_default());
+        if current < *min {
+            format!("the minimum is {min}")
+        } else if current > *max {
+            format!("the maximum is {max}")
+        } else if to > current {
+            format!("{usage} is above the target of {target}")
+        } else {
+            format!(
+                "{usage} is below the target of {target}, and has been for {}",
+                go_duration::format(*down_delay)
+            )
+        }
+    }
+
+    fn problem(&mut self, current: u32, all: &[Assessment]) -> Option<String> {
+        let max = self.policy.max;
+        let is_capped = current == max && all.iter().any(|assessment| assessment.needed > max);
+        let capped = is_capped.then(|| format!("the load needs more instances than the maximum of {max}"));
+        let problem = all.iter().find_map(|assessment| assessment.gap.clone()).or(capped);
+        self.troubled_rounds = if problem.is_some() { self.troubled_rounds.saturating_add(1) } else { 0 };
+        problem.filter(|_| self.troubled_rounds >= ROUNDS_BEFORE_REPORT)
+    }
+}
