@@ -2,6 +2,7 @@
 //!
 //! Empty fields are left out, as fleet leaves them out: clients test for their presence.
 
+pub mod autoscale;
 mod page;
 mod read;
 
@@ -239,9 +240,9 @@ pub enum Outcome {
 pub struct ClusterEvent {
     /// Revision of the store.
     pub revision: i64,
-    /// `unit`, `schedule`, `state` or `machine`.
+    /// `unit`, `schedule`, `state`, `machine` or `autoscale`.
     pub kind: String,
-    /// `set` or `removed`.
+    /// `set` or `removed`; of an autoscaler also `scaled`, `problem` or `recovered`.
     pub action: String,
     /// Name of the unit, if it concerns one.
     #[serde(skip_serializing_if = "is_empty")]

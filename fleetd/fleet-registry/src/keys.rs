@@ -111,13 +111,13 @@ impl Keys {
         format!("{}setting/{machine}/", self.prefix)
     }
 
-    /// All machines that were let in.
+    /// All machines that have joined.
     #[must_use]
     pub fn members(&self) -> String {
         format!("{}join/member/", self.prefix)
     }
 
-    /// All invitations that nobody used yet.
+    /// All invitations that are still unused.
     #[must_use]
     pub fn invitations(&self) -> String {
         format!("{}join/invitation/", self.prefix)

@@ -15,8 +15,9 @@
 //! | `setting/ID/drain` | anything: the machine is being drained | until undrained |
 //! | `setting/ID/removed` | anything: the machine was removed and registers no more | until it joins again |
 //! | `join/token/ROLE` | [`fleet_join::TokenRecord`]: the present token, sealed | until rotated |
-//! | `join/member/ID` | [`fleet_join::Member`]: a machine that was let in | until removed |
+//! | `join/member/ID` | [`fleet_join::Member`]: a machine that has joined | until removed |
 //! | `scheduler` | an election; its first key is the scheduler's fence | with the leader's lease |
+//! | `autoscale/NAME` | an autoscaler; `fleet-autoscale` manages these | until removed |
 //!
 //! A machine watches `schedule/ITS-ID/`, `setting/ITS-ID/` and `global/` only, so that a change wakes the one machine it
 //! concerns. All that a machine writes hangs on its one lease. The scheduler writes in transactions
@@ -28,13 +29,18 @@ mod membership;
 mod records;
 mod registry;
 mod schedule;
+mod snapshot;
 mod store;
 mod watch;
 
 pub use format::{FORMAT, FormatError};
 pub use keys::{DEFAULT_PREFIX, Key, Keys};
-pub use records::{Assignment, AssignmentWish, MachineRecord, StateRecord, StoredUnit};
-pub use registry::{CreateOutcome, Desired, Registry, RegistryError, Snapshot, override_metadata};
+pub use records::{Assignment, AssignmentTarget, MachineRecord, StateRecord, StoredUnit};
+pub use registry::{CreateOutcome, Desired, Registry, RegistryError, override_metadata};
 pub use schedule::{Lead, Move};
+pub use snapshot::Snapshot;
 pub use store::Operations;
 pub use watch::{Change, ChangeWatch, Changes};
+
+/// Its name in earlier releases.
+pub use records::AssignmentTarget as AssignmentWish;

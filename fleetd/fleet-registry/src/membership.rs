@@ -19,7 +19,7 @@ impl Registry {
         Ok((pair.as_ref().and_then(read), pair.as_ref().map_or(0, |pair| pair.mod_revision)))
     }
 
-    /// Puts a token in place of the one of that revision; tells whether nobody else was faster.
+    /// Puts a token in place of the one of that revision; returns false if another writer was faster.
     ///
     /// # Errors
     /// The store does not answer.
@@ -64,7 +64,7 @@ impl Registry {
         Ok(pair.and_then(|pair| Some((read(&pair)?, pair.mod_revision))))
     }
 
-    /// Uses an invitation up; tells whether nobody else was faster.
+    /// Uses an invitation up; returns false if another writer was faster.
     ///
     /// # Errors
     /// The store does not answer.
@@ -74,7 +74,7 @@ impl Registry {
         Ok(self.client.txn(txn).await?.succeeded)
     }
 
-    /// All machines that were let in.
+    /// All machines that have joined.
     ///
     /// # Errors
     /// The store does not answer.
@@ -84,7 +84,7 @@ impl Registry {
     }
 
     /// Lets a machine in, or notes its next certificate. One that was removed is forgiven only if
-    /// `again`; tells whether it is in.
+    /// `again`; returns whether it is in.
     ///
     /// # Errors
     /// The store does not answer.

@@ -12,7 +12,7 @@ use crate::RegistryError;
 pub struct StoredUnit {
     /// Its content.
     pub options: UnitOptions,
-    /// What its user wishes.
+    /// Its desired state.
     pub target: TargetState,
 }
 
@@ -24,7 +24,7 @@ pub struct Assignment {
     /// `loaded` or `launched`.
     pub target: TargetState,
     /// The machine that had it before and lived when it was taken from it: the unit does not start here
-    /// while it is still told of there.
+    /// while it is still reported there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
 }
@@ -45,7 +45,7 @@ impl Assignment {
 
 /// An [`Assignment`] read without its content.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub struct AssignmentWish {
+pub struct AssignmentTarget {
     /// As there.
     pub target: TargetState,
     /// As there.
@@ -113,7 +113,7 @@ pub struct StateRecord {
     pub sub: String,
     /// Hash of the content.
     pub hash: String,
-    /// The machine has been told to start it, and did.
+    /// The machine has started it.
     pub launched: bool,
     /// Its start is queued behind other units.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

@@ -1,19 +1,19 @@
 //! Reading and changing what users and machines own. What the scheduler owns is in `schedule`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fleet_unit::{Placement, TargetState, UnitName, UnitOptions};
 use kv_client::{Client, KeyValue, LeaseKeeper, Txn, compare, op};
 
 use crate::store::Store;
-use crate::{Assignment, AssignmentWish, Key, Keys, MachineRecord, Operations, StateRecord, StoredUnit};
+use crate::{Assignment, AssignmentTarget, Key, Keys, MachineRecord, Operations, StateRecord, StoredUnit};
 
 /// Why the registry could not do it.
 #[derive(Debug, thiserror::Error)]
 pub enum RegistryError {
     /// The store did not answer, or refused.
-    #[error("the key-value store did not do it")]
+    #[error("the request to the key-value store failed")]
     Store(#[from] kv_client::Error),
     /// A watch on the store broke off for good.
     #[error("the watch on the key-value store ended")]
@@ -54,23 +54,6 @@ pub enum CreateOutcome {
     Unchanged,
 }
 
-/// Units and machines as the store has them at one revision.
-#[derive(Clone, Debug, Default)]
-pub struct Snapshot {
-    /// The revision that it was read at; watch on from the next.
-    pub revision: i64,
-    /// Units by name.
-    pub units: BTreeMap<UnitName, StoredUnit>,
-    /// Machines by id, metadata set at run time merged in.
-    pub machines: BTreeMap<String, MachineRecord>,
-    /// (machine, unit) → assignment.
-    pub schedule: BTreeMap<(String, UnitName), Assignment>,
-    /// (unit, machine) → state.
-    pub states: BTreeMap<(UnitName, String), StateRecord>,
-    /// Machines that are being drained.
-    pub draining: BTreeSet<String>,
-}
-
 /// Everything that a machine is to know.
 #[derive(Clone, Debug, Default)]
 pub struct Desired {
@@ -88,14 +71,6 @@ pub struct Desired {
     pub removed: bool,
     /// What is registered under its id.
     pub registered: Option<MachineRecord>,
-}
-
-impl Snapshot {
-    /// The machine that a unit is assigned to.
-    #[must_use]
-    pub fn machine_of(&self, unit: &UnitName) -> Option<&str> {
-        self.schedule.keys().find(|(_, name)| name == unit).map(|(machine, _)| machine.as_str())
-    }
 }
 
 /// A handle to a cluster's registry. Clones share their connections.
@@ -127,50 +102,10 @@ impl Registry {
         self.client.client()
     }
 
-    /// What was asked of the store so far.
+    /// The requests to the store so far.
     #[must_use]
     pub fn operations(&self) -> Vec<Operations> {
         self.client.operations()
-    }
-
-    /// Reads units, machines, schedule, states and settings at one revision.
-    ///
-    /// # Errors
-    /// The store does not answer.
-    pub async fn snapshot(&self) -> Result<Snapshot, RegistryError> {
-        let (first, end) = self.keys.fleet();
-        let answer = self.client.get_range(first, end).await?;
-        let mut snapshot =
-            Snapshot { revision: answer.header.map_or(0, |header| header.revision), ..Snapshot::default() };
-        let mut overrides = Vec::new();
-        for pair in answer.kvs {
-            let Some(key) = self.keys.parse(&pair.key) else { continue };
-            match key {
-                Key::Unit(name) => drop(read(&pair).map(|unit| snapshot.units.insert(name, unit))),
-                Key::Machine(id) => drop(read(&pair).map(|machine| snapshot.machines.insert(id, machine))),
-                Key::Schedule(machine, name) => {
-                    drop(read(&pair).map(|it| snapshot.schedule.insert((machine, name), it)));
-                }
-                Key::State(machine, name) => {
-                    drop(read(&pair).map(|it| snapshot.states.insert((name, machine), it)));
-                }
-                Key::Drain(id) => drop(snapshot.draining.insert(id)),
-                Key::Metadata(id, key) => overrides.push((id, key, text(&pair))),
-                Key::Global(_)
-                | Key::Previous(_)
-                | Key::Removed(_)
-                | Key::Token(_)
-                | Key::Invitation(_)
-                | Key::Member(_)
-                | Key::Revoked(_) => {}
-            }
-        }
-        for (id, key, value) in overrides {
-            if let Some(machine) = snapshot.machines.get_mut(&id) {
-                override_metadata(&mut machine.metadata, key, value);
-            }
-        }
-        Ok(snapshot)
     }
 
     /// One unit.
@@ -210,7 +145,7 @@ impl Registry {
         Ok(outcome)
     }
 
-    /// Wishes a unit another state.
+    /// Sets the target state of a unit.
     ///
     /// # Errors
     /// There is no such unit, or the store does not answer.
@@ -230,7 +165,7 @@ impl Registry {
         self.change_unit(name, Expects::Something, |old| old.map(|_| None).ok_or(RegistryError::NoUnit)).await
     }
 
-    /// Changes a unit, if nobody else has in between. Whoever `expects` it to be new need not read it first:
+    /// Changes a unit, unless it has changed meanwhile. A caller that `expects` it to be new need not read it first:
     /// most units that are put are.
     async fn change_unit(
         &self,
@@ -324,7 +259,7 @@ impl Registry {
         Err(RegistryError::Contended { what: format!("machine {id}") })
     }
 
-    /// Takes a machine off the list of those that are there, with all that it told of its units.
+    /// Takes a machine off the list of those that are there, with all that it reported of its units.
     ///
     /// # Errors
     /// The store does not answer.
@@ -385,7 +320,7 @@ impl Registry {
         Ok(())
     }
 
-    /// Does a machine still tell of this unit? It does until the unit has stopped there and its file is
+    /// Does a machine still report this unit? It does until the unit has stopped there and its file is
     /// gone, or until the machine's lease has run out.
     ///
     /// # Errors
@@ -402,7 +337,7 @@ impl Registry {
     pub async fn scheduled_on(
         &self,
         machine: &str,
-    ) -> Result<BTreeMap<UnitName, (i64, AssignmentWish)>, RegistryError> {
+    ) -> Result<BTreeMap<UnitName, (i64, AssignmentTarget)>, RegistryError> {
         let answer = self.client.get_prefix(self.keys.schedule_of(machine)).await?;
         let scheduled = answer.kvs.iter().filter_map(|pair| match self.keys.parse(&pair.key)? {
             Key::Schedule(_, name) => Some((name, (pair.mod_revision, read(pair)?))),
@@ -441,7 +376,7 @@ impl Registry {
     }
 }
 
-/// What whoever changes a unit thinks is there.
+/// What the caller of a change expects to be stored.
 enum Expects {
     Nothing,
     Something,

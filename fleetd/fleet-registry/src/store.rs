@@ -1,4 +1,4 @@
-//! The store's client with an account of what was asked of it, for Prometheus.
+//! The store's client with counters of its requests, for Prometheus.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,7 +14,7 @@ const SET: usize = 1;
 const LEASE: usize = 2;
 const WATCH: usize = 3;
 
-/// How often something was asked of the store, how often in vain, and how long it took altogether.
+/// Requests to the store: their number, failures and total duration.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Operations {
     /// `get`, `set`, `lease` or `watch`.
@@ -61,9 +61,9 @@ impl Store {
         KINDS.into_iter().zip(self.counters.iter()).map(of).collect()
     }
 
-    async fn counted<T>(&self, kind: usize, asked: impl Future<Output = Result<T>>) -> Result<T> {
+    async fn counted<T>(&self, kind: usize, request: impl Future<Output = Result<T>>) -> Result<T> {
         let began = Instant::now();
-        let outcome = asked.await;
+        let outcome = request.await;
         let counters = &self.counters[kind];
         counters.count.fetch_add(1, Ordering::Relaxed);
         counters.failed.fetch_add(u64::from(outcome.is_err()), Ordering::Relaxed);
@@ -93,7 +93,7 @@ impl Store {
         self.counted(SET, self.client.delete(key)).await
     }
 
-    /// A transaction that only reads counts as one that writes: who can tell from here.
+    /// A transaction that only reads counts as one that writes.
     pub(crate) async fn txn(&self, txn: Txn) -> Result<TxnResponse> {
         self.counted(SET, self.client.txn(txn)).await
     }

@@ -23,7 +23,7 @@ pub enum Change {
     Metadata(String, String, Option<String>),
     /// A machine is drained or not.
     Drain(String, bool),
-    /// A machine was removed from the cluster, or let in again.
+    /// A machine was removed from the cluster, or admitted again.
     Removed(String, bool),
 }
 
@@ -86,7 +86,7 @@ impl Registry {
         self.watch_prefix(self.keys.settings_of(machine), revision).await
     }
 
-    /// Tells when certificates were revoked, by changes that say nothing.
+    /// Signals when certificates were revoked, by changes that say nothing.
     ///
     /// # Errors
     /// As [`Registry::watch_all`].
@@ -105,8 +105,8 @@ impl Registry {
 }
 
 impl ChangeWatch {
-    /// Tells of no unit's state from now on: most changes of a busy cluster are not even read then, and
-    /// wake nobody.
+    /// Reports no unit's state from now on: most changes of a busy cluster are not even read then, and
+    /// wake no task.
     #[must_use]
     pub fn without_states(self) -> Self {
         Self { states: false, ..self }

@@ -90,7 +90,7 @@ async fn units_are_put_changed_and_destroyed() -> Result<(), RegistryError> {
 }
 
 #[tokio::test]
-async fn a_global_unit_is_told_to_every_machine_while_it_is_wished() -> Result<(), RegistryError> {
+async fn a_global_unit_reaches_every_machine_while_it_is_active() -> Result<(), RegistryError> {
     let Some((_etcd, registry)) = store().await else { return Ok(()) };
     let everywhere = name("everywhere.service");
     registry.put_unit(&everywhere, &unit(GLOBAL, TargetState::Inactive)).await?;

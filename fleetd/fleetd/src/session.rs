@@ -42,12 +42,15 @@ impl Session {
         let registry = Registry::new(client.clone(), &config.etcd_key_prefix);
         let metrics = Arc::new(Metrics::default());
         let record = watch::Sender::new(record);
-        let api = Api::new(registry.clone(), config, record.subscribe(), Arc::clone(&metrics))?;
+        let recorder = api::usage::recorder(swarm.as_ref().map(swarm::Setup::engine_socket));
+        let api = Api::new(registry.clone(), config, record.subscribe(), Arc::clone(&metrics), recorder)?;
         let node = swarm.map(|setup| swarm::Node::new(setup, &api, client));
         let tasks = api::bind(config, &api).await?.into_iter().collect();
         let mut session = Self { api, registry, record, node, agents: JoinSet::new(), tasks };
         session.start_agents(config, &metrics)?;
+        session.tasks.spawn(session.api.recorder.clone().run());
         if !config.disable_engine {
+            session.spawn(session.api.clone().run_autoscaler());
             session.start_scheduler(config, metrics);
         }
         Ok(session)

@@ -2,6 +2,7 @@
 //! `swarm-core` plans. Membership, certificates and listening sockets belong to the [`Host`].
 
 mod api;
+mod autoscale;
 mod codec;
 mod content;
 mod events;
@@ -16,6 +17,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+pub use autoscale::{Replica, Replicas};
 use bytes::Bytes;
 pub use leader::Leader;
 use swarm_api::agent::LogSource;
@@ -75,6 +77,11 @@ impl Control {
     /// Why the tasks of a service run or do not, given what fleet's units hold.
     pub async fn why(&self, name: &str, units: &Reservations) -> Result<Explanation> {
         self.read(|state| swarm_core::explain::explain(state, name, units, now())).await
+    }
+
+    /// Looks at the state as last seen, which needs no quorum.
+    pub fn last_seen<T>(&self, look: impl FnOnce(&swarm_core::State) -> T) -> T {
+        look(&self.mirror.borrow().state)
     }
 
     /// What tasks hold on each machine, as last seen.

@@ -55,7 +55,10 @@ impl Control {
         .await
     }
 
-    fn prepare(&self, decide: &mut dyn FnMut(&State) -> Result<Vec<Change>>) -> Result<Option<Txn>> {
+    pub(crate) fn prepare(
+        &self,
+        decide: &mut dyn FnMut(&State) -> Result<Vec<Change>>,
+    ) -> Result<Option<Txn>> {
         let mirror = self.mirror.borrow();
         let changes = decide(&mirror.state)?;
         let txn = Txn::new()

@@ -105,13 +105,15 @@ fn reports(snapshot: &Snapshot, name: &UnitName) -> Vec<UnitReport> {
 async fn send_events(registry: Registry, send: mpsc::Sender<Bytes>) {
     let Ok(snapshot) = registry.snapshot().await else { return };
     let Ok(mut watch) = registry.watch_all(snapshot.revision).await else { return };
+    let mut autoscalers = fleet_autoscale::Events::new(&registry);
     loop {
-        let changes = tokio::select! {
-            changes = watch.next() => changes,
+        let batch = tokio::select! {
+            changes = watch.next() => changes.map(|changes| events(changes).collect()),
+            batch = autoscalers.next() => Ok(batch),
             () = send.closed() => return,
         };
-        let Ok(changes) = changes else { return };
-        for event in events(changes) {
+        let Ok(batch) = batch else { return };
+        for event in batch {
             let mut line = serde_json::to_vec(&event).expect("an event holds only strings and a number");
             line.push(b'\n');
             if send.try_send(line.into()).is_err() {

@@ -40,6 +40,7 @@ pub(super) async fn inspect(control: &Control, call: &Call, term: &str) -> Resul
 
 pub(super) async fn create(control: &Control, call: &Call) -> Result<Response> {
     let (id, spec, auth) = (new_id(), call.body::<ServiceSpec>()?, call.registry_auth().unwrap_or_default());
+    crate::autoscale::check_labels(&spec)?;
     control
         .write(&mut |state| services::create(state, id.clone(), spec.clone(), auth.clone(), now()).map(store))
         .await?;
@@ -48,6 +49,7 @@ pub(super) async fn create(control: &Control, call: &Call) -> Result<Response> {
 
 pub(super) async fn update(control: &Control, call: &Call, term: &str) -> Result<Response> {
     let (spec, version) = (call.body::<ServiceSpec>()?, call.version("service")?);
+    crate::autoscale::check_labels(&spec)?;
     control
         .write(&mut |state| {
             let old = find::service(state, term)?;

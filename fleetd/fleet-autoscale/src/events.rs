@@ -1,0 +1,57 @@
+//! Turns changes of autoscalers into events of the cluster's stream.
+
+use fleet_api::ClusterEvent;
+use fleet_api::autoscale::Autoscaler;
+use fleet_registry::Registry;
+use swarm_store::Feed;
+
+use crate::records::{self, Records};
+
+/// The events from the first call of [`Events::next`] on.
+pub struct Events {
+    feed: Feed,
+    /// `None` until they are loaded.
+    records: Option<Records>,
+}
+
+impl Events {
+    /// Reads nothing yet.
+    pub fn new(registry: &Registry) -> Self {
+        Self { feed: Feed::new(registry.client().clone(), records::key(registry, "")), records: None }
+    }
+
+    /// The events of the next change, which may be none. Cancel safe.
+    pub async fn next(&mut self) -> Vec<ClusterEvent> {
+        let batch = self.feed.next().await;
+        let is_first = self.records.is_none();
+        let (known, mut events) = (self.records.get_or_insert_default(), Vec::new());
+        for entry in &batch.entries {
+            let old = records::apply(known, entry).unwrap_or_default().autoscaler;
+            let new = known.get(&entry.key).map(|record| &record.autoscaler);
+            events.extend(changes(&old, new).into_iter().map(|(action, detail)| ClusterEvent {
+                revision: entry.revision,
+                kind: "autoscale".to_owned(),
+                action: action.to_owned(),
+                unit: new.unwrap_or(&old).name.clone(),
+                detail,
+                ..ClusterEvent::default()
+            }));
+        }
+        if is_first { Vec::new() } else { events }
+    }
+}
+
+/// Action and detail of each event.
+fn changes(old: &Autoscaler, new: Option<&Autoscaler>) -> Vec<(&'static str, String)> {
+    let Some(new) = new else { return vec![("removed", String::new())] };
+    let mut changes = Vec::new();
+    if new.policy != old.policy {
+        changes.push(("set", new.settings()));
+    }
+    let steps = new.steps.iter().filter(|step| !old.steps.contains(step));
+    changes.extend(steps.map(|step| ("scaled", step.to_string())));
+    if new.problem != old.problem {
+        changes.push((if new.problem.is_empty() { "recovered" } else { "problem" }, new.problem.clone()));
+    }
+    changes
+}

@@ -1,0 +1,137 @@
+//! One round of one autoscaler: measure, decide, and commit the step together with its record.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use autoscale_core::{Scaler, Settings};
+use fleet_api::autoscale::{Autoscaler, Kind, Step};
+use fleet_registry::{Registry, Snapshot};
+use kv_client::pb::Compare;
+use kv_client::{Txn, op};
+use metrics_api::Probe;
+use swarm_control::Control;
+
+use crate::measure::{Instance, Machines, measure};
+use crate::records::{Record, key, replace};
+use crate::template::Template;
+
+const KEPT_STEPS: usize = 20;
+
+/// An autoscaler in the leader's memory.
+pub(crate) struct Job {
+    /// The template's name or the service's id.
+    pub(crate) id: String,
+    pub(crate) kind: Kind,
+    pub(crate) settings: Settings,
+    /// Or why the settings are invalid, as those of another release may be.
+    pub(crate) scaler: Result<Scaler, String>,
+    pub(crate) due: Duration,
+    pub(crate) usage: String,
+}
+
+/// What the autoscalers that are due at one time share.
+pub(crate) struct Round<'a, M> {
+    pub(crate) registry: &'a Registry,
+    pub(crate) control: Option<&'a Control>,
+    pub(crate) machines: &'a M,
+    pub(crate) snapshot: Snapshot,
+    /// Holds while this machine leads.
+    pub(crate) fence: Compare,
+    pub(crate) now: Duration,
+}
+
+impl<M: Machines> Round<'_, M> {
+    /// A transaction that loses against another writer is dropped: the next round starts from what that wrote.
+    pub(crate) async fn run(&self, job: &mut Job, old: Record) {
+        let mut new = Autoscaler { kind: job.kind, policy: job.settings.clone(), ..old.autoscaler.clone() };
+        let txn = match job.kind {
+            Kind::Template => Some(self.scale_template(job, &mut new).await),
+            Kind::Service => self.scale_service(job, &mut new).await,
+        };
+        let Some(txn) = txn.filter(|_| new != old.autoscaler) else { return };
+        if self.commit(&job.id, replace(txn, &key(self.registry, &job.id), old.revision, &new)).await
+            && let Some(step) = new.steps.last().filter(|_| new.steps != old.autoscaler.steps)
+        {
+            tracing::info!(
+                name = new.name,
+                from = step.from,
+                to = step.to,
+                reason = step.reason,
+                "autoscaled"
+            );
+        }
+    }
+
+    /// Deletes the record of a service that is gone, or has lost its labels.
+    pub(crate) async fn forget(&self, id: &str) {
+        self.commit(id, Txn::new().then([op::delete(key(self.registry, id))])).await;
+    }
+
+    async fn commit(&self, id: &str, txn: Txn) -> bool {
+        let response = self.registry.client().txn(txn.when([self.fence.clone()])).await;
+        response
+            .inspect_err(|error| tracing::warn!(id, %error, "autoscaler could not write"))
+            .is_ok_and(|it| it.succeeded)
+    }
+
+    async fn scale_template(&self, job: &mut Job, record: &mut Autoscaler) -> Txn {
+        match Template::find(&self.snapshot, &job.id) {
+            Ok(template) => {
+                let instances = template.instances();
+                record.instances = instances.len() as u32;
+                self.decide(job, record, instances).await;
+                template.rescale(self.registry.keys(), record.instances)
+            }
+            Err(error) => {
+                record.problem = error.to_string();
+                job.pause("");
+                Txn::new()
+            }
+        }
+    }
+
+    /// `None` if the service has changed meanwhile.
+    async fn scale_service(&self, job: &mut Job, record: &mut Autoscaler) -> Option<Txn> {
+        let replicas = self.control?.replicas(&job.id)?;
+        (record.name, record.instances) = (replicas.name, u32::try_from(replicas.count).ok()?);
+        if replicas.updating {
+            job.pause("paused during the update");
+            return Some(Txn::new());
+        }
+        let tasks = replicas.tasks.into_iter();
+        let instances =
+            tasks.map(|task| Instance { id: task.id, name: task.name, machine: task.machine }).collect();
+        self.decide(job, record, instances).await;
+        let (from, to) = (replicas.count, record.instances.into());
+        if from == to { Some(Txn::new()) } else { self.control?.rescale(&job.id, &job.settings, from, to) }
+    }
+
+    async fn decide(&self, job: &mut Job, record: &mut Autoscaler, instances: Vec<Instance>) {
+        let scaler = match &mut job.scaler {
+            Ok(scaler) => scaler,
+            Err(error) => return record.problem.clone_from(error),
+        };
+        let probe = Probe { workload: job.id.clone(), metric: scaler.policy().metric.clone() };
+        let readings = measure(self.machines, &self.snapshot, &probe, instances).await;
+        if !record.problem.is_empty() {
+            scaler.keep_reporting();
+        }
+        let decision = scaler.decide(self.now, record.instances, readings);
+        (job.usage, record.problem) = (decision.usage, decision.problem.unwrap_or_default());
+        if let Some((to, reason)) = decision.step {
+            let time = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+            record.steps.push(Step { time, from: record.instances, to, reason });
+            record.steps.drain(..record.steps.len().saturating_sub(KEPT_STEPS));
+            record.instances = to;
+        }
+    }
+}
+
+impl Job {
+    /// Skips a round. Time without measurements must not count towards the delay before scaling down.
+    pub(crate) fn pause(&mut self, usage: &str) {
+        usage.clone_into(&mut self.usage);
+        if let Ok(scaler) = &mut self.scaler {
+            *scaler = Scaler::new(scaler.policy().clone());
+        }
+    }
+}

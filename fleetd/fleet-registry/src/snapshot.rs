@@ -1,0 +1,90 @@
+//! The cluster as the store has it at one revision.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fleet_unit::UnitName;
+
+use crate::registry::{read, text};
+use crate::{
+    Assignment, Key, MachineRecord, Registry, RegistryError, StateRecord, StoredUnit, override_metadata,
+};
+
+/// Units and machines as the store has them at one revision.
+#[derive(Clone, Debug, Default)]
+pub struct Snapshot {
+    /// The revision that it was read at; watch on from the next.
+    pub revision: i64,
+    /// Units by name.
+    pub units: BTreeMap<UnitName, StoredUnit>,
+    /// Machines by id, metadata set at run time merged in.
+    pub machines: BTreeMap<String, MachineRecord>,
+    /// (machine, unit) → assignment.
+    pub schedule: BTreeMap<(String, UnitName), Assignment>,
+    /// (unit, machine) → state.
+    pub states: BTreeMap<(UnitName, String), StateRecord>,
+    /// Machines that are being drained.
+    pub draining: BTreeSet<String>,
+}
+
+impl Snapshot {
+    /// The machine that a unit is assigned to.
+    #[must_use]
+    pub fn machine_of(&self, unit: &UnitName) -> Option<&str> {
+        self.schedule.keys().find(|(_, name)| name == unit).map(|(machine, _)| machine.as_str())
+    }
+}
+
+impl Registry {
+    /// Reads units, machines, schedule, states and settings at one revision.
+    ///
+    /// # Errors
+    /// The store does not answer.
+    pub async fn snapshot(&self) -> Result<Snapshot, RegistryError> {
+        let (first, end) = self.keys.fleet();
+        self.snapshot_of_range(first, end).await
+    }
+
+    /// Reads only the machines' own records, which is cheap however many units there are.
+    ///
+    /// # Errors
+    /// The store does not answer.
+    pub async fn snapshot_of_machines(&self) -> Result<Snapshot, RegistryError> {
+        // `0` follows the slash.
+        self.snapshot_of_range(self.keys.machines(), format!("{}machine0", self.keys.all())).await
+    }
+
+    async fn snapshot_of_range(&self, first: String, end: String) -> Result<Snapshot, RegistryError> {
+        let answer = self.client.get_range(first, end).await?;
+        let mut snapshot =
+            Snapshot { revision: answer.header.map_or(0, |header| header.revision), ..Snapshot::default() };
+        let mut overrides = Vec::new();
+        for pair in answer.kvs {
+            let Some(key) = self.keys.parse(&pair.key) else { continue };
+            match key {
+                Key::Unit(name) => drop(read(&pair).map(|unit| snapshot.units.insert(name, unit))),
+                Key::Machine(id) => drop(read(&pair).map(|machine| snapshot.machines.insert(id, machine))),
+                Key::Schedule(machine, name) => {
+                    drop(read(&pair).map(|it| snapshot.schedule.insert((machine, name), it)));
+                }
+                Key::State(machine, name) => {
+                    drop(read(&pair).map(|it| snapshot.states.insert((name, machine), it)));
+                }
+                Key::Drain(id) => drop(snapshot.draining.insert(id)),
+                Key::Metadata(id, key) => overrides.push((id, key, text(&pair))),
+                Key::Global(_)
+                | Key::Previous(_)
+                | Key::Removed(_)
+                | Key::Token(_)
+                | Key::Invitation(_)
+                | Key::Member(_)
+                | Key::Revoked(_) => {}
+            }
+        }
+        for (id, key, value) in overrides {
+            if let Some(machine) = snapshot.machines.get_mut(&id) {
+                override_metadata(&mut machine.metadata, key, value);
+            }
+        }
+        Ok(snapshot)
+    }
+}
