@@ -12,7 +12,7 @@ pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) global: Global,
     #[command(subcommand)]
-    pub(crate) verb: Action,
+    pub(crate) action: Action,
 }
 
 /// Flags of every command, below its own. They are short, so that each stands in one line.
@@ -94,6 +94,8 @@ pub(crate) enum Format {
 
 #[derive(Subcommand)]
 pub(crate) enum Action {
+    /// Scale a template by CPU, memory or a metric
+    Autoscale(crate::commands::autoscale::Args),
     /// Print the content of a submitted unit
     Cat(OneUnit),
     /// Remove units from the cluster, stopping them
@@ -102,7 +104,7 @@ pub(crate) enum Action {
     Drain(OneMachine),
     /// Let a machine have units again
     Undrain(OneMachine),
-    /// Tell what happens in the cluster
+    /// Show what happens in the cluster
     Events(EventsArgs),
     /// Connect standard input and output to a unix socket
     FdForward(Socket),
@@ -116,7 +118,7 @@ pub(crate) enum Action {
     Leave(LeaveArgs),
     /// List the machines of the cluster
     ListMachines(ListArgs),
-    /// List the machines that were let in, with their certificates
+    /// List the machines that have joined, with their certificates
     ListMembers,
     /// List the units that were submitted
     ListUnitFiles(ListArgs),
@@ -184,7 +186,7 @@ pub(crate) struct Blocking {
     /// Do not wait until it is so
     #[arg(long)]
     pub(crate) no_block: bool,
-    /// Look this often before giving up; 0 is without end
+    /// Poll this often before giving up; 0 is without end
     #[arg(long, default_value = "0", value_name = "N")]
     pub(crate) block_attempts: u32,
     /// Give up waiting after this many seconds; 0 is without end

@@ -5,7 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use autoscale_core::Settings;
 use bytes::Bytes;
+use fleet_api::autoscale::{Autoscaler, AutoscalerList};
 use fleet_api::{ErrorReply, Machine, MachinePage, Unit, UnitPage, UnitState, UnitStatePage};
 use fleet_unit::UnitOptions;
 use http::{Method, Request, Response, StatusCode};
@@ -90,8 +92,8 @@ impl Client {
         })
     }
 
-    /// Asks; the head of the answer comes within the limit, its body as long as it takes.
-    async fn ask(
+    /// Sends a request; the head of the answer comes within the limit, its body as long as it takes.
+    async fn request(
         &self,
         method: Method,
         path: &str,
@@ -100,14 +102,14 @@ impl Client {
         if self.debug {
             eprintln!("{method} {path}");
         }
-        let asked = tokio::time::timeout(self.limit, self.ask_now(method, path, body)).await;
+        let response = tokio::time::timeout(self.limit, self.send_request(method, path, body)).await;
         let at = || self.shown.clone();
-        asked
+        response
             .map_err(|_| CliError::Timeout { at: at(), seconds: self.limit.as_secs_f64() })?
             .map_err(|error| CliError::Unreachable { at: at(), reason: error.to_string() })
     }
 
-    async fn ask_now(
+    async fn send_request(
         &self,
         method: Method,
         path: &str,
@@ -151,7 +153,7 @@ impl Client {
     }
 
     async fn get<T: serde::de::DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
-        let body = self.whole(self.ask(Method::GET, path, None).await?).await?;
+        let body = self.whole(self.request(Method::GET, path, None).await?).await?;
         serde_json::from_slice(&body).map_err(|error| CliError::Protocol(error.to_string()))
     }
 
@@ -210,12 +212,14 @@ impl Client {
     /// Puts a unit, or only its desired state.
     pub(crate) async fn put_unit(&self, unit: &Unit) -> Result<(), CliError> {
         let body = serde_json::to_vec(unit).map_err(|error| CliError::Protocol(error.to_string()))?;
-        self.whole(self.ask(Method::PUT, &format!("/units/{}", unit.name), Some(body)).await?).await.map(drop)
+        self.whole(self.request(Method::PUT, &format!("/units/{}", unit.name), Some(body)).await?)
+            .await
+            .map(drop)
     }
 
     /// Destroys a unit.
     pub(crate) async fn delete_unit(&self, name: &str) -> Result<(), CliError> {
-        self.whole(self.ask(Method::DELETE, &format!("/units/{name}"), None).await?).await.map(drop)
+        self.whole(self.request(Method::DELETE, &format!("/units/{name}"), None).await?).await.map(drop)
     }
 
     /// Why a unit is where it is.
@@ -229,10 +233,26 @@ impl Client {
         Ok(UnitOptions(unit.options))
     }
 
+    /// All autoscalers.
+    pub(crate) async fn autoscalers(&self) -> Result<Vec<Autoscaler>, CliError> {
+        Ok(self.get::<AutoscalerList>("/autoscale").await?.autoscalers)
+    }
+
+    /// Sets the policy of a template, or removes it.
+    pub(crate) async fn set_autoscaler(
+        &self,
+        template: &str,
+        policy: Option<&Settings>,
+    ) -> Result<(), CliError> {
+        let method = if policy.is_some() { Method::PUT } else { Method::DELETE };
+        let body = policy.map(|policy| serde_json::to_vec(policy).expect("settings are strings"));
+        self.whole(self.request(method, &format!("/autoscale/{template}"), body).await?).await.map(drop)
+    }
+
     /// Drains a machine, or ends that.
     pub(crate) async fn set_draining(&self, machine: &str, draining: bool) -> Result<(), CliError> {
         let method = if draining { Method::PUT } else { Method::DELETE };
-        self.whole(self.ask(method, &format!("/drain/{machine}"), None).await?).await.map(drop)
+        self.whole(self.request(method, &format!("/drain/{machine}"), None).await?).await.map(drop)
     }
 
     /// The join tokens.
@@ -248,12 +268,12 @@ impl Client {
     ) -> Result<fleet_join::TokenReply, CliError> {
         let set_target = fleet_join::RotateRequest { valid_seconds };
         let body = serde_json::to_vec(&set_target).map_err(|error| CliError::Protocol(error.to_string()))?;
-        let asked = self.ask(Method::POST, &format!("/join/tokens/{role}/rotate"), Some(body)).await?;
-        serde_json::from_slice(&self.whole(asked).await?)
+        let response = self.request(Method::POST, &format!("/join/tokens/{role}/rotate"), Some(body)).await?;
+        serde_json::from_slice(&self.whole(response).await?)
             .map_err(|error| CliError::Protocol(error.to_string()))
     }
 
-    /// The machines that were let in.
+    /// The machines that have joined.
     pub(crate) async fn members(&self) -> Result<fleet_join::MemberPage, CliError> {
         self.get("/join/members").await
     }
@@ -261,12 +281,12 @@ impl Client {
     /// Takes a machine out of the cluster.
     pub(crate) async fn remove_machine(&self, id: &str, force: bool) -> Result<(), CliError> {
         let path = format!("/machines/{id}{}", if force { "?force=true" } else { "" });
-        self.whole(self.ask(Method::DELETE, &path, None).await?).await.map(drop)
+        self.whole(self.request(Method::DELETE, &path, None).await?).await.map(drop)
     }
 
     /// Hands on what comes, until it ends; reports how the program ended that said it, where there was one.
     pub(crate) async fn stream(&self, path: &str, mut each: impl FnMut(&[u8])) -> Result<u8, CliError> {
-        let answer = self.ask(Method::GET, path, None).await?;
+        let answer = self.request(Method::GET, path, None).await?;
         if answer.status() != StatusCode::OK {
             return self.whole(answer).await.map(|_| 0);
         }

@@ -1,4 +1,4 @@
-//! Waiting until a unit that was told to start has come to something: it runs, has done its work, or failed.
+//! Waiting until a unit that was started has a result: it runs, has done its work, or failed.
 
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ pub(crate) struct Awaited {
     proven: bool,
 }
 
-/// What a look at the unit told.
+/// The result of one poll.
 pub(crate) enum Verdict {
     /// It runs, or ended as it should.
     Well,
@@ -29,7 +29,7 @@ pub(crate) enum Verdict {
 }
 
 impl Awaited {
-    /// `unit` as it was before it was told to start, with the content that it is to run. A simple service counts
+    /// `unit` as it was before it was started, with the content that it is to run. A simple service counts
     /// as active from its first moment, so it must stay so for the time `steady`.
     pub(crate) fn new(unit: &Unit, steady: Duration) -> Self {
         Self {
@@ -41,8 +41,8 @@ impl Awaited {
         }
     }
 
-    /// Looks once at a unit that its machine was told to start.
-    pub(crate) async fn look(&mut self, client: &Client) -> Result<Verdict, CliError> {
+    /// Polls a unit whose start was requested.
+    pub(crate) async fn poll(&mut self, client: &Client) -> Result<Verdict, CliError> {
         let why = client.why(&self.name).await?;
         // An older fleetd does not report; then, as in fleet, there is no more to know.
         let Some(reports) = why.reports else { return Ok(Verdict::Well) };

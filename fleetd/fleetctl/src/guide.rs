@@ -5,7 +5,10 @@ use command_guide::Groups;
 /// The commands of the help page; others are listed under the last heading.
 pub(crate) const GROUPS: Groups = &[
     ("Start here", &["start", "list-units", "journal", "why", "scale", "update", "stop", "destroy"]),
-    ("Units", &["submit", "load", "unload", "restart", "status", "cat", "verify", "list-unit-files"]),
+    (
+        "Units",
+        &["submit", "load", "unload", "restart", "autoscale", "status", "cat", "verify", "list-unit-files"],
+    ),
     ("Machines", &["list-machines", "drain", "undrain", "ssh"]),
     ("Members", &["init", "join", "token", "leave", "remove", "list-members"]),
     ("More", &["events", "fd-forward", "version"]),
@@ -35,6 +38,12 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
         "update",
         "fleetctl update web@.service
          fleetctl update --rollback web@",
+    ),
+    (
+        "autoscale",
+        "fleetctl autoscale web@ --min 2 --max 10 --cpu 70
+         fleetctl autoscale web@    # its load, and each step with its reason
+         fleetctl autoscale web@ --remove",
     ),
     ("submit", "fleetctl submit web@.service"),
     ("status", "fleetctl status web"),

@@ -94,7 +94,8 @@ fn asking_for_help(mut args: Vec<OsString>) -> Vec<OsString> {
 async fn dispatch(cli: Cli) -> Result<u8, CliError> {
     let client = Client::new(&cli.global)?;
     let json = cli.global.format == cli::Format::Json;
-    match cli.verb {
+    match cli.action {
+        Action::Autoscale(args) => commands::autoscale::run(&client, &args, json).await,
         Action::Cat(args) => commands::cat::run(&client, &args).await,
         Action::Destroy(args) => commands::change::destroy(&client, &args).await,
         Action::Drain(args) => commands::drain::run(&client, &args.machine, true).await,

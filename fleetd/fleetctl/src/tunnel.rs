@@ -62,7 +62,7 @@ const ANSWERS: &str = "FLEETCTL_ANSWERS";
 
 /// What lets `ssh` ask through us. It asks a person at the terminal; fleetctl's scripts write the answer to its
 /// standard input, which `ssh` has for other things.
-pub(crate) fn asking() -> Vec<(&'static str, OsString)> {
+pub(crate) fn askpass_environment() -> Vec<(&'static str, OsString)> {
     let Some(program) = std::env::current_exe().ok().filter(|it| it.ends_with("fleetctl")) else {
         return Vec::new();
     };
@@ -100,7 +100,7 @@ impl SshStream {
     pub(crate) fn open(words: &[String]) -> io::Result<Self> {
         let mut child = Command::new("ssh")
             .args(words)
-            .envs(asking())
+            .envs(askpass_environment())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .kill_on_drop(true)

@@ -16,12 +16,12 @@ const A: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
 const B: &str = "bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb";
 const LIMIT: Duration = Duration::from_secs(40);
 
-/// `run` stays until it is told to end; `stop`, `kill` and `rm` tell it.
+/// `run` stays until `stop`, `kill` or `rm` ends it.
 const DOCKER: &str = r#"#!/bin/bash
-dir=MACHINE/containers; mkdir -p $dir; verb=$1; shift; name=; image=
+dir=MACHINE/containers; mkdir -p $dir; subcommand=$1; shift; name=; image=
 while [ $# -gt 0 ]; do case $1 in
   --name) name=$2; shift 2;; -p|-e|-v|-t|--net) shift 2;; -*) shift;; *) image=$1; break;; esac; done
-case $verb in
+case $subcommand in
   pull) case $image in */missing) echo "pull access denied for $image" >&2; exit 1;; esac;;
   run) echo "$name runs $image"; trap 'rm -f "$dir/$name"; exit 0' TERM INT; echo $$ > "$dir/$name"
        while :; do sleep 0.2; done;;
@@ -382,7 +382,7 @@ fn units_as_users_write_them_live_and_die() {
     }
     // A third of the web tier has no machine, and says so.
     world.ok(0, &["start", "--no-block", "web@3.service"]);
-    eventually("it is told why it waits", LIMIT, || {
+    eventually("`why` explains the wait", LIMIT, || {
         world
             .ok(0, &["why", "web@3"])
             .contains("1 conflicts with web@1.service, 1 conflicts with web@2.service")

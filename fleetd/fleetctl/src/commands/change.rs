@@ -15,7 +15,7 @@ use crate::table::short;
 use crate::unit_args::{is_global, submitted, unit_name};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// What one of fleet's attempts lasts; here it is looked oftener.
+/// What one of fleet's attempts lasts; polls are more frequent.
 const ATTEMPT: Duration = Duration::from_millis(500);
 /// A start that waits longer reports why.
 const REPORT_AFTER: Duration = Duration::from_secs(2);
@@ -70,8 +70,8 @@ async fn submit_with_target(
         set_target(client, &unit, target).await?;
         units.push(unit);
     }
-    let verb = if target == TargetState::Launched { "start" } else { "load" };
-    wait_for_all(client, &units, target, verb, &args.blocking).await
+    let subcommand = if target == TargetState::Launched { "start" } else { "load" };
+    wait_for_all(client, &units, target, subcommand, &args.blocking).await
 }
 
 /// As fleet refuses it, since it stopped to sign.
@@ -149,8 +149,8 @@ pub(crate) async fn restart(client: &Client, args: &Units) -> Result<u8, CliErro
             set_target(client, &unit, target).await?;
             // Whatever the flags say: without this wait, the stop would never happen.
             if target == TargetState::Loaded && !is_global(&unit) {
-                let patient = Blocking { no_block: false, ..args.blocking };
-                let code = wait_for_all(client, one, target, "stop", &patient).await?;
+                let blocking = Blocking { no_block: false, ..args.blocking };
+                let code = wait_for_all(client, one, target, "stop", &blocking).await?;
                 if code != 0 {
                     return Ok(code);
                 }
@@ -177,7 +177,7 @@ pub(crate) async fn destroy(client: &Client, args: &Units) -> Result<u8, CliErro
                     code = 1;
                 }
             }
-            // Somebody else was faster; it is gone, as was desired.
+            // Another client was faster; it is gone, as was desired.
             Err(CliError::Api { code: 404, .. }) => {}
             Err(failure @ CliError::Api { .. }) => {
                 eprintln!("Error destroying units: {failure}");
@@ -229,21 +229,21 @@ struct Waiting {
     reported: bool,
 }
 
-/// Waits for all at once; one that does not get there keeps nobody from hearing of the others. Of units that are
+/// Waits for all at once; one that does not get there does not hide the results of the others. Of units that are
 /// to start, the first result is awaited too.
 async fn wait_for_all(
     client: &Client,
     units: &[Unit],
     target: TargetState,
-    verb: &str,
+    subcommand: &str,
     blocking: &Blocking,
 ) -> Result<u8, CliError> {
     let mut awaited = Vec::new();
     for unit in units {
         if is_global(unit) {
-            say!("Triggered global unit {} {verb}", unit.name);
+            say!("Triggered global unit {} {subcommand}", unit.name);
         } else if blocking.no_block {
-            say!("Triggered unit {} {verb}", unit.name);
+            say!("Triggered unit {} {subcommand}", unit.name);
         } else {
             awaited.push(Waiting { unit: Awaited::new(unit, STEADY), reached: None, reported: false });
         }
@@ -258,7 +258,7 @@ async fn wait_for_all(
             if unit.current_state == target.as_str() {
                 let reached = *waiting.reached.get_or_insert_with(Instant::now);
                 let is_start = target == TargetState::Launched;
-                let verdict = if is_start { waiting.unit.look(client).await? } else { Verdict::Well };
+                let verdict = if is_start { waiting.unit.poll(client).await? } else { Verdict::Well };
                 match verdict {
                     Verdict::Well => {
                         report(client, &unit, target).await?;
@@ -344,7 +344,7 @@ async fn report(client: &Client, unit: &Unit, target: TargetState) -> Result<(),
     Ok(())
 }
 
-/// Whether no machine reports the unit any more, before patience is over.
+/// Whether no machine reports the unit any more, before the deadline.
 async fn is_gone(client: &Client, name: &str, blocking: &Blocking) -> Result<bool, CliError> {
     let began = Instant::now();
     while !client.states(Some(name)).await?.is_empty() {

@@ -145,7 +145,7 @@ pub(crate) async fn leave(client: &Client, args: &LeaveArgs) -> Result<u8, CliEr
             client.set_draining(&id, false).await?;
             return Err(CliError::Usage(format!(
                 "units are still on machine {id} after {} s and cannot move: it stays a member; \
-                 `fleetctl why UNIT` tells the reason, `fleetctl remove --force {id}` does not wait",
+                 `fleetctl why UNIT` shows the reason, `fleetctl remove --force {id}` does not wait",
                 args.timeout
             )));
         }

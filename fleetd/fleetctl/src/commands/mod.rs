@@ -1,5 +1,6 @@
 //! The commands, a file for each or for a few of a kind. Each returns the exit code.
 
+pub(crate) mod autoscale;
 pub(crate) mod cat;
 pub(crate) mod change;
 pub(crate) mod drain;

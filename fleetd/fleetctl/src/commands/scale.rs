@@ -12,14 +12,8 @@ use crate::error::CliError;
 use crate::unit_args::{submitted, unit_name};
 
 pub(crate) async fn run(client: &Client, args: &ScaleArgs) -> Result<u8, CliError> {
-    let template = unit_name(&args.template)?;
-    if !template.is_template() {
-        return Err(CliError::Usage(format!(
-            "{template} is not a template; name it like web@ or web@.service"
-        )));
-    }
-    let source = submitted(client, &args.template_file(&template), None).await?;
-    let source = source.ok_or_else(|| CliError::NoUnit(template.to_string()))?;
+    let template = template_name(&args.template)?;
+    let source = submitted_template(client, &args.template, &template).await?;
     let all = client.units().await?;
     let numbered: BTreeSet<u32> = all.iter().filter_map(|unit| number_of(&template, &unit.name)).collect();
     for number in 1..=args.instances {
@@ -40,18 +34,26 @@ pub(crate) async fn run(client: &Client, args: &ScaleArgs) -> Result<u8, CliErro
         );
     }
     report_outdated(client, &template, &UnitOptions(source.options)).await?;
+    super::autoscale::warn_of_autoscaler(client, template.as_str()).await;
     Ok(0)
 }
 
-impl ScaleArgs {
-    /// The template's file may be named by its path.
-    fn template_file(&self, template: &UnitName) -> String {
-        if std::path::Path::new(&self.template).exists() {
-            self.template.clone()
-        } else {
-            template.to_string()
-        }
+pub(super) fn template_name(argument: &str) -> Result<UnitName, CliError> {
+    let name = unit_name(argument)?;
+    if !name.is_template() {
+        return Err(CliError::Usage(format!("{name} is not a template; name it like web@ or web@.service")));
     }
+    Ok(name)
+}
+
+/// Submits the template if the cluster lacks it. The argument may be the path of its file.
+pub(super) async fn submitted_template(
+    client: &Client,
+    argument: &str,
+    name: &UnitName,
+) -> Result<Unit, CliError> {
+    let file = if std::path::Path::new(argument).exists() { argument } else { name.as_str() };
+    submitted(client, file, None).await?.ok_or_else(|| CliError::NoUnit(name.to_string()))
 }
 
 fn instance(template: &UnitName, number: u32) -> Result<UnitName, CliError> {

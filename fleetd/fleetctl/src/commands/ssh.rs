@@ -6,7 +6,7 @@ use crate::cli::{Global, SshArgs};
 use crate::client::Client;
 use crate::error::CliError;
 use crate::machines::Machines;
-use crate::tunnel::{asking, ssh_options};
+use crate::tunnel::{askpass_environment, ssh_options};
 use crate::unit_args::{is_global, unit_name};
 
 pub(crate) async fn run(client: &Client, global: &Global, args: &SshArgs) -> Result<u8, CliError> {
@@ -15,7 +15,7 @@ pub(crate) async fn run(client: &Client, global: &Global, args: &SshArgs) -> Res
     let address = machines.by_id(&machine).map(|it| it.primary_ip.as_str()).filter(|ip| !ip.is_empty());
     let address = address.ok_or_else(|| CliError::Plain("Could not determine address of machine.".into()))?;
     let mut ssh = Command::new("ssh");
-    ssh.args(ssh_options(global)).args(["-p", &args.ssh_port.to_string()]).envs(asking());
+    ssh.args(ssh_options(global)).args(["-p", &args.ssh_port.to_string()]).envs(askpass_environment());
     if args.forward_agent {
         ssh.arg("-A");
     }

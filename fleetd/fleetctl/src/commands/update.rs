@@ -76,7 +76,7 @@ async fn settled(
     }
     let (began, mut awaited) = (Instant::now(), Awaited::new(&now, STEADY));
     loop {
-        let meanwhile = match awaited.look(client).await? {
+        let meanwhile = match awaited.poll(client).await? {
             Verdict::Well => return Ok(Ok(())),
             Verdict::Failed(reason) => return Ok(Err(reason)),
             Verdict::NotYet(meanwhile) => meanwhile,

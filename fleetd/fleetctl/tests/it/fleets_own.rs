@@ -31,16 +31,16 @@ fn with<'a>(first: &[&'a str], rest: &'a [String]) -> Vec<&'a str> {
 fn batches_are_made_undone_and_made_again() {
     let Some(world) = World::start() else { return };
     world.write("hello@.service", HELLO);
-    for (verb, undo, list, state, count) in [
+    for (subcommand, undo, list, state, count) in [
         ("submit", "destroy", "list-unit-files", "", 9),
         ("load", "unload", "list-units", "", 6),
         ("start", "stop", "list-units", "\tactive\t", 3),
     ] {
         let units = instances(count);
         for _ in 0..2 {
-            let made = world.run(&with(&[verb], &units));
-            assert!(made.code == Some(0) && !made.err.contains("Error"), "{verb}: {made:?}");
-            eventually(&format!("{verb} made all"), LIMIT, || world.count(list, state) == count);
+            let made = world.run(&with(&[subcommand], &units));
+            assert!(made.code == Some(0) && !made.err.contains("Error"), "{subcommand}: {made:?}");
+            eventually(&format!("{subcommand} made all"), LIMIT, || world.count(list, state) == count);
             for unit in &units {
                 world.ok(&[undo, unit]);
             }
@@ -55,14 +55,14 @@ fn batches_are_made_undone_and_made_again() {
 fn each_verb_replaces_what_it_made() {
     let Some(world) = World::start() else { return };
     world.write("hello@.service", HELLO);
-    for verb in ["submit", "load", "start"] {
+    for subcommand in ["submit", "load", "start"] {
         let units = instances(4);
-        world.ok(&with(&[verb], &units));
+        world.ok(&with(&[subcommand], &units));
         for unit in &units {
             let before = world.ok(&["cat", unit]);
             world.write(unit, &HELLO.replace("sleep 1", "sleep 2"));
-            world.ok(&[verb, "--replace", unit]);
-            assert_ne!(world.ok(&["cat", unit]), before, "{verb} --replace {unit}");
+            world.ok(&[subcommand, "--replace", unit]);
+            assert_ne!(world.ok(&["cat", unit]), before, "{subcommand} --replace {unit}");
         }
         for unit in &units {
             world.ok(&["destroy", unit]);
@@ -106,7 +106,7 @@ fn contents_come_back_and_lists_are_in_order() {
     assert_eq!(listed.lines().collect::<Vec<_>>(), units);
 }
 
-/// TestRunStopUnits and its like: names that nobody knows are no failure beside those that are there.
+/// TestRunStopUnits and its like: unknown names are no failure beside those that are there.
 #[test]
 fn some_of_the_named_units_may_not_be_there() {
     let Some(world) = World::start() else { return };
@@ -195,7 +195,7 @@ fn metadata_is_compared_by_operators() {
             world.run(&["start", "--block-attempts", if may_run { "40" } else { "3" }, "op.service"]);
         assert_eq!(started.code, Some(i32::from(!may_run)), "{asked}: {started:?}");
         assert_eq!(world.supervisor.running().is_empty(), !may_run, "{asked}");
-        assert!(may_run || world.ok(&["why", "op"]).contains(asked), "{asked} is told as the reason");
+        assert!(may_run || world.ok(&["why", "op"]).contains(asked), "{asked} is given as the reason");
         world.ok(&["destroy", "op"]);
     }
 }

@@ -23,8 +23,8 @@ fn alone(args: &[&str]) -> Printed {
 fn every_way_to_ask_for_help_gives_the_same() {
     let help = alone(&["help"]);
     assert_eq!((help.code, help.err.as_str()), (Some(0), ""));
-    for verb in ["cat", "destroy", "fd-forward", "journal", "list-machines", "list-unit-files", "why"] {
-        assert!(help.out.contains(&format!("  {verb} ")), "{verb} is missing in {}", help.out);
+    for subcommand in ["cat", "destroy", "fd-forward", "journal", "list-machines", "list-unit-files", "why"] {
+        assert!(help.out.contains(&format!("  {subcommand} ")), "{subcommand} is missing in {}", help.out);
     }
     for args in [&["-h"][..], &["--help"], &[]] {
         assert_eq!(alone(args), help, "{args:?}");
@@ -119,11 +119,11 @@ fn a_units_life_in_fleets_words() {
     let skipped = world.run(&["restart", "a"]);
     assert_eq!(skipped.code, Some(0), "as fleet: the others are restarted");
     assert_eq!(skipped.err, "Unable to restart unit a.service in state inactive\n");
-    for (verb, words) in [("journal", "running"), ("status", "loaded")] {
-        let refused = world.run(&[verb, "a"]);
+    for (subcommand, words) in [("journal", "running"), ("status", "loaded")] {
+        let refused = world.run(&[subcommand, "a"]);
         let expected = format!("Unit a.service does not appear to be {words}.\n");
-        assert_eq!((refused.code, refused.err), (Some(1), expected), "{verb}");
-        let refused = world.run(&[verb, "none"]);
+        assert_eq!((refused.code, refused.err), (Some(1), expected), "{subcommand}");
+        let refused = world.run(&[subcommand, "none"]);
         assert_eq!((refused.code, refused.err.as_str()), (Some(1), "Unit none.service does not exist.\n"));
     }
     assert_eq!(world.ok(&["destroy", "a"]), "Destroyed a.service\n");
@@ -173,16 +173,16 @@ fn lists_have_fleets_columns() {
 #[test]
 fn mistakes_are_reported_in_a_sentence() {
     let Some(world) = World::start() else { return };
-    for verb in ["submit", "load", "start", "stop", "unload", "restart", "destroy"] {
-        let printed = world.run(&[verb]);
+    for subcommand in ["submit", "load", "start", "stop", "unload", "restart", "destroy"] {
+        let printed = world.run(&[subcommand]);
         let expected = Printed { code: Some(0), out: String::new(), err: "No units given\n".into() };
-        assert_eq!(printed, expected, "{verb}");
+        assert_eq!(printed, expected, "{subcommand}");
     }
-    for verb in ["start", "restart"] {
-        let missing = world.run(&[verb, "none.service"]);
+    for subcommand in ["start", "restart"] {
+        let missing = world.run(&[subcommand, "none.service"]);
         let expected =
             "Error creating units: unable to find Unit(none.service) in Registry or on filesystem\n";
-        assert_eq!((missing.code, missing.err.as_str()), (Some(1), expected), "{verb}");
+        assert_eq!((missing.code, missing.err.as_str()), (Some(1), expected), "{subcommand}");
     }
     let missing = world.run(&["load", "none@1.service"]);
     let expected = "Error creating units: unable to find Unit(none@1.service) or template Unit(none@.service) \
@@ -190,11 +190,11 @@ fn mistakes_are_reported_in_a_sentence() {
     assert_eq!((missing.code, missing.err.as_str()), (Some(1), expected));
     let missing = world.run(&["status", "--no-block", "none"]);
     assert_eq!((missing.code, missing.err.as_str()), (Some(1), "Unit none.service does not exist.\n"));
-    for verb in ["stop", "unload", "destroy"] {
-        let printed = world.run(&[verb, "none.service"]);
+    for subcommand in ["stop", "unload", "destroy"] {
+        let printed = world.run(&[subcommand, "none.service"]);
         let expected =
             Printed { code: Some(0), out: String::new(), err: "Units not found in registry\n".into() };
-        assert_eq!(printed, expected, "{verb}");
+        assert_eq!(printed, expected, "{subcommand}");
     }
     for (args, expected) in [
         (&["ssh"][..], "Unable to proceed: one machine or unit must be provided\n"),
@@ -213,11 +213,14 @@ fn mistakes_are_reported_in_a_sentence() {
         ("[X-Fleet]\nMachineMetadata=zone\n", "zone"),
     ] {
         world.write("bad.service", text);
-        for verb in ["submit", "verify"] {
-            let refused = world.run(&[verb, "bad.service"]);
-            assert_eq!(refused.code, Some(1), "{verb} {text}");
-            let begins =
-                if verb == "verify" { "error: bad.service: " } else { "Error creating units: bad.service: " };
+        for subcommand in ["submit", "verify"] {
+            let refused = world.run(&[subcommand, "bad.service"]);
+            assert_eq!(refused.code, Some(1), "{subcommand} {text}");
+            let begins = if subcommand == "verify" {
+                "error: bad.service: "
+            } else {
+                "Error creating units: bad.service: "
+            };
             assert!(refused.err.starts_with(begins) && refused.err.contains(part), "{refused:?}");
         }
     }
@@ -245,10 +248,10 @@ fn files_and_what_is_stored_may_differ() {
     assert_eq!(world.ok(&["cat", "a"]), PLAIN);
     let expected =
         "Warning: can not replace Unit(a.service) in state 'launched', use the appropriate command\n";
-    for verb in ["submit", "load"] {
-        let left = world.run(&[verb, "--replace", "a.service"]);
+    for subcommand in ["submit", "load"] {
+        let left = world.run(&[subcommand, "--replace", "a.service"]);
         let expected = Printed { code: Some(0), out: String::new(), err: expected.into() };
-        assert_eq!(left, expected, "{verb}");
+        assert_eq!(left, expected, "{subcommand}");
         assert_eq!(world.ok(&["cat", "a"]), PLAIN, "a refused replacement changes nothing");
     }
     assert!(world.supervisor.running().contains("a.service"), "nor does it stop anything");
@@ -291,7 +294,7 @@ fn a_machine_is_drained_and_events_tell_of_it() {
     std::thread::sleep(Duration::from_secs(1));
     world.write("a.service", PLAIN);
     world.ok(&["start", "a.service"]);
-    eventually("the event is told", LIMIT, || seen.is_finished());
+    eventually("the event is printed", LIMIT, || seen.is_finished());
     assert!(seen.join().expect("no panic").is_some());
     let _ = events.kill();
     let _ = events.wait();

@@ -90,7 +90,7 @@ fn a_machine_joins_by_its_token_leaves_and_another_is_removed() {
     assert_eq!((joined.code, joined.out.as_str()), (Some(0), "Machine m2 joined as worker\n"), "{joined:?}");
     let twice = join(&two, token);
     assert!(twice.code == Some(1) && twice.err.contains("`fleetctl leave` first"), "{twice:?}");
-    // A rotated token lets nobody in; the new one does.
+    // A rotated token admits no machine; the new one does.
     let rotated = one.ok(&["token", "--rotate"]);
     let refused = join(&three, token);
     let expected = format!("error: {at} refused: the join token was rotated and is no longer valid: ");

@@ -62,8 +62,8 @@ fn odd_lines_are_named_and_accepted() {
     let text = "[Service]\r\nExecStart=/bin/sleep 9\r\nnonsense\r\nRestrat=always\r\n[X-Fleet]\r\nMachineMetadata=ip=\r\n";
     let utf16: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
     std::fs::write(world.dir.path().join("odd.service"), utf16).expect("writes");
-    for (verb, label) in [("verify", "warning"), ("start", "WARNING")] {
-        let accepted = world.run(&[verb, "odd.service"]);
+    for (subcommand, label) in [("verify", "warning"), ("start", "WARNING")] {
+        let accepted = world.run(&[subcommand, "odd.service"]);
         assert_eq!(accepted.code, Some(0), "{accepted:?}");
         for warning in [
             "line 3: missing `=`, the line is ignored",
