@@ -80,11 +80,13 @@ fn serve(config: Config, args: Vec<OsString>) -> anyhow::Result<()> {
         tracing::info!("Daemon has completed initialization");
         let metrics = Arc::new(api::MetricsPage::new(daemon.clone()));
         let reloading = tokio::spawn(reload(daemon.clone(), args, hangups));
+        let recording = tokio::spawn(daemon.recorder.clone().run());
         let swarm = tokio::spawn(swarm::supervise(daemon.clone()));
         // Units that need the engine start now.
         supervisor::notify(sd_notify::NotifyState::Ready);
         listen::serve(listeners, api, metrics, stop).await;
         reloading.abort();
+        recording.abort();
         swarm.abort();
         daemon.swarm.shut_down().await;
         daemon.stop_serving();

@@ -5,13 +5,19 @@ use std::sync::Arc;
 use engine_http::{Exchange, Handler};
 use http::{Method, StatusCode};
 
-use super::call::{ApiResult, Call};
+use super::call::{ApiError, ApiResult, Call};
 use crate::daemon::Daemon;
 
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 pub(super) async fn metrics(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     Ok(call.ex.reply(StatusCode::OK, TEXT, d.metrics().as_bytes()).await?)
+}
+
+/// The usage of the last hours, for machines that run no fleetd.
+pub(super) async fn history(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
+    let query = metrics_api::HistoryQuery::parse(|name| call.query.get(name).map(str::to_owned));
+    call.ok_json(&d.recorder.history(&query.map_err(|error| ApiError::bad(error.to_string()))?)).await
 }
 
 /// Serves the figures and nothing else.

@@ -35,6 +35,7 @@ static ROUTES: &[Route] = &[
     route!("GET", "/info", system::info),
     route!("GET", "/events", events::events),
     route!("GET", "/metrics", metrics::metrics),
+    route!("GET", "/metrics/history", metrics::history),
     route!("GET", "/system/df", disk_usage::df),
     route!("GET", "/containers/json", containers::list),
     route!("POST", "/containers/create", containers::create).timed("create"),

@@ -77,6 +77,7 @@ pub(crate) struct Daemon {
     live: RwLock<Arc<reload::Live>>,
     execs: Mutex<BTreeMap<String, Arc<ExecSession>>>,
     pub(crate) metrics: metrics::Metrics,
+    pub(crate) recorder: metrics_recorder::Recorder,
     seccomp: seccomp::Profiles,
     stopping: AtomicBool,
 }
@@ -105,6 +106,7 @@ impl Daemon {
         .map_err(|e| anyhow::anyhow!("could not set up the runtime: {}", engine_types::error::chain(&e)))?;
         let networks = networks::Networks::open(&config)
             .map_err(|e| anyhow::anyhow!("could not set up the networks: {e}"))?;
+        let own_socket = engine_swarm::Swarm::engine_socket(&config.exec_root).ok();
         let daemon = Arc::new(Daemon {
             id,
             events: events::Events::default(),
@@ -117,6 +119,7 @@ impl Daemon {
             live: RwLock::new(Arc::new(reload::Live::of(&config))),
             execs: Mutex::default(),
             metrics: metrics::Metrics::default(),
+            recorder: metrics_recorder::Recorder::new(own_socket, config.data_root.clone()),
             seccomp,
             stopping: AtomicBool::new(false),
             config,
