@@ -17,6 +17,7 @@ pub(crate) const GROUPS: Groups = &[
             "pause",
             "resume",
             "status",
+            "dashboard",
             "logs",
             "set",
             "mount",
@@ -33,12 +34,13 @@ pub(crate) const GROUPS: Groups = &[
             "url",
         ],
     ),
-    ("Clusters", &["cluster", "fleetctl", "kvctl", "etcdctl", "pxe", "discovery"]),
+    ("Clusters", &["cluster", "fleetctl", "kvctl", "etcdctl", "monitoring", "pxe", "discovery", "swarm"]),
     ("More", &["active", "completion", "config", "image", "provision", "regenerate-certs", "version"]),
 ];
 
 /// Lines below the flags of a command.
 pub(crate) const EXAMPLES: &[(&str, &str)] = &[
+    ("monitoring", "rmachine monitoring --cluster demo -o monitoring"),
     (
         "create",
         "rmachine create web

@@ -9,6 +9,7 @@ pub(crate) mod completion;
 pub(crate) mod config;
 pub(crate) mod confirm;
 pub(crate) mod create;
+pub(crate) mod dashboard;
 pub(crate) mod discovery;
 pub(crate) mod driver;
 pub(crate) mod env;
@@ -19,6 +20,7 @@ pub(crate) mod import;
 pub(crate) mod inspect;
 pub(crate) mod logs;
 pub(crate) mod ls;
+pub(crate) mod monitoring;
 pub(crate) mod mount;
 pub(crate) mod pause;
 pub(crate) mod port;
@@ -32,6 +34,7 @@ pub(crate) mod show;
 pub(crate) mod snapshot;
 pub(crate) mod ssh;
 pub(crate) mod status;
+pub(crate) mod swarm;
 pub(crate) mod tools;
 pub(crate) mod upgrade;
 
@@ -78,6 +81,8 @@ commands! {
     Config(config::Config) => config::run,
     /// Create machines, alone or as a cluster
     Create(Box<create::Create>) => |context, args| create::run(context, args),
+    /// Show in a browser what is wrong, and why
+    Dashboard(dashboard::Dashboard) => dashboard::run,
     /// Keep the places where machines find each other
     Discovery(discovery::Discovery) => discovery::run,
     /// List drivers, or test one
@@ -111,6 +116,8 @@ commands! {
     Logs(logs::Logs) => logs::run,
     /// List machines
     Ls(ls::Ls) => ls::run,
+    /// Set up Prometheus and Grafana for a cluster
+    Monitoring(monitoring::Monitoring) => monitoring::run,
     /// Show a directory of this workstation to a machine
     Mount(mount::Mount) => mount::run,
     /// Be the switch of a cluster
@@ -161,6 +168,9 @@ commands! {
     Status(status::Status) => status::run,
     /// Turn machines off in an orderly way
     Stop(power::Stop) => power::stop,
+    /// Classic swarm's create, join, list and manage, for any engines
+    #[command(disable_help_flag = true)]
+    Swarm(swarm::Swarm) => swarm::run,
     /// Change machines to another image, and back if that fails
     Upgrade(upgrade::Upgrade) => upgrade::run,
     /// Print the URL of a machine's engine

@@ -1,0 +1,110 @@
+//! `rmachine monitoring`: writes what Prometheus and Grafana need to watch a cluster.
+//!
+//! Prometheus gets a read-only certificate of its own. It scrapes no engine, whose certificate would make it root:
+//! fleetd reports the containers.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use fleet_join::{Authority, Holder, Pair};
+use machine_core::ports::{FLEET_PORT, KV_PORT};
+use machine_monitoring::Target;
+use machine_store::{is_there, write_atomic};
+use machine_types::MachineName;
+use time::OffsetDateTime;
+
+use crate::cluster;
+use crate::commands::tools::only_cluster;
+use crate::context::Context;
+use crate::failure::Failure;
+
+/// Arguments of this command.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Monitoring {
+    /// Cluster to watch [default: the only one]
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<MachineName>,
+    /// Where to write [default: NAME-monitoring]
+    #[arg(short, long, value_name = "DIR", value_hint = clap::ValueHint::DirPath)]
+    output: Option<PathBuf>,
+}
+
+pub(crate) fn run(context: &Context, args: &Monitoring) -> Result<ExitCode, Failure> {
+    let name = only_cluster(context, args.cluster.as_ref())?;
+    let directory = args.output.clone().unwrap_or_else(|| format!("{name}-monitoring").into());
+    let [configuration, dashboard] =
+        ["prometheus.yml", &format!("{name}-grafana.json")].map(|it| directory.join(it));
+    reject_foreign(&configuration, &name)?;
+    let targets = machine_monitoring::targets(name.as_str(), &targets(context, &name)?);
+    let (ca, Pair { cert, key }) = credentials(context, &name)?;
+
+    std::fs::create_dir_all(&directory)
+        .map_err(|error| Failure::because(format!("could not create {}", directory.display()), &error))?;
+    for (file, text, mode) in [
+        ("ca.pem", ca, 0o644),
+        ("cert.pem", cert, 0o644),
+        ("key.pem", key, 0o600),
+        ("targets.json", targets, 0o644),
+    ] {
+        write_atomic(&directory.join(format!("{name}-{file}")), text.as_bytes(), mode)?;
+    }
+    write_once(&configuration, &machine_monitoring::configuration(name.as_str()))?;
+    write_once(&dashboard, &machine_monitoring::dashboard(name.as_str()))?;
+
+    say!("Start Prometheus:   prometheus --config.file={}", configuration.display());
+    say!("Import in Grafana:  {}", dashboard.display());
+    eprintln!("hint: run this again when machines come or go; Prometheus follows without a restart");
+    Ok(ExitCode::SUCCESS)
+}
+
+/// For files that users edit.
+fn write_once(path: &Path, text: &str) -> Result<(), Failure> {
+    if is_there(path)? { Ok(()) } else { Ok(write_atomic(path, text.as_bytes(), 0o644)?) }
+}
+
+fn reject_foreign(configuration: &Path, name: &MachineName) -> Result<(), Failure> {
+    if is_there(configuration)?
+        && !String::from_utf8_lossy(&machine_store::read(configuration)?)
+            .contains(&format!("{name}-targets.json"))
+    {
+        return Err(Failure::new(format!(
+            "{} exists, and does not scrape cluster `{name}`",
+            configuration.display()
+        ))
+        .hint("write to another directory with --output, and copy the job from there"));
+    }
+    Ok(())
+}
+
+/// Stopped machines are targets too: that they are down is what Prometheus is to report.
+fn targets(context: &Context, name: &MachineName) -> Result<Vec<Target>, Failure> {
+    let (members, machines) = (cluster::load(context, name)?.members, cluster::machines(context, name)?);
+    let gateway =
+        machines.iter().find_map(|machine| cluster::endpoint(machine, FLEET_PORT)).ok_or_else(|| {
+            Failure::new(format!("cluster `{name}` has no machine that this workstation can reach"))
+                .hint(format!("add one with `rmachine create --cluster {name} NAME`"))
+        })?;
+    let mut targets = Vec::new();
+    for (name, member) in &members {
+        let endpoint =
+            |port| cluster::endpoint(machines.iter().find(|machine| machine.record.name == *name)?, port);
+        let target = |job, address| Target { job, machine: name.to_string(), address, forward_to: None };
+        targets.push(match endpoint(FLEET_PORT) {
+            Some(address) => target("fleet", address),
+            // It booted from the cluster's own network, and has no port on this workstation.
+            None => Target { forward_to: Some(name.host_name()), ..target("fleet", gateway.clone()) },
+        });
+        targets.extend(endpoint(KV_PORT).filter(|_| !member.worker).map(|address| target("etcd", address)));
+    }
+    Ok(targets)
+}
+
+/// The authority's certificate, and a new read-only pair.
+fn credentials(context: &Context, name: &MachineName) -> Result<(String, Pair), Failure> {
+    let _lock = cluster::lock(context, name)?;
+    let (ca, _) = cluster::keys::cluster_keys(context, name)?;
+    let pair = Authority::load(&ca.cert, &ca.key)
+        .and_then(|authority| authority.issue("prometheus", Holder::ReadOnly, OffsetDateTime::now_utc()))
+        .map_err(|error| Failure::because("could not make a certificate for Prometheus", &error))?;
+    Ok((ca.cert, pair))
+}
