@@ -39,6 +39,7 @@ const MAIN: &[Program] = &[
     program("sh", shell::run),
     program("sshd", hostos_sshd::run),
     program("sysctl", hostos_init::sysctl),
+    program("swarm", swarm_classic::run),
     program("systemctl", systemctl),
 ];
 

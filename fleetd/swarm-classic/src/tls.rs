@@ -1,0 +1,65 @@
+//! The TLS of `swarm manage`, towards its clients and towards the engines. It is mutual or absent.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result};
+use clap::Args;
+use kv_client::{Tls, Trust};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::server::WebPkiClientVerifier;
+use rustls::{RootCertStore, ServerConfig};
+use tokio_rustls::TlsAcceptor;
+
+#[derive(Args)]
+pub(crate) struct TlsFlags {
+    /// Use mutual TLS with clients and engines
+    #[arg(long, requires_all = ["tlscacert", "tlscert", "tlskey"])]
+    tlsverify: bool,
+    #[arg(long, hide = true, requires = "tlsverify")]
+    tls: bool,
+    /// Authority of clients and engines
+    #[arg(long, value_name = "FILE", requires = "tlsverify")]
+    tlscacert: Option<PathBuf>,
+    /// Certificate to present to both
+    #[arg(long, value_name = "FILE", requires = "tlsverify")]
+    tlscert: Option<PathBuf>,
+    /// Its key
+    #[arg(long, value_name = "FILE", requires = "tlsverify")]
+    tlskey: Option<PathBuf>,
+    /// Use ca.pem, cert.pem and key.pem of this directory with engines
+    #[arg(long, value_name = "DIRECTORY")]
+    engine_cert_path: Option<PathBuf>,
+}
+
+impl TlsFlags {
+    fn files(&self) -> Option<[PathBuf; 3]> {
+        Some([self.tlscacert.clone()?, self.tlscert.clone()?, self.tlskey.clone()?])
+    }
+
+    pub(crate) fn for_engines(&self) -> Result<Option<Tls>> {
+        let own = self
+            .engine_cert_path
+            .as_ref()
+            .map(|path| ["ca.pem", "cert.pem", "key.pem"].map(|name| path.join(name)));
+        let Some([ca, cert, key]) = own.or_else(|| self.files()) else { return Ok(None) };
+        Ok(Some(Tls::reloading(Trust::Ca(&ca), Some((&cert, &key)))?))
+    }
+
+    pub(crate) fn for_clients(&self) -> Result<Option<TlsAcceptor>> {
+        let Some([ca, cert, key]) = self.files() else { return Ok(None) };
+        let unusable = || format!("{} holds no CA certificate", ca.display());
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(
+            CertificateDer::pem_file_iter(&ca).with_context(unusable)?.map_while(Result::ok),
+        );
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), Arc::clone(&provider));
+        let config = ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()?
+            .with_client_cert_verifier(verifier.build().with_context(unusable)?)
+            .with_cert_resolver(kv_client::tls::identity(&cert, &key)?);
+        Ok(Some(Arc::new(config).into()))
+    }
+}

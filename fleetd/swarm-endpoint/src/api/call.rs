@@ -1,0 +1,172 @@
+//! A client's request, and the ways to answer it: with a document, or with whatever one engine answers.
+
+use std::io;
+
+use engine_http::Exchange;
+use http::{HeaderMap, HeaderValue, StatusCode, header};
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::{Body as _, Frame};
+use hyper_util::rt::TokioIo;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use swarm_api::ApiError;
+use tokio_stream::StreamExt as _;
+use tokio_util::io::ReaderStream;
+
+use crate::client::{Request, Response, broken};
+use crate::engine::Engine;
+use crate::engines::Engines;
+use crate::{Endpoint, Result, port};
+
+pub(super) const JSON: &str = "application/json";
+const LONGEST_BODY: usize = 4 << 20;
+const UPLOAD_CHUNK: usize = 64 << 10;
+
+pub(super) struct Call<'a> {
+    pub(super) endpoint: &'a Endpoint,
+    pub(super) engines: &'a Engines,
+    pub(super) exchange: &'a mut Exchange,
+    /// As it will be passed on.
+    pub(super) request: Request,
+}
+
+impl<'a> Call<'a> {
+    /// Reads the body too, unless it is an archive.
+    pub(super) async fn read(endpoint: &'a Endpoint, exchange: &'a mut Exchange) -> Result<Self> {
+        let head = &exchange.head;
+        // A browser presents its user's certificate on behalf of any web page.
+        if ["origin", "sec-fetch-site"].iter().any(|name| head.headers.contains_key(*name)) {
+            return Err(ApiError::new(403, "this endpoint does not serve browsers: send no Origin header"));
+        }
+        let (version, path) = super::split_version(&head.path);
+        let mut request = Request {
+            method: head.method.clone(),
+            version: version.to_owned(),
+            path: percent_encoding::percent_decode_str(path).decode_utf8_lossy().into_owned(),
+            query: url::form_urlencoded::parse(head.query.as_bytes()).into_owned().collect(),
+            headers: end_to_end(head.headers.clone()),
+            ..Request::default()
+        };
+        if !carries_archive(&request) {
+            request.body = exchange.body(LONGEST_BODY).await.map_err(client_error)?.into();
+        }
+        Ok(Self { endpoint, engines: &endpoint.engines, exchange, request })
+    }
+
+    /// The body whole, and the fields of it that the caller needs.
+    pub(super) fn document<T: DeserializeOwned>(&self) -> Result<(Value, T)> {
+        let object = serde_json::from_slice(&self.request.body);
+        let document =
+            Value::Object(object.map_err(|error| ApiError::bad_request(format!("invalid JSON: {error}")))?);
+        let fields = engine_api::lenient::from_value(&document).map_err(ApiError::bad_request)?;
+        Ok((document, fields))
+    }
+
+    /// The archive that the client is sending, if it is.
+    pub(super) async fn archive(&mut self) -> Result<Option<ReaderStream<engine_http::Body>>> {
+        if !carries_archive(&self.request) {
+            return Ok(None);
+        }
+        let body = self.exchange.take_body().await.map_err(client_error)?;
+        Ok(body.map(|body| ReaderStream::with_capacity(body, UPLOAD_CHUNK)))
+    }
+
+    pub(super) async fn reply(&mut self, status: StatusCode, document: impl Into<Value>) -> Result {
+        let document = document.into();
+        let body = if document.is_null() { Vec::new() } else { line(&document) };
+        self.exchange.reply(status, JSON, &body).await.map_err(client_error)
+    }
+
+    /// Passes the request to one engine, and its answer back as it comes.
+    pub(super) async fn forward(&mut self, engine: &Engine) -> Result {
+        let response = match self.archive().await? {
+            Some(archive) => {
+                let body = StreamBody::new(archive.map(|chunk| chunk.map(Frame::data))).boxed_unsync();
+                engine.while_up(engine.upload(&self.request, body)).await?
+            }
+            None => engine.while_up(engine.send(&self.request)).await?,
+        };
+        if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+            return engine.while_streaming(self.splice(response)).await;
+        }
+        engine.while_streaming(self.relay(response)).await
+    }
+
+    /// The same for attach and exec. Engines are always asked for an upgrade, without which hyper keeps the connection.
+    pub(super) async fn forward_hijacking(&mut self, engine: &Engine) -> Result {
+        let protocol = self.exchange.head.headers.get(header::UPGRADE).cloned();
+        self.request.headers.insert(header::UPGRADE, protocol.unwrap_or(HeaderValue::from_static("tcp")));
+        self.request.headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+        self.forward(engine).await
+    }
+
+    async fn relay(&mut self, response: Response) -> Result {
+        let (head, mut body) = response.into_parts();
+        self.exchange.headers = end_to_end(head.headers);
+        if body.size_hint().exact().is_some_and(|length| length <= LONGEST_BODY as u64) {
+            let bytes = body.collect().await.map_err(broken)?.to_bytes();
+            return self.exchange.reply(head.status, "", &bytes).await.map_err(client_error);
+        }
+        let mut reply = self.exchange.stream(head.status, "").await.map_err(client_error)?;
+        loop {
+            let frame = tokio::select! {
+                frame = body.frame() => frame,
+                () = reply.closed() => return Ok(()),
+            };
+            let Some(frame) = frame else { return reply.end().await.map_err(client_error) };
+            reply
+                .send(&frame.map_err(broken)?.into_data().unwrap_or_default())
+                .await
+                .map_err(client_error)?;
+        }
+    }
+
+    async fn splice(&mut self, response: Response) -> Result {
+        const RAW: &str = "application/vnd.docker.raw-stream";
+        let headers = response.headers().clone();
+        let value = |name: &str| headers.get(name).and_then(|it| it.to_str().ok());
+        let engine = hyper::upgrade::on(response).await.map_err(broken)?;
+        let client = match value("sec-websocket-accept") {
+            Some(key) => self.exchange.upgrade("websocket", &[("Sec-WebSocket-Accept", key)]).await,
+            None => self.exchange.hijack(RAW, value("content-type").unwrap_or(RAW)).await,
+        };
+        let (reader, writer, mut head) = client.map_err(client_error)?.into_parts();
+        head.wait().await;
+        port::splice(reader, writer, Box::new(TokioIo::new(engine))).await.map_err(client_error)
+    }
+}
+
+fn carries_archive(request: &Request) -> bool {
+    match request.path.as_str() {
+        "/build" | "/images/load" => true,
+        "/images/create" => request.parameter("fromSrc") == "-",
+        path => request.method == http::Method::PUT && path.ends_with("/archive"),
+    }
+}
+
+fn end_to_end(mut headers: HeaderMap) -> HeaderMap {
+    for name in ["connection", "content-length", "date", "expect", "transfer-encoding", "upgrade"] {
+        headers.remove(name);
+    }
+    headers
+}
+
+pub(super) fn client_error(error: io::Error) -> ApiError {
+    ApiError::bad_request(error)
+}
+
+pub(super) fn line(document: &Value) -> Vec<u8> {
+    format!("{document}\n").into_bytes()
+}
+
+/// A field of an object, found as engines find it: in any case. It is added if it is missing.
+pub(super) fn field<'v>(object: &'v mut Value, name: &str) -> &'v mut Value {
+    let key = match object.as_object() {
+        Some(fields) => fields.keys().find(|key| key.eq_ignore_ascii_case(name)).cloned(),
+        None => {
+            *object = Value::Null;
+            None
+        }
+    };
+    &mut object[key.as_deref().unwrap_or(name)]
+}

@@ -1,0 +1,190 @@
+//! `docker create`: finds out what the container needs, chooses its machine, and creates it there.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use http::StatusCode;
+use serde_json::{Value, json};
+use swarm_api::ApiError;
+
+use super::call::field;
+use super::survey::{self, ids};
+use super::{Call, images, networks, transfer};
+use crate::client::Request;
+use crate::engine::Engine;
+use crate::engines::{Engines, query_all};
+use crate::inventory::check_name_is_free;
+use crate::schedule::{self, CPUS_LABEL, Config, Expression, Needs, Usage};
+use crate::{Endpoint, Result};
+
+/// The weight of a container that has all processors of its machine.
+const FULL_SHARES: i64 = 1024;
+
+/// A container that is to be created.
+struct Order {
+    request: Request,
+    document: Value,
+    config: Config,
+    needs: Needs,
+    /// The machines that have the image.
+    holders: BTreeSet<String>,
+}
+
+enum Attempt {
+    Created(Value),
+    LacksImage(Arc<Engine>),
+}
+
+pub(super) async fn create(mut call: Call<'_>) -> Result {
+    let (endpoint, mut order) = (call.endpoint, Order::read(&call)?);
+    let engines = endpoint.engines.current().await;
+    order.locate_objects(&endpoint.engines).await?;
+    order.locate_image(&endpoint.engines).await?;
+    // A second attempt considers only machines that have the image, so there is no third.
+    let mut created = loop {
+        match endpoint.engines.with_name(order.name(), order.attempt(endpoint, &engines)).await? {
+            Attempt::Created(created) => break created,
+            Attempt::LacksImage(engine) => order.pull(&engine).await,
+        }
+    };
+    if order.wants_rescheduling() {
+        let warnings = field(&mut created, "Warnings");
+        let own =
+            "containers are not rescheduled when their machine fails: use `docker service create` for that";
+        *warnings = warnings.as_array().into_iter().flatten().cloned().chain([own.into()]).collect();
+    }
+    call.reply(StatusCode::CREATED, created).await
+}
+
+impl Order {
+    fn read(call: &Call<'_>) -> Result<Self> {
+        let (mut document, mut config) = call.document::<Config>()?;
+        if config.image.is_empty() {
+            return Err(ApiError::bad_request("no image is given: the field Image is required"));
+        }
+        let expressions = Expression::extract(&mut config.env, &mut config.labels)?;
+        if config.host_config.cpu_shares > 0 {
+            config.labels.insert(CPUS_LABEL.to_owned(), config.host_config.cpu_shares.to_string());
+        }
+        *field(&mut document, "Env") = json!(config.env);
+        *field(&mut document, "Labels") = json!(config.labels);
+        let needs =
+            Needs { usage: Usage::of(&config.host_config, &config.labels), expressions, ..Needs::default() };
+        Ok(Self { request: call.request.clone(), document, config, needs, holders: BTreeSet::new() })
+    }
+
+    fn name(&self) -> &str {
+        self.request.parameter("name").trim_start_matches('/')
+    }
+
+    fn wants_rescheduling(&self) -> bool {
+        self.config.env.iter().any(|it| it == "reschedule:on-node-failure")
+            || self
+                .config
+                .labels
+                .get("com.docker.swarm.reschedule-policies")
+                .is_some_and(|it| it.contains("on-node-failure"))
+    }
+
+    /// Ties the container to the machines of its containers, networks and volumes.
+    async fn locate_objects(&mut self, engines: &Engines) -> Result {
+        // Clients take a 404 for a missing image, and pull.
+        let invalid =
+            |error: ApiError| if error.status == 404 { ApiError::bad_request(error) } else { error };
+        for name in self.config.dependencies() {
+            let (engine, _) = engines.container(name).await.map_err(invalid)?;
+            self.needs.required.push((format!("the container {name}"), [engine.id.clone()].into()));
+        }
+        for name in self.config.networks() {
+            let found = networks::find(engines, name, &Request::default()).await.map_err(invalid)?;
+            if !networks::spans_machines(&found[0].1) {
+                self.needs.required.push((format!("the network {name}"), ids(&found)));
+            }
+        }
+        for name in self.config.volumes() {
+            let (scope, plain) = engines.scope(name).await.map_err(invalid)?;
+            if plain != name {
+                self.needs.required.push((format!("the volume {name}"), [scope[0].id.clone()].into()));
+            } else if let Ok(found) = query_all(&scope, &Request::get(format!("/volumes/{name}"))).await {
+                self.needs.preferred.push(ids(&found));
+            }
+        }
+        Ok(())
+    }
+
+    /// If no machine has the image the answer is 404, and the client pulls with its credentials. An image that came from
+    /// no registry is never pulled: a stranger's may have its name.
+    async fn locate_image(&mut self, engines: &Engines) -> Result {
+        let found = images::find(engines, &self.config.image).await?;
+        self.holders = ids(&found);
+        if found[0].1.repo_digests.is_empty() {
+            self.require_image("`docker save IMAGE | docker load` copies it to all machines");
+        }
+        Ok(())
+    }
+
+    fn require_image(&mut self, remark: &str) {
+        self.needs
+            .required
+            .push((format!("the image {} ({remark})", self.config.image), self.holders.clone()));
+    }
+
+    async fn pull(&mut self, engine: &Engine) {
+        match transfer::pull(engine, &self.config.image, &self.request).await {
+            Ok(()) => {
+                self.holders.insert(engine.id.clone());
+                self.require_image("`docker pull` brings it to all machines");
+            }
+            Err(error) => self.require_image(&format!("the pull failed: {}", engine.blame(error))),
+        }
+    }
+
+    async fn attempt(&self, endpoint: &Endpoint, engines: &[Arc<Engine>]) -> Result<Attempt> {
+        let _turn = endpoint.placing.lock().await;
+        let with_images = self.needs.expressions.iter().any(Expression::concerns_images);
+        let machines = survey::machines(engines, with_images).await;
+        let lists =
+            engines.iter().cloned().zip(machines.iter().map(|it| Arc::clone(&it.containers))).collect();
+        check_name_is_free(&lists, self.name())?;
+        let index = schedule::choose(&machines, &self.needs, endpoint.engines.settings()?, rand::random())?;
+        let engine = Arc::clone(&engines[index]);
+        if !self.holders.contains(&engine.id) {
+            return Ok(Attempt::LacksImage(engine));
+        }
+        let created = engine.query(&self.request_for(&machines[index])).await?;
+        engine.containers().await;
+        Ok(Attempt::Created(created))
+    }
+
+    /// The request in the terms of one engine, which knows no `MACHINE/NAME`.
+    fn request_for(&self, machine: &schedule::Machine) -> Request {
+        let (mut request, mut document) = (self.request.clone(), self.document.clone());
+        let prefix = format!("{}/", machine.info.name);
+        let host = field(&mut document, "HostConfig");
+        for name in ["Binds", "Mounts", "Links", "VolumesFrom", "NetworkMode", "PidMode", "IpcMode"] {
+            strip_machine(field(host, name), &prefix);
+        }
+        if let cpus @ 1.. = self.config.host_config.cpu_shares {
+            *field(host, "CpuShares") =
+                (cpus.saturating_mul(FULL_SHARES) / i64::from(machine.info.cpus.max(1))).max(2).into();
+        }
+        if let Some(Value::Object(networks)) = document.pointer_mut("/NetworkingConfig/EndpointsConfig") {
+            let plain =
+                |(name, settings): (String, Value)| (name.trim_start_matches(&prefix).to_owned(), settings);
+            *networks = std::mem::take(networks).into_iter().map(plain).collect();
+        }
+        request.set_json(&document);
+        request
+    }
+}
+
+fn strip_machine(value: &mut Value, prefix: &str) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(|item| strip_machine(item, prefix)),
+        Value::Object(mount) => mount.get_mut("Source").into_iter().for_each(|it| strip_machine(it, prefix)),
+        Value::String(text) if text.trim_start_matches("container:").starts_with(prefix) => {
+            *text = text.replacen(prefix, "", 1)
+        }
+        _ => {}
+    }
+}

@@ -1,0 +1,153 @@
+//! Networks: overlays are swarm mode's and span the machines; any other is on one machine, as `MACHINE/NAME`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use http::{Method, StatusCode};
+use serde::Deserialize;
+use serde_json::Value;
+use swarm_api::ApiError;
+
+use super::call::field;
+use super::{Call, split_action, survey};
+use crate::client::{Request, objects, text};
+use crate::engine::Engine;
+use crate::engines::{Answers, Engines, query_all};
+use crate::inventory::ambiguous;
+use crate::schedule::{self, Needs};
+use crate::{Result, lock};
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Create {
+    name: String,
+    driver: String,
+    scope: String,
+    ingress: bool,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Connect {
+    container: String,
+}
+
+pub(super) fn spans_machines(network: &Value) -> bool {
+    ["swarm", "global"].contains(&text(network, "Scope"))
+}
+
+/// What the engines know by this name, never nothing. Overlays come first, and among them a manager's description.
+pub(super) async fn find(engines: &Engines, name: &str, template: &Request) -> Result<Answers<Value>> {
+    let (scope, name) = engines.scope(name).await?;
+    let request = Request { method: Method::GET, path: format!("/networks/{name}"), ..template.clone() };
+    let mut found = query_all(&scope, &request).await?;
+    found.sort_by_cached_key(|(engine, it)| {
+        std::cmp::Reverse((spans_machines(it), lock(&engine.member).spec.role))
+    });
+    Ok(found)
+}
+
+/// The one network of this name, with its containers on all machines.
+async fn resolve(engines: &Engines, name: &str, template: &Request) -> Result<(Arc<Engine>, Value)> {
+    let mut found = find(engines, name, template).await?;
+    if found.len() > 1 && !spans_machines(&found[0].1) {
+        return Err(ambiguous(name, found.iter().map(|(engine, it)| (&**engine, text(it, "Name")))));
+    }
+    let (engine, mut network) = found.remove(0);
+    found.retain(|(_, other)| other["Id"] == network["Id"]);
+    for (id, endpoint) in found.iter().filter_map(|(_, other)| other["Containers"].as_object()).flatten() {
+        field(field(&mut network, "Containers"), id).clone_from(endpoint);
+    }
+    Ok((engine, network))
+}
+
+pub(super) async fn list(mut call: Call<'_>) -> Result {
+    let (mut networks, mut overlays) = (Vec::new(), BTreeSet::new());
+    for (engine, list) in call.gather_selected().await? {
+        for mut network in objects(list) {
+            if !spans_machines(&network) {
+                network["Name"] = format!("{}/{}", engine.name(), text(&network, "Name")).into();
+            } else if !overlays.insert(text(&network, "Id").to_owned()) {
+                continue;
+            }
+            networks.push(network);
+        }
+    }
+    call.reply(StatusCode::OK, networks).await
+}
+
+pub(super) async fn inspect(mut call: Call<'_>, name: &str) -> Result {
+    let (_, network) = resolve(call.engines, name, &call.request).await?;
+    call.reply(StatusCode::OK, network).await
+}
+
+pub(super) async fn remove(mut call: Call<'_>, name: &str) -> Result {
+    let (mut engine, network) = resolve(call.engines, name, &call.request).await?;
+    call.request.path = format!("/networks/{}", text(&network, "Id"));
+    // Among listed engines, only their own description shows which are managers.
+    if spans_machines(&network) && lock(&engine.member).spec.role == swarm_api::NodeRole::Manager {
+        engine = call.engines.primary().await?;
+    }
+    call.forward(&engine).await
+}
+
+pub(super) async fn create(mut call: Call<'_>) -> Result {
+    let (mut document, create) = call.document::<Create>()?;
+    let (scope, name) = call.engines.scope(&create.name).await?;
+    *field(&mut document, "Name") = name.into();
+    let engine = if name == create.name {
+        place(call.engines, &create, &mut document).await?
+    } else {
+        Arc::clone(&scope[0])
+    };
+    call.request.set_json(&document);
+    call.forward(&engine).await
+}
+
+/// The engine that creates a network whose name has no machine. The default driver is `overlay` where there is one.
+async fn place(engines: &Engines, create: &Create, document: &mut Value) -> Result<Arc<Engine>> {
+    let existing = find(engines, &create.name, &Request::default()).await.unwrap_or_default();
+    if existing.iter().any(|(_, network)| network["Name"] == *create.name) {
+        return Err(ApiError::new(409, format!("network with name {} already exists", create.name)));
+    }
+    let primary = engines.primary().await?;
+    let is_node = lock(&primary.member).is_local;
+    if create.driver == "overlay"
+        || create.driver.is_empty() && (is_node || lock(&primary.info).swarm.control_available)
+    {
+        *field(document, "Driver") = "overlay".into();
+        *field(document, "Attachable") = (!create.ingress).into();
+        return Ok(primary);
+    }
+    if create.scope == "swarm" {
+        return Ok(primary);
+    }
+    let mut all = engines.current().await;
+    let machines = survey::machines(&all, false).await;
+    Ok(all.swap_remove(schedule::choose(&machines, &Needs::default(), engines.settings()?, rand::random())?))
+}
+
+/// Connects or disconnects, on the container's machine.
+pub(super) async fn connect(mut call: Call<'_>, rest: &str) -> Result {
+    let (network, action) = split_action(rest)?;
+    let (mut document, connect) = call.document::<Connect>()?;
+    let (engine, container) = call.engines.container(&connect.container).await?;
+    let found = find(call.engines, network, &Request::default()).await;
+    if found.is_ok_and(|found| !spans_machines(&found[0].1) && !survey::ids(&found).contains(&engine.id))
+        && engine.is_up()
+    {
+        return Err(ApiError::bad_request(format!(
+            "container {} is on {}, and network {network} is not: only overlay networks span machines",
+            connect.container,
+            engine.name()
+        )));
+    }
+    let plain = network
+        .split_once('/')
+        .filter(|(machine, _)| engine.is_called(machine))
+        .map_or(network, |(_, name)| name);
+    call.request.path = format!("/networks/{plain}/{action}");
+    *field(&mut document, "Container") = container.id.into();
+    call.request.set_json(&document);
+    call.forward(&engine).await
+}

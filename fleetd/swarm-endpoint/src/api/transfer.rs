@@ -1,0 +1,170 @@
+//! `docker pull`, `load` and `import`, on all machines at once. An archive is passed on as it arrives.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::{Method, StatusCode};
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::Frame;
+use serde_json::{Value, json};
+use swarm_api::ApiError;
+use tokio::sync::mpsc;
+use tokio_stream::StreamExt as _;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::io::ReaderStream;
+
+use super::Call;
+use super::call::{JSON, client_error, line};
+use crate::Result;
+use crate::client::{self, Body, Messages, Request, broken, text};
+use crate::engine::Engine;
+use crate::engines::{Answers, each, successes};
+
+/// How many chunks one engine may be behind the others.
+const BACKLOG: usize = 4;
+
+type Outlet = mpsc::Sender<io::Result<Frame<Bytes>>>;
+
+pub(super) async fn to_all(mut call: Call<'_>) -> Result {
+    let engines = call.engines.up().await?;
+    match call.archive().await? {
+        Some(archive) => upload(call, &engines, archive).await,
+        None => download(call, &engines).await,
+    }
+}
+
+/// Pulls an image for a request to create a container, with that request's platform and credentials.
+pub(super) async fn pull(engine: &Engine, image: &str, create: &Request) -> Result {
+    let has_tag = super::images::repository(image) != image;
+    let request =
+        Request { method: Method::POST, headers: create.headers.clone(), ..Request::get("/images/create") }
+            .with("fromImage", image)
+            .with("tag", if has_tag { "" } else { "latest" })
+            .with("platform", create.parameter("platform"));
+    finish(engine, begin(engine, &request, client::full("")).await?).await.map(drop)
+}
+
+/// Shows one line of progress for each machine.
+async fn download(call: Call<'_>, engines: &[Arc<Engine>]) -> Result {
+    let request = &call.request;
+    let begun = each(engines, |engine| async move { begin(&engine, request, client::full("")).await }).await;
+    if begun.iter().all(|(_, messages)| messages.is_err()) {
+        return successes(begun).map(drop);
+    }
+    let (sender, mut progress) = mpsc::channel(BACKLOG);
+    let all = futures_util::future::join_all(
+        begun.into_iter().map(move |(engine, messages)| report(engine, messages, sender.clone())),
+    );
+    let mut reply = call.exchange.stream(StatusCode::OK, JSON).await.map_err(client_error)?;
+    let show = async {
+        loop {
+            let message = tokio::select! {
+                message = progress.recv() => message,
+                () = reply.closed() => return Err(io::Error::from(io::ErrorKind::ConnectionAborted)),
+            };
+            let Some(message) = message else { return Ok(()) };
+            reply.send(&line(&message)).await?;
+        }
+    };
+    let (outcomes, ()) = tokio::try_join!(async { Ok(all.await) }, show).map_err(client_error)?;
+    if let Some(failure) = failure(&outcomes) {
+        reply.send(&line(&failure)).await.map_err(client_error)?;
+    }
+    reply.end().await.map_err(client_error)
+}
+
+async fn report(
+    engine: Arc<Engine>,
+    messages: Result<Messages>,
+    progress: mpsc::Sender<Value>,
+) -> (Arc<Engine>, Result) {
+    let following = async {
+        let mut messages = messages?;
+        while let Some(mut message) = next(&engine, &mut messages).await? {
+            if !text(&message, "id").is_empty() {
+                message["status"] = format!("{}: {}", text(&message, "id"), text(&message, "status")).into();
+            }
+            message["id"] = engine.name().into();
+            progress.send(message).await.map_err(broken)?;
+        }
+        Ok(())
+    };
+    let outcome = following.await;
+    (engine, outcome)
+}
+
+/// Answers as one engine does, since clients read names and ids from it.
+async fn upload(call: Call<'_>, engines: &[Arc<Engine>], archive: ReaderStream<engine_http::Body>) -> Result {
+    let (request, mut outlets) = (&call.request, Vec::new());
+    let all = each(engines, |engine| {
+        let (outlet, chunks) = mpsc::channel(BACKLOG);
+        outlets.push((Arc::clone(&engine), outlet));
+        let body = StreamBody::new(ReceiverStream::new(chunks)).boxed_unsync();
+        async move { finish(&engine, begin(&engine, request, body).await?).await }
+    });
+    let (outcomes, ()) = tokio::join!(all, distribute(archive, outlets));
+    let failure = failure(&outcomes);
+    let (_, messages) = successes(outcomes)?.remove(0);
+    let mut reply = call.exchange.stream(StatusCode::OK, JSON).await.map_err(client_error)?;
+    for message in messages.into_iter().chain(failure) {
+        reply.send(&line(&message)).await.map_err(client_error)?;
+    }
+    reply.end().await.map_err(client_error)
+}
+
+async fn distribute(mut archive: ReaderStream<engine_http::Body>, mut outlets: Answers<Outlet>) {
+    while !outlets.is_empty()
+        && let Some(chunk) = archive.next().await
+    {
+        for (engine, outlet) in std::mem::take(&mut outlets) {
+            let copy =
+                chunk.as_ref().map(|bytes| Frame::data(bytes.clone())).map_err(|error| error.kind().into());
+            if engine.while_up(async { outlet.send(copy).await.map_err(broken) }).await.is_ok() {
+                outlets.push((engine, outlet));
+            }
+        }
+    }
+}
+
+async fn begin(engine: &Engine, request: &Request, body: Body) -> Result<Messages> {
+    engine
+        .while_up(async { client::successful(engine.upload(request, body).await?).await })
+        .await
+        .map(Messages::new)
+}
+
+/// Reads to the end, and returns the messages that are not about the progress of a layer.
+async fn finish(engine: &Engine, mut messages: Messages) -> Result<Vec<Value>> {
+    const MOST: usize = 1000;
+    let mut results = Vec::new();
+    while let Some(message) = next(engine, &mut messages).await? {
+        if message["id"].is_null() && message["progress"].is_null() && results.len() < MOST {
+            results.push(message);
+        }
+    }
+    Ok(results)
+}
+
+async fn next(engine: &Engine, messages: &mut Messages) -> Result<Option<Value>> {
+    let message = engine.while_up(messages.next()).await?;
+    match message.as_ref().and_then(|it| it["errorDetail"]["message"].as_str().or(it["error"].as_str())) {
+        Some(error) => Err(ApiError::new(500, error)),
+        None => Ok(message),
+    }
+}
+
+/// The last message if any machine failed. One that went down is no failure as long as another succeeded.
+fn failure<T>(outcomes: &Answers<Result<T>>) -> Option<Value> {
+    let errors: Vec<_> =
+        outcomes.iter().filter_map(|(engine, it)| Some(engine.blame(it.as_ref().err()?.clone()))).collect();
+    let is_fatal =
+        errors.len() == outcomes.len() || errors.iter().any(|error| error.status != client::UNREACHABLE);
+    let message =
+        errors.into_iter().map(|error| error.message).reduce(|all, next| format!("{all}; {next}"))?;
+    Some(if is_fatal {
+        json!({ "error": message, "errorDetail": { "message": message } })
+    } else {
+        json!({ "status": message })
+    })
+}

@@ -1,0 +1,85 @@
+//! What an endpoint needs of the program around it: the machines, and a way to their engines.
+
+use std::pin::Pin;
+
+use swarm_api::{NodeRole, NodeSpec};
+use swarm_core::State;
+use swarm_core::placement::{Reservation, Reservations, candidates};
+
+use crate::Settings;
+
+/// What the asynchronous methods of [`Cluster`] return.
+pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+/// A connection of a client, or to an engine.
+pub type Stream = Box<dyn kv_client::connect::Wire>;
+
+/// The source of an endpoint's machines. The endpoint sets all deadlines; errors are sentences for its users.
+pub trait Cluster: Send + Sync {
+    /// Reads members and settings anew.
+    fn refresh(&self) -> BoxFuture<'_, Result<(), String>>;
+    /// The members as last known.
+    fn members(&self) -> Vec<Member>;
+    /// The settings as last known.
+    fn settings(&self) -> Result<Settings, String>;
+    /// Opens a connection to a member's engine.
+    fn connect<'a>(&'a self, member: &'a Member) -> BoxFuture<'a, Result<Stream, String>>;
+    /// Keeps the cluster's other endpoints from giving out a container name.
+    fn claim<'a>(&'a self, _name: &'a str) -> BoxFuture<'a, Claim> {
+        Box::pin(async { Claim::Unguarded })
+    }
+}
+
+/// The outcome of [`Cluster::claim`].
+pub enum Claim {
+    /// The name is this endpoint's until it awaits or drops the future.
+    Held(BoxFuture<'static, ()>),
+    /// Another endpoint is giving it to a container.
+    Taken,
+    /// There are no other endpoints, or they cannot be reached.
+    Unguarded,
+}
+
+/// A machine with an engine.
+#[derive(Clone, Debug, Default)]
+pub struct Member {
+    /// Unique in the cluster.
+    pub id: String,
+    /// Its name until its engine has answered.
+    pub name: String,
+    /// Where its published ports are: an IP address or host name.
+    pub host: String,
+    /// Whether the endpoint runs on it.
+    pub is_local: bool,
+    /// Whether the cluster has lost contact with it.
+    pub is_absent: bool,
+    /// Labels, availability and role. Only managers are trusted with requests of swarm mode.
+    pub spec: NodeSpec,
+    /// What tasks and units hold on it.
+    pub reserved: Reservation,
+}
+
+impl Member {
+    /// An engine of a discovery list, where all have the same rights.
+    pub fn listed(entry: &str, host: &str) -> Self {
+        let spec = NodeSpec { role: NodeRole::Manager, ..NodeSpec::default() };
+        Self { id: entry.to_owned(), name: entry.to_owned(), host: host.to_owned(), spec, ..Self::default() }
+    }
+
+    /// The nodes of a swarm, as the placement of services sees them.
+    pub fn of_swarm(state: &State, units: &Reservations, local: &str) -> Vec<Self> {
+        let nodes = candidates(state, state.tasks.values().map(Box::as_ref), units);
+        let members = nodes.into_iter().map(|(machine, candidate)| {
+            let presence = candidate.node.presence;
+            Self {
+                id: machine.to_owned(),
+                name: presence.description.hostname.clone(),
+                host: presence.addr.clone(),
+                is_local: machine == local,
+                is_absent: !candidate.present,
+                spec: NodeSpec { availability: candidate.availability, ..candidate.node.spec.clone() },
+                reserved: Reservation::from(&presence.description.resources).minus(candidate.free),
+            }
+        });
+        members.collect()
+    }
+}

@@ -1,0 +1,250 @@
+//! One engine and its health. A stop or a pull may take any time, so a request ends when the engine no longer
+//! answers the pings beside it.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use engine_api::ApiVersion;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use swarm_api::{ApiError, Labels};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::client::{self, Body, Pool, Request, Response, UNREACHABLE, broken};
+use crate::inventory::Inventory;
+use crate::{Cluster, Member, Result, lock};
+
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+/// Every so many pings, the engine's description is read instead.
+const PINGS_PER_INFO: u32 = 30;
+/// For an engine that answers pings but not a query.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long a stream outlasts its engine's health: a short outage should not end a shell.
+const STREAM_GRACE: Duration = Duration::from_secs(15);
+
+#[derive(Clone, PartialEq)]
+pub(crate) enum Health {
+    Pending,
+    Up,
+    Down(String),
+}
+
+/// Of `GET /info`.
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct Info {
+    #[serde(rename = "ID")]
+    pub(crate) id: String,
+    pub(crate) name: String,
+    #[serde(rename = "NCPU")]
+    pub(crate) cpus: u32,
+    pub(crate) mem_total: u64,
+    pub(crate) server_version: String,
+    pub(crate) architecture: String,
+    #[serde(rename = "OSType")]
+    pub(crate) os_type: String,
+    pub(crate) swarm: SwarmInfo,
+    pub(crate) labels: Vec<String>,
+    pub(crate) driver: String,
+    pub(crate) kernel_version: String,
+    pub(crate) operating_system: String,
+    /// From the headers.
+    #[serde(skip)]
+    pub(crate) api_version: Option<ApiVersion>,
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct SwarmInfo {
+    pub(crate) control_available: bool,
+}
+
+impl Info {
+    /// The engine's labels, with those that classic swarm derived.
+    pub(crate) fn all_labels(&self) -> Labels {
+        let derived = [
+            ("storagedriver", self.driver.as_str()),
+            ("kernelversion", &self.kernel_version),
+            ("operatingsystem", &self.operating_system),
+            ("ostype", &self.os_type),
+        ];
+        let own = self.labels.iter().filter_map(|label| label.split_once('='));
+        own.chain(derived).map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+    }
+}
+
+pub(crate) struct Engine {
+    pub(crate) id: String,
+    pub(crate) member: Mutex<Member>,
+    pub(crate) info: Mutex<Info>,
+    pub(crate) inventory: Mutex<Inventory>,
+    pub(crate) health: watch::Sender<Health>,
+    cluster: Arc<dyn Cluster>,
+    pool: Pool,
+}
+
+impl Engine {
+    pub(crate) fn new(member: Member, cluster: Arc<dyn Cluster>) -> Self {
+        Self {
+            id: member.id.clone(),
+            info: Mutex::new(Info { name: member.name.clone(), ..Info::default() }),
+            member: Mutex::new(member),
+            inventory: Mutex::default(),
+            health: watch::Sender::new(Health::Pending),
+            cluster,
+            pool: Pool::default(),
+        }
+    }
+
+    pub(crate) fn name(&self) -> String {
+        lock(&self.info).name.clone()
+    }
+
+    pub(crate) fn host(&self) -> String {
+        lock(&self.member).host.clone()
+    }
+
+    pub(crate) fn is_called(&self, name: &str) -> bool {
+        let info = lock(&self.info);
+        !name.is_empty() && (info.name == name || info.id == name)
+    }
+
+    pub(crate) fn is_up(&self) -> bool {
+        *self.health.borrow() == Health::Up
+    }
+
+    /// The field `Node` of an inspected container.
+    pub(crate) fn describe(&self) -> Value {
+        let (host, info) = (self.host(), lock(&self.info));
+        json!({
+            "ID": info.id, "IP": host, "Addr": self.address(), "Name": info.name,
+            "Cpus": info.cpus, "Memory": info.mem_total, "Labels": info.all_labels(),
+        })
+    }
+
+    /// `HOST:PORT` of a listed engine; a node's engine needs no port.
+    pub(crate) fn address(&self) -> String {
+        if self.id.contains(':') { self.id.clone() } else { self.host() }
+    }
+
+    /// Keeps the health up to date. Never returns.
+    pub(crate) async fn monitor(self: Arc<Self>) {
+        for round in (0..PINGS_PER_INFO).cycle() {
+            let limit = self.cluster.settings().unwrap_or_default().timeout;
+            self.set_health(match timeout(limit, self.probe(round == 0 || !self.is_up())).await {
+                Ok(Ok(())) => Health::Up,
+                Ok(Err(error)) => Health::Down(error.message),
+                Err(_) => Health::Down(format!("no answer within {}", go_duration::format(limit))),
+            });
+            let _ = timeout(limit, self.remove_abandoned()).await;
+            sleep(PING_INTERVAL).await;
+        }
+    }
+
+    /// Not `/_ping`, which waits for the state of the swarm.
+    async fn probe(&self, with_info: bool) -> Result {
+        let request = Request::get(if with_info { "/info" } else { "/version" });
+        let response = client::successful(self.send(&request).await?).await?;
+        let api_version =
+            response.headers().get("api-version").and_then(|it| ApiVersion::parse(it.to_str().ok()?));
+        let document = client::read_json(response).await?;
+        if with_info {
+            *lock(&self.info) = Info { api_version, ..client::fields(&document)? };
+        }
+        Ok(())
+    }
+
+    pub(crate) fn set_health(&self, health: Health) {
+        let before = self.health.send_replace(health.clone());
+        match (before, health) {
+            (Health::Up | Health::Pending, Health::Down(reason)) => {
+                self.pool.clear();
+                tracing::warn!(machine = %self.name(), %reason, "engine is unreachable");
+            }
+            (Health::Down(_) | Health::Pending, Health::Up) => {
+                tracing::info!(machine = %self.name(), "engine answers")
+            }
+            _ => {}
+        }
+    }
+
+    /// Sends a request and reads its JSON answer. An error status is an error.
+    pub(crate) async fn query(&self, request: &Request) -> Result<Value> {
+        let exchange =
+            async { client::read_json(client::successful(self.send(request).await?).await?).await };
+        let walks_files = request.path == "/system/df" || request.flag("size");
+        let limit = if request.method.is_safe() && !walks_files { READ_TIMEOUT } else { CHANGE_TIMEOUT };
+        self.while_up(async { timeout(limit, exchange).await.map_err(|_| broken("its engine hangs"))? }).await
+    }
+
+    /// Needs [`Engine::while_up`] around it. A read is repeated once, since an idle connection may have died.
+    pub(crate) async fn send(&self, request: &Request) -> Result<Response> {
+        match self.upload(request, client::full(request.body.clone())).await {
+            Err(_) if request.method.is_safe() => {
+                self.upload(request, client::full(request.body.clone())).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// As [`Engine::send`], with a body that streams.
+    pub(crate) async fn upload(&self, request: &Request, body: Body) -> Result<Response> {
+        let mut sender = match self.pool.take() {
+            Some(sender) => sender,
+            None => {
+                let member = lock(&self.member).clone();
+                client::handshake(self.cluster.connect(&member).await.map_err(broken)?).await?
+            }
+        };
+        let response = sender.send_request(request.encode(body)?).await.inspect_err(|_| self.pool.clear());
+        self.pool.put(sender);
+        response.map_err(|error| broken(std::error::Error::source(&error).unwrap_or(&error)))
+    }
+
+    /// Abandons the work as soon as the engine is down.
+    pub(crate) async fn while_up<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        self.until_down(Duration::ZERO, work).await
+    }
+
+    /// Abandons the work when the engine stays down.
+    pub(crate) async fn while_streaming<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        self.until_down(STREAM_GRACE, work).await
+    }
+
+    async fn until_down<T>(&self, grace: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let outcome = tokio::select! {
+            biased;
+            reason = self.down_for(grace) => Err(broken(reason)),
+            outcome = Box::pin(work) => outcome,
+        };
+        outcome.map_err(|error| match error.status {
+            UNREACHABLE => broken(format!("machine {} is unreachable: {error}", self.name())),
+            _ => error,
+        })
+    }
+
+    async fn down_for(&self, grace: Duration) -> String {
+        let mut health = self.health.subscribe();
+        loop {
+            let current = health.borrow_and_update().clone();
+            if let Health::Down(reason) = current {
+                if grace.is_zero() || timeout(grace, health.wait_for(|it| *it == Health::Up)).await.is_err() {
+                    return reason;
+                }
+            } else {
+                // `self` holds the sender, so the channel cannot close.
+                let _ = health.changed().await;
+            }
+        }
+    }
+
+    /// An error of this engine among those of others.
+    pub(crate) fn blame(&self, error: ApiError) -> ApiError {
+        match error.status {
+            UNREACHABLE => error,
+            status => ApiError::new(status, format!("{}: {error}", self.name())),
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! One Docker API for the engines of many machines, as classic swarm served it.
+//!
+//! An [`Endpoint`] stores nothing: it queries the engines for each request, and remembers their last answers only
+//! to route requests and to list the containers of a machine that is down. Which engines exist and how they are
+//! reached is the business of a [`Cluster`]; who may connect is the caller's.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | `api` | routes, and one file for each kind of object |
+//! | `schedule` | chooses the machine of a container, without I/O |
+//! | `engines`, `engine`, `client` | all engines; the health of one; HTTP to it |
+//! | `inventory` | which container is where |
+//! | [`port`] | sharing a port with another API, and tunnels to engines |
+//!
+//! The tests with real engines are in `tests/swarm-tests`.
+
+mod api;
+mod client;
+mod cluster;
+mod engine;
+mod engines;
+mod inventory;
+pub mod port;
+mod schedule;
+mod settings;
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+pub use cluster::{BoxFuture, Claim, Cluster, Member, Stream};
+pub use settings::Settings;
+
+type Result<T = ()> = std::result::Result<T, swarm_api::ApiError>;
+
+/// The Docker API of a cluster. It contacts no engine before its first request.
+pub struct Endpoint {
+    engines: engines::Engines,
+    /// Held from looking at the containers until the new one exists, so that no name, port or memory is given twice.
+    placing: tokio::sync::Mutex<()>,
+    /// The latest exec ids, each with its machine's id.
+    execs: Mutex<VecDeque<(String, String)>>,
+}
+
+impl Endpoint {
+    /// An endpoint for the members of this cluster.
+    pub fn new(cluster: Arc<dyn Cluster>) -> Arc<Self> {
+        let (placing, execs) = Default::default();
+        Arc::new(Self { engines: engines::Engines::new(cluster), placing, execs })
+    }
+
+    /// Serves a client to the end of its connection. The client gets full control of every engine.
+    pub fn serve(self: Arc<Self>, client: Stream) -> BoxFuture<'static, ()> {
+        Box::pin(serve_with(self, client))
+    }
+}
+
+async fn serve_with(handler: Arc<impl engine_http::Handler>, client: Stream) {
+    let (reader, writer) = tokio::io::split(client);
+    let limits = engine_http::Limits::default();
+    if let Err(error) =
+        engine_http::serve_connection(Box::new(reader), Box::new(writer), handler, limits, None).await
+    {
+        tracing::debug!(%error, "connection ended");
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,144 @@
+//! Sharing a port with another HTTP API. The first request of a connection decides who serves all of it.
+//!
+//! A manager reaches the engine of another node through that node's port: it sends `CONNECT engine:0`, and after
+//! the answer 200 the connection is one to the engine's socket.
+
+use std::io::{self, Cursor};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine_http::{Exchange, Handler};
+use swarm_api::ApiError;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::UnixStream;
+
+use crate::{Stream, api, client};
+
+const TUNNEL_LINE: &str = "CONNECT engine:0 HTTP/1.1\r\n";
+const LONGEST_LINE: u64 = 8192;
+const LINE_TIMEOUT: Duration = Duration::from_secs(30);
+const LINGER: Duration = Duration::from_secs(2);
+
+/// What a client has connected for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// The Docker API of the cluster.
+    Docker,
+    /// The engine of this machine.
+    Tunnel,
+    /// The port's other API.
+    Other,
+}
+
+/// Reads the first line, and returns the connection as if nothing had been read.
+///
+/// # Errors
+/// The connection broke or stayed silent.
+pub async fn classify(stream: Stream) -> io::Result<(Purpose, Stream)> {
+    let (reader, writer) = tokio::io::split(stream);
+    let (mut reader, mut line) = (BufReader::new(reader), Vec::new());
+    tokio::time::timeout(LINE_TIMEOUT, (&mut reader).take(LONGEST_LINE).read_until(b'\n', &mut line))
+        .await??;
+    let purpose = purpose(&String::from_utf8_lossy(&line));
+    Ok((purpose, Box::new(tokio::io::join(Cursor::new(line).chain(reader), writer))))
+}
+
+fn purpose(line: &str) -> Purpose {
+    match line.split([' ', '?']).nth(1) {
+        _ if line == TUNNEL_LINE => Purpose::Tunnel,
+        Some(path) if api::is_docker_path(path) => Purpose::Docker,
+        _ => Purpose::Other,
+    }
+}
+
+/// Answers one request with an error in Docker's format.
+pub async fn reject(client: Stream, error: ApiError) {
+    crate::serve_with(Arc::new(Rejection(error)), client).await;
+}
+
+struct Rejection(ApiError);
+
+impl Handler for Rejection {
+    async fn handle(&self, exchange: &mut Exchange) -> io::Result<()> {
+        exchange.last = true;
+        api::reply_error(exchange, &self.0).await
+    }
+}
+
+/// Turns a connection to a node's port into one to its engine.
+///
+/// # Errors
+/// The node refuses, or the connection broke.
+pub async fn open_tunnel(node: Stream) -> Result<Stream, ApiError> {
+    let mut sender = client::handshake(node).await?;
+    let request =
+        http::Request::connect("engine:0").body(client::full(Vec::new())).map_err(client::broken)?;
+    let response = sender.send_request(request).await.map_err(client::broken)?;
+    if response.status() == http::StatusCode::NOT_FOUND {
+        return Err(client::broken("its fleetd is of an earlier release: upgrade the machine"));
+    }
+    let upgraded = hyper::upgrade::on(client::successful(response).await?).await.map_err(client::broken)?;
+    Ok(Box::new(hyper_util::rt::TokioIo::new(upgraded)))
+}
+
+/// Connects a manager, whose rights the caller has checked, to the engine.
+pub async fn serve_tunnel(manager: Stream, engine: &Path) {
+    crate::serve_with(Arc::new(Tunnel(engine.into())), manager).await;
+}
+
+struct Tunnel(Box<Path>);
+
+impl Handler for Tunnel {
+    async fn handle(&self, exchange: &mut Exchange) -> io::Result<()> {
+        let engine = match UnixStream::connect(&self.0).await {
+            Ok(engine) => engine,
+            Err(error) => {
+                return Rejection(client::broken(format!("its engine is down: {error}")))
+                    .handle(exchange)
+                    .await;
+            }
+        };
+        let (reader, writer, _) = exchange.hijack("application/octet-stream", "").await?.into_parts();
+        splice(reader, writer, Box::new(engine)).await
+    }
+}
+
+/// Copies both ways until the engine's side ends. The end of the client's input is passed on: output may follow it.
+pub(crate) async fn splice(
+    mut from_client: engine_http::BoxRead,
+    mut to_client: engine_http::BoxWrite,
+    engine: Stream,
+) -> io::Result<()> {
+    let (mut from_engine, mut to_engine) = tokio::io::split(engine);
+    let input = async {
+        let _ = tokio::io::copy(&mut from_client, &mut to_engine).await;
+        let _ = to_engine.shutdown().await;
+        std::future::pending().await
+    };
+    let copied = tokio::select! {
+        copied = tokio::io::copy(&mut from_engine, &mut to_client) => copied,
+        never = input => never,
+    };
+    to_client.shutdown().await?;
+    // Closing with unread input resets the connection, and the client would lose the end of the output.
+    let _ = tokio::time::timeout(LINGER, tokio::io::copy(&mut from_client, &mut tokio::io::sink())).await;
+    copied.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_paths_of_fleet_are_left_alone() {
+        for path in
+            ["/", "/fleet/v1/units", "/v1-alpha/units", "/metrics", "/swarm-node/ready", "/v1/pre-reboot"]
+        {
+            assert_eq!(purpose(&format!("GET {path} HTTP/1.1\r\n")), Purpose::Other, "{path}");
+        }
+        for path in ["/_ping", "/v1.41/anything", "/events?since=1", "/swarm", "/containers/json"] {
+            assert_eq!(purpose(&format!("GET {path} HTTP/1.1\r\n")), Purpose::Docker, "{path}");
+        }
+    }
+}
