@@ -164,6 +164,7 @@ where
 pub(crate) async fn serve_tls(listener: TcpListener, api: Api) {
     loop {
         let stream = accepted(|| listener.accept()).await;
+        let _ = stream.set_nodelay(true);
         let source = stream.peer_addr().ok();
         tokio::spawn(serve_tls_connection(Box::new(stream), source, api.clone()));
     }
@@ -182,6 +183,8 @@ pub(crate) async fn serve_tls_connection(stream: Box<dyn Wire>, source: Option<S
         Err(_) => return tracing::debug!("TLS handshake took too long"),
     };
     let chain = stream.get_ref().1.peer_certificates().map(<[_]>::to_vec);
+    let role = role(chain.as_deref());
+    let Some(stream) = crate::swarm::endpoint::intercept(&api, &role, Box::new(stream)).await else { return };
     if let Some(certificate) = chain.as_deref().and_then(<[_]>::first)
         && api.signer().signs()
         && let Err(error) = crate::renewal::note(&api, certificate).await
@@ -189,7 +192,7 @@ pub(crate) async fn serve_tls_connection(stream: Box<dyn Wire>, source: Option<S
         tracing::warn!(error = %format!("{error:#}"), "a machine's certificate could not be noted");
     }
     let api = Api { source: source.map(|it| it.ip().to_canonical()), ..api };
-    serve_connection(TokioIo::new(stream), api, role(chain.as_deref())).await;
+    serve_connection(TokioIo::new(stream), api, role).await;
 }
 
 /// Who shows this chain; the CA's signature has been checked.
