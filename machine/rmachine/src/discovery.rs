@@ -49,6 +49,12 @@ pub(crate) fn entries(source: &Source) -> Result<Vec<String>, Failure> {
     runtime()?.block_on(source.entries()).map_err(|error| Failure::new(chain(&error)))
 }
 
+/// False for no URL, and for a `token://ID` without a service, which only names a cluster.
+pub(crate) fn is_served(context: &Context, url: &str) -> bool {
+    let is_bare_token = url.strip_prefix("token://").is_some_and(|id| !id.is_empty() && !id.contains('/'));
+    !url.is_empty() && (!is_bare_token || own_service(context).is_some())
+}
+
 /// Refuses a URL at which no machine can register, before any machine is made for it.
 pub(crate) fn check(context: &Context, url: &str) -> Result<(), Failure> {
     let source = source(context, url)?;

@@ -26,6 +26,7 @@ mod machine;
 mod misuse;
 mod ports;
 mod progress;
+mod swarm;
 mod switch;
 mod table;
 

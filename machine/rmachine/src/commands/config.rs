@@ -20,15 +20,14 @@ const LIMIT: Duration = Duration::from_secs(20);
 pub(crate) struct Config {
     /// Name of the machine [default: default]
     name: Option<String>,
-    /// Point to the swarm master instead: refused, its protocol is gone
-    #[arg(long, hide = true)]
+    /// Point docker to the whole cluster; NAME may be the cluster's
+    #[arg(long)]
     swarm: bool,
 }
 
 pub(crate) fn run(context: &Context, args: &Config) -> Result<ExitCode, Failure> {
-    refuse_swarm(args.swarm)?;
     let name = name_or_default(context, args.name.as_ref())?;
-    let reach = reach(context, &name)?;
+    let reach = if args.swarm { crate::swarm::reach(context, &name)? } else { reach(context, &name)? };
     say!("--tlsverify");
     for (flag, file) in [("tlscacert", "ca.pem"), ("tlscert", "cert.pem"), ("tlskey", "key.pem")] {
         say!("--{flag}=\"{}/{file}\"", reach.keys);
@@ -47,12 +46,16 @@ pub(crate) struct Reach {
 /// What a client of this machine needs, after a look whether it works.
 pub(crate) fn reach(context: &Context, name: &MachineName) -> Result<Reach, Failure> {
     let machine = Machine::load(context, name)?;
-    let url = machine.url()?;
+    reach_at(context, &machine, machine.url()?)
+}
+
+/// The same for any URL that takes the machine's client certificate.
+pub(crate) fn reach_at(context: &Context, machine: &Machine, url: String) -> Result<Reach, Failure> {
     renew_client_copy(context, &machine.place.dir);
     // Also of an engine that is not ours: what is printed next goes into `eval`.
     engine::get(&url, &machine.place.dir, "/_ping", LIMIT)
-        .map_err(|failure| unusable(&machine, &url, &failure))?;
-    if let Err(failure) = ports::ensure(context, &machine) {
+        .map_err(|failure| unusable(machine, &url, &failure))?;
+    if let Err(failure) = ports::ensure(context, machine) {
         eprintln!("warning: {}", failure.message);
     }
     Ok(Reach {
@@ -81,12 +84,4 @@ fn unusable(machine: &Machine, url: &str, why: &Failure) -> Failure {
         why.message
     ))
     .hint(hint)
-}
-
-pub(crate) fn refuse_swarm(asked: bool) -> Result<(), Failure> {
-    if asked {
-        return Err(Failure::new("there is no swarm master to point to: `--swarm` cannot be honoured")
-            .hint("leave it out: the machine's own engine is what answers"));
-    }
-    Ok(())
 }

@@ -39,6 +39,7 @@ const LARGEST_KEY: u64 = 64 * 1024;
 pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure> {
     let kind = crate::drivers::find(&args.driver)?;
     let names = args.check(kind)?;
+    crate::swarm::check(&args.swarm_options())?;
     // Before waiting for their locks: what exists is refused in any case.
     prepare::left_to_create(context, args, &names)?;
     let extra = args.ignition.as_deref().map(ignition::read).transpose()?;
@@ -165,10 +166,10 @@ fn finish(
         join::join_new(context, &cluster, machine, args.cluster_address, printer)?;
     }
     save_progress(context, machine, Progress::Done)?;
-    match plan {
-        Some(plan) => member::wait_until_voting(context, args.swarm_discovery(), plan, machine, printer),
-        None => Ok(()),
+    if let Some(plan) = plan {
+        member::wait_until_voting(context, plan, machine, printer)?;
     }
+    crate::swarm::apply_flags(context, machine)
 }
 
 /// A machine counts as made once its keys, and those it trusts, outlive a crash.

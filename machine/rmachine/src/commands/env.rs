@@ -9,7 +9,7 @@ use machine_types::{MachineName, State};
 
 use crate::cluster;
 use crate::cluster::quorum::{no_majority, observe};
-use crate::commands::config::{reach, refuse_swarm};
+use crate::commands::config::reach;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::machine::{Machine, name_or_default};
@@ -19,8 +19,8 @@ use crate::machine::{Machine, name_or_default};
 pub(crate) struct Env {
     /// Name of the machine [default: default]
     name: Option<String>,
-    /// Point to the swarm master instead: refused, its protocol is gone
-    #[arg(long, hide = true)]
+    /// Point docker to the whole cluster; NAME may be the cluster's
+    #[arg(long, conflicts_with_all = ["fleet", "kv"])]
     swarm: bool,
     /// Shell to print for: sh, fish, cmd, powershell, tcsh, emacs [default: $SHELL]
     #[arg(long)]
@@ -64,7 +64,9 @@ pub(crate) fn cluster_variables(
     let runs =
         |machine: &&Machine| machine.state(Duration::from_secs(2)).is_ok_and(|state| state == State::Running);
     let running: Vec<&Machine> = machines.iter().filter(runs).collect();
-    let wanted = |machine: &&&Machine| first.is_none_or(|first| machine.record.name == *first);
+    let manager = cluster::authority::reach_manager(context, cluster);
+    let wanted =
+        |machine: &&&Machine| first.or(manager.as_ref()).is_none_or(|first| machine.record.name == *first);
     let fleet = running.iter().filter(wanted).find_map(|machine| cluster::endpoint(machine, FLEET_PORT));
     let kv: Vec<String> = running
         .iter()
@@ -133,7 +135,6 @@ fn print_cluster(context: &Context, args: &Env, shell: Shell) -> Result<(), Fail
 }
 
 pub(crate) fn run(context: &Context, args: &Env) -> Result<ExitCode, Failure> {
-    refuse_swarm(args.swarm)?;
     let shell = Shell::of(args.shell.as_deref(), std::env::var("SHELL").ok().as_deref());
     if args.fleet || args.kv {
         print_cluster(context, args, shell)?;
@@ -154,7 +155,7 @@ pub(crate) fn run(context: &Context, args: &Env) -> Result<ExitCode, Failure> {
         return Ok(ExitCode::SUCCESS);
     }
     let name = name_or_default(context, args.name.as_ref())?;
-    let reach = reach(context, &name)?;
+    let reach = if args.swarm { crate::swarm::reach(context, &name)? } else { reach(context, &name)? };
     let values = ["1", &reach.url, &reach.keys, name.as_str()];
     for (variable, value) in VARIABLES.into_iter().zip(values) {
         say!("{}", shell.set(variable, value));

@@ -215,8 +215,8 @@ fn query_machine(
             if item.state == State::Running {
                 item.url = machine.driver.engine_url().unwrap_or_default();
                 item.active_host = !docker_host.is_empty() && item.url == docker_host;
-                let swarm = &item.options.swarm_options;
-                item.active_swarm = swarm.master && swarm_url(&item.url, &swarm.host) == docker_host;
+                item.active_swarm =
+                    crate::swarm::url(context, &machine).is_some_and(|url| url == docker_host);
                 if item.error.is_empty() && lost_its_switch(context, &machine) {
                     item.error =
                         format!("its cluster's switch is gone: `rmachine start {name}` plugs it in anew");
@@ -329,10 +329,4 @@ fn master<'a>(item: &Item, all: &'a [Item]) -> Option<&'a str> {
         options.master && options.discovery == *discovery
     };
     (!discovery.is_empty()).then(|| all.iter().find(leads)).flatten().map(|master| master.name.as_str())
-}
-
-/// The URL of an engine with the port of the swarm it leads.
-fn swarm_url(url: &str, swarm_host: &str) -> String {
-    let port = swarm_host.rsplit(':').next().unwrap_or_default();
-    url.rsplit_once(':').map_or_else(String::new, |(host, _)| format!("{host}:{port}"))
 }

@@ -128,7 +128,7 @@ pub(crate) fn only_cluster(context: &Context, name: Option<&MachineName>) -> Res
     }
 }
 
-fn find(program: &str) -> Result<Command, Failure> {
+pub(crate) fn find(program: &str) -> Result<Command, Failure> {
     let mut command = find_program(program)?;
     command.env(command_guide::CALLED_AS, format!("rmachine {program}"));
     Ok(command)
@@ -150,7 +150,7 @@ fn find_program(program: &str) -> Result<Command, Failure> {
         std::env::split_paths(&path).map(|dir| dir.join(program)).find(|path| path.is_file());
     found.map(Command::new).ok_or_else(|| {
         Failure::new(format!("there is no `{program}` on this workstation"))
-            .hint(format!("build it with `cargo build --release -p {program}`, or put it into PATH"))
+            .hint(format!("build it with `cargo build --release --bin {program}`, or put it into PATH"))
     })
 }
 

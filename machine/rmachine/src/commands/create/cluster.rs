@@ -82,12 +82,20 @@ pub(super) fn check(context: &Context, args: &Create, names: &[MachineName]) -> 
 
 /// The cluster that a machine joins once it runs, because only then its address is known.
 pub(super) fn to_join_after_boot(args: &Create, machine: &Machine) -> Option<MachineName> {
-    args.cluster.clone().filter(|_| machine.switch().is_none())
+    to_join(args, machine).filter(|_| machine.switch().is_none())
+}
+
+/// For an engine that is not ours, docker-machine's swarm flags are only recorded.
+fn to_join(args: &Create, machine: &Machine) -> Option<MachineName> {
+    args.cluster_name().filter(|_| args.cluster.is_some() || !machine.driver.has_own_engine())
 }
 
 /// Rejects a machine that the other members of its cluster could not reach.
 pub(super) fn check_network(context: &Context, args: &Create, machine: &Machine) -> Result<(), Failure> {
-    let Some(name) = &args.cluster else { return Ok(()) };
+    let Some(name) = &to_join(args, machine) else { return Ok(()) };
+    if let Some(url) = args.swarm_discovery().filter(|url| discovery::is_served(context, url)) {
+        discovery::check(context, url)?;
+    }
     let on_switch = machine.switch().is_some();
     if !on_switch && args.discovery().is_some() {
         return Err(Failure::new("`--discovery` works only for machines on a cluster's switch")
@@ -111,9 +119,6 @@ fn majority(
 /// Decides which machines on a switch bootstrap the cluster and which join it, and saves that after all checks.
 pub(crate) fn plan(context: &Context, args: &Create, names: &[MachineName]) -> Result<Option<Plan>, Failure> {
     let Some(name) = args.cluster_name() else { return Ok(None) };
-    if let Some(url) = args.swarm_discovery() {
-        discovery::check(context, url)?;
-    }
     let _lock = cluster::lock(context, &name)?;
     let known = cluster::find(context, &name)?;
     let is_new = known.is_none();

@@ -92,14 +92,14 @@ struct Swarm {
     /// Take part in a cluster
     #[arg(long)]
     swarm: bool,
-    /// Lead the cluster
+    /// Take part, and set the cluster's strategy
     #[arg(long)]
     swarm_master: bool,
     /// Where the machines of the cluster find each other
     #[arg(long, value_name = "URL")]
     swarm_discovery: Option<String>,
-    /// Placement strategy
-    #[arg(long, default_value = "spread", hide = true)]
+    /// spread, binpack or random
+    #[arg(long, default_value = "spread", value_name = "NAME")]
     swarm_strategy: String,
     /// Setting of the master
     #[arg(long, value_name = "KEY=VALUE", hide = true)]

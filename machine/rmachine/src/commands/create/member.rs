@@ -13,7 +13,6 @@ use crate::cluster::kv::{Kv, eventually};
 use crate::cluster::{self, MEMBER_CONFIG, keys};
 use crate::commands::status::{absence, is_there};
 use crate::context::Context;
-use crate::discovery;
 use crate::failure::Failure;
 use crate::machine::Machine;
 use crate::progress::Printer;
@@ -117,7 +116,6 @@ fn add_learner(
 /// Waits until a machine's kv serves and votes.
 pub(crate) fn wait_until_voting(
     context: &Context,
-    swarm: Option<&str>,
     plan: &Plan,
     machine: &Machine,
     printer: &Printer,
@@ -145,12 +143,7 @@ pub(crate) fn wait_until_voting(
     let mut cluster = cluster::load(context, &plan.name)?;
     let member = cluster.members.get_mut(name).ok_or_else(|| vanished(name, &plan.name))?;
     member.complete = true;
-    let engine = format!("{}:{}", member.address, machine_core::ports::ENGINE_PORT);
-    cluster::save(context, &cluster)?;
-    match swarm {
-        Some(url) => discovery::register(context, url, &engine),
-        None => Ok(()),
-    }
+    cluster::save(context, &cluster)
 }
 
 /// Lets a learner vote as soon as it has learned enough.

@@ -1,0 +1,170 @@
+//! The one Docker endpoint of a cluster: where it is, and what docker-machine's `--swarm-*` flags mean for it.
+
+use std::time::Duration;
+
+use kv_client::{Client, Config, Txn, compare, op};
+use machine_core::ports::{ENGINE_PORT, FLEET_PORT, KV_PORT};
+use machine_types::{MachineName, State, SwarmOptions};
+
+use crate::commands::config::{self, Reach};
+use crate::commands::ssh::runtime;
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::machine::Machine;
+use crate::{cluster, discovery, engine, ports};
+
+/// Where managers read the endpoint's settings.
+const SETTINGS: &str = "/_rmachine/cluster/endpoint/";
+const STRATEGIES: [&str; 4] = ["spread", "binpack", "binpacking", "random"];
+const DEFAULT_HOST: &str = "tcp://0.0.0.0:3376";
+const PING_TIMEOUT: Duration = Duration::from_secs(30);
+const STATE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The endpoint that a machine serves: its cluster's, or the one of a master that is managed elsewhere.
+pub(crate) fn url(context: &Context, machine: &Machine) -> Option<String> {
+    if cluster_of(context, machine).is_some() {
+        return Some(format!("tcp://{}", cluster::endpoint(machine, FLEET_PORT)?));
+    }
+    let options = &machine.record.host_options.swarm_options;
+    let engine = machine.driver.engine_url().filter(|_| options.master)?;
+    Some(format!("{}:{}", engine.rsplit_once(':')?.0, options.host.rsplit(':').next()?))
+}
+
+/// A record may name a cluster that the machine could not join.
+fn cluster_of(context: &Context, machine: &Machine) -> Option<machine_core::cluster::Cluster> {
+    let cluster = cluster::find(context, machine.record.host_options.cluster.as_ref()?).ok()??;
+    cluster.members.contains_key(&machine.record.name).then_some(cluster)
+}
+
+/// What a client needs for the endpoint of this machine or cluster, after a check that it answers.
+pub(crate) fn reach(context: &Context, name: &MachineName) -> Result<Reach, Failure> {
+    let machine = match Machine::load(context, name) {
+        Err(_) if cluster::find(context, name)?.is_some() => {
+            running(context, name)?.into_iter().next().ok_or_else(|| {
+                Failure::new(format!("no machine of cluster `{name}` runs"))
+                    .hint(format!("start them with `rmachine cluster start {name}`"))
+            })?
+        }
+        machine => machine?,
+    };
+    let name = &machine.record.name;
+    machine.url()?;
+    let url = url(context, &machine).ok_or_else(|| {
+        Failure::compat(format!(
+            "Error checking TLS connection: \"{name}\" is not a swarm master. The --swarm flag is intended for use with swarm masters"
+        ))
+        .hint(format!("every machine of a cluster is one: `rmachine cluster join CLUSTER {name}`"))
+    })?;
+    let Some(cluster) = cluster_of(context, &machine) else {
+        return config::reach_at(context, &machine, url);
+    };
+    let keys = context.store.cluster(&cluster.name);
+    engine::get(&url, &keys, "/_ping", PING_TIMEOUT).map_err(|failure| {
+        let hint = if failure.message.ends_with("404") {
+            format!("`{name}` runs an earlier release: `rmachine upgrade` the machines of the cluster")
+        } else {
+            format!("name another manager, or see `rmachine status --cluster {}`", cluster.name)
+        };
+        failure.hint(hint)
+    })?;
+    for member in running(context, &cluster.name)? {
+        // Earlier releases only recorded the master's flags.
+        if let Err(failure) = store_settings(context, &member, false).and(ports::ensure(context, &member)) {
+            eprintln!("warning: {}", failure.message);
+        }
+    }
+    Ok(Reach { url, keys: keys.display().to_string(), address: machine.driver.address().unwrap_or_default() })
+}
+
+fn running(context: &Context, cluster: &MachineName) -> Result<Vec<Machine>, Failure> {
+    let mut machines = cluster::machines(context, cluster)?;
+    machines.retain(|machine| machine.state(STATE_TIMEOUT).is_ok_and(|state| state == State::Running));
+    Ok(machines)
+}
+
+/// Refuses flags of `create` that are invalid, and warns of those that have no effect.
+pub(crate) fn check(options: &SwarmOptions) -> Result<(), Failure> {
+    if !options.is_swarm {
+        return Ok(());
+    }
+    settings(options)?;
+    let unused = options.arbitrary_flags.iter().filter(|flag| setting(flag).is_none());
+    for flag in unused.chain(&options.arbitrary_join_flags) {
+        eprintln!("warning: the swarm option `{flag}` has no effect: the cluster tracks its machines itself");
+    }
+    if options.host != DEFAULT_HOST {
+        eprintln!(
+            "warning: a cluster's endpoint is not at `--swarm-host`: `rmachine env --swarm` prints its address"
+        );
+    }
+    Ok(())
+}
+
+/// The name and value of the setting that a `--swarm-opt` stands for.
+fn setting(flag: &str) -> Option<(&str, &str)> {
+    let pair = flag.strip_prefix("cluster-opt=swarm.").unwrap_or(flag).split_once('=');
+    pair.filter(|(name, _)| ["strategy", "overcommit", "timeout"].contains(name))
+}
+
+/// The settings that a master's flags change.
+fn settings(options: &SwarmOptions) -> Result<Vec<(&str, &str)>, Failure> {
+    let strategy =
+        Some(("strategy", options.strategy.as_str())).filter(|(_, it)| !["", "spread"].contains(it));
+    let all: Vec<_> =
+        strategy.into_iter().chain(options.arbitrary_flags.iter().filter_map(|flag| setting(flag))).collect();
+    for (name, value) in &all {
+        let (is_valid, hint) = match *name {
+            "strategy" => (STRATEGIES.contains(value), "use spread, binpack or random"),
+            "timeout" => {
+                (go_duration::parse(value).is_ok_and(|it| !it.is_zero()), "use a duration such as 5s")
+            }
+            _ => {
+                (value.parse().is_ok_and(|it: f64| it.is_finite() && it > -1.0), "use a number such as 0.05")
+            }
+        };
+        if !is_valid {
+            return Err(Failure::new(format!("`{value}` is not a valid swarm {name}")).hint(hint));
+        }
+    }
+    Ok(if options.master { all } else { Vec::new() })
+}
+
+/// Applies the flags of a machine that has just joined its cluster.
+pub(crate) fn apply_flags(context: &Context, machine: &Machine) -> Result<(), Failure> {
+    let (name, options) = (&machine.record.name, &machine.record.host_options.swarm_options);
+    let Some(cluster) = cluster_of(context, machine).filter(|_| options.is_swarm) else { return Ok(()) };
+    if discovery::is_served(context, &options.discovery) {
+        let entry = match options.address.as_str() {
+            "" => format!("{}:{ENGINE_PORT}", cluster.members[name].address),
+            address if address.contains(':') => address.to_owned(),
+            host => format!("{host}:{ENGINE_PORT}"),
+        };
+        discovery::register(context, &options.discovery, &entry)?;
+    }
+    if options.master {
+        eprintln!("hint: `eval $(rmachine env --swarm {name})` points docker to the whole cluster");
+    }
+    store_settings(context, machine, true)
+}
+
+fn store_settings(context: &Context, machine: &Machine, replace: bool) -> Result<(), Failure> {
+    let options = &machine.record.host_options;
+    let (Some(name), Some(address)) = (&options.cluster, cluster::endpoint(machine, KV_PORT)) else {
+        return Ok(());
+    };
+    for (setting, value) in settings(&options.swarm_options)? {
+        let failed = |error: &dyn std::error::Error| {
+            Failure::because(format!("could not store the swarm {setting}"), error)
+        };
+        let key = format!("{SETTINGS}{setting}");
+        let txn = Txn::new()
+            .when((!replace).then(|| compare::absent(key.clone())))
+            .then([op::put(key, value.to_owned())]);
+        let config = Config::new([format!("https://{address}")])
+            .with_tls(cluster::kv::tls(&context.store.cluster(name))?);
+        runtime()?.block_on(async {
+            Client::new(config).map_err(|it| failed(&it))?.txn(txn).await.map_err(|it| failed(&it))
+        })?;
+    }
+    Ok(())
+}
