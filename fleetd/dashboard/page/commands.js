@@ -1,0 +1,93 @@
+// What can be done to a row, each with the command that does the same.
+import { getJson, request } from './api.js';
+import { byId, h, patch } from './dom.js';
+import { capitalized, quoted } from './format.js';
+import { enginePath, has, keyOf, machineOf, model, unitPath } from './model.js';
+import { commandLine, section, showDialog } from './widgets.js';
+
+export const tool = name => (model.summary.cluster ? `rmachine ${name} --cluster ${model.summary.cluster}` : name);
+
+function docker(row) {
+  const machine = machineOf(row), name = quoted(machine?.name ?? '');
+  return machine?.facts.Driver ? `docker $(rmachine config ${name})` : `${tool('fleetctl')} ssh ${name} docker`;
+}
+
+/** The command that shows the same, for each tab of a row's panel. */
+export function commandsOf(row) {
+  const name = quoted(row.name), fleet = verb => `${tool('fleetctl')} ${verb} ${name}`;
+  const engine = verb => `${docker(row)} ${verb} ${name}`;
+  switch (row.kind) {
+    case 'unit':
+      return { summary: fleet('why'), log: row.on.length > 0 && fleet('journal -f'), file: fleet('cat') };
+    case 'container':
+      return { summary: engine('inspect'), log: engine('logs -f'), file: engine('inspect') };
+    case 'service':
+      return { summary: engine('service ps --no-trunc'), log: engine('service logs -f'), file: engine('service inspect') };
+    case 'stack':
+      return { summary: engine('stack services') };
+    case 'machine':
+      return { summary: row.facts.Driver ? `rmachine ssh ${name}` : fleet('ssh'), log: has(row, 'console') && `rmachine logs -f ${name}` };
+    default:
+      return { summary: `${tool('kvctl')} endpoint status` };
+  }
+}
+
+/** An action is {verb, command(value), run(value)}, with field() for the input of its value. */
+export function actionsOf(row) {
+  const name = quoted(row.name);
+  const action = (program, verb, path, method, body) => ({
+    verb,
+    command: () => `${program} ${verb} ${name}`,
+    run: () => request(path, { method, body: JSON.stringify(body) }),
+  });
+  if (row.kind === 'unit' && row.state !== 'template') {
+    const [verb, desiredState] = row.facts['Desired state'] === 'launched' ? ['stop', 'loaded'] : ['start', 'launched'];
+    return [action(tool('fleetctl'), verb, unitPath('units', row), 'PUT', { desiredState })];
+  }
+  if (row.kind === 'container' && !row.parent) {
+    const verbs = has(row, 'started') ? ['restart', 'stop'] : ['start'];
+    return verbs.map(verb => action(docker(row), verb, `${enginePath(row)}/${verb}`, 'POST'));
+  }
+  if (has(row, 'member') && row.state !== 'lost') {
+    const [verb, method] = has(row, 'draining') ? ['undrain', 'DELETE'] : ['drain', 'PUT'];
+    return [action(tool('fleetctl'), verb, `/fleet/v1/drain/${keyOf(row)}`, method)];
+  }
+  return row.facts.Replicas ? [scaleAction(row)] : [];
+}
+
+const scaleAction = row => ({
+  verb: 'scale',
+  field: () => h('label', 'Replicas', h('input', { type: 'number', min: 0, required: '', value: row.facts.Replicas })),
+  command: (count = row.facts.Replicas) => `${docker(row)} service scale ${quoted(`${row.name}=${count}`)}`,
+  async run(count) {
+    const { Spec, Version } = await getJson(enginePath(row));
+    Spec.Mode.Replicated.Replicas = Number(count);
+    await request(`${enginePath(row)}/update?version=${Version.Index}`, { method: 'POST', body: JSON.stringify(Spec) });
+  },
+});
+
+export function actionButtons(name, actions) {
+  const button = action => h('button', { onclick: () => confirmAction(name, action) }, capitalized(action.verb));
+  return model.access === 'write' && h('div.buttons', actions.map(button));
+}
+
+export const commandSection = (first, actions) =>
+  section('Command line', [first, ...actions.map(action => action.command())].map(commandLine));
+
+function confirmAction(name, { verb, field, command, run }) {
+  const label = field?.(), input = label?.lastChild;
+  const line = h('div', commandLine(command(input?.value))), failure = h('p.error', { role: 'alert' });
+  input?.addEventListener('input', () => patch(line, commandLine(command(input.value))));
+  const onclick = async ({ target }) => {
+    if (input && !input.reportValidity()) return;
+    target.disabled = true;
+    try {
+      await run(input?.value);
+      if (target.isConnected) byId('dialog').close();
+    } catch (error) {
+      failure.textContent = `Could not ${verb} it: ${error.message}`;
+      target.disabled = false;
+    }
+  };
+  showDialog(`${capitalized(verb)} ${name}?`, [label, line, failure], h('button.primary', { onclick }, capitalized(verb)));
+}

@@ -1,0 +1,119 @@
+//! The files of the page. Its modules are served as one script, and its style sheets as one, without a build step.
+//!
+//! So a module imports on single lines, never renames an import, and shares no top-level name with another.
+//! A debug build reads the files from the directory in `DASHBOARD_PAGE`, if that is set, at each request.
+
+use std::io::Read as _;
+use std::path::Path;
+
+use flate2::Compression;
+use flate2::read::GzEncoder;
+use http::{HeaderMap, HeaderValue, StatusCode, header};
+
+use crate::reply::{self, Reply};
+
+struct Asset {
+    path: &'static str,
+    content_type: &'static str,
+    /// Name and text, each after what it needs while it loads.
+    sources: &'static [(&'static str, &'static str)],
+}
+
+macro_rules! sources {
+    ($($name:literal),*) => { &[$(($name, include_str!(concat!("../page/", $name)))),*] };
+}
+
+const ASSETS: [Asset; 4] = [
+    Asset { path: "", content_type: "text/html; charset=utf-8", sources: sources!["index.html"] },
+    Asset { path: "icon.svg", content_type: "image/svg+xml", sources: sources!["icon.svg"] },
+    Asset {
+        path: "page.css",
+        content_type: "text/css; charset=utf-8",
+        sources: sources!["base.css", "views.css", "panel.css"],
+    },
+    Asset {
+        path: "page.js",
+        content_type: "text/javascript; charset=utf-8",
+        sources: sources![
+            "dom.js",
+            "format.js",
+            "api.js",
+            "route.js",
+            "model.js",
+            "widgets.js",
+            "commands.js",
+            "usage.js",
+            "table.js",
+            "lists.js",
+            "overview.js",
+            "store.js",
+            "log.js",
+            "panel.js",
+            "main.js"
+        ],
+    },
+];
+
+impl Asset {
+    fn text(&self) -> String {
+        let directory = std::env::var_os("DASHBOARD_PAGE").filter(|_| cfg!(debug_assertions));
+        let mut text = String::new();
+        for (name, embedded) in self.sources {
+            let edited =
+                directory.as_ref().and_then(|it| std::fs::read_to_string(Path::new(it).join(name)).ok());
+            let lines = edited.as_deref().unwrap_or(embedded).split_inclusive('\n');
+            text.extend(lines.filter(|line| !line.starts_with("import ")));
+        }
+        text
+    }
+}
+
+/// The file at a path relative to the page, if there is one.
+pub(crate) fn serve(path: &str, request: &HeaderMap) -> Option<Reply> {
+    let asset = ASSETS.iter().find(|asset| asset.path == path)?;
+    let accepted = request.get(header::ACCEPT_ENCODING).and_then(|it| it.to_str().ok());
+    let gzip = accepted.is_some_and(|it| it.contains("gzip"));
+    let text = asset.text();
+    let tag =
+        HeaderValue::try_from(format!("\"{:08x}-{}\"", crc32fast::hash(text.as_bytes()), u8::from(gzip)))
+            .ok()?;
+    let (status, body) = if request.get(header::IF_NONE_MATCH) == Some(&tag) {
+        (StatusCode::NOT_MODIFIED, Vec::new())
+    } else {
+        (StatusCode::OK, if gzip { compress(&text) } else { text.into_bytes() })
+    };
+    let mut reply = reply::whole(asset.content_type, body.into());
+    *reply.status_mut() = status;
+    let headers = reply.headers_mut();
+    headers.insert(header::ETAG, tag);
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+    headers.extend(gzip.then_some((header::CONTENT_ENCODING, HeaderValue::from_static("gzip"))));
+    Some(reply)
+}
+
+fn compress(text: &str) -> Vec<u8> {
+    let mut compressed = Vec::new();
+    GzEncoder::new(text.as_bytes(), Compression::best())
+        .read_to_end(&mut compressed)
+        .expect("memory is readable");
+    compressed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_page_is_within_its_budget() {
+        let bytes: usize = ASSETS.iter().map(|asset| compress(&asset.text()).len()).sum();
+        assert!(bytes <= 30_000, "{bytes} bytes");
+    }
+
+    #[test]
+    fn a_cached_file_is_not_sent_again() {
+        let tag = serve("page.js", &HeaderMap::new()).unwrap().headers()[header::ETAG].clone();
+        let request = HeaderMap::from_iter([(header::IF_NONE_MATCH, tag)]);
+        assert_eq!(serve("page.js", &request).unwrap().status(), 304);
+        assert_eq!(serve("page.css", &request).unwrap().status(), 200);
+    }
+}

@@ -1,0 +1,186 @@
+//! Follows one engine: inspects every container once, and again at each of its events.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use http::StatusCode;
+use http_body_util::BodyExt as _;
+use serde::Deserialize;
+use swarm_api::Timestamp;
+use tokio::time::sleep;
+
+use super::{Collector, DISK_INTERVAL, DISK_QUERY, RETRY_DELAY};
+use crate::endpoint::{read_body, within};
+use crate::error::{Error, Result};
+use crate::observed::{EngineChange, Observation};
+use crate::{Endpoint, Machine, Millis, now};
+
+const PING_INTERVAL: Duration = Duration::from_secs(2);
+const PING_TIMEOUT: Duration = Duration::from_secs(4);
+const MAX_EVENT: usize = 4 << 20;
+
+/// The part of `docker inspect` that the page shows.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct Container {
+    pub(crate) id: String,
+    pub(crate) name: String,
+    pub(crate) restart_count: u64,
+    pub(crate) state: ContainerState,
+    pub(crate) config: ContainerConfig,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct ContainerState {
+    pub(crate) status: String,
+    pub(crate) exit_code: i64,
+    pub(crate) error: String,
+    #[serde(rename = "OOMKilled")]
+    pub(crate) oom_killed: bool,
+    pub(crate) started_at: Timestamp,
+    pub(crate) finished_at: Timestamp,
+    pub(crate) health: Option<HealthCheck>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct HealthCheck {
+    pub(crate) status: String,
+    pub(crate) log: Option<Vec<CheckResult>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct CheckResult {
+    pub(crate) output: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct ContainerConfig {
+    pub(crate) image: String,
+    pub(crate) labels: Option<BTreeMap<String, String>>,
+}
+
+/// Any object of the API, of which only the id matters.
+#[derive(Deserialize)]
+pub(super) struct Identified {
+    #[serde(rename = "ID", alias = "Id")]
+    pub(super) id: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Event {
+    r#type: String,
+    action: String,
+    actor: Identified,
+}
+
+impl Collector {
+    pub(super) async fn follow_engine(self, id: String, machine: Arc<Machine>) {
+        let (mut last_seen, mut lost, mut next_probe) = (None, Instant::now(), Instant::now());
+        loop {
+            let before = last_seen;
+            let Err(error) = self.stay_connected(&id, &machine, &mut last_seen).await;
+            self.report_engine(&id, EngineChange::Failed { error: error.to_string(), last_seen }).await;
+            if last_seen != before {
+                (lost, next_probe) = (Instant::now(), Instant::now());
+            }
+            if let Some(probe) = machine.probe.clone().filter(|_| Instant::now() >= next_probe) {
+                let status = tokio::task::spawn_blocking(move || probe()).await.unwrap_or_default();
+                self.report_engine(&id, EngineChange::Probed(status)).await;
+                // A probe may be a request to a cloud, which limits their rate.
+                next_probe = Instant::now() + (lost.elapsed() / 4).min(Duration::from_secs(30));
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn report_engine(&self, id: &str, change: EngineChange) {
+        self.report(Observation::Engine(id.to_owned(), change)).await;
+    }
+
+    async fn stay_connected(
+        &self,
+        id: &str,
+        machine: &Machine,
+        last_seen: &mut Option<Millis>,
+    ) -> Result<Infallible> {
+        let engine = machine.engine.as_ref().ok_or_else(|| Error::unreachable("it has no address"))?;
+        engine.disconnect();
+        ping(engine).await?;
+        let heartbeat = async {
+            loop {
+                *last_seen = Some(now());
+                sleep(PING_INTERVAL).await;
+                within(PING_TIMEOUT, ping(engine)).await?;
+            }
+        };
+        tokio::select! {
+            result = heartbeat => result,
+            result = self.follow_containers(id, engine) => result,
+            never = self.follow_swarm(id, engine) => Ok(never),
+            never = self.poll_disk(id, engine), if !machine.is_member => Ok(never),
+        }
+    }
+
+    async fn follow_containers(&self, machine: &str, engine: &Endpoint) -> Result<Infallible> {
+        let mut events = engine.get("/events").await?.into_body();
+        let mut containers = Vec::new();
+        for Identified { id } in engine.get_json::<Vec<_>>("/containers/json?all=1").await? {
+            containers.extend(inspect(engine, &id).await?);
+        }
+        self.report_engine(machine, EngineChange::Connected(containers)).await;
+        let mut buffer = Vec::new();
+        while buffer.len() < MAX_EVENT
+            && let Some(Ok(frame)) = events.frame().await
+        {
+            buffer.extend_from_slice(&frame.into_data().unwrap_or_default());
+            for id in self.changed_containers(&mut buffer) {
+                let change = inspect(engine, &id)
+                    .await?
+                    .map_or(EngineChange::Removed(id), |it| EngineChange::Changed(Box::new(it)));
+                self.report_engine(machine, change).await;
+            }
+        }
+        Err(Error::unreachable("the connection was closed"))
+    }
+
+    /// Takes the complete lines out of the buffer.
+    fn changed_containers(&self, buffer: &mut Vec<u8>) -> BTreeSet<String> {
+        let end = buffer.iter().rposition(|&byte| byte == b'\n').map_or(0, |index| index + 1);
+        let lines: Vec<u8> = buffer.drain(..end).collect();
+        let events = lines.split(|&byte| byte == b'\n').flat_map(serde_json::from_slice::<Event>);
+        let events: Vec<_> = events.filter(|event| !event.action.starts_with("exec_")).collect();
+        if !events.is_empty() {
+            self.swarm_changed.send_replace(());
+        }
+        events.into_iter().filter(|event| event.r#type == "container").map(|event| event.actor.id).collect()
+    }
+
+    async fn poll_disk(&self, machine: &str, engine: &Endpoint) -> Infallible {
+        loop {
+            if let Ok(history) = engine.get_json(DISK_QUERY).await {
+                self.report_disk(machine, history).await;
+            }
+            sleep(DISK_INTERVAL).await;
+        }
+    }
+}
+
+async fn ping(engine: &Endpoint) -> Result<()> {
+    let (head, body) = engine.get("/_ping").await?.into_parts();
+    read_body(body, MAX_EVENT).await?;
+    if head.status.is_success() { Ok(()) } else { Err(Error::Upstream(head.status)) }
+}
+
+async fn inspect(engine: &Endpoint, id: &str) -> Result<Option<Container>> {
+    match engine.get_json(&format!("/containers/{id}/json")).await {
+        Err(Error::Upstream(StatusCode::NOT_FOUND)) => Ok(None),
+        result => result.map(Some),
+    }
+}

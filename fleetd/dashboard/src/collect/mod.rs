@@ -1,0 +1,79 @@
+//! One task for each source. A task reports what it sees, and that it sees nothing, and tries again for ever.
+
+mod cluster;
+pub(crate) mod engine;
+pub(crate) mod members;
+pub(crate) mod swarm;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use metrics_api::History;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+
+use crate::observed::Observation;
+use crate::{Cluster, Machine, Topology};
+
+pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Each takes about three of the 1,024 descriptors that a process has by default.
+const MAX_ENGINES: usize = 200;
+const DISK_QUERY: &str = "/metrics/history?kind=machine&seconds=30";
+const DISK_INTERVAL: Duration = Duration::from_secs(20);
+
+/// What the tasks share.
+#[derive(Clone)]
+struct Collector {
+    observations: mpsc::Sender<Observation>,
+    /// Docker's events do not cover tasks, so anything that may have changed one is signalled here.
+    swarm_changed: watch::Sender<()>,
+}
+
+impl Collector {
+    async fn report(&self, observation: Observation) {
+        let _ = self.observations.send(observation).await;
+    }
+
+    async fn report_disk(&self, machine: &str, history: History) {
+        let used = history.series.first().and_then(|series| series.disk.iter().flatten().next_back());
+        if let Some(used) = used.filter(|_| history.disk_total > 0) {
+            let percent = (f64::from(*used) * 100.0 / history.disk_total as f64) as u8;
+            self.report(Observation::Disk(machine.to_owned(), percent)).await;
+        }
+    }
+}
+
+/// Starts and stops tasks as the topology changes.
+pub(crate) async fn supervise(
+    mut topologies: watch::Receiver<Topology>,
+    observations: mpsc::Sender<Observation>,
+) {
+    let collector = Collector { observations, swarm_changed: watch::Sender::new(()) };
+    let mut engines: BTreeMap<String, (Arc<Machine>, JoinSet<()>)> = BTreeMap::new();
+    let mut cluster: Option<(Arc<Cluster>, JoinSet<()>)> = None;
+    loop {
+        let mut topology = topologies.borrow_and_update().clone();
+        let followed = topology.machines.iter().filter(|(_, it)| it.engine.is_some() || it.probe.is_some());
+        if followed.clone().count() > MAX_ENGINES {
+            topology.notice = format!("Only the engines of {MAX_ENGINES} machines are followed.");
+        }
+        let followed: BTreeMap<_, _> = followed.take(MAX_ENGINES).collect();
+        engines.retain(|id, (old, _)| followed.get(id).is_some_and(|new| Arc::ptr_eq(old, new)));
+        cluster =
+            cluster.filter(|(old, _)| topology.cluster.as_ref().is_some_and(|new| Arc::ptr_eq(old, new)));
+        collector
+            .report(Observation::Topology(topology.clone(), followed.keys().copied().cloned().collect()))
+            .await;
+        for (id, machine) in followed {
+            let task = || collector.clone().follow_engine(id.clone(), Arc::clone(machine));
+            engines.entry(id.clone()).or_insert_with(|| (Arc::clone(machine), JoinSet::from_iter([task()])));
+        }
+        if let (None, Some(new)) = (&cluster, topology.cluster) {
+            cluster = Some((Arc::clone(&new), JoinSet::from_iter([collector.clone().follow_cluster(new)])));
+        }
+        if topologies.changed().await.is_err() {
+            return std::future::pending().await;
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Reads services and tasks from an engine that is a swarm manager.
+
+use std::convert::Infallible;
+use std::time::{Duration, Instant};
+
+use serde::Deserialize;
+use swarm_api::{Node, Service, Task};
+use tokio::time::{sleep, timeout};
+
+use super::Collector;
+use super::engine::Identified;
+use crate::Endpoint;
+use crate::error::Result;
+use crate::observed::Observation;
+
+/// For changes that nothing signals.
+const INTERVAL: Duration = Duration::from_secs(5);
+const MIN_PAUSE: Duration = Duration::from_millis(50);
+
+/// A swarm as one of its managers sees it.
+#[derive(Default, PartialEq)]
+pub(crate) struct Swarm {
+    pub(crate) id: String,
+    pub(crate) services: Vec<Service>,
+    pub(crate) tasks: Vec<Task>,
+    pub(crate) nodes: Vec<Node>,
+}
+
+pub(crate) enum SwarmReading {
+    NotAManager,
+    Failed,
+    Read(Swarm),
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Info {
+    swarm: SwarmInfo,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct SwarmInfo {
+    control_available: bool,
+}
+
+impl Collector {
+    pub(super) async fn follow_swarm(&self, machine: &str, engine: &Endpoint) -> Infallible {
+        let mut changed = self.swarm_changed.subscribe();
+        let report = |reading| self.report(Observation::Swarm(machine.to_owned(), reading));
+        loop {
+            if engine.get_json::<Info>("/info").await.is_ok_and(|info| !info.swarm.control_available) {
+                report(SwarmReading::NotAManager).await;
+                sleep(INTERVAL).await;
+                continue;
+            }
+            let mut start = Instant::now();
+            while let Ok(swarm) = read(engine).await {
+                report(SwarmReading::Read(swarm)).await;
+                sleep(start.elapsed().max(MIN_PAUSE)).await;
+                let _ = timeout(INTERVAL, changed.changed()).await;
+                start = Instant::now();
+            }
+            report(SwarmReading::Failed).await;
+            sleep(super::RETRY_DELAY).await;
+        }
+    }
+}
+
+async fn read(engine: &Endpoint) -> Result<Swarm> {
+    Ok(Swarm {
+        id: engine.get_json::<Identified>("/swarm").await?.id,
+        nodes: engine.get_json("/nodes").await?,
+        services: engine.get_json("/services?status=true").await?,
+        tasks: engine.get_json("/tasks").await?,
+    })
+}

@@ -1,0 +1,159 @@
+//! The last word of every source. It outlives the source, so that what is unreachable stays on the page.
+
+mod fleet;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fleet_api::autoscale::Autoscaler;
+use fleet_registry::{Change, Snapshot};
+
+use crate::collect::engine::Container;
+use crate::collect::members::StoreMember;
+use crate::collect::swarm::{Swarm, SwarmReading};
+use crate::{Millis, Status, Topology};
+pub(crate) use fleet::Fleet;
+
+/// A disk that is fuller, in percent, needs attention.
+const FULL_DISK: u8 = 90;
+
+/// What a collector reports. The strings before a value are machine ids.
+pub(crate) enum Observation {
+    /// With the machines whose engines are followed.
+    Topology(Topology, BTreeSet<String>),
+    Registry(Snapshot),
+    RegistryChanged(Vec<Change>),
+    RegistryFailed(String),
+    Joined(Vec<fleet_join::Member>),
+    StoreMembers(Vec<StoreMember>),
+    Autoscalers(Vec<Autoscaler>),
+    Engine(String, EngineChange),
+    Swarm(String, SwarmReading),
+    Disk(String, u8),
+}
+
+pub(crate) enum EngineChange {
+    Connected(Vec<Container>),
+    Changed(Box<Container>),
+    Removed(String),
+    Failed { error: String, last_seen: Option<Millis> },
+    Probed(Option<Status>),
+}
+
+#[derive(Default)]
+pub(crate) struct Observed {
+    pub(crate) topology: Topology,
+    pub(crate) fleet: Fleet,
+    /// `None` until the first poll has ended.
+    pub(crate) store_members: Option<Vec<StoreMember>>,
+    pub(crate) autoscalers: Vec<Autoscaler>,
+    pub(crate) engines: BTreeMap<String, Engine>,
+    /// Percent in use, by machine.
+    pub(crate) full_disks: BTreeMap<String, u8>,
+}
+
+#[derive(Default)]
+pub(crate) struct Engine {
+    pub(crate) connected: bool,
+    /// Why it does not answer; `None` also during the first attempt.
+    pub(crate) error: Option<String>,
+    /// When it last answered, if it no longer does.
+    pub(crate) last_seen: Option<Millis>,
+    pub(crate) diagnosis: Option<Status>,
+    pub(crate) containers: BTreeMap<String, Container>,
+    pub(crate) swarm: Option<Swarm>,
+    /// `None` before the first reading.
+    pub(crate) swarm_failed: Option<bool>,
+    /// When `swarm` last changed.
+    pub(crate) swarm_changed: Millis,
+}
+
+impl Observed {
+    /// Returns whether the rows may differ now.
+    pub(crate) fn apply(&mut self, observation: Observation, now: Millis) -> bool {
+        match observation {
+            Observation::Topology(topology, followed) => self.set_topology(topology, followed),
+            Observation::Registry(snapshot) => self.fleet.reset(snapshot, now),
+            Observation::RegistryChanged(changes) => {
+                changes.into_iter().for_each(|it| self.fleet.apply(it, now))
+            }
+            Observation::RegistryFailed(error) => self.fleet.error = Some(error),
+            Observation::Joined(members) => {
+                self.fleet.joined = members.into_iter().map(|it| (it.machine_id.clone(), it)).collect();
+            }
+            Observation::StoreMembers(members) => return replace(&mut self.store_members, Some(members)),
+            Observation::Autoscalers(autoscalers) => self.autoscalers = autoscalers,
+            Observation::Engine(id, change) => {
+                return self.engines.get_mut(&id).is_some_and(|it| it.apply(change));
+            }
+            Observation::Swarm(id, reading) => {
+                return self.engines.get_mut(&id).is_some_and(|it| it.set_swarm(reading, now));
+            }
+            Observation::Disk(id, percent) if percent < FULL_DISK => {
+                return self.full_disks.remove(&id).is_some();
+            }
+            Observation::Disk(id, percent) => return self.full_disks.insert(id, percent) != Some(percent),
+        }
+        true
+    }
+
+    fn set_topology(&mut self, topology: Topology, followed: BTreeSet<String>) {
+        let name = |it: &Topology| it.cluster.as_ref().map(|cluster| cluster.name.clone());
+        if name(&topology) != name(&self.topology) {
+            (self.fleet, self.store_members, self.autoscalers) = Default::default();
+        }
+        self.engines.retain(|id, _| followed.contains(id));
+        for id in followed {
+            self.engines.entry(id).or_default();
+        }
+        self.topology = topology;
+    }
+
+    /// What people call a machine.
+    pub(crate) fn name_of<'a>(&'a self, id: &'a str) -> &'a str {
+        let names = [
+            self.topology.machines.get(id).map(|it| &it.name),
+            self.fleet.machines.get(id).map(|it| &it.hostname),
+            self.fleet.joined.get(id).and_then(|it| it.names.first()),
+        ];
+        names.into_iter().flatten().find(|name| !name.is_empty()).map_or(id, String::as_str)
+    }
+}
+
+impl Engine {
+    fn apply(&mut self, change: EngineChange) -> bool {
+        match change {
+            EngineChange::Connected(containers) => {
+                self.containers = containers.into_iter().map(|it| (it.id.clone(), it)).collect();
+                (self.connected, self.error, self.diagnosis, self.last_seen) = (true, None, None, None);
+            }
+            EngineChange::Changed(container) => {
+                drop(self.containers.insert(container.id.clone(), *container))
+            }
+            EngineChange::Removed(id) => drop(self.containers.remove(&id)),
+            EngineChange::Failed { error, last_seen } => {
+                (self.connected, self.last_seen) = (false, last_seen.or(self.last_seen));
+                return replace(&mut self.error, Some(error));
+            }
+            EngineChange::Probed(status) => return replace(&mut self.diagnosis, status),
+        }
+        true
+    }
+
+    fn set_swarm(&mut self, reading: SwarmReading, now: Millis) -> bool {
+        let swarm = match reading {
+            SwarmReading::Failed => return replace(&mut self.swarm_failed, Some(true)),
+            SwarmReading::NotAManager => None,
+            SwarmReading::Read(swarm) => Some(swarm),
+        };
+        let changed = replace(&mut self.swarm, swarm);
+        if changed {
+            self.swarm_changed = now;
+        }
+        replace(&mut self.swarm_failed, Some(false)) || changed
+    }
+}
+
+/// Returns whether the value differs.
+fn replace<T: PartialEq>(slot: &mut T, value: T) -> bool {
+    std::mem::replace(slot, value) != *slot
+}

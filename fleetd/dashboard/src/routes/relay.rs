@@ -1,0 +1,87 @@
+//! Passes on the calls that the page makes to engines and to fleet, and no others: some `GET`s return join tokens or files.
+
+use std::io::SeekFrom;
+use std::time::Duration;
+
+use http::{Method, Request};
+use hyper::body::Incoming;
+use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _};
+
+use super::{Access, Dashboard, MAX_REQUEST};
+use crate::endpoint::read_body;
+use crate::error::{Error, Result};
+use crate::{Machine, Reply, reply};
+
+const NOT_RELAYED: Error = Error::Forbidden("the dashboard does not pass this call on");
+/// How much of a console's past is shown, in bytes.
+const CONSOLE_TAIL: u64 = 128 << 10;
+
+pub(super) async fn to_engine(
+    machine: &Machine,
+    segments: &[&str],
+    request: Request<Incoming>,
+) -> Result<Reply> {
+    let engine =
+        machine.engine.as_ref().ok_or_else(|| Error::NotFound(format!("the engine of {}", machine.name)))?;
+    // An engine decodes `%2F`, which would make another route of an id.
+    if !segments.iter().all(|it| it.bytes().all(|byte| byte.is_ascii_alphanumeric())) {
+        return Err(NOT_RELAYED);
+    }
+    let path = format!("/{}?{}", segments.join("/"), request.uri().query().unwrap_or_default());
+    let response = match (request.method().as_str(), segments) {
+        (
+            "GET",
+            ["containers", _, "json" | "logs"]
+            | ["services", _]
+            | ["services", _, "logs"]
+            | ["metrics", "history"],
+        ) => engine.get(&path).await,
+        ("POST", ["containers", _, "start" | "stop" | "restart"] | ["services", _, "update"]) => {
+            engine.change(Method::POST, &path, read_body(request.into_body(), MAX_REQUEST).await?).await
+        }
+        _ => return Err(NOT_RELAYED),
+    };
+    response
+        .map(reply::relay)
+        .map_err(|error| Error::Unreachable(format!("{} does not answer: {error}", machine.name)))
+}
+
+impl Dashboard {
+    /// `resource` is the path below `/fleet/v1/`.
+    pub(crate) async fn relay_to_fleet(
+        &self,
+        access: Access,
+        resource: &str,
+        request: Request<Incoming>,
+    ) -> Result<Reply> {
+        access.permit(request.method())?;
+        let (cluster, (head, body)) = (self.cluster()?, request.into_parts());
+        let path = format!("/fleet/v1/{resource}?{}", head.uri.query().unwrap_or_default());
+        let response = match (head.method.as_str(), resource.split('/').next()) {
+            ("GET", Some("units" | "why" | "journal" | "metrics")) => cluster.get(&path).await,
+            ("PUT", Some("units" | "drain")) | ("DELETE", Some("drain")) => {
+                cluster.change(head.method, &path, read_body(body, MAX_REQUEST).await?).await
+            }
+            _ => return Err(NOT_RELAYED),
+        };
+        response.map(reply::relay).map_err(|error| Error::Unreachable(format!("no member answers: {error}")))
+    }
+}
+
+pub(super) async fn console(machine: &Machine) -> Result<Reply> {
+    let missing = || Error::NotFound(format!("the console of {}", machine.name));
+    let path = machine.console.clone().ok_or_else(missing)?;
+    let mut file = tokio::fs::File::open(&path).await.map_err(|_| missing())?;
+    Ok(reply::stream(|browser| async move {
+        let mut position = file.metadata().await.ok()?.len().saturating_sub(CONSOLE_TAIL);
+        file.seek(SeekFrom::Start(position)).await.ok()?;
+        // A start begins the file anew; the page then connects again.
+        while tokio::fs::metadata(&path).await.ok()?.len() >= position {
+            let mut chunk = Vec::new();
+            position += (&mut file).take(CONSOLE_TAIL).read_to_end(&mut chunk).await.ok()? as u64;
+            browser.send(chunk.into()).await.ok()?;
+            tokio::time::sleep(Duration::from_millis(150)).await;
+        }
+        None
+    }))
+}

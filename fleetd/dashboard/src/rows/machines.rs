@@ -1,0 +1,101 @@
+//! Machines, from what their drivers, their engines and the cluster say.
+
+use std::collections::BTreeSet;
+
+use super::{Health, Kind, Row, Status, pairs};
+use crate::Millis;
+use crate::observed::Observed;
+
+const DAY: i64 = 86_400;
+
+pub(super) fn rows(observed: &Observed, outage: bool, now: Millis) -> Vec<Row> {
+    let Observed { topology, fleet, .. } = observed;
+    let ids: BTreeSet<_> =
+        topology.machines.keys().chain(fleet.machines.keys()).chain(fleet.joined.keys()).collect();
+    let row = |id: &String| {
+        let (known, record, joined) =
+            (topology.machines.get(id), fleet.machines.get(id), fleet.joined.get(id));
+        let is_member = known.is_none_or(|it| it.is_member);
+        let validity = joined.map(|it| it.valid_until - now / 1000);
+        let absence = absence(observed, id, is_member, outage);
+        let is_absent = absence.is_some();
+        let mut status = absence.unwrap_or_else(|| condition(observed, id));
+        if validity.is_some_and(|seconds| seconds < 0) && status.health < Health::Failed {
+            status = Status::new(Health::Failed, "expired")
+                .because("Its certificate has expired.")
+                .next("Members refuse its new connections. `rmachine regenerate-certs` issues another.");
+        }
+        Row::new(Kind::Machine, id, observed.name_of(id), status)
+            .fact("Address", record.map_or("", |it| &it.public_ip))
+            .fact("Role", record.map_or("", |it| if it.signs { "manager" } else { "worker" }))
+            .fact("Driver", known.map_or("", |it| &it.driver))
+            .fact("Metadata", record.map(|it| pairs(&it.metadata)).unwrap_or_default())
+            .fact(
+                "Certificate",
+                validity.map(|it| format!("{} days left", it.max(0) / DAY)).unwrap_or_default(),
+            )
+            .fact("Version", record.map_or("", |it| &it.version))
+            .with_trait("member", is_member)
+            .with_trait("absent", is_absent)
+            .with_trait("draining", fleet.draining.contains(id))
+            .with_trait("console", known.is_some_and(|it| it.console.is_some()))
+    };
+    ids.into_iter().map(row).collect()
+}
+
+/// Why a machine, or one of its daemons, is out of reach.
+fn absence(observed: &Observed, id: &str, is_member: bool, outage: bool) -> Option<Status> {
+    let (fleet, engine) = (&observed.fleet, observed.engines.get(id));
+    let last_seen = engine.and_then(|it| it.last_seen);
+    if let Some(diagnosis) = engine.and_then(|it| it.diagnosis.clone()) {
+        return Some(diagnosis.since(last_seen));
+    }
+    let connected = engine.is_some_and(|it| it.connected);
+    if is_member && fleet.loaded && !fleet.is_registered(id) {
+        let reason = if connected {
+            "Its engine answers, but its fleetd does not report to the cluster."
+        } else {
+            "It has stopped reporting to the cluster."
+        };
+        let status = Status::new(Health::Failed, "lost").because(reason);
+        let status = status
+            .next("Its units and tasks move to machines that fit. It rejoins by itself when it is back.");
+        return Some(status.since(last_seen.or(fleet.lost.get(id).copied())));
+    }
+    let has_engine =
+        last_seen.is_some() || observed.topology.machines.get(id).is_some_and(|it| it.probe.is_some());
+    if let Some(error) = engine.and_then(|it| it.error.as_ref()).filter(|_| has_engine) {
+        let next = if is_member && !outage {
+            "If it stops reporting to the cluster too, its units and tasks move."
+        } else {
+            "The dashboard keeps trying to connect."
+        };
+        let status = Status::new(Health::Failed, "unreachable")
+            .because(format!("Its engine does not answer: {error}"));
+        return Some(status.next(next).since(last_seen));
+    }
+    match (connected, fleet.is_registered(id)) {
+        (false, false) => Some(Status::new(Health::Stale, "unknown")),
+        (false, true) if outage => Some(condition(observed, id).stale("the store")),
+        _ => None,
+    }
+}
+
+fn condition(observed: &Observed, id: &str) -> Status {
+    // For a member, the row of the store says this.
+    if observed.engines.get(id).is_some_and(|it| it.swarm_failed == Some(true))
+        && !observed.fleet.is_registered(id)
+    {
+        Status::new(Health::Failed, "no swarm")
+            .because("It is a swarm manager, but cannot read the swarm's state.")
+            .next("Tasks keep running. Services are managed again once most managers are back.")
+    } else if let Some(percent) = observed.full_disks.get(id) {
+        Status::new(Health::Warning, "low on disk")
+            .because(format!("Its disk is {percent}% full."))
+            .next("Pulls and writes fail when it is full. `docker system prune` frees space.")
+    } else if observed.fleet.draining.contains(id) {
+        Status::new(Health::Idle, "drained").because("It gets no units until it is undrained.")
+    } else {
+        Status::new(Health::Ok, "running")
+    }
+}

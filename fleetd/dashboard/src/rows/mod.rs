@@ -1,0 +1,197 @@
+//! Decides for everything observed whether it is as desired, why not, and what happens next. Pure functions.
+
+mod containers;
+mod machines;
+mod services;
+mod store;
+#[cfg(test)]
+mod tests;
+mod units;
+
+use fleet_api::autoscale::Autoscaler;
+use serde::Serialize;
+
+use crate::Millis;
+use crate::observed::Observed;
+
+/// How far something is from its desired state, best first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Health {
+    /// It does not run, and is not meant to.
+    Idle,
+    /// It runs.
+    Ok,
+    /// Its source does not answer; the state is the last one known.
+    Stale,
+    /// It is on its way, or will soon be in trouble. Needs attention.
+    Warning,
+    /// It is not as desired. Needs attention.
+    Failed,
+}
+
+/// A state with its explanation. The page shows text between backticks as code.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Status {
+    pub(crate) health: Health,
+    pub(crate) state: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    reason: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    next: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) since: Option<Millis>,
+}
+
+impl Status {
+    /// `state` is a word or two in lower case.
+    pub fn new(health: Health, state: impl Into<String>) -> Self {
+        Self { health, state: state.into(), reason: String::new(), next: String::new(), since: None }
+    }
+
+    /// Adds why it is so.
+    #[must_use]
+    pub fn because(self, reason: impl Into<String>) -> Self {
+        Self { reason: reason.into(), ..self }
+    }
+
+    /// Adds what happens next, or what the user can do.
+    #[must_use]
+    pub fn next(self, next: impl Into<String>) -> Self {
+        Self { next: next.into(), ..self }
+    }
+
+    pub(crate) fn since(self, time: Option<Millis>) -> Self {
+        Self { since: time.filter(|&time| time > 0), ..self }
+    }
+
+    fn stale(self, source: &str) -> Self {
+        Self::new(Health::Stale, self.state).because(format!("Last known state: {source} does not answer."))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+#[serde(into = "&str")]
+pub(crate) enum Kind {
+    Machine,
+    Unit,
+    Container,
+    Service,
+    Stack,
+    Store,
+    Member,
+}
+
+impl From<Kind> for &str {
+    fn from(kind: Kind) -> Self {
+        match kind {
+            Kind::Machine => "machine",
+            Kind::Unit => "unit",
+            Kind::Container => "container",
+            Kind::Service => "service",
+            Kind::Stack => "stack",
+            Kind::Store => "store",
+            Kind::Member => "member",
+        }
+    }
+}
+
+/// One thing on the page.
+#[derive(Debug, PartialEq, Serialize)]
+pub(crate) struct Row {
+    /// `KIND/KEY`; the key ends with what the thing's own API calls it.
+    pub(crate) id: String,
+    pub(crate) kind: Kind,
+    pub(crate) name: String,
+    #[serde(flatten)]
+    pub(crate) status: Status,
+    /// The ids of its machines, the one in the worst state first; of a service, the manager to query.
+    pub(crate) on: Vec<String>,
+    /// The id of the row that it is a part of.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    parent: Option<String>,
+    /// Labelled values for the panel and for columns.
+    facts: Vec<(&'static str, String)>,
+    /// What decides the tabs and commands of its panel.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    traits: Vec<&'static str>,
+    /// What its autoscaler did.
+    #[serde(skip)]
+    pub(crate) steps: Vec<Status>,
+}
+
+impl Row {
+    pub(crate) fn new(kind: Kind, key: &str, name: &str, status: Status) -> Self {
+        let (on, parent, facts, traits, steps) = Default::default();
+        Self {
+            id: [kind.into(), key].join("/"),
+            kind,
+            name: name.to_owned(),
+            status,
+            on,
+            parent,
+            facts,
+            traits,
+            steps,
+        }
+    }
+
+    /// Empty values are left out.
+    fn fact(mut self, label: &'static str, value: impl Into<String>) -> Self {
+        self.facts.extend(Some((label, value.into())).filter(|(_, value)| !value.is_empty()));
+        self
+    }
+
+    fn with_trait(mut self, name: &'static str, applies: bool) -> Self {
+        self.traits.extend(applies.then_some(name));
+        self
+    }
+
+    fn autoscaled(mut self, autoscalers: &[Autoscaler]) -> Self {
+        let Some(autoscaler) = autoscalers.iter().find(|it| it.name == self.name) else { return self };
+        if !autoscaler.problem.is_empty() && self.status.health < Health::Warning {
+            self.status = Status::new(Health::Warning, "not scaling")
+                .because(&autoscaler.problem)
+                .next("The autoscaler keeps trying.");
+        }
+        self.steps.extend(autoscaler.steps.iter().map(|step| {
+            let status = Status::new(Health::Ok, format!("scaled {} → {}", step.from, step.to));
+            status.because(&step.reason).since(Some(step.time as Millis * 1000))
+        }));
+        self.fact("Autoscaling", pairs(&autoscaler.policy))
+    }
+}
+
+/// What concerns the whole page.
+#[derive(Default, Serialize)]
+pub(crate) struct Summary {
+    /// Empty on a member, `None` without a cluster.
+    pub(crate) cluster: Option<String>,
+    pub(crate) notice: String,
+    /// Every source has answered or failed: before that the page does not claim that all is well.
+    pub(crate) complete: bool,
+}
+
+pub(crate) fn derive(observed: &Observed, now: Millis) -> (Summary, Vec<Row>) {
+    let mut rows = store::rows(observed);
+    let outage = store::outage(observed).is_some();
+    rows.extend(machines::rows(observed, outage, now));
+    rows.extend(units::rows(observed, outage));
+    rows.extend(containers::rows(observed));
+    rows.extend(services::rows(observed));
+    let cluster = observed.topology.cluster.as_ref().map(|cluster| cluster.name.clone());
+    let complete = observed
+        .engines
+        .values()
+        .all(|engine| engine.connected && engine.swarm_failed.is_some() || engine.error.is_some())
+        && (cluster.is_none() || outage || observed.fleet.loaded && observed.store_members.is_some());
+    (Summary { cluster, notice: observed.topology.notice.clone(), complete }, rows)
+}
+
+fn pairs<'a>(map: impl IntoIterator<Item = (&'a String, &'a String)>) -> String {
+    map.into_iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(", ")
+}
+
+fn millis(time: swarm_api::Timestamp) -> Option<Millis> {
+    Some(time.0 / 1_000_000)
+}

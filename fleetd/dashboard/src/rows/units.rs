@@ -1,0 +1,128 @@
+//! Fleet's units. The panel adds the longer answer of `fleetctl why`, which costs a read of the whole registry.
+
+use fleet_core::{Machine, UnitSpec, runs_global};
+use fleet_registry::StateRecord;
+use fleet_unit::{TargetState, UnitName};
+
+use super::{Health, Kind, Row, Status};
+use crate::observed::Observed;
+
+/// In a larger cluster obstacles are counted and not listed by machine.
+const MAX_NAMED: usize = 6;
+/// How many pairs of a waiting unit and a machine are examined for one board.
+const MAX_CHECKS: usize = 100_000;
+
+pub(super) fn rows(observed: &Observed, outage: bool) -> Vec<Row> {
+    let fleet = &observed.fleet;
+    let mut explanations = MAX_CHECKS / fleet.machines.len().max(1);
+    let row = |(name, description): (&UnitName, &String)| {
+        let spec = fleet.index.unit(name);
+        let (status, on) = match spec {
+            _ if name.is_template() => (Status::new(Health::Idle, "template"), Vec::new()),
+            Some(spec) => placed(observed, spec)
+                .unwrap_or_else(|| (unplaced(observed, spec, &mut explanations), Vec::new())),
+            None => {
+                let status =
+                    Status::new(Health::Failed, "invalid").because("Its `[X-Fleet]` section is not valid.");
+                (status.next("`fleetctl verify` shows the mistake in its file."), Vec::new())
+            }
+        };
+        let status = if outage { status.stale("the store") } else { status };
+        let parent = name.template().filter(|it| it != name).map(|template| format!("unit/{template}"));
+        Row { on, parent, ..Row::new(Kind::Unit, name.as_str(), name.as_str(), status) }
+            .fact("Description", description)
+            .fact("Desired state", spec.map(|it| it.target.to_string()).unwrap_or_default())
+            .autoscaled(&observed.autoscalers)
+    };
+    fleet.units.iter().map(row).collect()
+}
+
+/// The worst state of a unit, and its machines.
+fn placed(observed: &Observed, spec: &UnitSpec) -> Option<(Status, Vec<String>)> {
+    let fleet = &observed.fleet;
+    let states = fleet.states.get(&spec.name);
+    let machines = match fleet.schedule.get(&spec.name) {
+        Some(machine) => vec![machine],
+        None => states?.keys().collect(),
+    };
+    let status = |id: &String| match states.and_then(|states| states.get(id)) {
+        Some(state) if observed.engines.get(id).is_some_and(|engine| engine.diagnosis.is_some()) => {
+            reported(state, spec.target).stale(observed.name_of(id))
+        }
+        Some(state) => reported(state, spec.target),
+        None if fleet.is_registered(id) => Status::new(Health::Warning, "scheduled")
+            .because(format!("{} has not loaded it yet.", observed.name_of(id)))
+            .next("It is loaded as soon as no other machine runs it."),
+        None => Status::new(Health::Failed, "lost")
+            .because(format!("Its machine {} is lost.", observed.name_of(id)))
+            .next("The scheduler moves it to a machine that fits."),
+    };
+    let mut all: Vec<_> = machines.into_iter().map(|id| (status(id), id.clone())).collect();
+    all.sort_by_key(|(status, _)| std::cmp::Reverse(status.health));
+    let (statuses, on): (Vec<_>, _) = all.into_iter().unzip();
+    Some((statuses.into_iter().next()?, on))
+}
+
+pub(super) fn reported(state: &StateRecord, target: TargetState) -> Status {
+    const STAYS: &str = "It is not restarted automatically. Fix the cause, then restart it.";
+    let reason = if state.reason.is_empty() { "Its log may show why." } else { &state.reason };
+    let failed = |word| Status::new(Health::Failed, word).because(reason);
+    let starting =
+        |why: &str| Status::new(Health::Warning, "starting").because(why).next("It runs once that is done.");
+    let status = match state.active.as_str() {
+        "deactivating" => Status::new(Health::Warning, "stopping")
+            .because("Its processes have not ended yet.")
+            .next("They are killed after `TimeoutStopSec=`."),
+        _ if !state.launched && target == TargetState::Launched => {
+            starting("Its machine is about to start it.")
+        }
+        _ if !state.launched => Status::new(Health::Idle, "stopped"),
+        _ if !["loaded", "merged", "stub", ""].contains(&state.load.as_str()) => {
+            failed(state.load.as_str()).next(STAYS)
+        }
+        "failed" => failed("failed").next(STAYS),
+        "activating" if state.sub.starts_with("auto-restart") => {
+            failed("restarting").next("It is started again after `RestartSec=`.")
+        }
+        "activating" if state.sub == "start-pre" => starting("An `ExecStartPre=` command is still running."),
+        "activating" => starting("It has not finished starting."),
+        _ if state.waits => starting("It waits for the units that it needs to start."),
+        "inactive" if state.reason.is_empty() || state.reason.to_lowercase().contains("condition") => {
+            Status::new(Health::Idle, "finished").because(&state.reason)
+        }
+        "inactive" => failed("not started").next(STAYS),
+        _ if state.sub == "running" => Status::new(Health::Ok, "running"),
+        other => Status::new(Health::Ok, other),
+    };
+    status.since((state.since / 1000).try_into().ok())
+}
+
+fn unplaced(observed: &Observed, spec: &UnitSpec, explanations: &mut usize) -> Status {
+    if spec.target == TargetState::Inactive {
+        return Status::new(Health::Idle, "inactive");
+    }
+    let index = &observed.fleet.index;
+    let explanation = (*explanations > 0).then(|| index.explain(&spec.name)).flatten();
+    *explanations = explanations.saturating_sub(1);
+    let Some(explanation) = explanation.filter(|it| it.eligible == 0) else {
+        return Status::new(Health::Warning, "waiting")
+            .because("It has no machine yet.")
+            .next("The scheduler places it as soon as a machine has room.");
+    };
+    let obstacle = |machine: &Machine| {
+        let sentence = runs_global(index, spec, &machine.id).err()?.to_string();
+        Some(format!("{} {}", observed.name_of(&machine.id.0), sentence.strip_prefix("its machine ")?))
+    };
+    let named =
+        (1..=MAX_NAMED).contains(&explanation.machines).then(|| index.machines().map(obstacle).collect());
+    let reason = named.flatten().map_or_else(
+        || explanation.counts(),
+        |mut all: Vec<String>| {
+            all.sort();
+            all.join("; ")
+        },
+    );
+    Status::new(Health::Failed, "unschedulable")
+        .because(format!("No machine fits: {reason}."))
+        .next("It starts as soon as a machine fits.")
+}

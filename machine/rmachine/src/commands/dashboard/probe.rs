@@ -1,0 +1,101 @@
+//! Why a machine's engine does not answer, from its driver and from what the machine itself last reported.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dashboard::{Health, Probe, Status};
+use hostos_api::Report;
+use machine_core::files;
+use machine_store::Store;
+use machine_types::{MachineName, State};
+
+use crate::failure::Failure;
+use crate::machine::Machine;
+use crate::{diagnosis, engine};
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) fn of(store: Store, name: MachineName, is_member: bool) -> Probe {
+    Arc::new(move || {
+        examine(&store, &name, is_member).unwrap_or_else(|failure| {
+            Some(Status::new(Health::Failed, "error").because(failure.message).next(failure.hint))
+        })
+    })
+}
+
+fn examine(store: &Store, name: &MachineName, is_member: bool) -> Result<Option<Status>, Failure> {
+    if store.is_locked(name) {
+        return Ok(Some(
+            Status::new(Health::Warning, "changing").because("An rmachine command is working on it."),
+        ));
+    }
+    let machine = Machine::in_store(store, store.load(name)?)?;
+    let state = machine.state(TIMEOUT)?;
+    if state == State::Running {
+        return engine::client_config(&machine.place.dir).map(|_| None);
+    }
+    if let Some(problem) = diagnosis::lost_disk(&machine) {
+        return Err(Failure::new(problem));
+    }
+    let log = std::fs::read_to_string(machine.place.dir.join(files::REPORT)).unwrap_or_default();
+    let reports: Vec<_> = log.lines().filter_map(Report::from_line).collect();
+    Ok(Some(judge(name, state, &reports, is_member)))
+}
+
+fn judge(name: &MachineName, state: State, reports: &[Report], is_member: bool) -> Status {
+    let status = |health| Status::new(health, state.to_string().to_lowercase());
+    let (mut warning, mut shut_down) = (String::new(), reports.is_empty());
+    for report in reports {
+        match report {
+            Report::Failed(failure) if matches!(state, State::Error | State::Stopped) => {
+                return status(Health::Failed).because(&failure.message).next(&failure.hint);
+            }
+            Report::Warning { message } => warning = format!(" Its last warning: {message}"),
+            other => shut_down = matches!(other, Report::Stopping { .. }),
+        }
+    }
+    // A cluster misses a member, however it was stopped.
+    let (off, effect) = if is_member {
+        (Health::Failed, "Its units and tasks move to machines that fit. ")
+    } else {
+        (Health::Idle, "")
+    };
+    let advice = |verb| format!("{effect}`rmachine {verb} {name}` brings it back.");
+    match state {
+        State::Stopped if !shut_down => status(Health::Failed)
+            .because(format!("It went off without shutting down.{warning}"))
+            .next(advice("start")),
+        State::Stopped | State::Saved => status(off).because("It was shut down.").next(advice("start")),
+        State::Paused => status(off).because("It was paused.").next(advice("resume")),
+        State::Starting | State::Running => {
+            status(Health::Warning).because(format!("It is not ready yet.{warning}"))
+        }
+        State::Stopping => status(Health::Warning).because("It is shutting down."),
+        State::Timeout => status(Health::Failed)
+            .because("Its driver did not answer in time.")
+            .next("The dashboard keeps trying."),
+        State::Error => status(Health::Failed)
+            .because("It failed, or was never finished.")
+            .next("`rmachine ls` shows more."),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_crash_and_a_failed_boot_need_attention_and_a_shutdown_does_not() {
+        let ready = r#"{"type":"ready","uptime_ms":1,"version":"1","addresses":[]}"#;
+        for (last, health, reason) in [
+            (r#"{"type":"stopping","reason":"poweroff"}"#, "idle", "shut down"),
+            (r#"{"type":"warning","message":"disk full"}"#, "failed", "disk full"),
+            (r#"{"type":"failed","stage":"ignition","message":"bad config"}"#, "failed", "bad config"),
+        ] {
+            let reports = [ready, last].map(|line| Report::from_line(line).unwrap());
+            let status =
+                serde_json::to_value(judge(&"a".parse().unwrap(), State::Stopped, &reports, false)).unwrap();
+            assert!(status["health"] == health && status["reason"].to_string().contains(reason), "{status}");
+        }
+    }
+}
