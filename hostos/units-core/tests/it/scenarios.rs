@@ -25,7 +25,9 @@ fn a_persistent_timer_makes_up_once_for_what_it_missed() {
         ("a.timer", "[Timer]\nOnCalendar=*-*-* 00:00 UTC\nPersistent=yes"),
         ("a.service", "[Service]\nType=oneshot\nExecStart=/say run"),
     ]);
-    for (command, span, runs) in [("start", 2 * DAY, 2), ("stop", 5 * DAY, 2), ("start", DAY / 1000, 3)] {
+    let moment = DAY / 1000;
+    let steps = [("start", 2 * DAY, 2), ("stop", 5 * DAY, 2), ("start", moment, 3), ("restart", moment, 3)];
+    for (command, span, runs) in steps {
         simulation.systemctl(&[command, "a.timer"]);
         simulation.sleep(span);
         assert_eq!(simulation.read(Path::new("/log")).lines().count(), runs);
