@@ -4,6 +4,7 @@
 
 mod activation;
 mod clients;
+mod compatibility;
 mod dial;
 mod engine;
 mod golden;

@@ -21,11 +21,12 @@ const FLAGS: &str = "--mtu 1400 --default-shm-size 8m --init --no-new-privileges
     --ip 127.0.0.1 --fixed-cidr 172.30.7.0/24 --host-gateway-ip 10.9.8.7 --default-ipc-mode shareable \
     --default-network-opt bridge=com.docker.network.driver.mtu=1300 --metrics-addr 127.0.0.1:9323 \
     --oom-score-adjust 5 --default-cgroupns-mode private --experimental \
-    --api-cors-header http://ui.test";
+    --api-cors-header http://ui.test --node-generic-resource gpu=a --node-generic-resource ssd=2";
 
 /// A line of shell, and what is among its output.
 const EFFECTS: &[(&str, &str)] = &[
     ("docker info -f '{{.Labels}}'", "[kind=test]"),
+("docker info -f '{{json .GenericResources}}'", r#"[{"NamedResourceSpec":{"Kind":"gpu","Value":"a"}},{"DiscreteResourceSpec":{"Kind":"ssd","Value":2}}]"#),
     ("docker info -f '{{.HTTPProxy}}'", "http://xxxxx:xxxxx@127.0.0.1:3128"),
     ("docker info -f '{{.SecurityOptions}}'", "name=no-new-privileges"),
     ("docker version -f '{{.Server.Experimental}}'", "true"),

@@ -1,0 +1,122 @@
+//! What users rely on and a transcript of dockerd 20.10 cannot hold: newer features, and the engine's own files.
+
+use crate::engine::Engine;
+use crate::killed::{eventually, set_up};
+
+/// Runs a line in the engine's directory, with the newest API version.
+fn run(engine: &Engine, line: &str) -> String {
+    engine.must(&format!("set -e; cd {}; unset DOCKER_API_VERSION; {line}", engine.dir.path().display()))
+}
+
+fn build(engine: &Engine, tag: &str, instructions: &str) {
+    run(
+        engine,
+        &format!(
+            "mkdir -p context; cd context; echo data >file; printf 'FROM busybox\n{instructions}' >Dockerfile; docker build -q -t {tag} ."
+        ),
+    );
+}
+
+#[test]
+fn recent_dockerfile_flags_take_effect() {
+    let Some(engine) = set_up(&["busybox"]) else { return };
+    let instructions = "COPY --link --chown=7 file /app/copied
+        ADD --link=true file /app/added
+        RUN mv /app /srv
+        HEALTHCHECK --interval=1h --start-period=1h --start-interval=50ms CMD ulimit -n";
+    build(&engine, "app", instructions);
+    run(&engine, "docker run -d --name app --ulimit nofile=777 app sleep 999");
+    assert_eq!(run(&engine, "docker exec app stat -c '%u %s' /srv/copied /srv/added"), "7 5\n0 5");
+    let inspect = |field: &str| run(&engine, &format!("docker inspect -f '{{{{{field}}}}}' app"));
+    assert_eq!(inspect(".Config.Healthcheck.StartInterval"), "50ms");
+    eventually("a probe passes", || inspect(".State.Health.Status") == "healthy");
+    assert_eq!(inspect("(index .State.Health.Log 0).Output"), "777", "probes have the container's limits");
+
+    for flag in ["COPY --exclude=x", "COPY --parents", "ADD --checksum=sha256:00"] {
+        let error = run(&engine, &format!("! printf 'FROM busybox\n{flag} a /b' | docker build -q - 2>&1"));
+        assert!(error.contains("requires BuildKit"), "{flag}: {error}");
+    }
+}
+
+#[test]
+fn monitoring_programs_find_layers_and_their_sizes() {
+    let Some(engine) = set_up(&["busybox"]) else { return };
+    build(&engine, "app", "COPY file /");
+    let sizes = run(
+        &engine,
+        "docker system df -v --format '{{range .Images}}{{.Repository}} {{println .UniqueSize}}{{end}}'",
+    );
+    assert!(sizes.lines().any(|line| line == "app 5B"), "{sizes}");
+
+    let id = run(&engine, "docker run -d --name app app sleep 999");
+    run(&engine, "docker exec app cp /file /written");
+    let mount_id = run(&engine, &format!("cat root/image/overlay2/layerdb/mounts/{id}/mount-id"));
+    assert_eq!(run(&engine, &format!("cat root/overlay2/{mount_id}/diff/written")), "data");
+    assert_eq!(run(&engine, "cat $(docker inspect -f '{{.GraphDriver.Data.MergedDir}}' app)/file"), "data");
+    // cAdvisor accepts three numbers and no more.
+    let version = run(&engine, "docker version -f '{{.Server.Version}}'");
+    assert_eq!(version.matches('.').count(), 2, "{version}");
+}
+
+#[test]
+fn the_name_of_an_exited_rm_container_is_free_at_once() {
+    let Some(engine) = set_up(&["busybox"]) else { return };
+    for _ in 0..6 {
+        // It may be gone before the client waits.
+        run(&engine, "docker run -d --rm --name job busybox true; docker wait job || true");
+    }
+}
+
+#[test]
+fn an_endpoint_has_its_sysctls_and_the_loopback_has_ipv6() {
+    let Some(engine) = set_up(&["busybox"]) else { return };
+    run(&engine, "docker network create app");
+    let option = "com.docker.network.endpoint.sysctls=net.ipv4.conf.IFNAME.arp_ignore=2";
+    run(
+        &engine,
+        &format!("docker run -d --name app --network name=app,driver-opt={option} busybox sleep 999"),
+    );
+    let read = |name| run(&engine, &format!("docker exec app cat /proc/sys/net/ipv4/conf/{name}/arp_ignore"));
+    assert_eq!(read("eth0"), "2");
+    run(
+        &engine,
+        &format!("docker network create late; docker network connect --driver-opt {option} late app"),
+    );
+    assert_eq!(read("eth1"), "2");
+    run(&engine, "docker restart -t 0 app");
+    assert_eq!([read("eth0"), read("eth1")], ["2", "2"]);
+    run(&engine, "docker exec app ping -6 -c1 -W5 localhost");
+}
+
+#[test]
+fn forwarding_is_on_at_the_first_response_and_a_foreign_dnat_keeps_the_source() {
+    let Some(mut engine) = set_up(&["busybox", "nft"]) else { return };
+    engine.kill();
+    engine.mounted("echo 0 >/proc/sys/net/ipv4/ip_forward");
+    engine.start_again().unwrap();
+    engine.mounted("grep 1 /proc/sys/net/ipv4/ip_forward");
+
+    run(&engine, "docker run -d --name web busybox httpd -f -v -p 0.0.0.0:80 -h /etc");
+    run(&engine, "docker run -d --name client busybox sleep 999");
+    engine.mounted(
+        "nft 'add table ip user; add chain ip user in { type nat hook prerouting priority -100; };
+        add rule ip user in ip daddr 10.96.0.1 dnat to 172.30.0.2'",
+    );
+    let fetch = "docker exec client timeout 5 wget -qO- http://10.96.0.1/hostname";
+    eventually("the server responds", || engine.shell(fetch).status.success());
+    eventually("it logs the client", || run(&engine, "docker logs web 2>&1").contains("172.30.0.3:"));
+}
+
+/// Exits with the result of `socketcall(SYS_SOCKET, {AF_INET, SOCK_STREAM, 0})`, as glibc calls it on i386.
+#[cfg(target_arch = "x86_64")]
+const SOCKETCALL: &str = ".globl _start; _start:
+    push $0; push $1; push $2; mov %esp, %ecx; mov $1, %ebx; mov $102, %eax; int $0x80
+    mov %eax, %ebx; mov $1, %eax; int $0x80";
+
+#[test]
+#[cfg(target_arch = "x86_64")]
+fn a_32_bit_program_gets_a_socket() {
+    let Some(engine) = set_up(&["busybox", "as", "ld"]) else { return };
+    run(&engine, &format!("echo '{SOCKETCALL}' | as --32 -o socket.o; ld -m elf_i386 -o socket socket.o"));
+    assert_eq!(run(&engine, "docker run -v $PWD/socket:/socket busybox /socket || echo $?"), "3");
+}
