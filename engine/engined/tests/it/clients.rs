@@ -19,7 +19,10 @@ fn clients() -> PathBuf {
 /// Debian's Python with the clients' packages; in the engine's network, so that bridges can be reached.
 fn python(engine: &Engine, packages: &Path) -> Command {
     let mut command = engine.inside("/usr/bin/python3");
-    command.env("PYTHONPATH", packages).env("PYTHONDONTWRITEBYTECODE", "1").args(["-W", "ignore"]);
+    command.env("PYTHONPATH", packages).args(["-W", "ignore"]);
+    // Unpacked packages have no bytecode, and compiling them is most of what a call of docker-compose costs.
+    let cache = Path::new(env!("CARGO_TARGET_TMPDIR")).join("pycache");
+    command.env("PYTHONPYCACHEPREFIX", cache).env_remove("PYTHONDONTWRITEBYTECODE");
     command
 }
 
@@ -183,10 +186,9 @@ fn compose_balances_by_links() {
     let Some((engine, packages)) = set_up() else { return };
     let project = Project { engine: &engine, packages, directory: clients().join("linked") };
     project.must(&["up", "-d"]);
-    let mut seen = std::collections::BTreeSet::new();
-    for _ in 0..60 {
-        seen.insert(project.shell("busybox wget -qO- http://127.0.0.1:8082/cgi-bin/next"));
-    }
+    let next = || project.shell("busybox wget -qO- http://127.0.0.1:8082/cgi-bin/next");
+    crate::killed::eventually("the balancer listens", || !next().is_empty());
+    let seen: std::collections::BTreeSet<_> = (0..60).map(|_| next()).collect();
     let seen: Vec<&str> = seen.iter().map(String::as_str).collect();
     assert_eq!(seen, ["web1", "web2", "web3"]);
     assert_eq!(project.must(&["up", "-d"]).matches("is up-to-date").count(), 4);

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use crate::engine::{self, Engine};
 use crate::normal::normalise;
@@ -20,9 +21,9 @@ pub(crate) struct Transcript {
 
 /// Of docker's client.
 pub(crate) const CLIENT: Transcript = Transcript { script: "script", expected: "expected", ours: "ours" };
-/// Of what moby's own suites ask of the client.
+/// Of what moby's own suites expect of the client.
 const SUITES: Transcript = Transcript { script: "suites", expected: "suites.expected", ours: "suites.ours" };
-/// Of what they ask about events, and about what becomes of a container.
+/// Of what they expect of events, and of a container's life cycle.
 const LIVES: Transcript = Transcript { script: "lives", expected: "lives.expected", ours: "lives.ours" };
 /// Of Dockerfiles and contexts.
 const BUILDS: Transcript = Transcript { script: "builds", expected: "builds.expected", ours: "builds.ours" };
@@ -31,6 +32,10 @@ const WIRE: Transcript = Transcript { script: "wire", expected: "wire.expected",
 
 /// It has at least so many lines.
 const LEAST: usize = 80;
+
+/// Commands that return before the container's program has acted. The next line may look at what it did.
+const ASYNCHRONOUS: [&str; 6] = ["run -d", "exec -d", " start ", " restart ", "/start", "kill"];
+const PAUSE: Duration = Duration::from_millis(100);
 
 /// How a line is performed.
 type Perform<'a> = &'a dyn Fn(&Engine, &str) -> String;
@@ -105,7 +110,14 @@ pub(crate) fn run_all(
     let engine = Engine::start(program).expect("the engine starts");
     engine.import_busybox().expect("busybox is imported");
     let steps = script(transcript.script).into_iter().filter(|step| !skip(&step.line));
-    steps.map(|step| (perform(&engine, &step.line), step)).map(|(outcome, step)| (step, outcome)).collect()
+    let run = |step: Step| {
+        let outcome = perform(&engine, &step.line);
+        if ASYNCHRONOUS.iter().any(|command| step.line.contains(command)) {
+            std::thread::sleep(PAUSE);
+        }
+        (step, outcome)
+    };
+    steps.map(run).collect()
 }
 
 /// What each line of a script is to print, in their order.

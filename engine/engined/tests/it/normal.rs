@@ -1,9 +1,11 @@
 //! Taking out of a transcript what is different each time: ids, times, random names, paths.
 
+use std::sync::LazyLock;
+
 use regex::Regex;
 
-/// Replaces what differs from run to run.
-pub(crate) fn normalise(text: &str, dir: &str) -> String {
+/// Compiled once: in a debug build that takes longer than most commands of a transcript.
+static RULES: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
     let rules = [
         (r"time=\S+ level", "time=T level"),
         (r"\b[0-9a-f]{64}\b", "ID64"),
@@ -16,9 +18,14 @@ pub(crate) fn normalise(text: &str, dir: &str) -> String {
         (r"  +", "  "),
         (r"Total reclaimed space: .*", "Total reclaimed space: N"),
     ];
+    rules.map(|(pattern, with)| (Regex::new(pattern).expect("a pattern of ours"), with)).into()
+});
+
+/// Replaces what differs from run to run.
+pub(crate) fn normalise(text: &str, dir: &str) -> String {
     let mut text = text.replace(dir, "DIR");
-    for (pattern, with) in rules {
-        text = Regex::new(pattern).expect("a pattern of ours").replace_all(&text, with).into_owned();
+    for (pattern, with) in RULES.iter() {
+        text = pattern.replace_all(&text, *with).into_owned();
     }
     text
 }
