@@ -101,7 +101,7 @@ def frames(data):
 
 
 def archive(files):
-    """A tar of name → bytes, or of name → None for a folder."""
+    """A tar of name → bytes, or of name → None for a directory."""
     out = io.BytesIO()
     with tarfile.open(fileobj=out, mode="w") as tar:
         for name, data in files.items():

@@ -15,8 +15,8 @@ from harness import EngineTest, archive
 
 
 def evil(canary):
-    """Archives that try to write to the canary's folder."""
-    folder, inside = os.path.dirname(canary), os.path.relpath(canary, "/")
+    """Archives that try to write to the canary's directory."""
+    directory, inside = os.path.dirname(canary), os.path.relpath(canary, "/")
     up = "../" * 30
 
     def tar(*entries):
@@ -34,14 +34,14 @@ def evil(canary):
     return {
         "dots": tar((up + inside, file, "")),
         "absolute": tar((canary, file, "")),
-        "link then file": tar(("l", soft, folder), ("l/canary", file, "")),
-        "relative link then file": tar(("a/l", soft, up + os.path.relpath(folder, "/")), ("a/l/canary", file, "")),
+        "link then file": tar(("l", soft, directory), ("l/canary", file, "")),
+        "relative link then file": tar(("a/l", soft, up + os.path.relpath(directory, "/")), ("a/l/canary", file, "")),
         "link to the file": tar(("f", soft, canary), ("f", file, "")),
         "hard link": tar(("h", hard, canary), ("h", file, "")),
         "hard link by dots": tar(("h", hard, up + inside), ("h", file, "")),
-        "whiteout by dots": tar((up + os.path.relpath(folder, "/") + "/.wh.canary", file, "")),
-        "whiteout through a link": tar(("l", soft, folder), ("l/.wh.canary", file, "")),
-        "opaque through a link": tar(("l", soft, folder), ("l/.wh..wh..opq", file, "")),
+        "whiteout by dots": tar((up + os.path.relpath(directory, "/") + "/.wh.canary", file, "")),
+        "whiteout through a link": tar(("l", soft, directory), ("l/.wh.canary", file, "")),
+        "opaque through a link": tar(("l", soft, directory), ("l/.wh..wh..opq", file, "")),
         "whiteout of dots": tar((".wh...", file, ""), (".wh..", file, "")),
     }
 
@@ -49,9 +49,9 @@ def evil(canary):
 class Archives(EngineTest):
     def setUp(self):
         super().setUp()
-        folder = tempfile.TemporaryDirectory()
-        self.addCleanup(folder.cleanup)
-        self.canary = os.path.join(folder.name, "canary")
+        directory = tempfile.TemporaryDirectory()
+        self.addCleanup(directory.cleanup)
+        self.canary = os.path.join(directory.name, "canary")
         with open(self.canary, "w") as file:
             file.write("alive")
 
@@ -67,7 +67,7 @@ class Archives(EngineTest):
                 try:
                     road(data)
                 except (docker.errors.APIError, docker.errors.ImageLoadError):
-                    # A refusal is as good.
+                    # An error is as good.
                     pass
                 self.unharmed()
 
@@ -119,9 +119,9 @@ class Archives(EngineTest):
             link = tarfile.TarInfo("l")
             link.type, link.linkname = tarfile.SYMTYPE, self.canary
             tar.addfile(link)
-        told = list(self.api.build(fileobj=io.BytesIO(out.getvalue()), custom_context=True, decode=True, rm=True))
-        self.assertNotIn("alive", str(told))
-        self.assertIn("error", told[-1])
+        reported = list(self.api.build(fileobj=io.BytesIO(out.getvalue()), custom_context=True, decode=True, rm=True))
+        self.assertNotIn("alive", str(reported))
+        self.assertIn("error", reported[-1])
 
     def test_a_bomb_takes_no_memory_and_no_room(self):
         entry = tarfile.TarInfo("zeros")
@@ -142,10 +142,10 @@ class Archives(EngineTest):
         line = next(line for line in page.splitlines() if line.startswith("process_resident_memory_bytes "))
         return int(line.split()[1])
 
-    def test_copies_survive_exchanged_folders(self):
-        folder = os.path.dirname(self.canary)
+    def test_copies_survive_exchanged_directories(self):
+        directory = os.path.dirname(self.canary)
         script = "mkdir /real; touch /real/canary; while :; do " \
-                 f"ln -sfn {folder} /x 2>/dev/null; rm -f /x; mv /real /x 2>/dev/null; mv /x /real 2>/dev/null; done"
+                 f"ln -sfn {directory} /x 2>/dev/null; rm -f /x; mv /real /x 2>/dev/null; mv /x /real 2>/dev/null; done"
         made = self.start(["sh", "-c", script])
         end, data = time.monotonic() + 3, archive({"canary": b"overwritten"})
         seen = []

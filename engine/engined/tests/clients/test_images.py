@@ -60,33 +60,33 @@ class Images(EngineTest):
 
 class Build(EngineTest):
     def build(self, text, files=None, **more):
-        """What was told, as one text, and the last object."""
+        """The output, as one text, and the last object."""
         context = archive({"Dockerfile": text.encode(), **(files or {})})
-        told = list(
+        reported = list(
             self.api.build(fileobj=io.BytesIO(context), custom_context=True, decode=True, rm=True, **more)
         )
-        return "".join(piece.get("stream", "") for piece in told), told[-1]
+        return "".join(piece.get("stream", "") for piece in reported), reported[-1]
 
     def test_steps_and_cache(self):
         text = "FROM busybox\nARG WHO\nRUN echo hi $WHO; echo err >&2\nCOPY f /d/\nLABEL a=b\n"
         more = dict(files={"f": b"x"}, tag="sdk-build", buildargs={"WHO": "you"}, labels={"l": "v"})
         self.addCleanup(self.api.remove_image, "sdk-build", force=True)
-        told, last = self.build(text, nocache=True, **more)
+        reported, last = self.build(text, nocache=True, **more)
         for expected in ("Step 1/6 : FROM busybox\n", "hi you\n", "\x1b[91merr\n\x1b[0m", " ---> Running in "):
-            self.assertIn(expected, told)
+            self.assertIn(expected, reported)
         self.assertEqual(last["stream"], "Successfully tagged sdk-build:latest\n")
         self.assertEqual(self.api.inspect_image("sdk-build")["Config"]["Labels"], {"a": "b", "l": "v"})
-        told, _ = self.build(text, **more)
-        self.assertEqual(told.count(" ---> Using cache\n"), 5)
+        reported, _ = self.build(text, **more)
+        self.assertEqual(reported.count(" ---> Using cache\n"), 5)
 
     def test_only_named_images_are_cache_when_some_are_named(self):
         text = "FROM busybox\nENV A=b\nRUN touch /cachefrom\n"
         self.build(text, tag="sdk-cache")
         self.addCleanup(self.api.remove_image, "sdk-cache", force=True)
-        told, _ = self.build(text, cache_from=["sdk-cache"])
-        self.assertEqual(told.count("Using cache"), 2)
-        told, _ = self.build(text, cache_from=["nosuchimage"])
-        self.assertEqual(told.count("Using cache"), 0)
+        reported, _ = self.build(text, cache_from=["sdk-cache"])
+        self.assertEqual(reported.count("Using cache"), 2)
+        reported, _ = self.build(text, cache_from=["nosuchimage"])
+        self.assertEqual(reported.count("Using cache"), 0)
 
     def test_failures(self):
         _, last = self.build("FROM busybox\nRUN exit 5\n", nocache=True)
@@ -100,10 +100,10 @@ class Build(EngineTest):
         self.refused(400, "unknown operating system or architecture", self.build, "FROM busybox\n", platform="foobar")
 
     def test_networks_and_hosts_of_steps(self):
-        told, _ = self.build("FROM busybox\nRUN cat /etc/hosts\n", extra_hosts={"hello.test": "127.0.0.9"}, nocache=True)
-        self.assertIn("127.0.0.9\thello.test", told)
-        told, _ = self.build("FROM busybox\nRUN ls /sys/class/net\n", network_mode="none", nocache=True)
-        self.assertNotIn("eth0", told)
+        reported, _ = self.build("FROM busybox\nRUN cat /etc/hosts\n", extra_hosts={"hello.test": "127.0.0.9"}, nocache=True)
+        self.assertIn("127.0.0.9\thello.test", reported)
+        reported, _ = self.build("FROM busybox\nRUN ls /sys/class/net\n", network_mode="none", nocache=True)
+        self.assertNotIn("eth0", reported)
 
     def test_add_of_urls(self):
         """The engine runs where the test runs, so it can reach the test's server."""
@@ -124,8 +124,8 @@ class Build(EngineTest):
         self.addCleanup(server.shutdown)
         base = f"http://127.0.0.1:{server.server_port}"
         text = f"FROM busybox\nADD {base}/a.txt /d/\nRUN cat /d/a.txt; stat -c '%a %Y' /d/a.txt\n"
-        told, _ = self.build(text, nocache=True)
-        self.assertIn("fetched\n600 1000000000\n", told)
+        reported, _ = self.build(text, nocache=True)
+        self.assertIn("fetched\n600 1000000000\n", reported)
         _, last = self.build(f"FROM busybox\nADD {base}/missing /d/\n")
         self.assertIn(f"ADD failed: failed to GET {base}/missing with status 404 Not Found: not here", last["error"])
         _, last = self.build(f"FROM busybox\nADD {base}/ /d/\n")
@@ -186,7 +186,7 @@ class Copies(EngineTest):
         self.eventually("linked", lambda: self.api.diff(made) is not None and put(made, "/v", file))
         self.refused(403, "container rootfs is marked read-only", put, made, "/v/out", file)
 
-    def test_refusals(self):
+    def test_errors(self):
         made = self.create("true", host_config=self.host(binds=["/tmp:/ro:ro"]))
         put, file = self.api.put_archive, archive({"f": b"x"})
         self.refused(404, "Could not find the file /nope in container", put, made, "/nope", file)

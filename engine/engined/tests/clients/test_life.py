@@ -77,8 +77,8 @@ class Life(EngineTest):
 
     def test_updates_that_contradict(self):
         made = self.create("true", host_config=self.host(nano_cpus=500_000_000))
-        told = "CPU Period cannot be updated as NanoCPUs has already been set"
-        self.refused(409, told, self.api.update_container, made, cpu_period=100000)
+        reported = "CPU Period cannot be updated as NanoCPUs has already been set"
+        self.refused(409, reported, self.api.update_container, made, cpu_period=100000)
 
     def test_top_and_stats(self):
         made = self.start("sleep 60")
@@ -158,17 +158,17 @@ class Limits(EngineTest):
         script = ["sh", "-c", "cp /bin/busybox /t/ && /t/busybox true; echo $?"]
         self.assertEqual(self.run_to_end(script, host_config=mount(["exec"]))[1], "0\n")
         self.assertIn("126", self.run_to_end(script, host_config=mount(["noexec"]))[1])
-        told = 'invalid mount config for type "tmpfs": invalid option: uid'
-        self.refused(400, told, self.create, "true", host_config=mount(["uid", "5"]))
+        reported = 'invalid mount config for type "tmpfs": invalid option: uid'
+        self.refused(400, reported, self.create, "true", host_config=mount(["uid", "5"]))
 
-    def test_out_of_memory_is_told(self):
+    def test_out_of_memory_is_reported(self):
         host = self.host(mem_limit="16m", memswap_limit="16m")
         made = self.start(["sh", "-c", "tail /dev/zero"], host_config=host)
         self.assertEqual(self.api.wait(made)["StatusCode"], 137)
         self.assertTrue(self.state(made)["OOMKilled"])
 
 
-class Refusals(EngineTest):
+class Errors(EngineTest):
     def test_at_create(self):
         create, host = self.create, self.host
         cases = [
@@ -208,9 +208,9 @@ class Refusals(EngineTest):
         missing = self.create("nosuchprogram")
         self.refused(400, "executable file not found in $PATH", self.api.start, missing)
         self.assertEqual(self.state(missing)["ExitCode"], 127)
-        folder = self.create(["/etc"])
-        self.refused(400, "exec: \"/etc\"", self.api.start, folder)
-        self.assertEqual(self.state(folder)["ExitCode"], 126)
+        directory = self.create(["/etc"])
+        self.refused(400, "exec: \"/etc\"", self.api.start, directory)
+        self.assertEqual(self.state(directory)["ExitCode"], 126)
 
     def test_run_raises_what_the_sdk_promises(self):
         with self.assertRaises(docker.errors.ContainerError) as caught:

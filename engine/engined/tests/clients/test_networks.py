@@ -48,11 +48,11 @@ class Networks(EngineTest):
         self.remove(one)
         self.remove(two)
 
-    def test_only_what_is_asked_for_and_by_any_name(self):
+    def test_only_what_is_requested_and_by_any_name(self):
         network = self.network("sdk-own")
         endpoint = self.api.create_endpoint_config(aliases=["al"])
-        asked = self.api.create_networking_config({"sdk-own": endpoint})
-        made = self.start("sleep 99", hostname="myhost", networking_config=asked)
+        requested = self.api.create_networking_config({"sdk-own": endpoint})
+        made = self.start("sleep 99", hostname="myhost", networking_config=requested)
         shown = lambda version: self.api.get(f"{self.api.base_url}/v{version}/containers/{made}/json").json()
         networks = shown("1.43")["NetworkSettings"]["Networks"]
         self.assertEqual((list(networks), networks["sdk-own"]["Aliases"]), (["sdk-own"], ["al", made[:12]]))
@@ -65,7 +65,7 @@ class Networks(EngineTest):
         self.remove(made)
         self.remove(other)
 
-    def test_refusals(self):
+    def test_errors(self):
         self.network("sdk-taken")
         create = self.api.create_network
         driver = IPAMConfig(driver="nope")
@@ -128,8 +128,8 @@ class Links(EngineTest):
     def test_a_link_wants_its_end_to_run(self):
         child = self.create("sleep 99", name="link-down")
         parent = self.create("true", name="link-up", host_config=self.host(links={"link-down": "x"}))
-        told = "Cannot link to a non running container: /link-down AS /link-up/x"
-        self.refused(500, told, self.api.start, parent)
+        reported = "Cannot link to a non running container: /link-down AS /link-up/x"
+        self.refused(500, reported, self.api.start, parent)
         self.remove(child)
         self.api.start(parent)
 

@@ -28,17 +28,17 @@ class Exec(EngineTest):
         pieces = self.exec(["sh", "-c", "echo a; sleep 0.2; echo b"], start=dict(stream=True))[0]
         self.assertEqual(b"".join(pieces), b"a\nb\n")
 
-    def test_output_that_was_not_asked_for_stays_away(self):
+    def test_output_that_was_not_requested_stays_away(self):
         both = ["sh", "-c", "echo o; echo e >&2; exit 3"]
         self.assertEqual(self.exec(both, stdout=False, stderr=False), (b"", 3))
         self.assertEqual(self.exec("echo t", stdout=False, stderr=False, tty=True), (b"", 0))
 
-    def test_user_folder_and_environment(self):
+    def test_user_directory_and_environment(self):
         script = ["sh", "-c", "echo $X $Y; id -u; pwd"]
         output, code = self.exec(script, environment={"Y": "2"}, user="nobody", workdir="/tmp")
         self.assertEqual((output, code), (b"1 2\n65534\n/tmp\n", 0))
 
-    def test_failures_are_told_in_the_stream(self):
+    def test_failures_are_reported_in_the_stream(self):
         output, code = self.exec("nosuchprogram")
         self.assertIn(b"executable file not found in $PATH", output)
         self.assertEqual(code, 127)
@@ -73,7 +73,7 @@ class Exec(EngineTest):
         self.refused(404, "No such exec instance", self.api.exec_inspect, waiting)
         self.refused(404, "No such exec instance", self.api.exec_start, waiting, detach=True)
 
-    def test_a_detached_one_can_be_asked_about(self):
+    def test_a_detached_one_can_be_inspected(self):
         session = self.api.exec_create(self.made, ["sh", "-c", "exit 5"])
         self.api.exec_start(session, detach=True)
         self.eventually("ended", lambda: self.api.exec_inspect(session)["ExitCode"] == 5)
@@ -151,7 +151,7 @@ class Attach(EngineTest):
 
 
 class Logs(EngineTest):
-    def test_what_is_asked_for(self):
+    def test_what_is_requested(self):
         made = self.start(["sh", "-c", "echo a; echo b; echo c >&2; printf d"])
         self.api.wait(made)
         logs = lambda **more: self.api.logs(made, **more)

@@ -81,7 +81,7 @@ fn a_new_engine_takes_everything_over() {
 }
 
 /// Work that is under way when the engine dies.
-const STORMS: [(&str, &str); 6] = [
+const WORKLOADS: [(&str, &str); 6] = [
     ("create", "while :; do docker create busybox true; done"),
     ("run", "while :; do docker run --rm busybox echo x; docker run -d busybox sleep 0.1; done"),
     (
@@ -103,8 +103,8 @@ fn a_kill_in_the_middle_leaves_nothing_half() {
     prepare_big(&engine);
     let rounds: u64 = std::env::var("KILL_ROUNDS").ok().and_then(|n| n.parse().ok()).unwrap_or(1);
     let clean = things(&engine);
-    for (number, (name, storm)) in (0..rounds).flat_map(|r| STORMS.iter().map(move |s| (r, s))) {
-        let mut work = beside(&engine, &format!("cd {} && {storm}", engine.dir.path().display()));
+    for (number, (name, workload)) in (0..rounds).flat_map(|r| WORKLOADS.iter().map(move |s| (r, s))) {
+        let mut work = beside(&engine, &format!("cd {} && {workload}", engine.dir.path().display()));
         // Somewhere in the work, elsewhere each time.
         std::thread::sleep(Duration::from_millis(300 + 137 * (number % 9)));
         engine.kill();

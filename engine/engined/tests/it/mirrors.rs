@@ -40,7 +40,7 @@ impl World {
              mount -t tmpfs roots /etc/ssl/certs && cp hub.crt /etc/ssl/certs/ca-certificates.crt",
             dir.display()
         ));
-        if elder().is_some() {
+        if reference_dockerd().is_some() {
             // Go's resolver looks at that file every five seconds.
             std::thread::sleep(Duration::from_secs(6));
         }
@@ -131,7 +131,7 @@ fn mirrors_are_tried_first(program: &Path, flags: &[&str], settings: &str) {
 }
 
 /// With `GOLDEN_RECORD=/path/to/dockerd` the story runs against that.
-fn elder() -> Option<PathBuf> {
+fn reference_dockerd() -> Option<PathBuf> {
     std::env::var_os("GOLDEN_RECORD").map(Into::into)
 }
 
@@ -141,7 +141,7 @@ fn program() -> Option<PathBuf> {
         must_run::skip(&reason);
         return None;
     }
-    Some(elder().unwrap_or_else(|| env!("CARGO_BIN_EXE_engined").into()))
+    Some(reference_dockerd().unwrap_or_else(|| env!("CARGO_BIN_EXE_engined").into()))
 }
 
 #[test]

@@ -67,7 +67,7 @@ fn host_ipv4_is_the_source_address_of_outgoing_packets() {
 }
 
 #[test]
-fn a_restart_keeps_the_address_and_links_tell_it() {
+fn a_restart_keeps_the_address_and_links_report_it() {
     let Some(engine) = start(&[]) else { return };
     engine.must("docker network create app");
     engine.must("DOCKER_API_VERSION=1.48 docker run -d --name api --network app --mac-address 02:00:00:00:00:07 busybox sleep 999");
@@ -150,7 +150,7 @@ fn the_way_out_follows_the_networks() {
 }
 
 #[test]
-fn a_taken_port_is_told_once_in_dockers_words() {
+fn a_taken_port_is_reported_once_in_dockers_words() {
     let Some(engine) = start(&["--ip-masq=false"]) else { return };
     // An engine without containers makes its firewall when the first one needs it.
     engine.must("docker run --rm busybox true");
@@ -169,11 +169,11 @@ fn a_taken_port_is_told_once_in_dockers_words() {
 #[test]
 fn a_udp_port_leads_its_clients_along() {
     let Some(engine) = start(&[]) else { return };
-    let patience = Some(std::time::Duration::from_secs(10));
+    let timeout = Some(std::time::Duration::from_secs(10));
     let socket = |namespace: &Path, address: &str| {
         let namespace = engine_net::Netns::open(namespace).expect("the namespace is there");
         let socket = namespace.run(|| std::net::UdpSocket::bind(address)).expect("the address is free");
-        socket.set_read_timeout(patience).expect("a time is set");
+        socket.set_read_timeout(timeout).expect("a time is set");
         socket
     };
     let client = socket(&engine.net(), "0.0.0.0:0");
@@ -205,14 +205,14 @@ fn containers_that_are_kept_apart_have_ports_and_links() {
     engine.must("docker run -d --name linked --link web busybox sleep 999");
     engine.must("docker run -d --name stranger busybox sleep 999");
     assert_eq!(engine.served("127.0.0.1:18094"), "web");
-    let ask = |name: &str, host: &str| {
+    let fetch = |name: &str, host: &str| {
         let fetch = format!("docker exec {name} timeout 2 wget -qO- http://{host}/hostname");
         String::from_utf8_lossy(&engine.shell(&fetch).stdout).trim().to_owned()
     };
-    assert_eq!(ask("linked", "web"), "web");
-    assert_eq!(ask("stranger", "172.30.0.1:18094"), "web", "a published port is open to all");
+    assert_eq!(fetch("linked", "web"), "web");
+    assert_eq!(fetch("stranger", "172.30.0.1:18094"), "web", "a published port is open to all");
     let before = engine.address("web", "bridge");
-    assert_eq!(ask("stranger", &before), "");
+    assert_eq!(fetch("stranger", &before), "");
 
     // The link follows to a new address, and does not lead to the container that has the old one.
     engine.must("docker stop -t 0 web");
@@ -220,7 +220,7 @@ fn containers_that_are_kept_apart_have_ports_and_links() {
     assert_eq!(engine.address("heir", "bridge"), before);
     engine.must("docker start web");
     assert_eq!(engine.served("127.0.0.1:18094"), "web");
-    assert_eq!((ask("linked", "web").as_str(), ask("linked", &before).as_str()), ("web", ""));
+    assert_eq!((fetch("linked", "web").as_str(), fetch("linked", &before).as_str()), ("web", ""));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use crate::engine::{self, Engine};
 use crate::golden::{CLIENT, perform, run_all, wanted};
 
-/// Verbs that the own client does not have, and flags of verbs that it has.
+/// Subcommands that the own client does not have.
 const ABSENT: [&str; 7] = ["builder", "manifest", "node", "plugin", "service", "stack", "swarm"];
 
 /// Lines in which the two differ, and why.
@@ -26,8 +26,9 @@ pub(crate) fn program() -> Option<PathBuf> {
 }
 
 fn is_absent(line: &str) -> bool {
-    let has =
-        |verb: &&str| line.contains(&format!("docker {verb} ")) || line.ends_with(&format!("docker {verb}"));
+    let has = |subcommand: &&str| {
+        line.contains(&format!("docker {subcommand} ")) || line.ends_with(&format!("docker {subcommand}"))
+    };
     ABSENT.iter().any(has)
 }
 
