@@ -5,6 +5,8 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
+use blocking_http::Request;
+
 const LIMIT: Duration = Duration::from_secs(20);
 
 /// What came back.
@@ -41,7 +43,7 @@ impl Answer {
     }
 }
 
-/// Asks once. Headers are whole lines (`Content-Type: application/json`).
+/// Sends one request. Headers are whole lines (`Content-Type: application/json`).
 ///
 /// # Panics
 /// When the server cannot be reached or does not speak HTTP.
@@ -65,42 +67,13 @@ pub fn exchange(
     headers: &[&str],
     body: &str,
 ) -> Answer {
-    let mut request = format!("{method} {path} HTTP/1.1\r\nHost: fleet\r\nConnection: close\r\n");
-    for header in headers {
-        request.push_str(&format!("{header}\r\n"));
-    }
-    request.push_str(&format!("Content-Length: {}\r\n\r\n{body}", body.len()));
-    stream.write_all(request.as_bytes()).expect("the server reads");
-    let mut bytes = Vec::new();
-    // A server that closes without the farewell of TLS has still answered.
-    if let Err(error) = stream.read_to_end(&mut bytes) {
-        assert!(!bytes.is_empty(), "the server does not answer: {error}");
-    }
-    parse(&String::from_utf8_lossy(&bytes))
-}
-
-fn parse(text: &str) -> Answer {
-    let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no HTTP: {text:?}"));
-    let mut lines = head.lines();
-    let status = lines.next().and_then(|line| line.split(' ').nth(1)).and_then(|code| code.parse().ok());
-    let headers: Vec<(String, String)> = lines
-        .filter_map(|line| line.split_once(':'))
-        .map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned()))
-        .collect();
-    let chunked = headers.iter().any(|(name, value)| name == "transfer-encoding" && value == "chunked");
-    let body = if chunked { unchunked(body) } else { body.to_owned() };
-    Answer { status: status.expect("a status line"), headers, body }
-}
-
-fn unchunked(mut rest: &str) -> String {
-    let mut body = String::new();
-    while let Some((size, after)) = rest.split_once("\r\n") {
-        let size = usize::from_str_radix(size.trim(), 16).unwrap_or(0);
-        if size == 0 || after.len() < size {
-            break;
-        }
-        body.push_str(&after[..size]);
-        rest = after[size..].trim_start_matches("\r\n");
-    }
-    body
+    let headers = headers.iter().map(|line| line.split_once(':').expect("a header has a colon"));
+    let request = headers.fold(Request::new(method, "fleet", path), |request, (name, value)| {
+        request.header(name, value.trim())
+    });
+    let response = request.send(stream, body.as_bytes()).expect("the server answers");
+    let headers =
+        response.headers().iter().map(|(name, value)| (name.to_ascii_lowercase(), value.clone())).collect();
+    let (status, body) = (response.status, response.into_bytes(u64::MAX).expect("the body is whole"));
+    Answer { status, headers, body: String::from_utf8_lossy(&body).into_owned() }
 }

@@ -13,7 +13,9 @@ pub use etcd::Etcd;
 pub use http::{Answer, call, exchange};
 pub use must_run::skip;
 pub use network::Network;
-pub use supervisor::{Deed, Supervisor, What};
+pub use supervisor::{Operation, OperationKind, Supervisor};
+// Their names in earlier releases.
+pub use supervisor::{Operation as Deed, OperationKind as What};
 
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
@@ -34,7 +36,7 @@ pub fn free_port() -> u16 {
     listener.local_addr().expect("it is bound").port()
 }
 
-/// Looks until it is so, and tells how long that took.
+/// Polls until the condition holds, and returns how long that took.
 ///
 /// # Panics
 /// When it is not so within the limit.

@@ -1,7 +1,7 @@
 //! A supervisor that speaks the real wire and keeps account instead of processes.
 //!
-//! It outlives the daemon that talks to it, as PID 1 does, and remembers every deed with its time: that
-//! is what tests judge. A unit whose text has `ExecStart=/bin/false` fails, one with `Type=notify` never gets
+//! It outlives the daemon that talks to it, as PID 1 does, and remembers every operation with its time: that
+//! is what tests check. A unit whose text has `ExecStart=/bin/false` fails, one with `Type=notify` never gets
 //! ready; every other one runs until it is stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ use units_api::{Answer, ErrorKind, FileText, JobState, Method, Request, UnitStat
 
 /// What was done to a unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum What {
+pub enum OperationKind {
     /// Its file was written.
     Submitted,
     /// It was started, and did not run before.
@@ -28,11 +28,11 @@ pub enum What {
 
 /// Something done to a unit.
 #[derive(Clone, Debug)]
-pub struct Deed {
+pub struct Operation {
     /// When.
     pub at: Instant,
     /// What.
-    pub what: What,
+    pub what: OperationKind,
     /// To which unit.
     pub unit: String,
 }
@@ -44,7 +44,7 @@ pub struct Supervisor(Arc<Mutex<State>>);
 #[derive(Default)]
 struct State {
     units: BTreeMap<String, Unit>,
-    deeds: Vec<Deed>,
+    operations: Vec<Operation>,
     listeners: Vec<UnixStream>,
 }
 
@@ -79,8 +79,14 @@ impl Supervisor {
 
     /// Everything that was done, in order.
     #[must_use]
-    pub fn deeds(&self) -> Vec<Deed> {
-        self.lock().deeds.clone()
+    pub fn operations(&self) -> Vec<Operation> {
+        self.lock().operations.clone()
+    }
+
+    /// The name of [`Self::operations`] in earlier releases.
+    #[must_use]
+    pub fn deeds(&self) -> Vec<Operation> {
+        self.operations()
     }
 
     /// The units that run.
@@ -102,7 +108,7 @@ impl Supervisor {
         if let Some(unit) = state.units.get_mut(unit) {
             (unit.active, unit.changed) = ("failed", now());
         }
-        state.tell(unit);
+        state.notify(unit);
     }
 
     /// From now on this job is being done for a unit.
@@ -138,7 +144,7 @@ impl State {
         match method {
             Method::Submit { unit, text } => {
                 self.units.entry(unit.clone()).or_default().text = Some(text.clone());
-                self.note(What::Submitted, unit);
+                self.note(OperationKind::Submitted, unit);
                 ok
             }
             Method::Remove { unit } => {
@@ -146,7 +152,7 @@ impl State {
                     return refused(ErrorKind::NotFound, &format!("unit {unit} was not submitted"));
                 };
                 has.text = None;
-                self.note(What::Removed, unit);
+                self.note(OperationKind::Removed, unit);
                 ok
             }
             Method::Start(job) => self.jobs(&job.units, Self::start),
@@ -193,23 +199,23 @@ impl State {
             (false, false) => "active",
         };
         unit.changed = now();
-        self.note(What::Started, name);
+        self.note(OperationKind::Started, name);
     }
 
     fn stop(&mut self, name: &str) {
         let unit = self.units.entry(name.to_owned()).or_default();
         if ["active", "activating"].contains(&unit.active) {
             (unit.active, unit.changed) = ("inactive", now());
-            self.note(What::Stopped, name);
+            self.note(OperationKind::Stopped, name);
         }
     }
 
-    fn note(&mut self, what: What, unit: &str) {
-        self.deeds.push(Deed { at: Instant::now(), what, unit: unit.to_owned() });
-        self.tell(unit);
+    fn note(&mut self, what: OperationKind, unit: &str) {
+        self.operations.push(Operation { at: Instant::now(), what, unit: unit.to_owned() });
+        self.notify(unit);
     }
 
-    fn tell(&mut self, unit: &str) {
+    fn notify(&mut self, unit: &str) {
         let event = Answer { event: Some(self.state(unit)), ..Answer::default() };
         let mut bytes = serde_json::to_vec(&event).expect("an event is plain");
         bytes.push(b'\n');

@@ -54,6 +54,11 @@ impl<S: Read> Response<S> {
             .map(|(_, value)| value.as_str())
     }
 
+    /// All headers, as they were sent.
+    pub fn headers(&self) -> &[(String, String)] {
+        &self.headers
+    }
+
     /// The whole body.
     ///
     /// # Errors
