@@ -111,7 +111,7 @@ impl Terminal {
     }
 
     /// Waits for an empty prompt. The terminal itself takes a Control-D that is typed any earlier.
-    fn asks(&self) {
+    fn wait_for_prompt(&self) {
         self.until("prompt", |screen| screen.ends_with("\r> \x1b[K"));
     }
 
@@ -153,11 +153,14 @@ fn a_terminal_edits_remembers_and_completes() {
     // More than one line, and more than the terminal is wide.
     terminal.press("for i in 1 2; do\recho lo$i\rdone\r");
     terminal.shows("lo2");
-    terminal.press(&format!("echo {} | tr -d x\r", "x".repeat(200)));
+    terminal.press(&format!("echo {} | tr -s x\r", "x".repeat(200)));
+    terminal.shows("x");
+    terminal.wait_for_prompt();
     // Control-C: at the prompt and in a program.
-    terminal.press("nonsense\x03sleep 60\r");
-    std::thread::sleep(Duration::from_millis(500));
+    terminal.press("nonsense\x03/bin/sh -c 'echo running; exec sleep 60'\r");
+    terminal.shows("running");
     terminal.press("\x03");
+    terminal.wait_for_prompt();
     terminal.press("echo code $?\r");
     terminal.shows("code 130");
     terminal.press("stty size\r");
@@ -167,7 +170,7 @@ fn a_terminal_edits_remembers_and_completes() {
     terminal.shows("waited 0");
     terminal.press("echo last; (exit 5)\r");
     terminal.shows("last");
-    terminal.asks();
+    terminal.wait_for_prompt();
     terminal.press("\x04");
     let began = Instant::now();
     while terminal.child.try_wait().expect("it is our child").is_none() {
