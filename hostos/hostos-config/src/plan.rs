@@ -184,9 +184,9 @@ mod tests {
                 "files":[{"path":"/etc/a","contents":{"source":"https://x/a"},"user":{"name":"core"}}]},
             "systemd":{"units":[{"name":"a.service","enabled":true,"dropins":[{"name":"x.conf"}]}]}}"#;
         let (config, _) = parse(text.as_bytes(), "t").expect("it is valid");
-        let said: Vec<String> = plan(&config).iter().map(ToString::to_string).collect();
+        let message: Vec<String> = plan(&config).iter().map(ToString::to_string).collect();
         assert_eq!(
-            said,
+            message,
             [
                 "fetch      https://x/a  (/etc/a)",
                 "kernel     quiet  (added, reboot)",

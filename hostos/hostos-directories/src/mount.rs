@@ -16,7 +16,7 @@ const FUSE: &str = "/dev/fuse";
 /// What `/proc/mounts` says of all of them.
 const KIND: &str = "fuse.rmachine";
 
-/// Mounts it; whoever has the file answers the kernel.
+/// Mounts it; the holder of the file answers the kernel.
 pub(crate) fn attach(wanted: &Mount) -> Result<File, String> {
     let fuse = open_fuse().map_err(|error| format!("this machine's kernel has no FUSE: {error}"))?;
     let target = Path::new(&wanted.target);
@@ -42,8 +42,9 @@ pub(crate) fn detach(target: &str) {
         let resolved = resolve(Path::new(target));
         mounts.lines().rev().any(|line| {
             let mut words = line.split(' ');
-            let (_, place, kind) = (words.next(), words.next(), words.next());
-            kind == Some(KIND) && place.is_some_and(|place| Path::new(&unescape(place)) == resolved)
+            let (_, mount_point, kind) = (words.next(), words.next(), words.next());
+            kind == Some(KIND)
+                && mount_point.is_some_and(|mount_point| Path::new(&unescape(mount_point)) == resolved)
         })
     };
     while is_ours() {
@@ -64,9 +65,9 @@ fn resolve(target: &Path) -> PathBuf {
 }
 
 /// The kernel writes spaces and the like as `\040`.
-fn unescape(place: &str) -> String {
+fn unescape(mount_point: &str) -> String {
     let mut bytes = Vec::new();
-    let mut rest = place.as_bytes();
+    let mut rest = mount_point.as_bytes();
     while let Some((first, tail)) = rest.split_first() {
         let code = tail.get(..3).and_then(|code| std::str::from_utf8(code).ok());
         match code.and_then(|code| u8::from_str_radix(code, 8).ok()) {

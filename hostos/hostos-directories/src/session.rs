@@ -50,7 +50,7 @@ fn serve(mut port: Port, decided: &Sender<()>) -> io::Result<()> {
             println!("{source} is mounted on {target}");
             // The start is over, or it counts what is decided.
             let _ = decided.send(());
-            let result = carry(&mut port, &fuse, &changes::follow(target));
+            let result = relay(&mut port, &fuse, &changes::follow(target));
             // Without the file the kernel fails what still waits.
             drop(fuse);
             detach(target);
@@ -61,7 +61,7 @@ fn serve(mut port: Port, decided: &Sender<()>) -> io::Result<()> {
             port.write_all(&own_message(OPCODE_REFUSED, &reason))?;
             let _ = decided.send(());
             // Nothing changes until the workstation begins anew.
-            let _ = carry_nothing(&mut port);
+            let _ = drain(&mut port);
         }
     }
     Ok(())
@@ -87,7 +87,7 @@ fn own_message(opcode: u32, text: &str) -> Vec<u8> {
     message
 }
 
-fn carry_nothing(port: &mut Port) -> io::Result<()> {
+fn drain(port: &mut Port) -> io::Result<()> {
     loop {
         let mut fds = [PollFd::new(port.fd(), PollFlags::POLLIN)];
         poll(&mut fds, PollTimeout::NONE)?;
@@ -96,7 +96,7 @@ fn carry_nothing(port: &mut Port) -> io::Result<()> {
     }
 }
 
-fn carry(port: &mut Port, mut fuse: &File, changes: &SyncSender<PathBuf>) -> io::Result<()> {
+fn relay(port: &mut Port, mut fuse: &File, changes: &SyncSender<PathBuf>) -> io::Result<()> {
     let ((invalidate, names), mut kernel) = (std::sync::mpsc::channel::<Vec<u8>>(), fuse.try_clone()?);
     thread::Builder::new().spawn(move || names.iter().for_each(|notice| drop(kernel.write(&notice))))?;
     port.write_all(&own_message(OPCODE_CAN_INVALIDATE, ""))?;
@@ -133,7 +133,7 @@ fn carry(port: &mut Port, mut fuse: &File, changes: &SyncSender<PathBuf>) -> io:
                         error.kind(),
                         ErrorKind::WouldBlock | ErrorKind::Interrupted | ErrorKind::NotFound
                     ) => {}
-                // Somebody unmounted it.
+                // It was unmounted.
                 Err(error) if error.raw_os_error() == Some(nix::errno::Errno::ENODEV as i32) => return Ok(()),
                 Err(error) => return Err(error),
             }
@@ -155,7 +155,7 @@ fn answer(message: &[u8], mut fuse: &File, changes: &SyncSender<PathBuf>) -> io:
         return Ok(());
     }
     match fuse.write(message) {
-        // Whoever asked gave up.
+        // The caller gave up.
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         result => result.map(drop),
     }

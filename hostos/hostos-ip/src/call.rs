@@ -115,10 +115,10 @@ impl Call {
                 "Object \"{object}\" is not shown by this `ip`: there are addr, link, route and neigh"
             )),
         })?;
-        let verb = words.peek().copied().unwrap_or("show");
-        if ["show", "list", "lst", "ls"].iter().any(|name| name.starts_with(verb)) {
+        let subcommand = words.peek().copied().unwrap_or("show");
+        if ["show", "list", "lst", "ls"].iter().any(|name| name.starts_with(subcommand)) {
             words.next();
-        } else if call.object == Object::Route && "get".starts_with(verb) {
+        } else if call.object == Object::Route && "get".starts_with(subcommand) {
             words.next();
             let word = match words.next() {
                 Some("to") => words.next(),
@@ -129,8 +129,8 @@ impl Call {
             call.get = Some(address.ok_or_else(|| usage("`ip route get` wants an address"))?);
         } else if ["add", "append", "change", "delete", "flush", "replace", "restore", "save", "set"]
             .iter()
-            .any(|name| name.starts_with(verb))
-            && verb.len() > 1
+            .any(|name| name.starts_with(subcommand))
+            && subcommand.len() > 1
         {
             return Err(usage(NO_CHANGE));
         }

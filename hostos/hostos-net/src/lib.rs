@@ -19,7 +19,10 @@ mod routes;
 pub use configuration::Configuration;
 pub use lease::{Lease, LeaseRoute, LeaseStore};
 pub use links::{Link, Links, NetworkError};
-pub use manager::{Network, NetworkUpError, Online, Places};
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use manager::NetworkPaths as Places;
+pub use manager::{Network, NetworkPaths, NetworkUpError, Online};
 
 /// Whether this may stand in a file as the name of a host or domain.
 pub(crate) fn is_name(text: &str) -> bool {

@@ -162,9 +162,9 @@ impl Listener {
             });
             match received.await {
                 Ok((length, from, hops)) => {
-                    let said = Advertisement::parse(&buffer[..length]);
-                    if let Some(said) = said.filter(|_| is_from_the_link(from, hops)) {
-                        return Ok(said);
+                    let parsed = Advertisement::parse(&buffer[..length]);
+                    if let Some(parsed) = parsed.filter(|_| is_from_the_link(from, hops)) {
+                        return Ok(parsed);
                     }
                 }
                 // A link that goes down says so once.

@@ -154,7 +154,7 @@ fn record(root: &Root) -> io::Result<()> {
     });
     let text = format!("{record:#}\n");
     let access = Access { uid: 0, gid: 0, mode: 0o600 };
-    root.place(RESULT_FILE)?.write(access, |file| io::Write::write_all(file, text.as_bytes()))?;
+    root.open_parent(RESULT_FILE)?.write(access, |file| io::Write::write_all(file, text.as_bytes()))?;
     root.sync()
 }
 

@@ -18,7 +18,7 @@ pub(crate) fn settle(root: &Root, accounts: &Accounts, home: &NewHome) -> io::Re
             None => Ok(()),
         },
         NewHome::Move { from, user } => match accounts.user(user) {
-            Some(user) => carry(root, from, &user.home),
+            Some(user) => move_tree(root, from, &user.home),
             None => Ok(()),
         },
         NewHome::Own { user, old } => match accounts.user(user) {
@@ -29,8 +29,10 @@ pub(crate) fn settle(root: &Root, accounts: &Accounts, home: &NewHome) -> io::Re
             None => Ok(()),
         },
         NewHome::Remove { home, uid } => match root.find(home)?.filter(is_directory) {
-            Some(place) if home != "/" && place.access()?.is_some_and(|access| access.uid == *uid) => {
-                place.remove()
+            Some(opened_path)
+                if home != "/" && opened_path.access()?.is_some_and(|access| access.uid == *uid) =>
+            {
+                opened_path.remove()
             }
             _ => Ok(()),
         },
@@ -38,11 +40,11 @@ pub(crate) fn settle(root: &Root, accounts: &Accounts, home: &NewHome) -> io::Re
 }
 
 fn make(root: &Root, accounts: &Accounts, user: &User) -> io::Result<()> {
-    let home = root.place(&user.home)?;
+    let home = root.open_parent(&user.home)?;
     if home.kind()?.is_some() {
         return Ok(());
     }
-    let unfinished = root.place(&format!("{}.provision", user.home.trim_end_matches('/')))?;
+    let unfinished = root.open_parent(&format!("{}.provision", user.home.trim_end_matches('/')))?;
     unfinished.remove()?;
     unfinished.make_directory()?;
     if let Some(skeleton) = root.find(&accounts.defaults.skeleton)?.filter(is_directory) {
@@ -52,8 +54,8 @@ fn make(root: &Root, accounts: &Accounts, user: &User) -> io::Result<()> {
     unfinished.rename_to(&home)
 }
 
-fn is_directory(place: &OpenedPath) -> bool {
-    matches!(place.kind(), Ok(Some(Kind::Directory)))
+fn is_directory(opened_path: &OpenedPath) -> bool {
+    matches!(opened_path.kind(), Ok(Some(Kind::Directory)))
 }
 
 /// Copies what is below a directory; the copies belong to the user.
@@ -82,20 +84,20 @@ fn copy_below(from: &OpenedPath, to: &OpenedPath, user: &User) -> io::Result<()>
 }
 
 /// Changes the owner of what belonged to the old numbers, there and below.
-fn hand_over(place: &OpenedPath, old: (u32, u32), new: (u32, u32)) -> io::Result<()> {
-    if place.kind()? == Some(Kind::Directory) {
-        for name in place.names()? {
-            hand_over(&place.child(&name)?, old, new)?;
+fn hand_over(opened_path: &OpenedPath, old: (u32, u32), new: (u32, u32)) -> io::Result<()> {
+    if opened_path.kind()? == Some(Kind::Directory) {
+        for name in opened_path.names()? {
+            hand_over(&opened_path.child(&name)?, old, new)?;
         }
     }
-    let Some(access) = place.access()? else { return Ok(()) };
+    let Some(access) = opened_path.access()? else { return Ok(()) };
     let uid = if access.uid == old.0 { new.0 } else { access.uid };
     let gid = if access.gid == old.1 { new.1 } else { access.gid };
-    if (uid, gid) == (access.uid, access.gid) { Ok(()) } else { place.own(uid, gid) }
+    if (uid, gid) == (access.uid, access.gid) { Ok(()) } else { opened_path.own(uid, gid) }
 }
 
-fn carry(root: &Root, from: &str, to: &str) -> io::Result<()> {
-    let to = root.place(to)?;
+fn move_tree(root: &Root, from: &str, to: &str) -> io::Result<()> {
+    let to = root.open_parent(to)?;
     match root.find(from)? {
         Some(from) if is_directory(&from) && to.kind()?.is_none() => from.rename_to(&to),
         _ => Ok(()),
@@ -117,14 +119,14 @@ pub(crate) fn authorize(root: &Root, accounts: &Accounts, wanted: &PasswdUser) -
     let mut directory = String::from(home);
     for component in KEYS.split('/').rev().skip(1).collect::<Vec<_>>().into_iter().rev() {
         directory = format!("{directory}/{component}");
-        let place = root.place(&directory)?;
-        if place.kind()?.is_none() {
-            place.make_directory()?;
-            place.set_access(access(0o700))?;
+        let opened_path = root.open_parent(&directory)?;
+        if opened_path.kind()?.is_none() {
+            opened_path.make_directory()?;
+            opened_path.set_access(access(0o700))?;
         }
     }
-    let place = root.place(&format!("{home}/{KEYS}"))?;
-    place.write(access(0o600), |file| io::Write::write_all(file, keys.as_bytes()))
+    let opened_path = root.open_parent(&format!("{home}/{KEYS}"))?;
+    opened_path.write(access(0o600), |file| io::Write::write_all(file, keys.as_bytes()))
 }
 
 #[cfg(test)]

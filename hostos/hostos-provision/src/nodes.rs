@@ -121,31 +121,31 @@ impl Writer<'_> {
     fn directory(&self, directory: &Directory) -> Result<()> {
         let path = &directory.path;
         let failed = failed(path);
-        let place = self.root.place(path).map_err(&failed)?;
+        let opened_path = self.root.open_parent(path).map_err(&failed)?;
         if directory.overwrite == Some(true) && path != "/" {
-            place.remove().map_err(&failed)?;
+            opened_path.remove().map_err(&failed)?;
         }
-        let old = match place.kind().map_err(&failed)? {
+        let old = match opened_path.kind().map_err(&failed)? {
             None => {
-                place.make_directory().map_err(&failed)?;
+                opened_path.make_directory().map_err(&failed)?;
                 Access { uid: 0, gid: 0, mode: DIRECTORY_MODE }
             }
-            Some(Kind::Directory) => current(&place).map_err(&failed)?,
+            Some(Kind::Directory) => current(&opened_path).map_err(&failed)?,
             Some(kind) => return Err(NodeError::Exists { path: path.clone(), what: noun(kind) }),
         };
         let access = self.access(path, &directory.user, &directory.group, directory.mode, old)?;
-        place.set_access(access).map_err(&failed)
+        opened_path.set_access(access).map_err(&failed)
     }
 
     fn file(&self, file: &File, contents: &FileContents) -> Result<()> {
         let path = &file.path;
         let failed = failed(path);
-        let place = self.root.place(path).map_err(&failed)?;
+        let opened_path = self.root.open_parent(path).map_err(&failed)?;
         let overwrite = file.overwrite == Some(true);
-        let kind = place.kind().map_err(&failed)?;
+        let kind = opened_path.kind().map_err(&failed)?;
         let fresh = Access { uid: 0, gid: 0, mode: FILE_MODE };
         let there = match kind {
-            Some(Kind::File) => Some(place.read().map_err(&failed)?),
+            Some(Kind::File) => Some(opened_path.read().map_err(&failed)?),
             None => None,
             Some(_) if overwrite => None,
             Some(kind) => return Err(NodeError::Exists { path: path.clone(), what: noun(kind) }),
@@ -157,16 +157,16 @@ impl Writer<'_> {
         if there.is_some() && contents.base.is_some() && !overwrite && !same {
             return Err(NodeError::Exists { path: path.clone(), what: "another file" });
         }
-        let old = if there.is_some() && !overwrite { current(&place).map_err(&failed)? } else { fresh };
+        let old = if there.is_some() && !overwrite { current(&opened_path).map_err(&failed)? } else { fresh };
         let access = self.access(path, &file.user, &file.group, file.mode, old)?;
         if same {
-            return place.set_access(access).map_err(&failed);
+            return opened_path.set_access(access).map_err(&failed);
         }
         if overwrite && matches!(kind, Some(Kind::Directory)) {
-            place.remove().map_err(&failed)?;
+            opened_path.remove().map_err(&failed)?;
         }
         let parts = parts(contents, there.filter(|_| !overwrite).as_deref());
-        place
+        opened_path
             .write(access, |file| {
                 parts.iter().try_for_each(|part| io::copy(&mut part.reader(), file).map(|_| ()))
             })
@@ -176,30 +176,32 @@ impl Writer<'_> {
     fn link(&self, link: &Link) -> Result<()> {
         let path = &link.path;
         let failed = failed(path);
-        let place = self.root.place(path).map_err(&failed)?;
+        let opened_path = self.root.open_parent(path).map_err(&failed)?;
         let target = link.target.as_deref().unwrap_or_default();
         let hard = link.hard == Some(true);
-        let kind = place.kind().map_err(&failed)?;
-        let source = if hard { Some(self.root.place(target).map_err(&failed)?) } else { None };
+        let kind = opened_path.kind().map_err(&failed)?;
+        let source = if hard { Some(self.root.open_parent(target).map_err(&failed)?) } else { None };
         let same = match (&kind, &source) {
-            (Some(_), Some(source)) => source.inode().map_err(&failed)? == place.inode().map_err(&failed)?,
-            (Some(Kind::Symlink), None) => place.link_target().map_err(&failed)? == target,
+            (Some(_), Some(source)) => {
+                source.inode().map_err(&failed)? == opened_path.inode().map_err(&failed)?
+            }
+            (Some(Kind::Symlink), None) => opened_path.link_target().map_err(&failed)? == target,
             _ => false,
         };
         match kind {
-            Some(_) if link.overwrite == Some(true) && !same => place.remove().map_err(&failed)?,
+            Some(_) if link.overwrite == Some(true) && !same => opened_path.remove().map_err(&failed)?,
             Some(kind) if !same => return Err(NodeError::Exists { path: path.clone(), what: noun(kind) }),
             _ => {}
         }
         if let Some(source) = source {
-            return if same { Ok(()) } else { place.hard_link(&source).map_err(&failed) };
+            return if same { Ok(()) } else { opened_path.hard_link(&source).map_err(&failed) };
         }
         if same {
-            place.remove().map_err(&failed)?;
+            opened_path.remove().map_err(&failed)?;
         }
         let fresh = Access { uid: 0, gid: 0, mode: 0o777 };
         let access = self.access(path, &link.user, &link.group, None, fresh)?;
-        place.symlink(target, access.uid, access.gid).map_err(&failed)
+        opened_path.symlink(target, access.uid, access.gid).map_err(&failed)
     }
 
     fn access(
@@ -250,8 +252,8 @@ fn owner(
     }
 }
 
-fn current(place: &OpenedPath) -> io::Result<Access> {
-    Ok(place.access()?.unwrap_or(Access { uid: 0, gid: 0, mode: FILE_MODE }))
+fn current(opened_path: &OpenedPath) -> io::Result<Access> {
+    Ok(opened_path.access()?.unwrap_or(Access { uid: 0, gid: 0, mode: FILE_MODE }))
 }
 
 fn noun(kind: Kind) -> &'static str {

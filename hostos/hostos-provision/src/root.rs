@@ -72,20 +72,20 @@ impl Root {
     }
 
     /// The place of an absolute path, with its parents made where they are missing.
-    pub(crate) fn place(&self, path: &str) -> io::Result<OpenedPath> {
-        let place = self.resolve(path, true)?;
-        let device = nix::sys::stat::fstat(&place.directory)?.st_dev;
+    pub(crate) fn open_parent(&self, path: &str) -> io::Result<OpenedPath> {
+        let opened_path = self.resolve(path, true)?;
+        let device = nix::sys::stat::fstat(&opened_path.directory)?.st_dev;
         let mut filesystems = self.filesystems.lock().unwrap_or_else(PoisonError::into_inner);
         if let std::collections::btree_map::Entry::Vacant(entry) = filesystems.entry(device) {
-            entry.insert(place.directory.try_clone()?);
+            entry.insert(opened_path.directory.try_clone()?);
         }
-        Ok(place)
+        Ok(opened_path)
     }
 
     /// The place of an absolute path, if its parents exist.
     pub(crate) fn find(&self, path: &str) -> io::Result<Option<OpenedPath>> {
         match self.resolve(path, false) {
-            Ok(place) => Ok(Some(place)),
+            Ok(opened_path) => Ok(Some(opened_path)),
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
                 Ok(None)
             }

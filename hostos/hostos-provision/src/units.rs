@@ -41,21 +41,22 @@ fn write(root: &Root, unit: &Unit) -> Result<(), NodeError> {
 }
 
 fn put(root: &Root, path: &str, contents: &str) -> Result<(), NodeError> {
-    let write = || root.place(path)?.write(ACCESS, |file| io::Write::write_all(file, contents.as_bytes()));
+    let write =
+        || root.open_parent(path)?.write(ACCESS, |file| io::Write::write_all(file, contents.as_bytes()));
     write().map_err(failed(path))
 }
 
 fn mask(root: &Root, path: &str) -> io::Result<()> {
-    let place = root.place(path)?;
-    place.remove()?;
-    place.symlink("/dev/null", 0, 0)
+    let opened_path = root.open_parent(path)?;
+    opened_path.remove()?;
+    opened_path.symlink("/dev/null", 0, 0)
 }
 
 /// Removes the link that a mask is; anything else there is the unit itself.
 fn unmask(root: &Root, path: &str) -> io::Result<()> {
-    let Some(place) = root.find(path)? else { return Ok(()) };
-    match place.kind()? {
-        Some(Kind::Symlink) if place.link_target()? == "/dev/null" => place.remove(),
+    let Some(opened_path) = root.find(path)? else { return Ok(()) };
+    match opened_path.kind()? {
+        Some(Kind::Symlink) if opened_path.link_target()? == "/dev/null" => opened_path.remove(),
         _ => Ok(()),
     }
 }

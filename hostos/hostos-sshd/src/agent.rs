@@ -68,7 +68,7 @@ async fn serve(listener: UnixListener, client: Handle) {
         let client = client.clone();
         connections.spawn(async move {
             if let Ok(channel) = client.channel_open_agent().await {
-                forward::carry(channel, stream).await;
+                forward::relay(channel, stream).await;
             }
         });
     }

@@ -190,18 +190,18 @@ impl Child {
         let near = terminal.clone();
         let input = async move {
             match near {
-                Some(near) => stdin::carry(&mut incoming, Some(near)).await,
-                None => stdin::carry(&mut incoming, stdin).await,
+                Some(near) => stdin::relay(&mut incoming, Some(near)).await,
+                None => stdin::relay(&mut incoming, stdin).await,
             }
         };
         let (end, ended) = watch::channel(false);
         let output = async move {
             if terminal.is_some() {
-                return output::carry(terminal, &outgoing, None, ended, TERMINAL_SILENCE).await;
+                return output::relay(terminal, &outgoing, None, ended, TERMINAL_SILENCE).await;
             }
             tokio::join!(
-                output::carry(stdout, &outgoing, None, ended.clone(), SILENCE),
-                output::carry(stderr, &outgoing, Some(STDERR), ended, SILENCE),
+                output::relay(stdout, &outgoing, None, ended.clone(), SILENCE),
+                output::relay(stderr, &outgoing, Some(STDERR), ended, SILENCE),
             );
         };
         let control = async {

@@ -57,14 +57,14 @@ async fn join<S: AsyncRead + AsyncWrite + Unpin, E>(
     match connected {
         Ok(Ok(stream)) => {
             reply.accept().await;
-            carry(channel, stream).await;
+            relay(channel, stream).await;
         }
         _ => reply.reject(ChannelOpenFailure::ConnectFailed).await,
     }
 }
 
 /// Until both sides have ended.
-pub(crate) async fn carry<S: AsyncRead + AsyncWrite + Unpin>(channel: Channel<Msg>, mut stream: S) {
+pub(crate) async fn relay<S: AsyncRead + AsyncWrite + Unpin>(channel: Channel<Msg>, mut stream: S) {
     let _ = copy_bidirectional(&mut channel.into_stream(), &mut stream).await;
 }
 
@@ -109,7 +109,7 @@ mod tests {
         let socket = dir.join("s");
         let _listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();
         fs::set_permissions(&socket, std::os::unix::fs::PermissionsExt::from_mode(0o660)).unwrap();
-        let stranger = Account {
+        let other_user = Account {
             name: "x".into(),
             uid: 54321,
             gid: 54321,
@@ -117,8 +117,8 @@ mod tests {
             home: "/".into(),
             shell: "/bin/sh".into(),
         };
-        assert!(!may_write(&socket, &stranger));
-        let member = Account { groups: vec![fs::metadata(&socket).unwrap().gid()], ..stranger };
+        assert!(!may_write(&socket, &other_user));
+        let member = Account { groups: vec![fs::metadata(&socket).unwrap().gid()], ..other_user };
         assert!(may_write(&socket, &member));
         fs::remove_dir_all(dir).unwrap();
     }

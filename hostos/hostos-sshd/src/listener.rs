@@ -110,7 +110,7 @@ async fn serve_port(listener: TcpListener, address: String, port: u32, client: H
         connections.spawn(async move {
             let (host, from) = (peer.ip().to_string(), peer.port().into());
             if let Ok(channel) = client.channel_open_forwarded_tcpip(address, port, host, from).await {
-                forward::carry(channel, stream).await;
+                forward::relay(channel, stream).await;
             }
         });
     }
@@ -126,7 +126,7 @@ async fn serve_socket(listener: UnixListener, path: String, client: Handle) {
         let (path, client) = (path.clone(), client.clone());
         connections.spawn(async move {
             if let Ok(channel) = client.channel_open_forwarded_streamlocal(path).await {
-                forward::carry(channel, stream).await;
+                forward::relay(channel, stream).await;
             }
         });
     }

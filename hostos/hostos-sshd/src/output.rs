@@ -18,7 +18,7 @@ pub(crate) const TERMINAL_SILENCE: Duration = Duration::from_millis(500);
 /// Returns at the end of the output, when the client takes no more, or after `silence` once `ended` is true.
 ///
 /// Only the wait for output counts as silence, not the wait for the client.
-pub(crate) async fn carry<R: AsyncRead + Unpin>(
+pub(crate) async fn relay<R: AsyncRead + Unpin>(
     from: Option<R>,
     to: &ChannelWriteHalf<Msg>,
     stream: Option<u32>,

@@ -129,3 +129,22 @@ fn log_end(peer: SocketAddr, ended: Result<(), russh::Error>) {
         Err(error) => info!(%peer, %error, "connection ended"),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// russh's default ends a connection after ten idle minutes.
+    #[tokio::test]
+    async fn only_tcp_keepalive_ends_a_silent_connection() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let config = config(host_key::load_or_make(&dir.path().join("key")).expect("a key"));
+        assert_eq!((config.inactivity_timeout, config.keepalive_interval), (None, None));
+
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
+        let _client = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected");
+        let (stream, peer) = listener.accept().await.expect("accepted");
+        ends(&stream, peer).expect("prepared");
+        assert_eq!(nix::sys::socket::getsockopt(&stream, sockopt::KeepAlive), Ok(true));
+    }
+}

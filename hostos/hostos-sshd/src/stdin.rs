@@ -16,7 +16,7 @@ const LIMIT: usize = 32 * 1024 * 1024;
 
 /// Runs until the client has ended its input and all of it is written, or the program reads no more.
 /// True if the client closed the channel altogether.
-pub(crate) async fn carry<W: AsyncWrite + Unpin>(channel: &mut ChannelReadHalf, mut to: Option<W>) -> bool {
+pub(crate) async fn relay<W: AsyncWrite + Unpin>(channel: &mut ChannelReadHalf, mut to: Option<W>) -> bool {
     let mut waiting: VecDeque<Bytes> = VecDeque::new();
     let mut size = 0;
     let mut ended = false;

@@ -113,12 +113,12 @@ pub(crate) fn logger(args: Vec<OsString>) -> ExitCode {
         }
         UnixDatagram::unbound()?.send_to(format!("<{number}>{tag}{id}: {line}").as_bytes(), LOG).map(drop)
     };
-    let said = match (&call.file, call.text.is_empty()) {
+    let message = match (&call.file, call.text.is_empty()) {
         (Some(file), _) => std::fs::read_to_string(file).and_then(|text| text.lines().try_for_each(say)),
         (None, true) => io::stdin().lock().lines().try_for_each(|line| say(&line?)),
         (None, false) => say(&call.text.join(" ")),
     };
-    match said {
+    match message {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => crate::failed("logger", &format!("{LOG}: {error}")),
     }

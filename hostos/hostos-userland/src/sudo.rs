@@ -1,7 +1,7 @@
 //! `sudo COMMAND`: for units and people that say it out of habit.
 //!
 //! No program on a machine is set-uid. Root runs the command itself; anyone else asks the supervisor to
-//! run it as a service of its own, and the supervisor decides by who asks: administrators may, others
+//! run it as a service of its own, and the supervisor decides by the caller: administrators may, others
 //! may not. The command takes its input and output from this process, a terminal too. It is not the terminal's own
 //! program, so a shell in it has no job control.
 
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_variables_and_the_command_are_told_apart() {
+    fn flags_variables_and_the_command_are_distinguished() {
         let parsed = call(&["-n", "-u", "core", "A=1", "rm", "-rf", "B=2"]);
         assert_eq!(parsed.user.as_deref(), Some("core"));
         assert_eq!(parsed.variables, ["A=1"]);

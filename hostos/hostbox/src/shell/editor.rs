@@ -19,7 +19,7 @@ pub(super) enum UserInput {
 }
 
 /// What a line may go on with: the text before the cursor as it becomes, one for each way.
-pub(super) type Ways = Vec<String>;
+pub(super) type Completions = Vec<String>;
 
 /// More ways are not shown.
 const SHOWN: usize = 100;
@@ -38,7 +38,7 @@ impl Editor {
     pub(super) fn read(
         &mut self,
         prompt: &str,
-        mut complete: impl FnMut(&str) -> Ways,
+        mut complete: impl FnMut(&str) -> Completions,
     ) -> io::Result<UserInput> {
         let _raw = Raw::enter()?;
         // Only a prompt's last line is drawn again.
@@ -92,21 +92,28 @@ impl Editor {
     }
 
     /// As far as all ways agree; where that is no further, shows them.
-    fn go_on(&mut self, before: &str, ways: &[String]) -> io::Result<()> {
-        let Some(first) = ways.first() else { return Ok(()) };
-        let common = ways.iter().fold(first.as_str(), |common, way| {
-            let same = common.char_indices().zip(way.chars()).find(|((_, a), b)| a != b);
-            let end = same.map_or(common.len().min(way.len()), |((at, _), _)| at);
+    fn go_on(&mut self, before: &str, completions: &[String]) -> io::Result<()> {
+        let Some(first) = completions.first() else { return Ok(()) };
+        let common = completions.iter().fold(first.as_str(), |common, completion| {
+            let same = common.char_indices().zip(completion.chars()).find(|((_, a), b)| a != b);
+            let end = same.map_or(common.len().min(completion.len()), |((at, _), _)| at);
             &common[..end]
         });
-        if common.len() > before.len() || ways.len() == 1 {
+        if common.len() > before.len() || completions.len() == 1 {
             self.line.set_before_cursor(common);
             return Ok(());
         }
         let start = before.rfind([' ', '/']).map_or(0, |at| at + 1);
-        let shown: Vec<&str> =
-            ways.iter().take(SHOWN).map(|way| way.get(start..).unwrap_or(way).trim_end()).collect();
-        let more = if ways.len() > SHOWN { format!("  … {} in all", ways.len()) } else { String::new() };
+        let shown: Vec<&str> = completions
+            .iter()
+            .take(SHOWN)
+            .map(|completion| completion.get(start..).unwrap_or(completion).trim_end())
+            .collect();
+        let more = if completions.len() > SHOWN {
+            format!("  … {} in all", completions.len())
+        } else {
+            String::new()
+        };
         show(&format!("\n{}{more}\n", shown.join("  ")))
     }
 
@@ -280,8 +287,8 @@ mod tests {
     #[test]
     fn a_line_goes_on_as_far_as_all_ways_agree() {
         let mut editor = Editor::default();
-        let ways = ["systemctl sta", "systemctl sto"].map(str::to_owned);
-        editor.go_on("sys", &ways).expect("a place to write to");
+        let completions = ["systemctl sta", "systemctl sto"].map(str::to_owned);
+        editor.go_on("sys", &completions).expect("a place to write to");
         assert_eq!(editor.line.text(), "systemctl st");
         editor.go_on("systemctl st", &["systemctl stop ".to_owned()]).expect("a place to write to");
         assert_eq!(editor.line.text(), "systemctl stop ");

@@ -13,7 +13,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::block_in_place;
 
 use super::call::Call;
-use super::editor::{Editor, UserInput, Ways, read_byte};
+use super::editor::{Completions, Editor, UserInput, read_byte};
 use super::{rewrite, script};
 
 /// `core@host ~ $`.
@@ -60,8 +60,8 @@ async fn serve(shell: &mut Shell) -> Result<(), Error> {
     shell.start_interactive_session()?;
     let mut editor = Editor::default();
     loop {
-        let said = if is_typed { prompt_user(shell, &mut editor).await? } else { read_command(shell) };
-        let text = match said {
+        let message = if is_typed { prompt_user(shell, &mut editor).await? } else { read_command(shell) };
+        let text = match message {
             UserInput::Line(text) => text,
             UserInput::Interrupted => {
                 shell.set_last_exit_status(INTERRUPTED);
@@ -123,8 +123,8 @@ async fn prompt_user(shell: &mut Shell, editor: &mut Editor) -> Result<UserInput
     let mut prompt = shell.compose_prompt().await?;
     let mut text = String::new();
     loop {
-        let said = block_in_place(|| editor.read(&prompt, |before| ways(shell, before)))?;
-        match said {
+        let message = block_in_place(|| editor.read(&prompt, |before| completions(shell, before)))?;
+        match message {
             UserInput::Line(line) => text.push_str(&format!("{line}\n")),
             UserInput::End if !text.is_empty() => return Ok(UserInput::Line(text)),
             other => return Ok(other),
@@ -166,11 +166,11 @@ fn is_whole(shell: &Shell, text: &str) -> bool {
 }
 
 /// How what is typed may go on.
-fn ways(shell: &mut Shell, before: &str) -> Ways {
+fn completions(shell: &mut Shell, before: &str) -> Completions {
     let found = Handle::current().block_on(shell.complete(before, before.len()));
-    let Ok(found) = found else { return Ways::new() };
-    let Some(kept) = before.get(..found.insertion_index) else { return Ways::new() };
-    let mut ways = Ways::new();
+    let Ok(found) = found else { return Completions::new() };
+    let Some(kept) = before.get(..found.insertion_index) else { return Completions::new() };
+    let mut completions = Completions::new();
     for mut candidate in found.candidates {
         let mut end = " ";
         if found.options.treat_as_filenames {
@@ -187,10 +187,10 @@ fn ways(shell: &mut Shell, before: &str) -> Ways {
         if found.options.no_trailing_space_at_end_of_line {
             end = "";
         }
-        let way = format!("{kept}{candidate}{end}");
-        if !ways.contains(&way) {
-            ways.push(way);
+        let completion = format!("{kept}{candidate}{end}");
+        if !completions.contains(&completion) {
+            completions.push(completion);
         }
     }
-    ways
+    completions
 }

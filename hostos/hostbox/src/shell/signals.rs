@@ -1,4 +1,4 @@
-//! Signals for traps: `trap` also tells the kernel what to do with a signal. What arrives waits until the
+//! Signals for traps: `trap` also sets the signal's disposition in the kernel. What arrives waits until the
 //! command that runs has ended, as in bash; the crate's DEBUG trap, which runs before each command, is
 //! where we take it up.
 #![allow(unsafe_code, reason = "what becomes of a signal is set by sigaction")]

@@ -106,10 +106,10 @@ fn reference_verdict(config: &str) -> &'static str {
         .expect("it is installed");
     child.stdin.take().expect("it is piped").write_all(config.as_bytes()).expect("it reads");
     let output = child.wait_with_output().expect("it ends");
-    let said = [output.stdout, output.stderr].concat();
+    let message = [output.stdout, output.stderr].concat();
     if !output.status.success() {
         "error"
-    } else if String::from_utf8_lossy(&said).contains("warning") {
+    } else if String::from_utf8_lossy(&message).contains("warning") {
         "warning"
     } else {
         "ok"

@@ -46,8 +46,8 @@ fn deep_nesting_is_refused() {
 fn a_place_counts_lines_and_characters() {
     let text = "{\"ignition\": {\"version\": \"3.3.0\"},\n \"storage\": {\"files\": [\n  {\"path\": \"\u{e4}\", \"mode\": \"0644\"}]}}";
     let rejected = parse(text.as_bytes(), "places.ign").expect_err("a mode is not a string");
-    let said = rejected.first().expect("an error").to_string();
-    assert_eq!(said, "places.ign:3:25: expected an integer, found a string (at $.storage.files.0.mode)");
+    let message = rejected.first().expect("an error").to_string();
+    assert_eq!(message, "places.ign:3:25: expected an integer, found a string (at $.storage.files.0.mode)");
 }
 
 proptest! {

@@ -77,7 +77,7 @@ const CALLS: &[(&str, u8, &str)] = &[
 struct Outcome {
     code: Option<i32>,
     out: String,
-    /// Requests as the server saw them, without what tells the programs apart.
+    /// Requests as the server saw them, without what distinguishes the programs.
     received: Vec<String>,
     files: Vec<(PathBuf, Vec<u8>)>,
 }

@@ -45,7 +45,7 @@ fn dhcp_and_its_settings_are_read() {
 }
 
 #[test]
-fn all_that_is_said_of_a_link_must_fit() {
+fn every_match_condition_must_hold() {
     let eth0 = link("eth0", [2, 0, 0, 0, 0, 1], "virtio_net");
     for (text, fits) in [
         ("Name=eth0", true),
@@ -68,7 +68,7 @@ fn all_that_is_said_of_a_link_must_fit() {
 }
 
 #[test]
-fn what_is_not_done_is_said_with_its_line() {
+fn unsupported_options_are_reported_with_their_line() {
     let (file, warnings) = parse(
         "[Match]\nName=*\n[Network]\nDHCP=maybe\nVLAN=v1\nAddress=10.0.0.300/24\n[Bridge]\nCost=1\n[Route]\n\
          Gateway=nowhere\nDestination=10.0.0.0/8\n",

@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 
 use tracing::warn;
 
-use super::Places;
+use super::NetworkPaths;
 use crate::resolver;
 
 /// glibc's resolver reads no more.
@@ -32,12 +32,12 @@ pub(super) enum Source {
 
 #[derive(Debug)]
 pub(super) struct Learned {
-    places: Places,
+    places: NetworkPaths,
     facts: Mutex<BTreeMap<(Source, String), Facts>>,
 }
 
 impl Learned {
-    pub(super) fn new(places: Places) -> Self {
+    pub(super) fn new(places: NetworkPaths) -> Self {
         Self { places, facts: Mutex::default() }
     }
 
@@ -91,7 +91,7 @@ mod tests {
     #[test]
     fn files_come_before_servers_and_nothing_twice() {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let places = Places { leases: dir.path().into(), resolv_conf: dir.path().join("resolv.conf") };
+        let places = NetworkPaths { leases: dir.path().into(), resolv_conf: dir.path().join("resolv.conf") };
         let learned = Learned::new(places.clone());
         let facts = |dns: &[&str], domain: &str| Facts {
             dns: dns.iter().map(|text| text.parse().expect("an address")).collect(),

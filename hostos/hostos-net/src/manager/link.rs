@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::learned::{Facts, Learned, Source};
-use super::{LinkEvent, NetworkUpError, Online, Places};
+use super::{LinkEvent, NetworkPaths, NetworkUpError, Online};
 use crate::dhcp;
 use crate::file::{NetworkFile, Prefix, StaticRoute};
 use crate::links::{Link, Links, NetworkError};
@@ -47,7 +47,7 @@ pub(super) async fn run(
     link: Link,
     file: NetworkFile,
     learned: Arc<Learned>,
-    places: Places,
+    places: NetworkPaths,
     sender: mpsc::Sender<LinkEvent>,
 ) {
     let links = match Links::connect() {

@@ -30,14 +30,14 @@ const LEASE_AFTER_IPV6: Duration = Duration::from_secs(10);
 
 /// Files that the network keeps.
 #[derive(Clone, Debug)]
-pub struct Places {
+pub struct NetworkPaths {
     /// Leases, over reboots.
     pub leases: PathBuf,
     /// Where everything on the machine looks for name servers.
     pub resolv_conf: PathBuf,
 }
 
-impl Places {
+impl NetworkPaths {
     /// Those of a machine.
     #[must_use]
     pub fn machine() -> Self {
@@ -107,7 +107,7 @@ impl Network {
     /// No link that must have an address got one within `limit`.
     pub async fn bring_up(
         configuration: &Configuration,
-        places: &Places,
+        places: &NetworkPaths,
         limit: Duration,
     ) -> Result<Self, NetworkUpError> {
         let mut network = Self::start(configuration, places).await?;
@@ -119,7 +119,7 @@ impl Network {
     ///
     /// # Errors
     /// The kernel does not answer.
-    pub async fn start(configuration: &Configuration, places: &Places) -> Result<Self, NetworkUpError> {
+    pub async fn start(configuration: &Configuration, places: &NetworkPaths) -> Result<Self, NetworkUpError> {
         let links = Links::connect()?;
         let all = links.list().await?;
         if let Some(loopback) = all.iter().find(|link| link.name == "lo") {
@@ -228,10 +228,16 @@ impl Network {
         self.learned.time_servers()
     }
 
-    /// Says them to others than the owner of the network.
-    pub fn ask_time_servers(&self) -> impl Fn() -> Vec<String> + Send + 'static {
+    /// A function that returns the current time servers, for other tasks.
+    pub fn time_server_source(&self) -> impl Fn() -> Vec<String> + Send + 'static {
         let learned = self.learned.clone();
         move || learned.time_servers()
+    }
+
+    /// The name of [`Self::time_server_source`] in earlier releases.
+    #[doc(hidden)]
+    pub fn ask_time_servers(&self) -> impl Fn() -> Vec<String> + Send + 'static {
+        self.time_server_source()
     }
 
     /// The name that a server gives the machine.

@@ -59,12 +59,12 @@ impl Managed {
         loop {
             let left = end.map_or(Duration::MAX, |end| end.saturating_duration_since(Instant::now()));
             let facts = match timeout(left, listener.receive()).await {
-                Ok(Ok(said)) => {
+                Ok(Ok(text)) => {
                     let wanted = match self.file.dhcp6.start {
                         Dhcp6Start::Never | Dhcp6Start::Alone => Wanted::Nothing,
                         Dhcp6Start::Always => Wanted::Addresses,
-                        Dhcp6Start::Advertised if said.managed => Wanted::Addresses,
-                        Dhcp6Start::Advertised if said.other => Wanted::Names,
+                        Dhcp6Start::Advertised if text.managed => Wanted::Addresses,
+                        Dhcp6Start::Advertised if text.other => Wanted::Names,
                         Dhcp6Start::Advertised => Wanted::Nothing,
                     };
                     say.send_if_modified(|now| {
@@ -72,7 +72,7 @@ impl Managed {
                         *now = wanted.max(*now);
                         more
                     });
-                    let Some(names) = said.names.filter(|_| self.file.ra_dns) else { continue };
+                    let Some(names) = text.names.filter(|_| self.file.ra_dns) else { continue };
                     end = Some(Instant::now() + names.lifetime);
                     Facts { dns: names.servers, domains: names.domains, ..Facts::default() }
                 }

@@ -5,14 +5,14 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use hostos_net::{Configuration, Network, NetworkUpError, Places};
+use hostos_net::{Configuration, Network, NetworkPaths, NetworkUpError};
 
 use crate::neighbour::{GIVEN, Neighbour, ip, with_neighbour};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-fn places(dir: &Path) -> Places {
-    Places { leases: dir.join("leases"), resolv_conf: dir.join("resolv.conf") }
+fn places(dir: &Path) -> NetworkPaths {
+    NetworkPaths { leases: dir.join("leases"), resolv_conf: dir.join("resolv.conf") }
 }
 
 fn configuration(dir: &Path, text: &str) -> Configuration {
@@ -237,5 +237,20 @@ fn a_server_gives_addresses_where_the_router_says_so() {
             .await;
         })
         .expect("it comes up");
+    });
+}
+
+#[test]
+fn the_mtu_of_a_lease_is_used_on_request_and_without_a_file() {
+    assert!(hostos_net::file::NetworkFile::automatic().dhcp.use_mtu);
+    with_neighbour(|neighbour| {
+        for (setting, mtu) in [("", "mtu 1500"), ("UseMTU=yes", "mtu 1450")] {
+            let dir = tempfile::tempdir().expect("a temporary directory");
+            up(dir.path(), &format!("{DHCP}{setting}\n"), async |_| {
+                assert!(ip("link show veth0").contains(mtu), "{mtu}")
+            })
+            .expect("it comes up");
+        }
+        assert!(option(&neighbour.requests()[0], 55).is_some_and(|requested| requested.contains(&26)));
     });
 }

@@ -175,6 +175,7 @@ fn reply(request: &[u8], kind: u8, seconds: u32, more: Vec<(u8, Vec<u8>)>) -> Ve
         (6, vec![10, 77, 0, 53]),
         (15, b"lan.test".to_vec()),
         (12, b"given-name".to_vec()),
+        (26, 1450u16.to_be_bytes().to_vec()),
         (42, vec![10, 77, 0, 123]),
     ]
     .into_iter()

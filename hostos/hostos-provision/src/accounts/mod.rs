@@ -128,9 +128,9 @@ impl Accounts {
             }
             let secret = path.ends_with("shadow");
             let fresh = Access { uid: 0, gid: 0, mode: if secret { 0o600 } else { 0o644 } };
-            let place = root.place(path)?;
-            let access = place.access()?.unwrap_or(fresh);
-            place.write(access, |file| io::Write::write_all(file, text.as_bytes()))?;
+            let opened_path = root.open_parent(path)?;
+            let access = opened_path.access()?.unwrap_or(fresh);
+            opened_path.write(access, |file| io::Write::write_all(file, text.as_bytes()))?;
         }
         Ok(())
     }

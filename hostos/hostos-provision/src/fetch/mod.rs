@@ -106,9 +106,16 @@ impl Fetcher {
 
     /// The same, with another bound on how long a server may stay silent where the config sets none.
     #[must_use]
-    pub fn with_patience(mut self, timeout: Duration) -> Self {
+    pub fn with_idle_timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
+    }
+
+    /// The name of [`Self::with_idle_timeout`] in earlier releases.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_patience(self, timeout: Duration) -> Self {
+        self.with_idle_timeout(timeout)
     }
 
     /// The same, with another directory for large content that waits to be written.

@@ -98,9 +98,9 @@ fn filesystems_are_recognised_by_us_and_by_blkid() {
             must_run::skip("blkid is not installed");
             continue;
         };
-        let said = String::from_utf8_lossy(&output.stdout);
+        let text = String::from_utf8_lossy(&output.stdout);
         for line in [format!("TYPE={}", format.name()), format!("LABEL={label}"), format!("UUID={uuid}")] {
-            assert!(said.lines().any(|other| other == line), "{line} not in {said}");
+            assert!(text.lines().any(|other| other == line), "{line} not in {text}");
         }
     }
 }

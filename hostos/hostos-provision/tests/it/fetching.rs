@@ -63,7 +63,7 @@ fn a_server_in_trouble_is_queried_again() {
 }
 
 #[test]
-fn a_final_answer_is_final_and_said() {
+fn a_permanent_error_is_reported_without_retry() {
     let server = Server::start(vec![reply("404 Not Found", "", b"")]);
     let error = fetch(Resource::url(server.url("/a")), |_| {}).expect_err("there is nothing");
     let url = server.url("/a");

@@ -39,9 +39,9 @@ fn a_port_and_a_socket_lead_to_the_client() {
         .stderr(Stdio::piped())
         .spawn()
         .expect("ssh starts");
-    let said = BufReader::new(client.stderr.take().expect("it is piped")).lines().map_while(Result::ok);
-    let port =
-        said.filter_map(|line| line.strip_prefix("Allocated port ")?.split(' ').next()?.parse::<u16>().ok());
+    let message = BufReader::new(client.stderr.take().expect("it is piped")).lines().map_while(Result::ok);
+    let port = message
+        .filter_map(|line| line.strip_prefix("Allocated port ")?.split(' ').next()?.parse::<u16>().ok());
     let port = { port }.next().expect("ssh says which port it got");
     assert_eq!(first_line(client.stdout.take().expect("it is piped")), "ready\n");
     assert_eq!(first_line(TcpStream::connect(("127.0.0.1", port)).expect("it is open")), "hello\n");
