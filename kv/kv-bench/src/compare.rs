@@ -20,6 +20,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(600);
 /// What to compare, and for how long.
 #[derive(Debug, Clone)]
 pub struct Plan {
+    /// etcd's program. The field keeps its released name.
     pub elder: String,
     pub ours: String,
     pub rounds: usize,
@@ -44,6 +45,7 @@ pub enum CompareError {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Row {
     pub name: String,
+    /// etcd's figure. The field keeps its released name.
     pub elder: f64,
     pub ours: f64,
     pub aim: &'static str,
@@ -215,7 +217,7 @@ async fn leader_gap(servers: &mut Servers) -> Result<f64, CompareError> {
     }
     let others: Vec<String> =
         endpoints.iter().enumerate().filter(|(at, _)| *at != leader).map(|(_, url)| url.clone()).collect();
-    // The client's own patience must not be what is measured: short attempts, side by side.
+    // The client's own timeout must not be what is measured: short attempts, side by side.
     let mut writers = Vec::new();
     for at in 0..6 {
         let url = others[at % others.len()].clone();

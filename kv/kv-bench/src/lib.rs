@@ -47,8 +47,8 @@ struct Args {
     #[arg(long, default_value_t = 1_000_000)]
     keys: usize,
     /// etcd's program
-    #[arg(long, default_value = "etcd")]
-    elder: String,
+    #[arg(long, alias = "elder", default_value = "etcd")]
+    etcd: String,
     /// Our program [default: kvd beside this one]
     #[arg(long)]
     ours: Option<String>,
@@ -193,7 +193,7 @@ fn run_soak(plan: &Soak) -> ExitCode {
 
 fn run_compare(args: Args) -> ExitCode {
     let plan = Plan {
-        elder: args.elder,
+        elder: args.etcd,
         ours: args.ours.unwrap_or_else(beside),
         rounds: args.rounds.max(1),
         secs: args.secs,
@@ -214,8 +214,9 @@ fn run_compare(args: Args) -> ExitCode {
             let fields: serde_json::Map<String, serde_json::Value> = rows
                 .iter()
                 .map(|row| {
+                    // `elder` is the key of earlier releases.
                     let figures =
-                        serde_json::json!({"elder": row.elder, "ours": row.ours, "ratio": row.ratio()});
+                        serde_json::json!({"etcd": row.elder, "elder": row.elder, "ours": row.ours, "ratio": row.ratio()});
                     (row.name.clone(), figures)
                 })
                 .collect();
@@ -223,7 +224,7 @@ fn run_compare(args: Args) -> ExitCode {
             ExitCode::SUCCESS
         }
         Ok(rows) => {
-            println!("{:<44} {:>12} {:>12} {:>8}  aim", "", "elder", "ours", "ratio");
+            println!("{:<44} {:>12} {:>12} {:>8}  aim", "", "etcd", "ours", "ratio");
             for row in rows {
                 let ratio = row.ratio();
                 println!("{:<44} {:>12.2} {:>12.2} {ratio:>8.2}  {}", row.name, row.elder, row.ours, row.aim);

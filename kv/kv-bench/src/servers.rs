@@ -174,7 +174,7 @@ impl Servers {
         all.fold((0.0, 0.0), |most, one| if one.0 > most.0 { one } else { most })
     }
 
-    /// Syncs of the log so far, summed over the members, as they tell themselves.
+    /// Syncs of the log so far, summed over the members, from their metrics.
     pub(crate) async fn syncs(&self) -> u64 {
         let mut total = 0;
         for member in &self.members {

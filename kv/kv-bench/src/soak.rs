@@ -1,4 +1,4 @@
-//! A soak test: three members, writes of 1 KiB at a steady rate for a long time, and nobody may fall. This is the load
+//! A soak test: three members, writes of 1 KiB at a steady rate for a long time, and no member may fail. This is the load
 //! under which openraft#2116 was reported to panic within minutes, on machines of two cores.
 
 use std::{

@@ -1,5 +1,5 @@
 //! Users, roles and tokens: who there is, and how that changes. What they may do is `rights`' business; passwords
-//! come hashed, and whoever shows one was looked at before.
+//! come hashed, and callers are authenticated beforehand.
 
 use std::io;
 

@@ -19,7 +19,7 @@ pub struct Change {
     /// Put or delete; `prev_kv` is not filled in, see [`View::before`].
     pub event: Event,
     previous: At,
-    /// What the record holds: of a deletion the event does not tell it.
+    /// What the record holds: of a deletion the event does not contain it.
     recorded: Bytes,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! [`State::apply`] performs one operation of the replicated log; every member performs the same ones in the same
 //! order and arrives at the same state. So nothing here reads a clock, a random number, a file or a socket: time
-//! and ids come with the operation, and the shell below ([`Backend`]) is an ordered map that somebody else stores.
+//! and ids come with the operation, and the shell below ([`Backend`]) is an ordered map that the caller stores.
 //!
 //! Reads go through a [`View`]: a consistent, cheap copy of the state at one revision, which outlives later writes.
 //!

@@ -76,13 +76,19 @@ impl State {
     ///
     /// # Errors
     /// When the storage fails.
-    pub fn found(&mut self, members: impl IntoIterator<Item = Member>) -> io::Result<()> {
+    pub fn bootstrap(&mut self, members: impl IntoIterator<Item = Member>) -> io::Result<()> {
         for member in members {
             if self.view.member(member.id)?.is_none() && !self.view.was_removed(member.id)? {
                 self.set_member(&member);
             }
         }
         Ok(())
+    }
+
+    /// The name of [`Self::bootstrap`] in earlier releases.
+    #[doc(hidden)]
+    pub fn found(&mut self, members: impl IntoIterator<Item = Member>) -> io::Result<()> {
+        self.bootstrap(members)
     }
 
     fn set_member(&mut self, member: &Member) {

@@ -110,7 +110,7 @@ mod tests {
         }
     }
 
-    fn refusal(op: &Kind) -> Option<String> {
+    fn error(op: &Kind) -> Option<String> {
         let state = State::open(Arc::new(Memory::default())).expect("an empty state");
         let restriction = restriction();
         state.view().rights_within(&restriction).operation(op).err().map(|failure| failure.to_string())
@@ -127,18 +127,18 @@ mod tests {
     #[test]
     fn a_closed_range_is_open_in_its_exceptions_and_nowhere_else() {
         for open in ["a", "fleet", "fleet/unit/a", "fleet/state/m1/a", "fleet0", "secret/a"] {
-            assert_eq!(refusal(&Kind::Put(put(open))), None, "{open}");
+            assert_eq!(error(&Kind::Put(put(open))), None, "{open}");
         }
         for closed in ["fleet/", "fleet/unit", "fleet/state/m10/a", "fleet/join/a"] {
-            let text = refusal(&Kind::Put(put(closed))).unwrap_or_else(|| panic!("{closed} is open"));
+            let text = error(&Kind::Put(put(closed))).unwrap_or_else(|| panic!("{closed} is open"));
             assert_eq!(text, "a worker may not write `fleet/*`");
         }
-        assert_eq!(refusal(&Kind::DeleteRange(delete("fleet/unit/", "fleet/unit0"))), None);
-        assert_eq!(refusal(&Kind::DeleteRange(delete("a", "fleet/"))), None);
+        assert_eq!(error(&Kind::DeleteRange(delete("fleet/unit/", "fleet/unit0"))), None);
+        assert_eq!(error(&Kind::DeleteRange(delete("a", "fleet/"))), None);
         for (key, end) in
             [("a", "b\0"), ("fleet/unit/", "fleet/unit1"), ("a", "fleet/a"), ("fleet/z", "\0"), ("\0", "\0")]
         {
-            let is_closed = refusal(&Kind::DeleteRange(delete(key, end))).is_some();
+            let is_closed = error(&Kind::DeleteRange(delete(key, end))).is_some();
             assert_eq!(is_closed, end != "b\0", "{key:?} to {end:?}");
         }
     }
@@ -148,16 +148,16 @@ mod tests {
         let op = |request| RequestOp { request: Some(request) };
         let within = |request| TxnRequest { failure: vec![op(request)], ..Default::default() };
         let nested = |request| Kind::Txn(within(Request::RequestTxn(within(request))));
-        assert_eq!(refusal(&nested(Request::RequestPut(put("fleet/unit/a")))), None);
-        assert!(refusal(&nested(Request::RequestPut(put("fleet/join/a")))).is_some());
-        assert!(refusal(&nested(Request::RequestDeleteRange(delete("fleet/join/a", "")))).is_some());
+        assert_eq!(error(&nested(Request::RequestPut(put("fleet/unit/a")))), None);
+        assert!(error(&nested(Request::RequestPut(put("fleet/join/a")))).is_some());
+        assert!(error(&nested(Request::RequestDeleteRange(delete("fleet/join/a", "")))).is_some());
         let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
         assert_eq!(
-            refusal(&nested(Request::RequestRange(all))).as_deref(),
+            error(&nested(Request::RequestRange(all))).as_deref(),
             Some("a worker may not read `secret/*`")
         );
         // The value as it was before is a read.
         let reads = PutRequest { prev_kv: true, ..put("secret/a") };
-        assert!(refusal(&Kind::Put(reads)).is_some());
+        assert!(error(&Kind::Put(reads)).is_some());
     }
 }

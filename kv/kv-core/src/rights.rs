@@ -1,4 +1,4 @@
-//! What a user may do. Checked on the same state as the operation itself, so that nobody slips through between.
+//! What a user may do. Checked on the same state as the operation itself, so that no change of rights comes in between.
 
 use bytes::Bytes;
 use kv_api::{
@@ -10,14 +10,14 @@ use kv_api::{
 
 use crate::{OpError, Restriction, View, auth::ROOT};
 
-/// Who asks: a user, and the revision of users and roles at which that was found out. By default, nobody.
+/// The caller: a user, and the revision of users and roles at which that was found out. Anonymous by default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Caller {
     pub name: String,
     pub revision: u64,
 }
 
-/// What somebody may do.
+/// What a caller may do.
 pub struct Rights<'v> {
     view: &'v View,
     /// None: everything.
@@ -29,7 +29,7 @@ impl View {
     /// What `caller` may do; everything while users need not say who they are.
     ///
     /// # Errors
-    /// When it is nobody, or somebody who must be looked at again.
+    /// When the caller is anonymous or must authenticate again.
     pub fn rights(&self, caller: &Caller) -> Result<Rights<'_>, OpError> {
         let all = Rights { view: self, granted: None, restriction: None };
         if !self.auth.enabled {
@@ -56,22 +56,22 @@ impl View {
         Ok(Rights { view: self, granted: Some(granted), restriction: None })
     }
 
-    /// Checks an operation of the log. What members do by themselves is not asked for by anybody, and changes of the
+    /// Checks an operation of the log. What members do by themselves has no caller, and changes of the
     /// cluster are checked where they are asked for.
     pub(crate) fn permit(&self, caller: &Caller, op: &Kind) -> Result<(), OpError> {
-        let is_asked_for = match op {
+        let is_from_client = match op {
             Kind::Put(_) | Kind::DeleteRange(_) | Kind::Txn(_) | Kind::Range(_) | Kind::LeaseRevoke(_) => {
                 true
             }
             Kind::Auth(change) => !matches!(change.change, Some(Change::LogIn(_) | Change::Renew(_))),
             _ => false,
         };
-        if self.auth.enabled && is_asked_for { self.rights(caller)?.operation(op) } else { Ok(()) }
+        if self.auth.enabled && is_from_client { self.rights(caller)?.operation(op) } else { Ok(()) }
     }
 }
 
 impl<'v> Rights<'v> {
-    /// What a restriction leaves, whoever the user is.
+    /// What a restriction leaves, for any user.
     pub(crate) fn within(view: &'v View, restriction: &'v Restriction) -> Self {
         Self { view, granted: None, restriction: Some(restriction) }
     }

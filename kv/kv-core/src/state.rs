@@ -68,8 +68,8 @@ impl State {
     pub fn apply(&mut self, op: Op, time_ms: i64) -> io::Result<Reply> {
         self.next = At { main: self.view.revision + 1, sub: 0 };
         let (caller, op) = match op.op {
-            Some(Kind::Asked(asked)) => {
-                let Asked { user: name, auth_revision: revision, op } = *asked;
+            Some(Kind::Asked(requested)) => {
+                let Asked { user: name, auth_revision: revision, op } = *requested;
                 (Caller { name, revision }, op.and_then(|op| op.op))
             }
             op => (Caller::default(), op),
@@ -115,7 +115,7 @@ impl State {
             Kind::V2Auth(change) => self.v2_auth(&change).map(done),
             Kind::V2(request) => match self.all_or_nothing(|state| v2::apply(state, &request, time_ms)) {
                 Ok(json) => Ok(Answer::V2(json)),
-                Err(v2::Error::Refused(refusal)) => Ok(Answer::V2(refusal.to_json(self.view.revision))),
+                Err(v2::Error::Refused(rejection)) => Ok(Answer::V2(rejection.to_json(self.view.revision))),
                 Err(v2::Error::Failed(failure)) => Err(failure),
             },
         }
@@ -126,12 +126,12 @@ impl State {
         std::mem::take(&mut self.changes)
     }
 
-    /// Keeps a value of whoever drives the state, in the same snapshot as the state.
+    /// Keeps a value for the state's owner, in the same snapshot as the state.
     pub fn set_meta(&mut self, name: &str, value: Bytes) {
         self.set(layout::meta(name), value);
     }
 
-    /// Takes all changes since the last seal aside, to be stored by somebody; reads still see them. Until
+    /// Takes all changes since the last seal aside, to be stored by the caller; reads still see them. Until
     /// [`State::stored`] is called another seal adds to these.
     pub fn seal(&mut self) -> Overlay {
         for (name, value) in

@@ -36,8 +36,8 @@ pub enum Error {
 }
 
 impl From<KeyError> for Error {
-    fn from(refusal: KeyError) -> Self {
-        Self::Refused(refusal)
+    fn from(rejection: KeyError) -> Self {
+        Self::Refused(rejection)
     }
 }
 

@@ -15,7 +15,7 @@ use crate::{
 #[derive(Clone)]
 pub struct View {
     pub(crate) base: Arc<dyn Backend>,
-    /// Changes being stored by somebody, newer than the base.
+    /// Changes being stored by the caller, newer than the base.
     pub(crate) sealed: Overlay,
     /// Changes since then.
     pub(crate) active: Overlay,

@@ -80,7 +80,7 @@ impl Registry {
     /// How many found a cluster with this token.
     ///
     /// # Errors
-    /// No such token, or nobody said.
+    /// No such token, or it has no size.
     pub fn size(&self, token: &str) -> Result<usize, RegistryError> {
         self.tokens.get(token).and_then(|token| token.size).ok_or(RegistryError::NotFound)
     }
@@ -105,7 +105,12 @@ impl Registry {
     ///
     /// # Errors
     /// It is registered already, or there is no such token, or it is not an initial member.
-    pub fn found(&mut self, token: &str, member: &str, value: &str) -> Result<InitialMember, RegistryError> {
+    pub fn add_initial_member(
+        &mut self,
+        token: &str,
+        member: &str,
+        value: &str,
+    ) -> Result<InitialMember, RegistryError> {
         let kept = self.tokens.get_mut(token).ok_or(RegistryError::NotFound)?;
         if kept.members.contains_key(member) {
             return Err(RegistryError::Exists);
@@ -122,12 +127,24 @@ impl Registry {
         Ok(initial_member)
     }
 
+    /// The name of [`Self::add_initial_member`] in earlier releases.
+    #[doc(hidden)]
+    pub fn found(&mut self, token: &str, member: &str, value: &str) -> Result<InitialMember, RegistryError> {
+        self.add_initial_member(token, member, value)
+    }
+
     /// Initial members of a token by member id.
     ///
     /// # Errors
     /// No such token.
-    pub fn founders(&self, token: &str) -> Result<&BTreeMap<String, InitialMember>, RegistryError> {
+    pub fn initial_members(&self, token: &str) -> Result<&BTreeMap<String, InitialMember>, RegistryError> {
         self.tokens.get(token).map(|token| &token.members).ok_or(RegistryError::NotFound)
+    }
+
+    /// The name of [`Self::initial_members`] in earlier releases.
+    #[doc(hidden)]
+    pub fn founders(&self, token: &str) -> Result<&BTreeMap<String, InitialMember>, RegistryError> {
+        self.initial_members(token)
     }
 
     /// A number that grows with every initial member.
@@ -194,11 +211,11 @@ mod tests {
         registry.create("t".into(), Some(2), 0).expect("made");
         assert_eq!(registry.size("t"), Ok(2));
         assert_eq!(registry.set_size("t", 3), Err(RegistryError::Exists));
-        let first = registry.found("t", "b", "b=u").expect("first").created;
-        let second = registry.found("t", "a", "a=u").expect("second").created;
+        let first = registry.add_initial_member("t", "b", "b=u").expect("first").created;
+        let second = registry.add_initial_member("t", "a", "a=u").expect("second").created;
         assert!(first < second);
-        assert_eq!(registry.found("t", "a", "a=u"), Err(RegistryError::Exists));
-        assert_eq!(registry.found("x", "a", "a=u"), Err(RegistryError::NotFound));
+        assert_eq!(registry.add_initial_member("t", "a", "a=u"), Err(RegistryError::Exists));
+        assert_eq!(registry.add_initial_member("x", "a", "a=u"), Err(RegistryError::NotFound));
     }
 
     #[test]

@@ -95,7 +95,7 @@ impl Service {
             };
             return match self.create(Some(size)) {
                 Ok(token) => text(StatusCode::OK, &format!("http://{host}/{token}")),
-                Err(refusal) => text(StatusCode::BAD_REQUEST, &format!("{refusal}\n")),
+                Err(rejection) => text(StatusCode::BAD_REQUEST, &format!("{rejection}\n")),
             };
         }
         if let Some(rest) = path.strip_prefix("/v1/clusters") {
@@ -120,14 +120,14 @@ impl Service {
             (&Method::POST, "", _) => {
                 return match self.create(field(query, "size").and_then(|size| size.parse().ok())) {
                     Ok(token) => text(StatusCode::OK, &token),
-                    Err(refusal) => refused(refusal),
+                    Err(rejection) => refused(rejection),
                 };
             }
             (&Method::GET, token, "") => {
                 let registry = self.registry.lock().unwrap_or_else(PoisonError::into_inner);
                 return match registry.listed(token, now()) {
                     Ok(entries) => reply(StatusCode::OK, &json!(entries), 0),
-                    Err(refusal) => refused(refusal),
+                    Err(rejection) => refused(rejection),
                 };
             }
             (&Method::POST, token, "") => {
@@ -140,7 +140,7 @@ impl Service {
         };
         match done {
             Ok(()) => text(StatusCode::OK, "OK"),
-            Err(refusal) => refused(refusal),
+            Err(rejection) => refused(rejection),
         }
     }
 
@@ -157,7 +157,7 @@ impl Service {
                 } else if key.is_empty() || key.contains('/') || key.starts_with('_') {
                     Err(RegistryError::Value)
                 } else {
-                    self.change(|registry| registry.found(token, key, &value))
+                    self.change(|registry| registry.add_initial_member(token, key, &value))
                         .map(|initial_member| initial_member.created)
                 };
                 match done {
@@ -165,7 +165,7 @@ impl Service {
                         let node = node(token, key, &value, created);
                         reply(StatusCode::CREATED, &json!({ "action": "create", "node": node }), self.now())
                     }
-                    Err(refusal) => self.failure(refusal, token, key),
+                    Err(rejection) => self.failure(rejection, token, key),
                 }
             }
             _ => text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n"),
@@ -175,8 +175,8 @@ impl Service {
     fn get(&self, token: &str, key: &str) -> Answer {
         let registry = self.registry.lock().unwrap_or_else(PoisonError::into_inner);
         let found = match key {
-            "" => registry.founders(token).map(|founders| {
-                let nodes: Vec<Value> = founders
+            "" => registry.initial_members(token).map(|initial_members| {
+                let nodes: Vec<Value> = initial_members
                     .iter()
                     .map(|(member, initial_member)| {
                         node(token, member, &initial_member.value, initial_member.created)
@@ -185,15 +185,15 @@ impl Service {
                 json!({ "key": format!("/{token}"), "dir": true, "nodes": nodes })
             }),
             "_config/size" => registry.size(token).map(|size| node(token, key, &size.to_string(), 0)),
-            member => registry.founders(token).and_then(|founders| {
-                let initial_member = founders.get(member).ok_or(RegistryError::NotFound)?;
+            member => registry.initial_members(token).and_then(|initial_members| {
+                let initial_member = initial_members.get(member).ok_or(RegistryError::NotFound)?;
                 Ok(node(token, member, &initial_member.value, initial_member.created))
             }),
         };
         drop(registry);
         match found {
             Ok(node) => reply(StatusCode::OK, &json!({ "action": "get", "node": node }), self.now()),
-            Err(refusal) => self.failure(refusal, token, key),
+            Err(rejection) => self.failure(rejection, token, key),
         }
     }
 
@@ -206,14 +206,15 @@ impl Service {
             index.borrow_and_update();
             let next = {
                 let registry = self.registry.lock().unwrap_or_else(PoisonError::into_inner);
-                let founders = match registry.founders(token) {
-                    Ok(founders) => founders,
-                    Err(refusal) => {
+                let initial_members = match registry.initial_members(token) {
+                    Ok(initial_members) => initial_members,
+                    Err(rejection) => {
                         drop(registry);
-                        return self.failure(refusal, token, "");
+                        return self.failure(rejection, token, "");
                     }
                 };
-                let later = founders.iter().filter(|(_, initial_member)| initial_member.created >= after);
+                let later =
+                    initial_members.iter().filter(|(_, initial_member)| initial_member.created >= after);
                 later.min_by_key(|(_, initial_member)| initial_member.created).map(
                     |(member, initial_member)| {
                         node(token, member, &initial_member.value, initial_member.created)
@@ -251,8 +252,8 @@ impl Service {
         Ok(done)
     }
 
-    fn failure(&self, refusal: RegistryError, token: &str, key: &str) -> Answer {
-        let (status, code) = match refusal {
+    fn failure(&self, rejection: RegistryError, token: &str, key: &str) -> Answer {
+        let (status, code) = match rejection {
             RegistryError::NotFound => (StatusCode::NOT_FOUND, 100),
             RegistryError::Exists => (StatusCode::PRECONDITION_FAILED, 105),
             RegistryError::Full => (StatusCode::FORBIDDEN, 107),
@@ -260,10 +261,10 @@ impl Service {
         };
         let cause = format!("/{token}/{key}").trim_end_matches('/').to_owned();
         let index = self.now();
-        let said = json!({
-            "errorCode": code, "message": refusal.to_string(), "cause": cause, "index": index,
+        let message = json!({
+            "errorCode": code, "message": rejection.to_string(), "cause": cause, "index": index,
         });
-        reply(status, &said, index)
+        reply(status, &message, index)
     }
 }
 
@@ -273,8 +274,8 @@ fn node(token: &str, key: &str, value: &str, created: u64) -> Value {
     })
 }
 
-fn refused(refusal: RegistryError) -> Answer {
-    match refusal {
+fn refused(rejection: RegistryError) -> Answer {
+    match rejection {
         RegistryError::NotFound => text(StatusCode::NOT_FOUND, "no such token\n"),
         RegistryError::Value => text(StatusCode::BAD_REQUEST, "the body must be HOST:PORT\n"),
         other => text(StatusCode::FORBIDDEN, &format!("{other}\n")),
@@ -330,31 +331,32 @@ mod tests {
         (base, tokio::spawn(Arc::new(Service::new(kept)).serve(listener)))
     }
 
-    async fn ask(method: Method, url: &str, body: &str) -> (u16, String) {
-        let asked = fetch(method, url, Some(body.to_owned()), None, Duration::from_secs(10)).await;
-        let (status, _, text) = asked.expect("an answer");
+    async fn send_request(method: Method, url: &str, body: &str) -> (u16, String) {
+        let requested = fetch(method, url, Some(body.to_owned()), None, Duration::from_secs(10)).await;
+        let (status, _, text) = requested.expect("an answer");
         (status, text)
     }
 
     #[tokio::test]
     async fn initial_members_find_each_other_and_a_late_one_is_woken() {
         let (base, _served) = serve(None).await;
-        let (_, url) = ask(Method::GET, &format!("{base}/new?size=2"), "").await;
-        let (_, size) = ask(Method::GET, &format!("{url}/_config/size"), "").await;
+        let (_, url) = send_request(Method::GET, &format!("{base}/new?size=2"), "").await;
+        let (_, size) = send_request(Method::GET, &format!("{url}/_config/size"), "").await;
         assert!(size.contains("\"value\":\"2\""), "{size}");
         let waiting = tokio::spawn({
             let url = format!("{url}?wait=true&recursive=true&waitIndex=1");
-            async move { ask(Method::GET, &url, "").await }
+            async move { send_request(Method::GET, &url, "").await }
         });
         let put =
-            ask(Method::PUT, &format!("{url}/abc?prevExist=false"), "value=a%3Dhttps%3A%2F%2Fh:1").await;
+            send_request(Method::PUT, &format!("{url}/abc?prevExist=false"), "value=a%3Dhttps%3A%2F%2Fh:1")
+                .await;
         assert_eq!(put.0, 201, "{put:?}");
-        let again = ask(Method::PUT, &format!("{url}/abc?prevExist=false"), "value=x").await;
+        let again = send_request(Method::PUT, &format!("{url}/abc?prevExist=false"), "value=x").await;
         assert_eq!(again.0, 412, "{again:?}");
         assert!(again.1.contains("\"errorCode\":105"), "{again:?}");
         let woken = waiting.await.expect("no panic");
         assert!(woken.1.contains("a=https://h:1"), "{woken:?}");
-        let (status, text) = ask(Method::GET, &format!("{base}/{:032x}/_config/size", 1), "").await;
+        let (status, text) = send_request(Method::GET, &format!("{base}/{:032x}/_config/size", 1), "").await;
         assert_eq!((status, text.contains("\"errorCode\":100")), (404, true));
     }
 

@@ -28,7 +28,7 @@ pub enum Source {
     },
 }
 
-/// Why members cannot be found or told.
+/// Why members cannot be discovered or registered.
 #[derive(Debug, thiserror::Error)]
 pub enum DiscoveryError {
     #[error("`{0}` is not a discovery URL: use nodes://, file://, token:// or etcd://")]
@@ -114,7 +114,7 @@ impl Source {
                 lines.filter(|line| !line.is_empty()).map(expand).collect::<Result<Vec<_>, _>>()?.concat()
             }
             Self::Token { service, id } => {
-                let text = ask(Method::GET, &format!("{service}/v1/clusters/{id}"), None).await?;
+                let text = send_request(Method::GET, &format!("{service}/v1/clusters/{id}"), None).await?;
                 serde_json::from_str::<Option<Vec<String>>>(&text).ok().flatten().unwrap_or_default()
             }
             Self::Etcd { endpoints, prefix } => {
@@ -138,7 +138,7 @@ impl Source {
             Self::File(_) => Err(DiscoveryError::ReadOnly("file")),
             Self::Token { service, id } => {
                 let url = format!("{service}/v1/clusters/{id}?ttl={}", ttl.as_secs());
-                ask(Method::POST, &url, Some(entry.to_owned())).await.map(drop)
+                send_request(Method::POST, &url, Some(entry.to_owned())).await.map(drop)
             }
             Self::Etcd { endpoints, prefix } => {
                 let client = Client::new(Config::new(endpoints.clone()))?;
@@ -154,7 +154,9 @@ impl Source {
     /// # Errors
     /// When the service does not answer.
     pub async fn new_token(service: &str) -> Result<String, DiscoveryError> {
-        let text = ask(Method::POST, &format!("{}/v1/clusters", service.trim_end_matches('/')), None).await?;
+        let text =
+            send_request(Method::POST, &format!("{}/v1/clusters", service.trim_end_matches('/')), None)
+                .await?;
         Ok(text.trim().trim_matches('"').to_owned())
     }
 }
@@ -166,7 +168,7 @@ fn key(prefix: &str, entry: &str) -> String {
     format!("{prefix}{separator}docker/swarm/nodes/{entry}")
 }
 
-async fn ask(method: Method, url: &str, body: Option<String>) -> Result<String, DiscoveryError> {
+async fn send_request(method: Method, url: &str, body: Option<String>) -> Result<String, DiscoveryError> {
     let (status, _, text) = fetch(method, url, body, None, LIMIT).await?;
     if (200..300).contains(&status) {
         Ok(text)

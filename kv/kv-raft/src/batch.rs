@@ -1,8 +1,8 @@
 //! Many clients' operations in one log entry.
 //!
-//! While entries are on their way, operations gather; the next entry takes all of them. So the busier the cluster,
+//! While entries are on their way, operations queue up; the next entry takes all of them. So the busier the cluster,
 //! the larger the entries. A lone client's operation never waits: it goes to the log in the client's own task, and
-//! whoever applied it wakes that task. A member that does not lead hands its entries to the one that does, which mixes
+//! the task that applied it wakes that task. A member that does not lead hands its entries to the one that does, which mixes
 //! them with its own.
 
 use std::{
@@ -59,7 +59,7 @@ struct Queue {
     closed: bool,
 }
 
-/// Where operations gather.
+/// Where operations queue up.
 #[derive(Default)]
 pub(crate) struct Batcher {
     queue: Mutex<Queue>,
@@ -71,7 +71,7 @@ impl Batcher {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// An entry's outcome. What gathered meanwhile can go.
+    /// An entry's outcome. What was queued meanwhile can go.
     fn complete(&self, number: u64, answers: Result<Vec<Reply>, ErrorKind>) {
         let mut queue = self.lock();
         let at = queue.in_flight.iter().position(|in_flight| in_flight.number == number);
@@ -148,7 +148,7 @@ impl Queue {
         receiver
     }
 
-    /// Whether an entry may go now. If none may, the next to land makes room.
+    /// Whether an entry may go now. If none may, the next to complete makes room.
     fn has_room(&self) -> bool {
         self.in_flight.len() < IN_FLIGHT
     }
@@ -163,7 +163,7 @@ impl Queue {
             && bytes < MAX_BYTES
             && let Some(Waiting { op, reply, .. }) = self.waiting.pop_front()
         {
-            // Nobody asks for this any more.
+            // No caller waits for this any more.
             if reply.is_closed() {
                 continue;
             }
@@ -208,7 +208,7 @@ fn batch(node: &Node, ops: Vec<Op>) -> Batch {
     Batch { time_ms: (node.0.options.clock)(), ops }
 }
 
-/// Sends what gathered, for as long as the member runs.
+/// Sends what was queued, for as long as the member runs.
 pub(crate) async fn run(node: Node) {
     struct Close<'n>(&'n Node);
     impl Drop for Close<'_> {
@@ -286,7 +286,7 @@ impl Drop for Completion {
     }
 }
 
-/// Gets an entry into the log through the leader, whoever that is.
+/// Gets an entry into the log through the current leader.
 async fn hand_over(node: Node, number: u64, batch: Batch) {
     let completion = Completion { node, number, done: false };
     let answers = write(&completion.node, batch).await;
@@ -330,7 +330,7 @@ async fn write_here(node: &Node, batch: &Batch) -> Result<Vec<Reply>, ErrorKind>
 }
 
 async fn write_there(node: &Node, leader: u64, batch: &Batch) -> Result<Vec<Reply>, ErrorKind> {
-    let answer = node.ask(Some(leader), Kind::Propose, batch.encode_to_vec().into()).await?;
+    let answer = node.call_member(Some(leader), Kind::Propose, batch.encode_to_vec().into()).await?;
     let replies = BatchReply::decode(answer).map_err(|_| ErrorKind::TimeoutDueToConnectionLost)?;
     Ok(replies.replies)
 }

@@ -41,7 +41,7 @@ impl Node {
         silence.is_some_and(|silence| silence < self.0.options.election * 3 / 2)
     }
 
-    /// Whether this member leads and nobody else can by now: a quorum has listened to it so lately that none of them
+    /// Whether this member leads and no other can by now: a quorum has listened to it so lately that none of them
     /// has stood for election since. (They stand sooner when its port refuses them, which the port of a process that
     /// lives does only behind a firewall.)
     #[must_use]

@@ -74,7 +74,7 @@ impl Applied {
 pub(crate) struct Shared {
     live: Mutex<Live>,
     pub(crate) store: Arc<dyn Store>,
-    /// The state after the last batch; none when nobody looked at the one before.
+    /// The state after the last batch; none when no reader used the one before.
     view: RwLock<Option<View>>,
     looked_at: AtomicBool,
     /// Of the state after the last batch.
@@ -238,7 +238,7 @@ impl Live {
         Ok(replies)
     }
 
-    fn found(&mut self) -> io::Result<()> {
+    fn bootstrap(&mut self) -> io::Result<()> {
         let voters: Vec<u64> = self.membership.voter_ids().collect();
         let members: Vec<Member> = self
             .membership
@@ -251,7 +251,7 @@ impl Live {
                 is_learner: !voters.contains(id),
             })
             .collect();
-        self.state.found(members)
+        self.state.bootstrap(members)
     }
 }
 
@@ -286,7 +286,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
                         EntryPayload::Normal(proposal) => live.apply(&proposal.0, &self.0.counts)?,
                         EntryPayload::Membership(membership) => {
                             live.membership = Membership::new(Some(entry.log_id), membership.clone());
-                            live.found()?;
+                            live.bootstrap()?;
                             Replies::default()
                         }
                     };

@@ -130,7 +130,7 @@ pub(crate) struct Inner {
 pub struct Node(pub(crate) Arc<Inner>);
 
 impl Node {
-    /// Starts a member on its log and state. It waits for others to call, or for [`Node::found`].
+    /// Starts a member on its log and state. It waits for others to call, or for [`Node::bootstrap`].
     ///
     /// # Errors
     /// When what is stored cannot be used.
@@ -174,7 +174,7 @@ impl Node {
         Ok(node)
     }
 
-    /// The only voter needs nobody's vote, so it does not wait for an election timeout.
+    /// The only voter needs no other vote, so it does not wait for an election timeout.
     async fn lead_if_alone(&self) -> Result<(), Fatal<TypeConfig>> {
         let id = self.0.id;
         let alone = self.0.raft.with_raft_state(move |state| {
@@ -194,7 +194,7 @@ impl Node {
     ///
     /// # Errors
     /// When the member stopped.
-    pub async fn found(&self, members: BTreeMap<u64, Peer>) -> io::Result<()> {
+    pub async fn bootstrap(&self, members: BTreeMap<u64, Peer>) -> io::Result<()> {
         match self.0.raft.initialize(members).await {
             Ok(()) => self.lead_if_alone().await.map_err(io::Error::other),
             Err(error) => match error.api_error() {
@@ -204,7 +204,13 @@ impl Node {
         }
     }
 
-    /// Performs an operation on the whole cluster, wherever the leader is. A reply may be a refusal.
+    /// The name of [`Self::bootstrap`] in earlier releases.
+    #[doc(hidden)]
+    pub async fn found(&self, members: BTreeMap<u64, Peer>) -> io::Result<()> {
+        self.bootstrap(members).await
+    }
+
+    /// Performs an operation on the whole cluster, wherever the leader is. A reply may be an error.
     ///
     /// # Errors
     /// When its fate is not known within the request timeout, or there is no leader.
@@ -220,7 +226,7 @@ impl Node {
         let index = self.read_index().await?;
         let mut applied = self.applied();
         let limit = self.0.options.request_timeout;
-        // What it waited for is let go here: nobody may hold it who takes the state's lock, as for a view.
+        // What it waited for is let go here: it must not be held while taking the state's lock, as for a view.
         let reached = tokio::time::timeout(limit, applied.wait_for(|next| *next > index)).await;
         let reached = reached.is_ok_and(|moved| moved.is_ok());
         if reached { Ok(self.view()) } else { Err(ErrorKind::Timeout) }
@@ -363,11 +369,11 @@ impl Node {
         tokio::time::timeout(limit, moved).await.map_err(|_| ErrorKind::TimeoutDueToLeaderFail)
     }
 
-    /// Asks a member by a call of the application's own; the leader when `to` is none.
+    /// Sends a request of the application to a member; the leader when `to` is none.
     ///
     /// # Errors
     /// When there is none, it does not answer, or it loses its lead meanwhile: then what was asked may be done.
-    pub async fn ask(&self, to: Option<u64>, kind: Kind, payload: Bytes) -> Result<Bytes, ErrorKind> {
+    pub async fn call_member(&self, to: Option<u64>, kind: Kind, payload: Bytes) -> Result<Bytes, ErrorKind> {
         let to = to.or_else(|| self.leader()).ok_or(ErrorKind::NoLeader)?;
         let peer = self.peer(to).ok_or(ErrorKind::NoLeader)?;
         let limit = self.0.options.request_timeout;
@@ -381,6 +387,12 @@ impl Node {
             io::ErrorKind::NotConnected | io::ErrorKind::ConnectionRefused => ErrorKind::NoLeader,
             _ => error.to_string().parse().unwrap_or(ErrorKind::TimeoutDueToConnectionLost),
         })
+    }
+
+    /// The name of [`Self::call_member`] in earlier releases.
+    #[doc(hidden)]
+    pub async fn ask(&self, to: Option<u64>, kind: Kind, payload: Bytes) -> Result<Bytes, ErrorKind> {
+        self.call_member(to, kind, payload).await
     }
 
     /// Returns when a member that leads now does so no more; never for one that does not lead.
@@ -452,7 +464,7 @@ impl Node {
 
     /// Returns when the member stopped by itself: its disk failed, or it met a bug. The process must end then.
     pub async fn stopped(&self) -> String {
-        // Ends with the core. What else it tells changes with every write, and would wake who waits here each time.
+        // Ends with the core. What else it reports changes with every write, and would wake who waits here each time.
         let mut core = self.0.raft.server_metrics();
         while core.changed().await.is_ok() {}
         match &self.0.raft.metrics().borrow_watched().running_state {

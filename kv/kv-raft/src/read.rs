@@ -1,5 +1,5 @@
 //! Reads that are certainly not stale. All readers that wait share one round: the leader makes sure that it still
-//! leads, and tells up to where the log was committed; then each waits until its own member has applied that.
+//! leads, and reports up to where the log was committed; then each waits until its own member has applied that.
 
 use std::time::Duration;
 
@@ -70,7 +70,7 @@ async fn here(node: &Node) -> Option<u64> {
 }
 
 async fn there(node: &Node, leader: u64) -> Option<u64> {
-    let answer = node.ask(Some(leader), Kind::ReadIndex, Bytes::new()).await.ok()?;
+    let answer = node.call_member(Some(leader), Kind::ReadIndex, Bytes::new()).await.ok()?;
     Some(u64::from_be_bytes(answer.as_ref().try_into().ok()?))
 }
 

@@ -112,7 +112,7 @@ async fn take(node: &Node, step: Step) -> Result<(), String> {
             let status = node.status();
             let furthest =
                 status.matched.iter().filter(|(id, _)| **id != node.0.id).max_by_key(|(_, at)| **at);
-            let (to, _) = furthest.ok_or("nobody to hand over to")?;
+            let (to, _) = furthest.ok_or("no member to transfer leadership to")?;
             return node.move_leader(*to).await.map_err(|kind| kind.to_string());
         }
     };

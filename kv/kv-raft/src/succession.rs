@@ -1,7 +1,7 @@
 //! A leader whose process ended. One that is only silent keeps its followers waiting until its lease is over; but a
 //! process that ends closes its connections, and then its port refuses new ones. Who sees both need not wait.
 //!
-//! Each follower has to see it for itself. Whoever does not keeps to the leader, and refuses those who stand.
+//! Each follower has to see it for itself. One that does not keeps to the leader, and refuses those who stand.
 
 use std::{io, time::Duration};
 
@@ -35,8 +35,8 @@ impl Node {
         let Some(peer) = self.peer(id) else { return false };
         for _ in 0..PROBES {
             let limit = self.0.options.heartbeat;
-            let asked = self.0.transport.call(id, &peer, Kind::ReadIndex, Bytes::new(), limit);
-            match timeout(limit, asked).await {
+            let request = self.0.transport.call(id, &peer, Kind::ReadIndex, Bytes::new(), limit);
+            match timeout(limit, request).await {
                 Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => return true,
                 // Its process has restarted already: it leads no more.
                 Ok(Err(error)) if matches!(error.to_string().parse(), Ok(ErrorKind::NotLeader)) => {
@@ -57,7 +57,7 @@ impl Node {
             let metrics = metrics.borrow_watched();
             (metrics.vote, metrics.membership_config.voter_ids().filter(|id| *id != gone).collect::<Vec<_>>())
         };
-        // Handing over to somebody else is how the log's core is told that a leader's lease is void.
+        // Handing over to another member is how the log's core learns that a leader's lease is void.
         let void = TransferLeaderRequest::new(vote, gone, None);
         if self.0.raft.handle_transfer_leader(void).await.is_err() {
             return;

@@ -34,7 +34,7 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
-/// Takes the outcome of a write where it comes about, instead of sending it to somebody who waits.
+/// Takes the outcome of a write where it comes about, instead of sending it to a waiting task.
 pub struct Callback<T>(Box<dyn FnOnce(T) + Send>);
 
 impl<T> Callback<T> {

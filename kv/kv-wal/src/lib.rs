@@ -8,7 +8,7 @@
 //! refuses everything: what reached the disk is unknown then, and a second sync could lie.
 //!
 //! What a process wrote but did not sync outlives the process, not the power. So opening writes the last frame once
-//! more and syncs it before anybody relies on it: there is never more than one that may not be on disk.
+//! more and syncs it before a caller relies on it: there is never more than one that may not be on disk.
 //!
 //! Segments are preallocated, and zeros are written ahead of the frames: the first write to a preallocated block changes
 //! the file's extents, and a sync then waits for the file system's journal. On ext4, 1500 synced frames of 1.1 KiB

@@ -206,7 +206,7 @@ fn a_disk_that_lies_about_syncs_is_noticed_by_this_very_harness() {
     disk.set_faults(Faults { sync_lies: true, ..Faults::default() });
     wal.write(&[Record::Entry(3, Bytes::from_static(b"gone"))]).expect("it claims so");
     disk.crash(Unsynced::Lost);
-    assert_eq!(Model::of(&open(&disk).expect("opens")), model, "the entry is lost, and we can tell");
+    assert_eq!(Model::of(&open(&disk).expect("opens")), model, "the entry is lost, detectably");
 }
 
 #[test]

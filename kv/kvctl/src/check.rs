@@ -24,7 +24,7 @@ use crate::{CliError, cluster, flags::Session};
 
 #[derive(Subcommand)]
 pub(crate) enum Check {
-    /// Write for a minute, and judge throughput and latency
+    /// Write for a minute, and check throughput and latency
     Perf {
         #[command(flatten)]
         options: Options,

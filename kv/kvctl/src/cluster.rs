@@ -39,7 +39,7 @@ fn urls(text: &str) -> Result<Vec<String>, CliError> {
     Ok(urls)
 }
 
-/// A reply to a change: its header, the member it is about if it tells, and all members.
+/// A reply to a change: its header, the member it is about if any, and all members.
 fn members_json(header: Option<&ResponseHeader>, one: Option<&Member>, all: &[Member]) -> String {
     json::object(&[
         ("header", json::header(header)),

@@ -188,9 +188,9 @@ pub(crate) enum Command {
 
 #[derive(Subcommand)]
 pub(crate) enum Auth {
-    /// Everybody must say who they are; needs a user `root`
+    /// Require authentication; needs a user `root`
     Enable,
-    /// Nobody needs to
+    /// Turn authentication off
     Disable,
     /// Print whether it is enabled
     Status,
@@ -579,7 +579,7 @@ impl Args {
                     config.token = Some(token);
                     client = Client::new(config.clone())?;
                 }
-                // Then nobody asks who we are.
+                // Then no credentials are needed.
                 Err(Error::Etcd(ErrorKind::AuthNotEnabled)) => {}
                 Err(error) => return Err(refused(error.into())),
             }
@@ -629,7 +629,7 @@ impl Args {
         let (name, password) = match (&self.password, user.split_once(':')) {
             (Some(password), _) => (user.as_str(), password.clone()),
             (None, Some((name, password))) => (name, password.to_owned()),
-            (None, None) => (user.as_str(), password::ask("Password: ")?),
+            (None, None) => (user.as_str(), password::read_hidden("Password: ")?),
         };
         Ok(Some((name.to_owned(), password)))
     }

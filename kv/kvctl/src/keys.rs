@@ -79,7 +79,7 @@ pub(crate) fn put_request(command: flags::Put, input: bool) -> Result<PutRequest
         None if input => {
             let mut value = Vec::new();
             std::io::stdin().read_to_end(&mut value)?;
-            // Nobody who calls it by itself means an empty value.
+            // A call without input does not mean an empty value.
             if value.is_empty() {
                 return Err(wrong());
             }

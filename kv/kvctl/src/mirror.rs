@@ -119,7 +119,7 @@ async fn destination_client(
     let (name, password) = match (&command.dest_password, user.split_once(':')) {
         (Some(password), _) => (user.as_str(), password.clone()),
         (None, Some((name, password))) => (name, password.to_owned()),
-        (None, None) => (user.as_str(), password::ask("Destination Password: ")?),
+        (None, None) => (user.as_str(), password::read_hidden("Destination Password: ")?),
     };
     config.token = Some(client.log_in(name, &password).await?);
     Ok(Client::new(config)?)

@@ -117,7 +117,7 @@ pub(crate) fn quoted(bytes: &[u8]) -> String {
     out + "\""
 }
 
-/// A pair, one field a line; `prefix` tells old pairs from new ones.
+/// A pair, one field a line; `prefix` distinguishes old pairs from new ones.
 pub(crate) fn pair_fields(prefix: &str, pair: &KeyValue) {
     say!("\"{prefix}Key\" : {}", quoted(&pair.key));
     say!("\"{prefix}CreateRevision\" : {}", pair.create_revision);

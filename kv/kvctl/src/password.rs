@@ -10,7 +10,7 @@ use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 use crate::CliError;
 
 /// Asks for one. What is typed at a terminal is not shown.
-pub(crate) fn ask(prompt: &str) -> Result<String, CliError> {
+pub(crate) fn read_hidden(prompt: &str) -> Result<String, CliError> {
     let password = hidden(|| put!("{prompt}"));
     say!();
     password
@@ -21,8 +21,8 @@ pub(crate) fn new(user: &str, interactive: bool) -> Result<String, CliError> {
     if !interactive {
         return line();
     }
-    let first = ask(&format!("Password of {user}: "))?;
-    if ask(&format!("Type password of {user} again for confirmation: "))? == first {
+    let first = read_hidden(&format!("Password of {user}: "))?;
+    if read_hidden(&format!("Type password of {user} again for confirmation: "))? == first {
         Ok(first)
     } else {
         Err(CliError::error("given passwords are different"))

@@ -134,7 +134,7 @@ fn status(file: &Path, out: Output) -> Result<ExitCode, CliError> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// CRC-32C, by which etcdctl tells snapshots apart.
+/// CRC-32C, by which etcdctl identifies snapshots.
 #[derive(Default)]
 struct Checksum(u32);
 

@@ -37,13 +37,13 @@ impl Guarded {
         this
     }
 
-    /// Performs an operation for a user known now; for nobody if the name is empty.
-    fn ask(&mut self, user: &str, op: Kind) -> Result<Answer, ErrorKind> {
+    /// Performs an operation for a user known now; anonymously if the name is empty.
+    fn apply_as(&mut self, user: &str, op: Kind) -> Result<Answer, ErrorKind> {
         let auth_revision = self.0.view().auth().revision;
-        self.ask_at(user, auth_revision, op)
+        self.apply_at(user, auth_revision, op)
     }
 
-    fn ask_at(&mut self, user: &str, auth_revision: u64, op: Kind) -> Result<Answer, ErrorKind> {
+    fn apply_at(&mut self, user: &str, auth_revision: u64, op: Kind) -> Result<Answer, ErrorKind> {
         let op = match user {
             "" => op,
             user => {
@@ -58,7 +58,7 @@ impl Guarded {
     }
 
     fn change(&mut self, user: &str, change: Change) -> Result<Answer, ErrorKind> {
-        self.ask(user, Kind::Auth(AuthChange { change: Some(change) }))
+        self.apply_as(user, Kind::Auth(AuthChange { change: Some(change) }))
     }
 
     fn grant(&mut self, user: &str, key: &str, kind: Type) -> Result<Answer, ErrorKind> {
@@ -87,13 +87,13 @@ const DENIED: Result<Answer, ErrorKind> = Err(ErrorKind::PermissionDenied);
 #[test]
 fn users_do_what_their_roles_allow() {
     let mut state = Guarded::new();
-    assert!(state.ask("root", Kind::Put(put("x"))).is_ok());
-    assert!(state.ask("ann", Kind::Put(put("a"))).is_ok());
-    assert_eq!(state.ask("ann", Kind::Put(put("b"))), DENIED);
-    assert_eq!(state.ask("", Kind::Put(put("a"))), Err(ErrorKind::UserEmpty));
-    assert_eq!(state.ask("bob", Kind::Put(put("a"))), DENIED);
+    assert!(state.apply_as("root", Kind::Put(put("x"))).is_ok());
+    assert!(state.apply_as("ann", Kind::Put(put("a"))).is_ok());
+    assert_eq!(state.apply_as("ann", Kind::Put(put("b"))), DENIED);
+    assert_eq!(state.apply_as("", Kind::Put(put("a"))), Err(ErrorKind::UserEmpty));
+    assert_eq!(state.apply_as("bob", Kind::Put(put("a"))), DENIED);
     let delete = DeleteRangeRequest { key: "a".into(), range_end: "b".into(), prev_kv: false };
-    assert_eq!(state.ask("ann", Kind::DeleteRange(delete)), DENIED, "one key is no range");
+    assert_eq!(state.apply_as("ann", Kind::DeleteRange(delete)), DENIED, "one key is no range");
     assert_eq!(state.grant("ann", "x", Type::Read), DENIED);
 }
 
@@ -102,26 +102,26 @@ fn transactions_hide_nothing() {
     let mut state = Guarded::new();
     let read =
         |key: &'static str| Request::RequestRange(RangeRequest { key: key.into(), ..Default::default() });
-    assert!(state.ask("ann", only(read("b"))).is_ok());
-    assert_eq!(state.ask("ann", only(read("x"))), DENIED);
+    assert!(state.apply_as("ann", only(read("b"))).is_ok());
+    assert_eq!(state.apply_as("ann", only(read("x"))), DENIED);
     let Kind::Txn(nested) = only(Request::RequestPut(put("x"))) else { unreachable!("made as one") };
-    assert_eq!(state.ask("ann", only(Request::RequestTxn(nested))), DENIED);
+    assert_eq!(state.apply_as("ann", only(Request::RequestTxn(nested))), DENIED);
     state.grant("root", "w", Type::Write).expect("root may");
-    assert!(state.ask("ann", only(Request::RequestPut(put("w")))).is_ok());
+    assert!(state.apply_as("ann", only(Request::RequestPut(put("w")))).is_ok());
     let peeks = Request::RequestPut(PutRequest { prev_kv: true, ..put("w") });
-    assert_eq!(state.ask("ann", only(peeks)), DENIED, "what was there is read, too");
+    assert_eq!(state.apply_as("ann", only(peeks)), DENIED, "what was there is read, too");
 }
 
 #[test]
 fn a_lease_is_ended_by_who_may_write_its_keys_and_by_time() {
     let mut state = Guarded::new();
-    state.ask("root", Kind::LeaseGrant(LeaseGrantRequest { id: 7, ttl: 9 })).expect("granted");
-    state.ask("root", Kind::Put(PutRequest { lease: 7, ..put("x") })).expect("root may");
+    state.apply_as("root", Kind::LeaseGrant(LeaseGrantRequest { id: 7, ttl: 9 })).expect("granted");
+    state.apply_as("root", Kind::Put(PutRequest { lease: 7, ..put("x") })).expect("root may");
     let revoke = || Kind::LeaseRevoke(LeaseRevokeRequest { id: 7 });
-    assert_eq!(state.ask("ann", revoke()), DENIED);
-    assert_eq!(state.ask("ann", Kind::Put(PutRequest { lease: 7, ..put("a") })), DENIED);
-    assert_eq!(state.ask("", revoke()), Err(ErrorKind::UserEmpty));
-    assert!(state.ask("", Kind::LeaseExpire(7)).is_ok());
+    assert_eq!(state.apply_as("ann", revoke()), DENIED);
+    assert_eq!(state.apply_as("ann", Kind::Put(PutRequest { lease: 7, ..put("a") })), DENIED);
+    assert_eq!(state.apply_as("", revoke()), Err(ErrorKind::UserEmpty));
+    assert!(state.apply_as("", Kind::LeaseExpire(7)).is_ok());
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn who_was_looked_at_before_a_change_is_looked_at_again() {
     let mut state = Guarded::new();
     let before = state.0.view().auth().revision;
     state.grant("root", "c", Type::Read).expect("root may");
-    assert_eq!(state.ask_at("ann", before, Kind::Put(put("a"))), Err(ErrorKind::AuthOldRevision));
+    assert_eq!(state.apply_at("ann", before, Kind::Put(put("a"))), Err(ErrorKind::AuthOldRevision));
     let token = Token { id: "t".into(), user: "ann".into(), ends_ms: 9999, auth_revision: before };
     assert_eq!(state.change("", Change::LogIn(token)), Err(ErrorKind::AuthOldRevision));
 }

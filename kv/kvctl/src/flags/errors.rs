@@ -38,7 +38,7 @@ pub(crate) fn ended(error: &Error) -> ExitCode {
     };
     let argument = text(ContextKind::InvalidArg);
     let flag = argument.split([' ', '=', '[']).next().unwrap_or_default();
-    let said = match error.kind() {
+    let message = match error.kind() {
         ErrorKind::DisplayHelp => {
             let _ = error.print();
             return ExitCode::SUCCESS;
@@ -71,7 +71,7 @@ pub(crate) fn ended(error: &Error) -> ExitCode {
                 _ => String::new(),
             };
             match COUNTED.iter().find(|(command, _)| usage.contains(command)) {
-                Some((_, said)) => eprintln!("Error: {said}"),
+                Some((_, message)) => eprintln!("Error: {message}"),
                 None => eprint!("{}", error.render()),
             }
             return ExitCode::from(128);
@@ -81,7 +81,7 @@ pub(crate) fn ended(error: &Error) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    eprintln!("Error: {said}\nRun '{} --help' for usage.", command_guide::called_as("kvctl"));
+    eprintln!("Error: {message}\nRun '{} --help' for usage.", command_guide::called_as("kvctl"));
     if let Some(ContextValue::StyledStrs(tips)) = error.get(ContextKind::Suggested) {
         tips.iter().for_each(|tip| eprintln!("hint: {tip}"));
     }

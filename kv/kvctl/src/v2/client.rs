@@ -98,7 +98,7 @@ impl Client {
                     user.clone()
                 } else {
                     let password =
-                        password::ask("Password: ").map_err(|why| CliError::arguments(why.text))?;
+                        password::read_hidden("Password: ").map_err(|why| CliError::arguments(why.text))?;
                     format!("{user}:{password}")
                 };
                 HeaderValue::from_str(&format!("Basic {}", STANDARD.encode(shown))).ok()
@@ -123,8 +123,8 @@ impl Client {
 
     /// Asks one member after the other until one answers.
     pub(super) async fn call(&self, method: Method, path: &str, body: Body) -> Result<Answer, CliError> {
-        let asked = self.ask_all(&method, path, &body, self.timeout);
-        match tokio::time::timeout(self.total, asked).await {
+        let requested = self.request_any(&method, path, &body, self.timeout);
+        match tokio::time::timeout(self.total, requested).await {
             Ok(answer) => answer,
             Err(_) => Err(CliError::new(CliError::SERVER, "context deadline exceeded")),
         }
@@ -132,10 +132,10 @@ impl Client {
 
     /// The same for an answer that may take long.
     pub(super) async fn wait(&self, path: &str) -> Result<Answer, CliError> {
-        self.ask_all(&Method::GET, path, &Body::Nothing, MAX_POLL).await
+        self.request_any(&Method::GET, path, &Body::Nothing, MAX_POLL).await
     }
 
-    async fn ask_all(
+    async fn request_any(
         &self,
         method: &Method,
         path: &str,
@@ -144,7 +144,7 @@ impl Client {
     ) -> Result<Answer, CliError> {
         let mut errors = Vec::new();
         for endpoint in &self.endpoints {
-            match self.ask(method, &format!("{endpoint}{path}"), body, limit).await {
+            match self.send_request(method, &format!("{endpoint}{path}"), body, limit).await {
                 // That member has no leader, or fails for another reason of its own.
                 Ok(answer) if answer.status >= 500 => errors.push(answer.text.trim().to_owned()),
                 Ok(answer) => return Ok(answer),
@@ -157,7 +157,7 @@ impl Client {
     }
 
     /// Asks at one URL.
-    pub(super) async fn ask(
+    pub(super) async fn send_request(
         &self,
         method: &Method,
         url: &str,

@@ -144,8 +144,8 @@ async fn is_healthy(client: &Client, member: &Value) -> bool {
         return false;
     }
     for url in &urls {
-        let asked = format!("{url}/health");
-        match client.ask(&Method::GET, &asked, &Body::Nothing, client.timeout()).await {
+        let request = format!("{url}/health");
+        match client.send_request(&Method::GET, &request, &Body::Nothing, client.timeout()).await {
             Ok(answer) => {
                 let health = &answer.json()["health"];
                 let good = *health == "true" || *health == true;

@@ -94,9 +94,9 @@ pub(super) struct Permission {
 
 #[derive(Subcommand)]
 pub(super) enum Auth {
-    /// Everybody is guest who does not say who it is
+    /// Turn authentication on; anonymous clients get the role guest
     Enable,
-    /// Nobody needs to
+    /// Turn authentication off
     Disable,
 }
 
@@ -107,7 +107,7 @@ fn one(args: Vec<String>, what: &str) -> Result<String, CliError> {
     }
 }
 
-async fn ask(client: &Client, method: Method, below: &str, body: Body) -> Result<Value, CliError> {
+async fn send_request(client: &Client, method: Method, below: &str, body: Body) -> Result<Value, CliError> {
     let answer = client.call(method, &format!("/v2/auth/{below}"), body).await?;
     answer.good().map_err(|failure| CliError { code: CliError::ARGUMENTS, ..failure })
 }
@@ -121,12 +121,14 @@ fn list<'v>(value: &'v Value, field: &str) -> Vec<&'v str> {
 }
 
 fn new_password() -> Result<String, CliError> {
-    password::ask("New password: ").map_err(|why| CliError::arguments(why.text))
+    password::read_hidden("New password: ").map_err(|why| CliError::arguments(why.text))
 }
 
 pub(super) async fn user(client: &Client, command: User) -> Outcome {
     let at = |name: &str| format!("users/{}", escaped(name, ""));
-    let put = async |name: &str, change: Value| ask(client, Method::PUT, &at(name), Body::Json(change)).await;
+    let put = async |name: &str, change: Value| {
+        send_request(client, Method::PUT, &at(name), Body::Json(change)).await
+    };
     match command {
         User::Add { args } => {
             let who = one(args, "username")?;
@@ -138,16 +140,17 @@ pub(super) async fn user(client: &Client, command: User) -> Outcome {
             say!("User {name} created");
         }
         User::Get { args } => {
-            let found = ask(client, Method::GET, &at(&one(args, "username")?), Body::Nothing).await?;
+            let found =
+                send_request(client, Method::GET, &at(&one(args, "username")?), Body::Nothing).await?;
             say!("User: {}\nRoles: {}", text(&found["user"]), list(&found["roles"], "role").join(" "));
         }
         User::List => {
-            let found = ask(client, Method::GET, "users", Body::Nothing).await?;
+            let found = send_request(client, Method::GET, "users", Body::Nothing).await?;
             list(&found["users"], "user").iter().for_each(|name| say!("{name}"));
         }
         User::Remove { args } => {
             let name = one(args, "username")?;
-            ask(client, Method::DELETE, &at(&name), Body::Nothing).await?;
+            send_request(client, Method::DELETE, &at(&name), Body::Nothing).await?;
             say!("User {name} removed");
         }
         User::Grant { roles, .. } | User::Revoke { roles, .. } if roles.is_empty() => {
@@ -178,11 +181,12 @@ pub(super) async fn role(client: &Client, command: Role) -> Outcome {
         Role::Add { args } => {
             let name = one(args, "role name")?;
             let role = Body::Json(json!({"role": name}));
-            ask(client, Method::PUT, &at(&name), role).await?;
+            send_request(client, Method::PUT, &at(&name), role).await?;
             say!("Role {name} created");
         }
         Role::Get { args } => {
-            let found = ask(client, Method::GET, &at(&one(args, "role name")?), Body::Nothing).await?;
+            let found =
+                send_request(client, Method::GET, &at(&one(args, "role name")?), Body::Nothing).await?;
             say!("Role: {}", text(&found["role"]));
             for (title, kind) in [("KV Read:", "read"), ("KV Write:", "write")] {
                 say!("{title}");
@@ -191,12 +195,12 @@ pub(super) async fn role(client: &Client, command: Role) -> Outcome {
             }
         }
         Role::List => {
-            let found = ask(client, Method::GET, "roles", Body::Nothing).await?;
+            let found = send_request(client, Method::GET, "roles", Body::Nothing).await?;
             list(&found["roles"], "role").iter().for_each(|name| say!("{name}"));
         }
         Role::Remove { args } => {
             let name = one(args, "role name")?;
-            ask(client, Method::DELETE, &at(&name), Body::Nothing).await?;
+            send_request(client, Method::DELETE, &at(&name), Body::Nothing).await?;
             say!("Role {name} removed");
         }
         Role::Grant(permission) => permit(client, "grant", permission).await?,
@@ -216,7 +220,7 @@ async fn permit(client: &Client, verb: &str, permission: Permission) -> Outcome 
     let name = one(args, "role name")?;
     let keys = |wanted: bool| if wanted || readwrite { vec![path.clone()] } else { Vec::new() };
     let change = json!({"role": name, verb: {"kv": {"read": keys(read), "write": keys(write)}}});
-    ask(client, Method::PUT, &format!("roles/{}", escaped(&name, "")), Body::Json(change)).await?;
+    send_request(client, Method::PUT, &format!("roles/{}", escaped(&name, "")), Body::Json(change)).await?;
     say!("Role {name} updated");
     Ok(())
 }
@@ -224,11 +228,11 @@ async fn permit(client: &Client, verb: &str, permission: Permission) -> Outcome 
 pub(super) async fn auth(client: &Client, command: Auth) -> Outcome {
     match command {
         Auth::Enable => {
-            ask(client, Method::PUT, "enable", Body::Nothing).await?;
+            send_request(client, Method::PUT, "enable", Body::Nothing).await?;
             say!("Authentication Enabled");
         }
         Auth::Disable => {
-            ask(client, Method::DELETE, "enable", Body::Nothing).await?;
+            send_request(client, Method::DELETE, "enable", Body::Nothing).await?;
             say!("Authentication Disabled");
         }
     }
