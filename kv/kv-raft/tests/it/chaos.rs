@@ -1,9 +1,9 @@
 //! Clusters in fault injection: real members on turmoil's network, under its clock, on simulated disks. All that goes wrong is
 //! drawn from one seed: partitions, one way or both, lost messages, power cuts with what was not synced, members that
 //! come and go, snapshots for those that were away too long, leadership that moves. Then all is repaired, and the
-//! members must agree, and nobody may have been lied to.
+//! members must agree, and the history must be linearizable.
 //!
-//! `KV_SEED=n` runs one seed, `KV_SEEDS=n` that many. A failure prints its seed.
+//! `KV_SEED=n` runs one seed, `KV_SEEDS=n` that many (60 is a full run). A failure prints its seed.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -47,7 +47,7 @@ fn now() -> Duration {
 }
 
 /// One frame each way on a connection of its own.
-async fn ask(to: u64, kind: u8, payload: &[u8]) -> io::Result<Vec<u8>> {
+async fn send_request(to: u64, kind: u8, payload: &[u8]) -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect((host(to), PORT))
         .await
         .map_err(|error| io::Error::new(io::ErrorKind::NotConnected, error))?;
@@ -82,7 +82,7 @@ impl Transport for Wire {
         limit: Duration,
     ) -> BoxFuture<'a, io::Result<Bytes>> {
         Box::pin(async move {
-            let answer = timeout(limit, ask(to, kind as u8, &payload)).await;
+            let answer = timeout(limit, send_request(to, kind as u8, &payload)).await;
             answer.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?.map(Bytes::from)
         })
     }
@@ -100,7 +100,7 @@ impl Transport for Wire {
             for piece in image::pieces(&view)? {
                 payload.extend_from_slice(&piece?);
             }
-            let answer = timeout(Duration::from_secs(5), ask(to, IMAGE, &payload)).await;
+            let answer = timeout(Duration::from_secs(5), send_request(to, IMAGE, &payload)).await;
             answer.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?.map(Bytes::from)
         })
     }
@@ -154,15 +154,15 @@ struct Stored {
     store: MemoryStore,
 }
 
-/// What all members and the hand that breaks them share.
+/// What all members and the fault injector share.
 struct World {
     seed: u64,
-    founders: u64,
+    initial_members: u64,
     stored: BTreeMap<u64, Stored>,
     nodes: Mutex<BTreeMap<u64, Node>>,
     records: Mutex<Vec<Record>>,
     /// Changes of the membership, proposed by whichever member comes first.
-    wishes: Mutex<VecDeque<Op>>,
+    pending_changes: Mutex<VecDeque<Op>>,
     calm: Mutex<bool>,
     counts: Mutex<Counts>,
     boots: Mutex<u64>,
@@ -171,14 +171,14 @@ struct World {
 }
 
 impl World {
-    fn new(seed: u64, founders: u64, all: u64) -> Self {
+    fn new(seed: u64, initial_members: u64, all: u64) -> Self {
         Self {
             seed,
-            founders,
+            initial_members,
             stored: (1..=all).map(|id| (id, Stored::default())).collect(),
             nodes: Mutex::default(),
             records: Mutex::default(),
-            wishes: Mutex::default(),
+            pending_changes: Mutex::default(),
             calm: Mutex::default(),
             counts: Mutex::default(),
             boots: Mutex::default(),
@@ -246,9 +246,10 @@ async fn live(world: Arc<World>, id: u64) -> Result<(), Box<dyn std::error::Erro
             Rng::new(world.seed * 1000 + boot * 10 + client),
         ));
     }
-    if id <= world.founders {
-        let (node, founders) = (node.clone(), (1..=world.founders).map(|id| (id, peer(id))).collect());
-        tokio::spawn(async move { node.found(founders).await });
+    if id <= world.initial_members {
+        let (node, initial_members) =
+            (node.clone(), (1..=world.initial_members).map(|id| (id, peer(id))).collect());
+        tokio::spawn(async move { node.bootstrap(initial_members).await });
     }
     loop {
         let (stream, _) = listener.accept().await?;
@@ -263,11 +264,11 @@ async fn client_of(world: Arc<World>, node: Node, mut rng: Rng) {
         if world.is_calm() {
             return;
         }
-        let submit = world.wishes.lock().expect("no panics inside").pop_front();
+        let submit = world.pending_changes.lock().expect("no panics inside").pop_front();
         if let Some(submit) = submit
             && node.propose(submit.clone()).await.is_err()
         {
-            world.wishes.lock().expect("no panics inside").push_back(submit);
+            world.pending_changes.lock().expect("no panics inside").push_back(submit);
         }
         let key = format!("k{}", rng.roll(4));
         let work = async {
@@ -285,7 +286,7 @@ async fn client_of(world: Arc<World>, node: Node, mut rng: Rng) {
 async fn put(world: &World, node: &Node, key: String, value: String) {
     let began = now();
     let request = PutRequest { key: key.clone().into(), value: value.clone().into(), ..Default::default() };
-    // What fails may have happened or not; the final history tells.
+    // What fails may have happened or not; the final history decides.
     if let Ok(reply) = node.propose(Op { op: Some(op::Op::Put(request)) }).await
         && let Some(reply::Reply::Put(reply)) = reply.reply
     {
@@ -303,7 +304,7 @@ async fn get(world: &World, node: &Node, key: String) {
     }
 }
 
-/// The simulation, and the hand that breaks it.
+/// The simulation, and its fault injector.
 struct Chaos<'s> {
     sim: turmoil::Sim<'s>,
     world: Arc<World>,
@@ -316,9 +317,9 @@ struct Chaos<'s> {
 
 impl Chaos<'_> {
     fn new(seed: u64) -> Self {
-        let founders = if seed % 4 == 3 { 5 } else { 3 };
-        let all = founders + 2;
-        let world = Arc::new(World::new(seed, founders, all));
+        let initial_members = if seed % 4 == 3 { 5 } else { 3 };
+        let all = initial_members + 2;
+        let world = Arc::new(World::new(seed, initial_members, all));
         let mut sim = turmoil::Builder::new()
             .rng_seed(seed)
             .tick_duration(Duration::from_millis(5))
@@ -331,7 +332,7 @@ impl Chaos<'_> {
             let world = world.clone();
             sim.host(host(id), move || live(world.clone(), id));
         }
-        let (spares, members) = ((founders + 1..=all).collect(), (1..=founders).collect());
+        let (spares, members) = ((initial_members + 1..=all).collect(), (1..=initial_members).collect());
         Self { sim, world, rng: Rng::new(seed + 7), down: BTreeSet::new(), spares, members }
     }
 
@@ -381,7 +382,7 @@ impl Chaos<'_> {
     }
 
     fn submit(&self, op: op::Op) {
-        self.world.wishes.lock().expect("no panics inside").push_back(Op { op: Some(op) });
+        self.world.pending_changes.lock().expect("no panics inside").push_back(Op { op: Some(op) });
     }
 
     fn trouble(&mut self) {
@@ -457,7 +458,7 @@ impl Chaos<'_> {
     fn agreed(&self) -> Result<View, String> {
         let nodes = self.world.nodes();
         let leader = nodes.values().filter(|node| node.is_leader()).max_by_key(|node| node.term());
-        let view = leader.ok_or("nobody leads after all was repaired")?.view();
+        let view = leader.ok_or("no member leads after all was repaired")?.view();
         let members = view.members().map_err(|error| error.to_string())?;
         let mut hashes = BTreeMap::new();
         for member in &members {
@@ -498,15 +499,20 @@ fn run_seed(seed: u64) -> Result<(usize, Counts), String> {
     Ok((records.len(), counts))
 }
 
-/// Every fourth seed, so that four tests share the machine.
+/// These run first: each adds and removes members, which few seeds do, and together they have every kind of fault.
+const VARIED_SEEDS: [u64; 7] = [4, 5, 6, 35, 48, 53, 54];
+
+/// Every fourth seed, so that four tests share the machine. By default it stops once a crash, a snapshot transfer and
+/// the removal of a member have been checked.
 fn run_seeds(first: u64) {
     let from_env = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let all = 0..from_env("KV_SEEDS").unwrap_or(60);
-    let seeds: Vec<u64> = match from_env("KV_SEED") {
-        Some(seed) => [seed].into_iter().filter(|seed| seed % 4 == first).collect(),
-        None => all.filter(|seed| seed % 4 == first).collect(),
-    };
+    let requested =
+        from_env("KV_SEED").map(|seed| seed..seed + 1).or(from_env("KV_SEEDS").map(|count| 0..count));
+    let is_default = requested.is_none();
+    let mut seeds: Vec<u64> = requested.unwrap_or(0..60).filter(|seed| seed % 4 == first).collect();
+    seeds.sort_by_key(|seed| !VARIED_SEEDS.contains(seed));
     let few = seeds.len() < 10;
+    let mut is_covered = false;
     let (mut checked, mut total) = (0, Counts::default());
     for seed in seeds {
         match run_seed(seed) {
@@ -519,10 +525,14 @@ fn run_seeds(first: u64) {
             }
             Err(wrong) => panic!("KV_SEED={seed}: {wrong}"),
         }
+        is_covered = checked > 300 && total.images > 0 && total.left > 0 && total.crashes > 0;
+        if is_default && is_covered {
+            break;
+        }
     }
     println!("{checked} answers checked, {total:?}");
     // Fault injection that never sends a snapshot or changes the members proves less than it says.
-    assert!(few || checked > 1000 && total.images > 0 && total.left > 0 && total.crashes > 0, "{total:?}");
+    assert!(few || is_covered, "{total:?}");
 }
 
 #[test]

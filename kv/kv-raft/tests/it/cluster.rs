@@ -211,7 +211,7 @@ impl Cluster {
         let wire = Wire { from: id, network: self.network.clone() };
         let node = Node::start(id, self.options.clone(), log, machine, Arc::new(wire)).await.expect("starts");
         self.network.lock().expect("no panics inside").nodes.insert(id, node.clone());
-        node.found(self.peers()).await.expect("founds");
+        node.bootstrap(self.peers()).await.expect("bootstraps");
     }
 
     /// The power of a member goes.

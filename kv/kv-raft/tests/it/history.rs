@@ -46,7 +46,7 @@ pub(crate) fn check(records: &[Record], writes: &Writes) -> Result<(), String> {
     in_real_time(records)
 }
 
-/// Nobody may see an earlier revision than one that was seen before he began.
+/// No operation may see an earlier revision than one that was seen before it began.
 fn in_real_time(records: &[Record]) -> Result<(), String> {
     let mut by_end: Vec<&Record> = records.iter().collect();
     by_end.sort_by_key(|record| record.ended);

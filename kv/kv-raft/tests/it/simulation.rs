@@ -65,7 +65,7 @@ fn simulate<F: Future<Output = ()>>(work: F) {
 async fn put(node: &Node, history: &History, key: String, value: String) {
     let began = history.epoch.elapsed();
     let request = PutRequest { key: key.clone().into(), value: value.clone().into(), ..Default::default() };
-    // What fails may have happened or not; the final history tells.
+    // What fails may have happened or not; the final history decides.
     if let Ok(reply) = node.propose(Op { op: Some(op::Op::Put(request)) }).await
         && let Some(reply::Reply::Put(reply)) = reply.reply
     {
@@ -84,7 +84,7 @@ async fn get(node: &Node, history: &History, key: String) {
     }
 }
 
-/// Clients that write and read a few keys through whatever member is up, until told to stop.
+/// Clients that write and read a few keys through whatever member is up, until stopped.
 fn clients(
     cluster: &Arc<tokio::sync::Mutex<Cluster>>,
     history: &History,
@@ -116,7 +116,7 @@ fn clients(
     clients
 }
 
-/// Everybody up and connected; returns a view that all members agree on.
+/// All members up and connected; returns a view that all members agree on.
 async fn settle(cluster: &mut Cluster, size: u64) -> Result<View, String> {
     cluster.heal();
     for id in 1..=size {
@@ -354,7 +354,7 @@ type Vote = openraft::alias::VoteOf<TypeConfig>;
 /// Whether a member gives its vote when asked by a call of our own.
 async fn gives_vote(cluster: &Cluster, member: u64, term: u64, candidate: u64) -> bool {
     let node = cluster.nodes().into_iter().find(|node| node.id() == member).expect("up");
-    let ask = async |term: u64, last_log_id| {
+    let send_request = async |term: u64, last_log_id| {
         let mut request = VoteRequest::<TypeConfig>::new(Vote::new(term, candidate), last_log_id);
         // As if the leader had sent the candidate: no lease holds the member back.
         request.leadership_transfer = true;
@@ -362,9 +362,9 @@ async fn gives_vote(cluster: &Cluster, member: u64, term: u64, candidate: u64) -
         let answer = node.answer(Kind::Vote, payload.into()).await.expect("answers");
         postcard::from_bytes::<VoteResponse<TypeConfig>>(&answer).expect("decodes")
     };
-    // A vote for nobody reports how far the member's log goes.
-    let newest = ask(0, None).await.last_log_id;
-    ask(term, newest).await.vote_granted
+    // A vote request that cannot win reports how far the member's log goes.
+    let newest = send_request(0, None).await.last_log_id;
+    send_request(term, newest).await.vote_granted
 }
 
 #[test]
@@ -408,7 +408,7 @@ fn a_leader_that_restarts_remembers_what_it_committed() {
             for number in 0..20 {
                 put(&leader, &history, "k".into(), format!("v{number}")).await;
             }
-            // Back before anybody misses it.
+            // Back before the others notice.
             cluster.crash(leader.id()).await;
             cluster.boot(leader.id()).await;
             let back = cluster.nodes().into_iter().find(|node| node.id() == leader.id()).expect("up");
@@ -468,7 +468,7 @@ fn the_only_voter_leads_as_soon_as_it_is_up() {
         for _ in 0..3 {
             let up = Instant::now();
             let node = cluster.nodes().remove(0);
-            node.linearizable().await.expect("it needs nobody else");
+            node.linearizable().await.expect("it needs no other member");
             assert!(up.elapsed() < options().heartbeat, "{:?}", up.elapsed());
             cluster.crash(1).await;
             cluster.boot(1).await;
