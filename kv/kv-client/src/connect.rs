@@ -114,7 +114,7 @@ pub fn channel(endpoint: &str, config: &Config) -> Result<Channel, ConfigError> 
         Connector { name: endpoint.into(), target: Arc::new(target), deadline: config.connect_timeout };
     let endpoint = Endpoint::from_static("http://kv.invalid")
         .tcp_nodelay(true)
-        // A watch says nothing for hours: only this tells that the machine behind it is gone.
+        // A watch says nothing for hours: only this shows that the machine behind it is gone.
         .http2_keep_alive_interval(Duration::from_secs(2))
         .keep_alive_timeout(Duration::from_secs(3))
         .initial_connection_window_size(4 << 20)

@@ -82,7 +82,7 @@ impl Client {
         Ok(())
     }
 
-    /// The pair of whoever leads `name` now.
+    /// The pair of the current leader of `name`.
     pub async fn leader(&self, name: &str) -> Result<Option<KeyValue>> {
         let key = Bytes::from(format!("{name}/"));
         let request = RangeRequest {

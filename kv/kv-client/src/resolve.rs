@@ -13,7 +13,7 @@ pub async fn services(name: &str, domain: &str) -> io::Result<Vec<Service>> {
 }
 
 /// The client URLs of a cluster that DNS knows: those of `_etcd-client-ssl._tcp` with TLS, then those of
-/// `_etcd-client._tcp`, if `insecure` allows them. `suffix` tells clusters of one domain apart; it may be empty.
+/// `_etcd-client._tcp`, if `insecure` allows them. `suffix` distinguishes clusters of one domain; it may be empty.
 ///
 /// # Errors
 /// When no server knows any, or only such as are not allowed.

@@ -21,7 +21,7 @@ use x509_parser::{public_key::PublicKey, time::ASN1Time};
 
 use crate::ConfigError;
 
-/// Members offer this protocol to each other beside HTTP, so that one port can tell them from clients.
+/// Members offer this protocol to each other beside HTTP, so that one port can distinguish them from clients.
 pub const PEER_PROTOCOL: &[u8] = b"kv-peer";
 
 /// A rustls configuration for the client side.
@@ -42,7 +42,7 @@ pub enum Trust<'p> {
     Ca(&'p Path),
     /// The CAs that this system trusts.
     System,
-    /// Nothing: the connection is encrypted, but may lead to anybody.
+    /// Nothing: the connection is encrypted, but the server is not authenticated.
     Anything,
 }
 
@@ -135,13 +135,14 @@ pub fn identity(cert: &Path, key: &Path) -> Result<Arc<SingleCertAndKey>, Config
         .map_err(|_| ConfigError::Pem { path: key.into(), what: "private key" })?;
     let signing = ring::default_provider().key_provider.load_private_key(private);
     let signing = signing.map_err(|_| ConfigError::Key { path: key.into(), kind: kind(&chain[0]) })?;
-    let identity = CertifiedKey::new(chain, signing);
-    match identity.keys_match() {
-        Err(error @ rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch)) => {
-            Err(ConfigError::Identity(error))
-        }
-        _ => Ok(Arc::new(identity.into())),
+    // rustls compares the keys of version 3 only.
+    let differs = x509_parser::parse_x509_certificate(&chain[0]).is_ok_and(|(_, parsed)| {
+        signing.public_key().is_some_and(|public| public[..] != *parsed.public_key().raw)
+    });
+    if differs {
+        return Err(ConfigError::Identity(InconsistentKeys::KeyMismatch.into()));
     }
+    Ok(Arc::new(CertifiedKey::new(chain, signing).into()))
 }
 
 /// What kind of key a certificate is for.
@@ -149,6 +150,8 @@ fn kind(certificate: &CertificateDer<'_>) -> String {
     let parsed = x509_parser::parse_x509_certificate(certificate);
     match parsed.as_ref().map(|(_, parsed)| parsed.public_key().parsed()) {
         Ok(Ok(PublicKey::RSA(key))) => format!("an RSA key of {} bits", key.key_size()),
+        // The size is counted in whole bytes.
+        Ok(Ok(PublicKey::EC(point))) if point.key_size() == 528 => "an ECDSA key on P-521".to_owned(),
         Ok(Ok(PublicKey::EC(point))) => format!("an ECDSA key of {} bits", point.key_size()),
         Ok(Ok(PublicKey::DSA(_))) => "a DSA key".to_owned(),
         _ => "a key of an unknown kind".to_owned(),
