@@ -1,7 +1,7 @@
 //! Which cluster a member belongs to, and under which id.
 //!
 //! Initial members derive all ids from the peer URLs and the token, as etcd does, so that they agree without talking. A
-//! member of an existing cluster asks the others, who were told of it by `member add`. What came out is written
+//! member of an existing cluster queries the others, which know it from `member add`. What came out is written
 //! down, and from then on only that counts. Either way, a member without data takes part only if the others confirm
 //! that it never did before (`peers`).
 
@@ -76,7 +76,7 @@ pub(crate) struct Identity {
     pub(crate) cluster_id: u64,
     pub(crate) member_id: u64,
     /// The initial members of its cluster; empty if it joined an existing one.
-    pub(crate) founders: BTreeMap<u64, Peer>,
+    pub(crate) initial_members: BTreeMap<u64, Peer>,
     /// The others have just said that it was added and never took part.
     pub(crate) joined: bool,
     /// It is written down.
@@ -87,7 +87,8 @@ pub(crate) struct Identity {
 struct Written {
     cluster_id: u64,
     member_id: u64,
-    founders: BTreeMap<u64, Peer>,
+    #[serde(rename = "founders")]
+    initial_members: BTreeMap<u64, Peer>,
 }
 
 /// Finds out who this member is. `is_new`: its log is empty.
@@ -96,11 +97,11 @@ pub(crate) async fn identify(config: &Config, dir: &Path, is_new: bool) -> Resul
     let failed = |source| BootstrapError::Identity { path: path.clone(), source };
     match std::fs::read(&path) {
         Ok(text) => {
-            // Whoever wrote it may have ended before its name was safe.
+            // The process that wrote it may have ended before its name was safe.
             std::fs::File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
-            let Written { cluster_id, member_id, founders } =
+            let Written { cluster_id, member_id, initial_members } =
                 serde_json::from_slice(&text).map_err(|error| failed(error.into()))?;
-            return Ok(Identity { cluster_id, member_id, founders, joined: false, kept: true });
+            return Ok(Identity { cluster_id, member_id, initial_members, joined: false, kept: true });
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(failed(error)),
@@ -108,12 +109,13 @@ pub(crate) async fn identify(config: &Config, dir: &Path, is_new: bool) -> Resul
     if let Some(domain) = &config.discovery_srv {
         let (cluster, ours) = srv::cluster(config, domain).await?;
         if config.existing {
-            return join::ask(&Config { initial_cluster: cluster, ..config.clone() }, is_new).await;
+            return join::fetch_identity(&Config { initial_cluster: cluster, ..config.clone() }, is_new)
+                .await;
         }
         return Ok(initial_identity(&ours, &cluster, &config.token));
     }
     if config.existing {
-        return join::ask(config, is_new).await;
+        return join::fetch_identity(config, is_new).await;
     }
     let (cluster, token) = match discover::cluster(config, discover::Role::Member { is_new }).await? {
         Some((members, token)) => (parse_cluster(&members)?, token),
@@ -139,8 +141,8 @@ pub(crate) fn keep(identity: &Identity, dir: &Path) -> Result<(), BootstrapError
     }
     let path = file(dir);
     let failed = |source| BootstrapError::Identity { path: path.clone(), source };
-    let Identity { cluster_id, member_id, founders, .. } = identity.clone();
-    let written = serde_json::to_vec_pretty(&Written { cluster_id, member_id, founders });
+    let Identity { cluster_id, member_id, initial_members, .. } = identity.clone();
+    let written = serde_json::to_vec_pretty(&Written { cluster_id, member_id, initial_members });
     write(&path, &written.map_err(|error| failed(error.into()))?).map_err(failed)
 }
 
@@ -156,13 +158,13 @@ fn file(dir: &Path) -> PathBuf {
 fn initial_identity(ours: &[String], cluster: &BTreeMap<String, Vec<String>>, token: &str) -> Identity {
     let peers: Vec<Peer> =
         cluster.iter().map(|(name, urls)| Peer { name: name.clone(), urls: urls.clone() }).collect();
-    let founders: BTreeMap<u64, Peer> =
+    let initial_members: BTreeMap<u64, Peer> =
         peers.into_iter().map(|peer| (member_id(&peer.urls, token, None), peer)).collect();
     let mut hash = Sha1::new();
-    founders.keys().for_each(|id| hash.update(id.to_be_bytes()));
+    initial_members.keys().for_each(|id| hash.update(id.to_be_bytes()));
     let cluster_id = first_eight(hash);
     let member_id = member_id(ours, token, None);
-    Identity { cluster_id, member_id, founders, joined: false, kept: false }
+    Identity { cluster_id, member_id, initial_members, joined: false, kept: false }
 }
 
 /// A member's id, by etcd's formula, so that a member has the id that its users know: `8e9e05c52164694d` with no flags.
@@ -181,7 +183,7 @@ pub(crate) fn member_id(urls: &[String], token: &str, joined: Option<u64>) -> u6
 
 fn first_eight(hash: Sha1) -> u64 {
     let digest = hash.finalize();
-    // Nobody has the id 0.
+    // No member has the id 0.
     u64::from_be_bytes(digest[..8].try_into().expect("eight of twenty bytes")).max(1)
 }
 

@@ -1,6 +1,6 @@
 //! Who asks. A client shows a token that it got for its password, or its certificate names a user. What that user may do
 //! is checked on the state that the answer comes from (`kv_core::Rights`), for writes when they are applied. What a
-//! certificate forbids its holder (`cert_rules`) is checked before that, whoever the user is.
+//! certificate forbids its holder (`cert_rules`) is checked before that, for any user.
 
 use std::{
     sync::Arc,
@@ -48,7 +48,7 @@ impl Credentials {
         }
     }
 
-    /// A user who has been authenticated; nobody if the name is empty.
+    /// A user who has been authenticated; anonymous if the name is empty.
     pub(crate) fn user(name: &str) -> Self {
         Self {
             token: None,
@@ -92,7 +92,7 @@ impl Core {
         self.config.token_life.as_millis() as i64
     }
 
-    /// Who a call is from, as a state knows it; nobody while no client needs to say so, or who shows nothing.
+    /// Who a call is from, as a state knows it; anonymous while authentication is off, or without credentials.
     fn known(&self, view: &View, credentials: &Credentials) -> Result<Caller, OpError> {
         let auth = view.auth();
         let token = match (&credentials.token, &credentials.name) {
@@ -158,7 +158,11 @@ impl Core {
     }
 
     /// Performs an operation for who asks for it. Whether its user may do that is found out when it is applied.
-    pub(crate) async fn ask(&self, credentials: &Credentials, op: op::Op) -> Result<reply::Reply, Status> {
+    pub(crate) async fn propose_as(
+        &self,
+        credentials: &Credentials,
+        op: op::Op,
+    ) -> Result<reply::Reply, Status> {
         if credentials.restrictions.is_some() {
             // Which keys hang on a lease must not be old news.
             let view = self.view(!matches!(op, op::Op::LeaseRevoke(_))).await?;
@@ -173,17 +177,17 @@ impl Core {
             },
             (Some(_), _) => {}
         }
-        let mut refusal = ErrorKind::AuthOldRevision;
+        let mut error = ErrorKind::AuthOldRevision;
         for _ in 0..TRIES {
             let Caller { name: user, revision: auth_revision } = self.caller(credentials).await?;
-            let asked = match auth_revision {
+            let requested = match auth_revision {
                 0 => op.clone(),
                 _ => {
                     let op = Some(Box::new(Op { op: Some(op.clone()) }));
                     op::Op::Asked(Box::new(Asked { user, auth_revision, op }))
                 }
             };
-            match self.propose(asked).await {
+            match self.propose(requested).await {
                 // A signed token stays as old as it is.
                 Err(kind @ ErrorKind::AuthOldRevision)
                     if credentials.token.is_some() && self.config.jwt.is_some() =>
@@ -192,12 +196,12 @@ impl Core {
                 }
                 // This member has not heard yet of what changed.
                 Err(kind @ (ErrorKind::AuthOldRevision | ErrorKind::UserEmpty)) => {
-                    refusal = kind;
+                    error = kind;
                     tokio::time::sleep(RETRY_DELAY).await;
                 }
                 answer => return Ok(answer?),
             }
         }
-        Err(refusal.into())
+        Err(error.into())
     }
 }

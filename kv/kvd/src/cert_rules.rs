@@ -68,7 +68,7 @@ pub(crate) struct Restrictions(pub(crate) Arc<[Restriction]>);
 
 impl Restrictions {
     /// Why a change of the cluster is refused.
-    pub(crate) fn refusal(&self) -> String {
+    pub(crate) fn reason(&self) -> String {
         self.0.first().map(|it| it.no_administration().to_string()).unwrap_or_default()
     }
 }
@@ -197,7 +197,7 @@ mod tests {
         let closed = vec![("machines/*".into(), range("machines/*", "")), ("lead".into(), range("lead", ""))];
         assert_eq!(m1.write, ClosedKeys::new(closed.clone(), open));
         let nameless = one(&[(unit, "worker")]);
-        assert_eq!(nameless.write, ClosedKeys::new(closed, Vec::new()), "`machines/` is nobody's own");
+        assert_eq!(nameless.write, ClosedKeys::new(closed, Vec::new()), "`machines/` belongs to no holder");
     }
 
     #[test]

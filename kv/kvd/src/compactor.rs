@@ -12,13 +12,13 @@ use crate::{config::Retention, server::Core};
 
 /// Below this part of the quota the alarm is taken back.
 const ENOUGH: f64 = 0.9;
-/// When there is room for this long: whoever works on it by hand then still sees the alarm.
+/// When there is room for this long: an operator who works on it then still sees the alarm.
 const ROOM_FOR: Duration = Duration::from_secs(5);
 
 pub(crate) async fn run(core: Arc<Core>) {
     let turn = match core.config.retention {
         Retention::Period(period) => {
-            // etcd keeps all history unless told otherwise: who comes from there must not wonder.
+            // etcd keeps all history by default, so the difference is logged.
             tracing::info!(older_than = ?period, "history is compacted; --auto-compaction-retention=0 keeps it");
             (period / 10).clamp(Duration::from_secs(1), Duration::from_secs(300))
         }

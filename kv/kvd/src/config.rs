@@ -1,11 +1,11 @@
 //! A member's configuration, checked as a whole, with etcd's messages where it is not valid.
 
 mod error;
+mod restored;
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 pub(crate) use kv_api::check_url;
-use kv_api::restored::Restored;
 
 pub use crate::tls::{ProtocolError, TlsFiles};
 use crate::{
@@ -105,13 +105,13 @@ pub struct Config {
     /// Whether JSON is answered below /v3.
     pub gateway: bool,
     pub connections: Connections,
-    /// How often quiet watches that ask for it are told that they missed nothing.
+    /// How often quiet watches get the progress notifications they requested.
     pub progress_every: Duration,
     pub client_tls: TlsFiles,
     pub peer_tls: TlsFiles,
     /// What clients may not do, by their certificates.
     pub cert_rules: CertRules,
-    /// Origins whose web pages may read answers; none is told so by default.
+    /// Origins whose web pages may read answers; none by default.
     pub cors: Option<Allowed>,
     /// Host names that requests without TLS may be addressed to.
     pub hosts: Allowed,
@@ -169,8 +169,7 @@ impl Config {
             format!("{}={}", flags.name, advertise_peer.join(&format!(",{}=", flags.name)))
         });
         let initial_cluster = parse_cluster(&cluster_text)?;
-        let data_dir =
-            flags.data_dir.clone().map_or_else(|| format!("{}.etcd", flags.name).into(), PathBuf::from);
+        let data_dir = data_dir(flags.data_dir.as_deref(), &flags.name);
         let listen_client = binding(listen_client)?;
         let listen_client_http = binding(urls("listen-client-http-urls", &flags.listen_client_http_urls)?)?;
         let listen_peer = binding(urls("listen-peer-urls", &flags.listen_peer_urls)?)?;
@@ -224,7 +223,7 @@ impl Config {
         };
         let mut config = Self {
             data_dir,
-            wal_dir: flags.wal_dir.map(PathBuf::from),
+            wal_dir: path(flags.wal_dir),
             listen_peer,
             listen_client,
             listen_client_http,
@@ -282,39 +281,14 @@ impl Config {
         }
         Ok(config)
     }
+}
 
-    /// A data directory that `kvctl backup` made holds data alone: the flags say which cluster begins with it.
-    fn take_backup(&mut self) {
-        let file = kv_offline::backup_file(&self.data_dir);
-        if !file.exists() {
-            return;
-        }
-        self.initial_snapshot = Some(file);
-        if self.force_new_cluster {
-            self.initial_cluster = BTreeMap::from([(self.name.clone(), self.advertise_peer.clone())]);
-            (self.existing, self.discovery, self.discovery_srv) = (false, None, None);
-            self.discovery_service.discovery_token.clear();
-        }
-    }
-
-    /// A data directory that `kvctl snapshot restore` made says which cluster begins with its data: as with etcd, the
-    /// flags about that do not count then.
-    fn take_restored(&mut self) -> Result<(), ConfigError> {
-        let path = Restored::member(&self.data_dir);
-        let text = match std::fs::read_to_string(&path) {
-            Ok(text) => text,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-            Err(error) => return Err(ConfigError::Restored { path, reason: error.to_string() }),
-        };
-        let restored = Restored::parse(&text)
-            .ok_or_else(|| ConfigError::Restored { path, reason: "a line is missing".to_owned() })?;
-        self.initial_cluster = parse_cluster(&restored.cluster)?;
-        self.advertise_peer = urls("initial-advertise-peer-urls", &restored.peer_urls)?;
-        (self.token, self.existing) = (restored.token, false);
-        (self.discovery, self.discovery_srv) = (None, None);
-        self.discovery_service.discovery_token.clear();
-        self.initial_snapshot = Some(Restored::snapshot(&self.data_dir)).filter(|path| path.exists());
-        Ok(())
+fn data_dir(flag: Option<&str>, name: &str) -> PathBuf {
+    match flag {
+        // Earlier releases took an empty value for the working directory.
+        Some("") if bootstrap::is_settled(".".as_ref()) => ".".into(),
+        None | Some("") => format!("{name}.etcd").into(),
+        Some(dir) => dir.into(),
     }
 }
 

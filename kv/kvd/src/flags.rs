@@ -123,7 +123,7 @@ pub(crate) struct Flags {
     /// Close the connection if it does not answer that within this time
     #[arg(long, env = "ETCD_GRPC_KEEPALIVE_TIMEOUT", default_value = "20s")]
     pub(crate) grpc_keepalive_timeout: String,
-    /// Tell quiet watches that ask for it this often that they missed nothing
+    /// Interval of progress notifications for idle watches
     #[arg(
         long,
         env = "ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL",
@@ -245,11 +245,14 @@ pub(crate) struct Flags {
     )]
     pub(crate) log_rotation_config_json: String,
     /// Accepted for etcd's sake: snapshots cost nothing here
-    #[arg(long, env = "ETCD_SNAPSHOT_COUNT", default_value_t = 100_000, hide = true)]
-    pub(crate) snapshot_count: u64,
+    #[arg(long, env = "ETCD_SNAPSHOT_COUNT", hide = true)]
+    pub(crate) snapshot_count: Option<u64>,
     /// Accepted for etcd's sake: always on
     #[arg(long, env = "ETCD_PRE_VOTE", default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set, hide = true)]
     pub(crate) pre_vote: bool,
+    /// NAME=BOOL,...: how etcd 3.6 spells some switches
+    #[arg(long, env = "ETCD_FEATURE_GATES", default_value = "", hide = true)]
+    feature_gates: String,
     #[command(flatten)]
     pub(crate) discovery_service: DiscoveryFlags,
     #[command(flatten)]
@@ -297,7 +300,7 @@ impl Flags {
         let command = Self::command();
         let (from_environment, unknown) = environment.flags(&known(&command), &args)?;
         args.extend(from_environment.iter().cloned());
-        let (args, ignored) = ignored::take(args)?;
+        let (args, mut ignored) = ignored::take(args)?;
         // What the environment says was added above; only help reports it.
         let command = command.mut_args(|arg| {
             let is_switch = arg.get_num_args() == Some((0..=1).into());
@@ -310,10 +313,27 @@ impl Flags {
         };
         let matches = command.try_get_matches_from(args).map_err(in_words)?;
         let mut flags = Self::from_arg_matches(&matches).map_err(in_words)?;
+        ignored.extend(flags.snapshot_count.map(|_| "snapshot-count"));
+        ignored.extend((!flags.pre_vote).then_some("pre-vote=false"));
         let ignored = ignored.into_iter().map(|name| format!("--{name} has no effect here"));
         let unknown = unknown.into_iter().map(|name| format!("unrecognized environment variable {name}"));
         flags.notes = ignored.chain(unknown).collect();
+        flags.apply_feature_gates();
         Ok(flags)
+    }
+
+    fn apply_feature_gates(&mut self) {
+        for gate in crate::config::items(&self.feature_gates) {
+            let parsed = gate
+                .split_once('=')
+                .and_then(|(name, value)| Some((name.trim(), switch(value.trim()).ok()?)));
+            match parsed {
+                Some(("InitialCorruptCheck", on)) => self.tuning.initial_corrupt_check = on,
+                Some(("CompactHashCheck", on)) => self.tuning.compact_hash_check_enabled = on,
+                Some(_) => self.notes.push(format!("--feature-gates={gate} has no effect here")),
+                None => self.notes.push(format!("--feature-gates: `{gate}` is not NAME=true or NAME=false")),
+            }
+        }
     }
 }
 
@@ -348,70 +368,4 @@ fn normalise(args: Vec<OsString>) -> Vec<OsString> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn read(args: &[&str], variables: &[(&str, &str)]) -> Result<Flags, Misuse> {
-        let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        Flags::read_in(args.iter().map(OsString::from).collect(), &Environment::new(variables))
-    }
-
-    #[test]
-    fn the_environment_counts_where_the_command_line_is_silent() {
-        let variables =
-            [("ETCD_NAME", "a"), ("ETCD_ENABLE_V2", "false"), ("ETCD_MAX_WALS", "3"), ("ETCD_X", "y")];
-        let flags = read(&["kvd", "--data-dir=d"], &variables).expect("good");
-        assert_eq!(
-            (flags.name.as_str(), flags.enable_v2, flags.data_dir.as_deref()),
-            ("a", false, Some("d"))
-        );
-        assert_eq!(
-            flags.notes,
-            ["--max-wals has no effect here", "unrecognized environment variable ETCD_X"]
-        );
-        let wrong = read(&["kvd"], &[("ETCD_HEARTBEAT_INTERVAL", "abc")]).expect_err("no number");
-        let expected = "error verifying flags, invalid value \"abc\" for ETCD_HEARTBEAT_INTERVAL: parse error. See 'etcd --help'.";
-        assert_eq!((wrong.to_string().as_str(), wrong.code), (expected, 1));
-    }
-
-    /// etcd's whole list, each as flag, as variable and as key of a file.
-    #[test]
-    fn every_flag_of_etcd_is_known_wherever_it_is_set() {
-        let file = tempfile::NamedTempFile::new().expect("a file");
-        let path = file.path().to_str().expect("text");
-        let lines = include_str!("flags/etcd.txt").lines().filter(|line| !line.starts_with('#'));
-        let mut count = 0;
-        for (name, value) in lines.map(|line| line.split_once('=').expect("NAME=VALUE")) {
-            count += 1;
-            let unknown = |flags: &Flags| flags.notes.iter().any(|note| note.contains("unrecognized"));
-            let flag = format!("--{name}={value}");
-            let by_flag = read(&["kvd", &flag], &[]).unwrap_or_else(|error| panic!("{flag}: {error}"));
-            let variable = environment::variable(name);
-            let by_variable = read(&["kvd"], &[(&variable, value)]);
-            let by_variable = by_variable.unwrap_or_else(|error| panic!("{variable}: {error}"));
-            std::fs::write(path, format!("{name}: '{value}'\n")).expect("written");
-            let by_key = read(&["kvd", "--config-file", path], &[]);
-            let by_key = by_key.unwrap_or_else(|error| panic!("key {name}: {error}"));
-            assert!(![&by_flag, &by_variable, &by_key].into_iter().any(unknown), "{name} is not known");
-        }
-        assert!(count > 100, "only {count} flags");
-    }
-
-    #[test]
-    fn of_a_flag_given_twice_the_last_counts() {
-        let flags = read(&["kvd", "-name", "a", "--client-cert-auth", "-name=b"], &[]).expect("good");
-        assert_eq!((flags.name.as_str(), flags.client_cert_auth), ("b", true));
-    }
-
-    #[test]
-    fn a_file_silences_both() {
-        let file = tempfile::NamedTempFile::new().expect("a file");
-        std::fs::write(file.path(), "name: f\n").expect("written");
-        let path = file.path().to_str().expect("text");
-        let flags =
-            read(&["kvd", "--name=a", "--config-file", path], &[("ETCD_DATA_DIR", "e")]).expect("good");
-        assert_eq!((flags.name.as_str(), flags.data_dir), ("f", None));
-        let flags = read(&["kvd"], &[("ETCD_CONFIG_FILE", path), ("ETCD_NAME", "e")]).expect("good");
-        assert_eq!(flags.name, "f");
-    }
-}
+mod tests;

@@ -75,7 +75,7 @@ struct Args {
     /// The CA that members' certificates are checked against
     #[arg(long, global = true)]
     cacert: Option<PathBuf>,
-    /// Accept any certificate of members: anybody may then read and answer
+    /// Accept any certificate of members: members are not authenticated
     #[arg(long, global = true)]
     insecure_skip_tls_verify: bool,
     /// Certificate for clients
@@ -93,6 +93,9 @@ struct Args {
     /// Serve clients with a self-signed certificate
     #[arg(long, global = true)]
     auto_tls: bool,
+    /// Years that it is valid
+    #[arg(long, global = true, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    self_signed_cert_validity: u16,
     /// Where that is kept
     #[arg(long, global = true, default_value = "default.proxy")]
     data_dir: PathBuf,
@@ -145,6 +148,18 @@ struct Accepted {
     experimental_serializable_ordering: bool,
 }
 
+impl Accepted {
+    /// Logs those of these flags that the command line has.
+    fn warn(args: &[OsString]) {
+        let flags = <Self as clap::Args>::augment_args(clap::Command::new("accepted"));
+        for name in args.iter().filter_map(|arg| arg.to_str()?.strip_prefix("--")?.split('=').next()) {
+            if flags.get_arguments().any(|flag| flag.get_long() == Some(name)) {
+                tracing::warn!("--{name} has no effect here");
+            }
+        }
+    }
+}
+
 #[derive(Subcommand)]
 enum Command {
     /// Start the proxy
@@ -152,8 +167,8 @@ enum Command {
 }
 
 /// The program, from the word `grpc-proxy` on.
-pub(crate) fn run(args: &[OsString]) -> ExitCode {
-    let args = match Args::try_parse_from(args) {
+pub(crate) fn run(command_line: &[OsString]) -> ExitCode {
+    let args = match Args::try_parse_from(command_line) {
         Ok(args) => args,
         Err(error) => {
             let _ = error.print();
@@ -162,6 +177,7 @@ pub(crate) fn run(args: &[OsString]) -> ExitCode {
     };
     let Command::Start = args.command;
     let _ = tracing_subscriber::fmt().with_writer(io::stderr).with_ansi(false).try_init();
+    Accepted::warn(command_line);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     match runtime.map_err(Into::into).and_then(|runtime| runtime.block_on(serve(args))) {
         Ok(()) => ExitCode::SUCCESS,
@@ -243,7 +259,11 @@ fn clients_tls(args: &Args) -> Result<TlsFiles, ProxyError> {
     }
     let host = args.listen_addr.rsplit_once(':').map_or(args.listen_addr.as_str(), |(host, _)| host);
     let dir = args.data_dir.join("fixtures").join("proxy");
-    Ok(files.or_self_signed(SelfSigned { dir, hosts: vec![host.to_owned()], years: 1 }))
+    Ok(files.or_self_signed(SelfSigned {
+        dir,
+        hosts: vec![host.to_owned()],
+        years: args.self_signed_cert_validity,
+    }))
 }
 
 #[derive(Clone)]

@@ -164,8 +164,8 @@ impl Handler for ClientPort {
         let (core, gateway, is_tls) = (self.core.clone(), self.gateway.clone(), self.is_tls);
         Box::pin(async move {
             let (cors, hosts) = (&core.config.cors, &core.config.hosts);
-            if !is_tls && let Some(refusal) = browser::check_host(&request, hosts) {
-                return refusal;
+            if !is_tls && let Some(error) = browser::check_host(&request, hosts) {
+                return error;
             }
             let origin = browser::allowed_origin(request.headers(), cors);
             let response = match (&origin, request.method()) {
@@ -201,7 +201,7 @@ async fn plain_or_api(
     let most = core.config.max_request_bytes * 2;
     let request = match whole(request, most, is_tls).await {
         Ok(request) => request,
-        Err(refusal) => return refusal,
+        Err(error) => return error,
     };
     if let Some(gateway) = gateway.filter(|_| ["/v3/", "/v3beta/"].iter().any(|at| path.starts_with(at))) {
         return gateway.answer(request).await;
@@ -272,7 +272,7 @@ impl Handler for PeerPort {
     /// A member has the whole store: a restricted client must not pass for one.
     fn for_holder_of(self, certificate: &CertificateDer<'_>) -> Option<Self> {
         let Some(restrictions) = self.cert_rules.restrict(certificate) else { return Some(self) };
-        tracing::warn!(reason = restrictions.refusal(), "connection to the members' port refused");
+        tracing::warn!(reason = restrictions.reason(), "connection to the members' port refused");
         None
     }
 

@@ -2,8 +2,8 @@
 //!
 //! A watch is *synced* when it has everything up to where the hub is; it then gets changes as they come. It is
 //! *behind* when it starts in the past, or its stream did not take a response in time; it is then fed from history,
-//! a piece at a time, until it is synced again. So a slow client costs no memory and holds nobody up, and nothing is
-//! lost or told twice: each watch has its own next revision.
+//! a piece at a time, until it is synced again. So a slow client costs no memory and delays no other, and nothing is
+//! lost or sent twice: each watch has its own next revision.
 
 mod listed;
 mod response;
@@ -69,7 +69,7 @@ struct Watch {
     /// First revision not reported yet.
     next: i64,
     out: Out,
-    told_at: Instant,
+    notified_at: Instant,
 }
 
 impl Watch {
@@ -125,7 +125,7 @@ struct Hub {
     cluster_id: u64,
     member_id: u64,
     raft_term: u64,
-    /// How often a quiet watch that asked for it is told that it is up to date.
+    /// How often a quiet watch gets the progress notification it requested.
     progress_every: Duration,
     /// Responses larger than this are cut, for those who asked for that.
     most_bytes: usize,
@@ -139,7 +139,7 @@ pub(crate) async fn run(
     progress_every: Duration,
     most_bytes: usize,
     metrics: Arc<Metrics>,
-    mut asks: mpsc::Receiver<HubRequest>,
+    mut requests: mpsc::Receiver<HubRequest>,
 ) {
     let mut applied = node.applied();
     let mut tick = interval(Duration::from_millis(20));
@@ -151,7 +151,7 @@ pub(crate) async fn run(
     loop {
         let next = tokio::select! {
             changed = applied.changed() => changed.map_or(Next::End, |()| Next::Applied),
-            ask = asks.recv() => ask.map_or(Next::End, Next::Request),
+            message = requests.recv() => message.map_or(Next::End, Next::Request),
             _ = tick.tick(), if !hub.watches.is_empty() => Next::Tick,
         };
         hub.raft_term = node.term();
@@ -159,7 +159,7 @@ pub(crate) async fn run(
             // No client watches: a view would be made for nothing.
             Next::Applied if hub.watches.is_empty() => hub.next = hub.next.max(node.revision() + 1),
             Next::Applied => hub.advance(&node.view()),
-            Next::Request(ask) => hub.take(ask, &node.view()),
+            Next::Request(message) => hub.take(message, &node.view()),
             Next::Tick => {
                 if !hub.behind.is_empty() {
                     hub.feed_behind(&node.view());
@@ -238,7 +238,7 @@ impl Hub {
             let response = WatchResponse { header, watch_id: watch.watch_id, events, ..Default::default() };
             match watch.notify(response) {
                 Ok(()) => {
-                    (watch.next, watch.told_at) = (next, Instant::now());
+                    (watch.next, watch.notified_at) = (next, Instant::now());
                     self.sent += changes.len() as u64;
                 }
                 Err(TrySendError::Full(())) => {
@@ -251,8 +251,8 @@ impl Hub {
         }
     }
 
-    fn take(&mut self, ask: HubRequest, view: &View) {
-        match ask {
+    fn take(&mut self, message: HubRequest, view: &View) {
+        match message {
             HubRequest::Create { stream, request, room } => self.create(stream, request, room, view),
             HubRequest::Cancel { stream, watch_id, room } => {
                 let Some(id) = self.by_id.get(&(stream, watch_id)).copied() else { return };
@@ -321,7 +321,7 @@ impl Hub {
             fragment: request.fragment.then_some(self.most_bytes),
             next,
             out,
-            told_at: Instant::now(),
+            notified_at: Instant::now(),
         };
         self.next_watch += 1;
         let id = self.next_watch;
@@ -405,7 +405,7 @@ impl Hub {
             if watch.notify(response).is_err() {
                 return;
             }
-            watch.told_at = Instant::now();
+            watch.notified_at = Instant::now();
             self.sent += concerned.len() as u64;
         }
         watch.next = next;
@@ -425,8 +425,11 @@ impl Hub {
     fn notify_progress(&mut self) {
         let header = self.header(self.next - 1);
         for (id, watch) in &mut self.watches {
-            if watch.progress && !self.behind.contains(id) && watch.told_at.elapsed() >= self.progress_every {
-                watch.told_at = Instant::now();
+            if watch.progress
+                && !self.behind.contains(id)
+                && watch.notified_at.elapsed() >= self.progress_every
+            {
+                watch.notified_at = Instant::now();
                 let watch_id = watch.watch_id;
                 let _ = watch.out.try_send(Ok(WatchResponse { header, watch_id, ..Default::default() }));
             }

@@ -137,18 +137,21 @@ impl Jwt {
         let head = Head { alg: self.method.to_owned(), typ: "JWT".to_owned() };
         let claims = Claims { username: user.to_owned(), revision, exp };
         let part = |json: serde_json::Result<Vec<u8>>| json.ok().map(|json| BASE64.encode(json));
-        let said = format!("{}.{}", part(serde_json::to_vec(&head))?, part(serde_json::to_vec(&claims))?);
-        let signature = self.key.sign(said.as_bytes())?;
-        Some(format!("{said}.{}", BASE64.encode(signature)))
+        let signed_part =
+            format!("{}.{}", part(serde_json::to_vec(&head))?, part(serde_json::to_vec(&claims))?);
+        let signature = self.key.sign(signed_part.as_bytes())?;
+        Some(format!("{signed_part}.{}", BASE64.encode(signature)))
     }
 
     /// Whose token this is, and since which revision; none if it is not good, or not any more.
     pub(crate) fn read(&self, token: &str, now_ms: i64) -> Option<(String, u64)> {
-        let (said, signature) = token.rsplit_once('.')?;
-        let (head, claims) = said.split_once('.')?;
+        let (signed_part, signature) = token.rsplit_once('.')?;
+        let (head, claims) = signed_part.split_once('.')?;
         let head: Head = serde_json::from_slice(&BASE64.decode(head).ok()?).ok()?;
         // Who signs does not choose how it is checked.
-        if head.alg != self.method || !self.key.verifies(said.as_bytes(), &BASE64.decode(signature).ok()?) {
+        if head.alg != self.method
+            || !self.key.verifies(signed_part.as_bytes(), &BASE64.decode(signature).ok()?)
+        {
             return None;
         }
         let claims: Claims = serde_json::from_slice(&BASE64.decode(claims).ok()?).ok()?;
@@ -195,19 +198,19 @@ impl Key {
         Ok(Self::Pair { scheme, half, private: Some(key), public })
     }
 
-    fn sign(&self, said: &[u8]) -> Option<Vec<u8>> {
+    fn sign(&self, signed_part: &[u8]) -> Option<Vec<u8>> {
         match self {
-            Self::Secret(key) => Some(hmac::sign(key, said).as_ref().to_vec()),
+            Self::Secret(key) => Some(hmac::sign(key, signed_part).as_ref().to_vec()),
             Self::Pair { scheme, half, private, .. } => {
-                let signature = private.as_ref()?.choose_scheme(&[*scheme])?.sign(said).ok()?;
+                let signature = private.as_ref()?.choose_scheme(&[*scheme])?.sign(signed_part).ok()?;
                 half.map_or(Some(signature.clone()), |half| ecdsa::plain(&signature, half))
             }
         }
     }
 
-    fn verifies(&self, said: &[u8], signature: &[u8]) -> bool {
+    fn verifies(&self, signed_part: &[u8], signature: &[u8]) -> bool {
         match self {
-            Self::Secret(key) => hmac::verify(key, said, signature).is_ok(),
+            Self::Secret(key) => hmac::verify(key, signed_part, signature).is_ok(),
             Self::Pair { scheme, half, public, .. } => {
                 let signature = match half {
                     None => signature.to_vec(),
@@ -215,9 +218,9 @@ impl Key {
                     Some(_) => return false,
                 };
                 let known = default_provider().signature_verification_algorithms.mapping;
-                let ways: &[&dyn SignatureVerificationAlgorithm] =
-                    known.iter().find(|(known, _)| known == scheme).map_or(&[], |(_, ways)| ways);
-                ways.iter().any(|way| way.verify_signature(public, said, &signature).is_ok())
+                let algorithms: &[&dyn SignatureVerificationAlgorithm] =
+                    known.iter().find(|(known, _)| known == scheme).map_or(&[], |(_, algorithms)| algorithms);
+                algorithms.iter().any(|way| way.verify_signature(public, signed_part, &signature).is_ok())
             }
         }
     }
@@ -305,11 +308,11 @@ mod tests {
                 let token = jwt.make("ann", revision, NOW).expect("signed");
                 assert_eq!(jwt.read(&token, NOW + 9000), Some(("ann".to_owned(), revision)), "{token}");
                 assert_eq!(jwt.read(&token, NOW + 10_000), None, "its time is over");
-                let (said, signature) = token.rsplit_once('.').expect("three parts");
+                let (signed_part, signature) = token.rsplit_once('.').expect("three parts");
                 let forged = jwt.make("root", revision, NOW).expect("signed");
                 let forged = forged.rsplit_once('.').expect("three parts").0;
                 assert_eq!(jwt.read(&format!("{forged}.{signature}"), NOW), None);
-                assert_eq!(jwt.read(&format!("{said}."), NOW), None);
+                assert_eq!(jwt.read(&format!("{signed_part}."), NOW), None);
             }
             if kind.is_some() {
                 let params = CertificateParams::new(Vec::new()).expect("no names");
@@ -328,7 +331,7 @@ mod tests {
     #[test]
     fn options_that_make_no_sense_are_refused() {
         assert!(matches!(Jwt::of_flag("simple"), Ok(None)));
-        for (text, said) in [
+        for (text, signed_part) in [
             ("magic", "is not one of simple and jwt"),
             ("jwt,sign-method", "is not one of"),
             ("jwt,priv-key=k", "unknown sign-method"),
@@ -338,7 +341,7 @@ mod tests {
             ("jwt,sign-method=RS256,priv-key=/dev/null", "no private key"),
         ] {
             let error = Jwt::of_flag(text).expect_err(text).to_string();
-            assert!(error.contains(said), "{text}: {error}");
+            assert!(error.contains(signed_part), "{text}: {error}");
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A new leader gives every lease its whole time again (or what the last checkpoint left): a lease never ends early.
 //! So this needs no clock that members agree on. A lease whose time is over cannot be renewed any more, also while its
-//! end is still on its way through the log: whoever asks then learns that it is gone once it is.
+//! end is still on its way through the log: a client that queries it then learns that it is gone once it is.
 
 use std::{
     collections::HashMap,
@@ -64,7 +64,7 @@ impl Lessor {
             let answer = if self.node.is_leader() {
                 self.renew(id).await
             } else {
-                self.ask(Kind::KeepAlive, id).await
+                self.call_leader(Kind::KeepAlive, id).await
             };
             match answer {
                 // Nothing goes wrong when a lease is renewed twice.
@@ -78,8 +78,8 @@ impl Lessor {
         }
     }
 
-    async fn ask(&self, kind: Kind, id: i64) -> Result<i64, ErrorKind> {
-        let answer = self.node.ask(None, kind, Bytes::copy_from_slice(&id.to_be_bytes())).await?;
+    async fn call_leader(&self, kind: Kind, id: i64) -> Result<i64, ErrorKind> {
+        let answer = self.node.call_member(None, kind, Bytes::copy_from_slice(&id.to_be_bytes())).await?;
         number(&answer).ok_or(ErrorKind::Timeout)
     }
 
@@ -88,7 +88,7 @@ impl Lessor {
         if self.node.is_leader() {
             return self.left(id).await;
         }
-        self.ask(Kind::TimeToLive, id).await
+        self.call_leader(Kind::TimeToLive, id).await
     }
 
     /// A lease was granted: its time runs.
@@ -308,7 +308,7 @@ mod tests {
         deadlines.turn(1, &[lease], at(0));
         assert!(deadlines.renew(&lease, at(5_000)));
         assert!(deadlines.turn(1, &[lease], at(14_999)).0.is_empty());
-        // Over, though nobody has looked yet; and it stays over while its end is on its way.
+        // Over, though not checked yet; and it stays over while its end is on its way.
         assert!(!deadlines.renew(&lease, at(15_000)));
         assert_eq!(deadlines.turn(1, &[lease], at(15_100)).0, [7]);
         assert!(!deadlines.renew(&lease, at(15_200)));

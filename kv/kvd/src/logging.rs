@@ -59,7 +59,19 @@ pub(crate) fn start(flags: &Flags) -> Result<(), LoggingError> {
     };
     let writer = if is_json { writer.event_format(json::Zap).boxed() } else { writer.boxed() };
     let _ = tracing_subscriber::registry().with(writer).with(filter).try_init();
+    if rotation.is_some() {
+        warn_of_ignored_keys(&flags.log_rotation_config_json);
+    }
     Ok(())
+}
+
+/// Names the rotation settings that are turned on and not supported, such as `compress`.
+fn warn_of_ignored_keys(json: &str) {
+    for (key, value) in serde_json::from_str::<serde_json::Map<_, _>>(json).unwrap_or_default() {
+        if !["maxsize", "maxbackups"].contains(&key.as_str()) && value != 0 && value != false {
+            tracing::warn!("--log-rotation-config-json: `{key}` has no effect here");
+        }
+    }
 }
 
 /// When a new file is begun, and how many old ones stay.
@@ -187,7 +199,7 @@ mod tests {
         let mut output = Output::open(path.to_str().expect("text"), rotation).expect("opened");
         for line in ["first 1\n", "second\n", "third 3\n", "fourth\n"] {
             output.write_all(line.as_bytes()).expect("written");
-            // The names tell them apart by the millisecond.
+            // The names differ by the millisecond.
             std::thread::sleep(std::time::Duration::from_millis(2));
         }
         assert_eq!(fs::read_to_string(&path).expect("there"), "fourth\n");

@@ -38,11 +38,11 @@ pub(crate) async fn apply(core: &Core) -> io::Result<()> {
     {
         let root = Credentials::user("root");
         for pairs in keys.kvs.chunks(CONCURRENT_WRITES) {
-            let writes = pairs.iter().map(|pair| core.ask(&root, put_unless_changed(pair, revision)));
+            let writes = pairs.iter().map(|pair| core.propose_as(&root, put_unless_changed(pair, revision)));
             try_join_all(writes).await.map_err(io::Error::other)?;
         }
         let marker = V2Request { path: format!("{MARKERS}/done"), ..V2Request::default() };
-        core.ask(&root, Op::V2(marker)).await.map_err(io::Error::other)?;
+        core.propose_as(&root, Op::V2(marker)).await.map_err(io::Error::other)?;
     }
     fs::remove_file(file)
 }

@@ -155,12 +155,12 @@ impl Transport for Wire {
     ) -> BoxFuture<'a, io::Result<Bytes>> {
         Box::pin(async move {
             let traffic = self.peers.with(to);
-            let (size, asked) = (payload.len(), Instant::now());
+            let (size, requested) = (payload.len(), Instant::now());
             let answer = if line::takes(kind) {
                 let url = peer.urls.first().ok_or_else(|| io::Error::other("the member has no peer URL"))?;
                 let parties = Parties { cluster: self.cluster_id, to, from: self.member_id };
-                let asked = self.lines.ask(url, parties, kind, &payload);
-                let answer = tokio::time::timeout(limit, asked).await;
+                let requested = self.lines.round_trip(url, parties, kind, &payload);
+                let answer = tokio::time::timeout(limit, requested).await;
                 answer.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
             } else {
                 self.call_by_grpc(to, peer, kind, payload, limit).await
@@ -176,9 +176,9 @@ impl Transport for Wire {
             traffic.sent(size);
             traffic.received(answer.as_ref().map_or(0, Bytes::len));
             if kind == Kind::Append {
-                traffic.appended(Some(asked.elapsed()));
+                traffic.appended(Some(requested.elapsed()));
                 if size <= HEARTBEAT {
-                    traffic.round_trip(asked.elapsed());
+                    traffic.round_trip(requested.elapsed());
                 }
             }
             answer.map_err(io::Error::other)

@@ -1,6 +1,8 @@
 //! Beginning a new cluster with the data of a saved snapshot, of ours or of etcd. Who was a member of the old one, and
 //! where its log ended, is left behind. Done once: where there is a state already, it is not touched.
 
+pub(crate) mod etcd_dir;
+
 use std::{
     fs::{self, File},
     io::{self, Read as _},
@@ -14,7 +16,7 @@ use sha2::{Digest as _, Sha256};
 
 /// What the new state keeps in memory of its file, and how many changes it gathers, while it is made.
 const CACHE_BYTES: usize = 128 << 20;
-const GATHERED: usize = 100_000;
+const BATCH_SIZE: usize = 100_000;
 
 /// Why a snapshot was not taken.
 #[derive(Debug, thiserror::Error)]
@@ -34,12 +36,15 @@ pub enum RestoreError {
 }
 
 /// Makes the state in `dir` from a snapshot. It has this name only once it is whole.
-pub(crate) fn restore(file: &Path, dir: &Path) -> Result<(), RestoreError> {
+pub(crate) fn restore(file: &Path, data_dir: &Path, dir: &Path) -> Result<(), RestoreError> {
     if dir.exists() {
         tracing::info!("there is a state already, the snapshot is not needed");
         return Ok(());
     }
-    verify(file)?;
+    // etcdctl has checked and removed the checksum of what it restored.
+    if file != etcd_dir::database(data_dir) {
+        verify(file)?;
+    }
     let read = |source| RestoreError::Read { path: file.into(), source };
     let snapshot = File::open(file).and_then(Reader::open).map_err(read)?;
     let part = dir.with_extension("part");
@@ -51,7 +56,7 @@ pub(crate) fn restore(file: &Path, dir: &Path) -> Result<(), RestoreError> {
     for table in TABLES {
         let take = &mut |key, value| {
             state.take(table, key, value)?;
-            if state.unsealed() >= GATHERED {
+            if state.unsealed() >= BATCH_SIZE {
                 let base = store.store(&state.seal())?;
                 state.stored(base);
             }

@@ -62,7 +62,7 @@ pub(crate) trait Handler: Clone + Send + Sync + 'static {
         self
     }
 
-    /// Itself for a connection whose certificate names somebody.
+    /// Itself for a connection whose certificate names a user.
     fn known_as(self, _name: &str) -> Self {
         self
     }
@@ -110,7 +110,7 @@ pub(crate) fn full(bytes: impl Into<Bytes>) -> Body {
 enum Security {
     Plain,
     Tls(Arc<Acceptor>),
-    /// Both: a client's first byte tells which.
+    /// Both: a client's first byte decides.
     Either(Arc<Acceptor>),
 }
 
@@ -212,7 +212,7 @@ async fn accept<H: Handler>(listener: TcpListener, security: Security, handler: 
     let mut connections = JoinSet::new();
     loop {
         let accepted = match security.acceptor() {
-            // Somebody must notice that the list of revoked certificates grew, also when nobody connects.
+            // New revocations must be noticed even when no client connects.
             Some(acceptor) if acceptor.revokes() => {
                 match tokio::time::timeout(POLL_INTERVAL, listener.accept()).await {
                     Ok(accepted) => accepted,

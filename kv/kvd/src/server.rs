@@ -62,8 +62,7 @@ pub enum ServerError {
     InUse(PathBuf),
     #[error(
         "`{}` holds the data of an etcd, which kvd does not read. Start that etcd, save a snapshot by \
-         `etcdctl snapshot save FILE`, and start kvd with --initial-snapshot=FILE and an empty --data-dir. \
-         If the directory was made by `etcdctl snapshot restore FILE`, use that file",
+         `etcdctl snapshot save FILE`, and start kvd with --initial-snapshot=FILE and an empty --data-dir",
         .0.display()
     )]
     Etcd(PathBuf),
@@ -182,9 +181,9 @@ impl Entry {
     /// From now on the member takes part.
     async fn begin(self) -> Result<(), ServerError> {
         bootstrap::keep(&self.identity, &self.dir)?;
-        let founders = self.identity.founders;
-        if !founders.is_empty() {
-            self.node.found(founders).await.map_err(ServerError::Found)?;
+        let initial_members = self.identity.initial_members;
+        if !initial_members.is_empty() {
+            self.node.bootstrap(initial_members).await.map_err(ServerError::Found)?;
         }
         let _ = self.answering.set((self.node, self.lessor));
         Ok(())
@@ -206,7 +205,7 @@ impl Server {
         let mut log = LogStore::open(wal, Mode::Thread).map_err(ServerError::LogContent)?;
         let state_dir = member_dir.join("state");
         if let Some(file) = &config.initial_snapshot {
-            crate::restore::restore(file, &state_dir)?;
+            crate::restore::restore(file, &config.data_dir, &state_dir)?;
         }
         let store = Arc::new(RedbStore::open(&state_dir, CACHE_BYTES)?);
         let machine = Machine::open(store).map_err(ServerError::StateContent)?;
@@ -266,17 +265,17 @@ impl Server {
                 }
             });
         }
-        let (asks, hub_asks) = mpsc::channel(1024);
+        let (requests, hub_requests) = mpsc::channel(1024);
         let most_bytes = config.max_request_bytes + grpc::OVERHEAD;
         let metrics = Arc::<Metrics>::default();
         let (every, reported) = (config.progress_every, metrics.clone());
-        tasks.spawn(hub::run(node.clone(), cluster_id, every, most_bytes, reported, hub_asks));
+        tasks.spawn(hub::run(node.clone(), cluster_id, every, most_bytes, reported, hub_requests));
         let core = Arc::new(Core {
             config,
             cluster_id,
             node,
             lessor: lessor.clone(),
-            hub: HubHandle(asks),
+            hub: HubHandle(requests),
             metrics,
             peers,
             leaderless: grpc::guard::Leaderless::default(),
@@ -333,7 +332,7 @@ impl Server {
         }
     }
 
-    /// Hands leadership over if there is somebody to take it, then ends everything.
+    /// Hands leadership over if another member can take it, then ends everything.
     pub async fn shut_down(self) {
         let node = &self.core.node;
         if node.is_leader() {
@@ -356,7 +355,7 @@ impl Server {
     }
 }
 
-/// Tells the cluster this member's name and client URLs, until it knows them.
+/// Publishes this member's name and client URLs, retrying until that succeeds.
 async fn publish(core: Arc<Core>) {
     let reported = Member {
         id: core.node.id(),

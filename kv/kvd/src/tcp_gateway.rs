@@ -66,6 +66,9 @@ pub(crate) fn run(args: &[OsString]) -> ExitCode {
     };
     let Command::Start = args.command;
     let _ = tracing_subscriber::fmt().with_writer(io::stderr).with_ansi(false).try_init();
+    if args.trusted_ca_file.is_some() {
+        tracing::warn!("--trusted-ca-file has no effect here: clients check the members' certificates");
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     match runtime.and_then(|runtime| runtime.block_on(serve(args))) {
         Ok(()) => ExitCode::SUCCESS,
@@ -172,9 +175,9 @@ mod tests {
             let mut client = TcpStream::connect(&front).await.expect("the gateway");
             client.write_all(b"ping").await.expect("sent");
             let (mut served, _) = member.accept().await.expect("passed on");
-            let mut said = [0; 4];
-            served.read_exact(&mut said).await.expect("read");
-            assert_eq!(&said, b"ping");
+            let mut text = [0; 4];
+            served.read_exact(&mut text).await.expect("read");
+            assert_eq!(&text, b"ping");
         }
     }
 }

@@ -1,11 +1,12 @@
 //! TLS for listeners. Files are read again when they change, so that a renewed certificate needs no restart.
 //!
-//! `options` is what flags say about it; `verifier` checks clients' certificates; `self_signed` makes a certificate
-//! where none is given.
+//! `options` is what flags say about it; `verifier` and `version1` check clients' certificates; `self_signed` makes a
+//! certificate where none is given.
 
 mod options;
 mod self_signed;
 mod verifier;
+mod version1;
 
 use std::{
     io,
@@ -53,7 +54,7 @@ pub enum TlsError {
 pub(crate) struct Acceptor {
     files: TlsFiles,
     loaded: Mutex<Loaded>,
-    /// Told when files were read again.
+    /// Notified when files were read again.
     anew: watch::Sender<()>,
 }
 
@@ -146,10 +147,10 @@ fn load(files: &TlsFiles) -> Result<Tls, TlsError> {
             let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
             let verifier =
                 if files.require_client_cert { verifier } else { verifier.allow_unauthenticated() };
-            let lists = files.crl.as_deref().map(revocations).transpose()?;
+            let lists = files.crl.as_deref().map(revocations).transpose()?.unwrap_or_default();
             // The list is of this CA; chains through others, and one whose renewal is late, are let pass.
             let verifier = verifier
-                .with_crls(lists.into_iter().flatten())
+                .with_crls(lists.clone())
                 .only_check_end_entity_revocation()
                 .allow_unknown_revocation_status();
             let verifier = verifier.build().map_err(|error| match (&files.crl, error) {
@@ -159,7 +160,7 @@ fn load(files: &TlsFiles) -> Result<Tls, TlsError> {
                 _ => TlsError::Pem { path: ca.clone(), what: "CA certificate" },
             })?;
             let verifier: Arc<dyn ClientCertVerifier> =
-                Arc::new(Verifier::new(verifier, trusted, files.allowed.clone()));
+                Arc::new(Verifier::new(verifier, trusted, lists, files.allowed.clone()));
             Some(verifier)
         }
         (None, false) => None,

@@ -46,8 +46,8 @@ const MAX_POLL: Duration = Duration::from_secs(300);
 /// Answers a request to `/v2/...`, `/new` or a token.
 pub(crate) async fn answer(core: Arc<Core>, request: BufferedRequest) -> Response<Body> {
     let path = request.path.clone();
-    if let Some(refusal) = refuse(&core, &request).await {
-        return refusal;
+    if let Some(rejection) = refuse(&core, &request).await {
+        return rejection;
     }
     if path == "/v2/auth" || path.starts_with("/v2/auth/") {
         let mut response = auth::answer(&core, path.trim_start_matches("/v2/auth"), &request).await;
@@ -103,8 +103,8 @@ async fn refuse(core: &Core, request: &BufferedRequest) -> Option<Response<Body>
 }
 
 fn no_access() -> Response<Body> {
-    let refusal = KeyError { code: 110, cause: "Insufficient credentials".to_owned() };
-    http_reply(StatusCode::UNAUTHORIZED, "application/json", format!("{}\n", refusal.to_json(0)))
+    let rejection = KeyError { code: 110, cause: "Insufficient credentials".to_owned() };
+    http_reply(StatusCode::UNAUTHORIZED, "application/json", format!("{}\n", rejection.to_json(0)))
 }
 
 async fn other(core: &Core, path: &str, request: &BufferedRequest) -> Response<Body> {
@@ -140,14 +140,14 @@ fn insert(headers: &mut HeaderMap, name: &'static str, value: &str) {
 
 /// Why a request to the tree is not answered as asked.
 struct ApiError {
-    refusal: KeyError,
+    rejection: KeyError,
     /// The newest index; nothing is known of it when the request itself made no sense.
     index: i64,
 }
 
 impl From<KeyError> for ApiError {
-    fn from(refusal: KeyError) -> Self {
-        Self { refusal, index: 0 }
+    fn from(rejection: KeyError) -> Self {
+        Self { rejection, index: 0 }
     }
 }
 
@@ -187,10 +187,10 @@ async fn keys(core: &Arc<Core>, key: &str, request: BufferedRequest) -> Response
             insert(headers, "x-raft-term", &status.term.to_string());
             response
         }
-        Err(ApiError { refusal, index }) => {
-            let status = StatusCode::from_u16(refusal.status()).unwrap_or(StatusCode::BAD_REQUEST);
+        Err(ApiError { rejection, index }) => {
+            let status = StatusCode::from_u16(rejection.status()).unwrap_or(StatusCode::BAD_REQUEST);
             let mut response =
-                http_reply(status, "application/json", format!("{}\n", refusal.to_json(index)));
+                http_reply(status, "application/json", format!("{}\n", rejection.to_json(index)));
             insert(response.headers_mut(), "x-etcd-index", &index.to_string());
             response
         }
@@ -219,7 +219,7 @@ fn operation(method: &Method, form: &Form) -> Option<Operation> {
 
 fn refused(core: &Core, kind: ErrorKind) -> ApiError {
     let code = if kind == ErrorKind::NoLeader { 301 } else { 300 };
-    ApiError { refusal: KeyError { code, cause: kind.text().to_owned() }, index: core.node.revision() }
+    ApiError { rejection: KeyError { code, cause: kind.text().to_owned() }, index: core.node.revision() }
 }
 
 async fn get(core: &Arc<Core>, path: &str, form: &Form) -> Result<KeysResponse, ApiError> {
@@ -239,9 +239,9 @@ async fn get(core: &Arc<Core>, path: &str, form: &Form) -> Result<KeysResponse, 
             let response = http_reply(StatusCode::OK, "application/json", format!("{text}\n"));
             Ok(KeysResponse { response, index })
         }
-        Err(Error::Refused(refusal)) => Err(ApiError { refusal, index }),
+        Err(Error::Refused(rejection)) => Err(ApiError { rejection, index }),
         Err(Error::Failed(failure)) => {
-            Err(ApiError { refusal: KeyError { code: 300, cause: failure.to_string() }, index })
+            Err(ApiError { rejection: KeyError { code: 300, cause: failure.to_string() }, index })
         }
     }
 }
@@ -260,13 +260,13 @@ fn watch(
     let next = from.filter(|from| *from > 0).map_or(index + 1, |from| from as i64);
     if next < view.compacted() {
         let cause = format!("the requested history has been cleared [{}/{next}]", view.compacted());
-        return Err(ApiError { refusal: KeyError { code: 401, cause }, index });
+        return Err(ApiError { rejection: KeyError { code: 401, cause }, index });
     }
     let watching = Watching::new(path, recursive, index);
     let (sender, receiver) = mpsc::channel(16);
     let core = core.clone();
     tokio::spawn(async move {
-        if let Err(error) = tell(&core, &watching, next, stream, &sender).await {
+        if let Err(error) = send_events(&core, &watching, next, stream, &sender).await {
             tracing::error!(%error, "could not read history for a v2 watch");
         }
     });
@@ -278,7 +278,7 @@ fn watch(
 
 type Piece = Result<http_body::Frame<bytes::Bytes>, Box<dyn std::error::Error + Send + Sync>>;
 
-async fn tell(
+async fn send_events(
     core: &Core,
     watching: &Watching,
     mut next: i64,
@@ -328,7 +328,7 @@ async fn change(core: &Arc<Core>, path: &str, form: &Form, action: Action) -> Re
     if let Some(code) = value.get("errorCode").and_then(Value::as_u64) {
         let cause = value.get("cause").and_then(Value::as_str).unwrap_or_default().to_owned();
         let index = number(&value, "index");
-        return Err(ApiError { refusal: KeyError { code: code as u16, cause }, index });
+        return Err(ApiError { rejection: KeyError { code: code as u16, cause }, index });
     }
     let index = value.get("node").map_or(0, |node| number(node, "modifiedIndex"));
     // Who wrote here and reads here next must see it, also where the leader is another.

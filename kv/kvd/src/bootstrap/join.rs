@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Asks the other members who this one is. `is_new`: it has no data, so it must not have taken part before.
-pub(super) async fn ask(config: &Config, is_new: bool) -> Result<Identity, BootstrapError> {
+pub(super) async fn fetch_identity(config: &Config, is_new: bool) -> Result<Identity, BootstrapError> {
     let tls = crate::peer::client_tls(&config.peer_tls).map_err(BootstrapError::Wire)?;
     let others: Vec<Vec<String>> = config
         .initial_cluster
@@ -47,13 +47,13 @@ pub(super) async fn ask(config: &Config, is_new: bool) -> Result<Identity, Boots
             }
         }
         if began.elapsed() > TIMEOUT {
-            let asked = others.into_iter().flatten().collect::<Vec<_>>().join(", ");
-            return Err(BootstrapError::NobodyAnswers(asked));
+            let request = others.into_iter().flatten().collect::<Vec<_>>().join(", ");
+            return Err(BootstrapError::NobodyAnswers(request));
         }
         sleep(RETRY_DELAY).await;
     }
 }
 
 fn joined(cluster_id: u64, member_id: u64) -> Identity {
-    Identity { cluster_id, member_id, founders: BTreeMap::new(), joined: true, kept: false }
+    Identity { cluster_id, member_id, initial_members: BTreeMap::new(), joined: true, kept: false }
 }

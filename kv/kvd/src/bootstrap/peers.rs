@@ -1,4 +1,4 @@
-//! What the other members know of this one. Its own disk cannot tell whether it is new or was replaced; they can.
+//! What the other members know of this one. Its own disk cannot show whether it is new or was replaced; they can.
 //!
 //! A member that comes back without its log would vote as if it had never acknowledged anything, and with it a quorum
 //! could go on without writes that clients rely on. So it takes no part before the others confirm that it is new.
@@ -74,9 +74,10 @@ async fn listing(url: &str, tls: Option<&Tls>) -> Option<Listing> {
 pub(crate) fn others(config: &Config, identity: &Identity, view: &View) -> Vec<Vec<String>> {
     let stored: Vec<Vec<String>> =
         view.members().unwrap_or_default().into_iter().map(|member| member.peer_ur_ls).collect();
-    let founders = || identity.founders.values().map(|peer| peer.urls.clone()).collect::<Vec<_>>();
+    let initial_members =
+        || identity.initial_members.values().map(|peer| peer.urls.clone()).collect::<Vec<_>>();
     let listed = || config.initial_cluster.values().cloned().collect();
-    let all = [stored, founders()].into_iter().find(|known| !known.is_empty()).unwrap_or_else(listed);
+    let all = [stored, initial_members()].into_iter().find(|known| !known.is_empty()).unwrap_or_else(listed);
     let is_other = |urls: &Vec<String>| !urls.iter().any(|url| config.advertise_peer.contains(url));
     let by_http = |urls: Vec<String>| urls.into_iter().filter(|url| url.starts_with("http")).collect();
     all.into_iter().filter(is_other).map(by_http).filter(|urls: &Vec<String>| !urls.is_empty()).collect()
@@ -114,10 +115,10 @@ pub(crate) async fn confirm(
     others: &[Vec<String>],
 ) -> Result<(), BootstrapError> {
     let began = Instant::now();
-    let mut said = began;
+    let mut message = began;
     while !is_new(config, identity, others, began.elapsed()).await? {
-        if said.elapsed() >= REMIND {
-            said = Instant::now();
+        if message.elapsed() >= REMIND {
+            message = Instant::now();
             tracing::warn!("waiting for the other members of --initial-cluster: too few of them answer");
         }
         sleep(RETRY_DELAY).await;
@@ -186,10 +187,11 @@ mod tests {
     }
 
     #[test]
-    fn only_who_never_took_part_may_begin() {
-        let founders = [(1, "http://a:1"), (2, "http://b:1")];
-        let founders = founders.map(|(id, url)| (id, Peer { name: String::new(), urls: urls(url) })).into();
-        let identity = Identity { cluster_id: 9, member_id: 1, founders, joined: false, kept: false };
+    fn only_a_new_member_may_bootstrap() {
+        let initial_members = [(1, "http://a:1"), (2, "http://b:1")];
+        let initial_members =
+            initial_members.map(|(id, url)| (id, Peer { name: String::new(), urls: urls(url) })).into();
+        let identity = Identity { cluster_id: 9, member_id: 1, initial_members, joined: false, kept: false };
         let check_listing =
             |members: &[(u64, &str, bool)]| check_listing(&identity, &urls("http://a:1"), &listing(members));
         assert!(check_listing(&[]).is_ok(), "no cluster yet");
@@ -209,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_added_gets_its_id_unless_it_took_part_before() {
+    fn an_added_member_gets_its_id_unless_it_ran_before() {
         let ours = urls("http://c:1");
         let find = |listings: &[Listing]| added(listings, &ours);
         let (old, new) = (listing(&[(3, "http://c:1", true)]), listing(&[(4, "http://c:1", false)]));

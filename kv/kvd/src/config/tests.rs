@@ -48,3 +48,11 @@ fn a_member_must_find_itself_in_the_cluster() {
     assert_eq!(error.to_string(), "couldn't find local name \"c\" in the initial cluster configuration");
     assert!(check_self("b", &cluster, &["http://2.2.2.2:2".into()]).is_ok());
 }
+
+#[test]
+fn empty_directory_flags_mean_the_defaults() {
+    let flags =
+        Flags::read(["kvd", "--data-dir=", "--wal-dir="].map(Into::into).into()).expect("known flags");
+    let config = Config::new(flags).expect("valid");
+    assert_eq!((config.data_dir, config.wal_dir), ("default.etcd".into(), None));
+}

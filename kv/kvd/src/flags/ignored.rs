@@ -59,7 +59,6 @@ const FLAGS: &[(&str, bool, Handling)] = &[
     ("experimental-wait-cluster-ready-timeout", true, Ignored),
     ("experimental-warning-apply-duration", true, Ignored),
     ("experimental-warning-unary-request-duration", true, Alias("warning-unary-request-duration")),
-    ("feature-gates", true, Ignored),
     ("grpc-keepalive-min-time", true, Ignored),
     ("initial-election-tick-advance", false, Ignored),
     ("log-output", true, Alias("log-outputs")),

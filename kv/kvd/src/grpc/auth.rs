@@ -40,7 +40,7 @@ impl Users {
         credentials: &Credentials,
         change: Change,
     ) -> Result<Option<ResponseHeader>, Status> {
-        self.0.ask(credentials, op::Op::Auth(AuthChange { change: Some(change) })).await?;
+        self.0.propose_as(credentials, op::Op::Auth(AuthChange { change: Some(change) })).await?;
         Ok(self.0.header_now())
     }
 
@@ -163,7 +163,7 @@ impl auth_server::Auth for Users {
     ) -> Result<Response<AuthUserGetResponse>, Status> {
         let (credentials, view) = (Credentials::by(&request), self.0.view(false).await?);
         let name = request.into_inner().name;
-        // Everybody may know of themselves.
+        // Users may read their own record.
         if self.0.caller(&credentials).await?.name != name {
             self.0.authorize(&view, &credentials, |rights| rights.everything()).await?;
         }
@@ -223,7 +223,7 @@ impl auth_server::Auth for Users {
     ) -> Result<Response<AuthRoleGetResponse>, Status> {
         let (credentials, view) = (Credentials::by(&request), self.0.view(false).await?);
         let name = request.into_inner().role;
-        // Everybody may know of the roles they have.
+        // Users may read the roles they have.
         let caller = view.user(&self.0.caller(&credentials).await?.name).map_err(storage)?;
         if !caller.is_some_and(|user| user.roles.contains(&name)) {
             self.0.authorize(&view, &credentials, |rights| rights.everything()).await?;

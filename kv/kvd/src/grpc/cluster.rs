@@ -43,7 +43,7 @@ impl Members {
         self.list()
     }
 
-    /// Whether a quorum of the voters that would be there has started. A member has when it has told its name.
+    /// Whether a quorum of the voters that would be there has started. A member has when it has published its name.
     fn check_removal(&self, after: &[Member], removing: &Member) -> Result<(), Status> {
         if !self.0.config.strict_reconfig {
             return Ok(());
@@ -92,7 +92,7 @@ impl Members {
         if node.is_leader() {
             return Ok(away(node, &self.0.peers));
         }
-        let reported = node.ask(None, Kind::Membership, Bytes::new()).await?;
+        let reported = node.call_member(None, Kind::Membership, Bytes::new()).await?;
         let ids = reported.chunks_exact(8).filter_map(|id| id.try_into().ok());
         Ok(ids.map(u64::from_be_bytes).collect())
     }
@@ -246,7 +246,10 @@ impl cluster_server::Cluster for Members {
                 return Err(ErrorKind::MemberLearnerNotReady.into());
             }
         } else {
-            self.0.node.ask(None, Kind::Membership, Bytes::copy_from_slice(&id.to_be_bytes())).await?;
+            self.0
+                .node
+                .call_member(None, Kind::Membership, Bytes::copy_from_slice(&id.to_be_bytes()))
+                .await?;
         }
         self.0.propose(op::Op::MemberPromote(id)).await?;
         Ok(Response::new(MemberPromoteResponse { header: self.header(), members: self.list_after().await? }))

@@ -1,5 +1,5 @@
 //! The Lock and Election services, on plain keys as etcd does it: `NAME/LEASE-IN-HEX`, the oldest owns. The lease is
-//! looked at again after waiting, so that nobody is told of a lock that is already lost.
+//! looked at again after waiting, so that no client is granted a lock that is already lost.
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
@@ -45,7 +45,7 @@ struct QueueEntry {
     /// When it was created.
     rev: i64,
     /// When it was asked for.
-    asked: i64,
+    enqueued: i64,
     /// It was not there before.
     is_new: bool,
     user: String,
@@ -54,7 +54,7 @@ struct QueueEntry {
 /// A key that owns, with the headers of when it was asked for and of when it was got.
 struct Acquired {
     leader: LeaderKey,
-    asked: ResponseHeader,
+    enqueued: ResponseHeader,
     got: ResponseHeader,
 }
 
@@ -63,7 +63,7 @@ pub(crate) struct Concurrency(pub(crate) Arc<Core>);
 
 impl Concurrency {
     async fn txn(&self, credentials: &Credentials, request: TxnRequest) -> Result<TxnResponse, Status> {
-        match self.0.ask(credentials, op::Op::Txn(request)).await {
+        match self.0.propose_as(credentials, op::Op::Txn(request)).await {
             Ok(reply::Reply::Txn(reply)) => Ok(reply),
             Ok(_) => Err(ErrorKind::Corrupt.into()),
             Err(status) => Err(client_error(status)),
@@ -102,18 +102,18 @@ impl Concurrency {
         value: Bytes,
         mut report: oneshot::Sender<Result<Acquired, Status>>,
     ) {
-        let place = match self.queue(&credentials, &name, lease, value).await {
-            Ok(place) => place,
-            Err(refusal) => return drop(report.send(Err(refusal))),
+        let queue_entry = match self.queue(&credentials, &name, lease, value).await {
+            Ok(queue_entry) => queue_entry,
+            Err(rejection) => return drop(report.send(Err(rejection))),
         };
         let won = tokio::select! {
-            won = self.wait_turn(&name, &place) => won,
+            won = self.wait_turn(&name, &queue_entry) => won,
             () = report.closed() => Err(Status::cancelled("the client gave up")),
         };
         let gives_up = won.is_err();
         // What the client had before this call stays its own.
-        if (report.send(won).is_err() || gives_up) && place.is_new {
-            self.withdraw(&place).await;
+        if (report.send(won).is_err() || gives_up) && queue_entry.is_new {
+            self.withdraw(&queue_entry).await;
         }
     }
 
@@ -145,15 +145,15 @@ impl Concurrency {
         {
             self.proclaim_value(credentials, &key, pair.create_revision, lease, value).await?;
         }
-        let asked = reply.header.unwrap_or_default().revision;
+        let enqueued = reply.header.unwrap_or_default().revision;
         let is_new = standing.is_none();
-        let rev = standing.map_or(asked, |pair| pair.create_revision);
-        Ok(QueueEntry { key, lease, rev, asked, is_new, user })
+        let rev = standing.map_or(enqueued, |pair| pair.create_revision);
+        Ok(QueueEntry { key, lease, rev, enqueued, is_new, user })
     }
 
     /// Waits until the key is the oldest below its name.
-    async fn wait_turn(&self, name: &Bytes, place: &QueueEntry) -> Result<Acquired, Status> {
-        let QueueEntry { key, lease, rev, asked, .. } = place;
+    async fn wait_turn(&self, name: &Bytes, queue_entry: &QueueEntry) -> Result<Acquired, Status> {
+        let QueueEntry { key, lease, rev, enqueued, .. } = queue_entry;
         let is_there = |view: &View| {
             let found = view.range(&RangeRequest { key: key.clone(), ..Default::default() });
             Ok::<_, Status>(
@@ -174,8 +174,8 @@ impl Concurrency {
                         return Err(ErrorKind::LeaseNotFound.into());
                     }
                     let leader = LeaderKey { name: name.clone(), key: key.clone(), rev: *rev, lease: *lease };
-                    let (asked, got) = (self.0.header(*asked), self.0.header(view.revision()));
-                    return Ok(Acquired { leader, asked, got });
+                    let (enqueued, got) = (self.0.header(*enqueued), self.0.header(view.revision()));
+                    return Ok(Acquired { leader, enqueued, got });
                 }
             }
             applied.changed().await.map_err(|_| ErrorKind::Stopped)?;
@@ -183,15 +183,15 @@ impl Concurrency {
     }
 
     /// Deletes the key, if it is still the one that was put.
-    async fn withdraw(&self, place: &QueueEntry) {
-        let delete = DeleteRangeRequest { key: place.key.clone(), ..Default::default() };
+    async fn withdraw(&self, queue_entry: &QueueEntry) {
+        let delete = DeleteRangeRequest { key: queue_entry.key.clone(), ..Default::default() };
         let request = TxnRequest {
-            compare: vec![created(&place.key, place.rev)],
+            compare: vec![created(&queue_entry.key, queue_entry.rev)],
             success: vec![RequestOp { request: Some(OpRequest::RequestDeleteRange(delete)) }],
             failure: Vec::new(),
         };
         // The token of a client that waited for long may have ended.
-        let user = Credentials::user(&place.user);
+        let user = Credentials::user(&queue_entry.user);
         for _ in 0..WITHDRAWALS {
             match self.txn(&user, request.clone()).await {
                 Ok(_) => return,
@@ -274,7 +274,7 @@ impl lock_server::Lock for Concurrency {
         let credentials = Credentials::by(&request);
         let key = request.into_inner().key;
         self.0
-            .ask(&credentials, op::Op::DeleteRange(DeleteRangeRequest { key, ..Default::default() }))
+            .propose_as(&credentials, op::Op::DeleteRange(DeleteRangeRequest { key, ..Default::default() }))
             .await?;
         Ok(Response::new(UnlockResponse { header: self.0.header_now() }))
     }
@@ -288,8 +288,8 @@ impl election_server::Election for Concurrency {
     ) -> Result<Response<CampaignResponse>, Status> {
         let credentials = Credentials::by(&request);
         let CampaignRequest { name, lease, value } = request.into_inner();
-        let Acquired { leader, asked, .. } = self.acquire(credentials, name, lease, value).await?;
-        Ok(Response::new(CampaignResponse { header: Some(asked), leader: Some(leader) }))
+        let Acquired { leader, enqueued, .. } = self.acquire(credentials, name, lease, value).await?;
+        Ok(Response::new(CampaignResponse { header: Some(enqueued), leader: Some(leader) }))
     }
 
     async fn proclaim(

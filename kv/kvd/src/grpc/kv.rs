@@ -91,7 +91,7 @@ impl kv_server::Kv for Kv {
         let request = request.into_inner();
         check_put(&request)?;
         self.room(&request).await?;
-        match self.0.ask(&credentials, op::Op::Put(request)).await? {
+        match self.0.propose_as(&credentials, op::Op::Put(request)).await? {
             reply::Reply::Put(mut reply) => {
                 reply.header = self.header(reply.header);
                 Ok(Response::new(reply))
@@ -108,7 +108,7 @@ impl kv_server::Kv for Kv {
         let credentials = Credentials::by(&request);
         let request = request.into_inner();
         check_delete(&request)?;
-        match self.0.ask(&credentials, op::Op::DeleteRange(request)).await? {
+        match self.0.propose_as(&credentials, op::Op::DeleteRange(request)).await? {
             reply::Reply::DeleteRange(mut reply) => {
                 reply.header = self.header(reply.header);
                 Ok(Response::new(reply))
@@ -130,7 +130,7 @@ impl kv_server::Kv for Kv {
             return Ok(Response::new(reply));
         }
         self.room(&request).await?;
-        match self.0.ask(&credentials, op::Op::Txn(request)).await? {
+        match self.0.propose_as(&credentials, op::Op::Txn(request)).await? {
             reply::Reply::Txn(mut reply) => {
                 reply.header = self.header(reply.header);
                 Ok(Response::new(reply))
@@ -145,7 +145,7 @@ impl kv_server::Kv for Kv {
     ) -> Result<Response<CompactionResponse>, Status> {
         corruption::check(&self.0)?;
         let credentials = Credentials::by(&request);
-        // What is forgotten is so for everybody.
+        // Compaction affects all clients.
         credentials.unrestricted()?;
         self.0.require_authenticated(&credentials).await?;
         let request = request.into_inner();

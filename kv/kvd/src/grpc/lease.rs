@@ -52,7 +52,7 @@ impl lease_server::Lease for Leases {
         &self,
         request: Request<LeaseRevokeRequest>,
     ) -> Result<Response<LeaseRevokeResponse>, Status> {
-        self.0.ask(&Credentials::by(&request), op::Op::LeaseRevoke(request.into_inner())).await?;
+        self.0.propose_as(&Credentials::by(&request), op::Op::LeaseRevoke(request.into_inner())).await?;
         self.0.metrics.leases.revoked.fetch_add(1, Ordering::Relaxed);
         Ok(Response::new(LeaseRevokeResponse { header: self.0.header_now() }))
     }
@@ -90,7 +90,7 @@ impl lease_server::Lease for Leases {
         let Some(lease) = view.lease(id).map_err(storage)? else {
             return Ok(Response::new(LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() }));
         };
-        // How long a lease lasts may be asked by anybody, as with etcd.
+        // Any client may query a lease's time to live, as with etcd.
         if keys {
             self.0.authorize(&view, &credentials, |rights| rights.lease_keys(id)).await?;
         }

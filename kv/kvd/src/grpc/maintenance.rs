@@ -93,8 +93,8 @@ impl maintenance_server::Maintenance for Maintenance {
     async fn hash_kv(&self, request: Request<HashKvRequest>) -> Result<Response<HashKvResponse>, Status> {
         self.0.root(&Credentials::by(&request)).await?;
         let view = self.0.node.view();
-        let asked = request.into_inner().revision;
-        let (hash, hash_revision) = tokio::task::block_in_place(|| view.hash(asked)).map_err(refused)?;
+        let requested = request.into_inner().revision;
+        let (hash, hash_revision) = tokio::task::block_in_place(|| view.hash(requested)).map_err(refused)?;
         let header = Some(self.0.header(view.revision()));
         Ok(Response::new(HashKvResponse { header, hash, compact_revision: view.compacted(), hash_revision }))
     }

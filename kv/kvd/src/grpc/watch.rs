@@ -49,7 +49,7 @@ impl watch_server::Watch for Watches {
         let (out, responses) = mpsc::channel(QUEUE);
         let (core, hub, metrics) = (self.core.clone(), self.core.hub.0.clone(), self.core.metrics.clone());
         metrics.watching.streams.fetch_add(1, Ordering::Relaxed);
-        // Ends when the stream breaks, or when nobody takes responses any more.
+        // Ends when the stream breaks, or when the client is gone.
         tokio::spawn(async move {
             loop {
                 let next = tokio::select! {
@@ -68,7 +68,7 @@ impl watch_server::Watch for Watches {
                 };
                 // Who does not take answers is not listened to meanwhile.
                 let Ok(room) = out.clone().reserve_owned().await else { break };
-                let ask = match request {
+                let message = match request {
                     RequestUnion::CreateRequest(mut request) => {
                         // A watch of no key begins with the first there can be.
                         if request.key.is_empty() {
@@ -88,8 +88,8 @@ impl watch_server::Watch for Watches {
                     }
                     RequestUnion::ProgressRequest(_) => HubRequest::Progress { stream, room },
                 };
-                if hub.send(ask).await.is_err() {
-                    // The member stops. An end without an error would tell clients that there is nothing more to watch.
+                if hub.send(message).await.is_err() {
+                    // The member stops. An end without an error would signal to clients that there is nothing more to watch.
                     let _ = out.try_send(Err(ErrorKind::Stopped.into()));
                     break;
                 }

@@ -55,7 +55,7 @@ mod tests {
         let hosts = Allowed::Only(vec!["localhost".to_owned(), "::1".to_owned()]);
         let status = |host: &str| {
             let request = Request::builder().uri("/").header(header::HOST, host).body(()).expect("a request");
-            check_host(&request, &hosts).map(|refusal| refusal.status().as_u16())
+            check_host(&request, &hosts).map(|error| error.status().as_u16())
         };
         assert_eq!([status("localhost:2379"), status("[::1]:2379"), status("LOCALHOST")], [None; 3]);
         assert_eq!(status("evil.test:2379"), Some(421));

@@ -42,7 +42,7 @@ const CODES: [&str; 17] = [
 const WITHOUT_ROUTE: [(&str, &str); 2] =
     [("grpc.health.v1.Health", "Check"), ("grpc.health.v1.Health", "Watch")];
 const CANCELED: usize = 1;
-/// Versions of the API that are told apart; clients may say what they like.
+/// Versions of the API that are distinguished; clients may say what they like.
 const MAX_VERSIONS: usize = 16;
 const UNKNOWN: &str = "unknown";
 
@@ -186,7 +186,7 @@ impl Call {
         Counted { body, call: self.clone(), messages: Messages::default(), way: Direction::In }
     }
 
-    /// What is answered, counted as it is sent. The call has ended when its status was sent, or when nobody takes the
+    /// What is answered, counted as it is sent. The call has ended when its status was sent, or when no client takes the
     /// rest any more.
     pub(crate) fn response<B>(&self, headers: &HeaderMap, body: B) -> Counted<B> {
         let way = Direction::Out { ended: self.end(headers) };
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_that_nobody_waits_for_is_canceled() {
+    fn an_abandoned_call_counts_as_canceled() {
         let calls = Calls::default();
         let call = calls.begin("/etcdserverpb.Watch/Watch", &HeaderMap::new()).expect("a method");
         drop(call.response(&HeaderMap::new(), ()));

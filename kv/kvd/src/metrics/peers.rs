@@ -167,7 +167,7 @@ impl Peers {
         all.filter(|(_, traffic)| traffic.appends.lost.load(Ordering::Relaxed)).map(|(id, _)| id).collect()
     }
 
-    /// Those that were given entries, as v2's statistics of a leader tell them.
+    /// Those that were given entries, as v2's statistics of a leader report them.
     pub(crate) fn followers(&self) -> Value {
         let reported = self.all().into_iter().map(|(id, traffic)| {
             let latency = traffic.latency();

@@ -1,5 +1,5 @@
 //! The quick way between members: a connection on which one question at a time is asked and answered. Nothing stands
-//! between the one who asks and the socket, so an entry on its way to a follower wakes nobody but the follower.
+//! between the caller and the socket, so an entry on its way to a follower wakes only the follower.
 //!
 //! ```text
 //! first     RKVLINE1 | cluster u64 | to u64 | from u64
@@ -30,7 +30,7 @@ use super::{MAX_MESSAGE, PeerService};
 pub(crate) const GREETING: &[u8; 8] = b"RKVLINE1";
 /// Lines kept to one member.
 const MAX_IDLE: usize = 8;
-/// Lines being opened to one member; who wants more is told that there is none.
+/// Lines being opened to one member; further calls fail at once.
 const MAX_OPENING: usize = 4;
 /// A line that was not used for so long is not used again.
 const IDLE: Duration = Duration::from_secs(30);
@@ -86,7 +86,7 @@ impl Lines {
     }
 
     /// Asks, and waits for the answer; the inner error is the other's. `NotConnected` promises that nothing was sent.
-    pub(super) async fn ask(
+    pub(super) async fn round_trip(
         &self,
         url: &str,
         parties: Parties,
@@ -101,7 +101,7 @@ impl Lines {
                 io::Error::new(kind, format!("no line to {url}: {error}"))
             })?,
         };
-        let (outcome, answer) = line.ask(kind, payload).await?;
+        let (outcome, answer) = line.round_trip(kind, payload).await?;
         match outcome {
             GOOD => self.keep(url, parties.to, line),
             REFUSED => {
@@ -174,7 +174,7 @@ impl Line {
         self.wire.read_buf(&mut self.read).now_or_never().is_none()
     }
 
-    async fn ask(&mut self, kind: Kind, payload: &[u8]) -> io::Result<(u8, Bytes)> {
+    async fn round_trip(&mut self, kind: Kind, payload: &[u8]) -> io::Result<(u8, Bytes)> {
         write(&mut self.wire, kind as u8, payload).await?;
         match read(&mut self.wire, &mut self.read).await? {
             Some(answer) => Ok(answer),
@@ -243,7 +243,7 @@ async fn answer_all(
         let kind = Kind::try_from(i32::from(kind)).map_err(io::Error::other)?;
         match answering.answer(parties, kind, payload).await {
             Ok(Ok(answer)) => write(&mut wire, GOOD, &answer).await?,
-            Ok(Err(refusal)) => write(&mut wire, REFUSED, refusal.as_bytes()).await?,
+            Ok(Err(rejection)) => write(&mut wire, REFUSED, rejection.as_bytes()).await?,
             Err(status) => return write(&mut wire, CLOSED, status.message().as_bytes()).await,
         }
     }

@@ -1,4 +1,4 @@
-//! A connection of which something was read before somebody else reads it from its start.
+//! A connection of which something was read before its handler reads it from its start.
 
 use std::{
     io,

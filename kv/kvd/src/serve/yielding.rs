@@ -1,4 +1,4 @@
-//! Lets what is ready to be sent gather.
+//! Lets what is ready to be sent accumulate.
 
 use std::{
     future::Future,

@@ -10,7 +10,7 @@ use std::{
 use kv_offline::FORMAT;
 
 use super::ServerError;
-use crate::bootstrap;
+use crate::{bootstrap, restore::etcd_dir};
 
 const PRIVATE: u32 = 0o700;
 
@@ -18,6 +18,9 @@ const PRIVATE: u32 = 0o700;
 pub(super) fn prepare(data_dir: &Path, member_dir: &Path) -> Result<File, ServerError> {
     let failed = |source| ServerError::DataDir { path: data_dir.into(), source };
     let format = member_dir.join("format");
+    if !format.exists() {
+        etcd_dir::make_room(data_dir).map_err(failed)?;
+    }
     if !format.exists() && is_etcds(member_dir) {
         return Err(ServerError::Etcd(data_dir.into()));
     }
@@ -63,7 +66,7 @@ fn is_etcds(member_dir: &Path) -> bool {
     member_dir.join("snap").join("db").exists() || has_its_log(member_dir.join("wal"))
 }
 
-/// The directory may be somebody else's too, so its mode stays; only `member` is made private.
+/// The directory may be shared, so its mode stays; only `member` is made private.
 fn warn_of_others(data_dir: &Path, mode: u32) {
     if mode & 0o077 != 0 {
         tracing::warn!(
@@ -109,8 +112,8 @@ mod tests {
             let file = member.join(there);
             fs::create_dir_all(file.parent().expect("below member")).expect("made");
             fs::write(&file, "etcd's").expect("written");
-            let refusal = prepare(dir.path(), &member).expect_err("not ours");
-            assert!(refusal.to_string().contains("--initial-snapshot=FILE"), "{refusal}");
+            let rejection = prepare(dir.path(), &member).expect_err("not ours");
+            assert!(rejection.to_string().contains("--initial-snapshot=FILE"), "{rejection}");
             assert_eq!(fs::read_dir(&member).expect("there").count(), 1, "nothing was added");
         }
     }

@@ -1,4 +1,4 @@
-//! Telling whoever started the member that it serves: by the log lines that programs which start an etcd wait for, and to
+//! Reporting readiness: by the log lines that programs which start an etcd wait for, and to
 //! systemd by `READY=1`, which units of the type `notify` wait for.
 
 use std::{sync::Arc, time::Duration};

@@ -6,20 +6,21 @@ use kv_client::tls::is_trusted_itself;
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme,
     client::{danger::HandshakeSignatureValid, verify_server_name},
-    pki_types::{CertificateDer, ServerName, UnixTime},
+    pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime},
     server::{
         ParsedCertificate,
         danger::{ClientCertVerified, ClientCertVerifier},
     },
 };
 
-use super::{AllowedNames, common_name};
+use super::{AllowedNames, common_name, version1::Version1};
 
 #[derive(Debug)]
 pub(super) struct Verifier {
     by_ca: Arc<dyn ClientCertVerifier>,
     /// The CA's certificates, one of which may be the client's own.
     trusted: Vec<CertificateDer<'static>>,
+    revoked: Vec<CertificateRevocationListDer<'static>>,
     allowed: AllowedNames,
 }
 
@@ -27,9 +28,10 @@ impl Verifier {
     pub(super) fn new(
         by_ca: Arc<dyn ClientCertVerifier>,
         trusted: Vec<CertificateDer<'static>>,
+        revoked: Vec<CertificateRevocationListDer<'static>>,
         allowed: AllowedNames,
     ) -> Self {
-        Self { by_ca, trusted, allowed }
+        Self { by_ca, trusted, revoked, allowed }
     }
 }
 
@@ -43,11 +45,6 @@ fn is_allowed(certificate: &CertificateDer<'_>, allowed: &AllowedNames) -> bool 
             names.into_iter().any(|name| verify_server_name(&parsed, &name).is_ok())
         }),
     }
-}
-
-/// X.509 version 1 has no extensions, and no purpose by which a CA could be told from a client.
-fn is_version_1(certificate: &CertificateDer<'_>) -> bool {
-    x509_parser::parse_x509_certificate(certificate).is_ok_and(|(_, parsed)| parsed.version().0 == 0)
 }
 
 impl ClientCertVerifier for Verifier {
@@ -69,7 +66,15 @@ impl ClientCertVerifier for Verifier {
         chain: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = match self.by_ca.verify_client_cert(certificate, chain, now) {
+        let version1 = Version1::parse(certificate);
+        let by_ca = match &version1 {
+            Some(it) => it
+                .verify(&self.trusted, &self.revoked, now)
+                .map(|()| ClientCertVerified::assertion())
+                .map_err(Error::from),
+            None => self.by_ca.verify_client_cert(certificate, chain, now),
+        };
+        let verified = match by_ca {
             Err(Error::InvalidCertificate(CertificateError::Revoked)) => {
                 Err(Error::InvalidCertificate(CertificateError::Revoked))
             }
@@ -78,11 +83,12 @@ impl ClientCertVerifier for Verifier {
             }
             verified => verified,
         };
-        let verified = verified.inspect_err(|_| {
-            if is_version_1(certificate) {
+        let verified = verified.inspect_err(|error| {
+            if version1.is_some() && *error == CertificateError::UnknownIssuer.into() {
                 tracing::warn!(
                     name = common_name(certificate),
-                    "client's certificate is of X.509 version 1, which is not supported: sign it again with \
+                    "client's certificate is of X.509 version 1, so its issuer must be in the trusted CA file and \
+                     have no name constraints; or sign it again with \
                      `openssl x509 -req -extfile FILE`, where FILE says extendedKeyUsage=clientAuth"
                 );
             }
@@ -103,7 +109,10 @@ impl ClientCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.by_ca.verify_tls12_signature(message, certificate, signature)
+        match Version1::parse(certificate) {
+            Some(it) => it.verify_tls12(message, signature),
+            None => self.by_ca.verify_tls12_signature(message, certificate, signature),
+        }
     }
 
     fn verify_tls13_signature(
@@ -112,7 +121,10 @@ impl ClientCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.by_ca.verify_tls13_signature(message, certificate, signature)
+        match Version1::parse(certificate) {
+            Some(it) => it.verify_tls13(message, signature),
+            None => self.by_ca.verify_tls13_signature(message, certificate, signature),
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -8,7 +8,7 @@ use kv_core::Caller;
 
 use crate::server::Core;
 
-/// Whether a request may change something: anybody's while authentication is off, else that of a user with the role
+/// Whether a request may change something: any request while authentication is off, else that of a user with the role
 /// root, who shows name and password as HTTP's basic authentication.
 pub(super) async fn may_write(core: &Core, headers: &HeaderMap) -> bool {
     let view = core.node.view();

@@ -30,7 +30,7 @@ const JSON: &str = "application/json";
 pub(super) struct Visitor {
     store: AuthStore,
     user: Option<User>,
-    /// It showed a name or a certificate that nobody has.
+    /// It showed a name or a certificate of no known user.
     is_unknown: bool,
 }
 

@@ -19,7 +19,7 @@ fn refuse<T>(status: StatusCode, text: String) -> Result<T, AuthError> {
     Err(AuthError(status, format!("auth: {text}")))
 }
 
-/// Everybody the first API knows.
+/// All users of API v2.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct AuthStore {
     pub(super) enabled: bool,

@@ -48,7 +48,7 @@ pub(super) async fn answer(
     if request.method != Method::GET
         && let Some(restrictions) = &request.restrictions
     {
-        return refuse(StatusCode::FORBIDDEN, &restrictions.refusal());
+        return refuse(StatusCode::FORBIDDEN, &restrictions.reason());
     }
     match (&request.method, below) {
         (&Method::GET, "") => {

@@ -1,4 +1,4 @@
-//! Statistics as v2 tells them: of this member, of the followers it leads, of what was asked of its keys.
+//! Statistics as v2 reports them: of this member, of the followers it leads, of operations on its keys.
 //!
 //! Keys are counted where they are asked for: a change asked of one member is not counted by the others.
 
