@@ -1,6 +1,10 @@
-//! Clients that wait for a lock or an election, and give up.
+//! Clients that cancel calls: for a lock, for an election, or many at once.
 
-use std::time::Duration;
+use std::{
+    io::{Read as _, Write as _},
+    net::TcpStream,
+    time::Duration,
+};
 
 use kv_api::{
     v3electionpb::{CampaignRequest, election_client::ElectionClient},
@@ -10,7 +14,7 @@ use kv_client::{Client, Config};
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    process::{KVD, Layout, Member},
+    process::{KVD, Layout, Member, eventually},
     sandbox::block_on,
 };
 
@@ -66,7 +70,7 @@ async fn story(client: Client) {
 }
 
 #[test]
-fn who_gives_up_waiting_gives_up_its_place() {
+fn a_cancelled_waiter_leaves_the_queue() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let layout = Layout::new("one", dir.path());
     let member = Member::start(KVD, &layout, &["--initial-cluster", &format!("one={}", layout.peer)]);
@@ -82,4 +86,37 @@ fn who_gives_up_waiting_gives_up_its_place() {
         timeout(TIMEOUT, up).await.expect("it serves");
         story(client).await;
     });
+}
+
+/// HTTP/2 frames are written by hand, so that all arrive before the member accepts the first call.
+#[test]
+fn a_connection_survives_many_calls_cancelled_at_once() {
+    const HEADERS: u8 = 1;
+    const RESET: u8 = 3;
+    const SETTINGS: u8 = 4;
+    const GO_AWAY: u8 = 7;
+    let frame = |kind: u8, flags: u8, stream: u32, body: &[u8]| {
+        [&[0, 0, body.len() as u8, kind, flags][..], &stream.to_be_bytes(), body].concat()
+    };
+    // A complete `GET http://a/version`.
+    let request = |stream| frame(HEADERS, 5, stream, b"\x82\x86\x04\x08/version\x01\x01a");
+    let last = 401;
+    let mut frames = vec![b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), frame(SETTINGS, 0, 0, &[])];
+    frames.extend((1..last).step_by(2).flat_map(|id| [request(id), frame(RESET, 0, id, &[0, 0, 0, 8])]));
+    frames.push(request(last));
+
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let member = Member::start(KVD, &Layout::new("one", dir.path()), &[]);
+    let connect = || TcpStream::connect(member.client.trim_start_matches("http://"));
+    eventually("it listens", TIMEOUT, || connect().is_ok());
+    let mut connection = connect().expect("connected");
+    connection.set_read_timeout(Some(TIMEOUT)).expect("set");
+    connection.write_all(&frames.concat()).expect("sent");
+    let mut head = [0; 9];
+    while head[3] != HEADERS || head[5..] != last.to_be_bytes() {
+        connection.read_exact(&mut head).expect("the connection stays open");
+        assert_ne!(head[3], GO_AWAY);
+        let length = u32::from_be_bytes([0, head[0], head[1], head[2]]);
+        connection.read_exact(&mut vec![0; length as usize]).expect("a whole frame");
+    }
 }

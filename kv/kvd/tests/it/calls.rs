@@ -21,7 +21,7 @@ use tonic::{
 };
 
 use crate::{
-    golden::{Block, check_script, command, lines},
+    golden::{Block, answer_lengths, check_script, command, lines},
     process::{Layout, Member, has, serves},
 };
 
@@ -86,7 +86,7 @@ impl Caller {
         service.methods().find(|found| found.name() == method).expect("a method of it")
     }
 
-    async fn one(&mut self, line: &str) -> String {
+    async fn one(&mut self, line: &str, expected: usize) -> String {
         let (verb, rest) = line.split_once(' ').unwrap_or((line, ""));
         let (name, after) = rest.split_once(' ').unwrap_or((rest, ""));
         match verb {
@@ -108,8 +108,11 @@ impl Caller {
             "read" => {
                 let mut shown = Vec::new();
                 let stream = self.streams.get_mut(name).expect("opened");
-                let quiet = Duration::from_millis(600);
-                while let Ok(Some(line)) = tokio::time::timeout(quiet, stream.shown.recv()).await {
+                // Waits for as many messages as etcd sent, then a moment for any more.
+                let quiet = if expected == 0 { 600 } else { 100 };
+                let limit = |count| Duration::from_millis(if count < expected { 20_000 } else { quiet });
+                while let Ok(Some(line)) = tokio::time::timeout(limit(shown.len()), stream.shown.recv()).await
+                {
                     shown.push(line);
                 }
                 shown.join("\n")
@@ -152,7 +155,7 @@ impl Caller {
         let (out, shown) = mpsc::channel(256);
         let (codec, path) = (Dynamic(method.output()), path(&method));
         let layout = self.layout.clone();
-        // A method that takes one message is told that there is no other.
+        // A method that takes one message gets the end of the stream after it.
         let requests = Some(requests).filter(|_| method.is_client_streaming());
         tokio::spawn(async move {
             let request = Request::new(ReceiverStream::new(receiver));
@@ -262,8 +265,8 @@ fn run_all(program: &str) -> Vec<Block> {
         let pool = DescriptorPool::decode(kv_api::DESCRIPTORS).expect("compiled in");
         let mut caller = Caller { channel, pool, layout, streams: HashMap::new() };
         let mut blocks = Vec::new();
-        for line in lines(CALLS) {
-            blocks.push(Block { line: line.to_owned(), answer: caller.one(command(line)).await });
+        for (line, length) in lines(CALLS).zip(answer_lengths("calls-answers.txt")) {
+            blocks.push(Block { line: line.to_owned(), answer: caller.one(command(line), length).await });
         }
         blocks
     })

@@ -68,8 +68,8 @@ impl Identity {
     fn fetch(&self, method: Method, url: &str, body: &str) -> Result<(u16, String), String> {
         let tls = Tls::from_files(&self.ca, Some(&self.cert), Some(&self.key)).expect("files");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        let asked = fetch::fetch(method, url, Some(body.to_owned()), Some(&tls), LIMIT);
-        runtime.block_on(asked).map(|(status, _, body)| (status, body)).map_err(|error| error.to_string())
+        let request = fetch::fetch(method, url, Some(body.to_owned()), Some(&tls), LIMIT);
+        runtime.block_on(request).map(|(status, _, body)| (status, body)).map_err(|error| error.to_string())
     }
 }
 
@@ -138,7 +138,7 @@ const TABLE: &[(&str, &str, &str)] = &[
     ("elect /_coreos.com/fleet/scheduler m1", "", FLEET),
     ("lock /_coreos.com/fleet/scheduler true", "", FLEET),
     ("txn", "\nget a\n\nput /_coreos.com/fleet/schedule/m1/a.service x\n\n", FLEET),
-    // What nobody but managers knows.
+    // What only managers may read.
     ("get /_coreos.com/fleet/join/token/manager", "", JOIN),
     ("get /_coreos.com/fleet/ --prefix", "", JOIN),
     ("get '' --from-key --keys-only", "", JOIN),

@@ -1,7 +1,7 @@
 //! Real processes in real networks, in trouble: kill -9, SIGSTOP, partitions both ways and one way, a member replaced, a
 //! rolling restart. Clients record what they see; afterwards the whole history is checked.
 //!
-//! `KV_STORM_SECS=n` goes on making random trouble for that long after the fixed story.
+//! `KV_CHAOS_SECS=n` goes on making random trouble for that long after the fixed story.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -103,9 +103,9 @@ impl Chaos {
         self.members.insert(at, process);
     }
 
-    fn client(&self, at: &[usize], patience: Duration) -> Client {
+    fn client(&self, at: &[usize], time_limit: Duration) -> Client {
         let mut config = Config::new(at.iter().map(|at| self.url(*at)));
-        config.request_timeout = patience;
+        config.request_timeout = time_limit;
         config.connect_timeout = Duration::from_millis(500);
         Client::new(config).expect("good URLs")
     }
@@ -114,7 +114,7 @@ impl Chaos {
         self.members.keys().copied().collect()
     }
 
-    /// Clients that write and read until told to stop, each through one member.
+    /// Clients that write and read until stopped, each through one member.
     fn clients(&self, running: &mut tokio::task::JoinSet<()>) {
         for number in 0..6_usize {
             let at = self.all()[number % self.members.len()];
@@ -155,7 +155,7 @@ impl Chaos {
     async fn leader(&self) -> usize {
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            assert!(Instant::now() < deadline, "nobody leads");
+            assert!(Instant::now() < deadline, "no member leads");
             for at in self.all() {
                 let client = self.client(&[at], Duration::from_secs(1));
                 if let Ok(status) = client.status().await
@@ -214,7 +214,7 @@ impl Chaos {
         let others: Vec<usize> = self.all().into_iter().filter(|at| *at != old).collect();
         self.members.get_mut(&old).expect("there").end("-KILL");
         self.members.remove(&old);
-        // The dead may have led: the others need a moment, and an answer may get lost though the deed was done.
+        // The dead may have led: the others need a moment, and an answer may get lost though the change was applied.
         self.healthy().await;
         let client = self.client(&others, Duration::from_secs(5));
         let listed = client.members().await.expect("a quorum is there");
@@ -300,11 +300,11 @@ fn check_watch(reported: &[Event], history: &[Event]) -> Result<(), String> {
         let last = before.get(pair.key.as_ref());
         let previous = event.prev_kv.as_ref().map(|pair| (pair.mod_revision, pair.value.to_vec()));
         if previous.as_ref() != last {
-            return Err(format!("the pair before {pair:?} is told as {previous:?}, it was {last:?}"));
+            return Err(format!("the pair before {pair:?} is reported as {previous:?}, it was {last:?}"));
         }
         let first = pair.create_revision == pair.mod_revision;
         if event.r#type() == EventType::Put && first != last.is_none() {
-            return Err(format!("{pair:?} is told to be new: {first}, before it was {last:?}"));
+            return Err(format!("{pair:?} is reported as new: {first}, before it was {last:?}"));
         }
         match event.r#type() {
             EventType::Put => before.insert(pair.key.to_vec(), (pair.mod_revision, pair.value.to_vec())),
@@ -325,7 +325,7 @@ fn check_watch(reported: &[Event], history: &[Event]) -> Result<(), String> {
     Ok(())
 }
 
-async fn tell(mut chaos: Chaos) {
+async fn run_scenario(mut chaos: Chaos) {
     let all = chaos.all();
     chaos.healthy().await;
     let mut running = tokio::task::JoinSet::new();
@@ -342,7 +342,7 @@ async fn tell(mut chaos: Chaos) {
         }
     });
 
-    // A lease that nobody renews, and one that somebody does.
+    // A lease that is not renewed, and one that is.
     let leases = chaos.client(&all, Duration::from_secs(5));
     let short = leases.lease_grant(Duration::from_secs(6), 0).await.expect("granted");
     let granted = Instant::now();
@@ -361,7 +361,7 @@ async fn tell(mut chaos: Chaos) {
     let spare = all.len();
     chaos.replace(all[0], spare).await;
     chaos.roll().await;
-    let more = std::env::var("KV_STORM_SECS").ok().and_then(|secs| secs.parse().ok()).unwrap_or(0);
+    let more = std::env::var("KV_CHAOS_SECS").ok().and_then(|secs| secs.parse().ok()).unwrap_or(0);
     chaos.at_random(more).await;
 
     let answers = || chaos.records.lock().expect("no panics inside").len();
@@ -388,9 +388,9 @@ async fn tell(mut chaos: Chaos) {
     check(&records, &writes).unwrap_or_else(|wrong| panic!("{wrong}"));
 
     let deadline = Instant::now() + Duration::from_secs(20);
-    let told_end =
+    let reported_end =
         || reported.lock().expect("no panics inside").last().is_some_and(|event| revision(event) >= end);
-    while !told_end() {
+    while !reported_end() {
         assert!(Instant::now() < deadline, "the watch does not get to the end");
         sleep(Duration::from_millis(50)).await;
     }
@@ -434,7 +434,7 @@ fn members_in_trouble_never_lie() {
     let story = std::thread::spawn(move || {
         chaos.network.enter();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        runtime.block_on(tell(chaos));
+        runtime.block_on(run_scenario(chaos));
     });
     if let Err(panic) = story.join() {
         std::panic::resume_unwind(panic);

@@ -1,4 +1,4 @@
-//! Real clusters of three: a killed leader, a learner, forming through discovery, with etcd as the judge.
+//! Real clusters of three: a killed leader, a learner, forming through discovery, with etcd as the reference.
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ pub(crate) fn text(endpoint: &str, args: &[&str]) -> String {
 }
 
 pub(crate) fn three(dir: &std::path::Path, more: &[&str]) -> (Vec<Layout>, Vec<Member>) {
-    let places: Vec<Layout> = ["a", "b", "c"].iter().map(|name| Layout::new(name, dir)).collect();
-    let cluster = places.iter().map(|p| format!("{}={}", p.name, p.peer)).collect::<Vec<_>>().join(",");
+    let layouts: Vec<Layout> = ["a", "b", "c"].iter().map(|name| Layout::new(name, dir)).collect();
+    let cluster = layouts.iter().map(|p| format!("{}={}", p.name, p.peer)).collect::<Vec<_>>().join(",");
     let args = [&["--initial-cluster", &cluster][..], more].concat();
-    let members = places.iter().map(|p| Member::start(KVD, p, &args)).collect();
-    (places, members)
+    let members = layouts.iter().map(|p| Member::start(KVD, p, &args)).collect();
+    (layouts, members)
 }
 
 fn leads(member: &Member) -> bool {
@@ -55,7 +55,7 @@ fn a_killed_leader_loses_nothing_and_comes_back() {
 }
 
 #[test]
-fn nobody_waits_for_the_lease_of_a_leader_whose_process_is_gone() {
+fn a_killed_leader_is_replaced_before_its_lease_ends() {
     if !has("etcdctl") {
         return;
     }
@@ -77,15 +77,15 @@ fn a_member_joins_learns_and_votes_and_another_leaves() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let first = Layout::new("first", dir.path());
     let second = Layout::new("second", dir.path());
-    let founding = format!("first={}", first.peer);
-    let one = Member::start(KVD, &first, &["--initial-cluster", &founding]);
+    let initial_cluster = format!("first={}", first.peer);
+    let one = Member::start(KVD, &first, &["--initial-cluster", &initial_cluster]);
     serves(&one.client);
     assert_eq!(text(&one.client, &["put", "k", "v"]), "OK\n");
     let added =
         text(&one.client, &["member", "add", "second", "--learner", &format!("--peer-urls={}", second.peer)]);
     assert!(added.contains("added to cluster"), "{added}");
     let id = added.split_whitespace().nth(1).expect("an id").to_owned();
-    let both = format!("{founding},second={}", second.peer);
+    let both = format!("{initial_cluster},second={}", second.peer);
     let two =
         Member::start(KVD, &second, &["--initial-cluster", &both, "--initial-cluster-state", "existing"]);
     eventually("the learner is promoted", Duration::from_secs(20), || {
@@ -130,14 +130,14 @@ fn form_through_discovery(program: &str) {
     let registry = Member::start(KVD, &layout, &["--initial-cluster", &format!("registry={}", layout.peer)]);
     serves(&registry.client);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let asked = format!("{}/new?size=3", registry.client);
+    let request = format!("{}/new?size=3", registry.client);
     let limit = Duration::from_secs(5);
-    let answer = runtime.block_on(kv_client::fetch::fetch(http::Method::GET, &asked, None, None, limit));
+    let answer = runtime.block_on(kv_client::fetch::fetch(http::Method::GET, &request, None, None, limit));
     let (status, _, url) = answer.expect("answers");
     assert_eq!(status, 200, "{url}");
-    let places: Vec<Layout> = ["x", "y", "z"].iter().map(|name| Layout::new(name, dir.path())).collect();
+    let layouts: Vec<Layout> = ["x", "y", "z"].iter().map(|name| Layout::new(name, dir.path())).collect();
     let members: Vec<Member> =
-        places.iter().map(|p| Member::start(program, p, &["--discovery", &url])).collect();
+        layouts.iter().map(|p| Member::start(program, p, &["--discovery", &url])).collect();
     serves(&members[0].client);
     assert_eq!(text(&members[1].client, &["put", "found", "each other"]), "OK\n");
     assert_eq!(text(&members[2].client, &["get", "found"]), "found\neach other\n");

@@ -18,15 +18,15 @@ fn the_last_member_goes_on_without_the_others_and_takes_new_ones() {
         return;
     }
     let dir = tempfile::tempdir().expect("temporary directory");
-    let (places, mut members) = three(dir.path(), &[]);
+    let (layouts, mut members) = three(dir.path(), &[]);
     members.iter().for_each(|member| serves(&member.client));
     assert_eq!(text(&members[0].client, &["put", "k", "v"]), "OK\n");
     let known = text(&members[2].client, &["endpoint", "status", "-w", "fields"]);
-    let cluster = known.lines().find(|line| line.starts_with("\"ClusterID\"")).expect("told").to_owned();
+    let cluster = known.lines().find(|line| line.starts_with("\"ClusterID\"")).expect("reported").to_owned();
     members.iter_mut().for_each(Member::send_kill);
     members.iter_mut().for_each(Member::kill);
 
-    let mut last = Member::start(KVD, &places[2], &["--force-new-cluster"]);
+    let mut last = Member::start(KVD, &layouts[2], &["--force-new-cluster"]);
     serves(&last.client);
     assert_eq!(text(&last.client, &["get", "k"]), "k\nv\n");
     assert_eq!(ids(&last.client).len(), 1);
@@ -37,7 +37,7 @@ fn the_last_member_goes_on_without_the_others_and_takes_new_ones() {
 
     // From now on it is a cluster of one. The others still are a quorum of the old one; it does not follow them.
     last.kill();
-    let last = Member::start(KVD, &places[2], &[]);
+    let last = Member::start(KVD, &layouts[2], &[]);
     serves(&last.client);
     assert_eq!(text(&last.client, &["put", "after", "disaster"]), "OK\n");
     members[..2].iter_mut().for_each(Member::restart);
@@ -52,7 +52,7 @@ fn the_last_member_goes_on_without_the_others_and_takes_new_ones() {
     let new = Layout::new("new", dir.path());
     let added = text(&last.client, &["member", "add", "new", &format!("--peer-urls={}", new.peer)]);
     assert!(added.contains("added to cluster"), "{added}");
-    let both = format!("c={},new={}", places[2].peer, new.peer);
+    let both = format!("c={},new={}", layouts[2].peer, new.peer);
     let new = Member::start(KVD, &new, &["--initial-cluster", &both, "--initial-cluster-state=existing"]);
     serves(&new.client);
     assert_eq!(text(&new.client, &["get", "after", "--consistency=s"]), "after\ndisaster\n");
@@ -64,22 +64,23 @@ fn a_member_that_joins_a_restored_cluster_gets_what_the_snapshot_held() {
         return;
     }
     let dir = tempfile::tempdir().expect("temporary directory");
-    let places = ["old", "first", "second"].map(|name| Layout::new(name, dir.path()));
+    let layouts = ["old", "first", "second"].map(|name| Layout::new(name, dir.path()));
     let file = dir.path().join("saved").to_string_lossy().into_owned();
     let named = |layout: &Layout| format!("{}={}", layout.name, layout.peer);
-    let old = Member::start(KVD, &places[0], &["--initial-cluster", &named(&places[0])]);
+    let old = Member::start(KVD, &layouts[0], &["--initial-cluster", &named(&layouts[0])]);
     serves(&old.client);
     assert_eq!(text(&old.client, &["put", "k", "v"]), "OK\n");
     text(&old.client, &["snapshot", "save", &file]);
 
-    let cluster = named(&places[1]);
-    let first = Member::start(KVD, &places[1], &["--initial-cluster", &cluster, "--initial-snapshot", &file]);
+    let cluster = named(&layouts[1]);
+    let first =
+        Member::start(KVD, &layouts[1], &["--initial-cluster", &cluster, "--initial-snapshot", &file]);
     serves(&first.client);
-    let url = format!("--peer-urls={}", places[2].peer);
+    let url = format!("--peer-urls={}", layouts[2].peer);
     assert!(text(&first.client, &["member", "add", "second", &url]).contains("added to cluster"));
-    let cluster = format!("{cluster},{}", named(&places[2]));
+    let cluster = format!("{cluster},{}", named(&layouts[2]));
     let joins = ["--initial-cluster", &cluster, "--initial-cluster-state=existing"];
-    let second = Member::start(KVD, &places[2], &joins);
+    let second = Member::start(KVD, &layouts[2], &joins);
     serves(&second.client);
     assert_eq!(text(&second.client, &["get", "k", "--consistency=s"]), "k\nv\n");
 }

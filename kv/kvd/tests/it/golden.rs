@@ -1,6 +1,6 @@
 //! Golden transcripts: scripts, and what etcd answered to each line. Ours must answer the same.
 //!
-//! `KV_RECORD=1` writes the answers anew from the installed elder. A script's line that begins with `~ ` is run but
+//! `KV_RECORD=1` writes the answers anew from the installed etcd. A script's line that begins with `~ ` is run but
 //! not compared; the comment above it says why the answers differ. What names one particular cluster (ids, times,
 //! sizes, addresses) is compared by shape.
 
@@ -26,6 +26,15 @@ pub(crate) fn command(line: &str) -> &str {
 
 fn recorded(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it").join(name)
+}
+
+/// How many lines etcd answered to each line of a script, so that a test can wait for them. Zero while answers are
+/// being recorded, and for lines that are not compared.
+pub(crate) fn answer_lengths(name: &str) -> impl Iterator<Item = usize> {
+    let text =
+        std::fs::read_to_string(recorded(name)).ok().filter(|_| std::env::var_os("KV_RECORD").is_none());
+    let length = |block: String| if block.starts_with("~ ") { 0 } else { block.lines().count() - 1 };
+    blocks(&text.unwrap_or_default()).into_iter().map(length).chain(std::iter::repeat(0))
 }
 
 /// Runs a script on ours and compares, or records etcd's answers.
@@ -88,7 +97,7 @@ fn shape(line: &str) -> String {
 pub(crate) fn normalise(text: &str, layout: &Layout) -> String {
     let text = text.replace(&layout.client, "CLIENT").replace(&layout.peer, "PEER");
     let text = text.replace(layout.client.trim_start_matches("http://"), "CLIENT");
-    // How many elections there were is nobody's business.
+    // How many elections there were does not matter.
     let text = (1..9).fold(text, |text, term| {
         let text = text.replace(&format!("\"raft_term\":{term}}}"), "\"raft_term\":TERM}");
         let text = text.replace(&format!("\"raft_term\":{term},"), "\"raft_term\":TERM,");

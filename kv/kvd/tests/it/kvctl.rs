@@ -113,8 +113,8 @@ fn signed_tokens_let_users_in_until_users_change() {
     let member = alone(&Layout::new("one", dir.path()), &["--auth-token", &token, "--bcrypt-cost=4"]);
     let kvctl = Kvctl { program, endpoint: member.client.clone(), version: "3" };
     for command in [&["user", "add", "root:r"][..], &["user", "add", "ann:a"], &["auth", "enable"]] {
-        let said = kvctl.text(command);
-        assert!(!said.contains("Error"), "{said}");
+        let message = kvctl.text(command);
+        assert!(!message.contains("Error"), "{message}");
     }
     assert_eq!(kvctl.text(&["--user=root:r", "put", "k", "v"]), "OK\n");
     assert!(kvctl.text(&["--user=ann:a", "get", "k"]).contains("permission denied"));
@@ -135,16 +135,16 @@ fn signed_tokens_let_users_in_until_users_change() {
     assert!(read(token).contains(r#""count":"1""#), "{}", read(token));
     assert!(read(&format!("{token}x")).contains("invalid auth token"));
 
-    // Who is nobody may ask how long a lease lasts, not which keys it holds.
+    // An anonymous client may query how long a lease lasts, not which keys it holds.
     post("/v3/lease/grant", r#"{"ID": "7", "TTL": "60"}"#, token);
     assert_eq!(kvctl.text(&["--user=root:r", "put", "k", "v", "--lease=7"]), "OK\n");
-    for (lease, said) in [
+    for (lease, message) in [
         (&["7"][..], "granted with TTL(60s)"),
         (&["7", "--keys"], "user name is empty"),
         (&["8", "--keys"], "already expired"),
     ] {
         let answer = kvctl.text(&[&["lease", "timetolive"][..], lease].concat());
-        assert!(answer.contains(said), "{lease:?}: {answer}");
+        assert!(answer.contains(message), "{lease:?}: {answer}");
     }
 
     kvctl.text(&["--user=root:r", "user", "delete", "ann"]);
@@ -158,8 +158,8 @@ fn the_first_api_has_its_commands_and_its_users() {
     let member = alone(&Layout::new("one", dir.path()), &["--bcrypt-cost=4"]);
     let kvctl = Kvctl { program, endpoint: member.client.clone(), version: "2" };
     let says = |line: &str, expected: &str| {
-        let said = kvctl.text(&line.split(' ').collect::<Vec<_>>());
-        assert!(said.contains(expected), "{line}: {said}");
+        let message = kvctl.text(&line.split(' ').collect::<Vec<_>>());
+        assert!(message.contains(expected), "{line}: {message}");
     };
     says("set /a/b 1", "1\n");
     says("mk /a/b 2", "Error:  105: Key already exists (/a/b)");

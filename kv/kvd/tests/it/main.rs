@@ -3,6 +3,7 @@
 mod abandoned;
 mod calls;
 mod cert_rules;
+mod certificates;
 mod chaos;
 mod cluster;
 mod disk;

@@ -84,7 +84,7 @@ fn data_of_a_newer_release_is_refused_untouched() {
     fs::write(layout.data.join("member/format"), "2\n").expect("written");
     let listing = || shown(Command::new("find").arg(dir.path()).args(["-printf", "%p %s %m %C@\n"]));
     let before = listing();
-    assert!(member.refusal().contains("has format 2, this version knows up to 1"));
+    assert!(member.error_output().contains("has format 2, this version knows up to 1"));
     let target = format!("--backup-dir={}/copy", dir.path().display());
     for args in [&["migrate"][..], &["backup", &target]] {
         assert!(run(&kvctl, &layout, args).contains("has format 2"));

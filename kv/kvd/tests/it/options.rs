@@ -11,7 +11,7 @@ use crate::{
 fn first_sentence(text: &str) -> String {
     let line =
         text.lines().find(|line| !line.starts_with("[WARNING]") && !line.contains(" I | ")).unwrap_or("");
-    line.split_once("etcdmain: ").map_or(line, |(_, said)| said).to_owned()
+    line.split_once("etcdmain: ").map_or(line, |(_, message)| message).to_owned()
 }
 
 fn run_all(program: &str) -> Vec<Block> {

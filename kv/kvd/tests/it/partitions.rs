@@ -1,5 +1,5 @@
 //! Members that may not, or cannot, do everything: learners, members without a leader, clusters that are about to lose
-//! their quorum. Ours must behave as etcd does, so each story is told of both.
+//! their quorum. Ours must behave as etcd does, so each scenario runs against both.
 
 use std::time::Duration;
 
@@ -19,15 +19,15 @@ fn text(endpoint: &str, args: &[&str]) -> String {
 }
 
 fn three(program: &str, dir: &std::path::Path) -> Vec<Member> {
-    let places: Vec<Layout> = ["a", "b", "c"].iter().map(|name| Layout::new(name, dir)).collect();
-    let cluster = places.iter().map(|p| format!("{}={}", p.name, p.peer)).collect::<Vec<_>>().join(",");
+    let layouts: Vec<Layout> = ["a", "b", "c"].iter().map(|name| Layout::new(name, dir)).collect();
+    let cluster = layouts.iter().map(|p| format!("{}={}", p.name, p.peer)).collect::<Vec<_>>().join(",");
     let members: Vec<Member> =
-        places.iter().map(|p| Member::start(program, p, &["--initial-cluster", &cluster])).collect();
+        layouts.iter().map(|p| Member::start(program, p, &["--initial-cluster", &cluster])).collect();
     members.iter().for_each(|member| serves(&member.client));
     members
 }
 
-/// The id of the member with this name, as `member list` tells it.
+/// The id of the member with this name, as `member list` prints it.
 fn id(endpoint: &str, name: &str) -> String {
     let list = text(endpoint, &["member", "list"]);
     let line = list.lines().find(|line| line.split(", ").nth(2) == Some(name));
@@ -37,14 +37,14 @@ fn id(endpoint: &str, name: &str) -> String {
 fn learns(program: &str) {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (first, second) = (Layout::new("first", dir.path()), Layout::new("second", dir.path()));
-    let founding = format!("first={}", first.peer);
-    let one = Member::start(program, &first, &["--initial-cluster", &founding]);
+    let initial_cluster = format!("first={}", first.peer);
+    let one = Member::start(program, &first, &["--initial-cluster", &initial_cluster]);
     serves(&one.client);
     assert_eq!(text(&one.client, &["put", "k", "v"]), "OK\n");
     let urls = format!("--peer-urls={}", second.peer);
     let added = text(&one.client, &["member", "add", "second", "--learner", &urls]);
     assert!(added.contains("added to cluster"), "{added}");
-    let both = format!("{founding},second={}", second.peer);
+    let both = format!("{initial_cluster},second={}", second.peer);
     let two =
         Member::start(program, &second, &["--initial-cluster", &both, "--initial-cluster-state", "existing"]);
     eventually("what may be stale is read from a learner", TIMEOUT, || {
@@ -132,7 +132,7 @@ async fn is_left_alone(program: &str) {
     let refused = pb::kv_client::KvClient::new(client.channel()).put(put).await.expect_err("no leader");
     assert_eq!((refused.code(), refused.message()), (Code::Unavailable, "etcdserver: no leader"));
     let mut maintenance = pb::maintenance_client::MaintenanceClient::new(client.channel());
-    let status = maintenance.status(pb::StatusRequest {}).await.expect("it still tells").into_inner();
+    let status = maintenance.status(pb::StatusRequest {}).await.expect("it still reports").into_inner();
     assert_eq!((status.leader, status.errors), (0, vec!["etcdserver: no leader".to_owned()]));
     members[1].restart();
     let back = async {
@@ -147,12 +147,12 @@ async fn is_left_alone(program: &str) {
 async fn leader_of(members: &[Member]) -> usize {
     for (at, member) in members.iter().enumerate() {
         let client = Client::new(Config::new([member.client.clone()])).expect("a URL");
-        let status = client.status().await.expect("it tells");
+        let status = client.status().await.expect("it reports");
         if status.header.is_some_and(|header| header.member_id == status.leader) {
             return at;
         }
     }
-    panic!("nobody leads");
+    panic!("no member leads");
 }
 
 fn kill_all_but(left: usize, members: &mut [Member]) {
@@ -168,16 +168,16 @@ async fn renews_nothing_alone(program: &str) {
     let mut leases = pb::lease_client::LeaseClient::new(client.channel());
     let grant = pb::LeaseGrantRequest { ttl: 600, id: 0 };
     let id = leases.lease_grant(grant).await.expect("granted").into_inner().id;
-    let (asks, receiver) = tokio::sync::mpsc::channel(1);
-    let ask = || asks.try_send(pb::LeaseKeepAliveRequest { id }).expect("room");
-    ask();
+    let (requests, receiver) = tokio::sync::mpsc::channel(1);
+    let send_request = || requests.try_send(pb::LeaseKeepAliveRequest { id }).expect("room");
+    send_request();
     let mut answers =
         leases.lease_keep_alive(ReceiverStream::new(receiver)).await.expect("a stream").into_inner();
     let renewed = timeout(TIMEOUT, answers.message()).await.expect("soon").expect("no error");
     assert_eq!(renewed.map(|answer| answer.ttl), Some(600));
     kill_all_but(leader, &mut members);
     tokio::time::sleep(Duration::from_secs(3)).await;
-    ask();
+    send_request();
     let answer = timeout(Duration::from_secs(15), answers.message()).await;
     assert!(!matches!(answer, Ok(Ok(Some(_)))), "{answer:?}");
 }
@@ -269,7 +269,7 @@ fn a_learner_of_etcd_serves_the_same() {
 }
 
 #[test]
-fn nobody_is_removed_whom_a_quorum_needs() {
+fn a_member_that_the_quorum_needs_is_not_removed() {
     if has("etcdctl") {
         keeps_its_quorum(KVD);
     }
@@ -277,7 +277,7 @@ fn nobody_is_removed_whom_a_quorum_needs() {
 
 #[test]
 #[ignore = "needs etcd 3.5, which Debian 12 lacks"]
-fn nobody_is_removed_whom_a_quorum_of_etcd_needs() {
+fn etcd_keeps_a_member_that_the_quorum_needs() {
     if has("etcdctl") && has("etcd-3.5") {
         keeps_its_quorum("etcd-3.5");
     }

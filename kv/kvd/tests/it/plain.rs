@@ -46,7 +46,7 @@ impl Session {
             }
             "later" => {
                 let (layout, line) = (self.layout.clone(), self.absolute(rest));
-                self.later.insert(name.to_owned(), spawn(move || ask(&layout, &line)));
+                self.later.insert(name.to_owned(), spawn(move || send_request(&layout, &line)));
                 sleep(Duration::from_millis(400));
                 String::new()
             }
@@ -55,7 +55,7 @@ impl Session {
                 self.show(&answer)
             }
             _ => {
-                let answer = ask(&self.layout, &self.absolute(line));
+                let answer = send_request(&self.layout, &self.absolute(line));
                 self.show(&answer)
             }
         }
@@ -152,7 +152,7 @@ fn field(name: &str, value: Value, base: i64) -> Value {
 }
 
 /// One request on a connection of its own, read to its end or until a stream falls silent.
-fn ask(layout: &Layout, line: &str) -> Answer {
+fn send_request(layout: &Layout, line: &str) -> Answer {
     let mut words = line.splitn(3, ' ');
     let (method, path) = (words.next().unwrap_or(""), words.next().unwrap_or("/"));
     let body = words.next().unwrap_or("");
@@ -205,8 +205,9 @@ fn parse(text: &str) -> Answer {
 fn run_all(program: &str, script: &str) -> Vec<Block> {
     let dir = tempfile::tempdir().expect("temporary directory");
     let layout = Layout::new("one", dir.path());
-    let founding = format!("one={}", layout.peer);
-    let member = Member::start(program, &layout, &["--initial-cluster", &founding, "--enable-v2=true"]);
+    let initial_cluster = format!("one={}", layout.peer);
+    let member =
+        Member::start(program, &layout, &["--initial-cluster", &initial_cluster, "--enable-v2=true"]);
     serves(&member.client);
     let mut session = Session { layout, base: None, later: HashMap::new() };
     lines(script).map(|line| Block { line: line.to_owned(), answer: session.one(command(line)) }).collect()

@@ -98,11 +98,11 @@ async fn under_load(records: &Mutex<Vec<Record>>, more: usize) {
     }
 }
 
-async fn cut_again_and_again(places: &[Layout], disks: &mut [Disk]) {
-    let cluster = places.iter().map(|at| format!("{}={}", at.name, at.peer)).collect::<Vec<_>>().join(",");
+async fn cut_again_and_again(layouts: &[Layout], disks: &mut [Disk]) {
+    let cluster = layouts.iter().map(|at| format!("{}={}", at.name, at.peer)).collect::<Vec<_>>().join(",");
     let more = ["--initial-cluster", &cluster];
-    let mut members: Vec<Member> = places.iter().map(|at| Member::start(KVD, at, &more)).collect();
-    let urls: Vec<String> = places.iter().map(|at| at.client.clone()).collect();
+    let mut members: Vec<Member> = layouts.iter().map(|at| Member::start(KVD, at, &more)).collect();
+    let urls: Vec<String> = layouts.iter().map(|at| at.client.clone()).collect();
     let all = client(urls.clone(), Duration::from_secs(5));
     let epoch = Instant::now();
     while all.put("k0", "begins").await.is_err() {
@@ -168,7 +168,7 @@ fn acknowledged_writes_outlive_power_cuts() {
             layout.data.push("data");
             layout
         };
-        let places: Vec<Layout> = names.iter().map(layout).collect();
-        block_on(cut_again_and_again(&places, &mut disks));
+        let layouts: Vec<Layout> = names.iter().map(layout).collect();
+        block_on(cut_again_and_again(&layouts, &mut disks));
     });
 }

@@ -72,7 +72,7 @@ impl Member {
     }
 
     /// Starts it where it must not run: answers what it said before it ended.
-    pub(crate) fn refusal(&mut self) -> String {
+    pub(crate) fn error_output(&mut self) -> String {
         self.kill();
         let mut command = Command::new(&self.program);
         let mut child =

@@ -69,7 +69,8 @@ fn a_member_too_many_becomes_a_proxy_or_exits() {
     set_v2(&first.client, "k", "value=shared");
     let late = Member::start(KVD, &layout("late"), &[&url, &via]);
     eventually("it forwards", TIMEOUT, || curl(&late.client, "/v2/keys/k", &[]).contains("shared"));
-    let error = Member::start(KVD, &layout("strict"), &[&url, &via, "--discovery-fallback=exit"]).refusal();
+    let error =
+        Member::start(KVD, &layout("strict"), &[&url, &via, "--discovery-fallback=exit"]).error_output();
     assert!(error.contains("cluster is full"), "{error}");
 }
 

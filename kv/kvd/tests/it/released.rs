@@ -116,8 +116,8 @@ fn nodes(node: &Value, found: &mut Map<String, Value>) {
 async fn v2(url: &str) -> Value {
     let mut found = Map::new();
     for below in ["/", "/_hidden"] {
-        let asked = format!("{url}/v2/keys{below}?recursive=true");
-        let (_, _, text) = fetch(http::Method::GET, &asked, None, None, LIMIT).await.expect("answered");
+        let requested = format!("{url}/v2/keys{below}?recursive=true");
+        let (_, _, text) = fetch(http::Method::GET, &requested, None, None, LIMIT).await.expect("answered");
         let answer: Value = serde_json::from_str(&text).expect("JSON");
         nodes(&answer["node"], &mut found);
     }
@@ -277,12 +277,12 @@ fn a_cluster_opens_whole() {
         let dir = unpack("kv-cluster");
         let all = expected("kv-cluster");
         let ports = [("n1", [2379, 2380]), ("n2", [22379, 22380]), ("n3", [32379, 32380])];
-        let places = ports.map(|(name, ports)| layout(name, ports, dir.path().join(name)));
+        let layouts = ports.map(|(name, ports)| layout(name, ports, dir.path().join(name)));
         let cluster: Vec<String> =
-            places.iter().map(|layout| format!("{}={}", layout.name, layout.peer)).collect();
+            layouts.iter().map(|layout| format!("{}={}", layout.name, layout.peer)).collect();
         let cluster = format!("--initial-cluster={}", cluster.join(","));
         let more = [&[cluster.as_str()][..], &ALONE[1..]].concat();
-        let members: Vec<Member> = places.iter().map(|layout| Member::start(KVD, layout, &more)).collect();
+        let members: Vec<Member> = layouts.iter().map(|layout| Member::start(KVD, layout, &more)).collect();
         for member in &members {
             serves(member);
             let found = block_on(look(&member.client, &all["look"], &all["seen"]));
@@ -301,8 +301,8 @@ async fn log_in(url: &str, login: &str) -> Option<Client> {
 }
 
 async fn users_see_what_they_saw(url: &str, all: &Value) {
-    let nobody = client(url).get("team/1").await.expect_err("nobody reads without a login");
-    assert_eq!(nobody.kind(), Some(ErrorKind::UserEmpty));
+    let anonymous = client(url).get("team/1").await.expect_err("reads need a login");
+    assert_eq!(anonymous.kind(), Some(ErrorKind::UserEmpty));
     let root = log_in(url, all["login"].as_str().expect("a login")).await.expect("root logs in");
     let (revision, now) = pairs(&root, 0).await;
     let store = json!({ "keys": keys(now), "revision": revision });

@@ -13,10 +13,13 @@ fn empty(layout: &Layout) {
 }
 
 fn is_refused(member: &mut Member) {
-    let said = member.refusal();
-    let id = said.split("member ").nth(1).and_then(|rest| rest.split(' ').next()).unwrap_or_default();
-    assert!(said.contains("has already been bootstrapped"), "{said}");
-    assert!(said.contains(&format!("etcdctl member remove {id}")) && said.contains("member add"), "{said}");
+    let message = member.error_output();
+    let id = message.split("member ").nth(1).and_then(|rest| rest.split(' ').next()).unwrap_or_default();
+    assert!(message.contains("has already been bootstrapped"), "{message}");
+    assert!(
+        message.contains(&format!("etcdctl member remove {id}")) && message.contains("member add"),
+        "{message}"
+    );
 }
 
 /// Waits until the members know of a member that it has started.
@@ -33,13 +36,13 @@ fn a_member_without_its_data_is_refused_until_it_is_replaced() {
         return;
     }
     let dir = tempfile::tempdir().expect("temporary directory");
-    let (places, mut members) = three(dir.path(), &[]);
+    let (layouts, mut members) = three(dir.path(), &[]);
     members.iter().for_each(|member| serves(&member.client));
-    places.iter().for_each(|layout| is_published(&members[0].client, &layout.name));
+    layouts.iter().for_each(|layout| is_published(&members[0].client, &layout.name));
     assert_eq!(text(&members[0].client, &["put", "k", "v"]), "OK\n");
 
     members[2].kill();
-    empty(&places[2]);
+    empty(&layouts[2]);
     is_refused(&mut members[2]);
     is_refused(&mut members[2]);
 
@@ -56,22 +59,22 @@ fn a_member_without_its_data_is_refused_until_it_is_replaced() {
     let id = listed.lines().find(|line| line.contains(" c, ")).and_then(|line| line.split(',').next());
     let removed = text(&one, &["member", "remove", id.expect("listed")]);
     assert!(removed.contains("removed from cluster"), "{removed}");
-    assert!(members[2].refusal().contains("was removed from the cluster"));
+    assert!(members[2].error_output().contains("was removed from the cluster"));
     eventually("it is added", Duration::from_secs(30), || {
-        text(&one, &["member", "add", "c", &format!("--peer-urls={}", places[2].peer)])
+        text(&one, &["member", "add", "c", &format!("--peer-urls={}", layouts[2].peer)])
             .contains("added to cluster")
     });
-    assert!(members[2].refusal().contains("--initial-cluster-state=existing"));
-    let cluster = places.iter().map(|p| format!("{}={}", p.name, p.peer)).collect::<Vec<_>>().join(",");
+    assert!(members[2].error_output().contains("--initial-cluster-state=existing"));
+    let cluster = layouts.iter().map(|p| format!("{}={}", p.name, p.peer)).collect::<Vec<_>>().join(",");
     let joins = ["--initial-cluster", &cluster, "--initial-cluster-state", "existing"];
-    fs::remove_dir_all(&places[2].data).unwrap_or_default();
-    let mut new = Member::start(KVD, &places[2], &joins);
+    fs::remove_dir_all(&layouts[2].data).unwrap_or_default();
+    let mut new = Member::start(KVD, &layouts[2], &joins);
     serves(&new.client);
     assert_eq!(text(&new.client, &["get", "k", "--consistency=s"]), "k\nv\n");
 
     is_published(&one, "c");
     new.kill();
-    empty(&places[2]);
+    empty(&layouts[2]);
     is_refused(&mut new);
 }
 
@@ -81,11 +84,11 @@ fn a_member_that_lost_only_its_log_is_refused_too() {
         return;
     }
     let dir = tempfile::tempdir().expect("temporary directory");
-    let (places, mut members) = three(dir.path(), &[]);
+    let (layouts, mut members) = three(dir.path(), &[]);
     members.iter().for_each(|member| serves(&member.client));
-    places.iter().for_each(|layout| is_published(&members[0].client, &layout.name));
+    layouts.iter().for_each(|layout| is_published(&members[0].client, &layout.name));
     members[1].kill();
-    fs::remove_dir_all(places[1].data.join("member/wal")).expect("it had a log");
+    fs::remove_dir_all(layouts[1].data.join("member/wal")).expect("it had a log");
     is_refused(&mut members[1]);
 }
 
@@ -104,12 +107,12 @@ fn a_known_member_of_a_discovered_cluster_is_refused_without_its_data() {
     let limit = Duration::from_secs(5);
     let put = kv_client::fetch::fetch(http::Method::PUT, &size, Some("value=2".into()), None, limit);
     assert_eq!(runtime.block_on(put).expect("answers").0, 201);
-    let places = ["x", "y"].map(|name| Layout::new(name, dir.path()));
-    let mut members = places.each_ref().map(|layout| Member::start(KVD, layout, &["--discovery", &url]));
+    let layouts = ["x", "y"].map(|name| Layout::new(name, dir.path()));
+    let mut members = layouts.each_ref().map(|layout| Member::start(KVD, layout, &["--discovery", &url]));
     members.iter().for_each(|member| serves(&member.client));
-    places.iter().for_each(|layout| is_published(&members[0].client, &layout.name));
+    layouts.iter().for_each(|layout| is_published(&members[0].client, &layout.name));
     members[1].kill();
-    empty(&places[1]);
+    empty(&layouts[1]);
     is_refused(&mut members[1]);
 }
 
@@ -130,7 +133,7 @@ fn no_second_voter_is_added_before_the_first_has_started() {
         add(&members[0].client, "d").contains("added to cluster")
     });
     for member in &members {
-        let refusal = add(&member.client, "e");
-        assert!(refusal.contains("etcdserver: unhealthy cluster"), "{refusal}");
+        let error_output = add(&member.client, "e");
+        assert!(error_output.contains("etcdserver: unhealthy cluster"), "{error_output}");
     }
 }

@@ -1,4 +1,4 @@
-//! Namespaces of a test's own: mounts that nobody else sees, and a loopback on which every port is free.
+//! Namespaces of a test's own: private mounts, and a loopback on which every port is free.
 
 use std::process::Command;
 

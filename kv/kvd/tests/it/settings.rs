@@ -1,10 +1,12 @@
 //! What etcd's less common flags do: v3 discovery, JSON logs, limits, corruption checks.
 
+use std::process::Command;
+
 use crate::{
     cluster::text,
-    kvctl::alone,
+    kvctl::{alone, program, shown},
     process::{KVD, Layout, Member, eventually, free_port, has, serves},
-    proxies::{TIMEOUT, curl},
+    proxies::{TIMEOUT, curl, set_v2},
 };
 
 #[test]
@@ -30,8 +32,8 @@ fn members_find_each_other_in_a_v3_store_with_users() {
     let members = [start("a", "t"), start("b", "t")];
     serves(&members[0].client);
     assert_eq!(text(&members[0].client, &["member", "list"]).lines().count(), 2);
-    assert!(start("c", "t").refusal().contains("cluster is full"));
-    assert!(start("d", "other").refusal().contains("size key not found"));
+    assert!(start("c", "t").error_output().contains("cluster is full"));
+    assert!(start("d", "other").error_output().contains("size key not found"));
 }
 
 #[test]
@@ -51,12 +53,21 @@ fn logs_learners_sockets_and_metrics_follow_their_flags() {
         text(&member.client, &["member", "add", name, "--learner", &url]).contains("added to cluster")
     });
     assert_eq!(added, [true, true, false]);
+    for key in ["a", "b", "c"] {
+        text(&member.client, &["put", key, "v"]);
+    }
     let page = curl("https://localhost", "/metrics", &["-k", "--unix-socket", &socket]);
-    for name in
-        ["mvcc_keys_total", "slow_read_indexes_total", "defrag_duration_seconds", "store_expires_total"]
-    {
+    for name in [
+        "mvcc_keys_total",
+        "slow_read_indexes_total",
+        "defrag_duration_seconds",
+        "store_expires_total",
+        "store_reads_total",
+        "store_writes_total",
+    ] {
         assert!(page.contains(name), "{name}: {page}");
     }
+    assert!(page.contains("etcd_debugging_mvcc_keys_total 3\n"), "{page}");
     drop(member);
     let log = std::fs::read_to_string(log).expect("written");
     let lines: Vec<serde_json::Value> =
@@ -96,7 +107,7 @@ fn members_restored_from_different_snapshots_are_found_out() {
         eventually("reads fail", TIMEOUT, || text(&member.client, &["get", "k"]).contains("corrupt cluster"));
     }
     assert!(text(&unequal[0].client, &["alarm", "list"]).contains("CORRUPT"));
-    assert!(unequal[1].refusal().contains("found data inconsistency with peers"));
+    assert!(unequal[1].error_output().contains("found data inconsistency with peers"));
     serves(&equal[1].client);
     equal[1].restart();
     serves(&equal[1].client);
@@ -108,56 +119,92 @@ fn scripts_get_etcds_headers_plain_tokens_and_no_quota_below_zero() {
         return;
     }
     let dir = tempfile::tempdir().expect("temporary directory");
-    let member = alone(&Layout::new("one", dir.path()), &["--quota-backend-bytes=-1"]);
+    let member = alone(&Layout::new("one", dir.path()), &["--quota-backend-bytes=-1", "--cors=*"]);
     assert_eq!(text(&member.client, &["put", "k", "v"]), "OK\n");
     assert!(curl(&member.client, "/v2/keys/", &["-i"]).contains("X-Etcd-Index: "));
+    let head = curl(&member.client, "/v2/keys/", &["-i", "-H", "Origin: http://a.test"]);
+    assert!(head.contains("Access-Control-Allow-Origin: *"), "{head}");
     let token = curl(&member.client, "/v1/clusters", &["-XPOST"]);
     assert!(token.len() > 20 && token.chars().all(|digit| digit.is_ascii_hexdigit()), "{token}");
 }
 
 #[test]
-fn unsupported_keys_and_certificates_are_named() {
-    if !has("openssl") {
+fn the_log_has_etcds_ready_lines_and_names_what_has_no_effect() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let log = dir.path().join("log").display().to_string();
+    let rotation = r#"--log-rotation-config-json={"compress": true}"#;
+    let flags = ["--log-outputs", &log, "--unsafe-no-fsync", "--enable-log-rotation", rotation];
+    let _member = Member::start(KVD, &Layout::new("one", dir.path()), &flags);
+    for line in [
+        "enabled capabilities for version",
+        "published",
+        "ready to serve client requests",
+        "--auto-compaction-retention=0 keeps it",
+        "--unsafe-no-fsync has no effect",
+        "`compress` has no effect",
+    ] {
+        eventually(line, TIMEOUT, || std::fs::read_to_string(&log).is_ok_and(|log| log.contains(line)));
+    }
+}
+
+#[test]
+fn proxies_name_flags_without_effect() {
+    let endpoints = format!("--endpoints=127.0.0.1:{}", free_port());
+    for (proxy, flag) in [("grpc-proxy", "--max-send-bytes"), ("gateway", "--trusted-ca-file")] {
+        // The address ends it.
+        let log = shown(Command::new(KVD).args([
+            proxy,
+            "start",
+            &endpoints,
+            "--listen-addr=127.0.0.1:x",
+            flag,
+            "1",
+        ]));
+        assert!(log.contains(&format!("{flag} has no effect")), "{log}");
+    }
+}
+
+#[test]
+fn v2_writes_obey_users_and_the_quota() {
+    if !has("etcdctl") {
         return;
     }
     let dir = tempfile::tempdir().expect("temporary directory");
-    let path = |name: &str| dir.path().join(name).display().to_string();
-    let script = "set -e; new='openssl req -nodes -newkey ec -pkeyopt ec_paramgen_curve'
-        for c in P-256 P-521; do $new:$c -x509 -subj /CN=ca -keyout $c.key -out $c.crt; done
-        $new:P-256 -subj /CN=c -keyout v1.key | openssl x509 -req -CA P-256.crt -CAkey P-256.key -out v1.crt";
-    assert!(
-        std::process::Command::new("sh")
-            .args(["-c", script])
-            .current_dir(&dir)
-            .output()
-            .expect("sh")
-            .status
-            .success()
-    );
-    let mut layout = Layout::new("one", dir.path());
-    layout.client = layout.client.replace("http", "https");
-    let start = |curve: &str| {
-        let (cert, key) = (path(&format!("{curve}.crt")), path(&format!("{curve}.key")));
-        Member::start(
-            KVD,
-            &layout,
-            &[
-                "--cert-file",
-                &cert,
-                "--key-file",
-                &key,
-                "--trusted-ca-file",
-                &cert,
-                "--log-outputs",
-                &path("log"),
-            ],
-        )
-    };
-    let error = start("P-521").refusal();
-    assert!(error.contains("which is not supported: use an ECDSA key"), "{error}");
-    let _member = start("P-256");
-    eventually("the log names version 1", TIMEOUT, || {
-        curl(&layout.client, "/version", &["-k", "--cert", &path("v1.crt"), "--key", &path("v1.key")]);
-        std::fs::read_to_string(path("log")).is_ok_and(|log| log.contains("X.509 version 1"))
+    let member = alone(&Layout::new("one", dir.path()), &["--quota-backend-bytes=20000", "--bcrypt-cost=4"]);
+    text(&member.client, &["user", "add", "root:secret"]);
+    text(&member.client, &["auth", "enable"]);
+    let anonymous = [
+        set_v2(&member.client, "k", "value=v"),
+        curl(&member.client, "/new", &[]),
+        curl(&member.client, "/v1/clusters", &["-XPOST"]),
+    ];
+    assert!(anonymous.iter().all(|response| response.ends_with("401")), "{anonymous:?}");
+    let form = format!("value={}", "v".repeat(8000));
+    let append = || curl(&member.client, "/v2/keys/queue", &["-u", "root:secret", "-d", &form]);
+    assert!(append().ends_with("201"));
+    assert!((0..4).any(|_| append().contains("database space exceeded")));
+}
+
+#[test]
+fn member_add_leaves_unnamed_members_out_of_the_initial_cluster() {
+    let Some(kvctl) = program() else { return };
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let member = alone(&Layout::new("one", dir.path()), &["--max-learners=2"]);
+    let [_, output] = ["b", "c"].map(|name| {
+        let url = format!("--peer-urls=http://127.0.0.1:{}", free_port());
+        shown(Command::new(&kvctl).args([
+            "--endpoints",
+            &member.client,
+            "member",
+            "add",
+            name,
+            "--learner",
+            &url,
+        ]))
     });
+    let cluster = output.lines().find(|line| line.starts_with("ETCD_INITIAL_CLUSTER=")).expect(&output);
+    assert!(
+        cluster.contains("one=") && cluster.contains("c=") && cluster.split(',').count() == 2,
+        "{cluster}"
+    );
 }

@@ -20,11 +20,11 @@ fn snapshots_move_a_cluster_from_etcd_to_ours_and_back() {
         return;
     }
     let dir = tempfile::tempdir().expect("temporary directory");
-    let places = ["one", "two", "three"].map(|name| Layout::new(name, dir.path()));
+    let layouts = ["one", "two", "three"].map(|name| Layout::new(name, dir.path()));
     let cluster = |layout: &Layout| format!("{}={}", layout.name, layout.peer);
     let file = |name: &str| dir.path().join(name).to_string_lossy().into_owned();
 
-    let one = Member::start("etcd", &places[0], &["--initial-cluster", &cluster(&places[0])]);
+    let one = Member::start("etcd", &layouts[0], &["--initial-cluster", &cluster(&layouts[0])]);
     serves(&one.client);
     text(&one.client, &["put", "k", "v1"]);
     text(&one.client, &["put", "k", "v2"]);
@@ -37,22 +37,64 @@ fn snapshots_move_a_cluster_from_etcd_to_ours_and_back() {
     text(&one.client, &[&["auth", "disable"][..], &root].concat());
     save(&one, &file("etcds"));
 
-    let more = ["--initial-cluster", &cluster(&places[1]), "--initial-snapshot", &file("etcds")];
-    let two = Member::start(KVD, &places[1], &more);
+    let more = ["--initial-cluster", &cluster(&layouts[1]), "--initial-snapshot", &file("etcds")];
+    let two = Member::start(KVD, &layouts[1], &more);
     serves(&two.client);
     assert_eq!(text(&two.client, &["get", "k", "--rev=2"]), "k\nv1\n");
     assert_eq!(text(&two.client, &["user", "list"]), "root\n");
     save(&two, &file("ours"));
 
-    let Layout { name, peer, data, .. } = &places[2];
-    let (data, founders) = (data.to_string_lossy(), cluster(&places[2]));
-    let layout = ["--data-dir", &data, "--name", name, "--initial-cluster", &founders];
+    let Layout { name, peer, data, .. } = &layouts[2];
+    let (data, initial_members) = (data.to_string_lossy(), cluster(&layouts[2]));
+    let layout = ["--data-dir", &data, "--name", name, "--initial-cluster", &initial_members];
     let restore = ["snapshot", "restore", &file("ours"), "--initial-advertise-peer-urls", peer];
     text(&two.client, &[&restore[..], &layout].concat());
-    let three = Member::start("etcd", &places[2], &["--initial-cluster", &founders]);
+    let three = Member::start("etcd", &layouts[2], &["--initial-cluster", &initial_members]);
     serves(&three.client);
     assert_eq!(text(&three.client, &["get", "k"]), "k\nv2\n");
     assert_eq!(text(&three.client, &["get", "k", "--rev=2"]), "k\nv1\n");
     text(&three.client, &["auth", "enable"]);
     assert_eq!(text(&three.client, &[&["get", "k"][..], &root].concat()), "k\nv2\n");
+}
+
+#[test]
+fn directories_restored_by_etcdctl_are_imported_unless_an_etcd_ran_on_them() {
+    if !has("etcdctl") || !has("etcd") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let file = dir.path().join("snapshot").display().to_string();
+    let [source, used, a, b] = ["source", "used", "a", "b"].map(|name| Layout::new(name, dir.path()));
+    let source = crate::kvctl::alone(&source, &[]);
+    text(&source.client, &["put", "k", "v1"]);
+    text(&source.client, &["put", "k", "v2"]);
+    save(&source, &file);
+    let restore = |it: &Layout, cluster: &str| {
+        let flags =
+            ["--name", &it.name, "--initial-cluster", cluster, "--initial-advertise-peer-urls", &it.peer];
+        text(
+            &source.client,
+            &[&["snapshot", "restore", &file, "--data-dir", &it.data.to_string_lossy()][..], &flags].concat(),
+        );
+    };
+
+    let mut members = [&a, &b].map(|layout| {
+        restore(layout, &format!("a={},b={}", a.peer, b.peer));
+        Member::start(KVD, layout, &[])
+    });
+    serves(&a.client);
+    assert_eq!(text(&a.client, &["get", "k"]), "k\nv2\n");
+    assert_eq!(text(&a.client, &["put", "k", "v3"]), "OK\n");
+    std::fs::remove_dir_all(b.data.join("member.etcd")).expect("etcd's files were kept");
+    members.iter_mut().for_each(Member::restart);
+    for member in &members {
+        serves(&member.client);
+        assert_eq!(text(&member.client, &["get", "k"]), "k\nv3\n");
+    }
+
+    let cluster = format!("used={}", used.peer);
+    restore(&used, &cluster);
+    serves(&Member::start("etcd", &used, &["--initial-cluster", &cluster]).client);
+    assert!(Member::start(KVD, &used, &[]).error_output().contains("holds the data of an etcd"));
+    assert!(used.data.join("member/snap/db").exists());
 }

@@ -19,8 +19,8 @@ fn answer(question: &[u8], name: &str, ports: &[u16]) -> Vec<u8> {
     let end = 12 + question[12..].iter().position(|byte| *byte == 0).expect("a name") + 1;
     let labels: Vec<u8> =
         name.split('.').flat_map(|label| [&[label.len() as u8], label.as_bytes()].concat()).collect();
-    let asked = question[12..end - 1] == labels[..] && question[end..end + 2] == SRV;
-    let ports = if asked { ports } else { &[] };
+    let request = question[12..end - 1] == labels[..] && question[end..end + 2] == SRV;
+    let ports = if request { ports } else { &[] };
     let mut reply = question[..end + 4].to_vec();
     reply[2..12].copy_from_slice(&[0x81, 0x80, 0, 1, 0, ports.len() as u8, 0, 0, 0, 0]);
     for port in ports {
@@ -45,9 +45,9 @@ fn members_and_clients_find_the_cluster_by_dns() {
         std::fs::write(&conf, "nameserver 127.0.0.1\n").expect("written");
         mount(Some(&conf), "/etc/resolv.conf", None::<&str>, MsFlags::MS_BIND, None::<&str>)
             .expect("mounted");
-        let places = ["a", "b", "c"].map(|name| Layout::new(name, dir.path()));
-        let peers = places.each_ref().map(|layout| port(&layout.peer));
-        let clients = places.each_ref().map(|layout| port(&layout.client));
+        let layouts = ["a", "b", "c"].map(|name| Layout::new(name, dir.path()));
+        let peers = layouts.each_ref().map(|layout| port(&layout.peer));
+        let clients = layouts.each_ref().map(|layout| port(&layout.client));
         let server = UdpSocket::bind("127.0.0.1:53").expect("a port of our own");
         spawn(move || {
             let mut question = [0; 512];
@@ -60,7 +60,7 @@ fn members_and_clients_find_the_cluster_by_dns() {
             }
         });
         let by_dns = ["--discovery-srv=kv.test", "--discovery-srv-name=x"];
-        let members = places.each_ref().map(|layout| Member::start(KVD, layout, &by_dns));
+        let members = layouts.each_ref().map(|layout| Member::start(KVD, layout, &by_dns));
         members.iter().for_each(|member| serves(&member.client));
         assert_eq!(text(&members[0].client, &["put", "found", "each other"]), "OK\n");
         eventually("they know each other's names", Duration::from_secs(20), || {
@@ -78,10 +78,10 @@ fn members_and_clients_find_the_cluster_by_dns() {
             let mut command = Command::new("timeout");
             let output =
                 command.args(["20", KVD, proxy, "start", "--listen-addr=127.0.0.1:0"]).args(by_dns).output();
-            let said = String::from_utf8(output.expect("it runs").stderr).expect("text");
-            assert!(said.contains("give --insecure-discovery"), "{proxy}: {said}");
+            let message = String::from_utf8(output.expect("it runs").stderr).expect("text");
+            assert!(message.contains("give --insecure-discovery"), "{proxy}: {message}");
         }
-        let mut stranger = Member::start(KVD, &Layout::new("d", dir.path()), &by_dns);
-        assert!(stranger.refusal().contains("cannot find local etcd member"));
+        let mut unlisted = Member::start(KVD, &Layout::new("d", dir.path()), &by_dns);
+        assert!(unlisted.error_output().contains("cannot find local etcd member"));
     });
 }

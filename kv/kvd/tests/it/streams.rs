@@ -27,7 +27,7 @@ async fn alone(dir: &std::path::Path) -> (Member, Client) {
 }
 
 #[tokio::test]
-async fn whoever_asks_before_reading_gets_every_answer() {
+async fn pipelined_requests_all_get_responses() {
     const WATCHES: i64 = 1500;
     let dir = tempfile::tempdir().expect("temporary directory");
     let (_member, client) = alone(dir.path()).await;
@@ -53,14 +53,14 @@ async fn whoever_asks_before_reading_gets_every_answer() {
     }
     let revision = client.put("k", "v").await.expect("put");
     while reported.len() < WATCHES as usize {
-        let response = timeout(TIMEOUT, responses.message()).await.expect("every watch is told");
+        let response = timeout(TIMEOUT, responses.message()).await.expect("every watch is notified");
         let response = response.expect("the stream holds").expect("and goes on");
         for event in &response.events {
             assert_eq!(event.kv.as_ref().map(|pair| pair.mod_revision), Some(revision));
         }
         *reported.entry(response.watch_id).or_default() += response.events.len();
     }
-    assert!(reported.values().all(|events| *events == 1), "each is told once");
+    assert!(reported.values().all(|events| *events == 1), "each is notified once");
 }
 
 #[tokio::test]

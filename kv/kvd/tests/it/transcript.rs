@@ -11,12 +11,46 @@ use std::{
     time::{Duration, Instant},
 };
 
+use tempfile::NamedTempFile;
+
 use crate::{
-    golden::{Block, check_script, command, compare, lines, normalise},
-    process::{KVD, Layout, Member, etcdctl, has, serves},
+    golden::{Block, answer_lengths, check_script, command, compare, lines, normalise},
+    process::{KVD, Layout, Member, etcdctl, eventually, has, serves},
+    proxies::curl,
 };
 
 const COMMANDS: &str = include_str!("commands.txt");
+
+/// A command that hangs is an answer too, and must not hold up the rest.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A command and the files it prints to.
+struct Running {
+    child: Child,
+    stdout: NamedTempFile,
+    stderr: NamedTempFile,
+}
+
+impl Running {
+    /// Its output so far, then its errors.
+    fn output(&self) -> String {
+        let [stdout, stderr] = [&self.stdout, &self.stderr]
+            .map(|file| String::from_utf8_lossy(&std::fs::read(file).expect("read")).into_owned());
+        stdout + &stderr.lines().filter(|line| line.starts_with("Error")).collect::<Vec<_>>().join("\n")
+    }
+
+    /// Returns when it has ended, the condition holds, or the time is over.
+    fn wait(&mut self, limit: Duration, until: impl Fn(&Self) -> bool) {
+        let deadline = Instant::now() + limit;
+        while self.is_running() && Instant::now() < deadline && !until(self) {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    }
+
+    fn is_running(&mut self) -> bool {
+        self.child.try_wait().is_ok_and(|status| status.is_none())
+    }
+}
 
 struct Session<'s> {
     program: &'s str,
@@ -28,12 +62,14 @@ struct Session<'s> {
 
 impl Session<'_> {
     /// Starts etcdctl with a line's arguments and standard input.
-    fn start(&self, line: &str) -> Child {
+    fn start(&self, line: &str) -> Running {
         let (arguments, input) = line.split_once(" <<< ").unwrap_or((line, ""));
         let scratch = self.dir.path().to_string_lossy().into_owned();
+        let member = if line.contains("MEMBER") { member_id(&self.member.client) } else { String::new() };
+        let [stdout, stderr] = [(); 2].map(|()| NamedTempFile::new().expect("a file"));
         let arguments = arguments
             .replace("LEASE", &self.lease)
-            .replace("MEMBER", &member_id(&self.member.client))
+            .replace("MEMBER", &member)
             .replace("SCRATCH", &scratch)
             .replace("CLIENT", &self.member.client);
         let mut child = Command::new(self.program)
@@ -41,8 +77,8 @@ impl Session<'_> {
             .args(["--endpoints", &self.member.client, "--command-timeout", "10s"])
             .args(split(&arguments))
             .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
+            .stdout(stdout.reopen().expect("opened"))
+            .stderr(stderr.reopen().expect("opened"))
             .spawn()
             .expect("etcdctl starts");
         let mut stdin = child.stdin.take().expect("piped");
@@ -51,55 +87,56 @@ impl Session<'_> {
             // It would end with its input.
             std::mem::forget(stdin);
         }
-        child
+        Running { child, stdout, stderr }
     }
 
-    fn finish(&mut self, line: &str, mut child: Child) -> String {
-        // A command that hangs is an answer too, and must not hold up the rest.
-        let deadline = Instant::now() + Duration::from_secs(30);
-        while child.try_wait().is_ok_and(|status| status.is_none()) && Instant::now() < deadline {
-            std::thread::sleep(Duration::from_millis(5));
-        }
-        let _ = child.kill();
-        let output = child.wait_with_output().expect("etcdctl ends");
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    fn finish(&mut self, line: &str, mut running: Running) -> String {
+        running.wait(TIMEOUT, |_| false);
+        let _ = running.child.kill();
+        let status = running.child.wait().expect("etcdctl ends");
+        let text = running.output();
         if line.starts_with("lease grant")
             && let Some(id) = text.strip_prefix("lease ")
         {
             self.lease = id.split(' ').next().unwrap_or("0").to_owned();
         }
-        let errors = String::from_utf8_lossy(&output.stderr).into_owned();
-        let errors: Vec<&str> = errors.lines().filter(|line| line.starts_with("Error")).collect();
         let text = text.replace(&*self.dir.path().to_string_lossy(), "SCRATCH");
-        let shown = normalise(&format!("{text}{}", errors.join("\n")), &self.layout);
-        let code = output.status.code().map_or("interrupted".to_owned(), |code| format!("exit {code}"));
+        let shown = normalise(&text, &self.layout);
+        let code = status.code().map_or("interrupted".to_owned(), |code| format!("exit {code}"));
         format!("{shown}\n[{code}]")
     }
 
-    fn one(&mut self, line: &str) -> String {
+    fn one(&mut self, line: &str, expected: usize) -> String {
         let Some((long, meanwhile)) = line.split_once(" |||") else {
             let child = self.start(line);
             return self.finish(line, child);
         };
-        let child = self.start(long);
-        std::thread::sleep(Duration::from_millis(700));
+        eventually("earlier watches end", TIMEOUT, || self.has_watchers(0));
+        let mut running = self.start(long);
+        if long.starts_with("watch") && !meanwhile.is_empty() {
+            let commands = long.split_once(" <<< ").map_or(long, |(_, input)| input);
+            running.wait(TIMEOUT, |_| self.has_watchers(commands.matches("watch ").count()));
+        }
         for short in meanwhile.split(" ; ").map(str::trim).filter(|short| !short.is_empty()) {
             let child = self.start(short);
             let _ = self.finish(short, child);
         }
-        std::thread::sleep(Duration::from_millis(500));
-        interrupt(&child);
-        let mut answer = self.finish(long, child);
-        // How it ends when told to is its own business.
+        // Waits for as much as etcd printed, then a moment for anything more.
+        running.wait(TIMEOUT, |it| it.output().lines().count() >= expected);
+        running.wait(Duration::from_millis(if expected == 0 { 1000 } else { 150 }), |_| false);
+        if running.is_running() {
+            let _ = Command::new("kill").arg(running.child.id().to_string()).status();
+        }
+        let mut answer = self.finish(long, running);
+        // Its exit status after a signal does not matter.
         answer.truncate(answer.rfind("\n[").unwrap_or(answer.len()));
         answer
     }
-}
 
-fn interrupt(child: &Child) {
-    let _ = Command::new("kill").args(["-INT", &child.id().to_string()]).status();
-    std::thread::sleep(Duration::from_millis(200));
-    let _ = Command::new("kill").args(["-KILL", &child.id().to_string()]).stderr(Stdio::null()).status();
+    fn has_watchers(&self, count: usize) -> bool {
+        curl(&self.member.client, "/metrics", &[])
+            .contains(&format!("\netcd_debugging_mvcc_watcher_total {count}\n"))
+    }
 }
 
 fn run_all(program: &str, server: &str) -> Vec<Block> {
@@ -107,13 +144,20 @@ fn run_all(program: &str, server: &str) -> Vec<Block> {
 }
 
 fn run_some(program: &str, server: &str, wanted: impl Fn(&str) -> bool) -> Vec<Block> {
+    let transcript = if program == "etcdctl" { "transcript.txt" } else { "transcript-3.5.txt" };
     let dir = tempfile::tempdir().expect("temporary directory");
     let layout = Layout::new("one", dir.path());
-    let member = Member::start(server, &layout, &["--initial-cluster", &format!("one={}", layout.peer)]);
+    let member = Member::start(
+        server,
+        &layout,
+        &["--bcrypt-cost=4", "--initial-cluster", &format!("one={}", layout.peer)],
+    );
     serves(&member.client);
     let mut session = Session { program, member, layout, dir, lease: "0".to_owned() };
-    let wanted = lines(COMMANDS).filter(|line| wanted(line));
-    wanted.map(|line| Block { line: line.to_owned(), answer: session.one(command(line)) }).collect()
+    let wanted = lines(COMMANDS).zip(answer_lengths(transcript)).filter(|(line, _)| wanted(line));
+    wanted
+        .map(|(line, length)| Block { line: line.to_owned(), answer: session.one(command(line), length) })
+        .collect()
 }
 
 fn member_id(endpoint: &str) -> String {
@@ -159,9 +203,9 @@ fn etcdctl_of_3_5_sees_no_difference() {
 
 /// What concerns users and roles. Elsewhere ours has a help of its own, and its own words for a wrong command line.
 fn is_about_users(line: &str) -> bool {
-    let verbs = ["auth ", "user ", "role ", "get own --user ann:wrong", "get own --user nobody:a"];
+    let subcommands = ["auth ", "user ", "role ", "get own --user ann:wrong", "get own --user nobody:a"];
     // A reply's header counts what other lines have done.
-    verbs.iter().any(|verb| line.starts_with(verb)) && !line.contains("-w json")
+    subcommands.iter().any(|start| line.starts_with(start)) && !line.contains("-w json")
 }
 
 /// Chooses the lines before the first watch, which are about replies in all formats. Left out is where kvctl has a help

@@ -1,0 +1,118 @@
+//! Certificates as users make them with openssl, and those that members make for themselves.
+
+use std::{process::Command, sync::Arc};
+
+use kv_client::{Tls, Trust, fetch::fetch};
+use rustls::{
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
+    sign::{CertifiedKey, SingleCertAndKey},
+};
+
+use crate::{
+    process::{KVD, Layout, Member, eventually, has, serves},
+    proxies::{TIMEOUT, curl},
+    sandbox::block_on,
+};
+
+/// `other` has the name of `ca`, but not its key. What `sign` makes is of version 1.
+const SCRIPT: &str = r"set -e
+    new() { n=$1 c=$2; shift 2; openssl req -nodes -newkey ec -pkeyopt ec_paramgen_curve:$c -keyout $n.key $@; }
+    sign() { new $1 P-256 -subj /CN=$1 | openssl x509 -req -CA $2.crt -CAkey $2.key -days $3 -out $1.crt; }
+    for it in ca other; do new $it P-256 -x509 -subj /CN=ca -out $it.crt; done
+    new p521 P-521 -x509 -subj /CN=ca -out p521.crt
+    new server P-256 -subj /CN=server -addext subjectAltName=IP:127.0.0.1 |
+        openssl x509 -req -CA ca.crt -CAkey ca.key -copy_extensions copy -out server.crt
+    sign good ca 1; sign revoked ca 1; sign expired ca -1; sign foreign other 1; sign child good 1
+    cat good.crt >> child.crt
+    printf '[ca]\ndefault_ca=ca\ndatabase=index\ncrlnumber=number\ndefault_md=sha256\n' > config
+    : > index; echo 01 > number
+    ca='openssl ca -config config -cert ca.crt -keyfile ca.key'
+    $ca -revoke revoked.crt; $ca -gencrl -crldays 1 -out crl";
+
+struct Files(tempfile::TempDir);
+
+impl Files {
+    fn new() -> Option<Self> {
+        has("openssl").then(|| {
+            let dir = tempfile::tempdir().expect("temporary directory");
+            let output = Command::new("sh").args(["-c", SCRIPT]).current_dir(&dir).output().expect("sh");
+            assert!(output.status.success(), "{output:?}");
+            Self(dir)
+        })
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.0.path().join(name).display().to_string()
+    }
+
+    fn member(&self, cert: &str, key: &str) -> Member {
+        let mut layout = Layout::new(cert, &self.0.path().join("data"));
+        layout.client = layout.client.replace("http", "https");
+        let flags = [("cert", cert), ("key", key), ("trusted-ca", "ca.crt"), ("client-crl", "crl")]
+            .map(|(flag, file)| format!("--{flag}-file={}", self.path(file)));
+        Member::start(KVD, &layout, &flags.each_ref().map(String::as_str))
+    }
+
+    /// A client that does not check that its key is the certificate's.
+    fn client(&self, cert: &str, key: &str, version: &'static rustls::SupportedProtocolVersion) -> Tls {
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let chain =
+            |name| CertificateDer::pem_file_iter(self.path(&format!("{name}.crt"))).expect("read").flatten();
+        let key = PrivateKeyDer::from_pem_file(self.path(&format!("{key}.key"))).expect("read");
+        let own = CertifiedKey::new(
+            chain(cert).collect(),
+            provider.key_provider.load_private_key(key).expect("a key"),
+        );
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add_parsable_certificates(chain("ca"));
+        let config = rustls::ClientConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[version])
+            .expect("supported")
+            .with_root_certificates(roots)
+            .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
+        Tls::from_rustls(Arc::new(config))
+    }
+}
+
+#[test]
+fn client_certificates_of_version_1_are_checked_like_others() {
+    let Some(files) = Files::new() else { return };
+    let member = files.member("server.crt", "server.key");
+    let url = format!("{}/version", member.client);
+    let admits = |tls: Tls| block_on(fetch(http::Method::GET, &url, None, Some(&tls), TIMEOUT)).is_ok();
+    for version in rustls::ALL_VERSIONS {
+        eventually("it is admitted", TIMEOUT, || admits(files.client("good", "good", version)));
+        for name in ["revoked", "expired", "foreign", "child"] {
+            assert!(!admits(files.client(name, name, version)), "{name}");
+        }
+        assert!(!admits(files.client("good", "foreign", version)), "another key");
+    }
+    assert!(!admits(Tls::new(Trust::Anything, None).expect("no files")), "a CA file requires a certificate");
+    let own = ["-k", "--cert", &files.path("good.crt"), "--key", &files.path("good.key")];
+    let discovery_url = curl(&member.client, "/new", &own);
+    assert!(discovery_url.starts_with("https://"), "{discovery_url}");
+}
+
+#[test]
+fn unusable_keys_are_named() {
+    let Some(files) = Files::new() else { return };
+    let error = files.member("p521.crt", "p521.key").error_output();
+    assert!(error.contains("an ECDSA key on P-521, which is not supported"), "{error}");
+    let error = files.member("good.crt", "foreign.key").error_output();
+    assert!(error.contains("do not belong together"), "{error}");
+}
+
+#[test]
+fn members_form_a_cluster_with_self_signed_certificates() {
+    if !has("etcdctl") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let layouts = ["a", "b"]
+        .map(|name| Layout::new(name, dir.path()))
+        .map(|it| Layout { peer: it.peer.replace("http", "https"), ..it });
+    let cluster = layouts.each_ref().map(|it| format!("{}={}", it.name, it.peer)).join(",");
+    let members =
+        layouts.map(|it| Member::start(KVD, &it, &["--peer-auto-tls", "--initial-cluster", &cluster]));
+    serves(&members[0].client);
+}
