@@ -145,7 +145,7 @@ mod tests {
         assert_eq!(again, (Outcome::Failed, expected.to_owned()));
         let refused = report("bad.timer", text, state("inactive", "dead", 5, "Unit x not found."));
         let expected = "bad.timer did not start on c: Unit x not found.; see `fleetctl journal bad.timer`";
-        assert_eq!(api_error, (Outcome::Failed, expected.to_owned()));
+        assert_eq!(refused, (Outcome::Failed, expected.to_owned()));
     }
 
     #[test]
