@@ -117,6 +117,10 @@ async fn ports_come_and_go_one_by_one() {
     for port in [8080, 8081] {
         rig.world.request(rig::HOST, port).expect("written anew");
     }
+    let rules = engine_net::Rules { networks: vec![rig.network.clone()], ports: first.ports, links: vec![] };
+    firewall.apply(&rules).unwrap();
+    rig.world.request(rig::HOST, 8080).expect("in the rules");
+    assert!(rig.world.request(rig::HOST, 8081).is_err(), "not in the rules");
     firewall.remove().unwrap();
 }
 
