@@ -31,17 +31,19 @@ export async function signIn() {
  */
 export async function follow(path, { signal, timeout, opened, ended, retry = 1000 }) {
   while (!signal?.aborted) {
-    if (document.hidden) await new Promise(resolve => addEventListener('visibilitychange', resolve, { once: true }));
+    if (document.hidden)
+      await new Promise(resolve => addEventListener('visibilitychange', resolve, { once: true }));
     const attempt = new AbortController();
     const abort = () => attempt.abort();
     addEventListener('visibilitychange', abort, { signal: attempt.signal });
     signal?.addEventListener('abort', abort, { signal: attempt.signal });
-    let failure, timer = timeout && setTimeout(abort, timeout);
+    let failure,
+      timer = timeout && setTimeout(abort, timeout);
     try {
       signal?.throwIfAborted();
       const reader = (await request(path, { signal: attempt.signal })).body.getReader();
       const receive = opened();
-      for (let chunk; (chunk = (await reader.read()).value); ) {
+      for (let chunk; (chunk = (await reader.read()).value);) {
         clearTimeout(timer);
         timer = timeout && setTimeout(abort, timeout);
         await receive(chunk);
@@ -71,14 +73,21 @@ export function byLine(receive, limit = Infinity) {
 
 /** Returns get(version): {value} or {error} of the last load, which is repeated when the version differs. */
 export function resource(load) {
-  let result = {}, loaded = result, busy = false;
+  let result = {},
+    loaded = result,
+    busy = false;
   return version => {
     if (version !== loaded && !busy) {
       [loaded, busy] = [version, true];
-      load().then(value => ({ value }), error => ({ error: error.message })).then(outcome => {
-        [result, busy] = [outcome, false];
-        redraw();
-      });
+      load()
+        .then(
+          value => ({ value }),
+          error => ({ error: error.message }),
+        )
+        .then(outcome => {
+          [result, busy] = [outcome, false];
+          redraw();
+        });
     }
     return result;
   };

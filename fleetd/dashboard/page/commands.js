@@ -1,5 +1,5 @@
 // What can be done to a row, each with the command that does the same.
-import { getJson, request } from './api.js';
+import { getJson, pause, request } from './api.js';
 import { byId, h, patch } from './dom.js';
 import { capitalized, quoted } from './format.js';
 import { enginePath, has, keyOf, machineOf, model, unitPath } from './model.js';
@@ -8,13 +8,15 @@ import { commandLine, section, showDialog } from './widgets.js';
 export const tool = name => (model.summary.cluster ? `rmachine ${name} --cluster ${model.summary.cluster}` : name);
 
 function docker(row) {
-  const machine = machineOf(row), name = quoted(machine?.name ?? '');
+  const machine = machineOf(row),
+    name = quoted(machine?.name ?? '');
   return machine?.facts.Driver ? `docker $(rmachine config ${name})` : `${tool('fleetctl')} ssh ${name} docker`;
 }
 
 /** The command that shows the same, for each tab of a row's panel. */
 export function commandsOf(row) {
-  const name = quoted(row.name), fleet = verb => `${tool('fleetctl')} ${verb} ${name}`;
+  const name = quoted(row.name),
+    fleet = verb => `${tool('fleetctl')} ${verb} ${name}`;
   const engine = verb => `${docker(row)} ${verb} ${name}`;
   switch (row.kind) {
     case 'unit':
@@ -22,11 +24,18 @@ export function commandsOf(row) {
     case 'container':
       return { summary: engine('inspect'), log: engine('logs -f'), file: engine('inspect') };
     case 'service':
-      return { summary: engine('service ps --no-trunc'), log: engine('service logs -f'), file: engine('service inspect') };
+      return {
+        summary: engine('service ps --no-trunc'),
+        log: engine('service logs -f'),
+        file: engine('service inspect'),
+      };
     case 'stack':
       return { summary: engine('stack services') };
     case 'machine':
-      return { summary: row.facts.Driver ? `rmachine ssh ${name}` : fleet('ssh'), log: has(row, 'console') && `rmachine logs -f ${name}` };
+      return {
+        summary: row.facts.Driver ? `rmachine ssh ${name}` : fleet('ssh'),
+        log: has(row, 'console') && `rmachine logs -f ${name}`,
+      };
     default:
       return { summary: `${tool('kvctl')} endpoint status` };
   }
@@ -41,8 +50,13 @@ export function actionsOf(row) {
     run: () => request(path, { method, body: JSON.stringify(body) }),
   });
   if (row.kind === 'unit' && row.state !== 'template') {
-    const [verb, desiredState] = row.facts['Desired state'] === 'launched' ? ['stop', 'loaded'] : ['start', 'launched'];
-    return [action(tool('fleetctl'), verb, unitPath('units', row), 'PUT', { desiredState })];
+    const set = (verb, desiredState) =>
+      action(tool('fleetctl'), verb, unitPath('units', row), 'PUT', { desiredState });
+    const start = set('start', 'launched'),
+      stop = set('stop', 'loaded');
+    if (row.facts['Desired state'] !== 'launched') return [start];
+    const restart = { ...set('restart'), run: () => stop.run().then(() => untilStopped(row).finally(start.run)) };
+    return row.on.length === 1 ? [restart, stop] : [stop];
   }
   if (row.kind === 'container' && !row.parent) {
     const verbs = has(row, 'started') ? ['restart', 'stop'] : ['start'];
@@ -55,14 +69,26 @@ export function actionsOf(row) {
   return row.facts.Replicas ? [scaleAction(row)] : [];
 }
 
+async function untilStopped(row) {
+  for (const deadline = Date.now() + 120_000; Date.now() < deadline; await pause(250)) {
+    const { reports } = await getJson(unitPath('why', row));
+    if (reports.every(report => report.outcome === 'loaded')) return;
+  }
+  throw new Error('it did not stop within two minutes');
+}
+
 const scaleAction = row => ({
   verb: 'scale',
-  field: () => h('label', 'Replicas', h('input', { type: 'number', min: 0, required: '', value: row.facts.Replicas })),
+  field: () =>
+    h('label', 'Replicas', h('input', { type: 'number', min: 0, required: '', value: row.facts.Replicas })),
   command: (count = row.facts.Replicas) => `${docker(row)} service scale ${quoted(`${row.name}=${count}`)}`,
   async run(count) {
     const { Spec, Version } = await getJson(enginePath(row));
     Spec.Mode.Replicated.Replicas = Number(count);
-    await request(`${enginePath(row)}/update?version=${Version.Index}`, { method: 'POST', body: JSON.stringify(Spec) });
+    await request(`${enginePath(row)}/update?version=${Version.Index}`, {
+      method: 'POST',
+      body: JSON.stringify(Spec),
+    });
   },
 });
 
@@ -75,8 +101,10 @@ export const commandSection = (first, actions) =>
   section('Command line', [first, ...actions.map(action => action.command())].map(commandLine));
 
 function confirmAction(name, { verb, field, command, run }) {
-  const label = field?.(), input = label?.lastChild;
-  const line = h('div', commandLine(command(input?.value))), failure = h('p.error', { role: 'alert' });
+  const label = field?.(),
+    input = label?.lastChild;
+  const line = h('div', commandLine(command(input?.value))),
+    failure = h('p.error', { role: 'alert' });
   input?.addEventListener('input', () => patch(line, commandLine(command(input.value))));
   const onclick = async ({ target }) => {
     if (input && !input.reportValidity()) return;
@@ -89,5 +117,9 @@ function confirmAction(name, { verb, field, command, run }) {
       target.disabled = false;
     }
   };
-  showDialog(`${capitalized(verb)} ${name}?`, [label, line, failure], h('button.primary', { onclick }, capitalized(verb)));
+  showDialog(
+    `${capitalized(verb)} ${name}?`,
+    [label, line, failure],
+    h('button.primary', { onclick }, capitalized(verb)),
+  );
 }

@@ -35,7 +35,8 @@ export function patch(parent, ...children) {
 
 function patchElement(old, fresh) {
   for (const name of old.getAttributeNames()) if (!fresh.hasAttribute(name)) old.removeAttribute(name);
-  for (const { name, value } of fresh.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
+  for (const { name, value } of fresh.attributes)
+    if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   old.onclick = fresh.onclick;
   old.onpointermove = fresh.onpointermove;
   old.onpointerleave = fresh.onpointerleave;

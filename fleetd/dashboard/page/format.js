@@ -9,6 +9,12 @@ export const plural = (count, noun) => `${number(count)} ${noun}${count === 1 ? 
 export const percent = share => `${number(share * 100)}%`;
 export const capitalized = text => text[0].toUpperCase() + text.slice(1);
 
+/** A daemon's message as a sentence, unless it may begin with a name. */
+export const sentence = text => (/^(its?|no|the) /.test(text) ? capitalized(text).replace(/\.?$/, '.') : text);
+
+/** Without the id that ends the name of a task's container. */
+export const shortName = ({ name, kind }) => (kind === 'container' ? name.replace(/\.[a-z\d]{25}$/, '') : name);
+
 export function bytes(count) {
   const power = Math.min(4, Math.floor(Math.log2(Math.max(count, 1)) / 10));
   return `${number(count / 1024 ** power)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB'][power]}`;
@@ -16,7 +22,11 @@ export function bytes(count) {
 
 export function duration(milliseconds) {
   const seconds = Math.max(0, milliseconds / 1000);
-  const [size, unit] = [[86400, 'days'], [3600, 'h'], [60, 'min']].find(([size]) => seconds >= 2 * size) ?? [1, 's'];
+  const [size, unit] = [
+    [86400, 'days'],
+    [3600, 'h'],
+    [60, 'min'],
+  ].find(([size]) => seconds >= 2 * size) ?? [1, 's'];
   return `${Math.floor(seconds / size)} ${unit}`;
 }
 
@@ -26,7 +36,8 @@ export function clock(time) {
   return (day === days.format() ? '' : `${day}, `) + times.format(time);
 }
 
-export const hexOf = text => Array.from(new TextEncoder().encode(text), it => it.toString(16).padStart(2, '0')).join('');
+export const hexOf = text =>
+  Array.from(new TextEncoder().encode(text), it => it.toString(16).padStart(2, '0')).join('');
 
 /** The text that hexadecimal bytes encode, or null if they are binary. */
 export function textOf(hex) {

@@ -1,6 +1,6 @@
 // The views that are one table.
 import { compose, derived, h } from './dom.js';
-import { clock, number, plural } from './format.js';
+import { clock, number, plural, shortName } from './format.js';
 import { isProblem, kindName, matching, model, partsOf, problems, rowsOf, selection } from './model.js';
 import { linkToPanel, route } from './route.js';
 import { table } from './table.js';
@@ -11,32 +11,54 @@ const MAX_CHIPS = 3;
 
 export const NAME = ['Name', '', nameLink];
 export const STATE = ['State', '.medium', badge];
-export const DETAILS = ['Details', '.wide.third.muted', row =>
-  prose(row.reason ?? row.facts?.Description ?? row.facts?.Image ?? row.facts?.Address)];
+export const DETAILS = [
+  'Details',
+  '.wide.third.muted',
+  row => prose(row.reason ?? row.facts?.Description ?? row.facts?.Image ?? row.facts?.Address),
+];
 const KIND = ['Kind', '.short.second.muted', kindName];
 const MACHINE = ['Machine', '.short.second', machineLink];
 const AGE = ['For', '.figure.second', age];
 const MIXED = [NAME, STATE, KIND, MACHINE, DETAILS, AGE];
 const WORKLOAD = [
-  NAME, STATE, MACHINE, DETAILS,
+  NAME,
+  STATE,
+  MACHINE,
+  DETAILS,
   ['CPU', '.figure.third', row => usageText(row, 'cpu')],
   ['Memory', '.figure.second', row => usageText(row, 'memory')],
   AGE,
 ];
 
 function chips(machine) {
-  const parts = partsOf(machine).filter(row => row.health !== 'idle').sort((a, b) => isProblem(b) - isProblem(a));
-  const chip = row => h('a.chip', { href: linkToPanel(row.id), title: `${row.name}: ${row.state}`, tabindex: -1 },
-    h(`span.state.${row.health}`, row.name.replace(/\.(service|\w{25})$/, '')));
-  return h('div.chips', parts.slice(0, MAX_CHIPS).map(chip), parts.length > MAX_CHIPS && h('small', `+${parts.length - MAX_CHIPS}`));
+  const parts = partsOf(machine)
+    .filter(row => row.health !== 'idle')
+    .sort((a, b) => isProblem(b) - isProblem(a));
+  const chip = row =>
+    h(
+      'a.chip',
+      { href: linkToPanel(row.id), title: `${row.name}: ${row.state}`, tabindex: -1 },
+      h(`span.state.${row.health}`, shortName(row).replace(/\.service$/, '')),
+    );
+  return h(
+    'div.chips',
+    parts.slice(0, MAX_CHIPS).map(chip),
+    parts.length > MAX_CHIPS && h('small', `+${parts.length - MAX_CHIPS}`),
+  );
 }
 
-export const machineTable = () => table('Machines', [
-  NAME,
-  ['State', '.medium', row => [badge(row), ' ', row.health !== 'ok' && age(row)]],
-  ...['CPU', 'Memory', 'Disk'].map(title => [title, '.short.second', row => gauge(row, title.toLowerCase())]),
-  ['Workload', '.wide.third', chips],
-], () => rowsOf('machine'), prose('No machines yet. `rmachine create NAME` makes one.'));
+export const machineTable = () =>
+  table(
+    'Machines',
+    [
+      NAME,
+      ['State', '.medium', row => [badge(row), ' ', row.health !== 'ok' && age(row)]],
+      ...['CPU', 'Memory', 'Disk'].map(title => [title, '.short.second', row => gauge(row, title.toLowerCase())]),
+      ['Workload', '.wide.third', chips],
+    ],
+    () => rowsOf('machine'),
+    prose('No machines yet. `rmachine create NAME` makes one.'),
+  );
 
 export const pageTitle = (title, subtitle) => h('div.title', h('h1', title), h('p', subtitle));
 
@@ -46,32 +68,73 @@ export function tally(kind) {
 }
 
 const listView = (title, subtitle, columns, getRows, emptyText) => () =>
-  compose(derived(() => pageTitle(title, subtitle())), table(title, columns, getRows, prose(emptyText)));
+  compose(
+    derived(() => pageTitle(title, subtitle())),
+    table(title, columns, getRows, prose(emptyText)),
+  );
 
-const servicesByStack = () => selection('stacked', () => [
-  ...rowsOf('stack').flatMap(stack => [stack, ...partsOf(stack)]),
-  ...rowsOf('service').filter(service => !service.parent),
-]);
+const servicesByStack = () =>
+  selection('stacked', () => [
+    ...rowsOf('stack').flatMap(stack => [stack, ...partsOf(stack)]),
+    ...rowsOf('service').filter(service => !service.parent),
+  ]);
 
-export const machinesView = () => compose(derived(() => pageTitle('Machines', tally('machine'))), machineTable());
+export const machinesView = () =>
+  compose(
+    derived(() => pageTitle('Machines', tally('machine'))),
+    machineTable(),
+  );
 
-export const unitsView = listView('Units', () => tally('unit'), WORKLOAD, () => rowsOf('unit'),
-  'No units. `fleetctl start FILE` runs one.');
+export const unitsView = listView(
+  'Units',
+  () => tally('unit'),
+  WORKLOAD,
+  () => rowsOf('unit'),
+  'No units. `fleetctl start FILE` runs one.',
+);
 
-export const containersView = listView('Containers', () => tally('container'), WORKLOAD, () => rowsOf('container'),
-  'No containers. `docker run IMAGE` starts one.');
+export const containersView = listView(
+  'Containers',
+  () => tally('container'),
+  WORKLOAD,
+  () => rowsOf('container'),
+  'No containers. `docker run IMAGE` starts one.',
+);
 
-export const servicesView = listView('Services and stacks', () => tally('service'), [
-  ['Name', '', row => (row.parent ? h('span.nested', nameLink(row)) : nameLink(row))],
-  STATE, KIND, DETAILS, ['Ports', '.medium.second', row => row.facts.Ports],
-], servicesByStack, 'No services. `docker service create` or `docker stack deploy` starts some.');
+export const servicesView = listView(
+  'Services and stacks',
+  () => tally('service'),
+  [
+    ['Name', '', row => (row.parent ? h('span.nested', nameLink(row)) : nameLink(row))],
+    STATE,
+    KIND,
+    DETAILS,
+    ['Ports', '.medium.second', row => row.facts.Ports],
+  ],
+  servicesByStack,
+  'No services. `docker service create` or `docker stack deploy` starts some.',
+);
 
-export const eventsView = listView('Events', () => 'Changes of state, newest first',
+export const eventsView = listView(
+  'Events',
+  () => 'Changes of state, newest first',
   [['Time', '.time.muted', event => clock(event.since)], NAME, STATE, KIND, MACHINE, DETAILS],
-  () => model.events, 'Nothing has changed since the dashboard started.');
+  () => model.events,
+  'Nothing has changed since the dashboard started.',
+);
 
-export const problemsView = listView('Needs attention', () => plural(problems().length, 'problem'), MIXED, problems,
-  'Nothing needs attention.');
+export const problemsView = listView(
+  'Needs attention',
+  () => plural(problems().length, 'problem'),
+  MIXED,
+  problems,
+  'Nothing needs attention.',
+);
 
-export const findView = listView('Find', () => `${plural(matching(route.find).length, 'result')} for “${route.find}”`,
-  MIXED, () => matching(route.find), 'Nothing has this name, state, machine or image.');
+export const findView = listView(
+  'Find',
+  () => `${plural(matching(route.find).length, 'result')} for “${route.find}”`,
+  MIXED,
+  () => matching(route.find),
+  'Nothing has this name, state, machine or image.',
+);

@@ -2,7 +2,15 @@
 import { signIn } from './api.js';
 import { byId, compose, h, patch, redraw, slot } from './dom.js';
 import { capitalized, clock, duration, number } from './format.js';
-import { containersView, eventsView, findView, machinesView, problemsView, servicesView, unitsView } from './lists.js';
+import {
+  containersView,
+  eventsView,
+  findView,
+  machinesView,
+  problemsView,
+  servicesView,
+  unitsView,
+} from './lists.js';
 import { connect, model, problems } from './model.js';
 import { overview, verdict } from './overview.js';
 import { detailsPanel } from './panel.js';
@@ -22,23 +30,40 @@ const VIEWS = [
   { name: 'events', create: eventsView },
   { name: 'problems', create: problemsView, listed: () => false },
 ];
-const SHORTCUTS = [['/', 'Find'], ['↓ ↑', 'Next and previous row'], ['Enter', 'Open its details'],
-  ['← →', 'Switch between its tabs'], ['Esc', 'Close the details, or clear the search'], ['?', 'This list']];
+const SHORTCUTS = [
+  ['/', 'Find'],
+  ['↓ ↑', 'Next and previous row'],
+  ['Enter', 'Open its details'],
+  ['← →', 'Switch between its tabs'],
+  ['Esc', 'Close the details, or clear the search'],
+  ['?', 'This list'],
+];
 
-const main = byId('main'), panel = byId('panel'), finder = byId('find');
-const showView = slot(main), showPanel = slot(panel);
+const main = byId('main'),
+  panel = byId('panel'),
+  finder = byId('find');
+const showView = slot(main),
+  showPanel = slot(panel);
 const viewKey = () => (route.find ? 'find' : `${route.view} ${route.prefix} ${route.from}`);
 const rowLinks = () => [...main.querySelectorAll('a.name')];
 
 function viewLink({ name, kinds }) {
   const count = problems().filter(row => kinds?.includes(row.kind)).length;
-  return h('a', { href: `#/${name}`, 'aria-current': !route.find && name === route.view && 'page' }, capitalized(name),
-    count > 0 && h('span.count', number(count), h('span.unseen', ' not as desired')));
+  return h(
+    'a',
+    { href: `#/${name}`, 'aria-current': !route.find && name === route.view && 'page' },
+    capitalized(name),
+    count > 0 && h('span.count', number(count), h('span.unseen', ' not as desired')),
+  );
 }
 
 function drawConnection() {
   const { lost, heard, access } = model;
-  const state = lost ? `offline ${heard ? duration(Date.now() - heard) : ''}` : access === 'write' ? 'live' : 'live, read-only';
+  const state = lost
+    ? `offline ${heard ? duration(Date.now() - heard) : ''}`
+    : access === 'write'
+      ? 'live'
+      : 'live, read-only';
   patch(byId('connection'), (lost || heard > 0) && badge({ health: lost ? 'failed' : 'ok', state }));
   const since = heard > 0 && `Connection lost. This is the state of ${clock(heard)}. `;
   patch(byId('banner'), lost && [since, prose(lost.cause || !heard ? lost.message : 'Reconnecting…')]);
@@ -48,20 +73,22 @@ function drawConnection() {
 function drawPage() {
   drawConnection();
   if (!model.heard) return;
-  const { cluster } = model.summary, count = model.lost ? 'offline' : problems().length;
+  const { cluster } = model.summary,
+    count = model.lost ? 'offline' : problems().length;
   patch(document.querySelector('title'), `${count ? `(${count}) ` : ''}${cluster ? `${cluster} – ` : ''}rmachine`);
   patch(byId('cluster'), cluster === '' ? location.hostname : cluster);
   patch(byId('summary'), verdict());
   patch(byId('views'), VIEWS.filter(view => view.listed?.() ?? true).map(viewLink));
   panel.hidden = !route.open;
   document.body.classList.toggle('split', !!route.open);
-  showView(viewKey(), route.find ? findView : VIEWS.find(view => view.name === route.view)?.create ?? overview);
+  showView(viewKey(), route.find ? findView : (VIEWS.find(view => view.name === route.view)?.create ?? overview));
   showPanel(route.open, signal => (route.open ? detailsPanel(route.open, signal) : compose()));
 }
 
 /** The focus enters a panel that opens, and returns to its row when it closes. */
 function navigate() {
-  const { open } = route, view = viewKey();
+  const { open } = route,
+    view = viewKey();
   readRoute();
   finder.value = route.find ?? '';
   if (view !== viewKey()) scrollTo(0, 0);
@@ -78,7 +105,13 @@ function search(find) {
 }
 
 function showShortcuts() {
-  showDialog('Keyboard shortcuts', h('dl', SHORTCUTS.map(([key, effect]) => [h('dt', h('code', key)), h('dd', effect)])));
+  showDialog(
+    'Keyboard shortcuts',
+    h(
+      'dl',
+      SHORTCUTS.map(([key, effect]) => [h('dt', h('code', key)), h('dd', effect)]),
+    ),
+  );
 }
 
 /** What a key does where the focus is, if anything. */

@@ -6,7 +6,16 @@ const KINDS = ['store', 'machine', 'member', 'unit', 'stack', 'service', 'contai
 const collator = new Intl.Collator('en', { numeric: true });
 const selections = new Map();
 
-export const model = { rows: new Map(), sorted: [], events: [], summary: {}, access: '', heard: 0, skew: 0, lost: null };
+export const model = {
+  rows: new Map(),
+  sorted: [],
+  events: [],
+  summary: {},
+  access: '',
+  heard: 0,
+  skew: 0,
+  lost: null,
+};
 
 export function connect() {
   const opened = () => {
@@ -25,8 +34,12 @@ function applyUpdate({ now, access, summary, rows, removed, events }, isFirst) {
   const unsorted = rows.some(row => model.rows.get(row.id)?.name !== row.name);
   for (const row of rows) model.rows.set(row.id, Object.assign(row, { facts: Object.fromEntries(row.facts) }));
   for (const id of removed) model.rows.delete(id);
-  model.sorted = model.sorted.map(row => model.rows.get(row.id)).filter(Boolean).concat(added);
-  if (unsorted) model.sorted.sort((a, b) => KINDS.indexOf(a.kind) - KINDS.indexOf(b.kind) || collator.compare(a.name, b.name));
+  model.sorted = model.sorted
+    .map(row => model.rows.get(row.id))
+    .filter(Boolean)
+    .concat(added);
+  if (unsorted)
+    model.sorted.sort((a, b) => KINDS.indexOf(a.kind) - KINDS.indexOf(b.kind) || collator.compare(a.name, b.name));
   model.events = [...events.reverse(), ...model.events].sort((a, b) => b.since - a.since).slice(0, MAX_EVENTS);
   selections.clear();
 }
@@ -48,8 +61,12 @@ export const unitPath = (resource, row) => `/fleet/v1/${resource}/${encodeURICom
 export const enginePath = row => `api/engine/${row.on[0]}/${row.kind}s/${keyOf(row)}`;
 
 /** Failures first, and causes before their effects. A stack only repeats its services. */
-export const problems = () => selection('problems', () =>
-  ['failed', 'warning'].flatMap(health => model.sorted.filter(row => row.health === health && row.kind !== 'stack')));
+export const problems = () =>
+  selection('problems', () =>
+    ['failed', 'warning'].flatMap(health =>
+      model.sorted.filter(row => row.health === health && row.kind !== 'stack'),
+    ),
+  );
 
 /** A machine's workload, a template's instances, a stack's services, a service's containers. */
 export const partsOf = row => selection('parts', indexParts).get(row.id) ?? [];
@@ -64,11 +81,12 @@ function indexParts() {
   return index;
 }
 
-export const matching = text => selection(`find ${text}`, () => {
-  const words = text.toLowerCase().split(/\s+/);
-  return model.sorted.filter(row => {
-    const about = [row.name, row.kind, row.state, row.reason, machineOf(row)?.name, ...Object.values(row.facts)];
-    const haystack = about.join(' ').toLowerCase();
-    return words.every(word => haystack.includes(word));
+export const matching = text =>
+  selection(`find ${text}`, () => {
+    const words = text.toLowerCase().split(/\s+/);
+    return model.sorted.filter(row => {
+      const about = [row.name, row.kind, row.state, row.reason, machineOf(row)?.name, ...Object.values(row.facts)];
+      const haystack = about.join(' ').toLowerCase();
+      return words.every(word => haystack.includes(word));
+    });
   });
-});

@@ -9,7 +9,9 @@ const SPARE_ROWS = 8;
 /** A column is [title, classes, cell(row)]. The first link of class `name` stands for its row. */
 export function table(label, columns, getRows, emptyText) {
   const spacer = () => h('tr.spacer', { 'aria-hidden': true });
-  const above = spacer(), below = spacer(), body = h('tbody', { onclick: openClickedRow }, above, below);
+  const above = spacer(),
+    below = spacer(),
+    body = h('tbody', { onclick: openClickedRow }, above, below);
   const titles = columns.map(([title, classes]) => h(`th${classes}`, title));
   const element = h('table', { 'aria-label': label }, h('thead', h('tr', { 'aria-rowindex': 1 }, titles)), body);
   const empty = h('p.empty', emptyText);
@@ -24,16 +26,22 @@ export function table(label, columns, getRows, emptyText) {
     const visible = new Map(rows.slice(first, first + count).map(row => [row.number ?? row.id, row]));
     for (const [key, line] of shown) if (!visible.has(key)) line.remove();
     let previous = above;
-    shown = new Map([...visible].map(([key, row], index) => {
-      const line = shown.get(key) ?? h('tr');
-      line.setAttribute('aria-rowindex', first + index + 2);
-      line.classList.toggle('selected', row.id === route.open);
-      if (line.row !== row || !isScrolling()) patch(line, columns.map(([, classes, cell]) => h(`td${classes}`, cell(row))));
-      line.row = row;
-      if (previous.nextSibling !== line) previous.after(line);
-      previous = line;
-      return [key, line];
-    }));
+    shown = new Map(
+      [...visible].map(([key, row], index) => {
+        const line = shown.get(key) ?? h('tr');
+        line.setAttribute('aria-rowindex', first + index + 2);
+        line.classList.toggle('selected', row.id === route.open);
+        if (line.row !== row || !isScrolling())
+          patch(
+            line,
+            columns.map(([, classes, cell]) => h(`td${classes}`, cell(row))),
+          );
+        line.row = row;
+        if (previous.nextSibling !== line) previous.after(line);
+        previous = line;
+        return [key, line];
+      }),
+    );
     above.style.height = `${first * height}px`;
     below.style.height = `${(rows.length - first - visible.size) * height}px`;
     element.setAttribute('aria-rowcount', rows.length + 1);
@@ -44,5 +52,6 @@ export function table(label, columns, getRows, emptyText) {
 }
 
 export function openClickedRow({ target }) {
-  if (!target.closest('a') && getSelection().isCollapsed) target.closest('tr, li')?.querySelector('a.name')?.click();
+  if (!target.closest('a') && getSelection().isCollapsed)
+    target.closest('tr, li')?.querySelector('a.name')?.click();
 }

@@ -5,7 +5,9 @@ import { bytes, clock, number, percent } from './format.js';
 import { has, keyOf, machineOf } from './model.js';
 import { note } from './widgets.js';
 
-const SAMPLE_INTERVAL = 10_000, MAX_HISTORIES = 200, MAX_FETCHES = 2;
+const SAMPLE_INTERVAL = 10_000,
+  MAX_HISTORIES = 200,
+  MAX_FETCHES = 2;
 const perSecond = format => value => `${format(value)}/s`;
 const CHARTS = [
   ['cpu', 'CPU', percent],
@@ -16,9 +18,15 @@ const CHARTS = [
   ['requests', 'Requests', perSecond(number)],
   ['connections', 'Connections', perSecond(number)],
 ];
-const RANGES = [[900, '15 min'], [3600, '1 h'], [21600, '6 h']];
+const RANGES = [
+  [900, '15 min'],
+  [3600, '1 h'],
+  [21600, '6 h'],
+];
 const histories = new Map();
-let fetches = 0, chartSeconds = 900, pointedAt = null;
+let fetches = 0,
+  chartSeconds = 900,
+  pointedAt = null;
 
 /** What is known now; a newer history follows with a redraw. */
 function historyOf(machine, query) {
@@ -33,18 +41,21 @@ function historyOf(machine, query) {
     histories.set(path, entry);
     if (histories.size > MAX_HISTORIES) histories.delete(histories.keys().next().value);
     fetches++;
-    getJson(path, AbortSignal.timeout(SAMPLE_INTERVAL / 2)).catch(() => null).then(history => {
-      entry.history = history;
-      fetches--;
-      redraw();
-    });
+    getJson(path, AbortSignal.timeout(SAMPLE_INTERVAL / 2))
+      .catch(() => null)
+      .then(history => {
+        entry.history = history;
+        fetches--;
+        redraw();
+      });
   }
   return entry.history ?? {};
 }
 
 /** A row's series. CPU is a share of all cores for a machine, else of one. */
 function seriesOf(row, query) {
-  const history = historyOf(machineOf(row), query), isMachine = row.kind === 'machine';
+  const history = historyOf(machineOf(row), query),
+    isMachine = row.kind === 'machine';
   const series = history.series?.find(it => it.kind === row.kind && (isMachine || it.name === row.name)) ?? {};
   const totals = isMachine ? { memory: history.memoryTotal, disk: history.diskTotal } : {};
   const cpu = isMachine ? series.cpu?.map(cores => cores && cores / history.cpus) : series.cpu;
@@ -55,7 +66,7 @@ const latest = points => points?.slice(-3).findLast(point => point != null);
 
 /** The present value for a unit or container that runs. */
 export const usageOf = (row, metric) =>
-  (row.health === 'ok' || row.state === 'unhealthy' ? latest(seriesOf(row, 'seconds=30')[metric]) : null);
+  row.health === 'ok' || row.state === 'unhealthy' ? latest(seriesOf(row, 'seconds=30')[metric]) : null;
 
 export function usageText(row, metric) {
   const value = usageOf(row, metric);
@@ -66,16 +77,22 @@ export function gauge(machine, metric) {
   const series = seriesOf(machine, 'kind=machine&seconds=30');
   const share = latest(series[metric]) / (series.totals[metric] ?? 1);
   if (has(machine, 'absent') || !isFinite(share)) return h('span.muted', '–');
-  const bar = h('svg', { viewBox: '0 0 1 1', preserveAspectRatio: 'none', 'aria-hidden': true }, h('path', { d: `M0 0H${share}V1H0` }));
+  const bar = h(
+    'svg',
+    { viewBox: '0 0 1 1', preserveAspectRatio: 'none', 'aria-hidden': true },
+    h('path', { d: `M0 0H${share}V1H0` }),
+  );
   return h(share >= 0.9 ? 'span.gauge.high' : 'span.gauge', bar, percent(share));
 }
 
 /** Lines and the areas below them, with gaps where there is no sample. */
 function plot(points, top) {
-  let line = '', area = '';
+  let line = '',
+    area = '';
   points.forEach((point, x) => {
     if (point == null) return;
-    const y = (100 - (95 * point) / top).toFixed(1), begins = points[x - 1] == null;
+    const y = (100 - (95 * point) / top).toFixed(1),
+      begins = points[x - 1] == null;
     line += begins ? `M${x} ${y}h0` : `L${x} ${y}`;
     area += `${begins ? `M${x} 100` : ''}L${x} ${y}${points[x + 1] == null ? 'V100' : ''}`;
   });
@@ -85,23 +102,39 @@ function plot(points, top) {
     pointedAt = share;
     redraw();
   };
-  return h('svg', {
-    viewBox: `0 0 ${last} 100`, preserveAspectRatio: 'none', 'aria-hidden': true,
-    onpointermove: event => pointAt(event.offsetX / event.currentTarget.clientWidth),
-    onpointerleave: () => pointAt(null),
-  }, h('path.area', { d: area }), h('path.line', { d: line }), cursor);
+  return h(
+    'svg',
+    {
+      viewBox: `0 0 ${last} 100`,
+      preserveAspectRatio: 'none',
+      'aria-hidden': true,
+      onpointermove: event => pointAt(event.offsetX / event.currentTarget.clientWidth),
+      onpointerleave: () => pointAt(null),
+    },
+    h('path.area', { d: area }),
+    h('path.line', { d: line }),
+    cursor,
+  );
 }
 
 const sampleTime = ({ start, skipped, step }, index) => clock((start + (skipped + index) * step) * 1000);
 
 function chart(series, [metric, title, format], isLive) {
-  const points = series[metric].slice(series.skipped), total = series.totals[metric], peak = Math.max(...points);
+  const points = series[metric].slice(series.skipped),
+    total = series.totals[metric],
+    peak = Math.max(...points);
   const index = Math.round((pointedAt ?? 1) * (points.length - 1));
   const value = pointedAt == null ? latest(points) : points[index];
-  const remark = pointedAt == null && isLive
-    ? `peak ${format(peak)}${total ? ` of ${format(total)}` : ''}`
-    : `at ${sampleTime(series, index)}`;
-  return h('figure', h('figcaption', title, h('b', value == null ? '–' : format(value))), plot(points, total || peak * 1.2 || 1), h('small', remark));
+  const remark =
+    pointedAt == null && isLive
+      ? `peak ${format(peak)}${total ? ` of ${format(total)}` : ''}`
+      : `at ${sampleTime(series, index)}`;
+  return h(
+    'figure',
+    h('figcaption', title, h('b', value == null ? '–' : format(value))),
+    plot(points, total || peak * 1.2 || 1),
+    h('small', remark),
+  );
 }
 
 export function charts(row) {
@@ -111,16 +144,25 @@ export function charts(row) {
   const kinds = CHARTS.filter(([metric]) => series[metric]);
   series.skipped = Math.min(...kinds.map(([metric]) => series[metric].findIndex(point => point != null)));
   const figures = kinds.map(kind => chart(series, kind, isLive));
-  const range = ([seconds, label]) => h('button.quiet', {
-    'aria-pressed': `${seconds === chartSeconds}`,
-    onclick() {
-      chartSeconds = seconds;
-      redraw();
-    },
-  }, label);
+  const range = ([seconds, label]) =>
+    h(
+      'button.quiet',
+      {
+        'aria-pressed': `${seconds === chartSeconds}`,
+        onclick() {
+          chartSeconds = seconds;
+          redraw();
+        },
+      },
+      label,
+    );
   const since = kinds.length > 0 && h('small', ` since ${sampleTime(series, 0)}`);
   const title = row.on.length > 1 ? `History on ${machineOf(row).name}` : 'History';
-  return h('section',
+  return h(
+    'section',
     h('div.heading', h('h3', title, since), RANGES.map(range)),
-    figures.length ? h('div.charts', figures) : note(isLive ? 'No samples in this period.' : 'The history is on the machine, which does not answer.'));
+    figures.length
+      ? h('div.charts', figures)
+      : note(isLive ? 'No samples in this period.' : 'The history is on the machine, which does not answer.'),
+  );
 }

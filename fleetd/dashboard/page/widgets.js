@@ -1,6 +1,6 @@
 // The small pieces that views share.
 import { byId, h } from './dom.js';
-import { clock, duration, plural } from './format.js';
+import { clock, duration, plural, sentence, shortName } from './format.js';
 import { machineOf, serverTime } from './model.js';
 import { linkToPanel } from './route.js';
 
@@ -9,9 +9,14 @@ export function badge({ health, state }) {
   return h(`span.state.${health}`, health === 'stale' && state !== 'unknown' ? `was ${state}` : state);
 }
 
-export const nameLink = row => h('a.name', { href: linkToPanel(row.id), title: row.name }, h('bdi', row.name));
-export const age = ({ since }) => since && h('span.muted', { title: clock(since) }, duration(serverTime() - since));
-export const prose = (text = '') => text.split('`').map((part, index) => (index % 2 ? h('code', part) : part));
+export const nameLink = row =>
+  h('a.name', { href: linkToPanel(row.id), title: row.name }, h('bdi', shortName(row)));
+export const age = ({ since }) =>
+  since && h('span.muted', { title: clock(since) }, duration(serverTime() - since));
+export const prose = (text = '') =>
+  sentence(text)
+    .split('`')
+    .map((part, index) => (index % 2 ? h('code', part) : part));
 export const note = text => h('p.note', prose(text));
 export const section = (title, ...content) => h('section', h('h3', title), content);
 
@@ -28,7 +33,8 @@ export const explanation = row => [
 ];
 
 /** The result of a resource: its value, or why there is none. */
-export const whenLoaded = ({ value, error }, render) => (value == null ? note(error ?? 'Loading…') : render(value));
+export const whenLoaded = ({ value, error }, render) =>
+  value == null ? note(error ?? 'Loading…') : render(value);
 
 export function commandLine(text) {
   const copy = async ({ target }) => {
@@ -36,12 +42,20 @@ export function commandLine(text) {
     await navigator.clipboard?.writeText(text);
     target.textContent = 'Copied';
   };
-  return h('div.command', h('code', text), h('button.quiet', { onclick: copy, 'aria-label': `Copy ${text}` }, 'Copy'));
+  return h(
+    'div.command',
+    h('code', text),
+    h('button.quiet', { onclick: copy, 'aria-label': `Copy ${text}` }, 'Copy'),
+  );
 }
 
 export function showDialog(title, content, confirmButton) {
   const dialog = byId('dialog');
   const close = h('button', { onclick: () => dialog.close(), autofocus: '' }, confirmButton ? 'Cancel' : 'Close');
-  dialog.replaceChildren(h('h2', { id: 'question' }, title), h('div', content), h('div.buttons', close, confirmButton));
+  dialog.replaceChildren(
+    h('h2', { id: 'question' }, title),
+    h('div', content),
+    h('div.buttons', close, confirmButton),
+  );
   dialog.showModal();
 }

@@ -1,6 +1,6 @@
 //! The files of the page. Its modules are served as one script, and its style sheets as one, without a build step.
 //!
-//! So a module imports on single lines, never renames an import, and shares no top-level name with another.
+//! So a module begins with its imports, renames none, and shares no top-level name with another.
 //! A debug build reads the files from the directory in `DASHBOARD_PAGE`, if that is set, at each request.
 
 use std::io::Read as _;
@@ -61,11 +61,17 @@ impl Asset {
         for (name, embedded) in self.sources {
             let edited =
                 directory.as_ref().and_then(|it| std::fs::read_to_string(Path::new(it).join(name)).ok());
-            let lines = edited.as_deref().unwrap_or(embedded).split_inclusive('\n');
-            text.extend(lines.filter(|line| !line.starts_with("import ")));
+            text.push_str(after_imports(edited.as_deref().unwrap_or(embedded)));
         }
         text
     }
+}
+
+fn after_imports(source: &str) -> &str {
+    source
+        .rsplit_once("\nimport ")
+        .and_then(|(_, rest)| rest.split_once(';'))
+        .map_or(source, |(_, rest)| rest)
 }
 
 /// The file at a path relative to the page, if there is one.

@@ -58,6 +58,10 @@ fn services(swarm: &Swarm) -> Vec<Row> {
                     .map(|it| it.to_string())
                     .unwrap_or_default(),
             )
+            .fact(
+                "Constraints",
+                spec.task_template.placement.as_ref().map(|it| it.constraints.join(", ")).unwrap_or_default(),
+            )
             .fact("Ports", ports.collect::<Vec<_>>().join(", "))
     };
     swarm.services.iter().map(row).collect()

@@ -1,0 +1,16 @@
+//! Drives Debian's headless Chromium over its DevTools pipe, inside the network of a test node.
+//!
+//! Build the programs first: `cargo build --workspace`.
+//!
+//! | variable | effect |
+//! | --- | --- |
+//! | `SCREENSHOTS=DIR` | keeps the screenshots there; those of the manual are in `docs/images` |
+//! | `AXE=FILE` | also audits each view with this `axe.min.js` |
+//! | `DASHBOARD_PAGE=DIR` | serves the page from there, so that a change needs no build |
+//! | `CHURN=n` | rounds of 1,000 changes before the heap is measured |
+
+mod browser;
+mod tab;
+
+pub use browser::Browser;
+pub use tab::Tab;

@@ -1,0 +1,89 @@
+//! `rmachine dashboard` for a machine without a cluster: who is admitted, logs, tabs, a lost server.
+
+use dashboard_tests::{Browser, Tab};
+use serde_json::json;
+
+use crate::site::Site;
+
+#[test]
+fn only_the_holder_of_the_link_is_admitted() {
+    let Some(site) = Site::new(1) else { return };
+    site.run(r#"printf '#!/bin/sh\necho "$1" >opened' >browser; chmod +x browser"#);
+    let link = site.run("BROWSER=./browser setsid -f rmachine dashboard >>log 2>&1; until grep -s http opened; do sleep 0.05; done");
+    let (base, token) = link.split_once('#').unwrap();
+    let status = |flags: &str, path: &str| {
+        site.run(&format!("curl -s -o body -w '%{{http_code}}' {flags} '{base}{path}'"))
+    };
+    let bearer = |secret: &str| format!("-H 'Authorization: Bearer {secret}'");
+    let sign_in = format!("-X POST {}", bearer(token));
+    assert_eq!(status("", "api/rows"), "401");
+    assert_eq!(status("-X POST", "api/session"), "401");
+    assert_eq!(status(&format!("{sign_in} -H 'Host: 127.0.0.1.example'"), "api/session"), "403");
+    assert_eq!(status(&format!("{sign_in} -H 'Origin: http://127.0.0.1:1'"), "api/session"), "403");
+    assert_eq!(status(&sign_in, "api/session"), "200");
+    let session = bearer(site.run("cat body").trim_matches('"'));
+    assert_eq!(status(&sign_in, "api/session"), "401", "the token works once");
+
+    let container = format!("api/engine/node1/containers/{}", site.run("docker create busybox"));
+    assert_eq!(status(&session, &format!("{container}/json")), "200");
+    assert_eq!(status(&session, &format!("{container}/export")), "403");
+    for (method, path) in
+        [("POST", &*format!("{container}/start")), ("PUT", "fleet/v1/units/a"), ("DELETE", "api/key")]
+    {
+        assert_eq!(status(&format!("-X {method} {session}"), path), "403");
+        assert!(site.run("cat body").contains("--write"));
+    }
+    assert!(site.run("! rmachine dashboard --cluster other 2>&1").contains("no cluster `other`"));
+}
+
+#[test]
+fn a_machine_without_a_cluster_is_shown() {
+    let Some(site) = Site::new(1) else { return };
+    let (link, browser) = (site.dashboard(""), Browser::start(&site.nodes[0]));
+    let base = link.split('#').next().unwrap();
+    browser.open(base).sees("#banner", "Open the last link");
+    let tab = browser.open(&link);
+    tab.sees_problems(0);
+    tab.sees("tr", "node1.*(running|low on disk)");
+    let requests = "performance.getEntriesByType('resource').map(it => it.name)";
+    assert_eq!(tab.eval(&format!("{requests}.filter(url => !url.startsWith({base:?}))")), json!([]));
+
+    site.run("docker run -d --name job busybox sh -c 'echo \"<script>alert(1)</script>\" >&2; exit 3'");
+    tab.sees(".problems li", "job.*node1.*exited with code 3");
+    tab.click(".problems a", "Log");
+    tab.sees(".log", r"^<script>alert\(1\)</script>$");
+    tab.sees_no("button", "Start");
+    site.run("docker rm job");
+    tab.sees("#panel", "no longer exists.*job.*removed");
+    a_long_log_can_be_paused(&site, &tab);
+
+    for _ in 0..7 {
+        browser.open(base).sees("tr", "node1");
+    }
+    tab.call("Page.bringToFront", json!({}));
+    site.write("store/machines/damaged/config.json", "{");
+    tab.sees(".problems li", "damaged.*config.json");
+    site.nodes[0].kill("rmachine");
+    tab.sees("#banner", r"Connection lost.*\d\d:\d\d:\d\d");
+    tab.sees("tr", "node1");
+    tab.audit();
+}
+
+fn a_long_log_can_be_paused(site: &Site, tab: &Tab<'_>) {
+    site.run(
+        "docker run -d --name loud busybox sh -c 'mkfifo go; echo ready; cat go; seq 100000; sleep 999'",
+    );
+    tab.fill("#find", "loud");
+    tab.click("a.name", "loud");
+    tab.click("#panel a", "Log");
+    tab.sees(".log", "ready");
+    tab.click("button", "Pause");
+    site.run("docker exec loud sh -c ': >go'");
+    tab.sees("#panel small", "100,000 new lines");
+    tab.sees(".log", "^ready$");
+    tab.click("button", "Resume");
+    tab.sees(".log", "99999\n100000$");
+    tab.fill("#panel input", "95123");
+    tab.sees(".log", "^95123$");
+    tab.click("#views a", "Overview");
+}
