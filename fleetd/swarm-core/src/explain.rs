@@ -82,7 +82,12 @@ impl<'a> Report<'a> {
             self.candidates.iter().filter(|(machine, _)| only.is_none_or(|only| only == **machine));
         let mut lines: Vec<_> = candidates
             .filter_map(|(machine, candidate)| {
-                Some(format!("{prefix}{} {}", self.host(machine), candidate.obstacle(request)?))
+                let obstacle = if self.lacks_engine(machine) {
+                    "has an engine that does not answer".to_owned()
+                } else {
+                    candidate.obstacle(request)?.to_string()
+                };
+                Some(format!("{prefix}{} {obstacle}", self.host(machine)))
             })
             .collect();
         lines.sort();
@@ -94,6 +99,9 @@ impl<'a> Report<'a> {
         let place = match &task.machine {
             Some(machine) if self.state.is_down(machine) => {
                 format!(" on {}, which is down", self.host(machine))
+            }
+            Some(machine) if self.lacks_engine(machine) => {
+                format!(" on {}, whose engine does not answer", self.host(machine))
             }
             Some(machine) => format!(" on {}", self.host(machine)),
             None => String::new(),
@@ -119,6 +127,10 @@ impl<'a> Report<'a> {
             TaskState::Remove => Some("is being removed".to_owned()),
             _ => None,
         }
+    }
+
+    fn lacks_engine(&self, machine: &str) -> bool {
+        self.state.presences.get(machine).is_some_and(|presence| presence.engine_down)
     }
 
     fn host(&self, machine: &str) -> String {

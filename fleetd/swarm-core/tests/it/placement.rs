@@ -44,6 +44,17 @@ fn each_machine_has_its_reason_and_units_count() {
 }
 
 #[test]
+fn an_engine_that_is_down_is_given_as_the_reason() {
+    let mut world = World::new(1);
+    let mut presence = world.state.presences["m0"].clone();
+    presence.engine_down = true;
+    world.write([Change::Presence("m0".into(), Some(presence))]);
+    world.create("web", &[replicas(1)]);
+    world.run(1);
+    assert_eq!(world.why("web")[2], "  m0 has an engine that does not answer");
+}
+
+#[test]
 fn generic_resources_are_handed_out_once() {
     let mut world = World::new(1);
     let mut presence = world.state.presences["m0"].clone();
