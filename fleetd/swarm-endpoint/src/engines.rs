@@ -17,6 +17,8 @@ use crate::{BoxFuture, Claim, Cluster, Result, Settings, lock};
 /// How long a request waits for the store or the discovery service before it goes on without.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(3);
 const SLOW_CLUSTER_TIMEOUT: Duration = Duration::from_secs(12);
+/// While a machine is down, and the quorum may be lost with it.
+const DEGRADED_CLUSTER_TIMEOUT: Duration = Duration::from_secs(1);
 const MEMBERS_MAX_AGE: Duration = Duration::from_secs(1);
 
 /// What each engine answered.
@@ -98,7 +100,7 @@ impl Engines {
     /// Does the work while no other endpoint gives out this container name.
     pub(crate) async fn with_name<T>(&self, name: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
         // While all machines answer, a silent store is only slow, and worth waiting for.
-        let all_answer = self.known().iter().all(|engine| engine.is_up());
+        let all_answer = self.all_answer();
         let limit = if all_answer { SLOW_CLUSTER_TIMEOUT } else { CLUSTER_TIMEOUT };
         if name.is_empty() || !all_answer && self.is_recovering() {
             return work.await;
@@ -119,6 +121,10 @@ impl Engines {
         }
     }
 
+    fn all_answer(&self) -> bool {
+        self.known().iter().all(|engine| engine.is_up())
+    }
+
     fn is_recovering(&self) -> bool {
         lock(&self.recovery).as_ref().is_some_and(|task| !task.is_finished())
     }
@@ -127,7 +133,8 @@ impl Engines {
         if self.is_recovering() {
             return;
         }
-        let outcome = timeout(CLUSTER_TIMEOUT, self.cluster.refresh()).await;
+        let limit = if self.all_answer() { CLUSTER_TIMEOUT } else { DEGRADED_CLUSTER_TIMEOUT };
+        let outcome = timeout(limit, self.cluster.refresh()).await;
         let Err(error) = outcome.unwrap_or_else(|_| Err("timed out".to_owned())) else { return };
         tracing::warn!(%error, "could not read the list of machines; using the last one");
         let cluster = Arc::clone(&self.cluster);

@@ -39,6 +39,7 @@ fn docker_acts_on_all_machines() {
     containers(&client);
     placement(&client);
     images(&client, &worker);
+    registry(&client, &worker);
     volumes_and_networks(&client);
     rights(&manager, &worker);
 }
@@ -96,6 +97,26 @@ fn images(client: &Client<'_>, worker: &Node) {
     assert_eq!(client.must("docker run --rm app"), "three");
     client.must("docker rmi app");
     worker.fails("docker image inspect app");
+}
+
+/// Each node has a registry on its own loopback, which needs no TLS; both serve one directory.
+fn registry(client: &Client<'_>, worker: &Node) {
+    const IMAGE: &str = "127.0.0.1:5000/base";
+    if installed("docker-registry").is_none() {
+        return must_run::skip("no docker-registry in PATH");
+    }
+    let storage = format!("{{filesystem: {{rootdirectory: {}/registry}}}}", worker.dir().display());
+    for node in [client.node, worker] {
+        let config = format!("version: 0.1\nstorage: {storage}\nhttp: {{addr: '127.0.0.1:5000'}}\n");
+        std::fs::write(node.dir().join("registry.yml"), config).unwrap();
+        node.must("setsid -f docker-registry serve registry.yml > /dev/null 2>&1");
+        node.wait_for("curl -s 127.0.0.1:5000/v2/", "{}");
+    }
+    client.must(&format!("docker tag busybox {IMAGE}; docker push {IMAGE}; docker rmi {IMAGE}"));
+    let progress = client.must(&format!("docker run --rm {IMAGE} true 2>&1"));
+    assert!(progress.contains("node1: Status: ") && progress.contains("node2: Status: "), "{progress}");
+    worker.must(&format!("docker rmi {IMAGE}"));
+    client.must(&format!("docker run --rm -e constraint:node==node2 {IMAGE} true"));
 }
 
 fn volumes_and_networks(client: &Client<'_>) {
