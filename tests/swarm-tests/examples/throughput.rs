@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use swarm_tests::{Lab, Node, inside};
 
-const ROUND: Duration = Duration::from_millis(200);
+const ROUND: Duration = Duration::from_millis(100);
 const BUFFER: usize = 128 << 10;
 
 /// A client's network namespace, the address it connects to, and the listener that it reaches there.
@@ -18,7 +18,7 @@ type Route<'a> = (&'a File, String, &'a TcpListener);
 
 fn main() -> io::Result<()> {
     let rounds =
-        std::env::args().nth(1).map_or(Some(15), |text| text.parse().ok().filter(|rounds| *rounds > 0));
+        std::env::args().nth(1).map_or(Some(61), |text| text.parse().ok().filter(|rounds| *rounds > 0));
     let rounds: usize = rounds.ok_or_else(|| io::Error::other("ROUNDS must be a positive number"))?;
     let lab = Lab::new().ok_or_else(|| io::Error::other("cannot run a swarm here"))?;
     let [manager, worker] = lab.swarm();
@@ -58,9 +58,11 @@ fn main() -> io::Result<()> {
     println!("{:<28}{:>8}{:>8}{:>7}{:>8}", "median, Gbit/s", "with", "without", "ratio", "target");
     for (name, target, with, without) in comparisons {
         let pairs = (0..rounds).map(|_| Ok((measure(&with)?, measure(&without)?)));
-        let (with, without) = pairs.collect::<io::Result<_>>()?;
+        let (with, without): (Vec<_>, Vec<_>) = pairs.collect::<io::Result<_>>()?;
+        // Neighbouring rounds meet the same load from other programs.
+        let ratio = median(with.iter().zip(&without).map(|(with, without)| with / without).collect());
         let (with, without) = (median(with), median(without));
-        println!("{name:<28}{with:>8.1}{without:>8.1}{:>7.2}{target:>8.2}", with / without);
+        println!("{name:<28}{with:>8.1}{without:>8.1}{ratio:>7.2}{target:>8.2}");
     }
     Ok(())
 }
@@ -69,7 +71,7 @@ fn main() -> io::Result<()> {
 fn measure((network, address, listener): &Route<'_>) -> io::Result<f64> {
     let mut sender = inside(network, || TcpStream::connect(address))?;
     let (mut receiver, _) = listener.accept()?;
-    receiver.set_read_timeout(Some(20 * ROUND))?;
+    receiver.set_read_timeout(Some(100 * ROUND))?;
     let mut buffer = vec![1; BUFFER];
     let data = buffer.clone();
     // Ends when the receiver is dropped.
