@@ -43,7 +43,9 @@ fn boot() -> Result<Infallible, Box<dyn Error>> {
     let _ = device.read_nothing_ahead();
     let new = Path::new("/newroot");
     let flags = MsFlags::MS_RDONLY | MsFlags::MS_NODEV;
-    mounts::mount_at(Some(&device.path), new, Some("squashfs"), flags, None)?;
+    mounts::mount_at(Some(&device.path), new, Some("squashfs"), flags, None).map_err(|error| {
+        format!("the root filesystem is damaged ({}); install or fetch the release again", error.source)
+    })?;
     drop(device);
     mount(None::<&str>, "/", None::<&str>, MsFlags::MS_PRIVATE | MsFlags::MS_REC, None::<&str>)?;
     root::switch_root(new).map_err(|error| format!("cannot move to the read-only root: {error}"))?;
