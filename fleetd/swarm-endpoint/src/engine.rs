@@ -7,7 +7,7 @@ use std::time::Duration;
 use engine_api::ApiVersion;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use swarm_api::{ApiError, Labels};
+use swarm_api::{ApiError, Labels, NodeRole};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -109,6 +109,10 @@ impl Engine {
     pub(crate) fn is_called(&self, name: &str) -> bool {
         let info = lock(&self.info);
         !name.is_empty() && (info.name == name || info.id == name)
+    }
+
+    pub(crate) fn is_manager(&self) -> bool {
+        lock(&self.member).spec.role == NodeRole::Manager
     }
 
     pub(crate) fn is_up(&self) -> bool {

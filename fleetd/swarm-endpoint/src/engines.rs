@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use serde_json::Value;
-use swarm_api::{ApiError, NodeRole};
+use swarm_api::ApiError;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -80,8 +80,7 @@ impl Engines {
 
     /// The engine for requests that concern no particular machine. Never a worker's: they may carry secrets.
     pub(crate) async fn primary(&self) -> Result<Arc<Engine>> {
-        let managers =
-            self.up().await?.into_iter().filter(|it| lock(&it.member).spec.role == NodeRole::Manager);
+        let managers = self.up().await?.into_iter().filter(|it| it.is_manager());
         let best = managers.min_by_key(|engine| {
             let is_local = lock(&engine.member).is_local;
             (!is_local, !lock(&engine.info).swarm.control_available)

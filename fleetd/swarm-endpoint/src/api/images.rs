@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use swarm_api::{ApiError, NodeRole, Timestamp};
+use swarm_api::{ApiError, Timestamp};
 
 use super::{Call, split_action, survey};
 use crate::client::{Request, fields, objects, text};
@@ -40,8 +40,7 @@ pub(super) async fn find(engines: &Engines, name: &str) -> Result<Answers<Image>
 
 /// A worker can claim to have any image. Its word outweighs a manager's only for what a user built on it.
 fn is_trusted(engine: &Engine, image: &str) -> bool {
-    let is_manager = lock(&engine.member).spec.role == NodeRole::Manager;
-    is_manager || lock(&engine.inventory).built.contains(repository(image))
+    engine.is_manager() || lock(&engine.inventory).built.contains(repository(image))
 }
 
 pub(super) fn note_built(engine: &Engine, image: &str) {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use http::{Method, StatusCode};
 use serde::Deserialize;
@@ -12,10 +13,14 @@ use super::call::field;
 use super::{Call, split_action, survey};
 use crate::client::{Request, objects, text};
 use crate::engine::Engine;
-use crate::engines::{Answers, Engines, query_all};
+use crate::engines::{Answers, Engines, each, successes};
 use crate::inventory::ambiguous;
 use crate::schedule::{self, Needs};
 use crate::{Result, lock};
+
+/// For managers to learn that a removed container has released its address.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(15);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -40,10 +45,15 @@ pub(super) fn spans_machines(network: &Value) -> bool {
 pub(super) async fn find(engines: &Engines, name: &str, template: &Request) -> Result<Answers<Value>> {
     let (scope, name) = engines.scope(name).await?;
     let request = Request { method: Method::GET, path: format!("/networks/{name}"), ..template.clone() };
-    let mut found = query_all(&scope, &request).await?;
-    found.sort_by_cached_key(|(engine, it)| {
-        std::cmp::Reverse((spans_machines(it), lock(&engine.member).spec.role))
-    });
+    let request = &request;
+    let mut answers = each(&scope, |engine| async move { engine.query(request).await }).await;
+    let is_overlay = |answer: &Result<Value>| answer.as_ref().is_ok_and(spans_machines);
+    // An overlay lingers on a worker for a moment after its removal.
+    if scope.len() > 1 && !answers.iter().any(|(engine, answer)| engine.is_manager() && is_overlay(answer)) {
+        answers.retain(|(_, answer)| !is_overlay(answer));
+    }
+    let mut found = successes(answers)?;
+    found.sort_by_cached_key(|(engine, it)| (!spans_machines(it), !engine.is_manager()));
     Ok(found)
 }
 
@@ -63,11 +73,14 @@ async fn resolve(engines: &Engines, name: &str, template: &Request) -> Result<(A
 
 pub(super) async fn list(mut call: Call<'_>) -> Result {
     let (mut networks, mut overlays) = (Vec::new(), BTreeSet::new());
-    for (engine, list) in call.gather_selected().await? {
+    let answers = call.gather_selected().await?;
+    let has_manager = answers.iter().any(|(engine, _)| engine.is_manager());
+    for (engine, list) in answers {
         for mut network in objects(list) {
             if !spans_machines(&network) {
                 network["Name"] = format!("{}/{}", engine.name(), text(&network, "Name")).into();
-            } else if !overlays.insert(text(&network, "Id").to_owned()) {
+            } else if has_manager && !engine.is_manager() || !overlays.insert(text(&network, "Id").to_owned())
+            {
                 continue;
             }
             networks.push(network);
@@ -82,13 +95,20 @@ pub(super) async fn inspect(mut call: Call<'_>, name: &str) -> Result {
 }
 
 pub(super) async fn remove(mut call: Call<'_>, name: &str) -> Result {
-    let (mut engine, network) = resolve(call.engines, name, &call.request).await?;
+    let (engine, network) = resolve(call.engines, name, &call.request).await?;
     call.request.path = format!("/networks/{}", text(&network, "Id"));
-    // Among listed engines, only their own description shows which are managers.
-    if spans_machines(&network) && lock(&engine.member).spec.role == swarm_api::NodeRole::Manager {
-        engine = call.engines.primary().await?;
+    if !spans_machines(&network) || !engine.is_manager() {
+        return call.forward(&engine).await;
     }
-    call.forward(&engine).await
+    let (primary, deadline) = (call.engines.primary().await?, Instant::now() + RELEASE_TIMEOUT);
+    let is_empty = network["Containers"].as_object().is_none_or(serde_json::Map::is_empty);
+    while let Err(error) = primary.query(&call.request).await {
+        if !is_empty || !error.message.contains("in use by task") || Instant::now() > deadline {
+            return Err(error);
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+    call.reply(StatusCode::NO_CONTENT, ()).await
 }
 
 pub(super) async fn create(mut call: Call<'_>) -> Result {
