@@ -6,6 +6,7 @@ use kv_client::{Client, Config, Txn, compare, op};
 use machine_core::ports::{ENGINE_PORT, FLEET_PORT, KV_PORT};
 use machine_types::{MachineName, State, SwarmOptions};
 
+use crate::cluster::authority::reach_manager;
 use crate::commands::config::{self, Reach};
 use crate::commands::ssh::runtime;
 use crate::context::Context;
@@ -39,12 +40,7 @@ fn cluster_of(context: &Context, machine: &Machine) -> Option<machine_core::clus
 /// What a client needs for the endpoint of this machine or cluster, after a check that it answers.
 pub(crate) fn reach(context: &Context, name: &MachineName) -> Result<Reach, Failure> {
     let machine = match Machine::load(context, name) {
-        Err(_) if cluster::find(context, name)?.is_some() => {
-            running(context, name)?.into_iter().next().ok_or_else(|| {
-                Failure::new(format!("no machine of cluster `{name}` runs"))
-                    .hint(format!("start them with `rmachine cluster start {name}`"))
-            })?
-        }
+        Err(_) if cluster::find(context, name)?.is_some() => any_manager(context, name)?,
         machine => machine?,
     };
     let name = &machine.record.name;
@@ -59,7 +55,11 @@ pub(crate) fn reach(context: &Context, name: &MachineName) -> Result<Reach, Fail
         return config::reach_at(context, &machine, url);
     };
     let keys = context.store.cluster(&cluster.name);
-    engine::get(&url, &keys, "/_ping", PING_TIMEOUT).map_err(|failure| {
+    let ping = || engine::get(&url, &keys, "/_ping", PING_TIMEOUT);
+    // Reaching a manager also copies an authority that was rotated.
+    let answer =
+        ping().or_else(|failure| reach_manager(context, &cluster.name).map_or(Err(failure), |_| ping()));
+    answer.map_err(|failure| {
         let hint = if failure.message.ends_with("404") {
             format!("`{name}` runs an earlier release: `rmachine upgrade` the machines of the cluster")
         } else {
@@ -74,6 +74,14 @@ pub(crate) fn reach(context: &Context, name: &MachineName) -> Result<Reach, Fail
         }
     }
     Ok(Reach { url, keys: keys.display().to_string(), address: machine.driver.address().unwrap_or_default() })
+}
+
+fn any_manager(context: &Context, cluster: &MachineName) -> Result<Machine, Failure> {
+    let name = reach_manager(context, cluster).ok_or_else(|| {
+        Failure::new(format!("no manager of cluster `{cluster}` answers"))
+            .hint(format!("start them with `rmachine cluster start {cluster}`"))
+    })?;
+    Machine::load(context, &name)
 }
 
 fn running(context: &Context, cluster: &MachineName) -> Result<Vec<Machine>, Failure> {
