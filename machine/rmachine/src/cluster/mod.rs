@@ -1,6 +1,7 @@
 //! What the store keeps of a cluster, and how to ask its members. Which machine gets what is decided
 //! by `machine_core::cluster`.
 
+pub(crate) mod authority;
 pub(crate) mod backup;
 pub(crate) mod daemons;
 pub(crate) mod detached;

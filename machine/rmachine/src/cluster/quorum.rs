@@ -23,6 +23,8 @@ pub(crate) struct Observation {
     /// As the most advanced member knows them; empty when none answers.
     pub(crate) members: Vec<KvMember>,
     pub(crate) statuses: BTreeMap<MachineName, KvStatus>,
+    /// Members that the workstation has no way to query. They count as serving while the store has a leader.
+    pub(crate) unobserved: Vec<u64>,
 }
 
 impl Observation {
@@ -31,14 +33,21 @@ impl Observation {
     pub(crate) fn leader(&self) -> Option<u64> {
         let is_voter = |id| self.members.iter().any(|member| member.id == id && !member.is_learner);
         let votes = |id| self.statuses.values().filter(|it| it.leader == id && is_voter(it.id)).count();
-        let claims = self.statuses.values().filter(|status| status.leader == status.id);
-        claims.map(|status| status.id).find(|id| votes(*id) >= self.quorum.needed())
+        let claims =
+            self.statuses.values().filter(|it| it.leader == it.id || self.unobserved.contains(&it.leader));
+        claims
+            .map(|status| status.leader)
+            .find(|id| votes(*id) + self.unobserved.len() >= self.quorum.needed())
     }
 }
 
 /// Queries all members of a cluster at once. Works without a majority, and does not wait for machines that are off.
 pub(crate) fn observe(context: &Context, kept: &Cluster) -> Result<Observation, Failure> {
-    observe_through(&Kv::of(context, &kept.name)?, kept)
+    let observation = observe_through(&Kv::of(context, &kept.name)?, kept)?;
+    if observation.statuses.is_empty() && super::authority::reach_manager(context, &kept.name).is_some() {
+        return observe_through(&Kv::of(context, &kept.name)?, kept);
+    }
+    Ok(observation)
 }
 
 /// As [`observe`], with the machines of this client only.
@@ -46,7 +55,10 @@ pub(crate) fn observe_through(kv: &Kv, kept: &Cluster) -> Result<Observation, Fa
     let statuses = kv.statuses();
     let newest = statuses.iter().max_by_key(|(_, status)| status.revision).map(|(name, _)| name);
     let members = newest.map(|name| kv.members_seen_by(name)).transpose()?.unwrap_or_default();
-    let serves = |id: u64| statuses.values().any(|status| status.id == id);
+    let has_leader = statuses.values().any(|status| status.leader != 0);
+    let unobserved: Vec<u64> = members.iter().filter(|it| is_unobserved(kept, it)).map(|it| it.id).collect();
+    let serves =
+        |id: u64| statuses.values().any(|status| status.id == id) || has_leader && unobserved.contains(&id);
     let voters = if members.is_empty() {
         // No member answers: the record is all there is.
         let voting = kept.members.iter().filter(|(_, member)| member.complete && !member.worker);
@@ -55,7 +67,15 @@ pub(crate) fn observe_through(kv: &Kv, kept: &Cluster) -> Result<Observation, Fa
         let voting = members.iter().filter(|member| !member.is_learner);
         voting.map(|member| Voter { machine: machine_of(kept, member), serves: serves(member.id) }).collect()
     };
-    Ok(Observation { quorum: Quorum { cluster: kept.name.clone(), voters }, members, statuses })
+    Ok(Observation { quorum: Quorum { cluster: kept.name.clone(), voters }, members, statuses, unobserved })
+}
+
+/// A bare machine that was promoted, or a host that `docker swarm join` made a manager and that has one port for all.
+fn is_unobserved(kept: &Cluster, member: &KvMember) -> bool {
+    match machine_of(kept, member) {
+        Some(machine) => kept.members[&machine].worker,
+        None => !member.name.is_empty() && !member.peer_urls.iter().any(|url| url.ends_with(":2380")),
+    }
 }
 
 /// The machine that a member of the store runs on, if it is still in the cluster.
@@ -172,6 +192,13 @@ fn by_cluster(
 
 /// Waits until a machine that was away takes part in its store again.
 fn serves_again(context: &Context, cluster: &MachineName, name: &MachineName) -> Result<(), Failure> {
+    let kept = super::load(context, cluster)?;
+    let is_own = |member: &KvMember| machine_of(&kept, member).as_ref() == Some(name);
+    if observe(context, &kept).is_ok_and(|seen| !seen.members.is_empty() && !seen.members.iter().any(is_own))
+    {
+        // It was demoted to a worker.
+        return Ok(());
+    }
     eventually(context, SERVE_LIMIT, || {
         let status = Kv::of(context, cluster)?.status(name)?;
         if status.leader == 0 { Err(Failure::new("it knows no leader")) } else { Ok(()) }

@@ -67,9 +67,14 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
     let probed = liveness::probe(context, &kept);
     let mut kv = Kv::of(context, name)?;
     kv.retain(|machine| !probed.get(machine).is_some_and(|it| it.is_unreachable));
-    let observation = observe_through(&kv, &kept)?;
+    let mut observation = observe_through(&kv, &kept)?;
+    let is_silent = observation.statuses.is_empty() && kv.endpoints().next().is_some();
+    if is_silent && cluster::authority::reach_manager(context, name).is_some() {
+        kv = Kv::of(context, name)?;
+        observation = observe_through(&kv, &kept)?;
+    }
     let leader = observation.leader();
-    let Observation { quorum, members, statuses } = observation;
+    let Observation { quorum, members, statuses, unobserved } = observation;
     // All other machines would hold a request until they have a leader.
     kv.retain(|machine| statuses.get(machine).is_some_and(|status| Some(status.leader) == leader));
     let mut problems = Vec::new();
@@ -109,8 +114,10 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
             if quorum.has_majority() {
                 problems.push(problem);
             }
-        } else if status.is_none() && !members.is_empty() && !member.worker {
+        } else if status.is_none() && vote.is_some() && !member.worker {
             problems.push(format!("the kv of `{machine}` does not answer"));
+        } else if !in_fleet && !fleet.is_null() && vote.is_none() && !member.worker {
+            problems.push(format!("the fleet does not see `{machine}`; if it has left the swarm: `rmachine cluster leave {machine}`"));
         } else if !in_fleet && !fleet.is_null() {
             problems.push(format!("the fleet does not see `{machine}`"));
         }
@@ -139,7 +146,9 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
         problems
             .push(format!("the switch is gone: `rmachine cluster start {name}` plugs its machines in anew"));
     }
-    let unknown = members.iter().filter(|member| machine_of(&kept, member).is_none());
+    let unknown = members
+        .iter()
+        .filter(|member| machine_of(&kept, member).is_none() && !unobserved.contains(&member.id));
     problems.extend(unknown.map(|member| unknown_member(name, member)));
     let alarms = kv.alarms().unwrap_or_default();
     problems.extend(alarms.iter().map(|alarm| format!("alarm {alarm}")));

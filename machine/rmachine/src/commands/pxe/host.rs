@@ -58,6 +58,8 @@ impl ClusterHost {
         let id = known.machine_id();
         let dir = self.context.store.cluster(&self.cluster).join("pxe").join(name.as_str());
         let login = login_keys(&self.context, &dir, &name)?;
+        // The root may have been rotated since the server started.
+        cluster::authority::reach_manager(&self.context, &self.cluster);
         let ca = {
             let _lock = cluster::lock(&self.context, &self.cluster)?;
             keys::cluster_keys(&self.context, &self.cluster)?.0
