@@ -9,6 +9,7 @@ use system_tests::{Config, Workstation, eventually, ran};
 
 const BRIDGE: &str = "ip link add br0 up type bridge; ip address add 10.9.0.1/24 dev br0
     for n in 2 3 4; do ip tuntap add tap$n mode tap; ip link set tap$n master br0 up; done";
+const ON_TAP: &str = "--qemu-memory 512 --qemu-network tap --qemu-network-interface";
 
 #[test]
 fn the_example_driver_passes_the_conformance_suite() -> Result<()> {
@@ -21,16 +22,13 @@ fn the_example_driver_passes_the_conformance_suite() -> Result<()> {
 #[test]
 fn machines_of_three_drivers_form_a_cluster() -> Result<()> {
     let lan = Lan::new(BRIDGE)?;
-    let local = "--qemu-memory 512 --qemu-network tap --qemu-network-interface";
-    lan.create(2, &format!("{local} tap2 --cluster mixed a"))?;
-    lan.create(3, "-d example --example-tap tap3 --cluster mixed --cluster-address 10.9.0.3 b")?;
-    // A host for the third driver. It has the programs already, which saves copying them under emulation.
-    lan.create(4, &format!("{local} tap4 host"))?;
-    lan.rmachine("ssh host sudo systemctl disable --now docker.service && sudo mkdir -p /opt/rmachine/bin")?;
-    lan.rmachine("ssh host sudo ln -s $(readlink -f /usr/bin/engined) /opt/rmachine/bin/hostbox")?;
-    let login =
-        "--generic-ip-address 10.9.0.4 --generic-ssh-user core --generic-ssh-key machines/host/id_ed25519";
-    lan.rmachine(&format!("create -d generic {login} --cluster mixed c"))?;
+    std::thread::scope(|scope| {
+        let adopted = scope.spawn(|| adopt_a_host(&lan));
+        lan.create(2, &format!("{ON_TAP} tap2 --cluster mixed a"))?;
+        lan.create(3, "-d example --example-tap tap3 --cluster mixed --cluster-address 10.9.0.3 b")?;
+        adopted.join().expect("it does not panic")
+    })?;
+    lan.rmachine("cluster join mixed c")?;
 
     eventually("the cluster is healthy", Duration::from_secs(60), || {
         lan.rmachine("status --cluster mixed").is_ok()
@@ -54,6 +52,18 @@ fn machines_of_three_drivers_form_a_cluster() -> Result<()> {
     lan.rmachine("rm -y c")?;
     ensure!(lan.rmachine("kvctl member list")?.lines().count() == 2);
     lan.rmachine("ssh host sudo test ! -e /var/lib/fleet/tls").map(drop)
+}
+
+/// Creates `c` with the driver generic. Its host has the programs already, which saves copying them under emulation.
+fn adopt_a_host(lan: &Lan) -> Result<()> {
+    lan.create(4, &format!("{ON_TAP} tap4 host"))?;
+    lan.rmachine(
+        "ssh host sudo sh -ec 'systemctl disable --now docker.service; mkdir -p /opt/rmachine/bin; \
+         ln -s $(readlink -f /usr/bin/engined) /opt/rmachine/bin/hostbox'",
+    )?;
+    let login =
+        "--generic-ip-address 10.9.0.4 --generic-ssh-user core --generic-ssh-key machines/host/id_ed25519";
+    lan.rmachine(&format!("create -d generic {login} c")).map(drop)
 }
 
 /// A workstation in a network namespace, which lasts as long as `holder`.
@@ -91,8 +101,8 @@ impl Lan {
     fn create(&self, host: u8, flags: &str) -> Result<()> {
         let network = format!("[Match]\nName=eth1\n[Network]\nAddress=10.9.0.{host}/24\n");
         let config = Config::default().file("/etc/systemd/network/10-lan.network", 0o644, &network);
-        std::fs::write(self.here.store().join("lan.ign"), config.text())?;
-        self.rmachine(&format!("create --timeout 300 --ignition lan.ign {flags}")).map(drop)
+        std::fs::write(self.here.store().join(format!("{host}.ign")), config.text())?;
+        self.rmachine(&format!("create --timeout 300 --ignition {host}.ign {flags}")).map(drop)
     }
 }
 
