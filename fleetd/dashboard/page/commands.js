@@ -62,7 +62,7 @@ export function actionsOf(row) {
     const verbs = has(row, 'started') ? ['restart', 'stop'] : ['start'];
     return verbs.map(verb => action(docker(row), verb, `${enginePath(row)}/${verb}`, 'POST'));
   }
-  if (has(row, 'member') && row.state !== 'lost') {
+  if (has(row, 'member') && !['lost', 'stopped', 'paused'].includes(row.state)) {
     const [verb, method] = has(row, 'draining') ? ['undrain', 'DELETE'] : ['drain', 'PUT'];
     return [action(tool('fleetctl'), verb, `/fleet/v1/drain/${keyOf(row)}`, method)];
   }

@@ -32,7 +32,7 @@ const WORKLOAD = [
 
 function chips(machine) {
   const parts = partsOf(machine)
-    .filter(row => row.health !== 'idle')
+    .filter(row => (row.health === 'stale' ? row.state === 'running' : row.health !== 'idle'))
     .sort((a, b) => isProblem(b) - isProblem(a));
   const chip = row =>
     h(

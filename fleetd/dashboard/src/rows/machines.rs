@@ -59,7 +59,7 @@ fn absence(observed: &Observed, id: &str, is_member: bool, outage: bool) -> Opti
         };
         let status = Status::new(Health::Failed, "lost").because(reason);
         let status = status
-            .next("Its units and tasks move to machines that fit. It rejoins by itself when it is back.");
+            .next("Its workload moves if the store has a quorum. It rejoins by itself when it is back.");
         return Some(status.since(last_seen.or(fleet.lost.get(id).copied())));
     }
     let has_engine =

@@ -68,8 +68,8 @@ fn ten_thousand_units_scroll() {
         tab.sees("tr", last);
     }
     let start = Instant::now();
-    put(&site, [state(9999, "failed", "the first change")]);
-    tab.sees("tr", "the first change");
+    put(&site, [state(9999, "failed", "first change")]);
+    tab.sees("tr", "first change");
     println!("a change is shown after {:?}", start.elapsed());
 
     let before = heap(&tab);

@@ -56,7 +56,7 @@ fn judge(name: &MachineName, state: State, reports: &[Report], is_member: bool) 
     }
     // A cluster misses a member, however it was stopped.
     let (off, effect) = if is_member {
-        (Health::Failed, "Its units and tasks move to machines that fit. ")
+        (Health::Failed, "Its workload moves if the store has a quorum. ")
     } else {
         (Health::Idle, "")
     };
