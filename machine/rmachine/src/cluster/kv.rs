@@ -23,6 +23,8 @@ use crate::failure::{Failure, chain};
 const READ_TIMEOUT: Duration = Duration::from_secs(4);
 /// A change is through only when most members have it; asking again too soon would be another change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
+/// After this a read goes to the next fleetd as well: one may be waiting for a member that just died.
+const HEDGE_DELAY: Duration = Duration::from_millis(300);
 
 /// A client for the members of one cluster.
 pub(crate) struct Kv {
@@ -212,27 +214,33 @@ impl Kv {
     fn call_fleet(&self, method: &Method, path: &str, body: Option<&Value>) -> Result<Value, RequestError> {
         let body = body.map(Value::to_string);
         let mut last = RequestError::NoFleet { cluster: self.name.clone() };
-        for at in self.machines.iter().filter_map(|(_, _, fleet)| fleet.as_deref()) {
-            let url = format!("https://{at}{path}");
-            match self.runtime.block_on(fetch(
-                method.clone(),
-                &url,
-                body.clone(),
-                Some(&self.tls),
-                READ_TIMEOUT,
-            )) {
-                Ok((200, _, text)) => {
-                    return serde_json::from_str(&text)
-                        .map_err(|source| RequestError::NoJson { url, source });
+        let mut untried = self.machines.iter().filter_map(|(_, _, fleet)| fleet.as_deref());
+        let delay = if method == Method::GET { HEDGE_DELAY } else { CHANGE_TIMEOUT };
+        self.runtime.block_on(async {
+            let mut pending = JoinSet::new();
+            loop {
+                if let Some(at) = untried.next() {
+                    let (url, method, body, tls) =
+                        (format!("https://{at}{path}"), method.clone(), body.clone(), self.tls.clone());
+                    pending.spawn(
+                        async move { (fetch(method, &url, body, Some(&tls), READ_TIMEOUT).await, url) },
+                    );
                 }
-                Ok((204, ..)) => return Ok(Value::Null),
-                // 405: a fleetd of an older image.
-                Ok((404 | 405, ..)) => return Err(RequestError::Unknown { path: path.to_owned() }),
-                Ok((status, _, text)) => last = RequestError::answered(url, status, &text),
-                Err(error) => last = error.into(),
+                let Ok(joined) = tokio::time::timeout(delay, pending.join_next()).await else { continue };
+                let Some(Ok((response, url))) = joined else { return Err(last) };
+                match response {
+                    Ok((200, _, text)) => {
+                        return serde_json::from_str(&text)
+                            .map_err(|source| RequestError::NoJson { url, source });
+                    }
+                    Ok((204, ..)) => return Ok(Value::Null),
+                    // 405: a fleetd of an older image.
+                    Ok((404 | 405, ..)) => return Err(RequestError::Unknown { path: path.to_owned() }),
+                    Ok((status, _, text)) => last = RequestError::answered(url, status, &text),
+                    Err(error) => last = error.into(),
+                }
             }
-        }
-        Err(last)
+        })
     }
 
     /// Tries one member after the other. What a member refuses, no other would grant.

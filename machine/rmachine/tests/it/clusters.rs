@@ -26,6 +26,8 @@ struct Member {
     stale_leader: Option<u64>,
     /// Requests that a real member would have held until it had a leader.
     held_requests: u32,
+    /// Its fleet responds only after another member got a request.
+    is_slow: bool,
 }
 
 struct Demo {
@@ -68,8 +70,14 @@ impl Demo {
         let kept = cluster.members.get_mut(&name).expect("it was admitted");
         (kept.complete, kept.founder, kept.machine) = (true, true, Some(id));
         let number = u64::from(kept.address.octets()[3]);
-        let member =
-            Member { name: text.into(), url: kept.peer_url(), serves, stale_leader: None, held_requests: 0 };
+        let member = Member {
+            name: text.into(),
+            url: kept.peer_url(),
+            serves,
+            stale_leader: None,
+            held_requests: 0,
+            is_slow: false,
+        };
         self.members.lock().expect("whole").insert(number, member);
         // Where no member serves, nothing listens.
         let port = if serves { self.serve(number) } else { 1 };
@@ -121,6 +129,12 @@ impl Demo {
 }
 
 fn answer(members: &Members, own: u64, request: &Request) -> (u16, String) {
+    let must_wait = |_: &u32| {
+        let members = members.lock().unwrap();
+        let is_slow = request.path.starts_with("/fleet/") && members.get(&own).is_some_and(|it| it.is_slow);
+        is_slow && members.values().all(|member| member.held_requests == 0)
+    };
+    (0..1000).take_while(must_wait).for_each(|_| std::thread::sleep(std::time::Duration::from_millis(10)));
     let mut members = members.lock().unwrap_or_else(PoisonError::into_inner);
     let requested: Value = serde_json::from_str(&request.body).unwrap_or_default();
     let majority = members.values().filter(|it| it.serves).count() > members.len() / 2;
@@ -290,4 +304,13 @@ fn machines_that_a_recovery_detached_go_with_the_cluster_unless_they_were_releas
     demo.refused(&["cluster", "rm", "demo"], &["still has machines: a, lost\n"]);
     demo.here.ok(&["cluster", "rm", "-f", "demo"]);
     assert_eq!(demo.here.ok(&["ls", "-q"]).trim(), "released\nreplaced");
+}
+
+#[test]
+fn a_read_goes_to_the_next_fleet_while_the_first_is_still_pending() {
+    let demo = Demo::new(&["a", "b"]);
+    demo.members.lock().unwrap().get_mut(&10).unwrap().is_slow = true;
+    demo.members.lock().unwrap().get_mut(&11).unwrap().stale_leader = Some(10);
+    let status = demo.here.run(&["status", "--cluster", "demo"]).out;
+    assert!(status.contains("leader a") && !status.contains("the fleet does not answer"), "{status}");
 }
