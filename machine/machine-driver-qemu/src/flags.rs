@@ -34,7 +34,7 @@ pub(crate) struct Qemu {
     /// Emulator
     #[arg(long, default_value = "qemu-system-x86_64", value_name = "PROGRAM")]
     qemu_program: String,
-    /// Network: user, shared (machines reach each other), cluster (the
+    /// Network: shared (the default), user (isolated), cluster (the
     /// default with --cluster), bridge or tap (both need privileges)
     #[arg(long, value_name = "NAME")]
     qemu_network: Option<String>,
@@ -120,6 +120,11 @@ impl Qemu {
         config.cache_mode = word_unless(&self.qemu_cache_mode, "default");
         config.io_mode = word_unless(&self.qemu_io_mode, "threads");
         config.network = self.network(switch)?;
+        // A QEMU that is too old for a switch still runs single machines.
+        let is_default = self.qemu_network.is_none() && switch.is_none();
+        if is_default && crate::version::check(config.program.as_ref(), &config).is_err() {
+            config.network = Network::User;
+        }
         if config.network == Network::Cluster {
             switch.unwrap_or(machine_driver::SHARED_SWITCH).clone_into(&mut config.network_switch);
         }
@@ -185,11 +190,11 @@ impl Qemu {
     pub(crate) fn network(&self, switch: Option<&str>) -> Result<Network, DriverError> {
         let refuse = |message: &str, hint: &str| Err(DriverError::failed(message).hint(hint));
         match (self.qemu_network.as_deref(), switch) {
-            (None | Some("cluster"), Some(_)) | (Some("shared"), None) => Ok(Network::Cluster),
+            (None | Some("cluster"), Some(_)) | (None | Some("shared"), None) => Ok(Network::Cluster),
             (Some("shared"), Some(_)) => {
                 refuse("a cluster has a network of its own", "leave out `--qemu-network shared`")
             }
-            (None | Some("user"), _) => Ok(Network::User),
+            (Some("user"), _) => Ok(Network::User),
             (Some("bridge"), _) => Ok(Network::Bridge),
             (Some("tap"), _) => Ok(Network::Tap),
             (Some("cluster"), None) => {

@@ -17,6 +17,7 @@ fn units_as_people_gave_them_to_fleet_run_as_they_are() -> Result<()> {
     let address = registry.from_machine();
     here.rmachine(&[
         "create",
+        "--qemu-network=user",
         "-d",
         "qemu",
         "--engine-insecure-registry",
