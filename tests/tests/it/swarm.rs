@@ -1,9 +1,10 @@
 //! Two machines become a swarm by Docker's own commands, and keep serving through updates and faults.
+//! The machines of a cluster take the same commands.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use system_tests::{Workstation, busybox, eventually};
+use system_tests::{Cluster, Workstation, busybox, eventually};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// The image's registry is a closed port of the machine, so that nothing is pulled.
@@ -24,16 +25,7 @@ const REQUEST: &str = "curl -fsS -m 20 http://127.0.0.1:8080/hostname";
 #[test]
 fn lone_machines_form_a_swarm_that_survives_faults() -> Result<()> {
     let here = Workstation::new()?;
-    here.rmachine(&[
-        "create",
-        "-d",
-        "qemu",
-        "--qemu-memory=512",
-        "--timeout=300",
-        "--qemu-network=shared",
-        "m",
-        "w",
-    ])?;
+    here.rmachine(&["create", "-d", "qemu", "--qemu-memory=512", "--timeout=300", "m", "w"])?;
     let on = |machine, line: &str| here.docker(machine, &line.split(' ').collect::<Vec<_>>());
     let shows = |line: &str, expected: &str| {
         eventually(line, TIMEOUT, || on("m", line).is_ok_and(|it| it.trim() == expected))
@@ -43,11 +35,10 @@ fn lone_machines_form_a_swarm_that_survives_faults() -> Result<()> {
     for machine in ["m", "w"] {
         here.docker(machine, &["import", &image.to_string_lossy(), "localhost:1/app"])?;
     }
-    let printed = on("m", "swarm init")?;
-    on(
-        "w",
-        printed.lines().find_map(|line| line.trim().strip_prefix("docker ")).context("no join command")?,
-    )?;
+    let address = here.rmachine(&["ip", "m"])?;
+    on("m", &format!("swarm init --advertise-addr {}", address.trim()))?;
+    let token = on("m", "swarm join-token -q worker")?;
+    on("w", &format!("swarm join --token {} {}:2377", token.trim(), address.trim()))?;
     shows("node ls --format {{.Hostname}}:{{.Status}}", "m:Ready\nw:Ready")?;
     here.docker("m", &["stack", "deploy", "--resolve-image=never", "-c", &stack.to_string_lossy(), "shop"])?;
     on("m", "service scale -d shop_web=2")?;
@@ -86,4 +77,29 @@ fn lone_machines_form_a_swarm_that_survives_faults() -> Result<()> {
     shows("ps -f health=healthy --format {{.State}}", "running\nrunning")?;
     on("m", "stack rm shop")?;
     shows("ps -q", "")
+}
+
+#[test]
+fn rmachine_follows_a_cluster_that_docker_changes() -> Result<()> {
+    let cluster = Cluster::create("demo", &["a", "b"], &[])?;
+    let on = |machine, line: &str| cluster.here.docker(machine, &line.split(' ').collect::<Vec<_>>());
+    let until_voters = |count| {
+        let voters = || cluster.kvctl(&["member", "list"]).map(|list| list.matches(", false").count());
+        eventually("the voters change", TIMEOUT, || {
+            voters().is_ok_and(|it| it == count) && cluster.is_healthy()
+        })
+    };
+    eventually("a is demoted", TIMEOUT, || on("b", "node demote a").is_ok())?;
+    eventually("a drops the store", TIMEOUT, || cluster.here.as_root("a", "test ! -e /var/lib/kv").is_ok())?;
+    let root = on("b", "swarm ca --rotate --quiet").and_then(|_| on("b", "swarm ca"))?;
+    until_voters(1)?;
+    ensure!(
+        std::fs::read_to_string(cluster.here.store().join("clusters/demo/ca.pem"))?.trim() == root.trim()
+    );
+
+    on("b", "node promote a")?;
+    until_voters(2)?;
+    on("b", "swarm leave --force")?;
+    cluster.here.rmachine(&["cluster", "leave", "b"])?;
+    until_voters(1)
 }
