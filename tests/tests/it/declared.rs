@@ -1,5 +1,7 @@
 //! A good config: the machine is what it declares, and nothing beside.
 
+mod conventions;
+
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
@@ -9,7 +11,7 @@ use system_tests::{Config, Plain, Running, data_url};
 #[test]
 fn a_machine_is_what_its_config_declares() -> Result<()> {
     let machine = Plain::new()?.disk(1024)?;
-    let config = declared(machine.open_config()?, &machine.key()?);
+    let config = declared(conventions::configure(machine.open_config()?), &machine.key()?);
     let machine = machine.config(&config.text())?;
     let mut running = machine.start()?;
     running.reached("ready")?;
@@ -26,7 +28,8 @@ fn a_machine_is_what_its_config_declares() -> Result<()> {
         running.ssh("systemctl is-active docker kv multi-user.target network-online.target")?
             == "active\n".repeat(4)
     );
-    nothing_listens_but_what_is_declared(&running)
+    nothing_listens_but_what_is_declared(&running)?;
+    conventions::check(&running)
 }
 
 const OPS: &str = "/opt/note\nops staff\nops:x:1500:1500:Operator:/home/ops:/bin/bash\n";

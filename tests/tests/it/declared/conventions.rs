@@ -1,0 +1,48 @@
+//! What configs and scripts written for Flatcar or Docker rely on. These checks share the declared machine's boot.
+
+use anyhow::{Result, ensure};
+use system_tests::{Config, Running};
+
+const DROP_IN: &str = "/etc/systemd/system/docker.service.d/50-options.conf";
+
+/// A command of the user `core`, and a part of what it prints.
+const EXAMPLES: &[(&str, &str)] = &[
+    ("bash -lc 'echo editor=$EDITOR'", "editor=vi\n"),
+    ("docker info --format '{{json .RegistryConfig}}'", "127.0.0.1:5000"),
+    (
+        "sudo -u ops journalctl -n 1 || echo failed",
+        "group 'systemd-journal' may read it: use sudo, or add the user\nfailed",
+    ),
+    ("printf '%(%F)T\\n' 86400", "1970-01-02\n"),
+    ("TZ=CET-1CEST date -d @0 +%H:%M", "01:00\n"),
+    ("type top stty getent diff cmp ss ping lsblk blkid systemd-run su && echo all", "\nall\n"),
+    ("sudo nope", "sudo: nope: command not found\n"),
+];
+
+pub(super) fn configure(config: Config) -> Config {
+    let options = "--log-opt max-size=50m --insecure-registry=127.0.0.1:5000";
+    config.file("/etc/profile.d/editor.sh", 0o644, "export EDITOR=vi\n").file(
+        DROP_IN,
+        0o644,
+        &format!("[Service]\nEnvironment=\"DOCKER_OPTS={options}\"\n"),
+    )
+}
+
+pub(super) fn check(running: &Running<'_>) -> Result<()> {
+    for (command, expected) in EXAMPLES {
+        let output = running.try_ssh(&format!("exec 2>&1; {command}"))?.stdout;
+        ensure!(output.contains(expected), "`{command}` printed: {output}");
+    }
+    a_drop_in_may_start_dockerd(running)
+}
+
+fn a_drop_in_may_start_dockerd(running: &Running<'_>) -> Result<()> {
+    let unit =
+        "[Service]\nExecStart=\nExecStart=/usr/bin/dockerd -H unix:///var/run/docker.sock --label as=dockerd";
+    let script = format!(
+        "echo '{unit}' > {DROP_IN} && systemctl daemon-reload && systemctl restart docker && docker info --format '{{{{.Labels}}}}'"
+    );
+    let output = running.as_root(&script)?;
+    ensure!(output.stdout.contains("as=dockerd"), "{output:?}");
+    Ok(())
+}
