@@ -7,43 +7,88 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use system_tests::{Cluster, Config, Ran, Workstation, eventually};
+use system_tests::{Cluster, Config, Workstation, eventually};
 
-use super::{PANICS, Source, TIMEOUT, UNHEALTHY, console, long_stories, variant, wait_for_line};
+use super::{Source, TIMEOUT, UNHEALTHY, console, variant, wait_for_line};
 
 const MACHINES: [&str; 3] = ["a", "b", "c"];
 const WEB: &str =
     "[Service]\nExecStart=/home/core/busybox httpd -f -p 8080 -h /usr/lib\n[X-Fleet]\nConflicts=web*\n";
 
+/// `a` and `b` have boot disks and `c` has none, so that both ways to restart use one lock.
 #[test]
-fn upgrade_takes_one_machine_at_a_time() -> Result<()> {
-    let cluster = Cluster::create("turns", &MACHINES, &["--qemu-open-port", "8080"])?;
-    let good = variant(&cluster.here, "90.0.0", "")?;
+fn one_machine_tries_a_bad_release_and_all_take_a_good_one_in_turn() -> Result<()> {
+    let source = Source::start()?;
+    let cluster = with_boot_disks(&source, "bios", &["a", "b"])?;
+    let here = &cluster.here;
+    here.rmachine(&[
+        "create",
+        "--cluster",
+        cluster.name,
+        "--qemu-open-port",
+        "8080",
+        "--timeout",
+        "300",
+        "c",
+    ])?;
     without_a_failed_request(&cluster, || {
-        let done = upgrade(&cluster, &good, &MACHINES)?;
-        ensure!(done.code == Some(0) && done.stderr.contains("on another machine yet"), "{done:?}");
-        if long_stories() { only_one_machine_tries_a_bad_image(&cluster) } else { Ok(()) }
+        only_one_tries_a_bad_release(&cluster, &source, &["a", "b"])?;
+        let refused =
+            here.try_rmachine(&["upgrade", "--image", &variant(here, "90.0.0", UNHEALTHY)?, "c"])?;
+        ensure!(
+            refused.stderr.contains("was rolled back on") && !refused.stderr.contains("changing"),
+            "{refused:?}"
+        );
+
+        let done =
+            here.try_rmachine(&["upgrade", "--image", &variant(here, "91.0.0", "")?, "a", "b", "c"])?;
+        println!("{}", done.stderr);
+        done.stdout_if_ok("upgrade").map(drop)
     })?;
-    let status = status(&cluster);
-    ensure!(status.matches(" 90.0.0-").count() == 3 && !status.contains("restart lock"), "{status}");
-    the_lock_protects_the_quorum(&cluster.here)
+    wait_until_all_run(&cluster, "91.0.0")?;
+    the_lock_protects_the_quorum(here)
 }
 
-fn upgrade(cluster: &Cluster, image: &str, names: &[&str]) -> Result<Ran> {
-    cluster.here.try_rmachine(&[&["upgrade", "--image", image], names].concat())
+#[test]
+#[ignore = "repeats the story above with three disks, UEFI and no command; it takes minutes under emulation"]
+fn three_machines_take_turns_by_themselves() -> Result<()> {
+    let source = Source::start()?;
+    let cluster = with_boot_disks(&source, "uefi", &MACHINES)?;
+    without_a_failed_request(&cluster, || {
+        source.publish("91.0.0", "")?;
+        for name in MACHINES {
+            wait_for_line(&["release 91.0.0", "in slot B$"], || console(&cluster.here, name))?;
+        }
+        wait_until_all_run(&cluster, "91.0.0")
+    })
 }
 
-fn only_one_machine_tries_a_bad_image(cluster: &Cluster) -> Result<()> {
-    let bad = variant(&cluster.here, "91.0.0", PANICS)?;
-    let failed = upgrade(cluster, &bad, &MACHINES)?;
-    ensure!(failed.code == Some(1) && failed.stderr.matches("changing from").count() == 1, "{failed:?}");
-    let refused = upgrade(cluster, &bad, &["c"])?;
-    ensure!(
-        refused.stderr.contains("was rolled back on a") && !refused.stderr.contains("changing"),
-        "{refused:?}"
-    );
-    ensure!(status(cluster).contains("was rolled back on a"));
-    Ok(())
+fn with_boot_disks(source: &Source, firmware: &str, names: &[&str]) -> Result<Cluster> {
+    let config = source.config(Config::default(), 1)?;
+    Cluster::create(
+        "turns",
+        names,
+        &["--qemu-open-port", "8080", "--qemu-boot", firmware, "--ignition", &config],
+    )
+}
+
+fn only_one_tries_a_bad_release(cluster: &Cluster, source: &Source, names: &[&str]) -> Result<()> {
+    source.publish("90.0.0", UNHEALTHY)?;
+    for name in names {
+        wait_for_line(&["in slot A", "90.0.0", "is skipped"], || console(&cluster.here, name))?;
+    }
+    let tried = names.iter().filter(|name| console(&cluster.here, name).contains("release 90.0.0"));
+    ensure!(tried.count() == 1);
+    wait_for_line(&["update: ", "check.service failed"], || status(cluster))
+}
+
+fn wait_until_all_run(cluster: &Cluster, version: &str) -> Result<()> {
+    let result = eventually("all run the release, and the lock is free", TIMEOUT, || {
+        let status = status(cluster);
+        let rows = status.lines().filter(|line| line.contains("Running") && line.contains(version));
+        rows.count() == MACHINES.len() && !status.contains("restart lock")
+    });
+    result.with_context(|| status(cluster))
 }
 
 fn the_lock_protects_the_quorum(here: &Workstation) -> Result<()> {
@@ -53,31 +98,6 @@ fn the_lock_protects_the_quorum(here: &Workstation) -> Result<()> {
         curl -s -H 'fleet-lock-protocol: true' http://127.0.0.1:3333/v1/pre-reboot \
             -d "{\"client_params\":{\"id\":\"$(cat /etc/machine-id)\",\"group\":\"default\"}}"; echo $!"#;
     wait_for_line(&["quorum_at_risk"], || format!("{:?}", here.as_root("a", request)))
-}
-
-#[test]
-#[ignore = "eight boots from a disk take minutes under emulation"]
-fn machines_with_disks_take_turns_by_themselves_and_only_one_tries_a_bad_release() -> Result<()> {
-    let source = Source::start()?;
-    let config = source.config(Config::default())?;
-    let cluster = Cluster::create(
-        "turns",
-        &MACHINES,
-        &["--qemu-open-port", "8080", "--qemu-boot", "uefi", "--ignition", &config],
-    )?;
-    let all_show = |parts: &[&str]| {
-        MACHINES.iter().try_for_each(|name| wait_for_line(parts, || console(&cluster.here, name)))
-    };
-    without_a_failed_request(&cluster, || {
-        source.publish("90.0.0", "")?;
-        all_show(&["release 90.0.0", "in slot B$"])?;
-        source.publish("91.0.0", UNHEALTHY)?;
-        all_show(&["91.0.0", "is skipped"])
-    })?;
-    ensure!(
-        MACHINES.iter().filter(|name| console(&cluster.here, name).contains("release 91.0.0")).count() == 1
-    );
-    wait_for_line(&["update: ", "check.service failed"], || status(&cluster))
 }
 
 fn status(cluster: &Cluster) -> String {

@@ -1,29 +1,26 @@
 //! Machines that boot from their own disk, update and roll back.
-//!
-//! `UPDATE_STORIES=all` and `--run-ignored all` add the long stories.
 
+mod bare;
+mod disk_image;
 mod in_turn;
 mod installed;
 mod one_machine;
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use system_tests::{Config, Release, Workstation};
 
-const TIMEOUT: Duration = Duration::from_secs(400);
+const TIMEOUT: Duration = Duration::from_secs(240);
 
 /// The kernel argument of a release that the user's check refuses.
 const UNHEALTHY: &str = "story.unhealthy";
 /// The kernel argument of a release that panics.
 const PANICS: &str = "rdinit=/missing";
-
-fn long_stories() -> bool {
-    std::env::var_os("UPDATE_STORIES").is_some()
-}
 
 /// A process that ends with the test.
 struct Process(Child);
@@ -58,9 +55,9 @@ impl Source {
     }
 
     /// Writes the config of a machine that follows this source, and returns its path.
-    fn config(&self, base: Config) -> Result<String> {
+    fn config(&self, base: Config, tries: u8) -> Result<String> {
         let settings =
-            format!("SOURCE=http://10.0.2.2:{}\nINTERVAL=2s\nTRIES=1\nHEALTH_SETTLE=1s\n", self.port);
+            format!("SOURCE=http://10.0.2.2:{}\nINTERVAL=2s\nTRIES={tries}\nHEALTH_SETTLE=1s\n", self.port);
         let check = format!(
             "[Unit]\nBefore=boot-complete.target\n[Service]\nType=oneshot\nExecStart=/bin/grep -qv {UNHEALTHY} /proc/cmdline\n\
              [Install]\nRequiredBy=boot-complete.target\n"
@@ -98,8 +95,11 @@ fn variant(here: &Workstation, version: &str, argument: &str) -> Result<String> 
 }
 
 fn console(here: &Workstation, machine: &str) -> String {
-    String::from_utf8_lossy(&fs::read(here.machine_dir(machine).join("serial.log")).unwrap_or_default())
-        .into_owned()
+    read_log(&here.machine_dir(machine).join("serial.log"))
+}
+
+fn read_log(path: &Path) -> String {
+    String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }
 
 /// Waits until the text that `read` returns has a line with all these parts; `$` stands for the line's end.
@@ -112,6 +112,6 @@ fn wait_for_line(parts: &[&str], read: impl Fn() -> String) -> Result<()> {
             return Ok(());
         }
         ensure!(start.elapsed() < TIMEOUT, "no line with {parts:?} in:\n{text}");
-        std::thread::sleep(Duration::from_millis(300));
+        std::thread::sleep(Duration::from_millis(200));
     }
 }

@@ -1,107 +1,94 @@
-//! One machine with good and bad releases.
-
-use std::time::Duration;
+//! One machine keeps a good release, and returns from those that panic, hang or lose a container.
 
 use anyhow::{Result, ensure};
-use serde_json::json;
 use system_tests::{Config, Workstation};
 
-use super::{PANICS, Source, UNHEALTHY, console, variant, wait_for_line};
+use super::{PANICS, Source, console, wait_for_line};
 
-fn create(source: &Source, boot: &str, config: Config) -> Result<Workstation> {
-    let (here, config) = (Workstation::new()?, source.config(config)?);
-    here.rmachine(&[
-        "create",
-        "-d",
-        "qemu",
-        "--qemu-boot",
-        boot,
-        "--timeout",
-        "300",
-        "--ignition",
-        &config,
-        "m",
-    ])?;
-    Ok(here)
+/// An updater that needs more memory is killed for good. One that never starts leaves a trial hanging.
+const UPDATER: &str =
+    "[Unit]\nConditionKernelCommandLine=!story.hang\n[Service]\nMemoryMax=20M\nRestart=no\n";
+
+struct Story {
+    here: Workstation,
+    source: Source,
 }
 
 #[test]
 fn a_good_update_is_kept_and_bad_ones_are_rolled_back() -> Result<()> {
-    let source = Source::start()?;
-    let here = create(&source, "bios", Config::default())?;
-    let shows = |parts: &[&str]| wait_for_line(parts, || console(&here, "m"));
-    here.as_root("m", "echo kept > /etc/note")?;
-
-    source.publish("90.0.0", "story.good")?;
-    shows(&["release 90.0.0", "in slot B$"])?;
-    ensure!(here.as_root("m", "cat /sys/class/watchdog/watchdog0/state")? == "inactive\n");
-
-    source.publish("91.0.0", UNHEALTHY)?;
-    shows(&["release 90.0.0", "91.0.0", "rolled back on m: check.service failed"])?;
-
-    source.publish("92.0.0", PANICS)?;
-    shows(&["Kernel panic"])?;
-    shows(&["release 90.0.0", "92.0.0", "rolled back on m: it crashed", "is skipped"])?;
-
-    let status = here.rmachine(&["ssh", "m", "hostos update status"])?;
-    let seen = here.as_root("m", "cat /etc/note /proc/cmdline; systemctl status -n0 hostos-update")?;
-    ensure!(
-        seen.starts_with("kept") && seen.contains("story.good") && seen.contains(status.trim()),
-        "{seen}"
-    );
-    ensure!(console(&here, "m").contains(status.trim()));
-    Ok(())
+    let story = Story::begin()?;
+    story.a_good_release_is_kept()?;
+    story.a_panic_is_rolled_back()?;
+    story.a_hang_is_rolled_back()?;
+    story.a_lost_container_is_rolled_back()?;
+    story.the_status_is_the_same_everywhere()
 }
 
-#[test]
-#[ignore = "ten boots from a disk take minutes under emulation"]
-fn a_lost_container_a_hang_and_power_cuts_are_survived() -> Result<()> {
-    let source = Source::start()?;
-    let config = Config::default()
-        .set(
-            "",
-            "kernelArguments",
-            json!({ "shouldExist": ["story.own"], "shouldNotExist": ["story.removed"] }),
-        )
-        .file(
-            "/etc/systemd/system/hostos-update.service.d/hang.conf",
-            0o644,
-            "[Unit]\nConditionKernelCommandLine=!story.hang\n",
-        );
-    let here = create(&source, "uefi", config)?;
-    let shows = |parts: &[&str]| wait_for_line(parts, || console(&here, "m"));
-    let set =
-        |setting: &str| here.as_root("m", &format!("echo {setting} >> /etc/rmachine/update.conf; sync"));
-    let cut =
-        || here.rmachine(&["kill", "m"]).and_then(|_| here.rmachine(&["start", "--timeout", "300", "m"]));
+impl Story {
+    fn begin() -> Result<Self> {
+        let (here, source) = (Workstation::new()?, Source::start()?);
+        let config =
+            Config::default().file("/etc/systemd/system/hostos-update.service.d/story.conf", 0o644, UPDATER);
+        let config = source.config(config, 1)?;
+        here.rmachine(&["create", "--qemu-boot", "bios", "--timeout", "300", "--ignition", &config, "m"])?;
+        here.rmachine(&["scp", "/bin/busybox", "m:/tmp/busybox"])?;
+        here.as_root(
+            "m",
+            "chmod +x /tmp/busybox && tar -C /tmp -c busybox | docker import - box && \
+             docker run -d --name web --restart always --network none --stop-signal KILL box \
+             /busybox sh -c 'grep -qv story.lost /proc/cmdline && sleep 1d'",
+        )?;
+        Ok(Self { here, source })
+    }
 
-    here.rmachine(&["scp", "/bin/busybox", "m:/tmp/busybox"])?;
-    here.as_root(
-        "m",
-        "chmod +x /tmp/busybox && tar -C /tmp -c busybox | docker import - box && \
-         docker run -d --name web --restart always box /busybox sh -c 'grep -qv story.lost /proc/cmdline && sleep 1d'",
-    )?;
-    set("HEALTH_TIMEOUT=45s").and_then(|_| set("HEALTH_SETTLE=8s"))?;
-    let refused =
-        here.try_rmachine(&["upgrade", "--image", &variant(&here, "90.0.0", "story.lost")?, "m"])?;
-    ensure!(
-        refused.code == Some(1) && refused.stderr.contains("rolled back on m: container web"),
-        "{refused:?}"
-    );
+    fn a_good_release_is_kept(&self) -> Result<()> {
+        self.source.publish("90.0.0", "story.good")?;
+        self.shows(&["restarting for the update"])?;
+        self.shows(&["release 90.0.0", "in slot B$"])?;
+        let seen = self.here.as_root(
+            "m",
+            "cat /sys/class/watchdog/watchdog0/state /sys/fs/cgroup/system.slice/hostos-update.service/memory.max",
+        )?;
+        ensure!(seen == format!("inactive\n{}\n", 20 << 20), "{seen}");
+        Ok(())
+    }
 
-    set("HEALTH_TIMEOUT=2s")?;
-    source.publish("91.0.0", "story.hang")?;
-    shows(&["Software Watchdog"])?;
-    shows(&["91.0.0", "rolled back on m: it crashed, hung"])?;
+    fn a_panic_is_rolled_back(&self) -> Result<()> {
+        self.source.publish("91.0.0", PANICS)?;
+        self.shows(&["Kernel panic"])?;
+        self.shows(&["release 90.0.0", "91.0.0", "rolled back on m: it crashed"])
+    }
 
-    set("HEALTH_TIMEOUT=2min").and_then(|_| set("TRIES=3"))?;
-    source.publish("92.0.0", "story.removed")?;
-    std::thread::sleep(Duration::from_secs(4));
-    cut()?;
-    shows(&["release 92.0.0", "on trial"])?;
-    cut()?;
-    shows(&["release 92.0.0", "in slot B$"])?;
-    let line = here.as_root("m", "cat /proc/cmdline")?;
-    ensure!(line.contains("story.own") && !line.contains("story.removed"), "{line}");
-    Ok(())
+    fn a_hang_is_rolled_back(&self) -> Result<()> {
+        self.set("HEALTH_TIMEOUT=1s")?;
+        self.source.publish("92.0.0", "story.hang")?;
+        self.shows(&["Software Watchdog"])?;
+        self.shows(&["release 90.0.0", "slot B; 92.0.0", "rolled back on m: it crashed, hung"])
+    }
+
+    fn a_lost_container_is_rolled_back(&self) -> Result<()> {
+        wait_for_line(&["Up "], || self.here.as_root("m", "docker ps").unwrap_or_default())?;
+        self.set("HEALTH_TIMEOUT=4s\nHEALTH_SETTLE=5min")?;
+        self.source.publish("93.0.0", "story.lost")?;
+        self.shows(&["release 90.0.0", "93.0.0", "rolled back on m: ", "container web", "is skipped"])
+    }
+
+    fn the_status_is_the_same_everywhere(&self) -> Result<()> {
+        let status = self.run("hostos update status")?;
+        let seen = self.run("cat /proc/cmdline; systemctl status -n0 hostos-update")?;
+        ensure!(seen.contains("story.good") && seen.contains(status.trim()), "{seen}");
+        self.shows(&[status.trim()])
+    }
+
+    fn set(&self, settings: &str) -> Result<()> {
+        self.run(&format!("echo '{settings}' >> /etc/rmachine/update.conf")).map(drop)
+    }
+
+    fn run(&self, command: &str) -> Result<String> {
+        self.here.as_root("m", command)
+    }
+
+    fn shows(&self, parts: &[&str]) -> Result<()> {
+        wait_for_line(parts, || console(&self.here, "m"))
+    }
 }
