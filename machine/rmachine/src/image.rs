@@ -183,6 +183,23 @@ mod tests {
     }
 
     #[test]
+    fn an_image_without_its_publishers_signature_is_refused() {
+        use machine_release::SigningKey;
+        let dir = tempfile::tempdir().unwrap();
+        let image = release(dir.path());
+        let [own, foreign] =
+            [(); 2].map(|()| SigningKey::parse(&SigningKey::generate_pem().unwrap()).unwrap());
+        let keys = [PublicKey::parse(&own.public_pem()).unwrap()];
+        assert!(check_signature(&image, &keys).is_err());
+        for (signature, is_valid) in
+            [(foreign.sign(b"{}"), false), (own.sign(b"[]"), false), (own.sign(b"{}"), true)]
+        {
+            std::fs::write(image.join(SIGNATURE_FILE), signature).unwrap();
+            assert_eq!(check_signature(&image, &keys).is_ok(), is_valid);
+        }
+    }
+
+    #[test]
     fn the_image_of_the_checkout_is_found_from_its_program() {
         let dir = tempfile::tempdir().expect("a directory");
         let found = release(&dir.path().join("target"));
