@@ -26,7 +26,7 @@ pub(crate) struct Args {
     filter: Vec<String>,
 }
 
-/// Runs what the flags select; the first failing stage ends it.
+/// Runs what the flags select; a failed build ends it, a failed test does not.
 pub(crate) fn run(args: &Args) -> Result<()> {
     let mut progress = Progress::new();
     let outcome = stages(args, &mut progress);
@@ -41,14 +41,15 @@ fn stages(args: &Args, progress: &mut Progress) -> Result<()> {
     if all && args.filter.is_empty() {
         gates(progress)?;
     }
-    if !args.system {
-        progress.stage("unit and contract tests", || {
-            nextest(&format!("not {ON_MACHINES} and not {ROLLING_UPGRADE}"), &args.filter, None)
-        })?;
-    }
-    let Some(image) = image else { return Ok(()) };
+    let selection = format!("not {ON_MACHINES} and not {ROLLING_UPGRADE}");
+    let unit_tests = if args.system {
+        Ok(())
+    } else {
+        progress.stage("unit and contract tests", || nextest(&selection, &args.filter, None))
+    };
+    let Some(image) = image else { return unit_tests };
     progress.stage("image", || image.finish())?;
-    system_tests(&args.filter, progress)
+    unit_tests.and(system_tests(&args.filter, progress))
 }
 
 fn system_tests(filter: &[String], progress: &mut Progress) -> Result<()> {
@@ -60,12 +61,13 @@ fn system_tests(filter: &[String], progress: &mut Progress) -> Result<()> {
     let previous =
         (has_history && wants("rolling")).then(|| Background::start("previous-release")).transpose()?;
     let packages = wants("install").then(|| progress.stage("packages", release::pack_built)).transpose()?;
-    progress.stage("system tests", || nextest(ON_MACHINES, filter, packages.as_deref()))?;
-    let Some(previous) = previous else { return Ok(()) };
-    progress.stage("rolling upgrade", || {
+    let on_machines = progress.stage("system tests", || nextest(ON_MACHINES, filter, packages.as_deref()));
+    let Some(previous) = previous else { return on_machines };
+    let rolling = progress.stage("rolling upgrade", || {
         previous.finish()?;
         nextest(ROLLING_UPGRADE, &[], None)
-    })
+    });
+    on_machines.and(rolling)
 }
 
 fn gates(progress: &mut Progress) -> Result<()> {
@@ -76,7 +78,7 @@ fn gates(progress: &mut Progress) -> Result<()> {
 }
 
 fn nextest(selection: &str, filter: &[String], packages: Option<&Path>) -> Result<()> {
-    let mut command = cargo::cargo(["nextest", "run", "--no-fail-fast", "--status-level", "slow"]);
+    let mut command = cargo::cargo(["nextest", "run", "--no-fail-fast"]);
     // Always the whole workspace: for fewer packages cargo chooses other features, and compiles again.
     command.args(["--workspace", "-E", selection]).args(filter).arg("--no-tests=pass");
     command.env("PATH", setup::path_with_references()).env("RMACHINE_BIN", image::rmachine());

@@ -78,7 +78,7 @@ const EVERYWHERE: &[&str] = &[
 ];
 
 /// Crates whose job spans all areas.
-const LINKS_EVERYTHING: &[&str] = &["hostbox", "upgrade-tests", "xtask"];
+const LINKS_EVERYTHING: &[&str] = &["dashboard-tests", "hostbox", "metrics-tests", "upgrade-tests", "xtask"];
 
 /// Crates that take time, disk and network as arguments, and what that forbids them.
 const PURE: &[&str] = &[
