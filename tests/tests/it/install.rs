@@ -3,8 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use system_tests::{busybox, ran};
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// An ordinary user of [`Debian`].
+const USER: u32 = 1000;
 
 /// The packages of `cargo xtask release`.
 fn packages() -> Result<PathBuf> {
@@ -17,7 +21,8 @@ fn run(program: &str, words: &[&str]) -> Result<String> {
     ran(Command::new(program).args(words))?.stdout_if_ok(&format!("{program} {}", words.join(" ")))
 }
 
-/// A clean Debian in a directory. Its processes live in namespaces of their own, except for the network.
+/// A clean Debian in a directory, with the release below /srv. Its processes live in namespaces of their own,
+/// except for the network.
 struct Debian {
     dir: tempfile::TempDir,
 }
@@ -27,8 +32,15 @@ impl Debian {
         let dir = tempfile::Builder::new().prefix("debian-").tempdir()?;
         let include = format!("--include={include}");
         let root = dir.path().to_str().context("a path in UTF-8")?;
+        // Nothing here needs to survive a power cut, and dpkg spends much of its time on syncs.
+        let settings = dir.path().join("etc/dpkg/dpkg.cfg.d");
+        std::fs::create_dir_all(&settings)?;
+        std::fs::write(settings.join("tests"), "force-unsafe-io\n")?;
         run("debootstrap", &["--variant=minbase", &include, "bookworm", root])?;
-        Ok(Self { dir })
+        run("cp", &["-r", &packages()?.to_string_lossy(), &format!("{root}/srv/{VERSION}")])?;
+        let debian = Self { dir };
+        debian.sh(0, &format!("chmod -R a+rX /srv && useradd --uid {USER} --create-home user"))?;
+        Ok(debian)
     }
 
     fn path(&self) -> &Path {
@@ -49,58 +61,61 @@ impl Debian {
 }
 
 #[test]
-fn the_packages_make_a_machine_on_a_clean_debian() -> Result<()> {
-    let packages = packages()?;
+fn packages_and_archive_make_machines_on_a_clean_debian() -> Result<()> {
     let debian = Debian::new("qemu-system-x86")?;
-    let temporary = debian.path().join("tmp");
-    let mut copied = 0;
-    for entry in std::fs::read_dir(&packages)? {
-        let path = entry?.path();
-        if path.extension().is_some_and(|extension| extension == "deb") {
-            std::fs::copy(&path, temporary.join(path.file_name().context("a name")?))?;
-            copied += 1;
-        }
-    }
-    ensure!(copied == 2, "{copied} packages in {}", packages.display());
-    debian.sh(0, "dpkg --install /tmp/*.deb && useradd --uid 1000 --create-home user")?;
-    let said = debian.sh(
-        1000,
-        "rmachine create -d qemu --qemu-memory 512 w1 && rmachine ssh w1 hostname && rmachine stop w1",
-    )?;
-    ensure!(said.lines().any(|line| line == "w1"), "{said}");
-    // A package that goes takes no machine with it.
+    debian.sh(0, "dpkg --install /srv/*/rmachine_*.deb /srv/*/rmachine-daemons_*.deb")?;
+    creates_a_machine(&debian, "", "w1")?;
     debian.sh(0, "dpkg --remove rmachine rmachine-daemons && ! command -v rmachine")?;
-    ensure!(debian.path().join("home/user/.rmachine/machines/w1/config.json").exists());
+    let record = debian.path().join("home/user/.rmachine/machines/w1/config.json");
+    ensure!(record.exists(), "removing the packages removed a machine");
+    // Without the store, which has the image of the package.
+    let unpack =
+        "cd; rm -rf .rmachine; tar -xzf /srv/*/rmachine-*.tar.gz --strip-components=1; PATH=$PWD/bin:$PATH";
+    creates_a_machine(&debian, unpack, "w2")
+}
+
+#[test]
+#[ignore = "compiles rmachine once more, with the newest versions of its dependencies"]
+fn cargo_install_gives_a_program_that_fetches_its_image() -> Result<()> {
+    let debian = Debian::new("qemu-system-x86,busybox")?;
+    let checkout = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("the root of the checkout")?;
+    let (url, root) = (format!("file://{}", checkout.display()), debian.path().join("usr"));
+    run(
+        env!("CARGO"),
+        &["install", "--debug", "--git", &url, "--root", &root.to_string_lossy(), "rmachine"],
+    )?;
+    let message = debian.sh(USER, "! rmachine create -d qemu w1 2>&1")?;
+    ensure!(message.contains("rmachine image pull URL"), "{message}");
+    let address = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+    let serve = format!(
+        "busybox httpd -p {address} -h /srv
+         export RMACHINE_RELEASE_URL=http://{address} RMACHINE_RELEASE_KEY=/srv/{VERSION}/release-key.pem"
+    );
+    creates_a_machine(&debian, &serve, "w1")
+}
+
+/// The ordinary user runs the script `prepare`, and then makes a machine and logs in to it.
+fn creates_a_machine(debian: &Debian, prepare: &str, name: &str) -> Result<()> {
+    let script = format!(
+        "{prepare}
+         rmachine create -d qemu {name} >&2; rmachine ssh {name} hostname; rmachine stop {name} >&2"
+    );
+    let hostname = debian.sh(USER, &script)?;
+    ensure!(hostname.trim() == name, "{hostname}");
     Ok(())
 }
 
 #[test]
-fn the_archive_runs_from_any_directory_and_its_digests_are_signed() -> Result<()> {
+fn the_digests_of_a_release_are_signed() -> Result<()> {
     let packages = packages()?;
     let dir = tempfile::tempdir()?;
     let path = packages.to_str().context("a path in UTF-8")?;
     run("sh", &["-ec", "cd \"$1\" && sha256sum --check --strict --quiet SHA256SUMS", "sh", path])?;
-    // OpenSSL is the judge of the signature.
+    // OpenSSL checks the signature.
     let verify = "base64 -d \"$1/SHA256SUMS.sig\" > \"$2/sig\" && openssl pkeyutl -verify -rawin -pubin \
                   -inkey \"$1/release-key.pem\" -in \"$1/SHA256SUMS\" -sigfile \"$2/sig\"";
     let temporary = dir.path().to_str().context("a path in UTF-8")?;
     run("sh", &["-ec", verify, "sh", path, temporary])?;
-    run(
-        "sh",
-        &["-ec", "tar -xzf \"$1\"/rmachine-*.tar.gz -C \"$2\" --strip-components=1", "sh", path, temporary],
-    )?;
-    let store = dir.path().join("store");
-    let program = dir.path().join("bin/rmachine");
-    let rmachine = |words: &[&str]| {
-        let mut command = Command::new(&program);
-        command.env_remove("RMACHINE_IMAGE").arg("-s").arg(&store).args(words);
-        ran(&mut command)?.stdout_if_ok(&words.join(" "))
-    };
-    let created = rmachine(&["create", "-d", "qemu", "w1"]).and_then(|_| rmachine(&["status", "w1"]));
-    rmachine(&["rm", "-f", "w1"])?;
-    if created?.trim() != "Running" {
-        bail!("the machine does not run");
-    }
     Ok(())
 }
 
