@@ -237,15 +237,18 @@ fn no_port_is_open_without_a_certificate(cluster: &Cluster) -> Result<()> {
             open.iter().all(|port| [22, 2376, 2377, 2379, 2380, 49153].contains(port)),
             "{machine}: {open:?}"
         );
-        for port in ["2376", "2379", "49153"] {
-            let listed = cluster.here.rmachine(&["port", "ls", machine])?;
-            let Some(line) = listed.lines().find(|line| line.contains(&format!("{port}/tcp"))) else {
-                continue;
-            };
-            let at = line.split_whitespace().find(|word| word.starts_with("127.0.0.1:")).unwrap_or_default();
-            let answer =
-                system_tests::ran(std::process::Command::new("openssl").args(["s_client", "-connect", at]))?;
-            ensure!(!answer.stdout.contains("HTTP/1.1 200"), "{machine} {port}");
+        let listed = cluster.here.rmachine(&["port", "ls", machine])?;
+        for (port, path) in [(2376, "_ping"), (2379, "version"), (49153, "fleet/v1/machines")] {
+            let line = listed.lines().find(|line| line.contains(&format!("{port}/tcp"))).unwrap_or_default();
+            let address = line.split_whitespace().find(|word| word.starts_with("127.0.0.1:"));
+            let url =
+                format!("https://{}/{path}", address.with_context(|| format!("no {port} in {listed}"))?);
+            let mut curl = Command::new("curl");
+            curl.args(["--insecure", "--fail", "--noproxy", "*", "--max-time", "60", &url]);
+            ensure!(ran(&mut curl)?.code != Some(0), "{machine} answers on {port} without a certificate");
+            curl.current_dir(cluster.here.machine_dir(machine))
+                .args(["--cert", "cert.pem", "--key", "key.pem"]);
+            ran(&mut curl)?.stdout_if_ok(&url)?;
         }
     }
     Ok(())
@@ -254,10 +257,11 @@ fn no_port_is_open_without_a_certificate(cluster: &Cluster) -> Result<()> {
 fn one_machine_is_enough_to_recover(cluster: &Cluster) -> Result<()> {
     for lost in ["worker2", "worker3"] {
         cluster.pull_the_plug(lost)?;
-        std::fs::remove_dir_all(cluster.here.machine_dir(lost))?;
     }
+    std::fs::remove_dir_all(cluster.here.machine_dir("worker2"))?;
     let status = cluster.here.try_rmachine(&["status", "--cluster", "demo"])?;
     ensure!(status.stdout.contains("1 of 3 kv members of cluster `demo` runs, 2 are needed"), "{status:?}");
+    ensure!(status.stdout.contains("leader -"), "{status:?}");
     let hello = "systemctl show -p MainPID hello.service";
     let before = cluster.here.rmachine(&["ssh", "worker1", hello])?;
     cluster.here.rmachine(&["cluster", "recover", "demo", "--from", "worker1", "-f"])?;
@@ -269,5 +273,7 @@ fn one_machine_is_enough_to_recover(cluster: &Cluster) -> Result<()> {
     cluster.here.rmachine(&[&create[..], &["worker2"]].concat())?;
     eventually("the cluster is whole", TIMEOUT, || cluster.is_healthy())?;
     ensure!(cluster.kvctl(&["member", "list"])?.lines().count() == 2);
+    cluster.here.rmachine(&["cluster", "rm", "-f", "demo"])?;
+    ensure!(cluster.here.rmachine(&["ls", "-q"])?.is_empty(), "the detached worker3 is left");
     Ok(())
 }

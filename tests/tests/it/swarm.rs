@@ -89,6 +89,12 @@ fn rmachine_follows_a_cluster_that_docker_changes() -> Result<()> {
             voters().is_ok_and(|it| it == count) && cluster.is_healthy()
         })
     };
+    let env = cluster.here.rmachine(&["env", "--shell", "sh", "--swarm", "demo"])?;
+    eventually("the cluster's endpoint reaches both engines", TIMEOUT, || {
+        let list = format!("{env}\ndocker network ls -f driver=host --format '{{{{.Name}}}}'");
+        let output = std::process::Command::new("sh").args(["-c", &list]).output();
+        output.is_ok_and(|it| it.stdout == b"a/host\nb/host\n")
+    })?;
     eventually("a is demoted", TIMEOUT, || on("b", "node demote a").is_ok())?;
     eventually("a drops the store", TIMEOUT, || cluster.here.as_root("a", "test ! -e /var/lib/kv").is_ok())?;
     let root = on("b", "swarm ca --rotate --quiet").and_then(|_| on("b", "swarm ca"))?;
