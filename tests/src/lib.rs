@@ -12,6 +12,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
+#[doc(hidden)]
+pub use Outcome as Ran;
 use anyhow::{Context, Result, bail};
 pub use config::{Config, data_url};
 pub use iso9660::iso;
@@ -28,7 +30,7 @@ pub struct Workstation {
 
 /// What a command did.
 #[derive(Debug)]
-pub struct Ran {
+pub struct Outcome {
     /// Its exit code; nothing when a signal ended it.
     pub code: Option<i32>,
     /// Its standard output.
@@ -75,7 +77,7 @@ impl Workstation {
     ///
     /// # Errors
     /// It cannot be started.
-    pub fn try_rmachine(&self, words: &[&str]) -> Result<Ran> {
+    pub fn try_rmachine(&self, words: &[&str]) -> Result<Outcome> {
         ran(&mut self.command(words))
     }
 
@@ -136,7 +138,7 @@ impl Drop for Workstation {
     }
 }
 
-impl Ran {
+impl Outcome {
     /// The standard output of a command that went well.
     ///
     /// # Errors
@@ -165,11 +167,11 @@ pub fn stock_client(program: &str, key: &Path) -> Command {
 ///
 /// # Errors
 /// It cannot be started.
-pub fn ran(command: &mut Command) -> Result<Ran> {
+pub fn ran(command: &mut Command) -> Result<Outcome> {
     let began = Instant::now();
     let Output { status, stdout, stderr } =
         command.output().with_context(|| format!("could not start {:?}", command.get_program()))?;
-    Ok(Ran {
+    Ok(Outcome {
         code: status.code(),
         stdout: String::from_utf8_lossy(&stdout).into_owned(),
         stderr: String::from_utf8_lossy(&stderr).into_owned(),
@@ -177,7 +179,9 @@ pub fn ran(command: &mut Command) -> Result<Ran> {
     })
 }
 
-/// Asks again, each 100 ms, until it is so or the limit is over.
+/// Polls until the condition holds or the limit is over.
+///
+/// The pauses grow: each poll takes processor time from the emulated machines that it waits for.
 ///
 /// # Errors
 /// It is not so within the limit.
@@ -187,7 +191,7 @@ pub fn eventually(what: &str, limit: Duration, mut is_so: impl FnMut() -> bool) 
         if began.elapsed() > limit {
             bail!("not within {} s: {what}", limit.as_secs());
         }
-        std::thread::sleep(Duration::from_millis(100));
+        std::thread::sleep((began.elapsed() / 4).clamp(Duration::from_millis(100), Duration::from_secs(1)));
     }
     Ok(())
 }

@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::config::Config;
 use crate::release::Release;
-use crate::{Ran, Web, ran, stock_client};
+use crate::{Outcome, Web, ran, stock_client};
 
 /// A boot takes some 6 s on an idle computer.
 const READY: Duration = Duration::from_secs(300);
@@ -318,7 +318,7 @@ impl Running<'_> {
     ///
     /// # Errors
     /// There is no ssh client.
-    pub fn try_ssh(&self, command: &str) -> Result<Ran> {
+    pub fn try_ssh(&self, command: &str) -> Result<Outcome> {
         ran(self.client("ssh").args(["-p", &self.ssh.to_string(), "core@127.0.0.1", command]))
     }
 
@@ -326,7 +326,7 @@ impl Running<'_> {
     ///
     /// # Errors
     /// There is no ssh client.
-    pub fn as_root(&self, command: &str) -> Result<Ran> {
+    pub fn as_root(&self, command: &str) -> Result<Outcome> {
         ran(self.client("ssh").args(["-p", &self.ssh.to_string(), "root@127.0.0.1", command]))
     }
 
@@ -334,7 +334,7 @@ impl Running<'_> {
     ///
     /// # Errors
     /// There is no ssh client.
-    pub fn session(&self, lines: &str) -> Result<Ran> {
+    pub fn session(&self, lines: &str) -> Result<Outcome> {
         let typed = self.plain.path("typed");
         std::fs::write(&typed, lines)?;
         let mut command = self.client("ssh");

@@ -39,10 +39,10 @@ fn fill(running: &Running<'_>) -> Result<()> {
 /// It warns, and the engine and ssh answer.
 fn tells_and_serves(running: &Running<'_>) -> Result<()> {
     system_tests::eventually("it warns of its full disk", Duration::from_secs(90), || {
-        let told = |report: &serde_json::Value| {
+        let is_warning = |report: &serde_json::Value| {
             report["message"].as_str().is_some_and(|text| text.starts_with("the state disk is full"))
         };
-        running.reports().iter().any(told) && running.console().contains("the state disk is full")
+        running.reports().iter().any(is_warning) && running.console().contains("the state disk is full")
     })?;
     ensure!(running.ssh("docker ps")?.contains("CONTAINER"));
     Ok(())

@@ -39,8 +39,8 @@ fn power_cuts_in_service_lose_nothing_that_was_synced(machine: &Plain, running: 
     ensure!(running.ssh("journalctl -b -1 -n 1")?.lines().count() >= 1, "the journal forgot the last boot");
     running.as_root("systemctl poweroff")?;
     running.ended(Duration::from_secs(30))?;
-    let mut judge = Command::new("e2fsck");
-    let verdict = ran(judge.arg("-fn").arg(machine.path("state.raw")))?;
+    let mut fsck = Command::new("e2fsck");
+    let verdict = ran(fsck.arg("-fn").arg(machine.path("state.raw")))?;
     ensure!(verdict.code == Some(0), "{verdict:?}");
     Ok(())
 }

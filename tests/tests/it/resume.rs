@@ -62,8 +62,12 @@ fn a_store_that_is_full_is_told_of_before_anything_is_made() -> Result<()> {
     let mut unshare = Command::new("unshare");
     unshare.args(["--map-root-user", "--mount", "sh", "-c", &script, "sh"]).arg(here.store());
     unshare.arg(create.get_program()).args(create.get_args());
-    let told = ran(unshare.stdin(Stdio::null())).context("unshare is part of Debian's base")?;
-    ensure!(told.code == Some(3), "{told:?}");
-    ensure!(told.stderr.contains("is full") && told.stderr.contains("hint: make room"), "{}", told.stderr);
+    let output = ran(unshare.stdin(Stdio::null())).context("unshare is part of Debian's base")?;
+    ensure!(output.code == Some(3), "{output:?}");
+    ensure!(
+        output.stderr.contains("is full") && output.stderr.contains("hint: make room"),
+        "{}",
+        output.stderr
+    );
     Ok(())
 }

@@ -9,8 +9,8 @@ use system_tests::{Plain, Web, iso};
 fn took_its_config_from(machine: &Plain, source: &str) -> Result<()> {
     let mut running = machine.start()?;
     running.reached("ready")?;
-    let told = running.report("ignition").unwrap_or_default();
-    ensure!(told["detail"].as_str().is_some_and(|detail| detail.starts_with(source)), "{told}");
+    let report = running.report("ignition").unwrap_or_default();
+    ensure!(report["detail"].as_str().is_some_and(|detail| detail.starts_with(source)), "{report}");
     ensure!(running.ssh("cat /etc/from")? == "here\n");
     Ok(())
 }

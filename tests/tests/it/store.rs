@@ -44,15 +44,15 @@ fn a_moved_store_still_works() -> Result<()> {
         moved.arg("-s").arg(&elsewhere).args(words).stdin(Stdio::null());
         system_tests::ran(&mut moved)
     };
-    let told = (|| {
+    let output = (|| {
         ensure!(there(&["ssh", "worker1", "exit 3"])?.code == Some(3));
-        for verb in ["stop", "start"] {
-            let told = there(&[verb, "worker1"])?;
-            ensure!(told.code == Some(0), "{verb}: {told:?}");
+        for subcommand in ["stop", "start"] {
+            let output = there(&[subcommand, "worker1"])?;
+            ensure!(output.code == Some(0), "{subcommand}: {output:?}");
         }
         ensure!(there(&["status", "worker1"])?.stdout.trim() == "Running");
         Ok(())
     })();
     let back = std::fs::rename(&elsewhere, here.store());
-    told.and(back.context("the store did not move back"))
+    output.and(back.context("the store did not move back"))
 }

@@ -86,8 +86,8 @@ fn an_upgrade_changes_the_image_and_comes_back_from_one_that_does_not_boot() -> 
 
     // Nothing to run as PID 1: its kernel panics.
     let broken = release(&here.store().join("broken"), "99.0.1", |initramfs| Ok(fs::write(initramfs, "")?))?;
-    let told = here.try_rmachine(&["upgrade", "--image", &broken.to_string_lossy(), "worker1"])?;
-    ensure!(told.code == Some(1) && told.stderr.contains("Kernel panic"), "{told:?}");
+    let output = here.try_rmachine(&["upgrade", "--image", &broken.to_string_lossy(), "worker1"])?;
+    ensure!(output.code == Some(1) && output.stderr.contains("Kernel panic"), "{output:?}");
     ensure!(uses()? == second && here.rmachine(&["status", "worker1"])?.trim() == "Running");
     ensure!(here.docker("worker1", &["volume", "ls", "-q"])?.trim() == "kept");
     Ok(())
