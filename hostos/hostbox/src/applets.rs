@@ -38,8 +38,8 @@ const MAIN: &[Program] = &[
     program("sftp-server", hostos_sshd::run_sftp_server),
     program("sh", shell::run),
     program("sshd", hostos_sshd::run),
-    program("sysctl", hostos_init::sysctl),
     program("swarm", swarm_classic::run),
+    program("sysctl", hostos_init::sysctl),
     program("systemctl", systemctl),
 ];
 
