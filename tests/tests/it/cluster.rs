@@ -246,8 +246,10 @@ fn no_port_is_open_without_a_certificate(cluster: &Cluster) -> Result<()> {
             let mut curl = Command::new("curl");
             curl.args(["--insecure", "--fail", "--noproxy", "*", "--max-time", "60", &url]);
             ensure!(ran(&mut curl)?.code != Some(0), "{machine} answers on {port} without a certificate");
-            curl.current_dir(cluster.here.machine_dir(machine))
-                .args(["--cert", "cert.pem", "--key", "key.pem"]);
+            // The engine trusts the workstation's authority, store and fleet the cluster's.
+            let keys = if port == 2376 { format!("machines/{machine}") } else { "clusters/demo".into() };
+            curl.current_dir(cluster.here.store().join(keys));
+            curl.args(["--cert", "cert.pem", "--key", "key.pem"]);
             ran(&mut curl)?.stdout_if_ok(&url)?;
         }
     }
