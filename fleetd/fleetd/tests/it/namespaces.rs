@@ -46,7 +46,7 @@ fn a_machine_that_was_cut_off_or_stood_still_is_fenced_before_it_starts_anything
         } else {
             world.machines[lost].resume()
         }
-        eventually("it has the new unit", Duration::from_secs(30), || world.runners(&new).contains(&lost));
+        eventually("all have the new unit", Duration::from_secs(30), || world.runners(&new).len() == 3);
         assert_fenced(&world.machines[lost].deeds_since(returned), &its);
         world.all_run(&units);
     }
