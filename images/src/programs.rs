@@ -73,7 +73,8 @@ pub fn build(
 /// Flags of the compiler, separated as CARGO_ENCODED_RUSTFLAGS has it: a path may contain spaces.
 ///
 /// They keep this computer's paths out of the programs, which are then the same wherever they are built.
-fn flags(workspace: &Path, target: &Path) -> String {
+#[must_use]
+pub fn flags(workspace: &Path, target: &Path) -> String {
     let mut flags = vec!["-C".to_owned(), "target-feature=+crt-static".to_owned()];
     let home = std::env::var_os("CARGO_HOME").map(PathBuf::from).or_else(|| {
         let home = std::env::var_os("HOME")?;

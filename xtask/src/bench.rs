@@ -74,7 +74,8 @@ fn program(packages: &[&str], args: &Args) -> Result<()> {
         build.args(["--package", package]);
     }
     images::Facts::of(&cargo::root()).tell(&mut build);
-    cargo::run(build.env("RUSTFLAGS", "-C target-feature=+crt-static"))?;
+    let flags = images::programs::flags(&cargo::root(), &cargo::target_dir());
+    cargo::run(build.env("CARGO_ENCODED_RUSTFLAGS", flags))?;
     let built = |name: &str| cargo::target_dir().join(target).join("release").join(name);
     let mut bench = std::process::Command::new(built(packages[0]));
     if args.name == Name::Fleet {
