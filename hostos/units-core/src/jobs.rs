@@ -6,7 +6,7 @@ use crate::config::general::Relation;
 use crate::event::Event;
 use crate::host::{Effect, Host};
 use crate::ids::{JobId, UnitId};
-use crate::states::{ActiveState, JobKind, JobResult, StartError};
+use crate::states::{ActiveState, JobKind, JobResult, ServiceState, StartError};
 use crate::transaction::{Transaction, merge_kinds};
 use crate::unit::Detail;
 use crate::units::Units;
@@ -114,7 +114,11 @@ impl<H: Host> Units<H> {
         let stops = |kind: JobKind| matches!(kind, JobKind::Stop | JobKind::Restart);
         // Stops go before starts; of two stops, the later started one goes first.
         let waits_for_earlier = |other| kind_of(other).is_some_and(|_| !stops(job.kind));
-        let waits_for_later = |other| kind_of(other).is_some_and(stops);
+        // An automatic restart replaces the running stop of a sidekick that it wants by a start; it still waits for it.
+        let restarts =
+            matches!(&unit.detail, Detail::Service(service) if service.state == ServiceState::AutoRestart);
+        let is_stopping = |other| restarts && self.unit(other).active == ActiveState::Deactivating;
+        let waits_for_later = |other| kind_of(other).is_some_and(|kind| stops(kind) || is_stopping(other));
         !unit.related(Relation::After).any(waits_for_earlier)
             && !unit.related(Relation::Before).any(waits_for_later)
     }

@@ -75,6 +75,9 @@ impl<H: Host> Units<H> {
     }
 
     fn path_fire(&mut self, id: UnitId) {
+        if self.shutdown.is_some() {
+            return;
+        }
         self.set_state(id, ActiveState::Active, "running");
         let triggered: Vec<_> = self.unit(id).related(Relation::Triggers).collect();
         for other in triggered {

@@ -70,6 +70,9 @@ impl<H: Host> Units<H> {
     /// There is traffic on a socket that the service itself reads.
     pub fn socket_ready(&mut self, id: UnitId) {
         self.host.perform(Effect::UnwatchSockets(id));
+        if self.shutdown.is_some() {
+            return;
+        }
         self.set_state(id, ActiveState::Active, "running");
         // Others that get this socket by `Sockets=` are not started by it.
         let service = self.load(&self.socket(id).config.unit.clone());

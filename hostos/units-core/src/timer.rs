@@ -161,7 +161,8 @@ impl<H: Host> Units<H> {
     }
 
     pub(crate) fn timer_elapsed(&mut self, id: UnitId) {
-        if self.unit(id).active != ActiveState::Active {
+        // During a shutdown nothing starts, so no run may be recorded.
+        if self.unit(id).active != ActiveState::Active || self.shutdown.is_some() {
             return;
         }
         let persistent = self.timer(id).config.persistent;

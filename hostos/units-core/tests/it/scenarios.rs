@@ -77,3 +77,46 @@ fn units_of_the_shutdown_target_still_run() {
     simulation.shut_down();
     assert_eq!(simulation.read(Path::new("/log")), "bye\n");
 }
+
+#[test]
+fn an_automatic_restart_waits_for_the_stop_of_a_sidekick() {
+    let mut simulation = Simulation::new(&[
+        (
+            "a.service",
+            "[Unit]\nWants=b.service\n[Service]\nExecStartPre=/say up\nExecStart=/bin/sleep 9000\nRestart=always",
+        ),
+        (
+            "b.service",
+            "[Unit]\nBindsTo=a.service\nAfter=a.service\n[Service]\nType=oneshot\nRemainAfterExit=yes\n\
+             ExecStart=/say register\nExecStop=/bin/sleep 5\nExecStop=/say unregister",
+        ),
+    ]);
+    for command in [&["start", "a.service"][..], &["kill", "-s", "KILL", "a.service"]] {
+        simulation.systemctl(command);
+        simulation.sleep(Duration::from_secs(60));
+    }
+    assert_eq!(simulation.read(Path::new("/log")), "up\nregister\nunregister\nup\nregister\n");
+}
+
+#[test]
+fn triggers_neither_fire_nor_fail_during_a_shutdown() {
+    let slow = format!("[Unit]\nAfter=a.socket a.path a.timer\n{STUBBORN}");
+    let mut simulation = Simulation::new(&[
+        ("a.socket", "[Socket]\nListenStream=22"),
+        ("a.path", "[Path]\nPathExists=/flag"),
+        ("a.timer", "[Timer]\nOnActiveSec=3"),
+        ("a.service", STUBBORN),
+        ("slow.service", &slow),
+    ]);
+    simulation.systemctl(&["start", "a.socket", "a.path", "a.timer", "slow.service"]);
+    simulation.sleep(Duration::from_secs(1));
+    simulation.units.begin_shutdown(units_api::ShutdownAction::Poweroff, "test");
+    simulation.units.dispatch();
+    let socket = simulation.id("a.socket");
+    simulation.units.socket_ready(socket);
+    simulation.write(Path::new("/flag"), "");
+    simulation.sleep(Duration::from_secs(4));
+    let states =
+        ["a.socket", "a.path", "a.timer", "a.service"].map(|unit| simulation.property(unit, "SubState"));
+    assert_eq!(states, ["listening", "waiting", "waiting", "dead"]);
+}
