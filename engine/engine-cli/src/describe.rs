@@ -75,6 +75,11 @@ pub(crate) fn info(client: &Client, options: &Options<'_>) -> Result<u8, CliErro
         ("Logging Driver", "LoggingDriver"),
         ("Cgroup Driver", "CgroupDriver"),
         ("Cgroup Version", "CgroupVersion"),
+    ] {
+        say!(" {label}: {}", text(&i[key]));
+    }
+    put!("{}", swarm(&i["Swarm"]));
+    for (label, key) in [
         ("Default Runtime", "DefaultRuntime"),
         ("Kernel Version", "KernelVersion"),
         ("Operating System", "OperatingSystem"),
@@ -89,11 +94,50 @@ pub(crate) fn info(client: &Client, options: &Options<'_>) -> Result<u8, CliErro
         say!(" {label}: {}", text(&i[key]));
     }
     say!(" Debug Mode: {}", i["Debug"] == true);
+    put!("{}", settings(&i));
     say!(" Live Restore Enabled: {}", i["LiveRestoreEnabled"] == true);
     for warning in i["Warnings"].as_array().into_iter().flatten() {
         eprintln!("{}", text(warning));
     }
     Ok(0)
+}
+
+fn swarm(swarm: &Value) -> String {
+    let mut lines = format!(" Swarm: {}\n", text(&swarm["LocalNodeState"]));
+    let (id, is_manager) = (text(&swarm["NodeID"]), swarm["ControlAvailable"] == true);
+    if !id.is_empty() {
+        lines += &format!("  NodeID: {id}\n  Is Manager: {is_manager}\n");
+        if is_manager {
+            lines += &format!("  Managers: {}\n  Nodes: {}\n", swarm["Managers"], swarm["Nodes"]);
+        }
+        lines += &format!("  Node Address: {}\n", text(&swarm["NodeAddr"]));
+    }
+    lines
+}
+
+/// Proxies, labels and registries; what is not set has no line.
+fn settings(info: &Value) -> String {
+    let items = |list: &Value| list.as_array().into_iter().flatten().map(text).collect::<Vec<_>>();
+    let section = |title: &str, items: Vec<String>| {
+        if items.is_empty() { String::new() } else { format!(" {title}:\n  {}\n", items.join("\n  ")) }
+    };
+    let mut lines = String::new();
+    for (label, key) in [("HTTP Proxy", "HttpProxy"), ("HTTPS Proxy", "HttpsProxy"), ("No Proxy", "NoProxy")]
+    {
+        if let Some(value) = info[key].as_str().filter(|value| !value.is_empty()) {
+            lines += &format!(" {label}: {value}\n");
+        }
+    }
+    lines += &section("Labels", items(&info["Labels"]));
+    lines += &format!(" Experimental: {}\n", info["ExperimentalBuild"] == true);
+    let registries = &info["RegistryConfig"];
+    let named = registries["IndexConfigs"].as_object().into_iter().flatten();
+    let insecure = named.filter(|(_, index)| index["Secure"] == false).map(|(name, _)| name.clone());
+    lines += &section(
+        "Insecure Registries",
+        insecure.chain(items(&registries["InsecureRegistryCIDRs"])).collect(),
+    );
+    lines + &section("Registry Mirrors", items(&registries["Mirrors"]))
 }
 
 pub(crate) fn top(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
@@ -155,4 +199,21 @@ pub(crate) fn diff(client: &Client, options: &Options<'_>) -> Result<u8, CliErro
         say!("{kind} {}", text(&change["Path"]));
     }
     Ok(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn info_lists_labels_and_registries() {
+        let info = json!({"Labels": ["a=b"], "HttpProxy": "", "RegistryConfig": {
+            "IndexConfigs": {"docker.io": {"Secure": true}, "r:5000": {"Secure": false}},
+            "InsecureRegistryCIDRs": ["127.0.0.0/8"],
+            "Mirrors": null,
+        }});
+        let expected =
+            " Labels:\n  a=b\n Experimental: false\n Insecure Registries:\n  r:5000\n  127.0.0.0/8\n";
+        assert_eq!(settings(&info), expected);
+    }
 }
