@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::Method;
+use tokio::time::{sleep, timeout};
 
+use super::duties::RETRY_DELAY;
 use super::error::status;
 use super::{HANDOVER, Node, PEER_PATH, Result, tasks};
 use crate::config::Config;
@@ -14,6 +16,8 @@ use crate::session::Session;
 
 /// A node can leave a swarm that it does not reach.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longer than an election.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Stops units and tasks, then notifies a manager. A node that is locked or broken has no session.
 pub(super) async fn withdraw(
@@ -32,13 +36,32 @@ pub(super) async fn withdraw(
     // Before the managers hear of it and start replacements.
     tasks::remove_tasks(&directory.join("engine.sock")).await;
     if let Some(node) = node {
-        let path = format!("{PEER_PATH}leave");
-        let notice = node.membership.call_manager(Method::POST, &path, Bytes::new());
-        if matches!(tokio::time::timeout(NOTICE_TIMEOUT, notice).await, Ok(Ok(_))) && node.is_manager() {
-            tokio::time::sleep(HANDOVER).await;
+        // After a timeout the removal may be under way.
+        let may_be_removed = timeout(NOTICE_TIMEOUT, notify(&node)).await.unwrap_or(true);
+        if may_be_removed && node.is_manager() {
+            sleep(HANDOVER).await;
         }
     }
     Ok(())
+}
+
+/// Whether another manager has removed this node. A manager tries again while the swarm has a quorum to lose: one that
+/// has just joined may not be in the list as last read, and the store refuses the removal until that one is in step.
+async fn notify(node: &Node) -> bool {
+    let (membership, path) = (&node.membership, format!("{PEER_PATH}leave"));
+    loop {
+        let has_quorum_with_others = node.is_manager()
+            && matches!(
+                timeout(QUORUM_TIMEOUT, membership.read_managers()).await,
+                Ok(Ok(managers)) if managers.keys().any(|manager| manager != node.machine())
+            );
+        match membership.call_manager(Method::POST, &path, Bytes::new()).await {
+            Ok(_) => return true,
+            Err(_) if !has_quorum_with_others => return false,
+            Err(error) => tracing::info!(error = %format!("{error:#}"), "could not hand over; trying again"),
+        }
+        sleep(RETRY_DELAY).await;
+    }
 }
 
 fn objection(node: Option<&Node>) -> Option<String> {

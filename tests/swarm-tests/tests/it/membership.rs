@@ -136,3 +136,17 @@ fn the_hosts_own_client_forms_a_swarm() {
     assert_eq!(worker.must(&own("swarm leave")), "Node left the swarm.");
     manager.refuses(&own("service ls"), "rmachine env");
 }
+
+#[test]
+#[ignore = "repeats a race for a minute"]
+fn a_manager_leaves_right_after_its_successor_joined() {
+    let Some(lab) = Lab::new() else { return };
+    let ([mut old], mut new) = (lab.swarm(), lab.node());
+    for round in 0..10 {
+        new.join(&old, "manager");
+        old.must("docker swarm leave --force");
+        new.wait_for("docker node ls -q -f role=manager | wc -l", "1");
+        new.must(&format!("echo data | docker config create round{round} -"));
+        std::mem::swap(&mut old, &mut new);
+    }
+}
