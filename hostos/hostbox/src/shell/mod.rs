@@ -9,6 +9,8 @@
 mod background;
 mod call;
 mod editor;
+mod glob;
+mod glob_words;
 mod line;
 mod printf;
 mod read;
@@ -16,6 +18,7 @@ mod rewrite;
 mod script;
 mod session;
 mod signals;
+mod source;
 mod splitting;
 mod wait;
 

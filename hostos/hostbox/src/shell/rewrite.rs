@@ -19,7 +19,11 @@ pub(super) const PROCESS: &str = "__last_background_process";
 static PARTS: Mutex<Vec<Value>> = Mutex::new(Vec::new());
 
 /// Whether a text is to be rewritten before it runs.
-pub(super) fn is_needed(text: &str) -> bool {
+pub(super) fn is_needed(shell: &Shell, text: &str) -> bool {
+    needs_processes(text) || super::glob_words::replace(shell, text).is_some()
+}
+
+fn needs_processes(text: &str) -> bool {
     text.contains("$!") || text.contains("${!}") || text.contains("wait -n")
 }
 
@@ -30,7 +34,9 @@ pub(super) async fn run(
     source: &SourceInfo,
     params: &ExecutionParameters,
 ) -> Result<ExecutionResult, Error> {
-    let parsed = is_needed(text).then(|| shell.parse_string(text));
+    let replaced = super::glob_words::replace(shell, text);
+    let text = replaced.as_deref().unwrap_or(text);
+    let parsed = needs_processes(text).then(|| shell.parse_string(text));
     let rewritten = parsed.and_then(Result::ok).and_then(|program| {
         let mut tree = serde_json::to_value(program).ok()?;
         in_tree(&mut tree, shell);

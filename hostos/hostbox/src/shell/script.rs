@@ -17,7 +17,7 @@ use brush_core::{
 use tokio::runtime::Builder;
 
 use super::call::{Call, Work};
-use super::{background, printf, read, rewrite, signals, wait};
+use super::{background, glob, printf, read, rewrite, signals, source, wait};
 
 /// The crate's own.
 static EVAL: OnceLock<CommandExecuteFunc<DefaultShellExtensions>> = OnceLock::new();
@@ -29,13 +29,7 @@ pub(super) const MISUSED: u8 = 2;
 /// of this process, does not get it.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) fn run(mut call: Call) -> ExitCode {
-    // The crate runs scripts from their files; one that is to be rewritten is read here.
-    if let Work::Script(path) = &call.work
-        && let Some(text) = std::fs::read_to_string(path).ok().filter(|text| rewrite::is_needed(text))
-    {
-        call.work = Work::Command(text);
-    }
+pub(super) fn run(call: Call) -> ExitCode {
     let name = call.name.clone();
     in_runtime(&name, async move {
         let name = call.name.clone();
@@ -122,8 +116,11 @@ pub(super) fn equip(shell: &mut Shell) {
     if let Some(kill) = shell.builtin_mut("kill") {
         kill.disabled = true;
     }
-    let own: [(&str, CommandExecuteFunc<DefaultShellExtensions>); 2] =
-        [(rewrite::START, background::start), (signals::DELIVER, signals::run_traps)];
+    let own: [(&str, CommandExecuteFunc<DefaultShellExtensions>); 3] = [
+        (glob::COMMAND, glob::run),
+        (rewrite::START, background::start),
+        (signals::DELIVER, signals::run_traps),
+    ];
     let like = shell.builtins().get(":").cloned().expect("the crate has it");
     for (name, execute_func) in own {
         shell.register_builtin(name, Registration { execute_func, ..like.clone() });
@@ -133,6 +130,8 @@ pub(super) fn equip(shell: &mut Shell) {
         eval.execute_func = rewritten_eval;
     }
     signals::watch_traps(shell);
+    glob::install(shell);
+    source::replace(shell);
     wait::replace(shell);
     read::replace(shell);
     printf::replace(shell);
@@ -146,14 +145,14 @@ pub(super) fn equip(shell: &mut Shell) {
     }
 }
 
-/// `eval` of a text that requests `$!`.
+/// `eval` of a text that is to be rewritten.
 fn rewritten_eval(
     context: ExecutionContext<'_>,
     args: Vec<CommandArg>,
 ) -> BoxFuture<'_, Result<ExecutionResult, Error>> {
     let words: Vec<String> = args.iter().skip(1).map(ToString::to_string).collect();
     let text = words.join(" ");
-    if !rewrite::is_needed(&text) {
+    if !rewrite::is_needed(context.shell, &text) {
         return EVAL.get().expect("it was set before")(context, args);
     }
     Box::pin(
@@ -190,7 +189,17 @@ pub(super) async fn to_the_end(
     }
 }
 
-async fn perform(shell: &mut Shell, work: Work, args: Vec<String>) -> Result<ExecutionResult, Error> {
+async fn perform(shell: &mut Shell, mut work: Work, args: Vec<String>) -> Result<ExecutionResult, Error> {
+    // The crate runs scripts from their files; one that is to be rewritten is read here.
+    if let Work::Script(path) = &work
+        && let Ok(text) = std::fs::read_to_string(path)
+        // A pipe cannot be read again.
+        && (!Path::new(path).is_file() || rewrite::is_needed(shell, &text))
+    {
+        let _ = source::SCRIPT.set(path.clone());
+        shell.current_shell_args_mut().clone_from(&args);
+        work = Work::Command(text);
+    }
     match work {
         Work::Command(text) => {
             let params = shell.default_exec_params();
