@@ -123,6 +123,8 @@ impl Launcher {
             command.arg(format!("{side}trusted-ca-file")).arg(files.tls("ca.pem"));
             command.arg(format!("{side}client-cert-auth"));
         }
+        // Peers arrive through the relay, from the loopback address.
+        command.arg("--experimental-peer-skip-client-san-verification");
         command.arg("--client-crl-file").arg(files.revocations());
         command.arg("--peer-crl-file").arg(files.revocations());
         command.arg("--client-cert-rules-file").arg(files.tls("rules.json"));

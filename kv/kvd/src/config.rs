@@ -11,7 +11,7 @@ pub use crate::tls::{ProtocolError, TlsFiles};
 use crate::{
     bootstrap,
     cert_rules::{CertRules, CertRulesError},
-    flags::{CLIENT, DiscoveryFlags, Flags, ProxyFlags, TuningFlags},
+    flags::{CLIENT, DiscoveryFlags, Flags, ProxyFlags, StorageFlags, TuningFlags},
     jwt::Jwt,
     tls::{AllowedNames, Protocol, SelfSigned},
 };
@@ -118,6 +118,7 @@ pub struct Config {
     pub(crate) discovery_service: DiscoveryFlags,
     pub(crate) proxy: ProxyFlags,
     pub(crate) tuning: TuningFlags,
+    pub(crate) storage: StorageFlags,
 }
 
 impl Config {
@@ -269,6 +270,7 @@ impl Config {
             discovery_service: flags.discovery_service,
             proxy: flags.proxy,
             tuning: flags.tuning,
+            storage: flags.storage,
         };
         config.take_restored()?;
         config.take_backup();
@@ -302,7 +304,7 @@ pub(crate) fn items(list: &str) -> Vec<String> {
 }
 
 /// The host of a URL, without its port and brackets.
-fn host(url: &str) -> &str {
+pub(crate) fn host(url: &str) -> &str {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     rest.rsplit_once(':').map_or(rest, |(host, _)| host).trim_matches(['[', ']'])
 }

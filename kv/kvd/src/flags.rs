@@ -14,7 +14,7 @@ use std::{collections::BTreeSet, ffi::OsString};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 
 use environment::Environment;
-pub(crate) use groups::{DiscoveryFlags, ProxyFlags, TuningFlags};
+pub(crate) use groups::{DiscoveryFlags, ProxyFlags, StorageFlags, TuningFlags};
 pub(crate) use usage::Misuse;
 
 /// Where clients are served and sent to by default.
@@ -244,9 +244,6 @@ pub(crate) struct Flags {
         default_value = r#"{"maxsize": 100, "maxbackups": 0}"#
     )]
     pub(crate) log_rotation_config_json: String,
-    /// Accepted for etcd's sake: snapshots cost nothing here
-    #[arg(long, env = "ETCD_SNAPSHOT_COUNT", hide = true)]
-    pub(crate) snapshot_count: Option<u64>,
     /// Accepted for etcd's sake: always on
     #[arg(long, env = "ETCD_PRE_VOTE", default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set, hide = true)]
     pub(crate) pre_vote: bool,
@@ -259,6 +256,8 @@ pub(crate) struct Flags {
     pub(crate) proxy: ProxyFlags,
     #[command(flatten)]
     pub(crate) tuning: TuningFlags,
+    #[command(flatten)]
+    pub(crate) storage: StorageFlags,
     /// What of it has no effect, to be logged.
     #[arg(skip)]
     pub(crate) notes: Vec<String>,
@@ -300,7 +299,7 @@ impl Flags {
         let command = Self::command();
         let (from_environment, unknown) = environment.flags(&known(&command), &args)?;
         args.extend(from_environment.iter().cloned());
-        let (args, mut ignored) = ignored::take(args)?;
+        let (args, mut ignored) = ignored::take(args, &from_environment)?;
         // What the environment says was added above; only help reports it.
         let command = command.mut_args(|arg| {
             let is_switch = arg.get_num_args() == Some((0..=1).into());
@@ -313,11 +312,13 @@ impl Flags {
         };
         let matches = command.try_get_matches_from(args).map_err(in_words)?;
         let mut flags = Self::from_arg_matches(&matches).map_err(in_words)?;
-        ignored.extend(flags.snapshot_count.map(|_| "snapshot-count"));
-        ignored.extend((!flags.pre_vote).then_some("pre-vote=false"));
-        let ignored = ignored.into_iter().map(|name| format!("--{name} has no effect here"));
+        if !flags.pre_vote {
+            ignored.push(
+                "--pre-vote=false has no effect here: a returning member must not depose the leader".into(),
+            );
+        }
         let unknown = unknown.into_iter().map(|name| format!("unrecognized environment variable {name}"));
-        flags.notes = ignored.chain(unknown).collect();
+        flags.notes = ignored.into_iter().chain(unknown).collect();
         flags.apply_feature_gates();
         Ok(flags)
     }
@@ -330,7 +331,10 @@ impl Flags {
             match parsed {
                 Some(("InitialCorruptCheck", on)) => self.tuning.initial_corrupt_check = on,
                 Some(("CompactHashCheck", on)) => self.tuning.compact_hash_check_enabled = on,
-                Some(_) => self.notes.push(format!("--feature-gates={gate} has no effect here")),
+                Some((name, _)) => {
+                    let reason = ignored::reason_for_gate(name).unwrap_or("the gate is not known");
+                    self.notes.push(format!("--feature-gates={gate} has no effect here: {reason}"));
+                }
                 None => self.notes.push(format!("--feature-gates: `{gate}` is not NAME=true or NAME=false")),
             }
         }

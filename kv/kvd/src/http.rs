@@ -5,6 +5,7 @@ pub(crate) mod browser;
 
 use std::{
     future::Future,
+    net::SocketAddr,
     pin::Pin,
     sync::{Arc, OnceLock},
 };
@@ -29,6 +30,7 @@ use crate::{
     peer::PeerService,
     serve::{self, Body, Handler, ListenError, full, grpc, is_grpc},
     server::Core,
+    tls::PeerAddressCheck,
     v2,
 };
 
@@ -238,6 +240,7 @@ pub(crate) struct PeerPort {
     routes: Routes,
     answering: PeerService,
     cert_rules: CertRules,
+    addresses: Arc<PeerAddressCheck>,
     reuse_port: bool,
     core: Arc<OnceLock<Arc<Core>>>,
 }
@@ -250,6 +253,7 @@ impl PeerPort {
             routes: Routes::new(server),
             answering,
             cert_rules: config.cert_rules.clone(),
+            addresses: Arc::new(PeerAddressCheck::new(config)),
             reuse_port: config.tuning.socket_reuse_port,
             core: Arc::default(),
         }
@@ -267,6 +271,12 @@ impl Handler for PeerPort {
 
     fn lines(&self) -> Option<&PeerService> {
         Some(&self.answering)
+    }
+
+    async fn admits(&self, certificate: &CertificateDer<'_>, from: SocketAddr) -> bool {
+        let members = self.core.get().and_then(|core| core.node.view().members().ok()).unwrap_or_default();
+        let urls = members.into_iter().flat_map(|member| member.peer_ur_ls).collect();
+        self.addresses.admits(certificate, from.ip(), urls).await
     }
 
     /// A member has the whole store: a restricted client must not pass for one.

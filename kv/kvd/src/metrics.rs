@@ -93,6 +93,13 @@ impl Drop for Pending<'_> {
 }
 
 impl Metrics {
+    /// `extensive` adds the durations of gRPC calls.
+    pub(crate) fn new(extensive: bool) -> Self {
+        let mut metrics = Self::default();
+        metrics.calls.is_timed = extensive;
+        metrics
+    }
+
     pub(crate) fn proposing(&self) -> Pending<'_> {
         self.pending.fetch_add(1, Ordering::Relaxed);
         Pending(&self.pending)

@@ -14,9 +14,9 @@ use kv_api::{
 };
 use kv_core::View;
 use kv_offline::FORMAT;
-use kv_raft::{LogStore, Machine, Mode, Node, Options, StartError};
+use kv_raft::{LogStore, Machine, Mode, Node, StartError};
 use kv_store::{OpenError, RedbStore};
-use kv_wal::{RealDisk, Wal, WalError};
+use kv_wal::{Disk, RealDisk, Wal, WalError};
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
@@ -40,7 +40,10 @@ use crate::{
 pub(crate) use readiness::notify_ready;
 
 mod data_dir;
+mod mlock;
 mod readiness;
+mod storage;
+mod unsynced;
 
 /// How often a member looks whether it was removed.
 const REMOVED_EACH: Duration = Duration::from_millis(500);
@@ -201,16 +204,31 @@ impl Server {
         let wal_dir = config.wal_dir.clone().unwrap_or_else(|| member_dir.join("wal"));
         let disk =
             RealDisk::new(&wal_dir).map_err(|source| ServerError::DataDir { path: wal_dir, source })?;
-        let wal = Wal::open(Arc::new(disk), kv_wal::Options::default()).map_err(ServerError::Log)?;
+        let mut disk: Arc<dyn Disk> = Arc::new(disk);
+        if config.storage.unsafe_no_fsync {
+            tracing::warn!(
+                "--unsafe-no-fsync: a power cut loses acknowledged writes, and may damage the log"
+            );
+            disk = Arc::new(unsynced::Unsynced(disk));
+        }
+        let wal = Wal::open(disk, kv_wal::Options::default()).map_err(ServerError::Log)?;
         let mut log = LogStore::open(wal, Mode::Thread).map_err(ServerError::LogContent)?;
         let state_dir = member_dir.join("state");
         if let Some(file) = &config.initial_snapshot {
             crate::restore::restore(file, &config.data_dir, &state_dir)?;
         }
         let store = Arc::new(RedbStore::open(&state_dir, CACHE_BYTES)?);
-        let machine = Machine::open(store).map_err(ServerError::StateContent)?;
+        let mut machine = Machine::open(store.clone()).map_err(ServerError::StateContent)?;
+        if storage::defragment(&config.storage, &*store, &machine.view())
+            .map_err(ServerError::StateContent)?
+        {
+            machine = Machine::open(store).map_err(ServerError::StateContent)?;
+        }
 
         let mut tasks = JoinSet::new();
+        if config.storage.memory_mlock {
+            tasks.spawn(mlock::run(state_dir.join("state.redb")));
+        }
         let answering: Arc<OnceLock<(Node, Arc<Lessor>)>> = Arc::default();
         let is_new = log.is_empty();
         let identity = bootstrap::identify(&config, &member_dir, is_new).await?;
@@ -238,15 +256,14 @@ impl Server {
             PeerService { cluster_id, member_id, member: answering.clone(), peers: peers.clone() };
         let peer_port = PeerPort::new(answering_peers, &config);
         serve::listen_all(&config.listen_peer, &config.peer_tls, &peer_port, &mut tasks).await?;
-        let options =
-            Options { heartbeat: config.heartbeat, election: config.election, ..Options::default() };
         let wire = Wire::new(cluster_id, member_id, &config.peer_tls, peers.clone());
         let wire = Arc::new(wire.map_err(ServerError::Wire)?);
         let others = bootstrap::peers::others(&config, &identity, &machine.view());
         let may_begin = !is_new
             || identity.joined
             || bootstrap::peers::is_new(&config, &identity, &others, Duration::ZERO).await?;
-        let node = Node::start(member_id, options, log, machine, wire).await?;
+        let node = Node::start(member_id, storage::options(&config), log, machine, wire).await?;
+        node.tune(storage::tuning(&config.storage));
         let lessor = Arc::new(Lessor::new(node.clone()));
         let entry =
             Entry { identity, dir: member_dir, node: node.clone(), lessor: lessor.clone(), answering };
@@ -267,7 +284,7 @@ impl Server {
         }
         let (requests, hub_requests) = mpsc::channel(1024);
         let most_bytes = config.max_request_bytes + grpc::OVERHEAD;
-        let metrics = Arc::<Metrics>::default();
+        let metrics = Arc::new(Metrics::new(config.tuning.metrics == "extensive"));
         let (every, reported) = (config.progress_every, metrics.clone());
         tasks.spawn(hub::run(node.clone(), cluster_id, every, most_bytes, reported, hub_requests));
         let core = Arc::new(Core {
@@ -314,6 +331,11 @@ impl Server {
             while !self.core.node.view().was_removed(id).unwrap_or(false) {
                 tokio::time::sleep(REMOVED_EACH).await;
             }
+            // The others may have no quorum of their own until the voters have changed.
+            let deadline = tokio::time::Instant::now() + self.core.config.election * 10;
+            while self.core.node.is_leader() && tokio::time::Instant::now() < deadline {
+                tokio::time::sleep(REMOVED_EACH).await;
+            }
             // Let the others learn that we know.
             tokio::time::sleep(Duration::from_secs(1)).await;
             "the member has been permanently removed from the cluster".to_owned()
@@ -347,6 +369,10 @@ impl Server {
                 status.matched.iter().filter(|(id, _)| voters.contains(id)).max_by_key(|(_, at)| **at)
             {
                 let _ = tokio::time::timeout(Duration::from_secs(3), node.move_leader(*to)).await;
+                if node.view().was_removed(status.id).unwrap_or(false) {
+                    // The new leader needs this member's vote to take it away.
+                    tokio::time::sleep(self.core.config.election).await;
+                }
             }
         }
         let mut tasks = std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));

@@ -4,6 +4,7 @@
 //! certificate where none is given.
 
 mod options;
+mod peer_address;
 mod self_signed;
 mod verifier;
 mod version1;
@@ -24,6 +25,7 @@ use tokio::sync::watch;
 
 pub(crate) use options::{AllowedNames, Protocol};
 pub use options::{ProtocolError, TlsFiles};
+pub(crate) use peer_address::PeerAddressCheck;
 pub(crate) use self_signed::SelfSigned;
 use verifier::Verifier;
 

@@ -1,4 +1,4 @@
-//! Groups of flags that one module each reads as they are: discovery, proxy mode, tuning.
+//! Groups of flags that one module each reads as they are: discovery, proxy mode, tuning, storage.
 
 use std::time::Duration;
 
@@ -93,4 +93,49 @@ pub(crate) struct TuningFlags {
     /// Log a warning when a write takes longer
     #[arg(long, env = "ETCD_WARNING_UNARY_REQUEST_DURATION", default_value = "300ms", value_name = "TIME", value_parser = go_duration::parse)]
     pub(crate) warning_unary_request_duration: Duration,
+    /// `extensive` adds histograms of the duration of gRPC calls
+    #[arg(long, env = "ETCD_METRICS", default_value = "basic")]
+    pub(crate) metrics: String,
+    /// Notify the service manager after this long even without a leader
+    #[arg(long, env = "ETCD_EXPERIMENTAL_WAIT_CLUSTER_READY_TIMEOUT", value_name = "TIME", value_parser = go_duration::parse)]
+    pub(crate) experimental_wait_cluster_ready_timeout: Option<Duration>,
+    /// Accept a member whose certificate does not name its address [default: with a warning]
+    #[arg(long, env = "ETCD_PEER_SKIP_CLIENT_SAN_VERIFICATION", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
+    pub(crate) peer_skip_client_san_verification: Option<bool>,
+}
+
+/// How the log and the state are stored. Zero means the default, as in etcd.
+#[derive(Debug, Clone, clap::Args)]
+#[command(next_help_heading = "Storage")]
+pub(crate) struct StorageFlags {
+    /// Longest time before changes are written to the state file
+    #[arg(long, env = "ETCD_BACKEND_BATCH_INTERVAL", value_name = "TIME", value_parser = go_duration::parse)]
+    pub(crate) backend_batch_interval: Option<Duration>,
+    /// Number of changes at which they are written earlier
+    #[arg(long, env = "ETCD_BACKEND_BATCH_LIMIT", value_name = "N", allow_negative_numbers = true)]
+    pub(crate) backend_batch_limit: Option<i64>,
+    /// Most revisions that one step of a compaction deletes
+    #[arg(long, env = "ETCD_COMPACTION_BATCH_LIMIT", value_name = "N", allow_negative_numbers = true)]
+    pub(crate) compaction_batch_limit: Option<i64>,
+    /// Pause between these steps
+    #[arg(long, env = "ETCD_COMPACTION_SLEEP_INTERVAL", value_name = "TIME", value_parser = go_duration::parse)]
+    pub(crate) compaction_sleep_interval: Option<Duration>,
+    /// Number of entries after which the log is cut
+    #[arg(long, env = "ETCD_SNAPSHOT_COUNT", value_name = "N")]
+    pub(crate) snapshot_count: Option<u64>,
+    /// Entries that stay in the log for slow followers; at least 100
+    #[arg(long, env = "ETCD_SNAPSHOT_CATCHUP_ENTRIES", value_name = "N")]
+    pub(crate) snapshot_catchup_entries: Option<u64>,
+    /// Log a warning when applying entries takes longer
+    #[arg(long, env = "ETCD_WARNING_APPLY_DURATION", value_name = "TIME", value_parser = go_duration::parse)]
+    pub(crate) warning_apply_duration: Option<Duration>,
+    /// Rewrite the state file at start if this much of it is unused
+    #[arg(long, env = "ETCD_BOOTSTRAP_DEFRAG_THRESHOLD_MEGABYTES", value_name = "N")]
+    pub(crate) bootstrap_defrag_threshold_megabytes: Option<u64>,
+    /// Keep the state file locked in memory
+    #[arg(long, env = "ETCD_MEMORY_MLOCK", default_value_t = false, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
+    pub(crate) memory_mlock: bool,
+    /// Do not sync the log: a power cut loses acknowledged writes
+    #[arg(long, env = "ETCD_UNSAFE_NO_FSYNC", default_value_t = false, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
+    pub(crate) unsafe_no_fsync: bool,
 }

@@ -13,7 +13,13 @@ fn the_environment_counts_where_the_command_line_is_silent() {
         [("ETCD_NAME", "a"), ("ETCD_ENABLE_V2", "false"), ("ETCD_MAX_WALS", "3"), ("ETCD_X", "y")];
     let flags = read(&["kvd", "--data-dir=d"], &variables).expect("good");
     assert_eq!((flags.name.as_str(), flags.enable_v2, flags.data_dir.as_deref()), ("a", false, Some("d")));
-    assert_eq!(flags.notes, ["--max-wals has no effect here", "unrecognized environment variable ETCD_X"]);
+    assert_eq!(
+        flags.notes,
+        [
+            "--max-wals has no effect here: log files are deleted as soon as they are not needed",
+            "unrecognized environment variable ETCD_X"
+        ]
+    );
     let wrong = read(&["kvd"], &[("ETCD_HEARTBEAT_INTERVAL", "abc")]).expect_err("no number");
     let expected = "error verifying flags, invalid value \"abc\" for ETCD_HEARTBEAT_INTERVAL: parse error. See 'etcd --help'.";
     assert_eq!((wrong.to_string().as_str(), wrong.code), (expected, 1));
@@ -52,7 +58,7 @@ fn a_flag_takes_effect_or_is_reported() {
             && flags.tuning.compact_hash_check_enabled
             && flags.notes.is_empty()
     );
-    for flag in ["--snapshot-count=5", "--pre-vote=false", "--feature-gates=X=true", "--feature-gates=X"] {
+    for flag in ["--max-snapshots=5", "--pre-vote=false", "--feature-gates=X=true", "--feature-gates=X"] {
         assert_eq!(read(&["kvd", flag], &[]).expect("good").notes.len(), 1, "{flag}");
     }
 }
@@ -72,4 +78,17 @@ fn a_file_silences_both() {
     assert_eq!((flags.name.as_str(), flags.data_dir), ("f", None));
     let flags = read(&["kvd"], &[("ETCD_CONFIG_FILE", path), ("ETCD_NAME", "e")]).expect("good");
     assert_eq!(flags.name, "f");
+}
+
+#[test]
+fn invalid_values_are_refused_under_the_name_that_was_given() {
+    for name in
+        ["max-wals", "enable-pprof", "raft-read-timeout", "backend-batch-limit", "experimental-memory-mlock"]
+    {
+        let error = read(&["kvd", &format!("--{name}=x")], &[]).expect_err(name);
+        assert!(error.code == 2 && error.to_string().contains(&format!("for flag -{name}: ")), "{error}");
+        let variable = environment::variable(name);
+        let error = read(&["kvd"], &[(&variable, "x")]).expect_err(name);
+        assert!(error.code == 1 && error.to_string().contains(&variable), "{error}");
+    }
 }

@@ -82,14 +82,16 @@ pub(super) fn of(error: clap::Error, from_environment: &[OsString]) -> Misuse {
             Misuse::usage(format!("flag needs an argument: {}", flag()))
         }
         ErrorKind::InvalidValue | ErrorKind::ValueValidation => {
-            let value = text(ContextKind::InvalidValue);
-            let name = flag().trim_start_matches('-').to_owned();
-            if from_environment.contains(&format!("--{name}={value}").into()) {
-                let variable = environment::variable(&name);
-                return Misuse::refused(format!("invalid value {value:?} for {variable}: parse error"));
-            }
-            Misuse::usage(format!("invalid value {value:?} for flag {}: parse error", flag()))
+            invalid_value(&flag()[1..], &text(ContextKind::InvalidValue), from_environment)
         }
         _ => Misuse { text: error.to_string(), code: 2, help: false },
     }
+}
+
+pub(super) fn invalid_value(name: &str, value: &str, from_environment: &[OsString]) -> Misuse {
+    if from_environment.contains(&format!("--{name}={value}").into()) {
+        let variable = environment::variable(name);
+        return Misuse::refused(format!("invalid value {value:?} for {variable}: parse error"));
+    }
+    Misuse::usage(format!("invalid value {value:?} for flag -{name}: parse error"))
 }

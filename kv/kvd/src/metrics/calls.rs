@@ -9,11 +9,13 @@ use std::{
         atomic::{AtomicU64, Ordering},
     },
     task::{Context, Poll, ready},
+    time::Instant,
 };
 
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
+use kv_raft::timing::Timing;
 
 use super::Page;
 use crate::gateway::ROUTES;
@@ -41,6 +43,8 @@ const CODES: [&str; 17] = [
 /// Methods that the gateway has no way to.
 const WITHOUT_ROUTE: [(&str, &str); 2] =
     [("grpc.health.v1.Health", "Check"), ("grpc.health.v1.Health", "Watch")];
+/// Prometheus' default buckets, seconds.
+const BOUNDS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 const CANCELED: usize = 1;
 /// Versions of the API that are distinguished; clients may say what they like.
 const MAX_VERSIONS: usize = 16;
@@ -53,6 +57,7 @@ struct Method {
     streams: bool,
     bytes: Arc<Traffic>,
     started: AtomicU64,
+    durations: Timing,
     handled: [AtomicU64; CODES.len()],
     received: AtomicU64,
     sent: AtomicU64,
@@ -60,6 +65,7 @@ struct Method {
 
 /// All calls of a member's services.
 pub(crate) struct Calls {
+    pub(super) is_timed: bool,
     methods: BTreeMap<String, Arc<Method>>,
     bytes: Arc<Traffic>,
     versions: RwLock<Vec<Version>>,
@@ -91,10 +97,16 @@ impl Default for Calls {
             };
             let labels = format!("grpc_method=\"{name}\",grpc_service=\"{service}\",grpc_type=\"{kind}\"");
             let streams = kind != "unary";
-            let method = Method { labels, streams, bytes: bytes.clone(), ..Method::default() };
+            let method = Method {
+                labels,
+                streams,
+                bytes: bytes.clone(),
+                durations: Timing::new(&BOUNDS),
+                ..Method::default()
+            };
             (format!("/{service}/{name}"), Arc::new(method))
         });
-        Self { methods: methods.collect(), bytes, versions: RwLock::default() }
+        Self { is_timed: false, methods: methods.collect(), bytes, versions: RwLock::default() }
     }
 }
 
@@ -104,7 +116,7 @@ impl Calls {
         let method = self.methods.get(path)?.clone();
         method.started.fetch_add(1, Ordering::Relaxed);
         self.count_version(headers, method.streams);
-        Some(Call(method))
+        Some(Call(method, self.is_timed.then(Instant::now)))
     }
 
     fn count_version(&self, headers: &HeaderMap, streams: bool) {
@@ -154,6 +166,13 @@ impl Calls {
                 page.line(name, &format!("grpc_code=\"{code}\",{}", method.labels), load(count));
             }
         }
+        if self.is_timed {
+            let name = "grpc_server_handling_seconds";
+            page.family(name, "histogram", "Seconds from the start of an RPC to its end.");
+            for method in self.methods.values() {
+                page.histogram(name, &method.labels, &method.durations);
+            }
+        }
         let name = "etcd_server_client_requests_total";
         page.family(name, "counter", "The total number of client requests per client version.");
         for Version { version, streams, calls } in
@@ -171,9 +190,9 @@ impl Calls {
     }
 }
 
-/// A call on its way.
+/// A call on its way, and its start if it is timed.
 #[derive(Clone)]
-pub(crate) struct Call(Arc<Method>);
+pub(crate) struct Call(Arc<Method>, Option<Instant>);
 
 impl Call {
     /// Whether it is more than a question and its answer.
@@ -197,9 +216,15 @@ impl Call {
         let Some(status) = headers.get("grpc-status") else { return false };
         let code = status.to_str().ok().and_then(|code| code.parse::<usize>().ok());
         let unknown = 2;
-        self.0.handled[code.filter(|code| *code < CODES.len()).unwrap_or(unknown)]
-            .fetch_add(1, Ordering::Relaxed);
+        self.count_end(code.filter(|code| *code < CODES.len()).unwrap_or(unknown));
         true
+    }
+
+    fn count_end(&self, code: usize) {
+        self.0.handled[code].fetch_add(1, Ordering::Relaxed);
+        if let Some(started) = self.1 {
+            self.0.durations.add(started.elapsed());
+        }
     }
 }
 
@@ -258,7 +283,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Counted<B> {
 impl<B> Drop for Counted<B> {
     fn drop(&mut self) {
         if let Direction::Out { ended: false } = self.way {
-            self.call.0.handled[CANCELED].fetch_add(1, Ordering::Relaxed);
+            self.call.count_end(CANCELED);
         }
     }
 }

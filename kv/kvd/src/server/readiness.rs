@@ -1,7 +1,10 @@
 //! Reporting readiness: by the log lines that programs which start an etcd wait for, and to
 //! systemd by `READY=1`, which units of the type `notify` wait for.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use kv_api::ETCD_CLUSTER_VERSION;
 use sd_notify::NotifyState;
@@ -12,7 +15,12 @@ const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// Waits until the cluster has a leader, and reports that this member is ready.
 pub(super) async fn report(core: Arc<Core>) {
+    let (started, mut limit) = (Instant::now(), core.config.tuning.experimental_wait_cluster_ready_timeout);
     while core.node.leader().is_none() {
+        if limit.take_if(|limit| started.elapsed() >= *limit).is_some() {
+            tracing::warn!("timed out waiting for a leader; only serializable reads are served");
+            notify_ready();
+        }
         tokio::time::sleep(RETRY_DELAY).await;
     }
     let (member, cluster) = (format!("{:x}", core.node.id()), format!("{:x}", core.cluster_id));

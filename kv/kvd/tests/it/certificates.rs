@@ -116,3 +116,23 @@ fn members_form_a_cluster_with_self_signed_certificates() {
         layouts.map(|it| Member::start(KVD, &it, &["--peer-auto-tls", "--initial-cluster", &cluster]));
     serves(&members[0].client);
 }
+
+#[test]
+fn a_peer_must_come_from_an_address_of_its_certificate_if_that_is_requested() {
+    let Some(files) = Files::new() else { return };
+    let [cert, key, ca] = ["server.crt", "server.key", "ca.crt"].map(|name| files.path(name));
+    for (name, flag) in [("strict", Some("--peer-skip-client-san-verification=false")), ("default", None)] {
+        let mut layout = Layout::new(name, files.0.path());
+        layout.peer = layout.peer.replace("http", "https");
+        let mut flags =
+            vec!["--peer-cert-file", &cert, "--peer-key-file", &key, "--peer-trusted-ca-file", &ca];
+        flags.extend(flag);
+        let _member = Member::start(KVD, &layout, &flags);
+        let is_served = |from| {
+            let options = ["--cert", &cert, "--key", &key, "--cacert", &ca, "--interface", from];
+            curl(&layout.peer, "/version", &options).contains("etcdserver")
+        };
+        eventually("its own address is served", TIMEOUT, || is_served("127.0.0.1"));
+        assert_eq!(is_served("127.0.0.2"), flag.is_none());
+    }
+}

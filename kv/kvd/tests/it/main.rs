@@ -28,5 +28,6 @@ mod sandbox;
 mod settings;
 mod snapshots;
 mod srv;
+mod storage;
 mod streams;
 mod transcript;

@@ -85,6 +85,12 @@ impl Member {
         String::from_utf8_lossy(&output.stderr).into_owned()
     }
 
+    /// The text of its `/proc/PID/status`.
+    pub(crate) fn status(&self) -> String {
+        let pid = self.child.as_ref().expect("it runs").id();
+        std::fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs")
+    }
+
     pub(crate) fn has_ended(&mut self) -> bool {
         self.child.as_mut().is_none_or(|child| child.try_wait().is_ok_and(|status| status.is_some()))
     }

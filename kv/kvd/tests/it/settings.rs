@@ -133,14 +133,14 @@ fn the_log_has_etcds_ready_lines_and_names_what_has_no_effect() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let log = dir.path().join("log").display().to_string();
     let rotation = r#"--log-rotation-config-json={"compress": true}"#;
-    let flags = ["--log-outputs", &log, "--unsafe-no-fsync", "--enable-log-rotation", rotation];
+    let flags = ["--log-outputs", &log, "--enable-pprof", "--enable-log-rotation", rotation];
     let _member = Member::start(KVD, &Layout::new("one", dir.path()), &flags);
     for line in [
         "enabled capabilities for version",
         "published",
         "ready to serve client requests",
         "--auto-compaction-retention=0 keeps it",
-        "--unsafe-no-fsync has no effect",
+        "--enable-pprof has no effect here: there is no Go runtime",
         "`compress` has no effect",
     ] {
         eventually(line, TIMEOUT, || std::fs::read_to_string(&log).is_ok_and(|log| log.contains(line)));
