@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use fleet_unit::{Placement, Resources, TargetState, UnitName};
 
 use crate::globs::{GlobIndex, Slot};
+use crate::load::ByLoad;
 use crate::{Machine, MachineId};
 
 /// A unit as the scheduler sees it.
@@ -48,12 +49,9 @@ pub struct Cluster {
     pub(crate) slots: Vec<Option<MachineEntry>>,
     pub(crate) by_id: BTreeMap<MachineId, Slot>,
     pub(crate) units: BTreeMap<UnitName, UnitEntry>,
-    /// Machines by (number of units, id): the order of `Strategy=spread`.
-    pub(crate) by_count: BTreeSet<(usize, MachineId)>,
-    /// Machines by (reserved share, number of units, id): the order of `Strategy=resources`.
-    pub(crate) by_share: BTreeSet<(u64, usize, MachineId)>,
+    pub(crate) by_load: ByLoad,
     /// Machines by a pair of their metadata.
-    pub(crate) by_pair: HashMap<(String, String), BTreeSet<MachineId>>,
+    pub(crate) by_pair: HashMap<(String, String), ByLoad>,
     pub(crate) conflicts: GlobIndex,
     pub(crate) replaces: GlobIndex,
     /// Followers of a unit (`MachineOf`).
@@ -118,11 +116,9 @@ impl Cluster {
         if self.entry(slot).machine == machine {
             return;
         }
-        self.unindex_metadata(slot);
         self.unindex_load(slot);
         self.entry_mut(slot).machine = machine;
         self.index_load(slot);
-        self.index_metadata(slot);
         self.dirty.extend(self.entry(slot).units.clone());
     }
 
@@ -141,7 +137,6 @@ impl Cluster {
         };
         self.by_id.insert(id.clone(), slot);
         self.index_load(slot);
-        self.index_metadata(slot);
         // A unit whose machine is lost stays dirty until a pass takes it off that machine.
         let returning: Vec<UnitName> = self
             .dirty
@@ -164,7 +159,6 @@ impl Cluster {
                 unit.lost_machine = Some(id.clone());
             }
         }
-        self.unindex_metadata(slot);
         self.unindex_load(slot);
         self.by_id.remove(id);
         self.slots[slot] = None;
@@ -314,32 +308,20 @@ impl Cluster {
     }
 
     fn index_load(&mut self, slot: Slot) {
-        let entry = self.entry(slot);
-        let (count, share, id) = (entry.units.len(), entry.share(), entry.machine.id.clone());
-        self.by_count.insert((count, id.clone()));
-        self.by_share.insert((share, count, id));
-    }
-
-    fn unindex_load(&mut self, slot: Slot) {
-        let entry = self.entry(slot);
-        let (count, share, id) = (entry.units.len(), entry.share(), entry.machine.id.clone());
-        self.by_count.remove(&(count, id.clone()));
-        self.by_share.remove(&(share, count, id));
-    }
-
-    fn index_metadata(&mut self, slot: Slot) {
-        let machine = self.entry(slot).machine.clone();
-        for pair in machine.metadata {
-            self.by_pair.entry(pair).or_default().insert(machine.id.clone());
+        let entry = self.slots[slot].as_ref().expect("a slot in use");
+        self.by_load.insert(entry);
+        for pair in entry.machine.metadata.clone() {
+            self.by_pair.entry(pair).or_default().insert(entry);
         }
     }
 
-    fn unindex_metadata(&mut self, slot: Slot) {
-        let machine = self.entry(slot).machine.clone();
-        for pair in machine.metadata {
+    fn unindex_load(&mut self, slot: Slot) {
+        let entry = self.slots[slot].as_ref().expect("a slot in use");
+        self.by_load.remove(entry);
+        for pair in entry.machine.metadata.clone() {
             if let Some(machines) = self.by_pair.get_mut(&pair) {
-                machines.remove(&machine.id);
-                if machines.is_empty() {
+                machines.remove(entry);
+                if machines.len() == 0 {
                     self.by_pair.remove(&pair);
                 }
             }

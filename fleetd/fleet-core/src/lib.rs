@@ -10,6 +10,7 @@
 mod cluster;
 mod explain;
 mod globs;
+mod load;
 mod machine;
 mod reconcile;
 mod schedule;

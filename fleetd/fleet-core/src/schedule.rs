@@ -6,6 +6,7 @@ use fleet_unit::{Placement, Strategy, UnitName};
 
 use crate::cluster::{Cluster, UnitSpec};
 use crate::globs::Slot;
+use crate::load::ByLoad;
 use crate::{Explanation, MachineId, Obstacle};
 
 /// What becomes of a unit.
@@ -96,51 +97,47 @@ fn rival<'a>(cluster: &'a Cluster, unit: &UnitSpec) -> Option<&'a str> {
 
 fn choose(cluster: &Cluster, unit: &UnitSpec) -> Option<MachineId> {
     let will_do = |id: &&MachineId| obstacle(cluster, unit, cluster.by_id[*id]).is_none();
-    if let Some(few) = few_candidates(cluster, &unit.placement) {
-        return best_of(cluster, unit, few.into_iter().filter(will_do));
+    if let Some(named) = named_machines(cluster, &unit.placement) {
+        return best_of(cluster, unit, named.into_iter().filter(will_do));
     }
-    match unit.placement.strategy {
-        Strategy::Spread => cluster.by_count.iter().map(|(_, id)| id).find(will_do).cloned(),
-        Strategy::Binpack => fullest_first(cluster).find(will_do).cloned(),
-        Strategy::Resources => cluster.by_share.iter().map(|(_, _, id)| id).find(will_do).cloned(),
+    let groups = groups_of(cluster, &unit.placement);
+    let are_few = size(&groups) * 16 <= cluster.by_id.len();
+    let groups = groups.into_iter();
+    let candidates: Vec<_> = match unit.placement.strategy {
+        Strategy::Spread => groups.filter_map(|group| group.emptiest_first().find(will_do)).collect(),
+        Strategy::Binpack => groups.filter_map(|group| group.fullest_first().find(will_do)).collect(),
+        Strategy::Resources => {
+            groups.filter_map(|group| group.least_reserved_first().find(will_do)).collect()
+        }
+        Strategy::Random if are_few => groups.flat_map(ByLoad::emptiest_first).filter(will_do).collect(),
         Strategy::Random => {
             let start = name_hash(unit.name.as_str()) as usize % cluster.by_id.len().max(1);
-            cluster.by_id.keys().cycle().skip(start).take(cluster.by_id.len()).find(will_do).cloned()
+            return cluster.by_id.keys().cycle().skip(start).take(cluster.by_id.len()).find(will_do).cloned();
         }
-    }
+    };
+    best_of(cluster, unit, candidates.into_iter())
 }
 
-/// Most units first; among equals the smallest id.
-fn fullest_first(cluster: &Cluster) -> impl Iterator<Item = &MachineId> {
-    let mut counts: Vec<usize> = Vec::new();
-    let mut next = cluster.by_count.iter().next_back().map(|(count, _)| *count);
-    while let Some(count) = next {
-        counts.push(count);
-        let below = (count, MachineId(String::new()));
-        next = cluster.by_count.range(..below).next_back().map(|(count, _)| *count);
-    }
-    counts.into_iter().flat_map(|count| {
-        let (from, to) = ((count, MachineId(String::new())), (count + 1, MachineId(String::new())));
-        cluster.by_count.range(from..to).map(|(_, id)| id)
-    })
+/// The machines that have the unit's rarest metadata, a group for each value that it accepts; or all machines.
+fn groups_of<'a>(cluster: &'a Cluster, placement: &Placement) -> Vec<&'a ByLoad> {
+    let with = |(key, values): (&String, &BTreeSet<String>)| -> Vec<&'a ByLoad> {
+        values.iter().filter_map(|value| cluster.by_pair.get(&(key.clone(), value.clone()))).collect()
+    };
+    let rarest = placement.metadata.any_of.iter().map(with).min_by_key(|groups| size(groups));
+    rarest.unwrap_or_else(|| vec![&cluster.by_load])
 }
 
-/// The machines that can do at all, where an index knows that they are few.
-fn few_candidates<'a>(cluster: &'a Cluster, placement: &Placement) -> Option<Vec<&'a MachineId>> {
+fn size(groups: &[&ByLoad]) -> usize {
+    groups.iter().map(|group| group.len()).sum()
+}
+
+/// The machines that a unit names, by their id or by a peer.
+fn named_machines<'a>(cluster: &'a Cluster, placement: &Placement) -> Option<Vec<&'a MachineId>> {
     if placement.machine_id.is_some() {
         return Some(cluster.by_id.keys().filter(|id| placement.wants_machine(&id.0)).collect());
     }
-    if let Some(peer) = placement.machine_of.first() {
-        let name: UnitName = peer.parse().ok()?;
-        let slot = cluster.units.get(&name)?.slot?;
-        return Some(vec![&cluster.entry(slot).machine.id]);
-    }
-    let sets_of = |(key, values): (&String, &BTreeSet<String>)| -> Vec<&'a BTreeSet<MachineId>> {
-        values.iter().filter_map(|value| cluster.by_pair.get(&(key.clone(), value.clone()))).collect()
-    };
-    let size = |sets: &Vec<&BTreeSet<MachineId>>| sets.iter().map(|set| set.len()).sum::<usize>();
-    let fewest = placement.metadata.any_of.iter().map(sets_of).min_by_key(size)?;
-    (size(&fewest) * 16 <= cluster.by_id.len()).then(|| fewest.into_iter().flatten().collect())
+    let peer: UnitName = placement.machine_of.first()?.parse().ok()?;
+    Some(vec![&cluster.entry(cluster.units.get(&peer)?.slot?).machine.id])
 }
 
 fn best_of<'a>(
