@@ -6,6 +6,7 @@
 //! a rename. [`Store`] is the same over memory, for simulations.
 
 mod incoming;
+mod merge;
 mod redb_store;
 
 use std::{

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use kv_core::{Backend, Overlay, Pairs};
 use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase, TableDefinition};
 
-use crate::{Collected, Incoming, Pair, Store};
+use crate::{Collected, Incoming, Pair, Store, merge::merge};
 
 const TABLE: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("kv");
 
@@ -113,15 +113,7 @@ fn write<B: AsRef<[u8]>>(
         .map_err(failed)?;
     // Opening after a crash then need not walk the whole file.
     transaction.set_quick_repair(safe);
-    {
-        let mut table = transaction.open_table(TABLE).map_err(failed)?;
-        for (key, value) in pairs {
-            match value {
-                Some(value) => table.insert(key.as_ref(), value.as_ref()).map(drop).map_err(failed)?,
-                None => table.remove(key.as_ref()).map(drop).map_err(failed)?,
-            }
-        }
-    }
+    merge(&mut transaction.open_table(TABLE).map_err(failed)?, pairs).map_err(failed)?;
     transaction.commit().map_err(failed)
 }
 
@@ -269,6 +261,23 @@ mod tests {
         let again = RedbStore::open(dir.path(), 1 << 20).expect("ours");
         let now = again.current().expect("reads");
         assert_eq!(now.scan(b"", b"~").expect("reads").count(), 2);
+    }
+
+    #[test]
+    fn runs_overwrites_and_deletions_end_as_in_a_map() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let store = RedbStore::open(dir.path(), 1 << 20).expect("fresh");
+        let mut model = kv_core::Memory::default();
+        let all = |map: &dyn Backend| map.scan(b"", b"~").expect("reads").flatten().collect::<Vec<_>>();
+        for step in [100, 7, 1, 3, 1] {
+            let change = |n: usize| {
+                let value = (n / 50 % 11 != step).then(|| Bytes::from(vec![step as u8; n % 300]));
+                (Bytes::from(format!("{n:05}")), value)
+            };
+            let changes: Overlay = (0..2000).step_by(step).map(change).collect();
+            model = model.with(&changes);
+            assert_eq!(all(&*store.store(&changes).expect("stores")), all(&model));
+        }
     }
 
     #[test]
