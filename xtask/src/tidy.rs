@@ -67,6 +67,7 @@ const EVERYWHERE: &[&str] = &[
     "engine-options",
     "go-duration",
     "go-template",
+    "heap-trim",
     "hostos-names",
     "iso9660",
     "metrics-api",

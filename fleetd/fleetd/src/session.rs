@@ -17,6 +17,7 @@ use crate::neighbours::Neighbours;
 use crate::units::Units;
 use crate::{member, scheduler, swarm};
 
+const TRIM_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The tasks end when it is dropped.
@@ -50,6 +51,7 @@ impl Session {
         session.start_agents(config, &metrics)?;
         session.tasks.spawn(session.api.recorder.clone().run());
         if !config.disable_engine {
+            session.tasks.spawn(trim_heap());
             session.spawn(session.api.clone().run_autoscaler());
             session.start_scheduler(config, metrics);
         }
@@ -106,6 +108,14 @@ impl Session {
                 None => scheduler::run(registry, id, interval, grace, metrics).await,
             }
         });
+    }
+}
+
+/// A scheduler's pass over thousands of tasks takes several times the memory of their state.
+async fn trim_heap() {
+    loop {
+        tokio::time::sleep(TRIM_INTERVAL).await;
+        heap_trim::trim();
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::{Node, Options, memory};
+use crate::{Node, Options};
 
 /// Entries kept behind what is stored: for followers that fall behind a little, and as a wide berth around the
 /// entries being applied (openraft#2116).
@@ -18,26 +18,26 @@ const MIN_KEPT: u64 = 100;
 /// With less free space than this the state is not stored: a write that finds no room makes its file unusable, also for
 /// reads. Until there is room again the log keeps what memory has.
 pub(crate) const ROOM_TO_STORE: u64 = 2 << 20;
-/// More changes than this are stored at once.
-const MAX_UNSTORED: usize = 60_000;
 /// So many changes between two stores are a burst; after it, when there are a tenth, memory is given back.
-const BURST: usize = 20_000;
-/// Versions swept at a time.
-const SWEEP_STEP: usize = 500;
+const BURST: usize = 1_000;
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) async fn run(node: Node) {
     let mut stored_at = Instant::now();
     let (mut purged, mut stored) = (0, 0);
     let mut seen = 0;
-    let mut swept_to = 0;
+    let (mut swept_to, mut swept_at) = (0, Instant::now());
     let mut burst = false;
     let mut full = false;
     loop {
-        sleep(Duration::from_millis(50)).await;
+        let tuning = *node.0.machine.tuning();
+        let pause = if node.compacted() > swept_to { tuning.sweep_interval } else { POLL_INTERVAL };
+        sleep(pause.min(POLL_INTERVAL)).await;
         let compacted = node.compacted();
-        let swept = compacted > swept_to;
+        let swept = compacted > swept_to && swept_at.elapsed() >= tuning.sweep_interval;
         if swept {
-            match node.0.machine.sweep(SWEEP_STEP) {
+            swept_at = Instant::now();
+            match node.0.machine.sweep(tuning.sweep_step.max(1)) {
                 Ok(true) => {}
                 Ok(false) => swept_to = compacted,
                 Err(error) => return stop(&node, &error).await,
@@ -49,13 +49,13 @@ pub(crate) async fn run(node: Node) {
         burst |= unstored >= BURST;
         if burst && rested && unstored < BURST / 10 {
             burst = false;
-            let _ = tokio::task::spawn_blocking(memory::release).await;
+            let _ = tokio::task::spawn_blocking(heap_trim::trim).await;
         }
         if stored > 0 && !starts_later(&node) && !purge(&node, 0).await {
             return;
         }
         let due = (rested || stored == 0 && applied > 1) && (applied != seen || swept);
-        if !due && unstored < MAX_UNSTORED {
+        if !due && unstored < tuning.max_unstored.max(1) {
             continue;
         }
         if node.0.machine.0.store.free() < ROOM_TO_STORE {

@@ -26,7 +26,7 @@ use prost::Message as _;
 use tokio::sync::watch;
 
 use crate::{
-    Image, Replies, TypeConfig,
+    Image, Replies, Tuning, TypeConfig,
     entry::{decode, encode},
     image,
     timing::Timing,
@@ -87,6 +87,7 @@ pub(crate) struct Shared {
     storing: Mutex<()>,
     pub(crate) stores: Timing,
     pub(crate) counts: Applied,
+    pub(crate) tuning: Mutex<Tuning>,
 }
 
 /// The state machine. Clones are handles to the same.
@@ -114,6 +115,7 @@ impl Machine {
             storing: Mutex::new(()),
             stores: Timing::default(),
             counts: Applied::default(),
+            tuning: Mutex::default(),
         })))
     }
 
@@ -277,7 +279,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
             {
                 batch.push(next?);
             }
-            let mut answers = Vec::new();
+            let (mut answers, started) = (Vec::new(), Instant::now());
             {
                 let mut live = self.live();
                 for (entry, responder) in batch.drain(..) {
@@ -296,6 +298,10 @@ impl RaftStateMachine<TypeConfig> for Machine {
                     }
                 }
                 self.publish(&live);
+            }
+            let (took, expected) = (started.elapsed(), self.tuning().slow_apply);
+            if took > expected {
+                tracing::warn!(?took, ?expected, "apply request took too long");
             }
             for (responder, replies) in answers {
                 responder.send(replies);

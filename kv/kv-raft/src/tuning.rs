@@ -1,0 +1,46 @@
+//! The pace of a member's housekeeping. None of it bears on what is acknowledged.
+
+use std::{
+    sync::{MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use crate::{Machine, Node};
+
+/// What [`Node::tune`] sets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Tuning {
+    /// So many changed records are stored without waiting for the flush interval.
+    pub max_unstored: usize,
+    /// Compacted versions that are removed at a time.
+    pub sweep_step: usize,
+    /// The least time between two such steps.
+    pub sweep_interval: Duration,
+    /// Applying that takes longer is logged.
+    pub slow_apply: Duration,
+}
+
+impl Default for Tuning {
+    fn default() -> Self {
+        Self {
+            max_unstored: 60_000,
+            sweep_step: 500,
+            sweep_interval: Duration::from_millis(50),
+            slow_apply: Duration::from_millis(100),
+        }
+    }
+}
+
+impl Node {
+    /// Takes effect at once.
+    pub fn tune(&self, tuning: Tuning) {
+        *self.0.machine.tuning() = tuning;
+    }
+}
+
+impl Machine {
+    pub(crate) fn tuning(&self) -> MutexGuard<'_, Tuning> {
+        self.0.tuning.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
