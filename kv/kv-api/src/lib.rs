@@ -3,6 +3,7 @@
 //! The `.proto` files under `proto/` are written to etcd's field numbers and names; `internal` is our own
 //! (what the replicated log and the peers exchange). Nothing here decides anything: see `kv-core` for that.
 
+mod codec;
 mod errors;
 mod keys;
 pub mod restored;

@@ -23,7 +23,11 @@ use tonic::{
 };
 use tower_service::Service;
 
-use crate::{Config, ConfigError, Tls, resolve};
+use crate::{
+    Config, ConfigError, Tls,
+    coalesce::{Unvectored, YieldingExecutor},
+    resolve,
+};
 
 /// The connection was never made, so nothing of a request has left.
 #[derive(Debug, thiserror::Error)]
@@ -114,6 +118,7 @@ pub fn channel(endpoint: &str, config: &Config) -> Result<Channel, ConfigError> 
         Connector { name: endpoint.into(), target: Arc::new(target), deadline: config.connect_timeout };
     let endpoint = Endpoint::from_static("http://kv.invalid")
         .tcp_nodelay(true)
+        .executor(YieldingExecutor)
         // A watch says nothing for hours: only this shows that the machine behind it is gone.
         .http2_keep_alive_interval(Duration::from_secs(2))
         .keep_alive_timeout(Duration::from_secs(3))
@@ -178,7 +183,7 @@ struct Connector {
 }
 
 impl Service<Uri> for Connector {
-    type Response = TokioIo<Box<dyn Wire>>;
+    type Response = TokioIo<Unvectored<Box<dyn Wire>>>;
     type Error = Unreachable;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Unreachable>> + Send>>;
 
@@ -192,7 +197,7 @@ impl Service<Uri> for Connector {
             let opened = tokio::time::timeout(deadline, open(&target, b"h2")).await;
             opened
                 .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
-                .map(TokioIo::new)
+                .map(|wire| TokioIo::new(Unvectored(wire)))
                 .map_err(|source| Unreachable { endpoint: name, source })
         })
     }

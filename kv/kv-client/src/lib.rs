@@ -7,6 +7,7 @@
 //! itself (no getaddrinfo), so it works in a static binary. It does not cache.
 
 mod client;
+pub mod coalesce;
 mod config;
 pub mod connect;
 mod election;

@@ -45,6 +45,17 @@ impl View {
         Ok(RangeResponse { header: None, kvs: found, more, count })
     }
 
+    /// Whether answering looks at a few keys only. Finding that out takes as little, however large the range is.
+    #[must_use]
+    pub fn is_small_range(&self, request: &RangeRequest) -> bool {
+        const FEW: usize = 32;
+        if request.range_end.is_empty() {
+            return true;
+        }
+        let (start, end) = bounds(Space::V3, &KeyRange::new(&request.key, &request.range_end));
+        request.revision <= 0 && self.scan(&start, &end).is_ok_and(|mut keys| keys.nth(FEW).is_none())
+    }
+
     /// The pairs a request wants, sorted but not yet limited, and how many keys its range holds.
     fn find(
         &self,

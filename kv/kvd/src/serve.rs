@@ -2,7 +2,6 @@
 
 mod authority;
 mod prefixed;
-mod yielding;
 
 use std::{convert::Infallible, future::Future, io, net::SocketAddr, pin::Pin, sync::Arc, time::Duration};
 
@@ -13,14 +12,15 @@ use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::conn::auto,
 };
+use kv_client::{coalesce::Yielding, connect::Wire};
+use kv_raft::BoxFuture;
 use prefixed::Prefixed;
 use rustls::pki_types::CertificateDer;
 use tokio::{
-    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, BufWriter},
+    io::{AsyncReadExt as _, BufWriter},
     net::{TcpListener, TcpSocket, TcpStream, UnixListener},
     task::JoinSet,
 };
-use yielding::Yielding;
 
 use crate::{
     config::{Connections, TlsFiles},
@@ -70,6 +70,15 @@ pub(crate) trait Handler: Clone + Send + Sync + 'static {
     /// Itself for a connection whose client showed this certificate; nothing if that client is not served here.
     fn for_holder_of(self, _certificate: &CertificateDer<'_>) -> Option<Self> {
         Some(self)
+    }
+
+    /// Whether the holder of this certificate may connect from this address.
+    fn admits(
+        &self,
+        _certificate: &CertificateDer<'_>,
+        _from: SocketAddr,
+    ) -> impl Future<Output = bool> + Send {
+        async { true }
     }
 
     /// Whether other processes may listen on its port too.
@@ -170,8 +179,8 @@ async fn listen_on<H: Handler>(
                     let (acceptor, handler) = (acceptor.clone(), handler.clone());
                     connections.spawn(async move {
                         match acceptor {
-                            Some(acceptor) => serve_tls(stream, &acceptor, handler).await,
-                            None => serve(stream, handler).await,
+                            Some(acceptor) => serve_tls(Box::new(stream), None, &acceptor, handler).await,
+                            None => serve(Box::new(stream), handler).await,
                         }
                     });
                 }
@@ -224,8 +233,8 @@ async fn accept<H: Handler>(listener: TcpListener, security: Security, handler: 
             }
             _ => listener.accept().await,
         };
-        let stream = match accepted {
-            Ok((stream, _)) => stream,
+        let (stream, from) = match accepted {
+            Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(%error, "could not accept a connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
@@ -236,11 +245,11 @@ async fn accept<H: Handler>(listener: TcpListener, security: Security, handler: 
         let (security, handler) = (security.clone(), handler.clone());
         connections.spawn(async move {
             match security {
-                Security::Plain => serve(stream, handler).await,
-                Security::Tls(acceptor) => serve_tls(stream, &acceptor, handler).await,
+                Security::Plain => serve(Box::new(stream), handler).await,
+                Security::Tls(acceptor) => serve_tls(Box::new(stream), Some(from), &acceptor, handler).await,
                 Security::Either(acceptor) => match begins_tls(&stream).await {
-                    Some(true) => serve_tls(stream, &acceptor, handler).await,
-                    Some(false) => serve(stream, handler).await,
+                    Some(true) => serve_tls(Box::new(stream), Some(from), &acceptor, handler).await,
+                    Some(false) => serve(Box::new(stream), handler).await,
                     None => {}
                 },
             }
@@ -259,7 +268,8 @@ async fn begins_tls(stream: &TcpStream) -> Option<bool> {
 }
 
 async fn serve_tls<H: Handler>(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    stream: Box<dyn Wire>,
+    from: Option<SocketAddr>,
     acceptor: &Acceptor,
     handler: H,
 ) {
@@ -271,12 +281,17 @@ async fn serve_tls<H: Handler>(
             let handler = handler.over_tls();
             let handler = name.map_or(handler.clone(), |name| handler.known_as(&name));
             let certificate = chain.as_deref().and_then(<[_]>::first);
+            if let Some((certificate, from)) = certificate.zip(from)
+                && !handler.admits(certificate, from).await
+            {
+                return;
+            }
             let Some(handler) = certificate.map_or(Some(handler.clone()), |it| handler.for_holder_of(it))
             else {
                 return;
             };
             tokio::select! {
-                () = serve(stream, handler) => {}
+                () = serve(Box::new(stream), handler) => {}
                 () = acceptor.distrusts(chain) => {
                     tracing::info!("connection closed: its certificate is not valid any more");
                 }
@@ -287,7 +302,7 @@ async fn serve_tls<H: Handler>(
     }
 }
 
-async fn serve<H: Handler>(mut stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, handler: H) {
+async fn serve<H: Handler>(mut stream: Box<dyn Wire>, handler: H) {
     let Some(answering) = handler.lines() else { return serve_http(stream, handler).await };
     let mut prefix = BytesMut::with_capacity(GREETING.len());
     // What is no greeting differs from it in its first letter.
@@ -302,14 +317,23 @@ async fn serve<H: Handler>(mut stream: impl AsyncRead + AsyncWrite + Unpin + Sen
             tracing::debug!(%error, "a line between members ended");
         }
     } else {
-        serve_http(Prefixed { prefix: prefix.freeze(), stream }, handler).await;
+        serve_http(Box::new(Prefixed { prefix: prefix.freeze(), stream }), handler).await;
     }
 }
 
-async fn serve_http<H: Handler>(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, handler: H) {
-    let Connections { most_streams, ping_every, ping_timeout } = handler.connections();
+async fn serve_http<H: Handler>(stream: Box<dyn Wire>, handler: H) {
+    let connections = handler.connections();
+    Box::pin(serve_boxed(stream, connections, Box::new(move |request| handler.handle(request)))).await;
+}
+
+/// Not generic: hyper's server would be compiled for each kind of stream and handler, forty times.
+async fn serve_boxed(
+    stream: Box<dyn Wire>,
+    Connections { most_streams, ping_every, ping_timeout }: Connections,
+    handle: Box<dyn Fn(Request<Incoming>) -> BoxFuture<'static, Response<Body>> + Send + Sync>,
+) {
     let service = hyper::service::service_fn(move |request| {
-        let answer = handler.handle(request);
+        let answer = handle(request);
         async move { Ok::<_, Infallible>(answer.await) }
     });
     let mut server = auto::Builder::new(TokioExecutor::new());

@@ -204,6 +204,11 @@ impl cluster_server::Cluster for Members {
             self.check_quorum_without(id, &voters).await?;
         }
         self.0.propose(op::Op::MemberRemove(id)).await?;
+        // The caller may stop the member next, and the change of voters may still need its vote.
+        let (node, deadline) = (&self.0.node, Instant::now() + self.0.config.election * 3);
+        while id != node.id() && node.replicates_to(id) && Instant::now() < deadline {
+            sleep(RETRY_DELAY).await;
+        }
         Ok(Response::new(MemberRemoveResponse { header: self.header(), members: self.list_after().await? }))
     }
 

@@ -11,7 +11,7 @@ use kv_api::{
     },
     internal::{op, reply},
 };
-use kv_core::{View, check_delete, check_put, check_range, check_txn};
+use kv_core::{OpError, View, check_delete, check_put, check_range, check_txn};
 use prost::Message;
 use tonic::{Request, Response, Status};
 
@@ -60,12 +60,15 @@ async fn raise_alarm(core: &Core) {
     }
 }
 
-/// Reads that may take long must not keep a worker from its other tasks.
-fn range(view: &View, request: &RangeRequest) -> Result<RangeResponse, Status> {
-    let quick =
-        request.range_end.is_empty() || (1..=100).contains(&request.limit) && view.live_bytes() < 1 << 20;
-    let read = || view.range(request).map_err(refused);
-    if quick { read() } else { tokio::task::block_in_place(read) }
+/// A large read must not keep a worker from its other tasks. For a small one, handing them to another thread costs
+/// more than the read.
+fn read<T>(is_small: bool, work: impl FnOnce() -> Result<T, OpError>) -> Result<T, Status> {
+    if is_small { work() } else { tokio::task::block_in_place(work) }.map_err(refused)
+}
+
+fn is_small_txn(view: &View, request: &TxnRequest) -> bool {
+    request.compare.iter().all(|compare| compare.range_end.is_empty())
+        && all_ranges(request, |range| view.is_small_range(range))
 }
 
 #[tonic::async_trait]
@@ -80,7 +83,7 @@ impl kv_server::Kv for Kv {
         check_range(&request)?;
         let view = self.0.view(request.serializable).await?;
         self.0.authorize(&view, &credentials, |rights| rights.range(&request)).await?;
-        let mut reply = range(&view, &request)?;
+        let mut reply = read(view.is_small_range(&request), || view.range(&request))?;
         reply.header = Some(self.0.header(view.revision()));
         Ok(Response::new(reply))
     }
@@ -123,9 +126,9 @@ impl kv_server::Kv for Kv {
         let request = request.into_inner();
         check_txn(&request, self.0.config.max_txn_ops)?;
         if View::only_reads(&request) {
-            let view = self.0.view(all_serializable(&request)).await?;
+            let view = self.0.view(all_ranges(&request, |range| range.serializable)).await?;
             self.0.authorize(&view, &credentials, |rights| rights.txn(&request)).await?;
-            let mut reply = tokio::task::block_in_place(|| view.read_txn(&request)).map_err(refused)?;
+            let mut reply = read(is_small_txn(&view, &request), || view.read_txn(&request))?;
             reply.header = self.header(reply.header);
             return Ok(Response::new(reply));
         }
@@ -159,9 +162,9 @@ impl kv_server::Kv for Kv {
     }
 }
 
-fn all_serializable(request: &TxnRequest) -> bool {
+fn all_ranges(request: &TxnRequest, holds: impl Fn(&RangeRequest) -> bool) -> bool {
     request.success.iter().chain(&request.failure).all(|op| match &op.request {
-        Some(OpRequest::RequestRange(range)) => range.serializable,
+        Some(OpRequest::RequestRange(range)) => holds(range),
         _ => false,
     })
 }

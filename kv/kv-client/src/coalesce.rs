@@ -1,0 +1,79 @@
+//! Lets the frames of an HTTP/2 connection accumulate, so that many go out in one system call.
+
+use std::{
+    future::Future,
+    io,
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// A connection that goes to the end of the queue each time it is woken.
+///
+/// Each answer of its streams wakes it, and tokio runs first what was woken last: without this it writes every event
+/// to every watcher by a call of its own.
+pub struct Yielding<F> {
+    connection: Pin<Box<F>>,
+    waited: bool,
+}
+
+impl<F: Future> Yielding<F> {
+    /// Wraps the future that drives a connection.
+    pub fn new(connection: F) -> Self {
+        Self { connection: Box::pin(connection), waited: false }
+    }
+}
+
+impl<F: Future> Future for Yielding<F> {
+    type Output = F::Output;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
+        self.waited = !self.waited;
+        if self.waited {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        self.connection.as_mut().poll(context)
+    }
+}
+
+/// Spawns the tasks of a client's connection as [`Yielding`] ones.
+pub(crate) struct YieldingExecutor;
+
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for YieldingExecutor {
+    fn execute(&self, task: F) {
+        tokio::spawn(Yielding::new(task));
+    }
+}
+
+/// A stream without vectored writes. With them h2 flushes after each payload of 256 bytes, rather than copy it.
+pub(crate) struct Unvectored<S>(pub(crate) S);
+
+impl<S: AsyncRead + Unpin> AsyncRead for Unvectored<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(context, into)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Unvectored<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(context)
+    }
+}
