@@ -6,6 +6,7 @@
 
 mod api;
 mod daemon;
+mod in_flight;
 mod listen;
 mod options;
 mod signals;

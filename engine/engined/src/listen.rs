@@ -18,6 +18,7 @@ use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
 use crate::api::{Api, MetricsPage};
+use crate::in_flight::InFlight;
 use crate::options::{Config, Host, Tls};
 use crate::signals::Stop;
 use crate::supervisor::{self, Socket, Sockets};
@@ -220,6 +221,7 @@ pub(crate) async fn serve(
     metrics: Arc<MetricsPage>,
     mut stop: Stop,
 ) {
+    let api = Arc::new(InFlight::new(api));
     let slots = Arc::new(Semaphore::new(CONNECTIONS));
     let mut loops = JoinSet::new();
     let mut sockets = Vec::new();
@@ -257,11 +259,12 @@ pub(crate) async fn serve(
         // A newer engine may have replaced it, or an admin removed it.
         let _ = std::fs::remove_file(path);
     }
-    let all = u32::try_from(CONNECTIONS).expect("a few thousand");
-    let _ = tokio::time::timeout(DRAIN, slots.acquire_many(all)).await;
+    if tokio::time::timeout(DRAIN, api.drained()).await.is_err() {
+        tracing::info!("requests that are still open are cut off");
+    }
 }
 
-async fn accept_unix(listener: UnixListener, api: Arc<Api>, slots: Arc<Semaphore>) {
+async fn accept_unix(listener: UnixListener, api: Arc<InFlight>, slots: Arc<Semaphore>) {
     loop {
         let Ok(slot) = slots.clone().acquire_owned().await else { return };
         match listener.accept().await {

@@ -20,5 +20,6 @@ mod restart;
 mod search;
 mod seccomp;
 mod settings;
+mod shutdown;
 mod storage;
 mod wire;

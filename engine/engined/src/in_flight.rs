@@ -1,0 +1,35 @@
+//! Counts the requests being served, so that an engine that stops waits for these and not for idle connections.
+
+use std::sync::Arc;
+
+use engine_http::{Exchange, Handler};
+use tokio::sync::watch;
+
+use crate::api::Api;
+
+/// The API, with a count of its requests.
+pub(crate) struct InFlight {
+    api: Arc<Api>,
+    /// Each request holds a receiver.
+    requests: watch::Sender<()>,
+}
+
+impl InFlight {
+    pub(crate) fn new(api: Arc<Api>) -> Self {
+        Self { api, requests: watch::Sender::new(()) }
+    }
+
+    /// Waits until no request is being served.
+    pub(crate) async fn drained(&self) {
+        self.requests.closed().await;
+    }
+}
+
+impl Handler for InFlight {
+    async fn handle(&self, exchange: &mut Exchange) -> std::io::Result<()> {
+        // A stream of events ends only with the engine.
+        let is_endless = exchange.head.method == "GET" && exchange.head.path.ends_with("/events");
+        let _counted = (!is_endless).then(|| self.requests.subscribe());
+        self.api.handle(exchange).await
+    }
+}
