@@ -17,30 +17,54 @@ pub(super) fn compile(tables: &[Table]) -> Vec<Instruction> {
     program
 }
 
+/// A binary search for the call's number, then each verdict once. Loading a filter runs it for every number, so a
+/// start pays for the length of the average path.
 fn section(table: &Table) -> Vec<Instruction> {
-    let mut out = vec![op(LOAD, 0, 0, NUMBER)];
-    for (number, condition) in &table.conditional {
-        let check = check(condition);
-        out.push(op(JUMP_EQUAL, 0, check.len() as u8, *number));
-        out.extend(check);
-    }
-    for number in &table.hidden {
-        out.push(op(JUMP_EQUAL, 0, 1, *number));
-        out.push(give(UNKNOWN));
-    }
-    out.push(op(JUMP_GREATER, 0, 1, table.newest));
-    out.push(give(UNKNOWN));
-    for (first, last) in ranges(&table.refused) {
-        if first == last {
-            out.push(op(JUMP_EQUAL, 0, 1, first));
-        } else {
-            out.push(op(JUMP_GREATER_EQUAL, 0, 2, first));
-            out.push(op(JUMP_GREATER, 1, 0, last));
+    const ALLOWED: usize = 0;
+    const REFUSED: usize = 1;
+    const HIDDEN: usize = 2;
+    let mut verdicts = vec![give(ALLOW), give(REFUSE), give(UNKNOWN)];
+    let mut by_number = vec![ALLOWED; table.newest as usize + 1];
+    let mut set = |number: u32, verdict| by_number.get_mut(number as usize).map(|it| *it = verdict);
+    for (numbers, verdict) in [(&table.refused, REFUSED), (&table.hidden, HIDDEN)] {
+        for number in numbers {
+            set(*number, verdict);
         }
-        out.push(give(REFUSE));
     }
-    out.push(give(ALLOW));
+    for (number, condition) in &table.conditional {
+        set(*number, verdicts.len());
+        verdicts.extend(check(condition));
+    }
+    by_number.push(HIDDEN);
+    let mut runs: Vec<Run> = (0..).zip(by_number).map(|(first, verdict)| Run { first, verdict }).collect();
+    runs.dedup_by_key(|run| run.verdict);
+
+    let mut out = vec![op(LOAD, 0, 0, NUMBER)];
+    search(&runs, runs.len(), &mut out);
+    out.extend(verdicts);
     out
+}
+
+/// The calls from a number up to the next run, and the offset of their verdict.
+struct Run {
+    first: u32,
+    verdict: usize,
+}
+
+/// Appends one comparison for each boundary between `runs`. The verdicts will begin at index `verdicts` of `out`.
+fn search(runs: &[Run], verdicts: usize, out: &mut Vec<Instruction>) {
+    if runs.len() < 2 {
+        return;
+    }
+    let (low, high) = runs.split_at(runs.len() / 2);
+    let jump = |half: &[Run], to_its_search: usize| {
+        let distance = if let [run] = half { verdicts + run.verdict - out.len() - 1 } else { to_its_search };
+        u8::try_from(distance).expect("the policy has few enough runs")
+    };
+    let comparison = op(JUMP_GREATER_EQUAL, jump(high, low.len() - 1), jump(low, 0), high[0].first);
+    out.push(comparison);
+    search(low, verdicts, out);
+    search(high, verdicts, out);
 }
 
 fn check(condition: &Condition) -> Vec<Instruction> {
@@ -58,18 +82,6 @@ fn check(condition: &Condition) -> Vec<Instruction> {
     }
     out.push(give(otherwise));
     out
-}
-
-/// Neighbouring numbers as (first, last).
-fn ranges(sorted: &[u32]) -> Vec<(u32, u32)> {
-    let mut ranges: Vec<(u32, u32)> = Vec::new();
-    for number in sorted {
-        match ranges.last_mut() {
-            Some((_, last)) if *last + 1 == *number => *last = *number,
-            _ => ranges.push((*number, *number)),
-        }
-    }
-    ranges
 }
 
 #[cfg(all(test, target_arch = "x86_64"))]
@@ -140,7 +152,12 @@ mod tests {
     }
 
     #[test]
-    fn it_is_short() {
-        assert!(program(&["SYS_CHROOT"]).len() < 300, "{}", program(&["SYS_CHROOT"]).len());
+    fn every_jump_fits_in_a_byte() {
+        // Whichever capabilities open some of them, each refused call adds two runs at most.
+        for table in policy::tables(0) {
+            let checks: usize =
+                table.conditional.iter().map(|(_, condition)| check(condition).len() + 2).sum();
+            assert!(2 * (table.refused.len() + table.hidden.len()) + checks + 4 <= usize::from(u8::MAX));
+        }
     }
 }
