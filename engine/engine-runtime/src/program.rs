@@ -4,15 +4,18 @@
 //! that enters it. So shims never run from a file that can be written: the
 //! program is copied once into a memory file whose contents are sealed. That is
 //! done when the first one is wanted: an engine that just started has better to do.
+//! A program on squashfs, as in our image, needs no copy: that filesystem has no way to write.
 
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use engine_shim::sys;
+
+const SQUASHFS_MAGIC: i64 = 0x7371_7368;
 
 /// Where the shim's program comes from.
 #[derive(Debug, Clone, Default)]
@@ -37,7 +40,10 @@ impl SealedProgram {
             ShimProgram::File(path) => path.clone(),
             ShimProgram::Sibling => sibling()?,
         };
-        Ok(Self { file: File::open(path)?, memory: OnceLock::new() })
+        let file = File::open(path)?;
+        let is_immutable = sys::file_system_magic(file.as_fd())? == SQUASHFS_MAGIC;
+        let memory = if is_immutable { OwnedFd::from(file.try_clone()?).into() } else { OnceLock::new() };
+        Ok(Self { file, memory })
     }
 
     /// A path to execute, valid in this process and at the exec of its children.
