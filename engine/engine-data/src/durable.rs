@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -42,7 +43,7 @@ pub fn write_all<T: Serialize>(dir: &Path, values: &[(String, T)]) -> io::Result
         file.write_all(&serde_json::to_vec(value)?)?;
         files.push(file);
     }
-    sync_together(&files)?;
+    sync_together(files)?;
     for (name, _) in values {
         std::fs::rename(temporary(name), dir.join(name))?;
     }
@@ -66,30 +67,30 @@ pub fn write_new<T: Serialize>(
     for path in before {
         files.push(File::open(path)?);
     }
-    sync_together(&files)?;
+    sync_together(files)?;
     std::fs::rename(&temporary, path)?;
     let own = path.parent().unwrap_or(Path::new("/"));
     let directories = [own].iter().chain(directories).map(File::open).collect::<io::Result<Vec<_>>>()?;
-    sync_together(&directories)
+    sync_together(directories)
 }
 
-fn sync_together(files: &[File]) -> io::Result<()> {
-    let Some((first, rest)) = files.split_first() else { return Ok(()) };
-    std::thread::scope(|scope| {
-        let (mut threads, mut result) = (Vec::new(), Ok(()));
-        for file in rest {
-            match std::thread::Builder::new().name("sync".into()).spawn_scoped(scope, move || file.sync_all())
-            {
-                Ok(thread) => threads.push(thread),
-                // No thread to be had: one after the other, then.
-                Err(_) => result = result.and(file.sync_all()),
-            }
+/// Threads of the runtime help, if it has any to spare; starting new ones would take as long as the syncs.
+fn sync_together(files: Vec<File>) -> io::Result<()> {
+    let count = files.len();
+    let left = Arc::new(Mutex::new(files));
+    let (done, results) = std::sync::mpsc::channel();
+    let work = move || {
+        let next = || left.lock().expect("no code panics holding it").pop();
+        while let Some(file) = next() {
+            // The caller does not wait beyond the first failure.
+            let _ = done.send(file.sync_all());
         }
-        result = result.and(first.sync_all());
-        threads.into_iter().fold(result, |result, thread| {
-            result.and(thread.join().unwrap_or_else(|_| Err(io::Error::other("a sync panicked"))))
-        })
-    })
+    };
+    if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+        (1..count).for_each(|_| drop(runtime.spawn_blocking(work.clone())));
+    }
+    work();
+    results.iter().take(count).collect()
 }
 
 /// Waits until all that was written to the file system of `dir` is on disk. After `limit` the sync goes on without the

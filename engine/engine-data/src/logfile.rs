@@ -37,8 +37,9 @@ pub fn parse_line(line: &[u8], entry: &mut Entry) -> bool {
     let Some(end) = rest.iter().position(|b| *b == b'"') else { return false };
     entry.stderr = &rest[..end] == b"stderr";
     let Some(rest) = rest[end..].strip_prefix(br#"","time":""#) else { return parse_slowly(line, entry) };
-    let Some(end) = rest.iter().position(|b| *b == b'"') else { return false };
-    entry.time.push_str(&String::from_utf8_lossy(&rest[..end]));
+    let Some(end) = memchr::memchr(b'"', rest) else { return false };
+    let Ok(time) = str::from_utf8(&rest[..end]) else { return false };
+    entry.time.push_str(time);
     rest[end..].starts_with(b"\"}")
 }
 
@@ -155,7 +156,10 @@ fn last_lines(file: &mut File, wanted: usize) -> io::Result<Result<u64, usize>> 
 /// An open log file that remembers an unfinished line.
 pub struct Follower {
     reader: BufReader<File>,
+    /// A line that did not lie in the reader's buffer as a whole.
     line: Vec<u8>,
+    /// The length of the last line, if it did.
+    lent: usize,
 }
 
 impl Follower {
@@ -163,13 +167,20 @@ impl Follower {
     pub fn open(path: &Path, offset: u64) -> io::Result<Follower> {
         let mut file = File::open(path)?;
         file.seek(SeekFrom::Start(offset))?;
-        Ok(Follower { reader: BufReader::with_capacity(256 * 1024, file), line: Vec::new() })
+        Ok(Follower { reader: BufReader::with_capacity(256 * 1024, file), line: Vec::new(), lent: 0 })
     }
 
     /// The next whole line; `None` at the end, where more may come.
     pub fn next_line(&mut self) -> io::Result<Option<&[u8]>> {
         if self.line.last() == Some(&b'\n') {
             self.line.clear();
+        }
+        self.reader.consume(std::mem::take(&mut self.lent));
+        if self.line.is_empty()
+            && let Some(end) = memchr::memchr(b'\n', self.reader.buffer())
+        {
+            self.lent = end + 1;
+            return Ok(Some(&self.reader.buffer()[..=end]));
         }
         self.reader.read_until(b'\n', &mut self.line)?;
         Ok((self.line.last() == Some(&b'\n')).then_some(&self.line[..]))
