@@ -24,6 +24,16 @@ pub(crate) fn write(tree: &Tree) -> Vec<u8> {
     out
 }
 
+/// An archive of one file whose content begins at `offset`. Its name is padded with zeros, which the format allows.
+pub(crate) fn write_aligned(name: &str, content: &[u8], offset: usize) -> Vec<u8> {
+    const HEADER: usize = 110;
+    let name = name.to_owned() + &"\0".repeat(offset - HEADER - name.len() - 1);
+    let mut out = Vec::new();
+    member(&mut out, 1, FILE | 0o644, (0, 0), &name, content);
+    out.extend(write(&Tree::default()));
+    out
+}
+
 fn member(out: &mut Vec<u8>, inode: u32, mode: u32, device: (u32, u32), name: &str, data: &[u8]) {
     let size = u32::try_from(data.len()).expect("a file of an initramfs is smaller than 4 GiB");
     let name_size = u32::try_from(name.len() + 1).expect("a path is short");

@@ -2,6 +2,8 @@
 
 use std::io;
 
+use hostos_api::manifest::ROOT_OFFSET;
+
 use crate::kernel::Kernel;
 use crate::modules::Module;
 use crate::tree::Tree;
@@ -10,9 +12,8 @@ use crate::{cpio, rootfs};
 /// For QEMU and PXE: a plain archive of the root, then a compressed one of the rest. The root is compressed already,
 /// and a boot disk mounts it straight from this file.
 pub(crate) fn with_root(kernel: &Kernel, stage1: &[u8], root: Vec<u8>) -> io::Result<Vec<u8>> {
-    let mut plain = Tree::default();
-    plain.file("root.squashfs", 0o644, root);
-    Ok([cpio::write(&plain), compress(&base(kernel, stage1))?].concat())
+    let plain = cpio::write_aligned("root.squashfs", &root, ROOT_OFFSET as usize);
+    Ok([plain, compress(&base(kernel, stage1))?].concat())
 }
 
 /// For the boot loader: disk drivers instead of the root.

@@ -63,7 +63,7 @@ pub(crate) fn take(
         Flavor::Vm => "linux-image-cloud-amd64",
         Flavor::Metal => "linux-image-amd64",
     };
-    let package = package::resolve(meta, "linux-image-")?;
+    let package = package::resolve(meta, "linux-image-", cache)?;
     let dir = package::unpacked(&package, cache, progress)?;
     let release = package.name.trim_start_matches("linux-image-").to_owned();
     let shape = |what| KernelError::Shape { dir: dir.clone(), what };

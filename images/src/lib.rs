@@ -4,6 +4,7 @@
 //! nothing and starts nothing but `apt-get`, `dpkg-deb`, `grub-mkimage` and `cargo`. The same inputs give the same
 //! bytes. Nothing is printed: progress goes to the caller.
 
+mod bios_core;
 mod cpio;
 mod facts;
 mod initramfs;

@@ -59,17 +59,17 @@ pub(crate) struct Package {
 
 /// The package that the meta package `meta` stands for: its first dependency whose name starts with
 /// `prefix`.
-pub(crate) fn resolve(meta: &str, prefix: &str) -> Result<Package, PackageError> {
+pub(crate) fn resolve(meta: &str, prefix: &str, cache: &Path) -> Result<Package, PackageError> {
     let unknown = || PackageError::Unknown { name: meta.to_owned() };
-    let shown = run(Command::new("apt-cache").args(["show", "--no-all-versions", meta]))?;
+    let shown = run(apt("apt-cache", cache)?.args(["show", "--no-all-versions", meta]))?;
     let text = String::from_utf8_lossy(&shown.stdout).into_owned();
     let name = field(&text, "Depends").and_then(|depends| first_with(depends, prefix)).ok_or_else(unknown)?;
-    candidate(&name)
+    candidate(&name, cache)
 }
 
 /// The version of `name` that apt would install.
-pub(crate) fn candidate(name: &str) -> Result<Package, PackageError> {
-    let shown = run(Command::new("apt-cache").args(["show", "--no-all-versions", name]))?;
+pub(crate) fn candidate(name: &str, cache: &Path) -> Result<Package, PackageError> {
+    let shown = run(apt("apt-cache", cache)?.args(["show", "--no-all-versions", name]))?;
     let text = String::from_utf8_lossy(&shown.stdout).into_owned();
     let version = field(&text, "Version").ok_or_else(|| PackageError::Unknown { name: name.to_owned() })?;
     Ok(Package { name: name.to_owned(), version: version.to_owned() })
@@ -89,7 +89,7 @@ pub(crate) fn unpacked(
     fs::create_dir_all(cache).map_err(write)?;
     let work = tempfile::Builder::new().prefix(".unpack-").tempdir_in(cache).map_err(write)?;
     progress(&format!("downloading {} {}", package.name, package.version));
-    let archive = download(package, work.path())?;
+    let archive = download(package, cache, work.path())?;
     progress(&format!("unpacking {}", package.name));
     let content = work.path().join("content");
     let unpacked = run(Command::new("dpkg-deb").arg("-x").arg(&archive).arg(&content))?;
@@ -104,10 +104,10 @@ pub(crate) fn unpacked(
     Ok(dir)
 }
 
-fn download(package: &Package, into: &Path) -> Result<PathBuf, PackageError> {
+fn download(package: &Package, cache: &Path, into: &Path) -> Result<PathBuf, PackageError> {
     let fail = |reason| PackageError::Download { name: package.name.clone(), reason };
     let wanted = format!("{}={}", package.name, package.version);
-    let got = run(Command::new("apt-get")
+    let got = run(apt("apt-get", cache)?
         .args(["-q", "-o", "APT::Sandbox::User=root", "-o", "Acquire::http::Timeout=30", "download", &wanted])
         .current_dir(into))?;
     if !got.status.success() {
@@ -120,6 +120,16 @@ fn download(package: &Package, into: &Path) -> Result<PathBuf, PackageError> {
             entry.ok().map(|entry| entry.path()).filter(|path| path.extension() == Some("deb".as_ref()))
         })
         .ok_or_else(|| fail("it left no archive behind".to_owned()))
+}
+
+/// Containers turn apt's index cache off, and each call then reads all package lists for seconds. This one has its own.
+fn apt(tool: &str, cache: &Path) -> Result<Command, PackageError> {
+    let cache = fs::create_dir_all(cache)
+        .and_then(|()| cache.canonicalize())
+        .map_err(|source| PackageError::Cache { path: cache.to_owned(), source })?;
+    let mut command = Command::new(tool);
+    command.arg("-o").arg(format!("Dir::Cache::pkgcache={}/apt-index.bin", cache.display()));
+    Ok(command)
 }
 
 fn run(command: &mut Command) -> Result<Output, PackageError> {

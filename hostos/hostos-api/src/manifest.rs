@@ -21,7 +21,8 @@ pub const NEW_IDENTITY: &str = "new-identity";
 pub const DISK_INITRAMFS_FILE: &str = "initrd-disk.zst";
 
 /// Where the root filesystem begins in [`Manifest::initramfs`], in releases that have a [`DISK_INITRAMFS_FILE`].
-pub const ROOT_OFFSET: u64 = 124;
+/// Only the release's own stage 1 relies on it. It is aligned to a page.
+pub const ROOT_OFFSET: u64 = 4096;
 
 /// GRUB for BIOS, compressed with zstd: its boot sector, then its core image.
 pub const BIOS_LOADER_FILE: &str = "grub-bios.zst";

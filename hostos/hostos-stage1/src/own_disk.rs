@@ -3,12 +3,14 @@
 //! The boot loader reads slowly, so it loads an initramfs without the root. The root is read from the slot as it is
 //! needed, which is safe because the running slot is never written.
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use boot_disk::device::Device;
-use boot_disk::{BootDisk, DiskError};
+use boot_disk::{BootDisk, DiskError, Extent};
+use nix::fcntl::PosixFadviseAdvice::POSIX_FADV_WILLNEED;
+use nix::fcntl::posix_fadvise;
 use update_core::Boot;
 
 use crate::loopdev::{self, LoopDevice};
@@ -41,8 +43,24 @@ pub fn attach_root(boot: &Boot, tree: &Path) -> Result<LoopDevice, OwnDiskError>
     let (path, disk) = wait_for(|| find(boot))?;
     // On the whole disk: an open partition would keep PID 1 from growing the partition table.
     disk.root(boot.slot)
-        .and_then(|root| Ok(loopdev::attach_range(&path, root.start, root.size)?))
+        .and_then(|root| {
+            let device = loopdev::attach_range(&path, root.start, root.size)?;
+            read_ahead(&File::open(&path)?, root);
+            Ok(device)
+        })
         .map_err(|error| OwnDiskError::Unusable(path, error))
+}
+
+/// Starts a few large reads in place of the thousand scattered ones that a boot would wait for.
+fn read_ahead(disk: &File, root: Extent) {
+    /// The programs come first in a root, before the modules.
+    const PROGRAMS: u64 = 28 << 20;
+    /// The kernel cuts a longer request short.
+    const STEP: u32 = 1 << 20;
+    for offset in (root.start..root.start + root.size.min(PROGRAMS)).step_by(STEP as usize) {
+        // Only slower without.
+        let _ = posix_fadvise(disk, offset.cast_signed(), STEP.into(), POSIX_FADV_WILLNEED);
+    }
 }
 
 /// The boot disk and its device, if the kernel has found it yet.
