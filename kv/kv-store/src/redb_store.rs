@@ -8,6 +8,7 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
+    thread::{self, JoinHandle},
     time::{Duration, Instant},
 };
 
@@ -18,6 +19,9 @@ use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase, TableDefinitio
 use crate::{Collected, Incoming, Pair, Store, merge::merge};
 
 const TABLE: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("kv");
+
+/// Bytes of a whole state that are written in one transaction.
+const INCOMING_BATCH: usize = 4 << 20;
 
 /// Every write checks for free space. This much is not used up within the time for which it is remembered.
 const PLENTY: u64 = 1 << 30;
@@ -132,7 +136,13 @@ impl Store for RedbStore {
         let number = self.incoming.fetch_add(1, Ordering::Relaxed);
         let path = self.dir.join(format!("{number}.incoming"));
         let database = database(&path, self.cache_bytes.min(16 << 20)).map_err(failed)?;
-        Ok(Box::new(IncomingFile { path, database: Some(database) }))
+        Ok(Box::new(IncomingFile {
+            path,
+            database: Some(database),
+            batch: Vec::new(),
+            batch_bytes: 0,
+            syncing: None,
+        }))
     }
 
     fn replace(&self, collected: Collected) -> io::Result<Arc<dyn Backend>> {
@@ -164,18 +174,45 @@ impl Store for RedbStore {
 struct IncomingFile {
     path: PathBuf,
     database: Option<Database>,
+    /// What the next transaction takes, and its bytes.
+    batch: Vec<Pair>,
+    batch_bytes: usize,
+    /// Lets the disk work while more arrives.
+    syncing: Option<JoinHandle<io::Result<()>>>,
+}
+
+impl IncomingFile {
+    fn write_batch(&mut self, safe: bool) -> io::Result<()> {
+        let Some(database) = &self.database else { return Err(io::ErrorKind::InvalidInput.into()) };
+        self.batch_bytes = 0;
+        write(database, self.batch.drain(..).map(|(key, value)| (key, Some(value))), safe)
+    }
+
+    fn await_sync(&mut self) -> io::Result<()> {
+        self.syncing.take().map_or(Ok(()), |thread| thread.join().expect("a sync does not panic"))
+    }
 }
 
 impl Incoming for IncomingFile {
     fn add(&mut self, pairs: Vec<Pair>) -> io::Result<()> {
-        let Some(database) = &self.database else { return Err(io::ErrorKind::InvalidInput.into()) };
-        write(database, pairs.into_iter().map(|(key, value)| (key, Some(value))), false)
+        self.batch_bytes += pairs.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
+        self.batch.extend(pairs);
+        if self.batch_bytes < INCOMING_BATCH {
+            return Ok(());
+        }
+        self.write_batch(false)?;
+        if self.syncing.as_ref().is_none_or(JoinHandle::is_finished) {
+            self.await_sync()?;
+            let file = File::open(&self.path)?;
+            self.syncing = Some(thread::Builder::new().spawn(move || file.sync_data())?);
+        }
+        Ok(())
     }
 
     fn finish(mut self: Box<Self>) -> io::Result<Collected> {
-        let Some(database) = self.database.take() else { return Err(io::ErrorKind::InvalidInput.into()) };
-        write(&database, std::iter::empty::<(&[u8], _)>(), true)?;
-        drop(database);
+        self.await_sync()?;
+        self.write_batch(true)?;
+        self.database = None;
         File::open(&self.path)?.sync_all()?;
         Ok(Collected::File(self.path.clone()))
     }
@@ -287,9 +324,11 @@ mod tests {
         let old = store.store(&changes(&[("old", Some("1"))])).expect("stores");
         store.begin().expect("begins").add(vec![("half".into(), "1".into())]).expect("adds");
         let mut incoming = store.begin().expect("begins");
+        incoming.add(vec![("large".into(), vec![1; INCOMING_BATCH].into())]).expect("adds");
         incoming.add(vec![("new".into(), "2".into())]).expect("adds");
         let new = store.replace(incoming.finish().expect("whole")).expect("in place");
         assert_eq!(new.get(b"new").expect("reads").expect("there"), "2");
+        assert_eq!(new.get(b"large").expect("reads").expect("there").len(), INCOMING_BATCH);
         assert!(new.get(b"old").expect("reads").is_none());
         assert_eq!(old.get(b"old").expect("reads").expect("still"), "1");
         drop((old, new, store));
