@@ -80,6 +80,7 @@ pub(crate) fn set_kernel_parameters() {
         }
     }
     lower_memory_reserve();
+    release_isa_reserve();
     crate::settings::apply_early();
 }
 
@@ -93,6 +94,16 @@ fn lower_memory_reserve() {
     let Some(reserve) = total.map(memory_reserve) else { return };
     if let Err(error) = fs::write("/proc/sys/vm/min_free_kbytes", reserve.to_string()) {
         tracing::warn!(%error, "the reserve of free memory stays as it is");
+    }
+}
+
+/// The kernel keeps 1/256 of the memory free below 16 MiB, for devices that reach no further. The cloud kernel has no
+/// drivers for such devices.
+fn release_isa_reserve() {
+    if crate::system::kernel_release().contains("-cloud-")
+        && let Err(error) = fs::write("/proc/sys/vm/lowmem_reserve_ratio", "0")
+    {
+        tracing::warn!(%error, "the reserve for ISA devices stays");
     }
 }
 
