@@ -79,7 +79,13 @@ fn check_type(key: &str, value: &Value, kind: Kind) -> Result<(), String> {
 ///
 /// # Errors
 /// A setting is given both ways.
-pub fn merge(flags: Settings, mut file: Settings) -> Result<Settings, String> {
+pub fn merge(mut flags: Settings, mut file: Settings) -> Result<Settings, String> {
+    // The usual drop-in names the socket that a machine's own file has already: that is no contradiction.
+    if let (Some(Value::Array(given)), Some(Value::Array(known))) = (flags.get("hosts"), file.get("hosts"))
+        && given.iter().all(|host| known.contains(host))
+    {
+        flags.remove("hosts");
+    }
     let both: Vec<String> = flags
         .iter()
         .filter_map(|(key, flag)| {

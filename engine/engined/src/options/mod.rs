@@ -116,6 +116,12 @@ mod tests {
     }
 
     #[test]
+    fn a_flag_may_repeat_a_socket_of_the_file() {
+        let config = try_load(&["-H", "unix:///a"], r#"{"hosts": ["unix:///a", "unix:///b"]}"#).unwrap();
+        assert_eq!(config.hosts.len(), 2);
+    }
+
+    #[test]
     fn bad_files() {
         let fail = |text| try_load(&[], text).unwrap_err();
         assert!(
