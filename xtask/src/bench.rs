@@ -7,6 +7,10 @@ mod boot;
 mod create;
 mod footprint;
 mod guest;
+mod parts;
+mod targets;
+
+use std::process::Command;
 
 use anyhow::Result;
 
@@ -16,14 +20,17 @@ use crate::{cargo, image, setup};
 /// Flags of `bench`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Which benchmark
+    /// Which benchmark [default: the table of all targets, about half an hour]
     #[arg(value_enum)]
-    name: Name,
+    name: Option<Name>,
+    /// Measure only these parts of the table, and show the last results of the others
+    #[arg(long, value_enum, value_delimiter = ',', num_args = 0.., conflicts_with = "name")]
+    only: Option<Vec<parts::Part>>,
     /// Print one JSON object of named figures instead of a table
     #[arg(long)]
     json: bool,
     /// Passed on to the benchmark
-    #[arg(last = true)]
+    #[arg(last = true, requires = "name")]
     rest: Vec<String>,
 }
 
@@ -43,9 +50,10 @@ enum Name {
     Engine,
 }
 
-/// Runs one benchmark.
+/// Runs one benchmark, or measures all targets.
 pub(crate) fn run(args: &Args) -> Result<()> {
-    match args.name {
+    let Some(name) = args.name else { return targets::run(args.only.as_deref(), args.json) };
+    match name {
         Name::Create => {
             image::run(&image::Args::default())?;
             create::run(args.json, &args.rest)
@@ -59,28 +67,25 @@ pub(crate) fn run(args: &Args) -> Result<()> {
             let release = image::build(&image::Args::default(), &mut Progress::new())?;
             footprint::run(&release, args.json)
         }
-        Name::Kv => program(&["kv-bench", "kvd"], args),
-        Name::Fleet => program(&["fleet-sim", "kvd"], args),
-        Name::Engine => program(&["engine-bench", "engined", "engine-shim"], args),
+        Name::Kv => pass_on(program("kv-bench")?, args),
+        Name::Fleet => pass_on(program("fleet-sim")?, args),
+        Name::Engine => pass_on(program("engine-bench")?, args),
     }
 }
 
-/// Builds a benchmark and what it measures, as the image has it: static, for its target. Then runs it.
-fn program(packages: &[&str], args: &Args) -> Result<()> {
+fn pass_on(mut bench: Command, args: &Args) -> Result<()> {
+    cargo::run(bench.args(args.json.then_some("--json")).args(&args.rest))
+}
+
+/// Builds a benchmark and the daemons together with the image's programs, so that what is measured is what ships.
+fn program(name: &str) -> Result<Command> {
     setup::run(&setup::Args { references: true })?;
-    let target = images::programs::TARGET;
-    let mut build = cargo::cargo(["build", "--quiet", "--release", "--target", target]);
-    for package in packages {
-        build.args(["--package", package]);
+    let packages = ["rmachine", "engined", "kvd", "engine-bench", "kv-bench", "fleet-sim"];
+    let built = images::programs::build(&cargo::root(), &packages, &|what| eprintln!("    {what}"))?;
+    let mut bench = Command::new(built.hostbox.with_file_name(name));
+    if name == "fleet-sim" {
+        bench.arg("--start").arg(built.hostbox.with_file_name("kvd"));
     }
-    images::Facts::of(&cargo::root()).tell(&mut build);
-    let flags = images::programs::flags(&cargo::root(), &cargo::target_dir());
-    cargo::run(build.env("CARGO_ENCODED_RUSTFLAGS", flags))?;
-    let built = |name: &str| cargo::target_dir().join(target).join("release").join(name);
-    let mut bench = std::process::Command::new(built(packages[0]));
-    if args.name == Name::Fleet {
-        bench.arg("--start").arg(built("kvd"));
-    }
-    bench.args(args.json.then_some("--json")).args(&args.rest).env("PATH", setup::path_with_references());
-    cargo::run(&mut bench)
+    bench.env("PATH", setup::path_with_references());
+    Ok(bench)
 }

@@ -90,7 +90,9 @@ fn compare(args: &Args) -> Result<Report> {
     let mut pair = Pair::start(scratch.path(), &ours, reference)?;
     let plan = work::Plan::new(args.quick, scratch.path());
     let mut report = Report::default();
-    for kind in work::Kind::ALL.iter().filter(|kind| args.only.is_empty() || args.only.contains(kind)) {
+    let is_wanted =
+        |kind: &&work::Kind| args.only.contains(kind) || args.only.is_empty() && **kind != work::Kind::Growth;
+    for kind in work::Kind::ALL.iter().filter(is_wanted) {
         eprintln!("    {}", kind.title());
         kind.measure(&mut pair, &plan, &mut report)
             .with_context(|| format!("could not measure: {}", kind.title()))?;

@@ -73,7 +73,11 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
         }
     };
     match start(&options) {
-        Ok(figures) if options.json => println!("{}", figures.to_json()),
+        Ok(figures) if options.json => {
+            let mut figures = serde_json::json!(figures);
+            figures["placements_per_s_at_a_tenth"] = placements_per_second(500, options.alone / 10).into();
+            println!("{figures}");
+        }
         Ok(figures) => print!("{figures}"),
         Err(error) => {
             eprintln!("error: {error:#}");

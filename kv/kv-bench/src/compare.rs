@@ -120,6 +120,40 @@ pub async fn compare(plan: &Plan) -> Result<Vec<Row>, CompareError> {
     Ok(table.rows())
 }
 
+/// Only the writes of three members: puts of many clients, memory, catching up.
+pub(crate) async fn compare_writes(plan: &Plan) -> Result<Vec<Row>, CompareError> {
+    let mut table = Table::default();
+    let both = [(&plan.elder, false), (&plan.ours, true)];
+    for (program, is_ours) in both.repeat(plan.rounds) {
+        let servers = Servers::start(program, 3, &plan.dir)?;
+        ready(&servers).await?;
+        many_clients(plan, &servers.endpoints(), is_ours, &mut table).await?;
+        drop(servers);
+        let _ = std::fs::remove_dir_all(&plan.dir);
+    }
+    for (program, is_ours) in both.into_iter().filter(|_| plan.keys > 0) {
+        catch_up(plan, program, is_ours, &plan.dir, &mut table).await?;
+        let _ = std::fs::remove_dir_all(&plan.dir);
+    }
+    Ok(table.rows())
+}
+
+async fn many_clients(
+    plan: &Plan,
+    endpoints: &[String],
+    is_ours: bool,
+    table: &mut Table,
+) -> Result<(), LoadError> {
+    let nodes = endpoints.len();
+    for clients in [256, 1000] {
+        let figures = drive(endpoints, 16, Load::Put, clients, Duration::from_secs_f64(plan.secs)).await?;
+        let aim = if nodes == 3 { ">= 2 x" } else { "" };
+        table.add(&format!("{nodes}n put, {clients} clients, /s"), aim, is_ours, figures.per_second);
+        table.add(&format!("{nodes}n put, {clients} clients, p99 ms"), "", is_ours, figures.p99_ms);
+    }
+    Ok(())
+}
+
 async fn loads(
     plan: &Plan,
     program: &str,
@@ -147,12 +181,8 @@ async fn loads(
         "",
         (servers.syncs().await - before) as f64 / figures.done.max(1) as f64,
     );
-    for clients in [256, 1000] {
-        let figures = drive(&endpoints, 16, Load::Put, clients, secs).await?;
-        let aim = if nodes == 3 { ">= 2 x" } else { "" };
-        add(&format!("put, {clients} clients, /s"), aim, figures.per_second);
-        add(&format!("put, {clients} clients, p99 ms"), "", figures.p99_ms);
-    }
+    many_clients(plan, &endpoints, is_ours, table).await?;
+    let mut add = |name: &str, aim, value| table.add(&format!("{nodes}n {name}"), aim, is_ours, value);
     let figures = drive(&endpoints, 16, Load::Get { serializable: false }, 64, secs).await?;
     add("get, 64 clients, /s", if nodes == 3 { ">= 1.5 x" } else { "" }, figures.per_second);
     let figures = drive(&endpoints, 64, Load::KeepAlive, 64, secs).await?;
@@ -288,12 +318,14 @@ async fn catch_up(
     let writer = client(&endpoints[..2], Duration::from_secs(60))?;
     // It may have been the leader.
     writer.get("ready?").await.map_err(LoadError::from)?;
-    let part = plan.keys * 3 / 10;
-    for keys in [0..part, part..plan.keys] {
+    let tenth = plan.keys / 10;
+    for keys in [0..tenth, tenth..3 * tenth, 3 * tenth..plan.keys] {
         let (name, started) = (format!("{} k puts", keys.end / 1000), Instant::now());
         put_each(&writer, keys.clone()).await?;
         table.add(&format!("{name}, /s"), "", is_ours, keys.len() as f64 / started.elapsed().as_secs_f64());
         table.add(&format!("{name}, memory at once, MiB"), "<= 0.4 x", is_ours, servers.memory().0);
+        let single = drive(&endpoints[..1], 1, Load::Put, 1, Duration::from_secs(1)).await?;
+        table.add(&format!("{name}, one more, p50 ms"), "", is_ours, single.p50_ms);
     }
     writer.put("last", "").await.map_err(LoadError::from)?;
     let (late, started) = (client(&endpoints[2..], Duration::from_secs(1))?, Instant::now());

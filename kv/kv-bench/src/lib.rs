@@ -37,6 +37,9 @@ struct Args {
     /// Print the comparison as one JSON object
     #[arg(long)]
     json: bool,
+    /// Compare only the writes of three members
+    #[arg(long)]
+    writes: bool,
     /// Rounds of the comparison
     #[arg(long, default_value_t = 3)]
     rounds: usize,
@@ -207,7 +210,9 @@ fn run_compare(args: Args) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let compared = runtime.block_on(compare(&plan));
+    let compared = runtime.block_on(async {
+        if args.writes { compare::compare_writes(&plan).await } else { compare(&plan).await }
+    });
     let _ = std::fs::remove_dir_all(&plan.dir);
     match compared {
         Ok(rows) if args.json => {

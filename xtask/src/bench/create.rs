@@ -9,7 +9,7 @@ mod debian;
 
 use std::io::{BufRead, BufReader};
 use std::os::unix::net::UnixStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -27,9 +27,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// Alternates them and prints medians, their difference and their ratio. `--bare` leaves out the
 /// Debian guest.
 pub(super) fn run(json: bool, rest: &[String]) -> Result<()> {
-    let scratch = cargo::target_dir().join("bench-create");
-    let _ = std::fs::remove_dir_all(&scratch);
-    std::fs::create_dir_all(&scratch).context("could not make a scratch directory")?;
+    let scratch = scratch()?;
     let release = cargo::target_dir().join("image/vm");
     let text = std::fs::read_to_string(release.join(MANIFEST_FILE)).context("could not read the manifest")?;
     let manifest: Manifest = serde_json::from_str(&text).context("the manifest does not parse")?;
@@ -88,6 +86,26 @@ pub(super) fn run(json: bool, rest: &[String]) -> Result<()> {
         println!("and takes its QEMU    {cpu:>6.1} times less of a processor, whatever else the host did");
     }
     Ok(())
+}
+
+/// The figures that the table of targets needs.
+pub(super) fn for_targets(release: &images::Release) -> Result<serde_json::Value> {
+    let (scratch, mut bare, mut create) = (scratch()?, Vec::new(), Vec::new());
+    for round in 0..ROUNDS {
+        bare.push(bare_boot(&release.dir, &release.manifest, &scratch)?);
+        create.push(timed_create(&scratch, round)?.wall);
+    }
+    Ok(serde_json::json!({
+        "bare_boot_s": median(&bare), "create_adds_s": median(&create) - median(&bare),
+        "ls_50_ms": commands::list(&scratch, 50)?.0, "ls_500_ms": commands::list(&scratch, 500)?.0,
+    }))
+}
+
+fn scratch() -> Result<PathBuf> {
+    let scratch = cargo::target_dir().join("bench-create");
+    let _ = std::fs::remove_dir_all(&scratch);
+    std::fs::create_dir_all(&scratch).context("could not make a scratch directory")?;
+    Ok(scratch)
 }
 
 fn median(values: &[f64]) -> f64 {

@@ -28,10 +28,7 @@ pub(super) fn run(release: &Release, json: bool) -> Result<()> {
     guest.ssh("systemctl start kv.service fleet.service")?;
     let (all, processes) = measure(&guest, "all")?;
     drop(guest);
-    let image: u64 = [&release.manifest.kernel, &release.manifest.initramfs]
-        .iter()
-        .map(|name| release.manifest.files[*name].size)
-        .sum();
+    let image = image_size(release);
     if json {
         let figures = serde_json::json!({
             "image_bytes": image, "engine_used_mib": engine, "all_used_mib": all,
@@ -55,6 +52,18 @@ pub(super) fn run(release: &Release, json: bool) -> Result<()> {
     if over.is_empty() { Ok(()) } else { bail!(over.join("; ")) }
 }
 
+/// Bytes of the kernel and of the initramfs with the root.
+pub(super) fn image_size(release: &Release) -> u64 {
+    let manifest = &release.manifest;
+    manifest.files[&manifest.kernel].size + manifest.files[&manifest.initramfs].size
+}
+
+/// MiB in use with engine, store and fleet.
+pub(super) fn used_by_all_daemons() -> Result<f64> {
+    let guest = Guest::create("footprint", &["kv.service", "fleet.service"], &["--qemu-memory", "512"])?;
+    Ok(measure(&guest, "all")?.0)
+}
+
 /// MiB in use, and what of it belongs to which process.
 fn measure(guest: &Guest, name: &str) -> Result<(f64, Vec<(String, f64)>)> {
     let file = format!("/run/footprint-{name}");
@@ -66,7 +75,8 @@ fn measure(guest: &Guest, name: &str) -> Result<(f64, Vec<(String, f64)>)> {
         SETTLE.as_secs()
     ))?;
     let began = Instant::now();
-    std::thread::sleep(SETTLE);
+    // A session that began at the very moment would be measured too.
+    std::thread::sleep(SETTLE + Duration::from_secs(1));
     let text = loop {
         let text = guest.ssh(&format!("cat {file} || true"))?;
         if text.contains("MemAvailable") {

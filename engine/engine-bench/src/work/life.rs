@@ -28,7 +28,7 @@ pub(super) fn measure(pair: &Pair, plan: &Plan, report: &mut Report) -> Result<(
     Ok(())
 }
 
-fn run_true(engine: &Engine) -> Result<[f64; 5]> {
+pub(super) fn run_true(engine: &Engine) -> Result<[f64; 5]> {
     let mut client = engine.client();
     // The connection is not part of the work.
     client.call("GET", "/version", Body::Nothing)?;

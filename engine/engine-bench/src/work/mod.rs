@@ -1,6 +1,7 @@
 //! What the engines are made to do: one file per kind.
 
 mod build;
+mod growth;
 mod image;
 mod life;
 mod logs;
@@ -35,12 +36,23 @@ pub(crate) enum Kind {
     Network,
     /// Memory of an engine that has done all this
     Rest,
+    /// A start and a list beside a hundred and a thousand containers; only if named
+    Growth,
 }
 
 impl Kind {
     /// In the order in which they are measured: memory at rest comes first.
-    pub(crate) const ALL: [Kind; 8] =
-        [Kind::Idle, Kind::Life, Kind::Many, Kind::Build, Kind::Image, Kind::Logs, Kind::Network, Kind::Rest];
+    pub(crate) const ALL: [Kind; 9] = [
+        Kind::Idle,
+        Kind::Life,
+        Kind::Many,
+        Kind::Build,
+        Kind::Image,
+        Kind::Logs,
+        Kind::Network,
+        Kind::Rest,
+        Kind::Growth,
+    ];
 
     pub(crate) fn title(self) -> &'static str {
         match self {
@@ -51,6 +63,7 @@ impl Kind {
             Kind::Image => "a large image",
             Kind::Logs => "logs",
             Kind::Network => "a published port",
+            Kind::Growth => "ten times as many containers",
             Kind::Rest => "memory after the work",
         }
     }
@@ -64,6 +77,7 @@ impl Kind {
             Kind::Image => image::measure(pair, plan, report),
             Kind::Logs => logs::measure(pair, plan, report),
             Kind::Network => network::measure(pair, plan, report),
+            Kind::Growth => growth::measure(pair, plan, report),
             Kind::Rest => rest::measure(pair, report, "the same after all this work", Aim::None),
         }
     }

@@ -20,9 +20,9 @@ pub(super) struct Figures {
     pub(super) three_to_one: f64,
 }
 
-/// Measures on stores below `scratch`.
-pub(super) fn measure(scratch: &Path) -> Result<Figures> {
-    let names: Vec<String> = (0..MACHINES).map(|n| format!("m{n}")).collect();
+/// Milliseconds of `ls` and of `ls -q`.
+pub(super) fn list(scratch: &Path, machines: usize) -> Result<(f64, f64)> {
+    let names: Vec<String> = (0..machines).map(|n| format!("m{n}")).collect();
     let full = scratch.join("full");
     let mut create = vec!["create", "-d", "none", "--url", "tcp://127.0.0.1:1"];
     create.extend(names.iter().map(String::as_str));
@@ -32,19 +32,20 @@ pub(super) fn measure(scratch: &Path) -> Result<Figures> {
         ls.push(timed(&full, &["ls"])?);
         ls_quiet.push(timed(&full, &["ls", "-q"])?);
     }
+    std::fs::remove_dir_all(&full).context("could not remove a scratch store")?;
+    Ok((median(&ls), median(&ls_quiet)))
+}
+
+/// Measures on stores below `scratch`.
+pub(super) fn measure(scratch: &Path) -> Result<Figures> {
+    let (ls, ls_quiet) = list(scratch, MACHINES)?;
     let mut first_keys = Vec::new();
     for n in 0..STORES {
         let store = scratch.join(format!("fresh{n}"));
         first_keys.push(timed(&store, &["create", "-d", "none", "--url", "tcp://127.0.0.1:1", "m"])?);
     }
     let three_to_one = several(&scratch.join("store"))?;
-    std::fs::remove_dir_all(&full).context("could not remove a scratch store")?;
-    Ok(Figures {
-        ls: median(&ls),
-        ls_quiet: median(&ls_quiet),
-        first_keys: median(&first_keys),
-        three_to_one,
-    })
+    Ok(Figures { ls, ls_quiet, first_keys: median(&first_keys), three_to_one })
 }
 
 /// Three creates in one command against one, alternating.

@@ -1,0 +1,77 @@
+//! The measurements behind the table of targets. Each part leaves its figures in `target/bench/PART.json`.
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::Instant;
+
+use anyhow::{Context, Result};
+use serde_json::{Value, json};
+
+use super::{create, footprint, program};
+use crate::progress::Progress;
+use crate::{cargo, image, setup};
+
+/// What is measured in one go.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Deserialize)]
+pub(super) enum Part {
+    Engine,
+    Kv,
+    Fleet,
+    Machine,
+    Demo,
+}
+
+impl Part {
+    /// Replaces the saved figures; after a failure there are none.
+    pub(super) fn measure(self) -> Result<()> {
+        fs::create_dir_all(cargo::target_dir().join("bench"))?;
+        fs::write(self.file(), "null")?;
+        let figures = match self {
+            Self::Engine => by_name(&figures_of("engine-bench", "--only=life,many,image,logs,growth")?),
+            Self::Kv => figures_of("kv-bench", "--writes")?,
+            Self::Fleet => figures_of("fleet-sim", "--machines=5000")?,
+            Self::Machine => machine()?,
+            Self::Demo => demo()?,
+        };
+        Ok(fs::write(self.file(), figures.to_string())?)
+    }
+
+    /// The figures of the last measurement; null without one.
+    pub(super) fn saved(self) -> Value {
+        serde_json::from_slice(&fs::read(self.file()).unwrap_or_default()).unwrap_or_default()
+    }
+
+    fn file(self) -> PathBuf {
+        cargo::target_dir().join(format!("bench/{self:?}.json").to_lowercase())
+    }
+}
+
+fn figures_of(name: &str, flag: &str) -> Result<Value> {
+    let text = cargo::output(program(name)?.args(["--json", flag]))?;
+    serde_json::from_str(&text).with_context(|| format!("{name} printed no JSON"))
+}
+
+fn by_name(report: &Value) -> Value {
+    let rows = report["rows"].as_array().into_iter().flatten();
+    rows.filter_map(|row| Some((row["name"].as_str()?, row.clone()))).collect()
+}
+
+fn machine() -> Result<Value> {
+    setup::run(&setup::Args::default())?;
+    let release = image::build(&image::Args::default(), &mut Progress::new())?;
+    let mut figures = create::for_targets(&release)?;
+    figures["image_mb"] = (footprint::image_size(&release) as f64 / 1e6).into();
+    figures["all_used_mib"] = footprint::used_by_all_daemons()?.into();
+    Ok(figures)
+}
+
+/// Of the last commit, with nothing built but Debian's packages installed and the crates downloaded.
+fn demo() -> Result<Value> {
+    let clone = cargo::target_dir().join("clone");
+    let _ = fs::remove_dir_all(&clone);
+    cargo::run(cargo::git(["clone", "--quiet", "."]).arg(&clone))?;
+    let mut demo = cargo::cargo(["xtask", "demo"]);
+    let began = Instant::now();
+    cargo::run(demo.current_dir(clone).env_remove("CARGO_TARGET_DIR").stdout(std::io::stderr()))?;
+    Ok(json!({ "minutes": began.elapsed().as_secs_f64() / 60.0 }))
+}
