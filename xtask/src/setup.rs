@@ -104,25 +104,25 @@ fn ensure_nextest() -> Result<()> {
 fn unpack(packages: &BTreeMap<String, String>) -> Result<()> {
     let dir = references_dir();
     let marks = dir.join("packages");
-    let missing: Vec<&String> = packages.keys().filter(|name| !marks.join(name).exists()).collect();
+    let missing: Vec<&str> =
+        packages.keys().map(String::as_str).filter(|name| !marks.join(name).exists()).collect();
     if missing.is_empty() {
         return Ok(());
     }
     std::fs::create_dir_all(&marks).with_context(|| format!("could not make {}", marks.display()))?;
     let debs = dir.join("debs");
-    for package in missing {
-        eprintln!("unpacking {package}");
-        let _ = std::fs::remove_dir_all(&debs);
-        std::fs::create_dir_all(&debs).with_context(|| format!("could not make {}", debs.display()))?;
-        // apt drops its rights to the user _apt, who may not enter the checkout.
-        let download = ["-o", "APT::Sandbox::User=root", "-q", "download", package.as_str()];
-        cargo::run(Command::new("apt-get").args(download).current_dir(&debs).stdout(Stdio::null()))
-            .with_context(|| format!("could not download `{package}`; is `apt-get update` up to date?"))?;
-        for deb in std::fs::read_dir(&debs)? {
-            cargo::run(Command::new("dpkg-deb").arg("-x").arg(deb?.path()).arg(&dir))?;
-        }
-        std::fs::write(marks.join(package), "")?;
+    eprintln!("unpacking {}", missing.join(" "));
+    let _ = std::fs::remove_dir_all(&debs);
+    std::fs::create_dir_all(&debs).with_context(|| format!("could not make {}", debs.display()))?;
+    // apt drops its rights to the user _apt, who may not enter the checkout.
+    let mut download = Command::new("apt-get");
+    download.args(["-o", "APT::Sandbox::User=root", "-q", "download"]).args(&missing);
+    cargo::run(download.current_dir(&debs).stdout(Stdio::null()))
+        .context("could not download the reference programs; is `apt-get update` up to date?")?;
+    for deb in std::fs::read_dir(&debs)? {
+        cargo::run(Command::new("dpkg-deb").arg("-x").arg(deb?.path()).arg(&dir))?;
     }
+    missing.iter().try_for_each(|package| std::fs::write(marks.join(package), ""))?;
     let _ = std::fs::remove_dir_all(&debs);
     Ok(())
 }
