@@ -39,8 +39,14 @@ fn main() -> io::Result<()> {
         manager.must(&format!("docker exec client nslookup -type=a {name}. | grep -o '10.9.0.*'")) + ":80"
     };
     let host = |port| format!("{}:{port}", manager.address);
+    for (number, node, peer) in [(1, &manager, worker.address), (2, &worker, manager.address)] {
+        node.must(&format!(
+            "ip link add bare up type vxlan id 1 dstport 4790 remote {peer} dev eth0 && \
+             ip address add 10.10.0.{number}/24 dev bare"
+        ));
+    }
 
-    let comparisons: [(&str, f64, Route<'_>, Route<'_>); 3] = [
+    let comparisons: [(&str, f64, Route<'_>, Route<'_>); 4] = [
         (
             "virtual IP / task address",
             0.9,
@@ -52,6 +58,13 @@ fn main() -> io::Result<()> {
             "VXLAN / machines' own veth",
             0.85,
             (&far, named("tasks.sink"), &in_task),
+            (&outside, host(80), &on_host),
+        ),
+        // The most that any overlay could reach: no container, bridge or balancer.
+        (
+            "  a bare VXLAN device",
+            0.85,
+            (&outside, "10.10.0.1:80".into(), &on_host),
             (&outside, host(80), &on_host),
         ),
     ];

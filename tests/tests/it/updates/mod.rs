@@ -5,6 +5,7 @@ mod disk_image;
 mod in_turn;
 mod installed;
 mod one_machine;
+mod timing;
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
