@@ -90,12 +90,11 @@ pub(crate) fn unmount() {
     root_image::let_go();
     nix::unistd::sync();
     for path in ["/etc", "/var"] {
-        if umount2(path, MntFlags::empty()).is_err() {
-            // Something is still open; read-only is as good.
-            let flags = MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY;
-            if let Err(error) = nix::mount::mount(None::<&str>, path, None::<&str>, flags, None::<&str>) {
-                println!("rmachine: {path} is still written to ({error}): the next boot repairs it");
-            }
+        // First, because it holds in all namespaces: a container that is still dying would unmount during the reboot.
+        let flags = MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY;
+        let read_only = nix::mount::mount(None::<&str>, path, None::<&str>, flags, None::<&str>);
+        if let Err(error) = umount2(path, MntFlags::empty()).or(read_only) {
+            println!("rmachine: {path} is still written to ({error}): the next boot repairs it");
         }
     }
 }
