@@ -68,7 +68,8 @@ impl Story {
 
     fn a_lost_container_is_rolled_back(&self) -> Result<()> {
         wait_for_line(&["Up "], || self.here.as_root("m", "docker ps").unwrap_or_default())?;
-        self.set("HEALTH_TIMEOUT=4s\nHEALTH_SETTLE=5min")?;
+        // Long enough for the engine to start beside another test's machine.
+        self.set("HEALTH_TIMEOUT=15s\nHEALTH_SETTLE=5min")?;
         self.source.publish("93.0.0", "story.lost")?;
         self.shows(&["release 90.0.0", "93.0.0", "rolled back on m: ", "container web", "is skipped"])
     }
