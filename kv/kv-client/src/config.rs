@@ -19,7 +19,7 @@ pub struct Config {
     pub connect_timeout: Duration,
     /// For one call, including tries on other endpoints. Default 5 s.
     pub request_timeout: Duration,
-    /// Opens TCP connections in the system's place: the network of a simulation.
+    /// Opens TCP connections in the system's place, such as those of a simulation. For https, TLS runs over them.
     pub dialer: Option<Dialer>,
 }
 

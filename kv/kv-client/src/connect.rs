@@ -102,7 +102,7 @@ impl std::fmt::Debug for Dialer {
 #[derive(Clone)]
 enum Target {
     Tcp { host: String, port: u16, tls: Option<Handshake> },
-    Dialed { host: String, port: u16, dialer: Dialer },
+    Dialed { host: String, port: u16, dialer: Dialer, tls: Option<Handshake> },
     Unix { path: String, tls: Option<Handshake> },
 }
 
@@ -164,15 +164,15 @@ fn parse(endpoint: &str, config: &Config) -> Result<Target, ConfigError> {
     if host.is_empty() {
         return Err(bad());
     }
-    if let (false, Some(dialer)) = (tls, &config.dialer) {
-        return Ok(Target::Dialed { host, port, dialer: dialer.clone() });
-    }
     let tls = match (tls, &config.tls) {
         (false, _) => None,
         (true, None) => return Err(ConfigError::TlsMissing(endpoint.into())),
         (true, Some(tls)) => Some(handshake(tls, &host)?),
     };
-    Ok(Target::Tcp { host, port, tls })
+    Ok(match config.dialer.clone() {
+        Some(dialer) => Target::Dialed { host, port, dialer, tls },
+        None => Target::Tcp { host, port, tls },
+    })
 }
 
 #[derive(Clone)]
@@ -206,7 +206,9 @@ impl Service<Uri> for Connector {
 async fn open(target: &Target, protocol: &[u8]) -> io::Result<Box<dyn Wire>> {
     match target {
         Target::Unix { path, tls } => secure(UnixStream::connect(path).await?, tls.as_ref(), protocol).await,
-        Target::Dialed { host, port, dialer } => (dialer.0)(host.clone(), *port).await,
+        Target::Dialed { host, port, dialer, tls } => {
+            secure((dialer.0)(host.clone(), *port).await?, tls.as_ref(), protocol).await
+        }
         Target::Tcp { host, port, tls } => {
             let tcp = connect_any(host, *port).await?;
             tcp.set_nodelay(true)?;
