@@ -2,11 +2,12 @@
 //!
 //! A node is a key of [`Space::V2`] whose name is its path (see `node` for what is stored with it). So v2 shares v3's
 //! revisions (they are its indices), log, snapshots and history. Expiry is proposed by the leader; the clock here is
-//! the proposal's. `error` is what may go wrong, `events` what a watcher receives.
+//! the proposal's. `error` is what may go wrong, `events` what a watcher receives, `prefixed` the same tree in v3 keys.
 
 mod error;
 mod events;
 mod node;
+mod prefixed;
 
 use std::io;
 
@@ -23,6 +24,7 @@ use node::{Cause, NodeJson, Operation};
 pub use error::KeyError;
 pub use events::{Watching, watched};
 pub use node::Node;
+pub use prefixed::{Plan, Prefixed};
 
 // Names of earlier releases.
 #[doc(hidden)]

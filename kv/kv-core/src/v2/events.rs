@@ -24,7 +24,7 @@ impl Watching {
         Self { path: clean(path), recursive, since }
     }
 
-    fn concerns(&self, key: &str, change: &Change) -> bool {
+    pub(super) fn concerns(&self, key: &str, change: &Change) -> bool {
         let under = |path: &str, dir: &str| {
             let below = if dir == "/" { path.strip_prefix('/') } else { path.strip_prefix(dir) };
             below.filter(|rest| dir == "/" || rest.starts_with('/')).map(str::to_owned)
