@@ -1,4 +1,4 @@
-//! The pace of a member's housekeeping. None of it bears on what is acknowledged.
+//! The pace of a member's housekeeping and elections. None of it bears on what is acknowledged.
 
 use std::{
     sync::{MutexGuard, PoisonError},
@@ -19,6 +19,8 @@ pub struct Tuning {
     pub sweep_interval: Duration,
     /// Applying that takes longer is logged.
     pub slow_apply: Duration,
+    /// A member asks whether it could win before it begins an election.
+    pub pre_vote: bool,
 }
 
 impl Default for Tuning {
@@ -28,6 +30,7 @@ impl Default for Tuning {
             sweep_step: 500,
             sweep_interval: Duration::from_millis(50),
             slow_apply: Duration::from_millis(100),
+            pre_vote: true,
         }
     }
 }
@@ -36,6 +39,7 @@ impl Node {
     /// Takes effect at once.
     pub fn tune(&self, tuning: Tuning) {
         *self.0.machine.tuning() = tuning;
+        self.0.raft.runtime_config().pre_vote(tuning.pre_vote);
     }
 }
 
