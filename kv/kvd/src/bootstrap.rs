@@ -9,7 +9,6 @@ use std::{
     collections::BTreeMap,
     io::{self, Write as _},
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 use kv_raft::Peer;
@@ -195,17 +194,6 @@ pub(crate) fn write(path: &Path, text: &[u8]) -> io::Result<()> {
     file.sync_all()?;
     std::fs::rename(&next, path)?;
     std::fs::File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
-}
-
-/// A GET of a URL, JSON expected; used on peers and discovery services.
-pub(crate) async fn fetch(
-    method: http::Method,
-    url: &str,
-    body: Option<String>,
-    tls: Option<&kv_client::Tls>,
-    limit: Duration,
-) -> Result<(u16, http::HeaderMap, String), String> {
-    kv_client::fetch::fetch(method, url, body, tls, limit).await.map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

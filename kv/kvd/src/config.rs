@@ -11,7 +11,7 @@ pub use crate::tls::{ProtocolError, TlsFiles};
 use crate::{
     bootstrap,
     cert_rules::{CertRules, CertRulesError},
-    flags::{CLIENT, DiscoveryFlags, Flags, ProxyFlags, StorageFlags, TuningFlags},
+    flags::{CLIENT, DiscoveryFlags, Flags, ProxyFlags, StorageFlags, TracingFlags, TuningFlags},
     jwt::Jwt,
     tls::{AllowedNames, Protocol, SelfSigned},
 };
@@ -55,11 +55,30 @@ pub struct Connections {
     pub ping_every: Option<Duration>,
     /// And has so long to answer.
     pub ping_timeout: Duration,
+    /// A client that keeps pinging more often is disconnected.
+    pub(crate) min_ping_interval: Option<Duration>,
+}
+
+impl Connections {
+    /// As etcd's flags have it: zero turns a limit off, and pings need both an interval and a timeout.
+    pub(crate) fn new(
+        most_streams: u32,
+        ping_every: Duration,
+        ping_timeout: Duration,
+        min_ping_interval: Option<Duration>,
+    ) -> Self {
+        Self {
+            most_streams: if most_streams == 0 { u32::MAX } else { most_streams },
+            ping_every: Some(ping_every).filter(|every| !every.is_zero() && !ping_timeout.is_zero()),
+            ping_timeout,
+            min_ping_interval: min_ping_interval.filter(|interval| !interval.is_zero()),
+        }
+    }
 }
 
 impl Default for Connections {
     fn default() -> Self {
-        Self { most_streams: u32::MAX, ping_every: None, ping_timeout: Duration::from_secs(20) }
+        Self::new(0, Duration::ZERO, Duration::from_secs(20), None)
     }
 }
 
@@ -119,11 +138,27 @@ pub struct Config {
     pub(crate) proxy: ProxyFlags,
     pub(crate) tuning: TuningFlags,
     pub(crate) storage: StorageFlags,
+    pub(crate) tracing: TracingFlags,
+    pub(crate) pre_vote: bool,
+    /// The v3 prefix that holds the keys of /v2.
+    pub(crate) v2_prefix: Option<String>,
+    /// The member must not start while v2 keys exist.
+    pub(crate) forbids_v2_keys: bool,
 }
 
 impl Config {
     pub(crate) fn new(flags: Flags) -> Result<Self, ConfigError> {
-        if flags.election_timeout < 5 * flags.heartbeat_interval {
+        if flags.heartbeat_interval == 0 {
+            return Err(ConfigError::NoHeartbeat);
+        }
+        let rate = flags.tracing.distributed_tracing_sampling_rate;
+        if flags.tracing.enable_distributed_tracing && !(0..=crate::traces::MAX_RATE).contains(&rate) {
+            return Err(ConfigError::SamplingRate(rate));
+        }
+        if (flags.auto_tls || flags.peer_auto_tls) && flags.self_signed_cert_validity == 0 {
+            return Err(ConfigError::NoValidity);
+        }
+        if flags.election_timeout < flags.heartbeat_interval.saturating_mul(5) {
             let (election, heartbeat) = (flags.election_timeout, flags.heartbeat_interval);
             return Err(ConfigError::Timing { election, heartbeat });
         }
@@ -235,7 +270,10 @@ impl Config {
             existing,
             token: flags.initial_cluster_token,
             jwt: Jwt::of_flag(&flags.auth_token).map_err(ConfigError::AuthToken)?.map(Arc::new),
-            token_life: Duration::from_secs(flags.auth_token_ttl),
+            token_life: Duration::from_secs(match flags.auth_token_ttl {
+                0 => 300,
+                seconds => seconds.min(u32::MAX.into()),
+            }),
             bcrypt_cost: flags.bcrypt_cost,
             discovery: flags.discovery.filter(|url| !url.is_empty()),
             discovery_srv: flags.discovery_srv.filter(|domain| !domain.is_empty()),
@@ -250,17 +288,16 @@ impl Config {
             max_request_bytes: flags.max_request_bytes,
             strict_reconfig: flags.strict_reconfig_check,
             enable_v2: flags.enable_v2 && flags.v2_deprecation == "not-yet",
+            v2_prefix: flags.experimental_enable_v2v3.filter(|prefix| !prefix.is_empty()),
+            forbids_v2_keys: flags.v2_deprecation == "write-only",
             gateway: flags.enable_grpc_gateway,
-            connections: Connections {
-                most_streams: flags.max_concurrent_streams,
-                ping_every: Some(duration("grpc-keepalive-interval", &flags.grpc_keepalive_interval)?)
-                    .filter(|every| !every.is_zero()),
-                ping_timeout: duration("grpc-keepalive-timeout", &flags.grpc_keepalive_timeout)?,
-            },
-            progress_every: duration(
-                "experimental-watch-progress-notify-interval",
-                &flags.experimental_watch_progress_notify_interval,
-            )?,
+            connections: Connections::new(
+                flags.max_concurrent_streams,
+                duration("grpc-keepalive-interval", &flags.grpc_keepalive_interval)?,
+                duration("grpc-keepalive-timeout", &flags.grpc_keepalive_timeout)?,
+                flags.grpc_keepalive_min_time,
+            ),
+            progress_every: progress_interval(&flags.experimental_watch_progress_notify_interval)?,
             client_tls,
             peer_tls,
             cert_rules,
@@ -271,6 +308,8 @@ impl Config {
             proxy: flags.proxy,
             tuning: flags.tuning,
             storage: flags.storage,
+            tracing: flags.tracing,
+            pre_vote: flags.pre_vote,
         };
         config.take_restored()?;
         config.take_backup();
@@ -379,6 +418,13 @@ fn retention(mode: &str, text: &str) -> Result<Retention, ConfigError> {
         }
         other => Err(ConfigError::CompactionMode(other.to_owned())),
     }
+}
+
+fn progress_interval(text: &str) -> Result<Duration, ConfigError> {
+    Ok(match duration("experimental-watch-progress-notify-interval", text)? {
+        Duration::ZERO => Duration::from_secs(600),
+        interval => interval.max(Duration::from_millis(100)),
+    })
 }
 
 fn duration(flag: &'static str, text: &str) -> Result<Duration, ConfigError> {

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use http::{Method, Response, StatusCode};
+use http::{Response, StatusCode};
 use kv_api::{
     ErrorKind,
     etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction},
@@ -18,7 +18,7 @@ use kv_core::View;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use crate::{Config, bootstrap::fetch, http::reply, serve::Body, server::Core};
+use crate::{Config, http::reply, peer::dial, serve::Body, server::Core};
 
 /// On the peer port; the query is the revision.
 pub(crate) const PATH: &str = "/members/hash";
@@ -46,13 +46,12 @@ pub(crate) async fn respond(core: &Core, query: Option<&str>) -> Response<Body> 
 pub(crate) async fn suspects(config: &Config, view: View, own_id: u64) -> Vec<u64> {
     let (revision, members) = (view.revision(), view.members().unwrap_or_default());
     let Some(own) = digest(view, revision).await else { return Vec::new() };
-    let tls = crate::peer::client_tls(&config.peer_tls).ok().flatten();
+    let Ok(client) = dial::to_peers(config) else { return Vec::new() };
     let (mut is_confirmed, mut different) = (false, Vec::new());
     for member in members.iter().filter(|member| member.id != own_id) {
         let Some(url) = member.peer_ur_ls.first() else { continue };
-        let response =
-            fetch(Method::GET, &format!("{url}{PATH}?{revision}"), None, tls.as_ref(), TIMEOUT).await;
-        let theirs = response.ok().and_then(|(_, _, text)| serde_json::from_str::<Digest>(&text).ok());
+        let response = dial::get(&format!("{url}{PATH}?{revision}"), &client, TIMEOUT).await;
+        let theirs = response.and_then(|(_, text)| serde_json::from_str::<Digest>(&text).ok());
         match theirs.filter(|theirs| theirs.compacted == own.compacted) {
             Some(theirs) if theirs.hash == own.hash => is_confirmed = true,
             Some(_) => different.push(member.id),

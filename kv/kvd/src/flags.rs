@@ -1,10 +1,11 @@
 //! etcd's flags and `ETCD_*` variables. Only parsing; see `config` for what they mean together.
 //!
 //! `ignored` lists etcd's other flags, which have no effect here or another name; `environment` and `file` are the
-//! other places to set a flag; `usage` reports mistakes as etcd does.
+//! other places to set a flag; `go_syntax` is how flags and values may be spelled; `usage` reports mistakes as etcd does.
 
 mod environment;
 mod file;
+mod go_syntax;
 mod groups;
 mod ignored;
 mod usage;
@@ -14,11 +15,13 @@ use std::{collections::BTreeSet, ffi::OsString};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 
 use environment::Environment;
-pub(crate) use groups::{DiscoveryFlags, ProxyFlags, StorageFlags, TuningFlags};
+use go_syntax::{normalise, switch};
+pub(crate) use groups::{DiscoveryFlags, ProxyFlags, StorageFlags, TracingFlags, TuningFlags};
 pub(crate) use usage::Misuse;
 
 /// Where clients are served and sent to by default.
 pub(crate) const CLIENT: &str = "http://localhost:2379";
+const PEER: &str = "http://localhost:2380";
 
 /// Flags with a fixed set of values, which configuration files leave empty for the default.
 const CHOICES: [&str; 4] = ["proxy", "discovery-fallback", "log-format", "v2-deprecation"];
@@ -43,7 +46,7 @@ pub(crate) struct Flags {
     #[arg(long, env = "ETCD_WAL_DIR")]
     pub(crate) wal_dir: Option<String>,
     /// URLs to listen on for members
-    #[arg(long, env = "ETCD_LISTEN_PEER_URLS", default_value = "http://localhost:2380")]
+    #[arg(long, env = "ETCD_LISTEN_PEER_URLS", default_value = PEER)]
     pub(crate) listen_peer_urls: String,
     /// URLs to listen on for clients [default: http://localhost:2379]
     #[arg(long, env = "ETCD_LISTEN_CLIENT_URLS")]
@@ -55,7 +58,7 @@ pub(crate) struct Flags {
     #[arg(long, env = "ETCD_LISTEN_METRICS_URLS", default_value = "")]
     pub(crate) listen_metrics_urls: String,
     /// This member's peer URLs, as the others reach them
-    #[arg(long, env = "ETCD_INITIAL_ADVERTISE_PEER_URLS", default_value = "http://localhost:2380")]
+    #[arg(long, env = "ETCD_INITIAL_ADVERTISE_PEER_URLS", default_value = PEER)]
     pub(crate) initial_advertise_peer_urls: String,
     /// This member's client URLs, as clients reach them [default: http://localhost:2379]
     #[arg(long, env = "ETCD_ADVERTISE_CLIENT_URLS")]
@@ -111,18 +114,24 @@ pub(crate) struct Flags {
     /// Serve the first API, /v2
     #[arg(long, env = "ETCD_ENABLE_V2", default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) enable_v2: bool,
+    /// Keep the keys of /v2 in v3 keys below this prefix
+    #[arg(long, env = "ETCD_EXPERIMENTAL_ENABLE_V2V3", value_name = "PREFIX")]
+    pub(crate) experimental_enable_v2v3: Option<String>,
     /// Answer JSON below /v3 as well
     #[arg(long, env = "ETCD_ENABLE_GRPC_GATEWAY", default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) enable_grpc_gateway: bool,
-    /// Most calls at a time on one connection
+    /// Most calls at a time on one connection; 0: no limit
     #[arg(long, env = "ETCD_MAX_CONCURRENT_STREAMS", default_value_t = u32::MAX)]
     pub(crate) max_concurrent_streams: u32,
     /// Ask a silent client after this long whether it is still there; 0s: never
     #[arg(long, env = "ETCD_GRPC_KEEPALIVE_INTERVAL", default_value = "2h")]
     pub(crate) grpc_keepalive_interval: String,
-    /// Close the connection if it does not answer that within this time
+    /// Close the connection if it does not answer that within this time; 0s: never ask
     #[arg(long, env = "ETCD_GRPC_KEEPALIVE_TIMEOUT", default_value = "20s")]
     pub(crate) grpc_keepalive_timeout: String,
+    /// Close the connection of a client that keeps pinging more often than this
+    #[arg(long, env = "ETCD_GRPC_KEEPALIVE_MIN_TIME", value_name = "TIME", value_parser = go_duration::parse)]
+    pub(crate) grpc_keepalive_min_time: Option<std::time::Duration>,
     /// Interval of progress notifications for idle watches
     #[arg(
         long,
@@ -150,7 +159,7 @@ pub(crate) struct Flags {
     #[arg(long, env = "ETCD_AUTH_TOKEN_TTL", default_value_t = 300)]
     pub(crate) auth_token_ttl: u64,
     /// How costly passwords are to guess, as bcrypt counts
-    #[arg(long, env = "ETCD_BCRYPT_COST", default_value_t = 10, value_parser = clap::value_parser!(u32).range(4..=31))]
+    #[arg(long, env = "ETCD_BCRYPT_COST", default_value_t = 10)]
     pub(crate) bcrypt_cost: u32,
     /// The CA that clients' certificates are checked against; all clients must then present one
     #[arg(long, env = "ETCD_TRUSTED_CA_FILE")]
@@ -177,7 +186,7 @@ pub(crate) struct Flags {
     #[arg(long, env = "ETCD_PEER_AUTO_TLS", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) peer_auto_tls: bool,
     /// Years that a self-signed certificate is valid
-    #[arg(long, env = "ETCD_SELF_SIGNED_CERT_VALIDITY", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    #[arg(long, env = "ETCD_SELF_SIGNED_CERT_VALIDITY", default_value_t = 1, value_parser = clap::value_parser!(u16).range(0..=1000))]
     pub(crate) self_signed_cert_validity: u16,
     /// Members must present a certificate
     #[arg(long, env = "ETCD_PEER_CLIENT_CERT_AUTH", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
@@ -218,6 +227,9 @@ pub(crate) struct Flags {
     /// debug, info, warn, error, panic or fatal
     #[arg(long, env = "ETCD_LOG_LEVEL", default_value = "info")]
     pub(crate) log_level: String,
+    /// Levels for parts of the program, by etcd's names: etcdserver=DEBUG,raft=ERROR
+    #[arg(long, env = "ETCD_LOG_PACKAGE_LEVELS", value_name = "LEVELS", default_value = "")]
+    pub(crate) log_package_levels: String,
     /// `zap` writes JSON, `capnslog` text
     #[arg(long, env = "ETCD_LOGGER")]
     pub(crate) logger: Option<String>,
@@ -227,8 +239,8 @@ pub(crate) struct Flags {
     /// The same as --log-level=debug
     #[arg(long, env = "ETCD_DEBUG", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) debug: bool,
-    /// Any stage but `not-yet` turns the v2 API off
-    #[arg(long, env = "ETCD_V2_DEPRECATION", default_value = "not-yet", value_parser = ["not-yet", "write-only", "write-only-drop-data", "gone"])]
+    /// Any stage but `not-yet` turns the v2 API off; `write-only` refuses to start while v2 keys exist
+    #[arg(long, env = "ETCD_V2_DEPRECATION", default_value = "not-yet", value_parser = ["not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone"])]
     pub(crate) v2_deprecation: String,
     /// Where logs go: `stderr`, `stdout` or files, comma separated
     #[arg(long, env = "ETCD_LOG_OUTPUTS", default_value = "default")]
@@ -236,7 +248,7 @@ pub(crate) struct Flags {
     /// Start a new file when a log file has reached its largest size
     #[arg(long, env = "ETCD_ENABLE_LOG_ROTATION", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) enable_log_rotation: bool,
-    /// That size in megabytes, and how many old files are kept
+    /// That size in megabytes, and what becomes of old files: maxbackups, maxage (days), compress, localtime
     #[arg(
         long,
         env = "ETCD_LOG_ROTATION_CONFIG_JSON",
@@ -244,8 +256,8 @@ pub(crate) struct Flags {
         default_value = r#"{"maxsize": 100, "maxbackups": 0}"#
     )]
     pub(crate) log_rotation_config_json: String,
-    /// Accepted for etcd's sake: always on
-    #[arg(long, env = "ETCD_PRE_VOTE", default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set, hide = true)]
+    /// Before an election, ask whether it can be won: a returning member then does not depose the leader
+    #[arg(long, env = "ETCD_PRE_VOTE", default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) pre_vote: bool,
     /// NAME=BOOL,...: how etcd 3.6 spells some switches
     #[arg(long, env = "ETCD_FEATURE_GATES", default_value = "", hide = true)]
@@ -258,6 +270,8 @@ pub(crate) struct Flags {
     pub(crate) tuning: TuningFlags,
     #[command(flatten)]
     pub(crate) storage: StorageFlags,
+    #[command(flatten)]
+    pub(crate) tracing: TracingFlags,
     /// What of it has no effect, to be logged.
     #[arg(skip)]
     pub(crate) notes: Vec<String>,
@@ -295,10 +309,10 @@ impl Flags {
     }
 
     fn parse_args(args: Vec<OsString>, environment: &Environment) -> Result<Self, Misuse> {
-        let mut args = normalise(args);
         let command = Self::command();
+        let mut args = normalise(args, &command);
         let (from_environment, unknown) = environment.flags(&known(&command), &args)?;
-        args.extend(from_environment.iter().cloned());
+        args.extend(normalise(from_environment.clone(), &command));
         let (args, mut ignored) = ignored::take(args, &from_environment)?;
         // What the environment says was added above; only help reports it.
         let command = command.mut_args(|arg| {
@@ -312,15 +326,34 @@ impl Flags {
         };
         let matches = command.try_get_matches_from(args).map_err(in_words)?;
         let mut flags = Self::from_arg_matches(&matches).map_err(in_words)?;
-        if !flags.pre_vote {
-            ignored.push(
-                "--pre-vote=false has no effect here: a returning member must not depose the leader".into(),
-            );
+        if !(4..=31).contains(&flags.bcrypt_cost) {
+            ignored.push(format!("--bcrypt-cost={} is not between 4 and 31: 10 is used", flags.bcrypt_cost));
+            flags.bcrypt_cost = 10;
         }
         let unknown = unknown.into_iter().map(|name| format!("unrecognized environment variable {name}"));
         flags.notes = ignored.into_iter().chain(unknown).collect();
         flags.apply_feature_gates();
+        flags.fill_empty();
         Ok(flags)
+    }
+
+    /// Unit files say `--flag=${VARIABLE}`, and for these flags etcd takes an empty value for the default.
+    fn fill_empty(&mut self) {
+        let values = [
+            (self.listen_client_urls.as_mut(), CLIENT),
+            (self.advertise_client_urls.as_mut(), CLIENT),
+            (Some(&mut self.listen_peer_urls), PEER),
+            (Some(&mut self.initial_advertise_peer_urls), PEER),
+            (Some(&mut self.auto_compaction_mode), "periodic"),
+            (Some(&mut self.auto_compaction_retention), "0"),
+            (Some(&mut self.log_level), "info"),
+            (Some(&mut self.log_outputs), "default"),
+        ];
+        for (value, default) in values {
+            if let Some(value) = value.filter(|value| value.is_empty()) {
+                default.clone_into(value);
+            }
+        }
     }
 
     fn apply_feature_gates(&mut self) {
@@ -331,6 +364,7 @@ impl Flags {
             match parsed {
                 Some(("InitialCorruptCheck", on)) => self.tuning.initial_corrupt_check = on,
                 Some(("CompactHashCheck", on)) => self.tuning.compact_hash_check_enabled = on,
+                Some(("SetMemberLocalAddr", on)) => self.tuning.set_member_localaddr = on,
                 Some((name, _)) => {
                     let reason = ignored::reason_for_gate(name).unwrap_or("the gate is not known");
                     self.notes.push(format!("--feature-gates={gate} has no effect here: {reason}"));
@@ -351,24 +385,32 @@ fn known(command: &clap::Command) -> BTreeSet<String> {
         .collect()
 }
 
-/// A switch's value, by Go's rules.
-fn switch(text: &str) -> Result<bool, &'static str> {
-    match text {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err("not a switch's value"),
-    }
+/// Reads the command line of a proxy. As in Go, a switch may have a value, and of a repeated flag the last counts.
+pub(crate) fn parse_subcommand<T: Parser>(args: &[OsString]) -> Result<T, clap::Error> {
+    let command = T::command().args_override_self(true).mut_args(|arg| match arg.get_action() {
+        clap::ArgAction::SetTrue => arg
+            .action(clap::ArgAction::Set)
+            .num_args(0..=1)
+            .require_equals(true)
+            .default_value("false")
+            .default_missing_value("true")
+            .value_parser(switch),
+        _ => arg,
+    });
+    T::from_arg_matches(&command.try_get_matches_from(args)?)
 }
 
-/// etcd takes flags with one dash too.
-fn normalise(args: Vec<OsString>) -> Vec<OsString> {
-    let dashes = |arg: OsString| match arg.to_str() {
-        Some(text) if text.starts_with('-') && text.len() > 2 && text.as_bytes()[1].is_ascii_alphabetic() => {
-            format!("-{text}").into()
-        }
-        _ => arg,
+/// A command line that may be shown: passwords are replaced by asterisks.
+pub(crate) fn without_secrets(args: impl Iterator<Item = OsString>) -> Vec<String> {
+    let secret = ["--discovery-password=", "--discovery-user="];
+    let hide = |arg: OsString| {
+        let arg = arg.to_string_lossy();
+        secret
+            .iter()
+            .find(|flag| arg.starts_with(**flag))
+            .map_or(arg.to_string(), |flag| format!("{flag}***"))
     };
-    args.into_iter().map(dashes).collect()
+    normalise(args.collect(), &Flags::command()).into_iter().map(hide).collect()
 }
 
 #[cfg(test)]

@@ -69,10 +69,9 @@ impl Services {
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         let path = request.uri().path();
-        let (counted, checked) = (
-            self.core.metrics.calls.begin(path, request.headers()),
-            guard::check(&self.core, path, request.headers()),
-        );
+        let span = self.core.tracer.as_ref().and_then(|tracer| tracer.begin(path, request.headers()));
+        let counted = self.core.metrics.calls.begin(path, request.headers()).map(|call| call.traced(span));
+        let checked = guard::check(&self.core, path, request.headers());
         let response = match (checked, &counted) {
             (Err(kind), _) => Status::from(kind).into_http(),
             (Ok(_), None) => self.route(request).await,

@@ -5,6 +5,7 @@
 //! tokens, streams and errors are the members'. etcd's proxy also merges watches of the
 //! same keys; members here serve thousands of them by themselves.
 
+mod members;
 mod messages;
 mod namespace;
 mod registration;
@@ -15,18 +16,14 @@ use std::{
     path::PathBuf,
     pin::Pin,
     process::ExitCode,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use clap::{Parser, Subcommand};
-use http::{Method, Request, Response, StatusCode};
+use http::{Request, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
-use kv_client::{Client, Tls, Trust, connect::Channel, fetch::fetch};
 use serde_json::json;
 use tokio::task::JoinSet;
 use tonic::Status;
@@ -36,12 +33,12 @@ use crate::{
     config::{Connections, TlsFiles},
     http::reply,
     serve::{self, Body, Handler, is_grpc},
-    tls::{Protocol, SelfSigned, common_name_in},
+    tls::{Protocol, SelfSigned},
 };
+use members::Members;
 use namespace::Namespace;
 use registration::Registration;
 
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const TEXT: &str = "text/plain; charset=utf-8";
 
 /// Make the calls of clients at members
@@ -117,6 +114,39 @@ struct Args {
     /// Seconds that the registration outlives the proxy
     #[arg(long, global = true, default_value_t = 0)]
     resolver_ttl: u32,
+    /// Refresh the endpoints from the list of members this often; 0s: never
+    #[arg(long, global = true, default_value = "0s", value_name = "TIME", value_parser = go_duration::parse)]
+    endpoints_auto_sync_interval: Duration,
+    /// Serializable reads never go back in time when the proxy changes its member
+    #[arg(long, global = true)]
+    experimental_serializable_ordering: bool,
+    /// Largest message to send to a member; 0: no limit
+    #[arg(long, global = true, default_value_t = 0)]
+    max_send_bytes: usize,
+    /// Largest message to take from a member; 0: no limit
+    #[arg(long, global = true, default_value_t = 0)]
+    max_recv_bytes: usize,
+    /// Ping a silent client after this long; 0s: never
+    #[arg(long, global = true, default_value = "2h", value_name = "TIME", value_parser = go_duration::parse)]
+    grpc_keepalive_interval: Duration,
+    /// Close the connection if it does not answer within this time
+    #[arg(long, global = true, default_value = "20s", value_name = "TIME", value_parser = go_duration::parse)]
+    grpc_keepalive_timeout: Duration,
+    /// Close the connection of a client that keeps pinging more often than this
+    #[arg(long, global = true, value_name = "TIME", value_parser = go_duration::parse)]
+    grpc_keepalive_min_time: Option<Duration>,
+    /// Lowest TLS version to accept: TLS1.2 or TLS1.3
+    #[arg(long, global = true, default_value = "")]
+    tls_min_version: String,
+    /// Highest TLS version to accept
+    #[arg(long, global = true, default_value = "")]
+    tls_max_version: String,
+    /// Serve profiles at /debug/pprof/
+    #[arg(long, global = true)]
+    enable_pprof: bool,
+    /// Log more, and each call
+    #[arg(long, global = true, alias = "experimental-enable-grpc-logging")]
+    debug: bool,
     #[command(flatten)]
     accepted: Accepted,
     #[command(subcommand)]
@@ -129,23 +159,13 @@ struct Accepted {
     /// Reads always go to a member, so they are linearizable without leases.
     #[arg(long, global = true, hide = true)]
     experimental_leasing_prefix: Option<String>,
+    /// Members are pinged every two seconds while a call is open.
+    #[arg(long, global = true, hide = true, value_parser = go_duration::parse)]
+    dial_keepalive_time: Option<Duration>,
+    #[arg(long, global = true, hide = true, value_parser = go_duration::parse)]
+    dial_keepalive_timeout: Option<Duration>,
     #[arg(long, global = true, hide = true)]
-    grpc_keepalive_min_time: Option<String>,
-    #[arg(long, global = true, hide = true)]
-    grpc_keepalive_interval: Option<String>,
-    #[arg(long, global = true, hide = true)]
-    grpc_keepalive_timeout: Option<String>,
-    #[arg(long, global = true, hide = true)]
-    max_send_bytes: Option<u64>,
-    #[arg(long, global = true, hide = true)]
-    max_recv_bytes: Option<u64>,
-    #[arg(long, global = true, hide = true)]
-    enable_pprof: bool,
-    #[arg(long, global = true, hide = true)]
-    debug: bool,
-    /// One member at a time is called, so that reads never go back.
-    #[arg(long, global = true, hide = true)]
-    experimental_serializable_ordering: bool,
+    permit_without_stream: bool,
 }
 
 impl Accepted {
@@ -168,7 +188,7 @@ enum Command {
 
 /// The program, from the word `grpc-proxy` on.
 pub(crate) fn run(command_line: &[OsString]) -> ExitCode {
-    let args = match Args::try_parse_from(command_line) {
+    let args = match crate::flags::parse_subcommand::<Args>(command_line) {
         Ok(args) => args,
         Err(error) => {
             let _ = error.print();
@@ -176,7 +196,9 @@ pub(crate) fn run(command_line: &[OsString]) -> ExitCode {
         }
     };
     let Command::Start = args.command;
-    let _ = tracing_subscriber::fmt().with_writer(io::stderr).with_ansi(false).try_init();
+    let level = if args.debug { tracing::Level::DEBUG } else { tracing::Level::INFO };
+    let _ =
+        tracing_subscriber::fmt().with_max_level(level).with_writer(io::stderr).with_ansi(false).try_init();
     Accepted::warn(command_line);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     match runtime.map_err(Into::into).and_then(|runtime| runtime.block_on(serve(args))) {
@@ -191,13 +213,20 @@ pub(crate) fn run(command_line: &[OsString]) -> ExitCode {
 type ProxyError = Box<dyn std::error::Error + Send + Sync>;
 
 async fn serve(args: Args) -> Result<(), ProxyError> {
-    let client = members(&args).await?;
+    let members = Arc::new(Members::find(&args).await?);
     let proxy = Proxy {
-        registration: Registration::new(&args, &client)?.map(Arc::new),
+        registration: Registration::new(&args, &members)?.map(Arc::new),
         namespace: Namespace::new(&args.namespace),
-        client,
-        is_lost: Arc::new(AtomicBool::new(true)),
-        connections: Connections { most_streams: args.max_concurrent_streams, ..Connections::default() },
+        members: members.clone(),
+        max_send_bytes: args.max_send_bytes,
+        max_recv_bytes: args.max_recv_bytes,
+        serves_profiles: args.enable_pprof,
+        connections: Connections::new(
+            args.max_concurrent_streams,
+            args.grpc_keepalive_interval,
+            args.grpc_keepalive_timeout,
+            args.grpc_keepalive_min_time,
+        ),
     };
     let listening = clients_tls(&args)?;
     let scheme = if listening.cert.is_some() { "https" } else { "http" };
@@ -209,39 +238,12 @@ async fn serve(args: Args) -> Result<(), ProxyError> {
     if let Some(registration) = proxy.registration {
         tasks.spawn(async move { registration.keep().await });
     }
+    let interval = args.endpoints_auto_sync_interval;
+    if !interval.is_zero() {
+        tasks.spawn(async move { members.follow(interval).await });
+    }
     crate::server::notify_ready();
     Ok(crate::terminated().await?)
-}
-
-/// A client of the members. Its certificate must not name a user: all who come through the proxy would be that user.
-async fn members(args: &Args) -> Result<Client, ProxyError> {
-    let own = match (&args.cert, &args.key) {
-        (Some(cert), Some(key)) => Some((cert.as_path(), key.as_path())),
-        (None, None) => None,
-        _ => return Err("--cert and --key must both be given, or neither".into()),
-    };
-    if let Some(name) = args.cert.as_deref().and_then(common_name_in) {
-        let path = args.cert.as_deref().unwrap_or_else(|| std::path::Path::new("")).display();
-        return Err(format!("cert has non empty Common Name ({name}), given in {path}").into());
-    }
-    let endpoints = match &args.discovery_srv {
-        None => args.endpoints.clone(),
-        Some(domain) => {
-            let name = &args.discovery_srv_name;
-            kv_client::resolve::client_urls(domain, name, args.insecure_discovery).await?
-        }
-    };
-    let mut config = kv_client::Config::new(endpoints);
-    let is_https = config.endpoints.iter().any(|endpoint| endpoint.starts_with("https://"));
-    if is_https || own.is_some() || args.cacert.is_some() || args.insecure_skip_tls_verify {
-        let trust = match &args.cacert {
-            _ if args.insecure_skip_tls_verify => Trust::Anything,
-            Some(ca) => Trust::Ca(ca),
-            None => Trust::System,
-        };
-        config.tls = Some(Tls::new(trust, own)?);
-    }
-    Ok(Client::new(config)?)
 }
 
 fn clients_tls(args: &Args) -> Result<TlsFiles, ProxyError> {
@@ -251,7 +253,7 @@ fn clients_tls(args: &Args) -> Result<TlsFiles, ProxyError> {
         ca: args.trusted_ca_file.clone(),
         crl: args.client_crl_file.clone(),
         require_client_cert: args.trusted_ca_file.is_some(),
-        protocol: Protocol::new("", "", &args.listen_cipher_suites)?,
+        protocol: Protocol::new(&args.tls_min_version, &args.tls_max_version, &args.listen_cipher_suites)?,
         ..TlsFiles::default()
     };
     if !args.auto_tls || files.cert.is_some() {
@@ -270,15 +272,17 @@ fn clients_tls(args: &Args) -> Result<TlsFiles, ProxyError> {
 struct Proxy {
     namespace: Option<Namespace>,
     registration: Option<Arc<Registration>>,
-    client: Client,
-    /// The member that calls go to did not answer the last one, or none was looked for yet.
-    is_lost: Arc<AtomicBool>,
+    members: Arc<Members>,
+    max_send_bytes: usize,
+    max_recv_bytes: usize,
+    serves_profiles: bool,
     connections: Connections,
 }
 
 impl Proxy {
     async fn pass(&self, request: Request<Incoming>) -> Result<Response<Body>, Status> {
-        let mut channel = self.member().await?;
+        tracing::debug!(method = request.uri().path(), "call");
+        let mut channel = self.members.channel().await?;
         let (on_request, on_response) = match (request.uri().path(), &self.registration, &self.namespace) {
             ("/etcdserverpb.Cluster/MemberList", Some(registration), _) => {
                 (None, Some(registration.member_list().await?))
@@ -286,54 +290,42 @@ impl Proxy {
             (path, _, Some(namespace)) => namespace.edits(path),
             _ => (None, None),
         };
-        let request = request.map(|body| messages::edited(tonic::body::Body::new(body), on_request));
+        let on_request = messages::limited(on_request, self.max_send_bytes, "trying to send");
+        let on_response = messages::limited(on_response, self.max_recv_bytes, "grpc: received");
+        let refusal = Arc::<OnceLock<Status>>::default();
+        let request = request.map(|body| messages::request(body, on_request, refusal.clone()));
         let lost = |error: &dyn std::error::Error| {
-            self.is_lost.store(true, Ordering::Relaxed);
+            self.members.mark_lost();
             Status::unavailable(format!("the member that the proxy called does not answer: {error}"))
         };
         std::future::poll_fn(|context| channel.poll_ready(context)).await.map_err(|error| lost(&error))?;
-        let response = channel.call(request).await.map_err(|error| lost(&error))?;
-        Ok(response.map(|body| messages::edited(body, on_response).map_err(Into::into).boxed_unsync()))
-    }
-
-    /// The member that answered last, or another that answers.
-    async fn member(&self) -> Result<Channel, Status> {
-        if !self.is_lost.load(Ordering::Relaxed) {
-            return Ok(self.client.channel());
+        let response = channel.call(request).await;
+        if let Some(status) = refusal.get() {
+            return Err(status.clone());
         }
-        let found = self.client.reach_any().await.map_err(|error| Status::unavailable(error.to_string()))?;
-        self.is_lost.store(false, Ordering::Relaxed);
-        Ok(found)
+        let response = response.map_err(|error| lost(&error))?;
+        Ok(response.map(|body| messages::response(body, on_response).map_err(Into::into).boxed_unsync()))
     }
 
-    async fn plain(&self, path: &str) -> Response<Body> {
+    async fn plain(&self, path: &str, query: &str) -> Response<Body> {
+        if self.serves_profiles
+            && let Some(response) = crate::profiles::answer(path, query).await
+        {
+            return response;
+        }
         match path {
-            "/health" => {
-                let good = self.client.get("health").await.is_ok();
+            "/health" | "/proxy/health" => {
+                let good = self.members.client().get("health").await.is_ok();
                 let status = if good { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
                 reply(status, "application/json", json!({"health": good.to_string()}).to_string())
             }
-            "/metrics" => match self.metrics().await {
+            "/metrics" => match self.members.metrics().await {
                 Some(text) => reply(StatusCode::OK, TEXT, text),
                 None => reply(StatusCode::SERVICE_UNAVAILABLE, TEXT, "no member answers\n"),
             },
+            "/proxy/metrics" => reply(StatusCode::OK, TEXT, crate::metrics::of_process()),
             _ => reply(StatusCode::NOT_FOUND, TEXT, "404 page not found\n"),
         }
-    }
-
-    /// Those of a member.
-    async fn metrics(&self) -> Option<String> {
-        let tls = self.client.tls();
-        for endpoint in self.client.endpoints() {
-            let scheme = if tls.is_some() { "https" } else { "http" };
-            let base =
-                if endpoint.contains("://") { endpoint.clone() } else { format!("{scheme}://{endpoint}") };
-            let page = fetch(Method::GET, &format!("{base}/metrics"), None, tls, RESPONSE_TIMEOUT).await;
-            if let Ok((200, _, text)) = page {
-                return Some(text);
-            }
-        }
-        None
     }
 }
 
@@ -342,7 +334,7 @@ impl Handler for Proxy {
         let proxy = self.clone();
         Box::pin(async move {
             if !is_grpc(&request) {
-                return proxy.plain(request.uri().path()).await;
+                return proxy.plain(request.uri().path(), request.uri().query().unwrap_or_default()).await;
             }
             proxy.pass(request).await.unwrap_or_else(|status| status.into_http())
         })

@@ -200,7 +200,14 @@ async fn plain_or_api(
     if let Some(answer) = plain(&core, request.method(), &path, request.uri().query().unwrap_or("")).await {
         return answer;
     }
-    let most = core.config.max_request_bytes * 2;
+    // A profile is about the whole member, which is closed to restricted certificates.
+    if core.config.tuning.enable_pprof
+        && request.extensions().get::<Restrictions>().is_none()
+        && let Some(answer) = crate::profiles::answer(&path, request.uri().query().unwrap_or("")).await
+    {
+        return answer;
+    }
+    let most = core.config.max_request_bytes.saturating_mul(2);
     let request = match whole(request, most, is_tls).await {
         Ok(request) => request,
         Err(error) => return error,
@@ -362,7 +369,7 @@ fn variables(core: &Core) -> String {
         "id": hex(status.id), "term": status.term, "commit": status.last_index, "applied": status.applied_index,
         "lead": hex(status.leader.unwrap_or(0)), "raftState": state,
     });
-    let arguments: Vec<String> = std::env::args_os().map(|arg| arg.to_string_lossy().into_owned()).collect();
+    let arguments = crate::flags::without_secrets(std::env::args_os());
     json!({"cmdline": arguments, "raft.status": raft}).to_string()
 }
 

@@ -5,7 +5,7 @@
 //! - `cert_rules`: which keys are closed to holders of some certificates
 //! - `grpc`: etcd's services, one file each; `callers`: who asks; `jwt`: signed tokens; `hub`: feeding watches; `lessor`: when leases end
 //! - `peer`: the wire between members; `serve`: one port for gRPC and HTTP, with or without TLS
-//! - `http`: what is no gRPC; `health`: what probes ask; `metrics`; `gateway`: the JSON gateway; `v2`: keys and discovery of the first API
+//! - `http`: what is no gRPC; `health`: what probes ask; `metrics`, `profiles`, `traces`; `gateway`: the JSON gateway; `v2`: keys and discovery of the first API
 //! - `compactor`: forgetting history and guarding the quota; `logging`: where logs go; `tcp_gateway`, `grpc_proxy`, `v2_proxy`: passing clients on
 //! - `corruption`: comparing the members' data; `restore`, `migration`: taking in what `kvctl` prepared
 //!
@@ -30,11 +30,13 @@ mod logging;
 mod metrics;
 mod migration;
 mod peer;
+mod profiles;
 mod restore;
 mod serve;
 mod server;
 mod tcp_gateway;
 mod tls;
+mod traces;
 mod v2;
 mod v2_proxy;
 

@@ -1,15 +1,15 @@
 //! Where logs go: stderr, stdout, files that grow for ever or are rotated.
 
 mod json;
+mod rotation;
 
 use std::{
-    fs::{self, File},
+    fs::File,
     io::{self, IsTerminal as _, Write},
     path::{Path, PathBuf},
     sync::Mutex,
 };
 
-use time::OffsetDateTime;
 use tracing_subscriber::{
     Layer as _,
     filter::{LevelFilter, Targets},
@@ -17,7 +17,22 @@ use tracing_subscriber::{
     util::SubscriberInitExt as _,
 };
 
-use crate::flags::Flags;
+use crate::{config::items, flags::Flags};
+use rotation::Rotation;
+
+/// etcd's Go packages, and the modules that do their work here.
+const PACKAGES: [(&str, &[&str]); 10] = [
+    ("auth", &["kvd::callers", "kvd::grpc::auth"]),
+    ("discovery", &["kvd::bootstrap::discover"]),
+    ("embed", &["kvd::serve", "kvd::tls"]),
+    ("etcdmain", &["kvd::server", "kvd::bootstrap"]),
+    ("etcdserver", &["kvd"]),
+    ("lease", &["kvd::lessor"]),
+    ("mvcc", &["kv_store", "kvd::compactor", "kvd::hub"]),
+    ("raft", &["kv_raft", "openraft"]),
+    ("rafthttp", &["kvd::peer"]),
+    ("wal", &["kv_wal"]),
+];
 
 /// Why logs cannot be written as configured.
 #[derive(Debug, thiserror::Error)]
@@ -42,7 +57,9 @@ pub(crate) fn start(flags: &Flags) -> Result<(), LoggingError> {
     };
     let wanted = std::env::var("KVD_LOG").ok().and_then(|wanted| wanted.parse::<Targets>().ok());
     let usual = Targets::new().with_default(level.parse().unwrap_or(LevelFilter::INFO));
-    let filter = wanted.unwrap_or_else(|| usual.with_target("openraft", LevelFilter::ERROR));
+    let (usual, unknown) =
+        by_package(usual.with_target("openraft", LevelFilter::ERROR), &flags.log_package_levels);
+    let filter = wanted.unwrap_or(usual);
     let rotation = match flags.enable_log_rotation {
         true => Some(Rotation::parse(&flags.log_rotation_config_json).map_err(LoggingError::Rotation)?),
         false => None,
@@ -59,41 +76,35 @@ pub(crate) fn start(flags: &Flags) -> Result<(), LoggingError> {
     };
     let writer = if is_json { writer.event_format(json::Zap).boxed() } else { writer.boxed() };
     let _ = tracing_subscriber::registry().with(writer).with(filter).try_init();
-    if rotation.is_some() {
-        warn_of_ignored_keys(&flags.log_rotation_config_json);
+    for item in unknown {
+        let packages = PACKAGES.map(|(package, _)| package).join(", ");
+        tracing::warn!("--log-package-levels: `{item}` is not PACKAGE=LEVEL with one of {packages}");
     }
     Ok(())
 }
 
-/// Names the rotation settings that are turned on and not supported, such as `compress`.
-fn warn_of_ignored_keys(json: &str) {
-    for (key, value) in serde_json::from_str::<serde_json::Map<_, _>>(json).unwrap_or_default() {
-        if !["maxsize", "maxbackups"].contains(&key.as_str()) && value != 0 && value != false {
-            tracing::warn!("--log-rotation-config-json: `{key}` has no effect here");
+/// Adds `etcdserver=DEBUG,raft=ERROR` to a filter; also returns the items that mean nothing here.
+fn by_package(mut filter: Targets, levels: &str) -> (Targets, Vec<String>) {
+    let mut unknown = Vec::new();
+    for item in items(levels) {
+        let (package, level) = item.split_once('=').unwrap_or_default();
+        let level = match level.to_uppercase().as_str() {
+            "CRITICAL" | "C" | "ERROR" | "E" => Some(LevelFilter::ERROR),
+            "WARNING" | "W" => Some(LevelFilter::WARN),
+            "NOTICE" | "N" | "INFO" | "I" => Some(LevelFilter::INFO),
+            "DEBUG" | "D" => Some(LevelFilter::DEBUG),
+            "TRACE" | "T" => Some(LevelFilter::TRACE),
+            _ => None,
+        };
+        match (level, PACKAGES.iter().find(|(known, _)| *known == package)) {
+            (Some(level), _) if package == "*" => filter = filter.with_default(level),
+            (Some(level), Some((_, modules))) => {
+                filter = filter.with_targets(modules.iter().map(|it| (*it, level)))
+            }
+            _ => unknown.push(item),
         }
     }
-}
-
-/// When a new file is begun, and how many old ones stay.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Rotation {
-    bytes: u64,
-    /// All, if none.
-    backups: Option<usize>,
-}
-
-impl Rotation {
-    fn parse(text: &str) -> Result<Self, String> {
-        let value: serde_json::Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
-        let fields = value.as_object().ok_or("not a JSON object")?;
-        let number = |name: &str| match fields.get(name) {
-            None => Ok(0),
-            Some(value) => value.as_u64().ok_or_else(|| format!("`{name}` is not a number")),
-        };
-        let megabytes = if number("maxsize")? == 0 { 100 } else { number("maxsize")? };
-        let backups = Some(number("maxbackups")?).filter(|count| *count > 0);
-        Ok(Self { bytes: megabytes.saturating_mul(1 << 20), backups: backups.map(|count| count as usize) })
-    }
+    (filter, unknown)
 }
 
 enum Output {
@@ -111,6 +122,9 @@ impl Output {
                 let failed = |source| LoggingError::Open { path: path.into(), source };
                 let file = append(Path::new(path)).map_err(failed)?;
                 let size = file.metadata().map_err(failed)?.len();
+                if let Some(rotation) = rotation {
+                    rotation.tidy_in_background(Path::new(path));
+                }
                 Ok(Self::File { path: path.into(), file, size, rotation })
             }
         }
@@ -131,7 +145,7 @@ impl Write for Output {
                     && *size > 0
                     && *size + line.len() as u64 > rotation.bytes
                 {
-                    set_aside(path, rotation.backups)?;
+                    rotation.set_aside(path)?;
                     (*file, *size) = (append(path)?, 0);
                 }
                 file.write_all(line)?;
@@ -144,31 +158,6 @@ impl Write for Output {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
-}
-
-/// Renames a full log, `etcd.log` to `etcd-2026-01-31T12-00-00.000.log`, and deletes the oldest of too many.
-fn set_aside(path: &Path, backups: Option<usize>) -> io::Result<()> {
-    let text = |part: Option<&std::ffi::OsStr>| part.unwrap_or_default().to_string_lossy().into_owned();
-    let (stem, ending) =
-        (text(path.file_stem()), path.extension().map(|_| format!(".{}", text(path.extension()))));
-    let (stem, ending) = (format!("{stem}-"), ending.unwrap_or_default());
-    let now = OffsetDateTime::now_utc();
-    let (date, (hour, minute, second, milli)) = (now.date(), now.time().as_hms_milli());
-    let stamp = format!("{date}T{hour:02}-{minute:02}-{second:02}.{milli:03}");
-    fs::rename(path, path.with_file_name(format!("{stem}{stamp}{ending}")))?;
-    let Some(backups) = backups else { return Ok(()) };
-    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let is_old = |name: &str| {
-        let stamp = name.strip_prefix(&stem).and_then(|name| name.strip_suffix(&ending));
-        stamp.is_some_and(|it| it.len() == "2026-01-31T12-00-00.000".len() && it.as_bytes()[10] == b'T')
-    };
-    let mut old: Vec<PathBuf> = fs::read_dir(dir)?
-        .filter_map(|entry| entry.ok().map(|entry| entry.path()))
-        .filter(|path| path.file_name().is_some_and(|name| is_old(&name.to_string_lossy())))
-        .collect();
-    old.sort();
-    let surplus = old.len().saturating_sub(backups);
-    old.iter().take(surplus).try_for_each(fs::remove_file)
 }
 
 struct Outputs(Vec<Output>);
@@ -192,24 +181,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_file_is_set_aside_and_the_oldest_deleted() {
+    fn a_full_file_is_set_aside() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let path = dir.path().join("kvd.log");
-        let rotation = Some(Rotation { bytes: 10, backups: Some(2) });
-        let mut output = Output::open(path.to_str().expect("text"), rotation).expect("opened");
-        for line in ["first 1\n", "second\n", "third 3\n", "fourth\n"] {
+        let mut rotation = Rotation::default();
+        rotation.bytes = 10;
+        let mut output = Output::open(path.to_str().expect("text"), Some(rotation)).expect("opened");
+        for line in ["first 1\n", "second\n", "third 3\n"] {
             output.write_all(line.as_bytes()).expect("written");
             // The names differ by the millisecond.
             std::thread::sleep(std::time::Duration::from_millis(2));
         }
-        assert_eq!(fs::read_to_string(&path).expect("there"), "fourth\n");
-        assert_eq!(fs::read_dir(dir.path()).expect("there").count(), 3);
+        assert_eq!(std::fs::read_to_string(&path).expect("there"), "third 3\n");
+        assert_eq!(std::fs::read_dir(dir.path()).expect("there").count(), 3);
     }
 
     #[test]
-    fn rotation_is_read_from_json() {
-        let read = Rotation::parse(r#"{"maxsize": 1, "maxage": 0, "maxbackups": 3, "compress": false}"#);
-        assert_eq!(read, Ok(Rotation { bytes: 1 << 20, backups: Some(3) }));
-        assert!(Rotation::parse("x").is_err() && Rotation::parse(r#"{"maxsize": "a"}"#).is_err());
+    fn a_package_has_a_level_of_its_own() {
+        let (filter, unknown) =
+            by_package(Targets::new(), "*=WARNING,rafthttp=DEBUG,pkg/flags=INFO,wal=LOUD");
+        assert!(filter.would_enable("kvd::peer::line", &tracing::Level::DEBUG));
+        assert!(filter.would_enable("kvd::hub", &tracing::Level::WARN));
+        assert!(!filter.would_enable("kvd::hub", &tracing::Level::INFO));
+        assert_eq!(unknown, ["pkg/flags=INFO", "wal=LOUD"]);
     }
 }

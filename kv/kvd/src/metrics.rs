@@ -183,6 +183,13 @@ pub(crate) fn text(core: &Core) -> String {
     page.0
 }
 
+/// The page of a process that is not a member.
+pub(crate) fn of_process() -> String {
+    let mut page = Page::default();
+    process::render(&mut page);
+    page.0
+}
+
 fn server(core: &Core, page: &mut Page) {
     let status = core.node.status();
     let leads = status.leader == Some(status.id);

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::{callers::Credentials, server::Core};
 
-const MARKERS: &str = "/_migrated";
+pub(crate) const MARKERS: &str = "/_migrated";
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(600);
 const CONCURRENT_WRITES: usize = 256;
 

@@ -2,6 +2,7 @@
 //! the cluster's id and the members' own, so that a stray member of another cluster, or one under a reused address, is
 //! refused.
 
+pub(crate) mod dial;
 pub(crate) mod line;
 
 use std::{
@@ -15,13 +16,12 @@ use bytes::Bytes;
 use kv_api::internal::{
     PeerCall, PeerReply, SnapshotChunk, peer_call::Kind, peer_client::PeerClient, peer_server,
 };
-use kv_client::{Tls, Trust, connect::Channel};
+use kv_client::connect::Channel;
 use kv_core::View;
 use kv_raft::{BoxFuture, Node, Peer, Transport, image};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
-    config::TlsFiles,
     lessor::Lessor,
     metrics::{Peers, Traffic},
 };
@@ -49,14 +49,12 @@ impl Wire {
     pub(crate) fn new(
         cluster_id: u64,
         member_id: u64,
-        tls: &TlsFiles,
+        mut config: kv_client::Config,
         peers: Arc<Peers>,
-    ) -> Result<Self, kv_client::ConfigError> {
-        let mut config = kv_client::Config::new(Vec::<String>::new());
+    ) -> Self {
         config.connect_timeout = Duration::from_secs(1);
-        config.tls = client_tls(tls)?;
         let lines = Lines::new(config.clone());
-        Ok(Self { cluster_id, member_id, config, channels: Mutex::default(), lines, peers })
+        Self { cluster_id, member_id, config, channels: Mutex::default(), lines, peers }
     }
 
     fn channel(&self, url: &str) -> io::Result<Channel> {
@@ -129,19 +127,6 @@ impl Wire {
             }
         }
     }
-}
-
-/// How other members are called over TLS. Members that sign their certificates themselves cannot check each other's.
-pub(crate) fn client_tls(tls: &TlsFiles) -> Result<Option<Tls>, kv_client::ConfigError> {
-    let trust = match &tls.ca {
-        _ if tls.self_signed.is_some() => Trust::Anything,
-        Some(ca) => Trust::Ca(ca),
-        None if tls.cert.is_some() => Trust::System,
-        None => return Ok(None),
-    };
-    let own = tls.cert.as_deref().zip(tls.key.as_deref()).filter(|_| tls.self_signed.is_none());
-    let identity = tls.client.as_ref().map(|(cert, key)| (cert.as_path(), key.as_path())).or(own);
-    Ok(Some(Tls::reloading(trust, identity)?.for_peers()))
 }
 
 impl Transport for Wire {
@@ -235,6 +220,8 @@ pub(crate) struct PeerService {
     /// Set when the member runs.
     pub(crate) member: Arc<OnceLock<(Node, Arc<Lessor>)>>,
     pub(crate) peers: Arc<Peers>,
+    /// How long a member may stall in the middle of a message, if not as long as between two.
+    pub(crate) read_timeout: Option<Duration>,
 }
 
 impl PeerService {
@@ -246,6 +233,13 @@ impl PeerService {
             return Err(Status::failed_precondition("this address belongs to another member now"));
         }
         self.member.get().ok_or_else(|| Status::unavailable("this member is starting"))
+    }
+
+    /// The next piece of a state that is being received.
+    async fn piece(&self, chunks: &mut Streaming<SnapshotChunk>) -> Result<SnapshotChunk, Status> {
+        let next = tokio::time::timeout(self.read_timeout.unwrap_or(line::SILENCE), chunks.message()).await;
+        let next = next.map_err(|_| Status::deadline_exceeded("the stream has stalled"))?;
+        next?.ok_or_else(|| Status::invalid_argument("the stream broke off"))
     }
 
     /// Answers a call; the inner error is what the member says, the outer that it is not for this one.
@@ -298,13 +292,12 @@ impl peer_server::Peer for PeerService {
         request: Request<Streaming<SnapshotChunk>>,
     ) -> Result<Response<PeerReply>, Status> {
         let mut chunks = request.into_inner();
-        let first = chunks.message().await?.ok_or_else(|| Status::invalid_argument("an empty stream"))?;
+        let first = self.piece(&mut chunks).await?;
         let (node, _) = self.check(first.cluster_id, first.to)?;
         let failed = |error: io::Error| Status::internal(error.to_string());
         let mut incoming = node.begin_image().map_err(failed)?;
         loop {
-            let chunk =
-                chunks.message().await?.ok_or_else(|| Status::invalid_argument("the stream broke off"))?;
+            let chunk = self.piece(&mut chunks).await?;
             if chunk.last {
                 break;
             }

@@ -1,6 +1,7 @@
 //! Ports. Each takes gRPC and plain HTTP, over HTTP/1 and HTTP/2, with or without TLS, or a unix socket.
 
 mod authority;
+mod pings;
 mod prefixed;
 
 use std::{convert::Infallible, future::Future, io, net::SocketAddr, pin::Pin, sync::Arc, time::Duration};
@@ -329,9 +330,13 @@ async fn serve_http<H: Handler>(stream: Box<dyn Wire>, handler: H) {
 /// Not generic: hyper's server would be compiled for each kind of stream and handler, forty times.
 async fn serve_boxed(
     stream: Box<dyn Wire>,
-    Connections { most_streams, ping_every, ping_timeout }: Connections,
+    Connections { most_streams, ping_every, ping_timeout, min_ping_interval }: Connections,
     handle: Box<dyn Fn(Request<Incoming>) -> BoxFuture<'static, Response<Body>> + Send + Sync>,
 ) {
+    let stream = match min_ping_interval {
+        Some(interval) => Box::new(pings::Policed::new(stream, interval)),
+        None => stream,
+    };
     let service = hyper::service::service_fn(move |request| {
         let answer = handle(request);
         async move { Ok::<_, Infallible>(answer.await) }

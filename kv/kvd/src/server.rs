@@ -16,7 +16,7 @@ use kv_core::View;
 use kv_offline::FORMAT;
 use kv_raft::{LogStore, Machine, Mode, Node, StartError};
 use kv_store::{OpenError, RedbStore};
-use kv_wal::{Disk, RealDisk, Wal, WalError};
+use kv_wal::{Wal, WalError};
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
@@ -32,9 +32,10 @@ use crate::{
     hub::{self, HubHandle},
     lessor::Lessor,
     metrics::{Metrics, Peers},
-    peer::{PeerService, Wire},
+    peer::{PeerService, Wire, dial},
     restore::RestoreError,
     serve::{self, ListenError},
+    traces::Tracer,
 };
 
 pub(crate) use readiness::notify_ready;
@@ -42,6 +43,7 @@ pub(crate) use readiness::notify_ready;
 mod data_dir;
 mod mlock;
 mod readiness;
+mod retained;
 mod storage;
 mod unsynced;
 
@@ -97,6 +99,13 @@ pub enum ServerError {
         "could not store the keys of `kvctl migrate`; start again, or delete `member/migration` to drop them"
     )]
     Migration(#[source] io::Error),
+    #[error(
+        "detected disallowed custom content in v2store for stage --v2-deprecation=write-only: delete the v2 keys, \
+         or keep them with --v2-deprecation=write-only-skip-check"
+    )]
+    V2Keys,
+    #[error("--distributed-tracing-address is not HOST:PORT")]
+    Tracing(#[source] kv_client::ConfigError),
 }
 
 /// What every service works with.
@@ -107,6 +116,7 @@ pub(crate) struct Core {
     pub(crate) lessor: Arc<Lessor>,
     pub(crate) hub: HubHandle,
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) tracer: Option<Tracer>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) leaderless: grpc::guard::Leaderless,
     pub(crate) v2: crate::v2::Stats,
@@ -202,15 +212,8 @@ impl Server {
         let member_dir = config.data_dir.join("member");
         let lock = data_dir::prepare(&config.data_dir, &member_dir)?;
         let wal_dir = config.wal_dir.clone().unwrap_or_else(|| member_dir.join("wal"));
-        let disk =
-            RealDisk::new(&wal_dir).map_err(|source| ServerError::DataDir { path: wal_dir, source })?;
-        let mut disk: Arc<dyn Disk> = Arc::new(disk);
-        if config.storage.unsafe_no_fsync {
-            tracing::warn!(
-                "--unsafe-no-fsync: a power cut loses acknowledged writes, and may damage the log"
-            );
-            disk = Arc::new(unsynced::Unsynced(disk));
-        }
+        let disk = storage::disk(&config.storage, &wal_dir)
+            .map_err(|source| ServerError::DataDir { path: wal_dir, source })?;
         let wal = Wal::open(disk, kv_wal::Options::default()).map_err(ServerError::Log)?;
         let mut log = LogStore::open(wal, Mode::Thread).map_err(ServerError::LogContent)?;
         let state_dir = member_dir.join("state");
@@ -225,7 +228,14 @@ impl Server {
             machine = Machine::open(store).map_err(ServerError::StateContent)?;
         }
 
+        if config.forbids_v2_keys
+            && crate::v2::has_keys(&machine.view()).map_err(ServerError::StateContent)?
+        {
+            return Err(ServerError::V2Keys);
+        }
+
         let mut tasks = JoinSet::new();
+        let tracer = Tracer::start(&config.tracing, &mut tasks).map_err(ServerError::Tracing)?;
         if config.storage.memory_mlock {
             tasks.spawn(mlock::run(state_dir.join("state.redb")));
         }
@@ -252,18 +262,23 @@ impl Server {
             );
         }
         let peers = Arc::<Peers>::default();
-        let answering_peers =
-            PeerService { cluster_id, member_id, member: answering.clone(), peers: peers.clone() };
+        let answering_peers = PeerService {
+            cluster_id,
+            member_id,
+            member: answering.clone(),
+            peers: peers.clone(),
+            read_timeout: config.tuning.raft_read_timeout(),
+        };
         let peer_port = PeerPort::new(answering_peers, &config);
         serve::listen_all(&config.listen_peer, &config.peer_tls, &peer_port, &mut tasks).await?;
-        let wire = Wire::new(cluster_id, member_id, &config.peer_tls, peers.clone());
-        let wire = Arc::new(wire.map_err(ServerError::Wire)?);
+        let client = dial::to_peers(&config).map_err(ServerError::Wire)?;
+        let wire = Arc::new(Wire::new(cluster_id, member_id, client, peers.clone()));
         let others = bootstrap::peers::others(&config, &identity, &machine.view());
         let may_begin = !is_new
             || identity.joined
             || bootstrap::peers::is_new(&config, &identity, &others, Duration::ZERO).await?;
         let node = Node::start(member_id, storage::options(&config), log, machine, wire).await?;
-        node.tune(storage::tuning(&config.storage));
+        node.tune(storage::tuning(&config));
         let lessor = Arc::new(Lessor::new(node.clone()));
         let entry =
             Entry { identity, dir: member_dir, node: node.clone(), lessor: lessor.clone(), answering };
@@ -294,6 +309,7 @@ impl Server {
             lessor: lessor.clone(),
             hub: HubHandle(requests),
             metrics,
+            tracer,
             peers,
             leaderless: grpc::guard::Leaderless::default(),
             v2: crate::v2::Stats::default(),

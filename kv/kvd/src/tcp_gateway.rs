@@ -36,9 +36,9 @@ struct Args {
     /// Pass on to members without TLS too, if the records name such
     #[arg(long, global = true)]
     insecure_discovery: bool,
-    /// Accepted for etcd's sake: clients check the members' certificates themselves
-    #[arg(long, global = true, hide = true)]
-    trusted_ca_file: Option<String>,
+    /// Of the members that these records name, use those whose certificate is of this CA
+    #[arg(long, global = true)]
+    trusted_ca_file: Option<std::path::PathBuf>,
     /// Address to listen on
     #[arg(long, global = true, default_value = "127.0.0.1:23790")]
     listen_addr: String,
@@ -57,7 +57,7 @@ enum Command {
 
 /// The program, from the word `gateway` on.
 pub(crate) fn run(args: &[OsString]) -> ExitCode {
-    let args = match Args::try_parse_from(args) {
+    let args = match crate::flags::parse_subcommand::<Args>(args) {
         Ok(args) => args,
         Err(error) => {
             let _ = error.print();
@@ -66,8 +66,10 @@ pub(crate) fn run(args: &[OsString]) -> ExitCode {
     };
     let Command::Start = args.command;
     let _ = tracing_subscriber::fmt().with_writer(io::stderr).with_ansi(false).try_init();
-    if args.trusted_ca_file.is_some() {
-        tracing::warn!("--trusted-ca-file has no effect here: clients check the members' certificates");
+    if args.trusted_ca_file.is_some() && args.discovery_srv.is_none() {
+        tracing::warn!(
+            "--trusted-ca-file has no effect without --discovery-srv: clients check the members' certificates"
+        );
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     match runtime.and_then(|runtime| runtime.block_on(serve(args))) {
@@ -97,7 +99,30 @@ async fn serve(args: Args) -> io::Result<()> {
 
 async fn endpoints(args: &Args) -> io::Result<Vec<String>> {
     let Some(domain) = &args.discovery_srv else { return Ok(args.endpoints.clone()) };
-    kv_client::resolve::client_urls(domain, &args.discovery_srv_name, args.insecure_discovery).await
+    let urls =
+        kv_client::resolve::client_urls(domain, &args.discovery_srv_name, args.insecure_discovery).await?;
+    match args.trusted_ca_file.as_deref().filter(|_| !args.insecure_discovery) {
+        Some(ca) => trusted(urls, ca).await,
+        None => Ok(urls),
+    }
+}
+
+/// The members that prove their name by a certificate of the CA: anyone may have forged the records.
+async fn trusted(urls: Vec<String>, ca: &std::path::Path) -> io::Result<Vec<String>> {
+    let tls = kv_client::Tls::from_files(ca, None, None).map_err(io::Error::other)?;
+    let config = kv_client::Config::new(&urls).with_tls(tls);
+    let mut trusted = Vec::new();
+    for url in urls {
+        match kv_client::connect::stream(&url, &config).await.map_err(io::Error::other)? {
+            Ok(_) => trusted.push(url),
+            Err(error) => tracing::warn!(url, %error, "ignoring a discovered endpoint"),
+        }
+    }
+    if trusted.is_empty() {
+        let ca = ca.display();
+        return Err(io::Error::other(format!("no discovered endpoint answers with a certificate of `{ca}`")));
+    }
+    Ok(trusted)
 }
 
 async fn pass_on(listener: TcpListener, members: Arc<Members>) {

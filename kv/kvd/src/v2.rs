@@ -8,6 +8,7 @@ pub(crate) mod form;
 mod members;
 mod stats;
 mod tokens;
+mod tree;
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,11 +16,11 @@ use http::{HeaderMap, Method, Response, StatusCode};
 use http_body_util::{BodyExt as _, StreamBody};
 use kv_api::{
     ErrorKind,
-    internal::{V2Request, op, reply, v2_request::Action},
+    internal::{V2Request, op, v2_request::Action},
 };
 use kv_core::{
     View,
-    v2::{self, Error, KeyError, Watching},
+    v2::{self, KeyError, Watching},
 };
 use serde::Serialize;
 use serde_json::Value;
@@ -34,6 +35,7 @@ use crate::{
 };
 use form::{Form, decode};
 use stats::Operation;
+use tree::Tree;
 
 pub(crate) use stats::Stats;
 pub(crate) use tokens::is_token;
@@ -57,10 +59,10 @@ pub(crate) async fn answer(core: Arc<Core>, request: BufferedRequest) -> Respons
     if let Some(key) = path.strip_prefix("/v2/keys")
         && (key.is_empty() || key.starts_with('/'))
     {
-        return keys(&core, key, request).await;
+        return keys(&core, Tree::of_keys(&core), key, request).await;
     }
     if is_token(&path) {
-        return keys(&core, &format!("/discovery{path}"), request).await;
+        return keys(&core, Tree::Own, &format!("/discovery{path}"), request).await;
     }
     if path == "/v1/clusters" || path.starts_with("/v1/clusters/") {
         return tokens::swarm(&core, &request).await;
@@ -90,8 +92,13 @@ async fn refuse(core: &Core, request: &BufferedRequest) -> Option<Response<Body>
         None if is_token(path) || path == "/new" => Some("/discovery".to_owned()),
         None => below("/v1/clusters").map(|_| "/swarm".to_owned()),
     };
+    // In v3 keys, what protects those protects the tree.
+    let is_in_v3 = core.config.v2_prefix.is_some() && below("/v2/keys").is_some();
+    if is_in_v3 && request.restrictions.is_some() {
+        return Some(no_access());
+    }
     let Some(visitor) = auth::Visitor::of(core, request).await else {
-        let may = reads || access::may_write(core, &request.headers).await;
+        let may = reads && !is_in_v3 || access::may_write(core, &request.headers).await;
         return (!may).then(|| if key.is_some() { no_access() } else { auth::unauthorized() });
     };
     if let Some(key) = key {
@@ -157,14 +164,14 @@ struct KeysResponse {
     index: i64,
 }
 
-async fn keys(core: &Arc<Core>, key: &str, request: BufferedRequest) -> Response<Body> {
+async fn keys(core: &Arc<Core>, tree: Tree, key: &str, request: BufferedRequest) -> Response<Body> {
     let path = decode(&key.replace('+', "%2B"));
     let form = Form::of(&request);
     let result = match request.method {
-        Method::GET | Method::HEAD => get(core, &path, &form).await,
-        Method::PUT => change(core, &path, &form, Action::Set).await,
-        Method::POST => change(core, &path, &form, Action::CreateInOrder).await,
-        Method::DELETE => change(core, &path, &form, Action::Delete).await,
+        Method::GET | Method::HEAD => get(core, tree, &path, &form).await,
+        Method::PUT => change(core, &tree, &path, &form, Action::Set).await,
+        Method::POST => change(core, &tree, &path, &form, Action::CreateInOrder).await,
+        Method::DELETE => change(core, &tree, &path, &form, Action::Delete).await,
         _ => {
             let mut response = http_reply(
                 StatusCode::METHOD_NOT_ALLOWED,
@@ -222,7 +229,7 @@ fn refused(core: &Core, kind: ErrorKind) -> ApiError {
     ApiError { rejection: KeyError { code, cause: kind.text().to_owned() }, index: core.node.revision() }
 }
 
-async fn get(core: &Arc<Core>, path: &str, form: &Form) -> Result<KeysResponse, ApiError> {
+async fn get(core: &Arc<Core>, tree: Tree, path: &str, form: &Form) -> Result<KeysResponse, ApiError> {
     let recursive = form.flag("recursive")?.unwrap_or(false);
     form.flag("sorted")?;
     let wait = form.flag("wait")?.unwrap_or(false);
@@ -230,43 +237,39 @@ async fn get(core: &Arc<Core>, path: &str, form: &Form) -> Result<KeysResponse, 
     let stream = form.flag("stream")?.unwrap_or(false);
     let from = form.number("waitIndex", 203)?;
     if wait {
-        return watch(core, path, recursive, from, stream);
+        return watch(core, tree, path, recursive, from, stream);
     }
     let view = core.view(!quorum).await.map_err(|kind| refused(core, kind))?;
-    let index = view.revision();
-    match v2::get(&view, path, recursive, now_ms()) {
-        Ok(text) => {
-            let response = http_reply(StatusCode::OK, "application/json", format!("{text}\n"));
-            Ok(KeysResponse { response, index })
-        }
-        Err(Error::Refused(rejection)) => Err(ApiError { rejection, index }),
-        Err(Error::Failed(failure)) => {
-            Err(ApiError { rejection: KeyError { code: 300, cause: failure.to_string() }, index })
-        }
-    }
+    let index = view.revision() - tree.offset();
+    let text = tree
+        .get(&view, path, recursive)
+        .map_err(|error| ApiError { rejection: tree::key_error(error), index })?;
+    Ok(KeysResponse { response: http_reply(StatusCode::OK, "application/json", format!("{text}\n")), index })
 }
 
 /// Waits for the first change of a path at or after an index, or reports all of them; old indices are answered from
 /// history. The head of the answer goes out at once.
 fn watch(
     core: &Arc<Core>,
+    tree: Tree,
     path: &str,
     recursive: bool,
     from: Option<u64>,
     stream: bool,
 ) -> Result<KeysResponse, ApiError> {
     let view = core.node.view();
-    let index = view.revision();
+    let (index, oldest) = (view.revision() - tree.offset(), view.compacted() - tree.offset());
     let next = from.filter(|from| *from > 0).map_or(index + 1, |from| from as i64);
-    if next < view.compacted() {
-        let cause = format!("the requested history has been cleared [{}/{next}]", view.compacted());
+    if next < oldest {
+        let cause = format!("the requested history has been cleared [{oldest}/{next}]");
         return Err(ApiError { rejection: KeyError { code: 401, cause }, index });
     }
-    let watching = Watching::new(path, recursive, index);
+    let (watching, next) =
+        (Watching::new(path, recursive, view.revision()), next.saturating_add(tree.offset()));
     let (sender, receiver) = mpsc::channel(16);
     let core = core.clone();
     tokio::spawn(async move {
-        if let Err(error) = send_events(&core, &watching, next, stream, &sender).await {
+        if let Err(error) = send_events(&core, &tree, &watching, next, stream, &sender).await {
             tracing::error!(%error, "could not read history for a v2 watch");
         }
     });
@@ -280,6 +283,7 @@ type Piece = Result<http_body::Frame<bytes::Bytes>, Box<dyn std::error::Error + 
 
 async fn send_events(
     core: &Core,
+    tree: &Tree,
     watching: &Watching,
     mut next: i64,
     stream: bool,
@@ -295,11 +299,12 @@ async fn send_events(
         }
         while next <= view.revision() {
             let (changes, after) = view.changes(next, 1000)?;
-            for change in &changes {
-                let Some(text) = v2::watched(&view, change, watching, now_ms())? else { continue };
-                let piece = http_body::Frame::data(bytes::Bytes::from(format!("{text}\n")));
-                if out.send(Ok(piece)).await.is_err() || !stream {
-                    return Ok(());
+            for revision in changes.chunk_by(|a, b| a.revision() == b.revision()) {
+                for text in tree.watched(&view, revision, watching)? {
+                    let piece = http_body::Frame::data(bytes::Bytes::from(format!("{text}\n")));
+                    if out.send(Ok(piece)).await.is_err() || !stream {
+                        return Ok(());
+                    }
                 }
             }
             next = after;
@@ -314,15 +319,18 @@ async fn send_events(
     }
 }
 
-async fn change(core: &Arc<Core>, path: &str, form: &Form, action: Action) -> Result<KeysResponse, ApiError> {
+async fn change(
+    core: &Arc<Core>,
+    tree: &Tree,
+    path: &str,
+    form: &Form,
+    action: Action,
+) -> Result<KeysResponse, ApiError> {
     let request = request(path, form, action)?;
     if action != Action::Delete && !access::has_room(core, path.len() + request.value.len()) {
         return Err(refused(core, ErrorKind::NoSpace));
     }
-    let text = match core.propose(op::Op::V2(request)).await.map_err(|kind| refused(core, kind))? {
-        reply::Reply::V2(text) => text,
-        _ => return Err(refused(core, ErrorKind::Corrupt)),
-    };
+    let text = tree.change(core, request).await.map_err(|kind| refused(core, kind))?;
     let value: Value = serde_json::from_str(&text).unwrap_or_default();
     let number = |value: &Value, name: &str| value.get(name).and_then(Value::as_i64).unwrap_or(0);
     if let Some(code) = value.get("errorCode").and_then(Value::as_u64) {
@@ -333,7 +341,7 @@ async fn change(core: &Arc<Core>, path: &str, form: &Form, action: Action) -> Re
     let index = value.get("node").map_or(0, |node| number(node, "modifiedIndex"));
     // Who wrote here and reads here next must see it, also where the leader is another.
     let mut applied = core.node.applied();
-    let seen = applied.wait_for(|_| core.node.revision() >= index);
+    let seen = applied.wait_for(|_| core.node.revision() >= index + tree.offset());
     let _ = tokio::time::timeout(SEEN_WITHIN, seen).await;
     let created = value.get("prevNode").is_none() && action != Action::Delete;
     let status = if created { StatusCode::CREATED } else { StatusCode::OK };
@@ -367,6 +375,11 @@ fn request(path: &str, form: &Form, action: Action) -> Result<V2Request, KeyErro
         prev_index: form.number("prevIndex", 203)?.unwrap_or(0),
         refresh,
     })
+}
+
+/// Whether clients have keys in v2's own tree.
+pub(crate) fn has_keys(view: &View) -> std::io::Result<bool> {
+    Ok(v2::descendants(view, "/")?.iter().any(|node| !node.path.starts_with(crate::migration::MARKERS)))
 }
 
 /// Proposes the end of v2 nodes whose time has come. Leader only.

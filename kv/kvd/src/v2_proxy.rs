@@ -19,6 +19,7 @@ use tokio::task::JoinSet;
 use crate::{
     Config, ServerError, bootstrap,
     http::{browser, reply},
+    peer::dial,
     serve::{self, Body, Handler},
 };
 use members::Members;
@@ -50,11 +51,12 @@ pub(crate) fn is_fallback(config: &Config, error: &ServerError) -> bool {
 
 /// Starts the proxy. It serves until the tasks are dropped.
 pub(crate) async fn start(config: Config) -> Result<JoinSet<()>, ServerError> {
-    let tls = crate::peer::client_tls(&config.peer_tls).map_err(ServerError::Wire)?;
-    let members = Arc::new(Members::load(&config, tls.clone()).await?);
+    let peers = dial::to_peers(&config).map_err(ServerError::Wire)?;
+    let members = Arc::new(Members::load(&config, peers.clone()).await?);
     members.refresh().await;
     let connect_timeout = timeout(config.proxy.proxy_dial_timeout);
-    let client = Arc::new(kv_client::Config { tls, connect_timeout, ..kv_client::Config::new::<String>([]) });
+    let dialer = dial::dialer(None, Some(Duration::from_millis(config.proxy.proxy_write_timeout)));
+    let client = Arc::new(kv_client::Config { connect_timeout, dialer, ..peers });
     let proxy = Proxy { config: Arc::new(config), members: members.clone(), client, is_tls: false };
     let (config, mut tasks) = (&proxy.config, JoinSet::new());
     serve::listen_all(&config.listen_client, &config.client_tls, &proxy, &mut tasks).await?;

@@ -18,7 +18,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Asks the other members who this one is. `is_new`: it has no data, so it must not have taken part before.
 pub(super) async fn fetch_identity(config: &Config, is_new: bool) -> Result<Identity, BootstrapError> {
-    let tls = crate::peer::client_tls(&config.peer_tls).map_err(BootstrapError::Wire)?;
+    let client = crate::peer::dial::to_peers(config).map_err(BootstrapError::Wire)?;
     let others: Vec<Vec<String>> = config
         .initial_cluster
         .values()
@@ -28,7 +28,7 @@ pub(super) async fn fetch_identity(config: &Config, is_new: bool) -> Result<Iden
     let began = Instant::now();
     let mut first_answer = None;
     loop {
-        let listings = listings(&others, tls.as_ref()).await;
+        let listings = listings(&others, &client).await;
         if listings.iter().any(|listing| !listing.members.is_empty()) {
             let settled = first_answer.get_or_insert_with(Instant::now).elapsed() >= SETTLED;
             match added(&listings, &config.advertise_peer) {

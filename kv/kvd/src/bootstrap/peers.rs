@@ -6,13 +6,12 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
-use kv_client::Tls;
 use kv_core::View;
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
-use super::{BootstrapError, Identity, fetch};
-use crate::config::Config;
+use super::{BootstrapError, Identity};
+use crate::{config::Config, peer::dial};
 
 const LIMIT: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -45,24 +44,23 @@ impl Listed {
 }
 
 /// Asks members for their lists, all at once. Each has one or more URLs; of those that answer, one list each.
-pub(crate) async fn listings(members: &[Vec<String>], tls: Option<&Tls>) -> Vec<Listing> {
-    let answers = join_all(members.iter().map(|urls| first_listing(urls, tls)));
+pub(crate) async fn listings(members: &[Vec<String>], client: &kv_client::Config) -> Vec<Listing> {
+    let answers = join_all(members.iter().map(|urls| first_listing(urls, client)));
     answers.await.into_iter().flatten().collect()
 }
 
 /// The list of the first of these peer URLs that answers.
-pub(crate) async fn first_listing(urls: &[String], tls: Option<&Tls>) -> Option<Listing> {
+pub(crate) async fn first_listing(urls: &[String], client: &kv_client::Config) -> Option<Listing> {
     for url in urls {
-        if let Some(listing) = listing(url, tls).await {
+        if let Some(listing) = listing(url, client).await {
             return Some(listing);
         }
     }
     None
 }
 
-async fn listing(url: &str, tls: Option<&Tls>) -> Option<Listing> {
-    let answer = fetch(http::Method::GET, &format!("{url}/members"), None, tls, LIMIT).await;
-    let (200, headers, text) = answer.ok()? else { return None };
+async fn listing(url: &str, client: &kv_client::Config) -> Option<Listing> {
+    let (headers, text) = dial::get(&format!("{url}/members"), client, LIMIT).await?;
     let cluster_id = headers.get("x-etcd-cluster-id")?.to_str().ok()?;
     Some(Listing {
         cluster_id: u64::from_str_radix(cluster_id, 16).ok()?,
@@ -93,9 +91,9 @@ pub(crate) async fn is_new(
     if others.is_empty() {
         return Ok(true);
     }
-    let tls = crate::peer::client_tls(&config.peer_tls).map_err(BootstrapError::Wire)?;
+    let client = dial::to_peers(config).map_err(BootstrapError::Wire)?;
     let mut answered = 0;
-    for listing in listings(others, tls.as_ref()).await {
+    for listing in listings(others, &client).await {
         if listing.cluster_id == identity.cluster_id {
             check_listing(identity, &config.advertise_peer, &listing)?;
             answered += 1;

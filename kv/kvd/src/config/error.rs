@@ -65,6 +65,12 @@ pub enum ConfigError {
     DiscoveryAndStatic,
     #[error("both --discovery-token and --discovery-endpoints must be set")]
     HalfDiscovery,
+    #[error("--heartbeat-interval must be >0 (set to 0ms)")]
+    NoHeartbeat,
+    #[error("--distributed-tracing-sampling-rate counts calls per million: {0} is not between 0 and 1000000")]
+    SamplingRate(i64),
+    #[error("--self-signed-cert-validity must be at least one year")]
+    NoValidity,
 }
 
 impl ConfigError {
@@ -78,6 +84,7 @@ impl ConfigError {
         matches!(
             self,
             Self::Timing { .. }
+                | Self::NoHeartbeat
                 | Self::NoIp(_)
                 | Self::NotAdvertised
                 | Self::ElectionTooLong(_)

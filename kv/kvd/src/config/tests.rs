@@ -50,9 +50,44 @@ fn a_member_must_find_itself_in_the_cluster() {
 }
 
 #[test]
-fn empty_directory_flags_mean_the_defaults() {
+fn empty_values_mean_the_defaults() {
+    let config = read(&[
+        "--listen-client-urls=",
+        "--advertise-client-urls=",
+        "--listen-peer-urls=",
+        "--log-level=",
+        "--auto-compaction-mode=",
+        "--auto-compaction-retention=",
+    ])
+    .expect("valid");
+    assert_eq!(
+        [config.listen_client, config.listen_peer].concat(),
+        ["http://localhost:2379", "http://localhost:2380"]
+    );
+    assert_eq!(config.retention, Retention::All);
     let flags =
         Flags::read(["kvd", "--data-dir=", "--wal-dir="].map(Into::into).into()).expect("known flags");
     let config = Config::new(flags).expect("valid");
     assert_eq!((config.data_dir, config.wal_dir), ("default.etcd".into(), None));
+}
+
+#[test]
+fn zero_means_what_it_means_to_etcd() {
+    let names = [
+        "max-concurrent-streams",
+        "grpc-keepalive-timeout",
+        "auth-token-ttl",
+        "watch-progress-notify-interval",
+        "bcrypt-cost",
+        "self-signed-cert-validity",
+    ];
+    let flags = names.map(|name| format!("--{name}=0"));
+    let config = read(&flags.each_ref().map(String::as_str)).expect("good");
+    assert_eq!((config.connections.most_streams, config.connections.ping_every), (u32::MAX, None));
+    assert_eq!(
+        (config.token_life.as_secs(), config.progress_every.as_secs(), config.bcrypt_cost),
+        (300, 600, 10)
+    );
+    assert!(matches!(read(&["--heartbeat-interval=0"]), Err(ConfigError::NoHeartbeat)));
+    assert!(matches!(read(&["--auto-tls", "--self-signed-cert-validity=0"]), Err(ConfigError::NoValidity)));
 }

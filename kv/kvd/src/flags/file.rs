@@ -5,7 +5,7 @@ use yaml_rust2::{Yaml, YamlLoader};
 use super::Misuse;
 
 /// etcd's files give durations as nanoseconds; the keys that count milliseconds are the exception.
-fn is_duration(key: &str) -> bool {
+pub(super) fn is_duration(key: &str) -> bool {
     let in_millis = key.starts_with("proxy-") || matches!(key, "heartbeat-interval" | "election-timeout");
     !in_millis && ["-interval", "-time", "-timeout", "-duration"].iter().any(|end| key.ends_with(end))
 }

@@ -1,4 +1,4 @@
-//! Groups of flags that one module each reads as they are: discovery, proxy mode, tuning, storage.
+//! Groups of flags that one module each reads as they are: discovery, proxy mode, tuning, storage, tracing.
 
 use std::time::Duration;
 
@@ -63,6 +63,9 @@ pub(crate) struct ProxyFlags {
     /// Timeout for connecting to a member; 0: none
     #[arg(long, env = "ETCD_PROXY_DIAL_TIMEOUT", default_value = "1000", value_name = "MS")]
     pub(crate) proxy_dial_timeout: u64,
+    /// Timeout for a member to take more of a request; 0: none
+    #[arg(long, env = "ETCD_PROXY_WRITE_TIMEOUT", default_value = "5000", value_name = "MS")]
+    pub(crate) proxy_write_timeout: u64,
     /// Timeout for a member's response to begin; 0: none
     #[arg(long, env = "ETCD_PROXY_READ_TIMEOUT", default_value = "0", value_name = "MS")]
     pub(crate) proxy_read_timeout: u64,
@@ -102,6 +105,31 @@ pub(crate) struct TuningFlags {
     /// Accept a member whose certificate does not name its address [default: with a warning]
     #[arg(long, env = "ETCD_PEER_SKIP_CLIENT_SAN_VERIFICATION", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) peer_skip_client_san_verification: Option<bool>,
+    /// Connect to members from the first advertised peer address that is not a loopback address
+    #[arg(long, env = "ETCD_SET_MEMBER_LOCALADDR", default_value_t = false, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
+    pub(crate) set_member_localaddr: bool,
+    /// Close a member's connection that stalls in a message for this long; at least 5s
+    #[arg(long, env = "ETCD_RAFT_READ_TIMEOUT", value_name = "TIME", value_parser = go_duration::parse)]
+    raft_read_timeout: Option<Duration>,
+    /// Close a connection to a member that takes nothing for this long; at least 5s
+    #[arg(long, env = "ETCD_RAFT_WRITE_TIMEOUT", value_name = "TIME", value_parser = go_duration::parse)]
+    raft_write_timeout: Option<Duration>,
+    /// Serve profiles of processor time, memory and threads at /debug/pprof/
+    #[arg(long, env = "ETCD_ENABLE_PPROF", default_value_t = false, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
+    pub(crate) enable_pprof: bool,
+}
+
+/// etcd raises shorter timeouts to this too.
+const MIN_RAFT_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl TuningFlags {
+    pub(crate) fn raft_read_timeout(&self) -> Option<Duration> {
+        self.raft_read_timeout.map(|timeout| timeout.max(MIN_RAFT_TIMEOUT))
+    }
+
+    pub(crate) fn raft_write_timeout(&self) -> Option<Duration> {
+        self.raft_write_timeout.map(|timeout| timeout.max(MIN_RAFT_TIMEOUT))
+    }
 }
 
 /// How the log and the state are stored. Zero means the default, as in etcd.
@@ -126,6 +154,9 @@ pub(crate) struct StorageFlags {
     /// Entries that stay in the log for slow followers; at least 100
     #[arg(long, env = "ETCD_SNAPSHOT_CATCHUP_ENTRIES", value_name = "N")]
     pub(crate) snapshot_catchup_entries: Option<u64>,
+    /// Keep log files that are no longer needed, up to this many files in all; 0: no limit
+    #[arg(long, env = "ETCD_MAX_WALS", value_name = "N")]
+    pub(crate) max_wals: Option<usize>,
     /// Log a warning when applying entries takes longer
     #[arg(long, env = "ETCD_WARNING_APPLY_DURATION", value_name = "TIME", value_parser = go_duration::parse)]
     pub(crate) warning_apply_duration: Option<Duration>,
@@ -138,4 +169,30 @@ pub(crate) struct StorageFlags {
     /// Do not sync the log: a power cut loses acknowledged writes
     #[arg(long, env = "ETCD_UNSAFE_NO_FSYNC", default_value_t = false, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) unsafe_no_fsync: bool,
+}
+
+/// Spans of gRPC calls for an OpenTelemetry collector.
+#[derive(Debug, Clone, clap::Args)]
+#[command(next_help_heading = "Distributed tracing")]
+pub(crate) struct TracingFlags {
+    /// Send a span for each sampled gRPC call to a collector
+    #[arg(long, env = "ETCD_ENABLE_DISTRIBUTED_TRACING", default_value_t = false, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
+    pub(crate) enable_distributed_tracing: bool,
+    /// Where the collector takes OTLP over gRPC
+    #[arg(
+        long,
+        env = "ETCD_DISTRIBUTED_TRACING_ADDRESS",
+        default_value = "localhost:4317",
+        value_name = "HOST:PORT"
+    )]
+    pub(crate) distributed_tracing_address: String,
+    /// Name of the service, the same on all members
+    #[arg(long, env = "ETCD_DISTRIBUTED_TRACING_SERVICE_NAME", default_value = "etcd", value_name = "NAME")]
+    pub(crate) distributed_tracing_service_name: String,
+    /// Tells this member from the others
+    #[arg(long, env = "ETCD_DISTRIBUTED_TRACING_INSTANCE_ID", default_value = "", value_name = "ID")]
+    pub(crate) distributed_tracing_instance_id: String,
+    /// Calls per million to sample, of those whose caller has not decided
+    #[arg(long, env = "ETCD_DISTRIBUTED_TRACING_SAMPLING_RATE", default_value = "0", value_name = "N")]
+    pub(crate) distributed_tracing_sampling_rate: i64,
 }

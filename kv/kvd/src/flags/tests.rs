@@ -10,13 +10,13 @@ fn read(args: &[&str], variables: &[(&str, &str)]) -> Result<Flags, Misuse> {
 #[test]
 fn the_environment_counts_where_the_command_line_is_silent() {
     let variables =
-        [("ETCD_NAME", "a"), ("ETCD_ENABLE_V2", "false"), ("ETCD_MAX_WALS", "3"), ("ETCD_X", "y")];
+        [("ETCD_NAME", "a"), ("ETCD_ENABLE_V2", "false"), ("ETCD_MAX_SNAPSHOTS", "3"), ("ETCD_X", "y")];
     let flags = read(&["kvd", "--data-dir=d"], &variables).expect("good");
     assert_eq!((flags.name.as_str(), flags.enable_v2, flags.data_dir.as_deref()), ("a", false, Some("d")));
     assert_eq!(
         flags.notes,
         [
-            "--max-wals has no effect here: log files are deleted as soon as they are not needed",
+            "--max-snapshots has no effect here: there are no snapshot files",
             "unrecognized environment variable ETCD_X"
         ]
     );
@@ -58,7 +58,7 @@ fn a_flag_takes_effect_or_is_reported() {
             && flags.tuning.compact_hash_check_enabled
             && flags.notes.is_empty()
     );
-    for flag in ["--max-snapshots=5", "--pre-vote=false", "--feature-gates=X=true", "--feature-gates=X"] {
+    for flag in ["--max-snapshots=5", "--bcrypt-cost=99", "--feature-gates=X=true", "--feature-gates=X"] {
         assert_eq!(read(&["kvd", flag], &[]).expect("good").notes.len(), 1, "{flag}");
     }
 }
@@ -82,13 +82,42 @@ fn a_file_silences_both() {
 
 #[test]
 fn invalid_values_are_refused_under_the_name_that_was_given() {
-    for name in
-        ["max-wals", "enable-pprof", "raft-read-timeout", "backend-batch-limit", "experimental-memory-mlock"]
-    {
+    for name in [
+        "max-snapshots",
+        "max-wals",
+        "enable-pprof",
+        "raft-read-timeout",
+        "backend-batch-limit",
+        "experimental-memory-mlock",
+    ] {
         let error = read(&["kvd", &format!("--{name}=x")], &[]).expect_err(name);
         assert!(error.code == 2 && error.to_string().contains(&format!("for flag -{name}: ")), "{error}");
         let variable = environment::variable(name);
         let error = read(&["kvd"], &[(&variable, "x")]).expect_err(name);
         assert!(error.code == 1 && error.to_string().contains(&variable), "{error}");
     }
+}
+
+#[test]
+fn values_are_spelled_as_in_go() {
+    let line = "kvd -name -x --max-txn-ops 0x10 --quota-backend-bytes=-0b11 --corrupt-check-time -1s \
+                --experimental-max-learners=1_0 --initial-cluster-token=0x10 --snapshot-count=010";
+    let flags =
+        read(&line.split(' ').collect::<Vec<_>>(), &[("ETCD_ELECTION_TIMEOUT", "0o17")]).expect("good");
+    assert_eq!((flags.name.as_str(), flags.initial_cluster_token.as_str()), ("-x", "0x10"));
+    assert_eq!((flags.max_txn_ops, flags.quota_backend_bytes, flags.election_timeout), (16, -3, 15));
+    assert_eq!((flags.tuning.max_learners, flags.storage.snapshot_count), (10, Some(10)));
+    assert!(flags.tuning.corrupt_check_time.is_zero());
+    for flag in ["--max-txn-ops=0x", "--max-txn-ops=1__0", "--max-txn-ops=-1", "--max-snapshots"] {
+        assert_eq!(read(&["kvd", flag], &[]).expect_err(flag).code, 2);
+    }
+}
+
+#[test]
+fn a_command_line_is_shown_without_passwords() {
+    let args = ["kvd", "-discovery-password", "p", "--discovery-user=u:p", "--name=a"].map(OsString::from);
+    assert_eq!(
+        without_secrets(args.into_iter()),
+        ["kvd", "--discovery-password=***", "--discovery-user=***", "--name=a"]
+    );
 }

@@ -1,9 +1,11 @@
 //! Editing the messages of a gRPC body as they pass. Each is a compression flag, four bytes of length, and protobuf.
 
+use std::sync::{Arc, OnceLock};
+
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures_util::StreamExt as _;
 use http_body::Frame;
-use http_body_util::{BodyStream, StreamBody};
+use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use prost::Message;
 use tonic::{Status, body::Body};
 
@@ -22,8 +24,44 @@ pub(super) fn edit<M: Message + Default>(change: impl Fn(&mut M) + Send + 'stati
     })
 }
 
+/// The same edit, which also refuses a message of more than `max` bytes, unless that is 0. `doing` begins the error.
+pub(super) fn limited(edit: Option<Edit>, max: usize, doing: &'static str) -> Option<Edit> {
+    if max == 0 {
+        return edit;
+    }
+    Some(Box::new(move |bytes| {
+        if bytes.len() > max {
+            let text = format!("{doing} message larger than max ({} vs. {max})", bytes.len());
+            return Err(Status::resource_exhausted(text));
+        }
+        edit.as_ref().map_or_else(|| Ok(bytes.to_vec()), |edit| edit(bytes.clone()))
+    }))
+}
+
+/// A client's body, edited. An error only cancels the call at the member, so it is kept in `refusal` for the client.
+pub(super) fn request(
+    body: hyper::body::Incoming,
+    edit: Option<Edit>,
+    refusal: Arc<OnceLock<Status>>,
+) -> Body {
+    Body::new(edited(Body::new(body), edit).map_err(move |status| refusal.get_or_init(|| status).clone()))
+}
+
+/// A member's body, edited. An error becomes the status of the call.
+pub(super) fn response(body: Body, edit: Option<Edit>) -> Body {
+    if edit.is_none() || http_body::Body::is_end_stream(&body) {
+        return body;
+    }
+    Body::new(StreamBody::new(BodyStream::new(edited(body, edit)).map(|frame| {
+        frame.or_else(|status| {
+            let mut trailers = http::HeaderMap::new();
+            status.add_header(&mut trailers).map(|()| Frame::trailers(trailers))
+        })
+    })))
+}
+
 /// The body with each message edited; trailers pass unchanged.
-pub(super) fn edited(body: Body, edit: Option<Edit>) -> Body {
+fn edited(body: Body, edit: Option<Edit>) -> Body {
     // An error is headers alone, and must stay so.
     let Some(edit) = edit.filter(|_| !http_body::Body::is_end_stream(&body)) else { return body };
     let mut pending = BytesMut::new();

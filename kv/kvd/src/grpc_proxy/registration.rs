@@ -2,22 +2,21 @@
 //!
 //! With `--resolver-prefix` each proxy keeps a leased key in the format of etcd's gRPC resolver, and lists all others.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use kv_api::etcdserverpb::{Member, MemberListResponse};
-use kv_client::Client;
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 
 use super::{
-    Args, ProxyError,
+    Args, Members, ProxyError,
     messages::{Edit, edit},
 };
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) struct Registration {
-    client: Client,
+    members: Arc<Members>,
     own: Endpoint,
     prefix: Option<String>,
     ttl: Duration,
@@ -39,7 +38,7 @@ struct Metadata {
 
 impl Registration {
     /// `None` if clients are to see the real members.
-    pub(super) fn new(args: &Args, client: &Client) -> Result<Option<Self>, ProxyError> {
+    pub(super) fn new(args: &Args, members: &Arc<Members>) -> Result<Option<Self>, ProxyError> {
         let prefix = (!args.resolver_prefix.is_empty())
             .then(|| format!("{}{}/", args.namespace, args.resolver_prefix));
         if prefix.is_some() != (args.resolver_ttl > 0) {
@@ -56,7 +55,7 @@ impl Registration {
         let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned();
         let own = Endpoint { op: 0, addr, metadata: serde_json::to_string(&Metadata { name })? };
         Ok(Some(Self {
-            client: client.clone(),
+            members: members.clone(),
             own,
             prefix,
             ttl: Duration::from_secs(args.resolver_ttl.into()),
@@ -75,9 +74,10 @@ impl Registration {
     }
 
     async fn register(&self, prefix: &str) -> Result<(), ProxyError> {
-        let lease = self.client.lease(self.ttl).await?;
+        let client = self.members.client();
+        let lease = client.lease(self.ttl).await?;
         let (key, value) = (format!("{prefix}{}", self.own.addr), serde_json::to_vec(&self.own)?);
-        self.client.put_leased(key, value, lease.id()).await?;
+        client.put_leased(key, value, lease.id()).await?;
         Err(lease.lost().await.into())
     }
 
@@ -87,7 +87,8 @@ impl Registration {
             None => vec![self.own.clone()],
             Some(prefix) => {
                 let range = self
-                    .client
+                    .members
+                    .client()
                     .get_prefix(prefix.clone())
                     .await
                     .map_err(|error| Status::unavailable(error.to_string()))?;

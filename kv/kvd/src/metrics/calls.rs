@@ -18,7 +18,7 @@ use http_body::{Body, Frame, SizeHint};
 use kv_raft::timing::Timing;
 
 use super::Page;
-use crate::gateway::ROUTES;
+use crate::{gateway::ROUTES, traces::Span};
 
 /// gRPC's codes by number.
 const CODES: [&str; 17] = [
@@ -116,7 +116,7 @@ impl Calls {
         let method = self.methods.get(path)?.clone();
         method.started.fetch_add(1, Ordering::Relaxed);
         self.count_version(headers, method.streams);
-        Some(Call(method, self.is_timed.then(Instant::now)))
+        Some(Call(method, self.is_timed.then(Instant::now), None))
     }
 
     fn count_version(&self, headers: &HeaderMap, streams: bool) {
@@ -190,11 +190,15 @@ impl Calls {
     }
 }
 
-/// A call on its way, and its start if it is timed.
+/// A call on its way, its start if it is timed, and its span if it is traced.
 #[derive(Clone)]
-pub(crate) struct Call(Arc<Method>, Option<Instant>);
+pub(crate) struct Call(Arc<Method>, Option<Instant>, Option<Arc<Span>>);
 
 impl Call {
+    pub(crate) fn traced(self, span: Option<Span>) -> Self {
+        Self(self.0, self.1, span.map(Arc::new))
+    }
+
     /// Whether it is more than a question and its answer.
     pub(crate) fn streams(&self) -> bool {
         self.0.streams
@@ -224,6 +228,9 @@ impl Call {
         self.0.handled[code].fetch_add(1, Ordering::Relaxed);
         if let Some(started) = self.1 {
             self.0.durations.add(started.elapsed());
+        }
+        if let Some(span) = &self.2 {
+            span.set_status(code);
         }
     }
 }

@@ -35,7 +35,7 @@ const MAX_OPENING: usize = 4;
 /// A line that was not used for so long is not used again.
 const IDLE: Duration = Duration::from_secs(30);
 /// The other side waits longer, so that it does not close what is about to be used.
-const SILENCE: Duration = Duration::from_secs(90);
+pub(super) const SILENCE: Duration = Duration::from_secs(90);
 
 const GOOD: u8 = 0;
 const REFUSED: u8 = 1;
@@ -176,7 +176,7 @@ impl Line {
 
     async fn round_trip(&mut self, kind: Kind, payload: &[u8]) -> io::Result<(u8, Bytes)> {
         write(&mut self.wire, kind as u8, payload).await?;
-        match read(&mut self.wire, &mut self.read).await? {
+        match read(&mut self.wire, &mut self.read, None).await? {
             Some(answer) => Ok(answer),
             None => Err(io::ErrorKind::UnexpectedEof.into()),
         }
@@ -193,10 +193,27 @@ async fn write(wire: &mut (impl AsyncWrite + Unpin), mark: u8, payload: &[u8]) -
     wire.flush().await
 }
 
-/// The next frame; none when the other side has closed.
-async fn read(wire: &mut (impl AsyncRead + Unpin), buffer: &mut BytesMut) -> io::Result<Option<(u8, Bytes)>> {
+/// Reads what has arrived; 0 when the other side has closed.
+async fn fill(
+    wire: &mut (impl AsyncRead + Unpin),
+    buffer: &mut BytesMut,
+    timeout: Option<Duration>,
+) -> io::Result<usize> {
+    match timeout {
+        Some(timeout) => tokio::time::timeout(timeout, wire.read_buf(buffer)).await?,
+        None => wire.read_buf(buffer).await,
+    }
+}
+
+/// The next frame; none when the other side has closed. Once it has begun, it may stall for `timeout`.
+async fn read(
+    wire: &mut (impl AsyncRead + Unpin),
+    buffer: &mut BytesMut,
+    timeout: Option<Duration>,
+) -> io::Result<Option<(u8, Bytes)>> {
     while buffer.len() < 5 {
-        if wire.read_buf(buffer).await? == 0 {
+        let timeout = timeout.filter(|_| !buffer.is_empty());
+        if fill(wire, buffer, timeout).await? == 0 {
             return if buffer.is_empty() { Ok(None) } else { Err(io::ErrorKind::UnexpectedEof.into()) };
         }
     }
@@ -207,7 +224,7 @@ async fn read(wire: &mut (impl AsyncRead + Unpin), buffer: &mut BytesMut) -> io:
     }
     buffer.reserve(length.saturating_sub(buffer.len()));
     while buffer.len() < length {
-        if wire.read_buf(buffer).await? == 0 {
+        if fill(wire, buffer, timeout).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
     }
@@ -221,7 +238,7 @@ pub(crate) async fn serve(
 ) -> io::Result<()> {
     let mut ids = [0; 3];
     for id in &mut ids {
-        *id = wire.read_u64().await?;
+        *id = tokio::time::timeout(answering.read_timeout.unwrap_or(SILENCE), wire.read_u64()).await??;
     }
     let [cluster, to, from] = ids;
     let ended = answer_all(answering, Parties { cluster, to, from }, wire).await;
@@ -238,7 +255,7 @@ async fn answer_all(
 ) -> io::Result<()> {
     let mut buffer = BytesMut::new();
     loop {
-        let next = tokio::time::timeout(SILENCE, read(&mut wire, &mut buffer)).await;
+        let next = tokio::time::timeout(SILENCE, read(&mut wire, &mut buffer, answering.read_timeout)).await;
         let Ok(Some((kind, payload))) = next.unwrap_or(Ok(None)) else { return Ok(()) };
         let kind = Kind::try_from(i32::from(kind)).map_err(io::Error::other)?;
         match answering.answer(parties, kind, payload).await {
@@ -266,7 +283,7 @@ mod tests {
         let got = async {
             let mut buffer = BytesMut::new();
             let mut frames = Vec::new();
-            while let Some((mark, payload)) = read(&mut right, &mut buffer).await? {
+            while let Some((mark, payload)) = read(&mut right, &mut buffer, None).await? {
                 frames.push((mark, payload.len()));
             }
             Ok::<_, io::Error>(frames)
@@ -286,11 +303,23 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn the_read_timeout_counts_within_a_frame_only() {
+        let (mut left, mut right) = tokio::io::duplex(64);
+        let (mut buffer, timeout) = (BytesMut::new(), Duration::from_millis(10));
+        assert!(
+            tokio::time::timeout(timeout * 5, read(&mut right, &mut buffer, Some(timeout))).await.is_err()
+        );
+        left.write_all(&[0, 0, 0, 9, 1, b'x']).await.expect("room");
+        let error = read(&mut right, &mut buffer, Some(timeout)).await.expect_err("it stalls");
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+    }
+
+    #[tokio::test]
     async fn a_frame_that_breaks_off_is_an_error() {
         let (mut left, mut right) = tokio::io::duplex(64);
         left.write_all(&[0, 0, 0, 9, 1, b'x']).await.expect("room");
         drop(left);
-        let error = read(&mut right, &mut BytesMut::new()).await.expect_err("it breaks off");
+        let error = read(&mut right, &mut BytesMut::new(), None).await.expect_err("it breaks off");
         assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);
     }
 }

@@ -14,8 +14,8 @@ use std::{
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-const HEADERS: u8 = 1;
+pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+pub(super) const HEADERS: u8 = 1;
 /// A new header named by entry 1 of the static table: `:authority`.
 const AUTHORITY: u8 = 0x41;
 /// `http://` and `httpx--` in Huffman code, 41 bits each.

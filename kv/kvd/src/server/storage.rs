@@ -1,11 +1,13 @@
 //! What the storage flags mean for the log and the state.
 
-use std::io;
+use std::{io, path::Path, sync::Arc};
 
 use kv_core::View;
 use kv_raft::{Options, Tuning, image};
 use kv_store::Store;
+use kv_wal::{Disk, RealDisk};
 
+use super::{retained::Retaining, unsynced::Unsynced};
 use crate::{Config, flags::StorageFlags};
 
 /// Entries that are being applied must not be purged.
@@ -13,6 +15,19 @@ const MIN_KEPT_ENTRIES: u64 = 100;
 
 fn positive<T: Default + PartialOrd>(value: Option<T>) -> Option<T> {
     value.filter(|value| *value > T::default())
+}
+
+/// Where the log is written.
+pub(super) fn disk(flags: &StorageFlags, dir: &Path) -> io::Result<Arc<dyn Disk>> {
+    let mut disk: Arc<dyn Disk> = Arc::new(RealDisk::new(dir)?);
+    if flags.unsafe_no_fsync {
+        tracing::warn!("--unsafe-no-fsync: a power cut loses acknowledged writes, and may damage the log");
+        disk = Arc::new(Unsynced(disk));
+    }
+    if let Some(max_files) = flags.max_wals {
+        disk = Arc::new(Retaining { disk, dir: dir.into(), max_files });
+    }
+    Ok(disk)
 }
 
 pub(super) fn options(config: &Config) -> Options {
@@ -29,13 +44,15 @@ pub(super) fn options(config: &Config) -> Options {
     }
 }
 
-pub(super) fn tuning(flags: &StorageFlags) -> Tuning {
+pub(super) fn tuning(config: &Config) -> Tuning {
+    let flags = &config.storage;
     let count = |value: Option<i64>| usize::try_from(positive(value)?).ok();
     let mut tuning = Tuning::default();
     tuning.max_unstored = count(flags.backend_batch_limit).unwrap_or(tuning.max_unstored);
     tuning.sweep_step = count(flags.compaction_batch_limit).unwrap_or(tuning.sweep_step);
     tuning.sweep_interval = positive(flags.compaction_sleep_interval).unwrap_or(tuning.sweep_interval);
     tuning.slow_apply = positive(flags.warning_apply_duration).unwrap_or(tuning.slow_apply);
+    tuning.pre_vote = config.pre_vote;
     tuning
 }
 
@@ -73,7 +90,7 @@ mod tests {
                     --compaction-sleep-interval=2s";
         let config = Config::new(Flags::read(line.split(' ').map(Into::into).collect()).expect("known"))
             .expect("valid");
-        let (options, tuning) = (options(&config), tuning(&config.storage));
+        let (options, tuning) = (options(&config), tuning(&config));
         assert_eq!((options.flush_interval.as_secs(), options.purge_step, options.kept_entries), (7, 9, 100));
         assert_eq!((tuning.sweep_step, tuning.sweep_interval.as_secs()), (3, 2));
         assert_eq!(tuning.max_unstored, Tuning::default().max_unstored);

@@ -8,7 +8,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use kv_client::Tls;
 use rand::seq::SliceRandom as _;
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +18,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) struct Members {
     file: PathBuf,
-    tls: Option<Tls>,
+    client: kv_client::Config,
     failure_wait: Duration,
     known: Mutex<Known>,
 }
@@ -39,7 +38,7 @@ pub(super) fn file(config: &Config) -> PathBuf {
 
 impl Members {
     /// From the data directory, else from the flags.
-    pub(super) async fn load(config: &Config, tls: Option<Tls>) -> Result<Self, ServerError> {
+    pub(super) async fn load(config: &Config, client: kv_client::Config) -> Result<Self, ServerError> {
         let file = file(config);
         let failed = |source| ServerError::DataDir { path: file.clone(), source };
         let known = match fs::read(&file) {
@@ -51,7 +50,7 @@ impl Members {
         };
         fs::create_dir_all(config.data_dir.join("proxy")).map_err(failed)?;
         let failure_wait = Duration::from_millis(config.proxy.proxy_failure_wait);
-        Ok(Self { file, tls, failure_wait, known: Mutex::new(known) })
+        Ok(Self { file, client, failure_wait, known: Mutex::new(known) })
     }
 
     /// Client URLs in the order to try them: those that failed recently come last.
@@ -78,7 +77,7 @@ impl Members {
     /// Queries the cluster; returns whether the list is complete.
     pub(super) async fn refresh(&self) -> bool {
         let peers = self.known().peers.clone();
-        let listing = bootstrap::peers::first_listing(&peers, self.tls.as_ref()).await;
+        let listing = bootstrap::peers::first_listing(&peers, &self.client).await;
         let Some(members) = listing.map(|listing| listing.members).filter(|members| !members.is_empty())
         else {
             tracing::warn!(peers = peers.join(","), "no member answers the proxy");

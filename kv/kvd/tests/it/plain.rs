@@ -202,12 +202,15 @@ fn parse(text: &str) -> Answer {
     Answer { status: status.unwrap_or(0), headers, body: whole }
 }
 
-fn run_all(program: &str, script: &str) -> Vec<Block> {
+fn run_all(program: &str, script: &str, more: &[&str]) -> Vec<Block> {
     let dir = tempfile::tempdir().expect("temporary directory");
     let layout = Layout::new("one", dir.path());
     let initial_cluster = format!("one={}", layout.peer);
-    let member =
-        Member::start(program, &layout, &["--initial-cluster", &initial_cluster, "--enable-v2=true"]);
+    let member = Member::start(
+        program,
+        &layout,
+        &[&["--initial-cluster", &initial_cluster, "--enable-v2=true"], more].concat(),
+    );
     serves(&member.client);
     let mut session = Session { layout, base: None, later: HashMap::new() };
     lines(script).map(|line| Block { line: line.to_owned(), answer: session.one(command(line)) }).collect()
@@ -217,7 +220,7 @@ fn run_all(program: &str, script: &str) -> Vec<Block> {
 fn clients_of_v2_see_no_difference() {
     if has("etcdctl") {
         check_script("plain-v2-answers.txt", "etcd", 150, |program| {
-            run_all(program, include_str!("plain-v2.txt"))
+            run_all(program, include_str!("plain-v2.txt"), &[])
         });
     }
 }
@@ -226,7 +229,16 @@ fn clients_of_v2_see_no_difference() {
 fn clients_of_the_gateway_see_no_difference() {
     if has("etcdctl") {
         check_script("plain-v3-answers.txt", "etcd-3.5", 50, |program| {
-            run_all(program, include_str!("plain-v3.txt"))
+            run_all(program, include_str!("plain-v3.txt"), &[])
+        });
+    }
+}
+
+#[test]
+fn v2_on_v3_keys_has_etcds_layout_and_answers() {
+    if has("etcdctl") {
+        check_script("plain-v2v3-answers.txt", "etcd", 35, |program| {
+            run_all(program, include_str!("plain-v2v3.txt"), &["--experimental-enable-v2v3=/p"])
         });
     }
 }

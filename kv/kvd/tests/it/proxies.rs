@@ -118,3 +118,32 @@ fn a_namespace_hides_all_other_keys_as_etcds_does() {
         assert_eq!(text(&member.client, &["get", "outside"]), "outside\nx\n");
     }
 }
+
+#[test]
+fn a_grpc_proxy_limits_messages_and_follows_the_members() {
+    if !has("etcdctl") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let (_, mut members) = three(dir.path(), &[]);
+    let (proxy, log) = (format!("127.0.0.1:{}", free_port()), dir.path().join("log"));
+    let mut command = Command::new(KVD);
+    command.args(["grpc-proxy", "start", "--endpoints", &members[0].client, "--listen-addr", &proxy]);
+    command.args(["--max-send-bytes=1000", "--max-recv-bytes=2000", "--endpoints-auto-sync-interval=100ms"]);
+    command.args(["--experimental-serializable-ordering=true", "--enable-pprof=false"]);
+    let _proxy = Running(command.stderr(std::fs::File::create(&log).expect("made")).spawn().expect("starts"));
+    eventually("it knows all members", TIMEOUT, || {
+        let log = std::fs::read_to_string(&log).unwrap_or_default();
+        members.iter().all(|member| log.contains(&member.client))
+    });
+    serves(&proxy);
+    let large = "x".repeat(3000);
+    assert!(text(&proxy, &["put", "large", &large]).contains("trying to send message larger than max"));
+    assert_eq!(text(&members[0].client, &["get", "large"]), "");
+    text(&members[0].client, &["put", "large", &large]);
+    assert!(text(&proxy, &["get", "large"]).contains("received message larger than max"));
+    members[0].kill();
+    eventually("it uses a member it was not given", TIMEOUT, || text(&proxy, &["put", "k", "v"]) == "OK\n");
+    assert!(curl(&proxy, "/proxy/metrics", &[]).contains("process_resident_memory_bytes"));
+    assert!(curl(&proxy, "/debug/pprof/", &[]).ends_with("404"));
+}

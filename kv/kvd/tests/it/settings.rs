@@ -1,9 +1,13 @@
 //! What etcd's less common flags do: v3 discovery, JSON logs, limits, corruption checks.
 
-use std::process::Command;
+use std::{
+    io::{Read as _, Write as _},
+    net::TcpStream,
+    process::Command,
+};
 
 use crate::{
-    cluster::text,
+    cluster::{text, three},
     kvctl::{alone, program, shown},
     process::{KVD, Layout, Member, eventually, free_port, has, serves},
     proxies::{TIMEOUT, curl, set_v2},
@@ -132,16 +136,14 @@ fn scripts_get_etcds_headers_plain_tokens_and_no_quota_below_zero() {
 fn the_log_has_etcds_ready_lines_and_names_what_has_no_effect() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let log = dir.path().join("log").display().to_string();
-    let rotation = r#"--log-rotation-config-json={"compress": true}"#;
-    let flags = ["--log-outputs", &log, "--enable-pprof", "--enable-log-rotation", rotation];
+    let flags = ["--log-outputs", &log, "--max-snapshots=5"];
     let _member = Member::start(KVD, &Layout::new("one", dir.path()), &flags);
     for line in [
         "enabled capabilities for version",
         "published",
         "ready to serve client requests",
         "--auto-compaction-retention=0 keeps it",
-        "--enable-pprof has no effect here: there is no Go runtime",
-        "`compress` has no effect",
+        "--max-snapshots has no effect here: there are no snapshot files",
     ] {
         eventually(line, TIMEOUT, || std::fs::read_to_string(&log).is_ok_and(|log| log.contains(line)));
     }
@@ -150,7 +152,7 @@ fn the_log_has_etcds_ready_lines_and_names_what_has_no_effect() {
 #[test]
 fn proxies_name_flags_without_effect() {
     let endpoints = format!("--endpoints=127.0.0.1:{}", free_port());
-    for (proxy, flag) in [("grpc-proxy", "--max-send-bytes"), ("gateway", "--trusted-ca-file")] {
+    for (proxy, flag) in [("grpc-proxy", "--experimental-leasing-prefix"), ("gateway", "--trusted-ca-file")] {
         // The address ends it.
         let log = shown(Command::new(KVD).args([
             proxy,
@@ -207,4 +209,61 @@ fn member_add_leaves_unnamed_members_out_of_the_initial_cluster() {
         cluster.contains("one=") && cluster.contains("c=") && cluster.split(',').count() == 2,
         "{cluster}"
     );
+}
+
+#[test]
+fn a_client_that_pings_too_often_is_sent_away() {
+    if !has("etcdctl") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let member = alone(&Layout::new("one", dir.path()), &["--grpc-keepalive-min-time=1h"]);
+    let mut stream = TcpStream::connect(member.client.trim_start_matches("http://")).expect("it listens");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a socket");
+    let (settings, ping) = (b"\0\0\0\x04\0\0\0\0\0", b"\0\0\x08\x06\0\0\0\0\0pingping");
+    stream
+        .write_all(&[&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], settings, &ping.repeat(4)].concat())
+        .expect("sent");
+    let mut answer = Vec::new();
+    stream.read_to_end(&mut answer).expect("the member closes the connection");
+    assert!(answer.ends_with(b"\x0btoo_many_pings"), "{answer:?}");
+    assert_eq!(text(&member.client, &["put", "k", "v"]), "OK\n");
+}
+
+#[test]
+fn without_pre_vote_a_lone_member_keeps_raising_its_term() {
+    if !has("etcdctl") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let (_, mut members) =
+        three(dir.path(), &["--pre-vote=false", "--heartbeat-interval=50", "--election-timeout=400"]);
+    members.iter().for_each(|member| serves(&member.client));
+    let term = |member: &Member| {
+        let page = curl(&member.client, "/debug/vars", &[]);
+        let variables: serde_json::Value =
+            serde_json::from_str(page.trim_end_matches("200")).unwrap_or_default();
+        variables["raft.status"]["term"].as_u64().unwrap_or(0)
+    };
+    let before = term(&members[0]);
+    members.truncate(1);
+    members[0].restart();
+    eventually("it holds elections", TIMEOUT, || term(&members[0]) > before + 3);
+}
+
+#[test]
+fn the_stage_write_only_refuses_v2_keys() {
+    if !has("etcdctl") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let layout = Layout::new("one", dir.path());
+    drop(alone(&layout, &["--v2-deprecation=write-only"]));
+    let mut member = alone(&layout, &[]);
+    set_v2(&member.client, "k", "value=v");
+    member.terminate();
+    eventually("it ends", TIMEOUT, || member.has_ended());
+    let error = Member::start(KVD, &layout, &["--v2-deprecation=write-only"]).error_output();
+    assert!(error.contains("disallowed custom content in v2store"), "{error}");
+    alone(&layout, &["--v2-deprecation=write-only-skip-check"]);
 }
