@@ -8,7 +8,7 @@ use machine_core::driver::DriverError;
 use machine_store::Image;
 use serde::{Deserialize, Serialize};
 
-use crate::QemuConfig;
+use crate::{QemuConfig, QemuOptions};
 
 /// Where Debian, Fedora and Arch keep OVMF in a form that needs no separate variable store.
 const OVMF: [&str; 3] =
@@ -59,17 +59,17 @@ impl Boot {
 }
 
 /// Whether a machine can boot as configured.
-pub(crate) fn check(config: &QemuConfig) -> Result<(), DriverError> {
+pub(crate) fn check(config: &QemuConfig, options: &QemuOptions) -> Result<(), DriverError> {
     let minimum = MINIMUM_SIZE.div_ceil(1_000_000);
-    if !config.boot.is_direct() && config.disk_size < minimum {
+    if !options.boot.is_direct() && config.disk_size < minimum {
         return Err(DriverError::check(format!("a boot disk of {} MB is too small", config.disk_size))
             .hint(format!("choose at least `--qemu-disk-size {minimum}`")));
     }
-    if config.boot.firmware().is_some_and(|path| !Path::new(path).exists()) {
+    if options.boot.firmware().is_some_and(|path| !Path::new(path).exists()) {
         return Err(DriverError::check("no UEFI firmware for QEMU is installed")
             .hint("install it: `apt-get install ovmf`"));
     }
-    if config.directories.is_empty() { Ok(()) } else { config.boot.check_directories() }
+    if options.directories.is_empty() { Ok(()) } else { options.boot.check_directories() }
 }
 
 /// A qcow2 disk with `image` installed.

@@ -9,7 +9,7 @@ use machine_core::driver::Place;
 use machine_store::Image;
 
 use crate::accel::Verdict;
-use crate::config::{Network, QemuConfig, mac};
+use crate::config::{Network, QemuConfig, QemuOptions, mac};
 use crate::{directories, files, kernel_arguments};
 
 /// All that QEMU can emulate, but not the promise that strings are copied fast by the byte: the guest would
@@ -17,7 +17,13 @@ use crate::{directories, files, kernel_arguments};
 const EMULATED_CPU: &str = "max,erms=off";
 
 /// The arguments for this machine.
-pub(crate) fn arguments(config: &QemuConfig, place: &Place, image: &Image, accel: &Verdict) -> Vec<OsString> {
+pub(crate) fn arguments(
+    config: &QemuConfig,
+    options: &QemuOptions,
+    place: &Place,
+    image: &Image,
+    accel: &Verdict,
+) -> Vec<OsString> {
     let mut args = Arguments::default();
     args.add(["-nodefaults", "-no-user-config", "-daemonize", "-display", "none"]);
     args.pair("-pidfile", files::PID);
@@ -29,15 +35,15 @@ pub(crate) fn arguments(config: &QemuConfig, place: &Place, image: &Image, accel
     args.pair("-m", config.memory.to_string());
     args.pair("-smp", config.cpu.to_string());
     // A machine with a boot loader may restart before it is ready: that is how it rolls back.
-    if config.boot.is_direct() {
+    if options.boot.is_direct() {
         args.add(["-no-reboot"]);
-        kernel(&mut args, config, place, image, accel);
+        kernel(&mut args, config, options, place, image, accel);
     }
-    if let Some(firmware) = config.boot.firmware() {
+    if let Some(firmware) = options.boot.firmware() {
         args.pair("-bios", firmware);
     }
     control(&mut args);
-    for (option, value) in directories::arguments(&config.directories) {
+    for (option, value) in directories::arguments(&options.directories) {
         args.pair(option, value);
     }
     network(&mut args, config, place);
@@ -65,11 +71,18 @@ impl Arguments {
     }
 }
 
-fn kernel(args: &mut Arguments, config: &QemuConfig, place: &Place, image: &Image, accel: &Verdict) {
+fn kernel(
+    args: &mut Arguments,
+    config: &QemuConfig,
+    options: &QemuOptions,
+    place: &Place,
+    image: &Image,
+    accel: &Verdict,
+) {
     args.pair("-kernel", from_machine(place, &image.kernel()));
     args.pair("-initrd", from_machine(place, &image.initramfs()));
     let line = command_line(&image.manifest.cmdline, &config.cmdline, accel);
-    let line = directories::announce(kernel_arguments::apply(line, config), &config.directories);
+    let line = directories::announce(kernel_arguments::apply(line, config), &options.directories);
     args.pair("-append", line);
 }
 
@@ -192,8 +205,13 @@ mod tests {
             ..QemuConfig::new("w1", Uuid::from_u128(1), "x")
         };
         let tcg = Verdict { kvm: false, reason: String::new() };
-        let args =
-            arguments(&config, &place("/home/me,too/.rmachine"), &image("/home/me,too/.rmachine"), &tcg);
+        let args = arguments(
+            &config,
+            &QemuOptions::default(),
+            &place("/home/me,too/.rmachine"),
+            &image("/home/me,too/.rmachine"),
+            &tcg,
+        );
         let text: Vec<_> = args.iter().map(|word| word.to_string_lossy()).collect();
         assert!(text.iter().all(|word| !word.contains("me,too")), "{text:?}");
         assert!(text.contains(&"../../images/1.0.0-x/vmlinuz".into()), "{text:?}");
@@ -209,7 +227,7 @@ mod tests {
         assert!(drive(&config).ends_with(",cache=none,aio=native"));
         (config.network, config.network_interface) = (Network::Tap, "tap0,x".into());
         let tcg = Verdict { kvm: false, reason: String::new() };
-        let args = arguments(&config, &place("/s"), &image("/s"), &tcg);
+        let args = arguments(&config, &QemuOptions::default(), &place("/s"), &image("/s"), &tcg);
         let tap = "tap,id=net1,ifname=tap0,,x,script=no,downscript=no";
         assert!(args.iter().any(|word| word == tap), "{args:?}");
     }

@@ -76,7 +76,7 @@ impl From<PortRange> for String {
     }
 }
 
-/// What `config.json` keeps for a QEMU machine.
+/// What `config.json` keeps for a QEMU machine, beside its [`QemuOptions`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct QemuConfig {
@@ -124,9 +124,6 @@ pub struct QemuConfig {
     pub accel_reason: String,
     /// Release it boots, a directory in the store's `images/`.
     pub image: String,
-    /// How it boots. With a boot disk, `image` is the release that rmachine installed last.
-    #[serde(default, skip_serializing_if = "Boot::is_direct")]
-    pub boot: Boot,
     /// Address of its first interface.
     pub mac: String,
     /// Ways in.
@@ -136,9 +133,6 @@ pub struct QemuConfig {
     /// Ports of this workstation to choose from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local_ports: Option<PortRange>,
-    /// Ports that containers publish are not opened on this workstation.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub no_auto_ports: bool,
     /// QEMU's word for the cache of the disk, or empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cache_mode: String,
@@ -151,6 +145,19 @@ pub struct QemuConfig {
     /// What the machine's config wants of it, once the machine has reported it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kernel_arguments: Option<KernelArguments>,
+}
+
+/// The other keys of the same JSON object. New settings go here, so that a literal of [`QemuConfig`] keeps compiling.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+#[non_exhaustive]
+pub struct QemuOptions {
+    /// How it boots. With a boot disk, [`QemuConfig::image`] is the release that rmachine installed last.
+    #[serde(default, skip_serializing_if = "Boot::is_direct")]
+    pub boot: Boot,
+    /// Ports that containers publish are not opened on this workstation.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_auto_ports: bool,
     /// Directories of this workstation that it sees.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub directories: Vec<Directory>,
@@ -195,18 +202,14 @@ impl QemuConfig {
             accel_used: String::new(),
             accel_reason: String::new(),
             image: image.to_owned(),
-            boot: Boot::Kernel,
             mac: mac(id, 0),
             forwards: Vec::new(),
             pinned: Vec::new(),
             local_ports: None,
-            no_auto_ports: false,
             cache_mode: String::new(),
             io_mode: String::new(),
             cmdline: String::new(),
             kernel_arguments: None,
-            next: None,
-            directories: Vec::new(),
         };
         config.open(SSH_PORT, 0);
         config.open(ENGINE_PORT, 0);
@@ -240,7 +243,62 @@ impl QemuConfig {
 
 #[cfg(test)]
 mod tests {
+    use machine_core::driver::Driver as _;
+    use machine_driver::Attachment;
+
     use super::*;
+    use crate::{DRIVER, QemuDriver};
+
+    #[test]
+    fn a_literal_of_the_first_release_compiles() {
+        let new = QemuConfig::new("w1", Uuid::nil(), "x");
+        let literal = QemuConfig {
+            ip_address: IpAddr::V4(Ipv4Addr::LOCALHOST),
+            machine_name: "w1".into(),
+            ssh_user: "core".into(),
+            ssh_port: 0,
+            ssh_key_path: "machines/w1/id_ed25519".into(),
+            engine_port: 0,
+            memory: 1024,
+            cpu: 1,
+            disk_size: 20_000,
+            program: "qemu-system-x86_64".into(),
+            network: Network::User,
+            network_bridge: String::new(),
+            network_interface: String::new(),
+            network_switch: String::new(),
+            accel: Accel::Auto,
+            accel_used: String::new(),
+            accel_reason: String::new(),
+            image: "x".into(),
+            mac: mac(Uuid::nil(), 0),
+            forwards: new.forwards.clone(),
+            pinned: Vec::new(),
+            local_ports: None,
+            cache_mode: String::new(),
+            io_mode: String::new(),
+            cmdline: String::new(),
+            kernel_arguments: None,
+        };
+        assert_eq!(QemuDriver::new(literal).data(), serde_json::to_value(new).expect("plain JSON"));
+    }
+
+    #[test]
+    fn options_are_stored_beside_the_config_and_survive_its_changes() {
+        let mut stored = QemuDriver::new(QemuConfig::new("w1", Uuid::nil(), "x")).data();
+        (stored["Boot"], stored["NoAutoPorts"]) = ("uefi".into(), true.into());
+        stored["Next"] = serde_json::json!({ "Memory": 2048, "CPU": 2, "DiskSize": 40_000 });
+        let driver = QemuDriver::load(stored.clone()).expect("it reads");
+        assert_eq!((driver.data(), driver.options().boot), (stored.clone(), Boot::Uefi));
+        let (name, hypervisor) = ("w2".parse().expect("a name"), DRIVER.hypervisor().expect("it is one"));
+        let attached = hypervisor.attach(stored, Attachment::Detached);
+        for changed in [driver.renamed(&name), driver.copied(&name, Uuid::max()), attached] {
+            assert_eq!(
+                QemuDriver::load(changed.expect("it works")).expect("it reads").options(),
+                driver.options()
+            );
+        }
+    }
 
     #[test]
     fn a_range_of_ports_has_room_for_two() {

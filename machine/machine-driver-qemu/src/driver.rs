@@ -14,11 +14,12 @@ use machine_core::driver::{Driver, DriverError, ErrorKind, Event, Forward, Place
 use machine_core::resources::{Change, Resources};
 use machine_store::{Image, Store, write_unsynced};
 use machine_types::{MachineName, State};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::check::{check_room, check_shape, find_program};
-use crate::config::{ENGINE_PORT, QemuConfig, SSH_PORT};
+use crate::config::{ENGINE_PORT, QemuConfig, QemuOptions, SSH_PORT};
 use crate::control::{IdentityError, QMP_TIMEOUT, check_identity, connect, end, foreign, power_down};
 use crate::process::Process;
 use crate::qmp::{Qmp, QmpError};
@@ -31,21 +32,35 @@ use crate::{
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// One machine as a QEMU process.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct QemuDriver {
+    #[serde(flatten)]
     config: QemuConfig,
+    #[serde(flatten)]
+    options: QemuOptions,
 }
 
 impl QemuDriver {
     /// A driver for a machine of this shape.
     #[must_use]
     pub fn new(config: QemuConfig) -> Self {
-        Self { config }
+        Self { config, options: QemuOptions::default() }
+    }
+
+    /// The same with other options than the defaults.
+    #[must_use]
+    pub fn with_options(self, options: QemuOptions) -> Self {
+        Self { options, ..self }
+    }
+
+    /// The same machine with another config.
+    pub(crate) fn with_config(&self, config: QemuConfig) -> Self {
+        Self { config, options: self.options.clone() }
     }
 
     /// A driver for what `config.json` keeps.
     pub fn load(data: Value) -> Result<Self, DriverError> {
-        serde_json::from_value(data).map(Self::new).map_err(|error| {
+        serde_json::from_value(data).map_err(|error| {
             DriverError::failed("config.json does not describe a QEMU machine").source(error)
         })
     }
@@ -54,6 +69,12 @@ impl QemuDriver {
     #[must_use]
     pub fn config(&self) -> &QemuConfig {
         &self.config
+    }
+
+    /// What it keeps beside its config.
+    #[must_use]
+    pub fn options(&self) -> &QemuOptions {
+        &self.options
     }
 
     fn image(place: &Place, id: &str) -> Result<Image, DriverError> {
@@ -68,7 +89,7 @@ impl QemuDriver {
 
     fn new_disk(&self, place: &Place) -> Result<Vec<u8>, DriverError> {
         let failed = DriverError::failed("could not make the machine's disk");
-        if self.config.boot.is_direct() {
+        if self.options.boot.is_direct() {
             state_disk(self.config.disk_size * 1_000_000).map_err(|error| failed.source(error))
         } else {
             boot::disk(&self.config, &Self::image(place, &self.config.image)?)
@@ -79,7 +100,7 @@ impl QemuDriver {
     fn launch(&mut self, session: &Session<'_>) -> Result<Qmp, DriverError> {
         let place = session.place;
         let image = Self::image(place, &self.config.image)?;
-        resources::begin(&mut self.config);
+        resources::begin(&mut self.config, &mut self.options);
         let growth = disk::growth(place, &self.config);
         let verdict = accel::choose(self.config.accel, &place.store.join("cache"))?;
         verdict.as_str().clone_into(&mut self.config.accel_used);
@@ -89,13 +110,13 @@ impl QemuDriver {
             // Missing is what we want.
             let _ = fs::remove_file(place.dir.join(stale));
         }
-        directories::prepare(&self.config.directories, session);
+        directories::prepare(&self.options.directories, session);
         let program = find_program(&self.config.program)?;
         let log_path = place.dir.join(files::QEMU_LOG);
         let log = File::create(&log_path)
             .map_err(|error| DriverError::failed("could not write QEMU's log").source(error))?;
         let status = Command::new(&program)
-            .args(command::arguments(&self.config, place, &image, &verdict))
+            .args(command::arguments(&self.config, &self.options, place, &image, &verdict))
             // The machine sees its disk once that has grown.
             .args(growth.map(|_| "-S"))
             .current_dir(&place.dir)
@@ -174,13 +195,13 @@ impl Driver for QemuDriver {
     }
 
     fn data(&self) -> Value {
-        serde_json::to_value(&self.config).expect("a configuration is plain JSON")
+        serde_json::to_value(self).expect("a configuration is plain JSON")
     }
 
     fn check(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
         let program = find_program(&self.config.program)?;
         check_shape(&self.config)?;
-        boot::check(&self.config)?;
+        boot::check(&self.config, &self.options)?;
         version::check(&program, &self.config)?;
         check_room(session.place)?;
         Self::image(session.place, &self.config.image)
@@ -373,7 +394,7 @@ impl Driver for QemuDriver {
     }
 
     fn directories(&self) -> Vec<Directory> {
-        self.config.directories.clone()
+        self.options.directories.clone()
     }
 
     fn add_directory(
@@ -381,12 +402,12 @@ impl Driver for QemuDriver {
         session: &Session<'_>,
         directory: Directory,
     ) -> Result<Directory, DriverError> {
-        self.config.boot.check_directories()?;
-        let directory = directories::number(&self.config.directories, directory);
+        self.options.boot.check_directories()?;
+        let directory = directories::number(&self.options.directories, directory);
         if let Some(mut qmp) = Self::running(session)? {
             directories::plug_in(&mut qmp, session.place, &directory)?;
         }
-        self.config.directories.push(directory.clone());
+        self.options.directories.push(directory.clone());
         Ok(directory)
     }
 
@@ -394,7 +415,7 @@ impl Driver for QemuDriver {
         if let Some(mut qmp) = Self::running(session)? {
             directories::unplug(&mut qmp, session.place, number)?;
         }
-        self.config.directories.retain(|directory| directory.number != number);
+        self.options.directories.retain(|directory| directory.number != number);
         Ok(())
     }
 
@@ -408,12 +429,12 @@ impl Driver for QemuDriver {
     }
 
     fn resources(&self) -> Result<(Resources, Resources), DriverError> {
-        Ok(resources::of(&self.config))
+        Ok(resources::of(&self.config, &self.options))
     }
 
     fn change_resources(&mut self, session: &Session<'_>, change: &Change) -> Result<Resources, DriverError> {
         let image = Self::image(session.place, &self.config.image)?;
-        resources::change(&mut self.config, change, &image)
+        resources::change(&self.config, &mut self.options, change, &image)
     }
 
     fn pause(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
@@ -433,11 +454,11 @@ impl Driver for QemuDriver {
     }
 
     fn renamed(&self, name: &MachineName) -> Result<Value, DriverError> {
-        Ok(Self::new(resources::renamed(&self.config, name)).data())
+        Ok(self.with_config(resources::renamed(&self.config, name)).data())
     }
 
     fn copied(&self, name: &MachineName, id: Uuid) -> Result<Value, DriverError> {
-        Ok(Self::new(resources::copied(&self.config, name, id)).data())
+        Ok(self.with_config(resources::copied(&self.config, name, id)).data())
     }
 }
 

@@ -6,7 +6,7 @@ use clap::Args;
 use machine_core::driver::DriverError;
 use machine_core::size;
 
-use crate::{Accel, ENGINE_PORT, FLEET_PORT, KV_PORT, Network, PortRange, QemuConfig, SSH_PORT};
+use crate::{Accel, ENGINE_PORT, FLEET_PORT, KV_PORT, Network, PortRange, QemuConfig, QemuOptions, SSH_PORT};
 
 /// Flags of the driver qemu.
 #[derive(Debug, Args)]
@@ -111,12 +111,10 @@ impl Qemu {
         config.cpu = self.qemu_cpu_count;
         config.disk_size = self.qemu_disk_size;
         config.accel = self.qemu_accel;
-        config.boot = self.qemu_boot;
         config.program.clone_from(&self.qemu_program);
         config.cmdline.clone_from(&self.qemu_cmdline);
         config.ssh_user.clone_from(&self.qemu_ssh_user);
         config.local_ports = self.qemu_localports;
-        config.no_auto_ports = self.no_auto_ports;
         config.cache_mode = word_unless(&self.qemu_cache_mode, "default");
         config.io_mode = word_unless(&self.qemu_io_mode, "threads");
         config.network = self.network(switch)?;
@@ -147,6 +145,11 @@ impl Qemu {
             config.open(guest, host);
         }
         Ok(config)
+    }
+
+    /// The options that the flags choose.
+    pub(crate) fn options(&self) -> QemuOptions {
+        QemuOptions { boot: self.qemu_boot, no_auto_ports: self.no_auto_ports, ..QemuOptions::default() }
     }
 
     /// What is wrong with the flags alone.

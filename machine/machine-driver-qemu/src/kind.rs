@@ -18,7 +18,8 @@ use uuid::Uuid;
 
 use crate::flags::Qemu;
 use crate::{
-    DiskHeader, FLEET_PORT, KV_PORT, Network, PortRange, Ports, QemuConfig, QemuDriver, RunningQemu, files,
+    DiskHeader, FLEET_PORT, KV_PORT, Network, PortRange, Ports, QemuConfig, QemuDriver, QemuOptions,
+    RunningQemu, files,
 };
 
 /// The driver `qemu`.
@@ -57,8 +58,8 @@ impl DriverKind for Kind {
         config.memory = request.size.memory.unwrap_or(config.memory);
         config.cpu = request.size.cpus.unwrap_or(config.cpu);
         config.disk_size = request.size.disk.unwrap_or(config.disk_size);
-        config.directories = request.workstation.shared_directories(&config.ssh_user)?;
-        Ok(Box::new(QemuDriver::new(config)))
+        let directories = request.workstation.shared_directories(&config.ssh_user)?;
+        Ok(Box::new(QemuDriver::new(config).with_options(QemuOptions { directories, ..flags.options() })))
     }
 
     fn load(&self, _machine: &MachineDir, data: Value) -> Result<Box<dyn Driver>, DriverError> {
@@ -99,7 +100,8 @@ impl Hypervisor for Kind {
     }
 
     fn attach(&self, data: Value, attachment: Attachment) -> Result<Value, DriverError> {
-        let mut config = QemuDriver::load(data)?.config().clone();
+        let driver = QemuDriver::load(data)?;
+        let mut config = driver.config().clone();
         for port in [KV_PORT, FLEET_PORT] {
             if attachment == Attachment::Detached {
                 config.forwards.retain(|forward| forward.guest_port != port);
@@ -112,7 +114,7 @@ impl Hypervisor for Kind {
         } else if config.network == Network::Cluster {
             (config.network, config.network_switch) = (Network::User, String::new());
         }
-        Ok(QemuDriver::new(config).data())
+        Ok(driver.with_config(config).data())
     }
 
     fn forwards_published_ports(&self, data: &Value) -> bool {
@@ -143,16 +145,15 @@ impl Hypervisor for Kind {
             return Err(DriverError::failed("its disk names files outside of it, which cannot be trusted")
                 .hint("use a file that `rmachine export` wrote"));
         }
-        let exported = QemuDriver::load(exported)?.config().clone();
+        let driver = QemuDriver::load(exported)?;
+        let (exported, &QemuOptions { boot, next, .. }) = (driver.config().clone(), driver.options());
         let mut config = QemuConfig {
             ssh_user: exported.ssh_user,
             memory: exported.memory,
             cpu: exported.cpu,
             disk_size: disk.size / 1_000_000,
             cmdline: exported.cmdline,
-            boot: exported.boot,
             kernel_arguments: exported.kernel_arguments,
-            next: exported.next,
             ..QemuConfig::new(name.as_str(), id, image)
         };
         for forward in exported.forwards {
@@ -161,7 +162,7 @@ impl Hypervisor for Kind {
                 config.forwards.push(Forward { host_address: config.ip_address, ..forward });
             }
         }
-        Ok(QemuDriver::new(config).data())
+        Ok(QemuDriver::new(config).with_options(QemuOptions { boot, next, ..QemuOptions::default() }).data())
     }
 }
 

@@ -30,7 +30,9 @@ mod version;
 
 pub use accel::{Accel, Verdict};
 pub use boot::Boot;
-pub use config::{ENGINE_PORT, FLEET_PORT, KV_PORT, Network, PortRange, QemuConfig, SSH_PORT, mac};
+pub use config::{
+    ENGINE_PORT, FLEET_PORT, KV_PORT, Network, PortRange, QemuConfig, QemuOptions, SSH_PORT, mac,
+};
 pub use control::{sweep, sweep_orphans};
 pub use directories::socket as directory_socket;
 pub use disk_header::DiskHeader;

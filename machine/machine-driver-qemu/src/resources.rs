@@ -8,25 +8,26 @@ use machine_types::MachineName;
 use uuid::Uuid;
 
 use crate::check::check_shape;
-use crate::config::{Next, QemuConfig, mac};
+use crate::config::{Next, QemuConfig, QemuOptions, mac};
 
 /// A release is in memory, compressed, until its machine has copied it to the disk; beside it lives everything else.
 const BESIDE_RELEASE: u64 = 96 << 20;
 
 /// What a machine is made of now, and from its next start on.
-pub(crate) fn of(config: &QemuConfig) -> (Resources, Resources) {
+pub(crate) fn of(config: &QemuConfig, options: &QemuOptions) -> (Resources, Resources) {
     let now = Resources { memory: config.memory, cpus: config.cpu, disk: config.disk_size };
     let next = |next: Next| Resources { memory: next.memory, cpus: next.cpu, disk: next.disk_size };
-    (now, config.next.map_or(now, next))
+    (now, options.next.map_or(now, next))
 }
 
 /// Notes a change for the next start, and says what the machine will be made of.
 pub(crate) fn change(
-    config: &mut QemuConfig,
+    config: &QemuConfig,
+    options: &mut QemuOptions,
     change: &Change,
     image: &Image,
 ) -> Result<Resources, DriverError> {
-    let (now, next) = of(config);
+    let (now, next) = of(config, options);
     // What was requested and not begun may be taken back, but no disk gets smaller than it is.
     let new = change.apply(Resources { disk: now.disk, ..next })?;
     let new = Resources { disk: change.disk.unwrap_or(next.disk), ..new };
@@ -40,13 +41,13 @@ pub(crate) fn change(
         ))
         .hint(format!("it needs at least {least}, and 256 to run something")));
     }
-    config.next = (new != now).then_some(Next { memory: new.memory, cpu: new.cpus, disk_size: new.disk });
+    options.next = (new != now).then_some(Next { memory: new.memory, cpu: new.cpus, disk_size: new.disk });
     Ok(new)
 }
 
 /// The machine starts: what waited becomes what is.
-pub(crate) fn begin(config: &mut QemuConfig) {
-    if let Some(Next { memory, cpu, disk_size }) = config.next.take() {
+pub(crate) fn begin(config: &mut QemuConfig, options: &mut QemuOptions) {
+    if let Some(Next { memory, cpu, disk_size }) = options.next.take() {
         (config.memory, config.cpu, config.disk_size) = (memory, cpu, disk_size);
     }
 }
@@ -84,35 +85,36 @@ mod tests {
 
     #[test]
     fn a_change_waits_for_the_next_start_and_can_be_taken_back() {
-        let mut config = QemuConfig::new("w1", Uuid::nil(), "x");
-        let before = config.clone();
+        let (mut config, mut options) = (QemuConfig::new("w1", Uuid::nil(), "x"), QemuOptions::default());
         let larger = Change { memory: Some(2048), disk: Some(40_000), ..Change::default() };
-        change(&mut config, &larger, &image(0)).expect("fine");
+        change(&config, &mut options, &larger, &image(0)).expect("fine");
         assert_eq!((config.memory, config.disk_size), (1024, 20_000), "it runs with what it has");
         let cpus = Change { cpus: Some(2), ..Change::default() };
-        let next = change(&mut config, &cpus, &image(0)).expect("fine");
+        let next = change(&config, &mut options, &cpus, &image(0)).expect("fine");
         assert_eq!(next, Resources { memory: 2048, cpus: 2, disk: 40_000 });
         let back = Change { memory: Some(1024), cpus: Some(1), disk: Some(20_000) };
-        change(&mut config, &back, &image(0)).expect("nothing has grown yet");
-        assert_eq!(config, before);
-        change(&mut config, &larger, &image(0)).expect("fine");
-        begin(&mut config);
-        assert_eq!((config.memory, config.disk_size, config.next), (2048, 40_000, None));
-        assert_eq!(change(&mut config, &back, &image(0)).expect_err("it has grown").kind, ErrorKind::Check);
+        change(&config, &mut options, &back, &image(0)).expect("nothing has grown yet");
+        assert_eq!(options, QemuOptions::default());
+        change(&config, &mut options, &larger, &image(0)).expect("fine");
+        begin(&mut config, &mut options);
+        assert_eq!((config.memory, config.disk_size, options.next), (2048, 40_000, None));
+        assert_eq!(
+            change(&config, &mut options, &back, &image(0)).expect_err("it has grown").kind,
+            ErrorKind::Check
+        );
     }
 
     #[test]
     fn what_cannot_work_changes_nothing() {
-        let mut config = QemuConfig::new("w1", Uuid::nil(), "x");
-        let before = config.clone();
+        let (config, mut options) = (QemuConfig::new("w1", Uuid::nil(), "x"), QemuOptions::default());
         for (wanted, size) in [
             (Change { memory: Some(64), ..Change::default() }, 0),
             (Change { memory: Some(140), ..Change::default() }, 50 << 20),
             (Change { cpus: Some(0), ..Change::default() }, 0),
             (Change { disk: Some(u64::MAX), ..Change::default() }, 0),
         ] {
-            assert!(change(&mut config, &wanted, &image(size)).is_err(), "{wanted:?}");
-            assert_eq!(config, before);
+            assert!(change(&config, &mut options, &wanted, &image(size)).is_err(), "{wanted:?}");
+            assert_eq!(options, QemuOptions::default());
         }
     }
 
