@@ -1,7 +1,7 @@
 //! Copying files over SFTP, alone or whole directories, with their permission bits.
 
 use std::fs::{self, DirBuilder, Permissions};
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::time::Duration;
 
@@ -17,6 +17,11 @@ use crate::{Session, SshError};
 const OPEN_LIMIT: Duration = Duration::from_secs(20);
 /// Deeper directories than this are taken for a loop.
 const DEPTH: usize = 64;
+/// The bits of a mode that hold the type of a file, and their values.
+const FILE_TYPE: u32 = 0o170_000;
+const DIRECTORY: u32 = 0o040_000;
+const REGULAR: u32 = 0o100_000;
+const SYMLINK: u32 = 0o120_000;
 
 /// The files of a machine.
 pub struct Files(SftpSession);
@@ -54,6 +59,9 @@ pub enum CopyError {
     /// A directory without leave to copy directories.
     #[error("`{0}` is a directory: use -r to copy it")]
     Folder(String),
+    /// A socket, a pipe, a device or a broken link in a directory. The rest was copied.
+    #[error("left out, because they are not regular files: {}", .0.join(", "))]
+    Skipped(Vec<String>),
     /// Nothing fits a pattern, or several files would become one.
     #[error("`{pattern}` on the machine: {why}")]
     Pattern {
@@ -63,7 +71,7 @@ pub enum CopyError {
         why: String,
     },
     /// A name that would leave the directory it is copied into, or a loop.
-    #[error("`{0}` cannot be copied: its name or depth is not checked_name")]
+    #[error("`{0}` cannot be copied: its name is not valid, or it lies too deep")]
     Insane(String),
 }
 
@@ -99,9 +107,15 @@ impl Files {
 
     /// Copies a file or directory to the machine. Into `remote` if that is a directory there.
     pub async fn upload(&self, local: &Path, remote: &str, recursive: bool) -> Result<(), CopyError> {
-        let name = local.file_name().unwrap_or_default().to_string_lossy();
-        let target = self.inside(remote, &name).await;
-        self.upload_to(local, &target, recursive, 0).await
+        let target = self.inside(remote, name_in_target(&local.to_string_lossy())).await;
+        let mut skipped = Vec::new();
+        self.upload_to(local, &target, recursive, 0, &mut skipped).await?;
+        check_complete(skipped)
+    }
+
+    /// Whether a path on the machine leads to a directory.
+    pub async fn is_directory(&self, path: &str) -> bool {
+        self.0.metadata(in_home(path)).await.is_ok_and(|attributes| attributes.is_dir())
     }
 
     /// Copies a file or directory from the machine, or all that fit a pattern. Into `local` if that is a directory.
@@ -111,23 +125,12 @@ impl Files {
             let why = format!("{} files fit, and `{}` is not a directory", found.len(), local.display());
             return Err(CopyError::Pattern { pattern: remote.to_owned(), why });
         }
+        let mut skipped = Vec::new();
         for path in found {
-            let target =
-                if local.is_dir() { local.join(self.name_of(&path).await?) } else { local.to_owned() };
-            self.download_to(&path, &target, recursive, 0).await?;
+            let target = if local.is_dir() { local.join(name_in_target(&path)) } else { local.to_owned() };
+            self.download_to(&path, &target, recursive, 0, &mut skipped).await?;
         }
-        Ok(())
-    }
-
-    /// What a file or directory is called, also one that is named by `.`.
-    async fn name_of(&self, path: &str) -> Result<String, CopyError> {
-        let last = |path: &str| path.trim_end_matches('/').rsplit('/').next().unwrap_or_default().to_owned();
-        let name = last(path);
-        if !["", ".", ".."].contains(&name.as_str()) {
-            return Ok(checked_name(&name)?.to_owned());
-        }
-        let remote = |source| CopyError::Remote { path: path.to_owned(), source };
-        Ok(checked_name(&last(&self.0.canonicalize(path).await.map_err(remote)?))?.to_owned())
+        check_complete(skipped)
     }
 
     /// The files that a path with `*`, `?` or `[…]` names, as a shell there would find them.
@@ -168,8 +171,11 @@ impl Files {
 
     async fn inside(&self, remote: &str, name: &str) -> String {
         let path = in_home(remote);
-        let is_dir = self.0.metadata(path).await.is_ok_and(|attributes| attributes.is_dir());
-        if is_dir { format!("{}/{name}", path.trim_end_matches('/')) } else { path.to_owned() }
+        if self.is_directory(remote).await {
+            format!("{}/{name}", path.trim_end_matches('/'))
+        } else {
+            path.to_owned()
+        }
     }
 
     async fn upload_to(
@@ -178,6 +184,7 @@ impl Files {
         remote: &str,
         recursive: bool,
         depth: usize,
+        skipped: &mut Vec<String>,
     ) -> Result<(), CopyError> {
         let local_error = |source| CopyError::Local { path: local.display().to_string(), source };
         let metadata = fs::metadata(local).map_err(local_error)?;
@@ -207,7 +214,12 @@ impl Files {
         for entry in fs::read_dir(local).map_err(local_error)? {
             let entry = entry.map_err(local_error)?;
             let target = format!("{remote}/{}", entry.file_name().to_string_lossy());
-            Box::pin(self.upload_to(&entry.path(), &target, recursive, depth + 1)).await?;
+            let path = entry.path();
+            if path.is_dir() || path.is_file() {
+                Box::pin(self.upload_to(&path, &target, recursive, depth + 1, skipped)).await?;
+            } else {
+                skipped.push(path.display().to_string());
+            }
         }
         match final_mode {
             Some(mode) => self.0.set_metadata(remote, permissions(mode)).await.map_err(remote_error),
@@ -221,16 +233,12 @@ impl Files {
         let mut from = tokio::fs::File::open(local).await.map_err(local_error)?;
         let attributes = FileAttributes { permissions: Some(mode), ..FileAttributes::empty() };
         let flags = OpenFlags::CREATE | OpenFlags::TRUNCATE | OpenFlags::WRITE;
-        let mut to = self
-            .0
-            .open_with_flags_and_attributes(remote, flags, attributes.clone())
-            .await
-            .map_err(remote_error)?;
+        // The mode is for a new file, less the umask there.
+        let mut to =
+            self.0.open_with_flags_and_attributes(remote, flags, attributes).await.map_err(remote_error)?;
         let io = |error: std::io::Error| remote_error(SftpError::IO(error.to_string()));
         copy(&mut from, &mut to).await.map_err(io)?;
-        to.shutdown().await.map_err(io)?;
-        // A file that was there kept its old mode.
-        self.0.set_metadata(remote, attributes).await.map_err(remote_error)
+        to.shutdown().await.map_err(io)
     }
 
     async fn download_to(
@@ -239,6 +247,7 @@ impl Files {
         local: &Path,
         recursive: bool,
         depth: usize,
+        skipped: &mut Vec<String>,
     ) -> Result<(), CopyError> {
         let remote_error = |source| CopyError::Remote { path: remote.to_owned(), source };
         let attributes = self.0.metadata(remote).await.map_err(remote_error)?;
@@ -267,13 +276,28 @@ impl Files {
             }
             let from = format!("{}/{name}", remote.trim_end_matches('/'));
             let to = local.join(checked_name(&name)?);
-            Box::pin(self.download_to(&from, &to, recursive, depth + 1)).await?;
+            if self.is_file_or_directory(&from, entry.metadata()).await {
+                Box::pin(self.download_to(&from, &to, recursive, depth + 1, skipped)).await?;
+            } else {
+                skipped.push(from);
+            }
         }
         if is_new && mode | 0o700 != mode {
             let given = fs::metadata(local).map_err(local_error)?.permissions().mode();
             fs::set_permissions(local, Permissions::from_mode(given & mode)).map_err(local_error)?;
         }
         Ok(())
+    }
+
+    /// Follows a link.
+    async fn is_file_or_directory(&self, path: &str, listed: FileAttributes) -> bool {
+        let kind =
+            |attributes: FileAttributes| attributes.permissions.map_or(REGULAR, |mode| mode & FILE_TYPE);
+        let kind = match kind(listed) {
+            SYMLINK => self.0.metadata(path).await.map_or(SYMLINK, kind),
+            other => other,
+        };
+        [REGULAR, DIRECTORY].contains(&kind)
     }
 
     async fn download_file(&self, remote: &str, local: &Path, mode: u32) -> Result<(), CopyError> {
@@ -283,11 +307,27 @@ impl Files {
             .open(remote)
             .await
             .map_err(|source| CopyError::Remote { path: remote.to_owned(), source })?;
-        let mut to = tokio::fs::File::create(local).await.map_err(local_error)?;
+        let mut to = create(local, mode).map(tokio::fs::File::from_std).map_err(local_error)?;
         copy(&mut from, &mut to).await.map_err(local_error)?;
-        to.flush().await.map_err(local_error)?;
-        fs::set_permissions(local, Permissions::from_mode(mode & 0o777)).map_err(local_error)
+        to.flush().await.map_err(local_error)
     }
+}
+
+/// A new file has its mode before it has contents. One that is there, such as /dev/null, keeps its own.
+fn create(path: &Path, mode: u32) -> std::io::Result<fs::File> {
+    fs::File::options().write(true).create(true).truncate(true).mode(mode & 0o777).open(path)
+}
+
+/// What a source is called inside a target directory. `dir/.` stands for the contents of `dir`.
+fn name_in_target(source: &str) -> &str {
+    match source.trim_end_matches('/').rsplit('/').next() {
+        None | Some("" | "..") => ".",
+        Some(name) => name,
+    }
+}
+
+fn check_complete(skipped: Vec<String>) -> Result<(), CopyError> {
+    if skipped.is_empty() { Ok(()) } else { Err(CopyError::Skipped(skipped)) }
 }
 
 /// A path as the file transfer takes it, which begins in the home directory and knows no `~`.
@@ -329,6 +369,24 @@ mod tests {
             ("a~", "a~"),
         ] {
             assert_eq!(in_home(path), same, "{path}");
+        }
+    }
+
+    #[test]
+    fn a_last_dot_stands_for_the_contents() {
+        for (source, name) in
+            [("a/b", "b"), ("a/b/", "b"), ("a/.", "."), (".", "."), ("a/..", "."), ("/", ".")]
+        {
+            assert_eq!(name_in_target(source), name, "{source}");
+        }
+    }
+
+    #[test]
+    fn a_download_is_private_from_the_start_and_leaves_the_mode_of_an_existing_file() {
+        let dir = tempfile::tempdir().expect("a directory");
+        for mode_there in [0o600, 0o644] {
+            let file = create(&dir.path().join("key"), mode_there).expect("it opens");
+            assert_eq!(file.metadata().expect("it is there").permissions().mode() & 0o777, 0o600);
         }
     }
 

@@ -107,17 +107,29 @@ async fn relay(
 ) -> Result<(), Failure> {
     let directory = TempDir::new()?;
     let session = connect(from).await?;
-    session.files().await.map_err(failed)?.download(source, &directory.0, recursive).await.map_err(failed)?;
+    let files = session.files().await.map_err(failed)?;
+    let downloaded = match files.download(source, &directory.0, recursive).await {
+        Err(error) if !matches!(error, CopyError::Skipped(_)) => return Err(failed(error)),
+        other => other.map_err(failed),
+    };
     session.close().await;
     let session = connect(to).await?;
     let files = session.files().await.map_err(failed)?;
     let read =
         |error: std::io::Error| Failure::because(format!("could not read {}", directory.0.display()), &error);
-    for entry in std::fs::read_dir(&directory.0).map_err(read)? {
-        files.upload(&entry.map_err(read)?.path(), target, recursive).await.map_err(failed)?;
+    let entries =
+        std::fs::read_dir(&directory.0).map_err(read)?.collect::<Result<Vec<_>, _>>().map_err(read)?;
+    if entries.len() > 1 && !files.is_directory(target).await {
+        return Err(Failure::new(format!(
+            "{} files fit `{source}`, and `{target}` is not a directory",
+            entries.len()
+        )));
+    }
+    for entry in entries {
+        files.upload(&entry.path(), target, recursive).await.map_err(failed)?;
     }
     session.close().await;
-    Ok(())
+    downloaded
 }
 
 /// A directory that only we can read, gone with this value.
