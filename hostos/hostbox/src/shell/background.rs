@@ -1,113 +1,136 @@
-//! Commands in the background that are processes: started from a copy of this shell's state, counted for
-//! `wait`.
+//! Commands in the background, and subshells that need it, as processes: each starts from a copy of this shell's state.
 #![allow(unsafe_code, reason = "a descriptor is handed from one shell to the other")]
 
 use std::io::{Seek as _, Write as _};
 use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
-use std::os::unix::process::ExitStatusExt as _;
 use std::process::{ExitCode, Stdio};
-use std::sync::{Mutex, PoisonError};
 
 use brush_core::builtins::BoxFuture;
 use brush_core::traps::TrapSignal;
-use brush_core::{CommandArg, Error, ExecutionContext, ExecutionResult, Shell, ShellVariable, commands};
+use brush_core::{
+    CommandArg, Error, ExecutionContext, ExecutionResult, ProfileLoadBehavior, RcLoadBehavior, Shell,
+    ShellValue, ShellVariable, commands,
+};
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use serde_json::{Value, json};
-use tokio::sync::watch;
+use tokio::process::{Child, Command};
 
-use super::{rewrite, script, signals};
+use super::{glob_words, jobs, script, signals, tree, words};
+
+/// The command that starts what stood before `&`. Its input is that part of the syntax tree.
+pub(super) const START: &str = "__start_in_background";
+/// The command that runs its argument in a process of its own.
+pub(super) const SUBSHELL: &str = "__subshell";
+/// What `$!` is.
+pub(super) const PROCESS: &str = "__last_background_process";
 
 /// How a shell finds its state.
 const RESUME: &str = "--state-in-descriptor=";
-/// Above what scripts use.
+/// Above what most scripts use.
 const DESCRIPTORS_FROM: i32 = 200;
 
-/// A process that was started in the background.
-#[derive(Clone)]
-pub(super) struct Child {
-    pub(super) pid: u32,
-    /// How it ended, once it has.
-    pub(super) code: watch::Receiver<Option<u8>>,
-    /// Its exit was reported: it is not the next one any more.
-    pub(super) reported: bool,
-}
-
-/// All that were started, oldest first.
-static CHILDREN: Mutex<Vec<Child>> = Mutex::new(Vec::new());
-
-/// All, those that ended too.
-pub(super) fn children() -> Vec<Child> {
-    CHILDREN.lock().unwrap_or_else(PoisonError::into_inner).clone()
-}
-
-/// Its exit was reported.
-pub(super) fn reported(pid: u32) {
-    let mut children = CHILDREN.lock().unwrap_or_else(PoisonError::into_inner);
-    children.iter_mut().filter(|child| child.pid == pid).for_each(|child| child.reported = true);
-}
-
-/// The command [`rewrite::START`].
+/// The command [`START`].
 pub(super) fn start(
+    context: ExecutionContext<'_>,
+    _args: Vec<CommandArg>,
+) -> BoxFuture<'_, Result<ExecutionResult, Error>> {
+    Box::pin(async move {
+        let mut part =
+            serde_json::from_str(&std::io::read_to_string(context.stdin())?).map_err(std::io::Error::from)?;
+        let text = jobs::describe(&part);
+        as_process(&mut part, context.shell);
+        let is_interactive = context.shell.options().interactive;
+        let child = spawn(&context, json!({ "complete_commands": [[[part, "Sequence"]]] }), |command| {
+            command.stdin(Stdio::null());
+            // Keys of the terminal are not for it.
+            if is_interactive {
+                command.process_group(0);
+            }
+        })?;
+        let (number, pid) = jobs::add(context.shell, child, text)?;
+        context.shell.set_env_global(PROCESS, ShellVariable::new(pid.to_string()))?;
+        if is_interactive && !context.shell.is_subshell() {
+            writeln!(context.stderr(), "[{number}] {pid}")?;
+        }
+        Ok(ExecutionResult::success())
+    })
+}
+
+/// The command [`SUBSHELL`].
+pub(super) fn subshell(
     context: ExecutionContext<'_>,
     args: Vec<CommandArg>,
 ) -> BoxFuture<'_, Result<ExecutionResult, Error>> {
     Box::pin(async move {
-        let number = args.get(1).map(ToString::to_string).unwrap_or_default();
-        let started = match rewrite::part(&number) {
-            Some(part) => spawn(&context, part),
-            None => Err("nothing stands there".to_owned()),
-        };
-        match started {
-            Ok(pid) => {
-                let value = ShellVariable::new(pid.to_string());
-                context.shell.set_env_global(rewrite::PROCESS, value)?;
-                Ok(ExecutionResult::success())
-            }
-            Err(reason) => {
-                let _ = writeln!(context.stderr(), "sh: cannot start in the background: {reason}");
-                Ok(ExecutionResult::new(1))
-            }
-        }
+        let text = args.get(1).map(ToString::to_string).unwrap_or_default();
+        let text = glob_words::replace(context.shell, &text).unwrap_or(text);
+        let program = tree::adapted(context.shell, &text).or_else(|| tree::parse(context.shell, &text));
+        let program = program.ok_or_else(|| std::io::Error::other("syntax error in a subshell"))?;
+        let mut child = spawn(&context, program, |_| {})?;
+        Ok(ExecutionResult::new(jobs::exit_code(child.wait().await)))
     })
 }
 
-fn spawn(context: &ExecutionContext<'_>, mut part: Value) -> Result<u32, String> {
-    as_process(&mut part, context.shell);
-    rewrite::keep_process_id(&mut part);
-    let text = |error: &dyn std::fmt::Display| error.to_string();
-    let state =
-        json!({ "shell": state(context.shell)?, "program": { "complete_commands": [[[part, "Sequence"]]] } });
+fn spawn(
+    context: &ExecutionContext<'_>,
+    mut program: Value,
+    prepare: impl FnOnce(&mut Command),
+) -> Result<Child, Error> {
+    keep_process_id(&mut program);
+    let descriptors: Vec<i32> =
+        context.iter_fds().map(|(number, _)| number).filter(|number| *number > 2).collect();
+    let free = descriptors.iter().fold(DESCRIPTORS_FROM, |free, number| free.max(number + 1));
+    let state = json!({
+        "shell": state(context.shell)?, "program": program, "descriptors": descriptors,
+        "suppress_errexit": context.params.suppress_errexit,
+    });
     let mut file =
-        std::fs::File::from(memfd_create(c"shell", MFdFlags::MFD_CLOEXEC).map_err(|error| text(&error))?);
-    file.write_all(state.to_string().as_bytes())
-        .and_then(|()| file.rewind())
-        .map_err(|error| text(&error))?;
-    let inherited = fcntl(&file, FcntlArg::F_DUPFD(DESCRIPTORS_FROM)).map_err(|error| text(&error))?;
+        std::fs::File::from(memfd_create(c"shell", MFdFlags::MFD_CLOEXEC).map_err(std::io::Error::from)?);
+    file.write_all(state.to_string().as_bytes())?;
+    file.rewind()?;
+    let inherited = fcntl(&file, FcntlArg::F_DUPFD(free)).map_err(std::io::Error::from)?;
     // SAFETY: this descriptor was made on the line above, and has no other owner.
     let inherited = unsafe { OwnedFd::from_raw_fd(inherited) };
     let argument = format!("{RESUME}{}", inherited.as_raw_fd());
-    let mut command = commands::compose_std_command(context, "/proc/self/exe", "bash", &[argument], false)
-        .map_err(|error| text(&error))?;
-    command.stdin(Stdio::null());
-    let mut child = tokio::process::Command::from(command).spawn().map_err(|error| text(&error))?;
-    let pid = child.id().ok_or("it ended at once")?;
-    let (ended, code) = watch::channel(None);
-    tokio::spawn(async move {
-        let code = match child.wait().await {
-            Ok(status) => status.code().or_else(|| status.signal().map(|signal| 128 + signal)).unwrap_or(1),
-            Err(_) => 127,
-        };
-        ended.send_replace(Some(u8::try_from(code).unwrap_or(1)));
-    });
-    CHILDREN.lock().unwrap_or_else(PoisonError::into_inner).push(Child { pid, code, reported: false });
-    Ok(pid)
+    let mut command =
+        commands::compose_std_command(context, "/proc/self/exe", "bash", &[argument], false)?.into();
+    prepare(&mut command);
+    Ok(command.spawn()?)
+}
+
+/// `$$` of a tree that another process will run is still this one.
+fn keep_process_id(tree: &mut Value) {
+    match tree {
+        Value::Array(items) => items.iter_mut().for_each(keep_process_id),
+        Value::Object(fields) => {
+            for (key, field) in fields {
+                match field {
+                    Value::String(word) if key == "value" => {
+                        *word = words::replaced(word, &["$$", "${$}"], &std::process::id().to_string());
+                    }
+                    _ if key == "HereDocument" && field[1]["requires_expansion"] != true => {}
+                    _ => keep_process_id(field),
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+/// The command of a list that has only one.
+pub(super) fn only_command(list: &mut Value) -> Option<&mut Value> {
+    // What is usual is not written down.
+    let is_plain = ["/additional", "/first/bang", "/first/timed", "/first/seq/1"];
+    is_plain.iter().all(|path| list.pointer(path).is_none()).then(|| list.pointer_mut("/first/seq/0"))?
 }
 
 /// This shell's state as a shell of its own takes it up: its standard descriptors are the process', and
 /// traps are not inherited.
-fn state(shell: &Shell) -> Result<Value, String> {
+fn state(shell: &Shell) -> std::io::Result<Value> {
     let mut copy = shell.clone();
+    copy.options_mut().interactive = false;
+    copy.options_mut().enable_job_control = false;
     let traps: Vec<TrapSignal> = copy
         .traps()
         .iter_handlers()
@@ -117,30 +140,16 @@ fn state(shell: &Shell) -> Result<Value, String> {
     for signal in traps {
         copy.traps_mut().remove_handlers(signal);
     }
-    let mut state = serde_json::to_value(&copy).map_err(|error| error.to_string())?;
+    let mut state = serde_json::to_value(&copy)?;
     state["depth"] = 0.into();
-    rewrite::keep_process_id(&mut state["funcs"]);
+    keep_process_id(&mut state["funcs"]);
     state["open_files"] = json!({ "files": { "0": "stdin", "1": "stdout", "2": "stderr" } });
     Ok(state)
 }
 
-/// A subshell or a program alone takes the place of its shell, so that `kill $!` reaches it.
+/// A program alone takes the place of its shell, so that `kill $!` reaches it.
 fn as_process(part: &mut Value, shell: &Shell) {
-    // What is usual is not written down.
-    let alone = part.get("additional").is_none()
-        && part.pointer("/first/bang").is_none()
-        && part.pointer("/first/timed").is_none()
-        && part.pointer("/first/seq").and_then(Value::as_array).is_some_and(|seq| seq.len() == 1);
-    if !alone {
-        return;
-    }
-    if let Some(compound) = part.pointer_mut("/first/seq/0/Compound/0")
-        && let Some(list) = compound.get_mut("Subshell").map(Value::take)
-    {
-        *compound = json!({ "BraceGroup": list });
-        return;
-    }
-    let Some(command) = part.pointer_mut("/first/seq/0/Simple") else { return };
+    let Some(command) = only_command(part).and_then(|command| command.get_mut("Simple")) else { return };
     let Some(name) = command.pointer("/word_or_name/value").and_then(Value::as_str) else { return };
     let plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_./+".contains(c));
     let known = shell.funcs().get(name).is_some()
@@ -165,24 +174,25 @@ pub(super) fn resume(words: &[String]) -> Option<ExitCode> {
     if descriptor < DESCRIPTORS_FROM {
         return None;
     }
-    // Before there are descriptors of our own.
-    let is_directory =
-        |number: &i32| std::fs::metadata(format!("/proc/self/fd/{number}")).is_ok_and(|file| file.is_dir());
-    let inherited: Vec<_> = brush_core::sys::fd::try_iter_open_fds()
-        .filter(|(number, _)| (3..10).contains(number) && !is_directory(number))
-        .collect();
     // SAFETY: the parent process put the state there for us; nothing else knows of it.
     let file = unsafe { std::fs::File::from_raw_fd(descriptor) };
-    let mut state: Value = serde_json::from_reader(file).ok()?;
+    let mut state: Value = serde_json::from_reader(std::io::BufReader::new(file)).ok()?;
+    // Before there are descriptors of our own.
+    let listed =
+        |number: i32| state["descriptors"].as_array().is_some_and(|all| all.contains(&number.into()));
+    let inherited: Vec<_> =
+        brush_core::sys::fd::try_iter_open_fds().filter(|(number, _)| listed(*number)).collect();
     let shell: Shell = serde_json::from_value(state["shell"].take()).ok()?;
     let program = serde_json::from_value(state["program"].take()).ok()?;
     Some(script::in_runtime("bash", async move {
         let mut shell = shell;
+        restore_computed_variables(&mut shell).await;
         script::equip(&mut shell);
-        let mut params = shell.default_exec_params();
         for (number, file) in inherited {
-            params.set_fd(number, file);
+            shell.open_files_mut().set_fd(number, file);
         }
+        let mut params = shell.default_exec_params();
+        params.suppress_errexit = state["suppress_errexit"] == true;
         let work = async |shell: &mut Shell| {
             let result = shell.run_program(program, &params).await;
             signals::deliver(shell).await;
@@ -191,4 +201,16 @@ pub(super) fn resume(words: &[String]) -> Option<ExitCode> {
         };
         script::to_the_end(&mut shell, work).await
     }))
+}
+
+/// `RANDOM`, `PIPESTATUS` and the like are functions, which a copy of the state does not carry.
+async fn restore_computed_variables(shell: &mut Shell) {
+    let is_computed = |variable: &ShellVariable| matches!(variable.value(), ShellValue::Dynamic { .. });
+    let new = Shell::builder().profile(ProfileLoadBehavior::Skip).rc(RcLoadBehavior::Skip).build().await;
+    let Ok(new) = new else { return };
+    for (name, variable) in new.env().iter() {
+        if name == "BASHPID" || is_computed(variable) && shell.env_var(name).is_some_and(is_computed) {
+            let _ = shell.set_env_global(name, variable.clone());
+        }
+    }
 }

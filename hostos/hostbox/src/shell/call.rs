@@ -112,6 +112,8 @@ impl Call {
                 }
             }
         }
+        // A lone dash ends the options too.
+        rest.next_if(|word| *word == "-");
         if command {
             let text = rest.next().ok_or_else(|| UsageError::Incomplete("-c".to_owned()))?;
             call.work = Work::Command(text.clone());
@@ -151,7 +153,7 @@ mod tests {
 
     #[test]
     fn sessions_have_arguments_too() {
-        for line in ["bash", "-bash", "bash -l", "bash -i --norc", "bash -s a", "bash --rcfile f"] {
+        for line in ["bash", "-bash", "bash -l", "bash -i --norc", "bash -s a", "bash --rcfile f", "sh -"] {
             assert_eq!(read(line).map(|call| call.work), Ok(Work::Session), "{line}");
         }
         assert_eq!(read("bash -s a b").map(|call| call.args), Ok(vec!["a".to_owned(), "b".to_owned()]));

@@ -31,7 +31,7 @@ fn may_have_pattern(text: &str) -> bool {
         || ["@(", "!(", "+("].iter().any(|extended| text.contains(extended))
 }
 
-fn apply(text: &str, mut edits: Vec<Edit>) -> Option<String> {
+pub(super) fn apply(text: &str, mut edits: Vec<Edit>) -> Option<String> {
     edits.sort_by_key(|(range, _)| range.start);
     let (mut result, mut done) = (String::new(), 0);
     for (range, replacement) in &edits {
@@ -144,7 +144,10 @@ fn source<'a>(word: &'a str, piece: &WordPieceWithSource) -> &'a str {
     word.get(piece.start_index..piece.end_index).unwrap_or_default()
 }
 
-fn in_substitutions(pieces: &[WordPieceWithSource], change: &dyn Fn(&str) -> Option<String>) -> Vec<Edit> {
+pub(super) fn in_substitutions(
+    pieces: &[WordPieceWithSource],
+    change: &dyn Fn(&str) -> Option<String>,
+) -> Vec<Edit> {
     let edits = |piece: &WordPieceWithSource| match &piece.piece {
         WordPiece::DoubleQuotedSequence(inner) => in_substitutions(inner, change),
         WordPiece::CommandSubstitution(text) | WordPiece::BackquotedCommandSubstitution(text) => {

@@ -4,13 +4,16 @@
 //! `$!` and [`wait`] know processes, and `kill` is the program of that name. So are [`session`]s, at a
 //! terminal or from a pipe.
 //!
-//! It lacks `select`, and a file that is read in by `.` has no `$!`.
+//! Where the crate differs from bash, the text is changed before it runs ([`rewrite`]), or the command is wrapped
+//! ([`builtins`]). docs/host.md lists the differences that remain.
 
 mod background;
+mod builtins;
 mod call;
 mod editor;
 mod glob;
 mod glob_words;
+mod jobs;
 mod line;
 mod printf;
 mod read;
@@ -20,7 +23,9 @@ mod session;
 mod signals;
 mod source;
 mod splitting;
+mod tree;
 mod wait;
+mod words;
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;

@@ -17,12 +17,12 @@ use brush_core::{
 use tokio::runtime::Builder;
 
 use super::call::{Call, Work};
-use super::{background, glob, printf, read, rewrite, signals, source, wait};
+use super::{background, builtins, glob, jobs, printf, read, rewrite, signals, source, wait};
 
 /// The crate's own.
 static EVAL: OnceLock<CommandExecuteFunc<DefaultShellExtensions>> = OnceLock::new();
 
-/// UsageError, as bash says it.
+/// The exit code of a usage error, as in bash.
 pub(super) const MISUSED: u8 = 2;
 
 /// A command has so long to end after a signal came that asks the shell to end; a subshell, which is a task
@@ -116,9 +116,10 @@ pub(super) fn equip(shell: &mut Shell) {
     if let Some(kill) = shell.builtin_mut("kill") {
         kill.disabled = true;
     }
-    let own: [(&str, CommandExecuteFunc<DefaultShellExtensions>); 3] = [
+    let own: [(&str, CommandExecuteFunc<DefaultShellExtensions>); 4] = [
         (glob::COMMAND, glob::run),
-        (rewrite::START, background::start),
+        (background::START, background::start),
+        (background::SUBSHELL, background::subshell),
         (signals::DELIVER, signals::run_traps),
     ];
     let like = shell.builtins().get(":").cloned().expect("the crate has it");
@@ -135,6 +136,8 @@ pub(super) fn equip(shell: &mut Shell) {
     wait::replace(shell);
     read::replace(shell);
     printf::replace(shell);
+    jobs::replace(shell);
+    builtins::wrap(shell);
     // The crate's own standard input reads ahead: what follows a line would be lost for the next command. Its own
     // output is "inherited" by programs, wherever it stands: after `2>&1` that would be stderr again.
     let (stdin, stdout, stderr) = (std::io::stdin(), std::io::stdout(), std::io::stderr());
@@ -192,9 +195,10 @@ pub(super) async fn to_the_end(
 async fn perform(shell: &mut Shell, mut work: Work, args: Vec<String>) -> Result<ExecutionResult, Error> {
     // The crate runs scripts from their files; one that is to be rewritten is read here.
     if let Work::Script(path) = &work
-        && let Ok(text) = std::fs::read_to_string(path)
-        // A pipe cannot be read again.
-        && (!Path::new(path).is_file() || rewrite::is_needed(shell, &text))
+        && let Ok(bytes) = std::fs::read(path)
+        && let text = String::from_utf8_lossy(&bytes).into_owned()
+        // A pipe cannot be read again, and the crate refuses a comment in Latin-1.
+        && (!Path::new(path).is_file() || text.as_bytes() != bytes || rewrite::is_needed(shell, &text))
     {
         let _ = source::SCRIPT.set(path.clone());
         shell.current_shell_args_mut().clone_from(&args);

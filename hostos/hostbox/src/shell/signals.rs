@@ -17,7 +17,7 @@ use nix::sys::signal::{SigHandler, Signal, signal};
 use tokio::signal::unix::{SignalKind, signal as listen};
 use tokio::sync::Notify;
 
-use super::rewrite;
+use super::{rewrite, words};
 
 /// More than anyone sends before the first is taken.
 const WAITING: usize = 16;
@@ -111,7 +111,7 @@ fn trap_and_arm(
         && !handler.is_empty()
         && !names.is_empty()
     {
-        let mut handler = rewrite::in_word(handler);
+        let mut handler = words::with_last_process(handler);
         if names.iter().any(|name| name == "DEBUG") && handler != "-" {
             handler = format!("{DELIVER}; {handler}");
         }

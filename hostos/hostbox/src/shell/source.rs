@@ -12,7 +12,7 @@ use brush_core::{
 };
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
-use super::glob_words;
+use super::{glob_words, tree, words};
 
 /// The script, if it runs as a command text.
 pub(super) static SCRIPT: OnceLock<String> = OnceLock::new();
@@ -52,24 +52,35 @@ pub(super) fn replace(shell: &mut Shell) {
 }
 
 /// The text of a regular file. A pipe could not be read again.
-fn read(shell: &Shell, path: &str) -> Option<String> {
+fn read(shell: &Shell, path: &str) -> Option<Vec<u8>> {
     let path =
         Some(shell.working_dir().join(path)).filter(|path| !path.starts_with("/dev") && path.is_file())?;
-    std::fs::read_to_string(path).ok()
+    std::fs::read(path).ok()
 }
 
 fn dot(
     context: ExecutionContext<'_>,
     mut args: Vec<CommandArg>,
 ) -> BoxFuture<'_, Result<ExecutionResult, Error>> {
-    if let Some(copy) = args.get(1).and_then(|path| copy(context.shell, path.to_string())) {
+    let other =
+        |path: String| words::descriptor_path(&path).map(str::to_owned).or_else(|| copy(context.shell, path));
+    if let Some(copy) = args.get(1).map(ToString::to_string).and_then(other) {
         args[1] = CommandArg::String(copy);
     }
     DOT.get().expect("it was set before")(context, args)
 }
 
 fn copy(shell: &Shell, original: String) -> Option<String> {
-    let text = glob_words::replace(shell, &read(shell, &original)?)?;
+    let bytes = read(shell, &original)?;
+    let text = String::from_utf8_lossy(&bytes).into_owned();
+    let text = match tree::adapted(shell, &text) {
+        // Only our own `eval` takes a tree.
+        Some(_) => format!("eval {}", words::quoted(&text)),
+        None => glob_words::replace(shell, &text).unwrap_or(text),
+    };
+    if text.as_bytes() == bytes {
+        return None;
+    }
     let mut copies = COPIES.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(copy) = copies.iter().find(|copy| copy.original == original && copy.text == text) {
         return Some(copy.path());

@@ -9,13 +9,13 @@ use brush_core::extensions::DefaultShellExtensions;
 use brush_core::{CommandArg, Error, ExecutionContext, ExecutionResult, Shell};
 use tokio::task::JoinSet;
 
-use super::background::{self, Child};
+use super::jobs::{self, Job};
 use super::signals;
 
 /// There is no such child.
 const UNKNOWN: u8 = 127;
 
-/// The crate's own, which knows the tasks of texts without `$!`.
+/// The crate's own, which knows coprocesses and stopped programs.
 static TASKS: OnceLock<CommandExecuteFunc<DefaultShellExtensions>> = OnceLock::new();
 
 pub(super) fn replace(shell: &mut Shell) {
@@ -55,25 +55,25 @@ async fn wait(context: ExecutionContext<'_>, args: Vec<CommandArg>) -> Result<Ex
     let words: Vec<String> = args.iter().skip(1).map(ToString::to_string).collect();
     let next = words.first().is_some_and(|word| word == "-n");
     let names = if next { &words[1..] } else { &words[..] };
-    let children = background::children();
+    let children = jobs::own(context.shell);
     if names.iter().any(|name| name.starts_with('%') || name.starts_with('-')) {
         return tasks(context, args).await;
     }
     if names.is_empty() && !next {
-        for child in children {
+        for child in children.into_iter().filter(|child| !child.reported) {
             ended(child).await;
         }
         return tasks(context, args).await;
     }
     if next {
         let wanted =
-            |child: &Child| !child.reported && (names.is_empty() || names.contains(&child.pid.to_string()));
+            |child: &Job| !child.reported && (names.is_empty() || names.contains(&child.pid.to_string()));
         return Ok(ExecutionResult::new(first(children.into_iter().filter(wanted).collect()).await));
     }
     let mut code = 0;
     for name in names {
-        code = match children.iter().find(|child| child.pid.to_string() == *name) {
-            Some(child) => ended(child.clone()).await,
+        code = match name.parse().ok().and_then(jobs::find) {
+            Some(child) => ended(child).await,
             None => {
                 let _ = writeln!(context.stderr(), "sh: wait: pid {name} is not a child of this shell");
                 UNKNOWN
@@ -89,14 +89,14 @@ async fn tasks(context: ExecutionContext<'_>, args: Vec<CommandArg>) -> Result<E
 }
 
 /// How a child ended.
-async fn ended(mut child: Child) -> u8 {
+async fn ended(mut child: Job) -> u8 {
     let code = child.code.wait_for(Option::is_some).await.ok().and_then(|code| *code);
-    background::reported(child.pid);
+    jobs::mark_reported(child.pid);
     code.unwrap_or(UNKNOWN)
 }
 
 /// How the first of them ended that ends.
-async fn first(children: Vec<Child>) -> u8 {
+async fn first(children: Vec<Job>) -> u8 {
     if let Some(done) = children.iter().find(|child| child.code.borrow().is_some()) {
         return ended(done.clone()).await;
     }
