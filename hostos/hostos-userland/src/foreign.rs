@@ -130,6 +130,9 @@ fn finish(code: i32) -> ExitCode {
 
 fn sed(args: Vec<OsString>) -> ExitCode {
     prepare("sed");
+    if let Some(what) = crate::sed::unsupported(&args) {
+        return crate::failed("sed", &format!("{what} is not supported"));
+    }
     finish(::sed::sed::uumain(crate::sed::with_closed_blocks(args).into_iter()))
 }
 

@@ -4,13 +4,13 @@
 //! their names. There is no editor, no pager, no jq and no package manager.
 
 mod accounts;
-mod archive;
 mod awk;
 mod compare;
 mod disks;
 mod flock;
 mod foreign;
 mod getent;
+mod gzip;
 mod identity;
 mod modules;
 mod mounts;
@@ -24,6 +24,7 @@ mod su;
 mod sudo;
 mod system;
 mod systemd_run;
+mod tar;
 mod timedatectl;
 mod which;
 pub mod zone;
@@ -43,50 +44,70 @@ pub struct Program {
 /// Programs of uutils, sorted by name.
 pub const FOREIGN: &[Program] = foreign::PROGRAMS;
 
+/// A program of ours. It ends without a word when its reader has seen enough, as in `ss | head -1`.
+macro_rules! own {
+    ($name:literal, $run:path) => {
+        Program {
+            name: $name,
+            run: |args| {
+                uucore::panic::mute_sigpipe_panic();
+                $run(args)
+            },
+        }
+    };
+}
+
 /// Programs of our own, sorted by name.
 pub const OWN: &[Program] = &[
-    Program { name: "awk", run: awk::run },
-    Program { name: "blkid", run: disks::blkid },
-    Program { name: "cmp", run: compare::cmp },
-    Program { name: "diff", run: compare::diff },
-    Program { name: "dmesg", run: processes::dmesg },
-    Program { name: "flock", run: flock::run },
-    Program { name: "free", run: processes::free },
-    Program { name: "getent", run: getent::run },
-    Program { name: "gunzip", run: archive::gunzip },
-    Program { name: "gzip", run: archive::gzip },
-    Program { name: "hostnamectl", run: identity::hostnamectl },
-    Program { name: "killall", run: processes::killall },
-    Program { name: "logger", run: notices::logger },
-    Program { name: "lsblk", run: disks::lsblk },
-    Program { name: "lsmod", run: modules::lsmod },
-    Program { name: "modprobe", run: modules::modprobe },
-    Program { name: "mount", run: mounts::mount },
-    Program { name: "nologin", run: nologin::run },
-    Program { name: "nsenter", run: nsenter::run },
-    Program { name: "pgrep", run: processes::pgrep },
-    Program { name: "ping", run: network::ping },
-    Program { name: "pkill", run: processes::pkill },
-    Program { name: "ps", run: processes::ps },
-    Program { name: "runuser", run: su::run },
-    Program { name: "ss", run: network::ss },
-    Program { name: "su", run: su::run },
-    Program { name: "sudo", run: sudo::run },
-    Program { name: "systemd-cat", run: notices::cat },
-    Program { name: "systemd-notify", run: notices::notify },
-    Program { name: "systemd-run", run: systemd_run::run },
-    Program { name: "tar", run: archive::tar },
-    Program { name: "timedatectl", run: timedatectl::run },
-    Program { name: "top", run: processes::top },
-    Program { name: "umount", run: mounts::unmount },
-    Program { name: "which", run: which::run },
-    Program { name: "zcat", run: archive::zcat },
+    own!("awk", awk::run),
+    own!("blkid", disks::blkid),
+    own!("cmp", compare::cmp),
+    own!("diff", compare::diff),
+    own!("dmesg", processes::dmesg),
+    own!("flock", flock::run),
+    own!("free", processes::free),
+    own!("getent", getent::run),
+    own!("gunzip", gzip::gunzip),
+    own!("gzip", gzip::gzip),
+    own!("hostnamectl", identity::hostnamectl),
+    own!("killall", processes::killall),
+    own!("logger", notices::logger),
+    own!("lsblk", disks::lsblk),
+    own!("lsmod", modules::lsmod),
+    own!("modprobe", modules::modprobe),
+    own!("mount", mounts::mount),
+    own!("mountpoint", mounts::mountpoint),
+    own!("nologin", nologin::run),
+    own!("nsenter", nsenter::run),
+    own!("pgrep", processes::pgrep),
+    own!("pidof", processes::pidof),
+    own!("ping", network::ping),
+    own!("pkill", processes::pkill),
+    own!("ps", processes::ps),
+    own!("runuser", su::run),
+    own!("ss", network::ss),
+    own!("su", su::run),
+    own!("sudo", sudo::run),
+    own!("systemd-cat", notices::cat),
+    own!("systemd-notify", notices::notify),
+    own!("systemd-run", systemd_run::run),
+    own!("tar", tar::run),
+    own!("timedatectl", timedatectl::run),
+    own!("top", processes::top),
+    own!("umount", mounts::unmount),
+    own!("which", which::run),
+    own!("zcat", gzip::zcat),
 ];
 
 /// Says what went wrong, as `program: problem`.
 fn failed(program: &str, problem: &str) -> ExitCode {
     eprintln!("{program}: {problem}");
     ExitCode::FAILURE
+}
+
+/// An error with the file that it is about.
+fn named(path: &std::path::Path, error: &std::io::Error) -> std::io::Error {
+    std::io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
 /// Why a program does not run, in a shell's words and with its code.

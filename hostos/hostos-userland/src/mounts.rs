@@ -1,4 +1,4 @@
-//! `mount` and `umount`, without fstab: what is mounted, and one mount at a time.
+//! `mount`, `umount` and `mountpoint`, without fstab: what is mounted, and one mount at a time.
 
 use std::ffi::OsString;
 use std::fs;
@@ -21,6 +21,9 @@ struct Mount {
     /// Show a directory at another place too
     #[arg(long, short = 'B')]
     bind: bool,
+    /// The same with all that is mounted below it
+    #[arg(long, short = 'R')]
+    rbind: bool,
     /// Forbid writing
     #[arg(short = 'r')]
     read_only: bool,
@@ -45,21 +48,49 @@ struct Unmount {
     at: Vec<PathBuf>,
 }
 
+/// Say whether something is mounted at a path
+#[derive(Debug, Parser)]
+#[command(name = "mountpoint")]
+struct Mountpoint {
+    /// Only by the exit code
+    #[arg(short, long)]
+    quiet: bool,
+    path: PathBuf,
+}
+
+/// How mounts below a mount spread; the kernel takes these in a call of their own.
+const PROPAGATION: MsFlags = MsFlags::MS_PRIVATE.union(MsFlags::MS_SHARED).union(MsFlags::MS_SLAVE);
+/// The exit code of `mountpoint` for any other path.
+const NO_MOUNT: u8 = 32;
+
 pub(crate) fn mount(args: Vec<OsString>) -> ExitCode {
-    let call = match Mount::try_parse_from(args) {
+    let as_option = |word: OsString| match word.to_str().and_then(|word| word.strip_prefix("--make-")) {
+        Some(propagation) => format!("-o{propagation}").into(),
+        None => word,
+    };
+    let call = match Mount::try_parse_from(args.into_iter().map(as_option)) {
         Ok(call) => call,
         Err(usage) => return crate::misused(&usage),
     };
     let (mut flags, data) = options(&call.options);
     let (what, at) = match (&call.what, &call.at) {
         (None, None) => return show(),
-        (Some(what), Some(at)) => (what.clone(), at.clone()),
-        (Some(at), None) if flags.contains(MsFlags::MS_REMOUNT) => ("none".to_owned(), PathBuf::from(at)),
+        (Some(what), Some(at)) => {
+            let device = block_devices::is_device_name(what).then(|| block_devices::find(what)).flatten();
+            (device.map_or_else(|| what.clone(), |path| path.display().to_string()), at.clone())
+        }
+        (Some(at), None) if flags.intersects(MsFlags::MS_REMOUNT | PROPAGATION) => {
+            ("none".to_owned(), PathBuf::from(at))
+        }
         _ => return crate::failed("mount", "name what to mount and where; there is no fstab here"),
     };
     flags.set(MsFlags::MS_BIND, call.bind || flags.contains(MsFlags::MS_BIND));
     flags.set(MsFlags::MS_RDONLY, call.read_only || flags.contains(MsFlags::MS_RDONLY));
-    let plain = flags.intersects(MsFlags::MS_BIND | MsFlags::MS_REMOUNT | MsFlags::MS_MOVE);
+    if call.rbind {
+        flags |= MsFlags::MS_BIND | MsFlags::MS_REC;
+    }
+    let plain =
+        call.at.is_none() || flags.intersects(MsFlags::MS_BIND | MsFlags::MS_REMOUNT | MsFlags::MS_MOVE);
     let kinds = match call.kind {
         Some(kind) => vec![Some(kind)],
         None if plain => vec![None],
@@ -68,12 +99,46 @@ pub(crate) fn mount(args: Vec<OsString>) -> ExitCode {
     let mut problem = String::from("no filesystem that this kernel knows");
     for kind in kinds {
         let data = (!data.is_empty()).then_some(data.as_str());
-        match nix::mount::mount(Some(what.as_str()), &at, kind.as_deref(), flags, data) {
+        let apply = |flags| nix::mount::mount(Some(what.as_str()), &at, kind.as_deref(), flags, data);
+        match calls(flags, call.at.is_some()).into_iter().try_for_each(apply) {
             Ok(()) => return ExitCode::SUCCESS,
             Err(error) => problem = error.desc().to_lowercase(),
         }
     }
     crate::failed("mount", &format!("{what} on {}: {problem}", at.display()))
+}
+
+/// The flags of each system call. The first one of a bind mount ignores `ro` and the like.
+fn calls(flags: MsFlags, has_source: bool) -> Vec<MsFlags> {
+    let (own, restrictions) = (flags - PROPAGATION, flags - PROPAGATION - MsFlags::MS_BIND - MsFlags::MS_REC);
+    let is_remount = flags.contains(MsFlags::MS_REMOUNT);
+    let restricts = flags.contains(MsFlags::MS_BIND) && !is_remount && !restrictions.is_empty();
+    [
+        (has_source || is_remount).then_some(own),
+        restricts.then_some(restrictions | MsFlags::MS_BIND | MsFlags::MS_REMOUNT),
+        flags.intersects(PROPAGATION).then_some(flags & (PROPAGATION | MsFlags::MS_REC)),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
+}
+
+pub(crate) fn mountpoint(args: Vec<OsString>) -> ExitCode {
+    let call = match Mountpoint::try_parse_from(args) {
+        Ok(call) => call,
+        Err(usage) => return crate::misused(&usage),
+    };
+    let real = match call.path.canonicalize() {
+        Ok(real) => real.display().to_string().replace(' ', "\\040"),
+        Err(_) if call.quiet => return ExitCode::FAILURE,
+        Err(error) => return crate::failed("mountpoint", &crate::named(&call.path, &error).to_string()),
+    };
+    let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
+    let is_mounted = mounts.lines().any(|line| line.split(' ').nth(1) == Some(&real));
+    if !call.quiet {
+        println!("{} is {}a mountpoint", call.path.display(), if is_mounted { "" } else { "not " });
+    }
+    ExitCode::from(if is_mounted { 0 } else { NO_MOUNT })
 }
 
 pub(crate) fn unmount(args: Vec<OsString>) -> ExitCode {
@@ -110,7 +175,8 @@ fn options(given: &[String]) -> (MsFlags, String) {
     let mut rest = Vec::new();
     for option in given.iter().flat_map(|text| text.split(',')) {
         match option {
-            "" | "rw" | "defaults" | "auto" | "noauto" => {}
+            "" | "rw" | "defaults" | "auto" | "noauto" | "nofail" | "_netdev" | "exec" | "suid" | "dev"
+            | "relatime" => {}
             "ro" => flags |= MsFlags::MS_RDONLY,
             "nosuid" => flags |= MsFlags::MS_NOSUID,
             "nodev" => flags |= MsFlags::MS_NODEV,
@@ -123,6 +189,10 @@ fn options(given: &[String]) -> (MsFlags, String) {
             "move" => flags |= MsFlags::MS_MOVE,
             "private" => flags |= MsFlags::MS_PRIVATE,
             "shared" => flags |= MsFlags::MS_SHARED,
+            "slave" => flags |= MsFlags::MS_SLAVE,
+            "rprivate" => flags |= MsFlags::MS_PRIVATE | MsFlags::MS_REC,
+            "rshared" => flags |= MsFlags::MS_SHARED | MsFlags::MS_REC,
+            "rslave" => flags |= MsFlags::MS_SLAVE | MsFlags::MS_REC,
             other => rest.push(other),
         }
     }
@@ -144,5 +214,14 @@ mod tests {
         let (flags, rest) = options(&["ro,noatime".into(), "size=1m,mode=700".into()]);
         assert_eq!(flags, MsFlags::MS_RDONLY | MsFlags::MS_NOATIME);
         assert_eq!(rest, "size=1m,mode=700");
+    }
+
+    #[test]
+    fn restrictions_of_a_bind_mount_and_propagation_have_calls_of_their_own() {
+        let of = |text: &str| options(&[text.into()]).0;
+        assert_eq!(calls(of("bind,ro"), true), [of("bind,ro"), of("remount,bind,ro")]);
+        assert_eq!(calls(of("bind,shared"), true), [of("bind"), of("shared")]);
+        assert_eq!(calls(of("rshared"), false), [of("rshared")]);
+        assert_eq!(calls(of("remount,ro"), false), [of("remount,ro")]);
     }
 }

@@ -2,6 +2,20 @@
 
 use std::ffi::OsString;
 
+/// What the crate accepts and then ignores.
+pub(crate) fn unsupported(args: &[OsString]) -> Option<&'static str> {
+    args.iter().skip(1).filter_map(|arg| arg.to_str()).find_map(|word| {
+        let flags = word.strip_prefix('-').filter(|letters| letters.chars().all(|c| "nrEsuzi".contains(c)));
+        if word == "--null-data" || flags.is_some_and(|letters| letters.contains('z')) {
+            return Some("-z");
+        }
+        let word = word.replace(r"\\", "");
+        let converts =
+            |letter| ["&", "\\"].iter().any(|matched| word.contains(&format!("\\{letter}{matched}")));
+        ['U', 'L', 'u', 'l'].into_iter().any(converts).then_some("changing case in a replacement")
+    })
+}
+
 /// The arguments with such a `;` in each script among them.
 pub(crate) fn with_closed_blocks(args: Vec<OsString>) -> Vec<OsString> {
     let mut fresh = Vec::with_capacity(args.len());
@@ -117,6 +131,13 @@ mod tests {
         ] {
             assert_eq!(closed(script), wanted);
         }
+    }
+
+    #[test]
+    fn what_would_be_ignored_is_refused() {
+        let is_refused = |word: &str| unsupported(&["sed".into(), word.into()]).is_some();
+        assert!(["-z", "-Ez", r"s/.*/\U&/", r"s/(.)/\l\1/"].map(is_refused).iter().all(|it| *it));
+        assert!(!["-i.zip", "s/z/y/", r"s/x/C:\\U\\/"].map(is_refused).contains(&true));
     }
 
     #[test]

@@ -81,11 +81,12 @@ fn parse(words: &[String]) -> Result<Call, String> {
     while let Some(word) = words.next_if(|word| word.starts_with('-')) {
         match word.as_str() {
             "--" => break,
-            "-n" | "-H" | "-S" | "-k" | "-K" | "-v" | "-b" | "--non-interactive" | "--set-home" => {}
+            "-n" | "-H" | "-S" | "-k" | "-K" | "-v" | "--non-interactive" | "--set-home" => {}
             "-E" | "--preserve-env" => call.keep_environment = true,
             "-i" | "-s" | "--login" | "--shell" => shell = true,
-            "-u" | "--user" => call.user = words.next().cloned(),
-            "-g" | "-p" => drop(words.next()),
+            "-iu" | "-su" => (shell, call.user) = (true, words.next().cloned()),
+            "-u" | "-Hu" | "-nu" | "--user" => call.user = words.next().cloned(),
+            "-p" => drop(words.next()),
             other => match other.strip_prefix("-u").or_else(|| other.strip_prefix("--user=")) {
                 Some(user) => call.user = Some(user.to_owned()),
                 None => return Err(format!("sudo: there is no option `{other}`\n{USAGE}")),
@@ -100,10 +101,22 @@ fn parse(words: &[String]) -> Result<Call, String> {
         let login = ["bash", "-l"].map(ToOwned::to_owned);
         call.command = match call.command.as_slice() {
             [] => login.to_vec(),
-            command => [login.to_vec(), vec!["-c".to_owned(), command.join(" ")]].concat(),
+            command => [login.to_vec(), vec!["-c".to_owned(), shell_line(command)]].concat(),
         };
     }
     Ok(call)
+}
+
+/// The words stay words; only variables are left to the shell, as by the original.
+fn shell_line(words: &[String]) -> String {
+    let escape = |c: char| match c {
+        '\n' => "'\n'".to_owned(),
+        _ if c.is_alphanumeric() || "_-$".contains(c) => c.to_string(),
+        _ => format!("\\{c}"),
+    };
+    let word =
+        |word: &String| if word.is_empty() { "''".to_owned() } else { word.chars().map(escape).collect() };
+    words.iter().map(word).collect::<Vec<_>>().join(" ")
 }
 
 fn is_name(key: &str) -> bool {
@@ -128,7 +141,11 @@ mod tests {
         assert_eq!(parsed.command, ["rm", "-rf", "B=2"]);
         assert_eq!(call(&["-i"]).command, ["bash", "-l"]);
         assert_eq!(call(&["-i", "a", "b"]).command, ["bash", "-l", "-c", "a b"]);
-        assert!(parse(&["--nonsense".to_owned()]).is_err());
+        let parsed = call(&["-iu", "core", "sh", "-c", "a; b", ""]);
+        assert_eq!((parsed.user.as_deref(), parsed.command[3].as_str()), (Some("core"), r"sh -c a\;\ b ''"));
+        for unsupported in ["--nonsense", "-b", "-g"] {
+            assert!(parse(&[unsupported.to_owned()]).is_err(), "{unsupported}");
+        }
     }
 
     #[test]

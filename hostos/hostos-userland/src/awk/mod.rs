@@ -158,6 +158,9 @@ fn execute(call: &Call) -> Result<i32, String> {
     let code =
         interpreter.run(inputs, &mut out).and_then(|code| program.end(&mut interpreter, code, &mut out));
     let flushed = out.flush();
+    // Commands behind `print |` see the end of their input, and finish before we do.
+    drop(interpreter);
+    while nix::sys::wait::wait().is_ok() {}
     match code {
         Ok(code) => Ok(code),
         // The reader has seen enough.

@@ -3,6 +3,7 @@
 //! - A pattern that begins with a regular expression may go on, as in `/a/ && /b/`: it gets brackets.
 //! - `next` and `exit` only take note; they end their action when a `return` follows.
 //! - END is run from here, so that it also follows an `exit`; an `exit` in END notes its code in a variable.
+//! - `> "/dev/stderr"` appends: it may be a log that others write to.
 //! - A program of BEGIN alone reads nothing.
 
 use std::io::Write;
@@ -26,7 +27,7 @@ pub(super) struct Whole {
 impl Whole {
     pub(super) fn read(text: &str) -> Result<Self, String> {
         let tokens = Lexer::new(text).tokenize().map_err(|error| error.to_string())?;
-        let tokens = spelled_out(whole_patterns(tokens));
+        let tokens = spelled_out(whole_patterns(appending(tokens)));
         let mut rules = Parser::new(tokens).parse().map_err(|error| error.to_string())?;
         let (ends, others): (Vec<_>, Vec<_>) =
             rules.rules.drain(..).partition(|rule| matches!(rule.pattern, Some(Pattern::End)));
@@ -79,6 +80,16 @@ pub(super) fn assignment(name: &str, value: &str) -> Option<Block> {
         TokenKind::Eof,
     ];
     Parser::new(tokens.map(token).to_vec()).parse().ok()?.rules.pop()?.action
+}
+
+fn appending(mut tokens: Vec<Token>) -> Vec<Token> {
+    for at in 1..tokens.len() {
+        let is_stream = matches!(&tokens[at].kind, TokenKind::String(path) if path == "/dev/stderr" || path == "/dev/stdout");
+        if is_stream && tokens[at - 1].kind == TokenKind::Greater {
+            tokens[at - 1].kind = TokenKind::Append;
+        }
+    }
+    tokens
 }
 
 /// The parser takes a pattern that begins with a regular expression to end with it; in brackets it reads on.

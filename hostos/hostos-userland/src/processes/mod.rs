@@ -1,4 +1,4 @@
-//! What runs (`ps`, `top`, `pgrep`, `pkill`, `killall`), what memory is left (`free`), what the kernel said
+//! What runs (`ps`, `top`, `pgrep`, `pkill`, `killall`, `pidof`), what memory is left (`free`), what the kernel said
 //! (`dmesg`).
 
 mod ps;
@@ -11,18 +11,31 @@ use std::fs;
 use std::io::Write;
 use std::process::ExitCode;
 
+use clap::Parser;
+
 pub(crate) use ps::run as ps;
-pub(crate) use signal::{killall, pgrep, pkill};
+pub(crate) use signal::{killall, pgrep, pidof, pkill};
 pub(crate) use top::run as top;
 
-/// `free`: in KiB, or with `-m` in MiB.
+/// Show how much memory is used, in KiB
+#[derive(Debug, Parser)]
+#[command(name = "free", disable_help_flag = true)]
+struct Free {
+    /// The unit: b, k, m or g, or h for one that suits each number
+    #[arg(value_parser = ["-b", "-k", "-m", "-g", "-h"], allow_hyphen_values = true, default_value = "-k")]
+    unit: String,
+}
+
 pub(crate) fn free(args: Vec<OsString>) -> ExitCode {
-    let unit = if args.iter().any(|arg| arg == "-m") { 1024 } else { 1 };
+    let call = match Free::try_parse_from(args) {
+        Ok(call) => call,
+        Err(usage) => return crate::misused(&usage),
+    };
     let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let value = |name: &str| {
         let line = text.lines().find(|line| line.split(':').next() == Some(name));
         let number = line.and_then(|line| line.split_whitespace().nth(1)?.parse::<u64>().ok());
-        number.unwrap_or(0) / unit
+        number.unwrap_or(0)
     };
     let (total, free, available) = (value("MemTotal"), value("MemFree"), value("MemAvailable"));
     let (shared, cache) = (value("Shmem"), value("Buffers") + value("Cached") + value("SReclaimable"));
@@ -31,17 +44,55 @@ pub(crate) fn free(args: Vec<OsString>) -> ExitCode {
         "{:15}{:>11} {:>11} {:>11} {:>11} {:>11} {:>11}",
         "", "total", "used", "free", "shared", "buff/cache", "available"
     );
-    let used = total.saturating_sub(available);
-    println!("{:15}{total:>11} {used:>11} {free:>11} {shared:>11} {cache:>11} {available:>11}", "Mem:");
-    println!("{:15}{swap:>11} {:>11} {swap_free:>11}", "Swap:", swap - swap_free);
+    let row = |numbers: &[u64]| {
+        numbers.iter().map(|kib| format!("{:>11}", amount(*kib, &call.unit))).collect::<Vec<_>>().join(" ")
+    };
+    println!(
+        "{:15}{}",
+        "Mem:",
+        row(&[total, total.saturating_sub(available), free, shared, cache, available])
+    );
+    println!("{:15}{}", "Swap:", row(&[swap, swap - swap_free, swap_free]));
     ExitCode::SUCCESS
 }
 
-/// `dmesg`: the kernel's log as it is now.
-pub(crate) fn dmesg(_args: Vec<OsString>) -> ExitCode {
+fn amount(kib: u64, unit: &str) -> String {
+    match (unit, kib) {
+        ("-b", _) => (kib << 10).to_string(),
+        ("-m", _) => (kib >> 10).to_string(),
+        ("-g", _) => (kib >> 20).to_string(),
+        ("-h", 0) => "0B".to_owned(),
+        ("-h", ..1024) => format!("{kib}Ki"),
+        ("-h", ..1_048_576) => format!("{}Mi", kib >> 10),
+        ("-h", _) => format!("{:.1}Gi", kib as f64 / 1_048_576.0),
+        _ => kib.to_string(),
+    }
+}
+
+/// Show the kernel's log
+#[derive(Debug, Parser)]
+#[command(name = "dmesg")]
+struct Dmesg {
+    /// Wait for further messages
+    #[arg(short = 'w', long)]
+    follow: bool,
+    /// Show the time of day instead of seconds since the boot
+    #[arg(short = 'T', long)]
+    ctime: bool,
+}
+
+pub(crate) fn dmesg(args: Vec<OsString>) -> ExitCode {
     use std::io::Read;
     use std::os::unix::fs::OpenOptionsExt;
-    let opened = fs::OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open("/dev/kmsg");
+    let call = match Dmesg::try_parse_from(args) {
+        Ok(call) => call,
+        Err(usage) => return crate::misused(&usage),
+    };
+    let boot = call.ctime.then(table::boot_time);
+    let opened = fs::OpenOptions::new()
+        .read(true)
+        .custom_flags(if call.follow { 0 } else { libc::O_NONBLOCK })
+        .open("/dev/kmsg");
     let mut log = match opened {
         Ok(log) => log,
         Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
@@ -55,7 +106,7 @@ pub(crate) fn dmesg(_args: Vec<OsString>) -> ExitCode {
         match log.read(&mut record) {
             Ok(0) => return ExitCode::SUCCESS,
             Ok(count) => {
-                if let Some(line) = line(&String::from_utf8_lossy(&record[..count]))
+                if let Some(line) = line(&String::from_utf8_lossy(&record[..count]), boot)
                     && writeln!(out, "{line}").is_err()
                 {
                     return ExitCode::SUCCESS;
@@ -69,10 +120,13 @@ pub(crate) fn dmesg(_args: Vec<OsString>) -> ExitCode {
 }
 
 /// `6,339,5140900,-;text` is a record of 5.140900 s after the kernel's start.
-fn line(record: &str) -> Option<String> {
+fn line(record: &str, boot: Option<u64>) -> Option<String> {
     let (head, text) = record.split_once(';')?;
     let micros: u64 = head.split(',').nth(2)?.parse().ok()?;
     let text = text.lines().next()?;
+    if let Some(boot) = boot {
+        return Some(format!("[{}] {text}", table::local_time(boot + micros / 1_000_000, "%a %b %e %T %Y")));
+    }
     Some(format!("[{:5}.{:06}] {text}", micros / 1_000_000, micros % 1_000_000))
 }
 
@@ -82,6 +136,13 @@ mod tests {
 
     #[test]
     fn a_record_of_the_kernel_becomes_a_line() {
-        assert_eq!(line("6,339,5140900,-;NET: up\n SUBSYSTEM=x\n").unwrap(), "[    5.140900] NET: up");
+        assert_eq!(line("6,339,5140900,-;NET: up\n SUBSYSTEM=x\n", None).unwrap(), "[    5.140900] NET: up");
+    }
+
+    #[test]
+    fn memory_is_shown_in_the_requested_unit() {
+        let shown = |unit: &str| amount(3 << 19, &Free::try_parse_from(["free", unit]).unwrap().unit);
+        assert_eq!(["-b", "-m", "-g", "-h"].map(shown), ["1610612736", "1536", "1", "1.5Gi"]);
+        assert!(Free::try_parse_from(["free", "-x"]).is_err());
     }
 }

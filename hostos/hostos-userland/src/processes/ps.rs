@@ -40,6 +40,9 @@ struct Call {
     /// Processes of these users
     #[arg(short = 'u', short_alias = 'U', long = "user", value_name = "USERS")]
     users: Vec<String>,
+    /// Order by this column; from the largest, with `-` in front
+    #[arg(long, value_name = "COLUMN", allow_hyphen_values = true)]
+    sort: Option<String>,
     /// No line of headings
     #[arg(long, visible_alias = "no-heading")]
     no_headers: bool,
@@ -47,8 +50,9 @@ struct Call {
 
 /// What `ps`, `ps -f` and `ps aux` show.
 const SHORT: &[&str] = &["pid", "tty", "time", "comm=CMD"];
-const FULL: &[&str] = &["user=UID", "pid", "ppid", "etime", "tty", "time", "args=CMD"];
-const AUX: &[&str] = &["user", "pid", "vsz", "rss", "tty", "stat", "etime", "time", "args=COMMAND"];
+const FULL: &[&str] = &["user=UID", "pid", "ppid", "c", "start_time=STIME", "tty", "time", "args=CMD"];
+const AUX: &[&str] =
+    &["user", "pid", "%cpu", "%mem", "vsz", "rss", "tty", "stat", "start_time", "time", "args=COMMAND"];
 
 pub(crate) fn run(mut args: Vec<OsString>) -> ExitCode {
     let bsd = bsd_letters(&mut args);
@@ -64,17 +68,49 @@ pub(crate) fn run(mut args: Vec<OsString>) -> ExitCode {
             return crate::failed("ps", &problem);
         }
     };
-    let shown: Vec<_> = table::all().into_iter().filter(|it| chosen(&call, bsd.as_deref(), it)).collect();
+    let mut shown: Vec<_> = table::all().into_iter().filter(|it| chosen(&call, bsd.as_deref(), it)).collect();
+    if let Some(key) = &call.sort
+        && sort(&mut shown, key).is_none()
+    {
+        return crate::failed("ps", &format!("cannot sort by `{key}`"));
+    }
     let found = !shown.is_empty();
     print(&columns, &shown, call.no_headers);
     ExitCode::from(u8::from(!found))
 }
 
+fn sort(processes: &mut [Process], key: &str) -> Option<()> {
+    let column = column(key.trim_start_matches(['-', '+']))?;
+    processes.sort_by_cached_key(|process| {
+        let text = (column.show)(process);
+        // Numbers of one column have the same form, so the longer is the larger.
+        (if column.right { text.len() } else { 0 }, text)
+    });
+    if key.starts_with('-') {
+        processes.reverse();
+    }
+    Some(())
+}
+
+fn column(name: &str) -> Option<&'static Column> {
+    let name = match name {
+        "pcpu" => "%cpu",
+        "pmem" => "%mem",
+        name => name,
+    };
+    COLUMNS.iter().find(|column| column.name == name)
+}
+
 /// Takes a first word without a dash, as in `ps aux`, from the arguments.
 fn bsd_letters(args: &mut Vec<OsString>) -> Option<String> {
     let word = args.get(1)?.to_str()?;
-    let letters = !word.is_empty() && word.chars().all(|c| "axuefwl".contains(c));
-    letters.then(|| args.remove(1).to_string_lossy().into_owned())
+    let letters = !word.is_empty() && word.chars().all(|c| "axuefwlo".contains(c));
+    // What people type for `ps aux`.
+    let letters = (letters || word == "-aux").then(|| args.remove(1).to_string_lossy().into_owned())?;
+    if letters.ends_with('o') {
+        args.insert(1, "-o".into());
+    }
+    Some(letters)
 }
 
 fn chosen(call: &Call, bsd: Option<&str>, process: &Process) -> bool {
@@ -113,6 +149,24 @@ struct Column {
 }
 
 const COLUMNS: &[Column] = &[
+    Column {
+        name: "%cpu",
+        heading: "%CPU",
+        right: true,
+        show: |it| percent(it.ticks, age(it).max(1) * ticks_a_second()),
+    },
+    Column {
+        name: "%mem",
+        heading: "%MEM",
+        right: true,
+        show: |it| percent(it.resident, table::figure("/proc/meminfo", "MemTotal:")),
+    },
+    Column {
+        name: "c",
+        heading: "C",
+        right: true,
+        show: |it| (it.ticks / age(it).max(1)).min(99).to_string(),
+    },
     Column { name: "args", heading: "COMMAND", right: false, show: Process::command },
     Column { name: "cmd", heading: "CMD", right: false, show: Process::command },
     Column { name: "comm", heading: "COMMAND", right: false, show: |it| it.name.clone() },
@@ -129,6 +183,7 @@ const COLUMNS: &[Column] = &[
     Column { name: "rss", heading: "RSS", right: true, show: |it| it.resident.to_string() },
     Column { name: "sid", heading: "SID", right: true, show: |it| it.session.to_string() },
     Column { name: "s", heading: "S", right: false, show: |it| it.state.to_string() },
+    Column { name: "start_time", heading: "START", right: false, show: start_time },
     Column { name: "stat", heading: "STAT", right: false, show: stat },
     Column { name: "state", heading: "S", right: false, show: |it| it.state.to_string() },
     Column { name: "time", heading: "TIME", right: true, show: |it| clock(it.ticks / ticks_a_second()) },
@@ -167,7 +222,7 @@ fn columns(call: &Call, bsd: Option<&str>) -> Result<Vec<(&'static Column, Strin
         .iter()
         .map(|word| {
             let (name, heading) = word.split_once('=').map_or((word.as_str(), None), |(n, h)| (n, Some(h)));
-            let column = COLUMNS.iter().find(|column| column.name == name).ok_or(name)?;
+            let column = column(name).ok_or(name)?;
             Ok((column, heading.unwrap_or(column.heading).to_owned()))
         })
         .collect::<Result<_, &str>>()
@@ -237,6 +292,16 @@ fn age(process: &Process) -> u64 {
     seconds.saturating_sub(process.started / ticks_a_second())
 }
 
+fn start_time(process: &Process) -> String {
+    let format = if age(process) < 86_400 { "%H:%M" } else { "%b%d" };
+    table::local_time(table::boot_time() + process.started / ticks_a_second(), format)
+}
+
+fn percent(part: u64, whole: u64) -> String {
+    let tenths = part * 1000 / whole.max(1);
+    format!("{}.{}", tenths / 10, tenths % 10)
+}
+
 fn span(seconds: u64) -> String {
     let (minutes, hours, days) = (seconds / 60 % 60, seconds / 3600 % 24, seconds / 86_400);
     match (days, hours) {
@@ -281,6 +346,25 @@ mod tests {
             let (call, bsd) = call(words);
             assert!(columns(&call, bsd.as_deref()).is_ok(), "{words:?}");
         }
+    }
+
+    #[test]
+    fn columns_stand_where_scripts_count_them() {
+        for (words, expected) in [
+            (&["ps", "aux"][..], "USER PID %CPU %MEM VSZ RSS TTY STAT START TIME COMMAND"),
+            (&["ps", "-ef"], "UID PID PPID C STIME TTY TIME CMD"),
+            (&["ps", "axo", "pid,pmem"], "PID %MEM"),
+        ] {
+            let (call, bsd) = call(words);
+            let columns = columns(&call, bsd.as_deref()).expect("known columns");
+            assert_eq!(
+                columns.into_iter().map(|(_, heading)| heading).collect::<Vec<_>>().join(" "),
+                expected
+            );
+        }
+        let mut processes = [9, 100, 20].map(|resident| Process { resident, ..Process::default() });
+        sort(&mut processes, "-rss").expect("a column");
+        assert_eq!(processes.map(|process| process.resident), [100, 20, 9]);
     }
 
     #[test]

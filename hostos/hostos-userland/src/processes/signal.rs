@@ -1,4 +1,4 @@
-//! `pgrep`, `pkill` and `killall`: processes found by name, shown or signalled.
+//! `pgrep`, `pkill`, `killall` and `pidof`: processes found by name, shown or signalled.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -109,14 +109,15 @@ pub(crate) fn pkill(args: Vec<OsString>) -> ExitCode {
 /// `killall NAME...`: every process of just that name.
 pub(crate) fn killall(args: Vec<OsString>) -> ExitCode {
     let mut signal = Some(Signal::SIGTERM);
-    let mut quiet = false;
+    let (mut quiet, mut waits, mut signalled) = (false, false, Vec::new());
     let mut names = Vec::new();
     let mut words = args.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned());
     while let Some(word) = words.next() {
         match word.as_str() {
             "-q" | "--quiet" => quiet = true,
             "-s" | "--signal" => signal = words.next().and_then(|name| parse_signal(&name)).unwrap_or(None),
-            "-w" | "--wait" | "-e" | "--exact" => {}
+            "-w" | "--wait" => waits = true,
+            "-e" | "--exact" => {}
             word if word.starts_with('-') && word.len() > 1 => match parse_signal(&word[1..]) {
                 Some(given) => signal = given,
                 None => {
@@ -135,18 +136,53 @@ pub(crate) fn killall(args: Vec<OsString>) -> ExitCode {
     let all = table::all();
     let mut code = ExitCode::SUCCESS;
     for name in names {
-        let mut sent = 0;
-        for process in all.iter().filter(|process| process.pid != own && is_called(process, &name)) {
-            sent += usize::from(kill(Pid::from_raw(process.pid), signal).is_ok());
-        }
-        if sent == 0 {
+        let before = signalled.len();
+        let pids =
+            all.iter().filter(|process| process.pid != own && is_called(process, &name)).map(|it| it.pid);
+        signalled.extend(pids.filter(|pid| kill(Pid::from_raw(*pid), signal).is_ok()));
+        if signalled.len() == before {
             code = ExitCode::FAILURE;
             if !quiet {
                 eprintln!("{name}: no process found");
             }
         }
     }
+    while waits && signalled.iter().filter_map(|pid| table::read(*pid)).any(|process| process.state != 'Z') {
+        std::thread::sleep(std::time::Duration::from_millis(100));
+    }
     code
+}
+
+/// Print the numbers of the processes that have these names, newest first
+#[derive(Debug, Parser)]
+#[command(name = "pidof")]
+struct Pidof {
+    /// Only one
+    #[arg(short = 's')]
+    single: bool,
+    /// Only the exit code
+    #[arg(short = 'q')]
+    quiet: bool,
+    /// Scripts too, which is always so
+    #[arg(short = 'x')]
+    scripts: bool,
+    names: Vec<String>,
+}
+
+pub(crate) fn pidof(args: Vec<OsString>) -> ExitCode {
+    let call = match Pidof::try_parse_from(args) {
+        Ok(call) => call,
+        Err(usage) => return crate::misused(&usage),
+    };
+    let is_named = |process: &Process| {
+        call.names.iter().any(|name| is_called(process, name) || process.arguments.first() == Some(name))
+    };
+    let found = table::all().into_iter().rev().filter(is_named).map(|process| process.pid.to_string());
+    let found: Vec<_> = found.take(if call.single { 1 } else { usize::MAX }).collect();
+    if !found.is_empty() && !call.quiet {
+        println!("{}", found.join(" "));
+    }
+    ExitCode::from(if found.is_empty() { NOTHING } else { 0 })
 }
 
 /// The kernel keeps only 15 bytes of a name; the first argument may know the rest.

@@ -96,6 +96,24 @@ pub(super) fn name_of(file: &str, id: u32) -> String {
     passwd_file::name(&text, id).map_or_else(|| id.to_string(), str::to_owned)
 }
 
+/// The first number behind a name in a file of /proc, or 0.
+pub(super) fn figure(file: &str, name: &str) -> u64 {
+    let text = fs::read_to_string(file).unwrap_or_default();
+    text.lines()
+        .find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse().ok())
+        .unwrap_or(0)
+}
+
+/// When the kernel started, in seconds since 1970.
+pub(super) fn boot_time() -> u64 {
+    figure("/proc/stat", "btime")
+}
+
+pub(super) fn local_time(seconds: u64, format: &str) -> String {
+    let moment = jiff::Timestamp::from_second(seconds.cast_signed()).unwrap_or_default();
+    moment.to_zoned(crate::zone::of(std::env::var("TZ").ok().as_deref())).strftime(format).to_string()
+}
+
 /// The number of a user, by name or number.
 pub(super) fn uid_of(user: &str) -> Option<u32> {
     let text = fs::read_to_string("/etc/passwd").unwrap_or_default();

@@ -40,6 +40,7 @@ const CALLS: &[(&str, &[&str])] = &[
     ("awk", &["BEGIN{s=\"x\"; print s 1+2 \"y\", 1e3, 0.1+0.2, 2^10, 7%3, -3%2}"]),
     ("awk", &["$1 ~ /^10\\./ {print $2 > \"/dev/stdout\"}"]),
     ("awk", &["BEGIN{exit 5}"]),
+    ("awk", &["{print $1 | \"sort -r\"}"]),
     ("awk", &["function f(n){return n<2?1:n*f(n-1)} BEGIN{print f(10)}"]),
     ("sed", &["-n", "/busybox/p"]),
     ("sed", &["s/\\([a-z]*\\)=\\(.*\\)/\\2=\\1/"]),

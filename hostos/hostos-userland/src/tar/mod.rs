@@ -1,16 +1,22 @@
-//! `tar`, `gzip`, `gunzip` and `zcat`, as far as units fetch and unpack things with them.
+//! `tar`, as far as units fetch things with it and people back up directories. Only gzip compresses.
+
+mod pack;
 
 use std::ffi::OsString;
 use std::fs::{self, File};
-use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::io::{self, BufReader, Read, Write};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Parser;
-use flate2::Compression;
 use flate2::read::MultiGzDecoder;
-use flate2::write::GzEncoder;
-use tar::{Archive, Builder};
+use nix::sys::stat::{Mode, SFlag, makedev, mknod};
+use tar::{Archive, Entry, EntryType};
+use unit_file::glob;
+
+use crate::named;
+use pack::pack;
 
 /// Pack and unpack archives
 #[derive(Debug, Parser)]
@@ -38,27 +44,32 @@ struct Tar {
     #[arg(short = 'v', long)]
     verbose: bool,
     /// Leave out so many directories of each name
-    #[arg(long, value_name = "NUMBER", default_value_t = 0)]
+    #[arg(long, alias = "strip", value_name = "NUMBER", default_value_t = 0)]
     strip_components: usize,
     /// Keep the permissions as they are
     #[arg(short = 'p', long, alias = "same-permissions")]
     preserve_permissions: bool,
     /// Do not give files to their old owners
-    #[arg(long)]
+    #[arg(short = 'o', long)]
     no_same_owner: bool,
+    /// Take owners by number, which is always so
+    #[arg(long, aliases = ["same-owner", "overwrite"])]
+    numeric_owner: bool,
+    /// Leave out what fits this pattern
+    #[arg(long, value_name = "PATTERN")]
+    exclude: Vec<String>,
+    /// Take the paths to unpack as patterns
+    #[arg(long)]
+    wildcards: bool,
+    /// Unpack to standard output
+    #[arg(short = 'O', long)]
+    to_stdout: bool,
     /// What to pack, or what of it to unpack
     paths: Vec<PathBuf>,
 }
 
-pub(crate) fn tar(mut args: Vec<OsString>) -> ExitCode {
-    // The old form: `tar xzf FILE`.
-    if let Some(word) = args.get(1).and_then(|word| word.to_str())
-        && !word.starts_with('-')
-        && word.chars().all(|c| "ctxzvfpC".contains(c))
-    {
-        args[1] = OsString::from(format!("-{word}"));
-    }
-    let call = match Tar::try_parse_from(args) {
+pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
+    let call = match Tar::try_parse_from(with_dashes(args)) {
         Ok(call) => call,
         Err(usage) => return crate::misused(&usage),
     };
@@ -70,6 +81,7 @@ pub(crate) fn tar(mut args: Vec<OsString>) -> ExitCode {
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::from(2),
         Err(error) => {
             eprintln!("tar: {error}");
             ExitCode::from(2)
@@ -77,8 +89,31 @@ pub(crate) fn tar(mut args: Vec<OsString>) -> ExitCode {
     }
 }
 
-fn named(path: &Path, error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+/// The old form, `tar xfz FILE`: the values follow in the order of their letters.
+fn with_dashes(mut args: Vec<OsString>) -> Vec<OsString> {
+    let first = args.get(1).and_then(|word| word.to_str()).filter(|word| !word.starts_with('-'));
+    let Some(letters) = first.map(str::to_owned) else { return args };
+    let mut rest = args.split_off(2).into_iter();
+    args.pop();
+    for letter in letters.chars() {
+        args.push(format!("-{letter}").into());
+        args.extend(matches!(letter, 'f' | 'C').then(|| rest.next()).flatten());
+    }
+    args.extend(rest);
+    args
+}
+
+impl Tar {
+    /// A pattern may match any run of whole components.
+    fn excludes(&self, path: &Path) -> bool {
+        let parts: Vec<_> = path.iter().collect();
+        let runs = (0..parts.len()).flat_map(|first| (first..parts.len()).map(move |last| first..=last));
+        let mut names = runs.map(|run| parts[run].iter().collect::<PathBuf>().to_string_lossy().into_owned());
+        !self.exclude.is_empty()
+            && names.any(|name| {
+                self.exclude.iter().any(|pattern| glob::matches(pattern.trim_end_matches('/'), &name))
+            })
+    }
 }
 
 fn is_standard(file: Option<&Path>) -> bool {
@@ -110,42 +145,91 @@ fn unpack(call: &Tar) -> io::Result<()> {
     archive.set_preserve_ownerships(root && !call.no_same_owner);
     archive.set_overwrite(true);
     let into = call.directory.clone().unwrap_or_else(|| PathBuf::from("."));
+    fs::metadata(&into).map_err(|error| named(&into, &error))?;
     let mut found = vec![false; call.paths.len()];
     for entry in archive.entries()? {
         let mut entry = entry?;
         let path = entry.path()?.into_owned();
-        if !wanted(call, &path, &mut found) {
+        if entry.header().entry_type().is_pax_global_extensions() || !wanted(call, &path, &mut found) {
             continue;
         }
-        let parts: PathBuf = path
-            .components()
-            .filter(|part| matches!(part, std::path::Component::Normal(_) | std::path::Component::ParentDir))
-            .skip(call.strip_components)
-            .collect();
+        let parts = stripped(&path, call.strip_components);
         if parts.as_os_str().is_empty() {
             continue;
         }
-        if call.verbose {
+        if call.verbose && !call.to_stdout {
             println!("{}", path.display());
         }
-        if call.strip_components == 0 {
-            if !entry.unpack_in(&into)? {
-                let message = format!("{}: it leads out of the directory", path.display());
-                return Err(io::Error::new(io::ErrorKind::InvalidData, message));
-            }
+        if call.to_stdout {
+            io::copy(&mut entry, &mut io::stdout())?;
             continue;
         }
         if parts.components().any(|part| part == std::path::Component::ParentDir) {
             let message = format!("{}: it leads out of the directory", path.display());
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
-        let target = into.join(parts);
-        if let Some(parent) = target.parent() {
-            fs::create_dir_all(parent).map_err(|error| named(parent, &error))?;
+        let target = into.join(&parts);
+        if call.strip_components == 0 {
+            entry.unpack_in(&into)?;
+        } else {
+            unpack_stripped(&mut entry, &into, &target, call.strip_components)
+                .map_err(|error| named(&target, &error))?;
         }
-        entry.unpack(&target).map_err(|error| named(&target, &error))?;
+        make_special(&entry, &target).map_err(|error| named(&target, &error))?;
     }
+    io::stdout().flush()?;
     missing(call, &found)
+}
+
+/// Nothing is written through a link that leads out of `into`.
+fn unpack_stripped(
+    entry: &mut Entry<'_, impl Read>,
+    into: &Path,
+    target: &Path,
+    strip: usize,
+) -> io::Result<()> {
+    let check_inside = |path: &Path| {
+        let existing = path.ancestors().skip(1).find(|parent| parent.exists()).unwrap_or(into);
+        let is_inside = existing.canonicalize()?.starts_with(into.canonicalize()?);
+        if is_inside { Ok(()) } else { Err(io::Error::other("it leads out of the directory")) }
+    };
+    check_inside(target)?;
+    fs::create_dir_all(target.parent().unwrap_or(into))?;
+    if !entry.header().entry_type().is_hard_link() {
+        return entry.unpack(target).map(drop);
+    }
+    let original = into.join(stripped(&entry.link_name()?.unwrap_or_default(), strip));
+    check_inside(&original)?;
+    let _ = fs::remove_file(target);
+    fs::hard_link(original, target)
+}
+
+/// A name without its first components, of which `.` is one.
+fn stripped(path: &Path, count: usize) -> PathBuf {
+    let parts = path.components().filter(|part| *part != std::path::Component::RootDir).skip(count);
+    parts.filter(|part| *part != std::path::Component::CurDir).collect()
+}
+
+/// The crate unpacks a pipe or a device as an empty file.
+fn make_special(entry: &Entry<'_, impl Read>, target: &Path) -> io::Result<()> {
+    let header = entry.header();
+    let kind = match header.entry_type() {
+        EntryType::Fifo => SFlag::S_IFIFO,
+        EntryType::Char => SFlag::S_IFCHR,
+        EntryType::Block => SFlag::S_IFBLK,
+        _ => return Ok(()),
+    };
+    let number = |part: io::Result<Option<u32>>| part.ok().flatten().unwrap_or(0).into();
+    let file = fs::metadata(target)?;
+    fs::remove_file(target)?;
+    mknod(
+        target,
+        kind,
+        Mode::empty(),
+        makedev(number(header.device_major()), number(header.device_minor())),
+    )?;
+    std::os::unix::fs::chown(target, Some(file.uid()), Some(file.gid()))?;
+    fs::set_permissions(target, file.permissions())
 }
 
 fn list(call: &Tar) -> io::Result<()> {
@@ -166,11 +250,14 @@ fn wanted(call: &Tar, path: &Path, found: &mut [bool]) -> bool {
     let plain = path.strip_prefix(".").unwrap_or(path);
     let mut any = call.paths.is_empty();
     for (requested, found) in call.paths.iter().zip(found) {
-        if plain.starts_with(requested.strip_prefix(".").unwrap_or(requested)) {
+        let fits = |part: &Path| glob::matches(&requested.to_string_lossy(), &part.to_string_lossy());
+        if plain.starts_with(requested.strip_prefix(".").unwrap_or(requested))
+            || call.wildcards && path.ancestors().any(fits)
+        {
             (*found, any) = (true, true);
         }
     }
-    any
+    any && !call.excludes(path)
 }
 
 fn missing(call: &Tar, found: &[bool]) -> io::Result<()> {
@@ -183,150 +270,18 @@ fn missing(call: &Tar, found: &[bool]) -> io::Result<()> {
     }
 }
 
-fn pack(call: &Tar) -> io::Result<()> {
-    if call.paths.is_empty() {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, "name what to pack"));
-    }
-    let out: Box<dyn Write> = match call.file.as_deref().filter(|file| !is_standard(Some(file))) {
-        Some(file) => Box::new(File::create(file).map_err(|error| named(file, &error))?),
-        None => Box::new(io::stdout()),
-    };
-    let zips = call.gzip
-        || call.file.as_deref().and_then(Path::extension).is_some_and(|kind| kind == "gz" || kind == "tgz");
-    let mut builder = if zips {
-        Builder::new(Box::new(GzEncoder::new(out, Compression::default())) as Box<dyn Write>)
-    } else {
-        Builder::new(Box::new(BufWriter::new(out)) as Box<dyn Write>)
-    };
-    builder.follow_symlinks(false);
-    for path in &call.paths {
-        let from = call.directory.as_ref().map_or_else(|| path.clone(), |directory| directory.join(path));
-        let name = path.strip_prefix("/").unwrap_or(path);
-        if call.verbose {
-            eprintln!("{}", name.display());
-        }
-        let packed = if fs::symlink_metadata(&from).map_err(|error| named(&from, &error))?.is_dir() {
-            builder.append_dir_all(if name.as_os_str().is_empty() { Path::new(".") } else { name }, &from)
-        } else {
-            builder.append_path_with_name(&from, name)
-        };
-        packed.map_err(|error| named(&from, &error))?;
-    }
-    builder.into_inner()?.flush()
-}
-
-/// Compress files with gzip
-#[derive(Debug, Parser)]
-#[command(name = "gzip")]
-struct Gzip {
-    /// Unpack instead
-    #[arg(short = 'd', long, visible_aliases = ["uncompress", "decompress"])]
-    unpack: bool,
-    /// Write to the standard output, keep the file
-    #[arg(short = 'c', long, visible_alias = "to-stdout")]
-    stdout: bool,
-    /// Keep the file
-    #[arg(short = 'k', long)]
-    keep: bool,
-    /// Write over what is there
-    #[arg(short = 'f', long)]
-    force: bool,
-    /// Fast
-    #[arg(short = '1', long)]
-    fast: bool,
-    /// Small
-    #[arg(short = '9', long)]
-    best: bool,
-    /// Files; none means standard input to standard output
-    files: Vec<PathBuf>,
-}
-
-pub(crate) fn gzip(args: Vec<OsString>) -> ExitCode {
-    zip(args, &[])
-}
-
-pub(crate) fn gunzip(args: Vec<OsString>) -> ExitCode {
-    zip(args, &["-d"])
-}
-
-pub(crate) fn zcat(args: Vec<OsString>) -> ExitCode {
-    zip(args, &["-d", "-c"])
-}
-
-fn zip(args: Vec<OsString>, flags: &[&str]) -> ExitCode {
-    let mut words = args.into_iter();
-    let name = words.next().into_iter();
-    let call = match Gzip::try_parse_from(name.chain(flags.iter().map(OsString::from)).chain(words)) {
-        Ok(call) => call,
-        Err(usage) => return crate::misused(&usage),
-    };
-    let done = if call.files.is_empty() {
-        copy(&call, io::stdin(), io::stdout())
-    } else {
-        call.files.iter().try_for_each(|file| one(&call, file).map_err(|error| named(file, &error)))
-    };
-    match done {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => crate::failed("gzip", &error.to_string()),
-    }
-}
-
-fn one(call: &Gzip, path: &Path) -> io::Result<()> {
-    if path == Path::new("-") {
-        return copy(call, io::stdin(), io::stdout());
-    }
-    let source = File::open(path)?;
-    if call.stdout {
-        return copy(call, source, io::stdout());
-    }
-    let target = if call.unpack {
-        match path.extension() {
-            Some(kind) if kind == "gz" => path.with_extension(""),
-            Some(kind) if kind == "tgz" => path.with_extension("tar"),
-            _ => return Err(io::Error::new(io::ErrorKind::InvalidInput, "unknown suffix -- ignored")),
-        }
-    } else {
-        let mut name = path.as_os_str().to_owned();
-        name.push(".gz");
-        PathBuf::from(name)
-    };
-    if target.exists() && !call.force {
-        return Err(io::Error::new(
-            io::ErrorKind::AlreadyExists,
-            "the result is there already; -f replaces it",
-        ));
-    }
-    let permissions = source.metadata()?.permissions();
-    let out = File::create(&target)?;
-    let copied = copy(call, source, &out).and_then(|()| out.set_permissions(permissions));
-    if let Err(error) = copied {
-        let _ = fs::remove_file(&target);
-        return Err(error);
-    }
-    if call.keep { Ok(()) } else { fs::remove_file(path) }
-}
-
-fn copy(call: &Gzip, source: impl Read, mut out: impl Write) -> io::Result<()> {
-    if call.unpack {
-        io::copy(&mut MultiGzDecoder::new(source), &mut out)?;
-        return out.flush();
-    }
-    let level = match (call.fast, call.best) {
-        (true, _) => Compression::fast(),
-        (_, true) => Compression::best(),
-        _ => Compression::default(),
-    };
-    let mut encoder = GzEncoder::new(out, level);
-    io::copy(&mut BufReader::new(source), &mut encoder)?;
-    encoder.finish()?.flush()
-}
-
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::FileTypeExt as _;
+
+    use tar::Builder;
+
     use super::*;
 
     fn run(words: &[&str]) -> io::Result<()> {
-        let call = Tar::try_parse_from(["tar"].iter().chain(words)).expect("it parses");
+        let call =
+            Tar::try_parse_from(with_dashes(["tar"].iter().chain(words).map(OsString::from).collect()))
+                .expect("it parses");
         if call.create { pack(&call) } else { unpack(&call) }
     }
 
@@ -346,6 +301,31 @@ mod tests {
         assert!(fs::symlink_metadata(at("out/link")).expect("there").is_symlink());
         assert!(!dir.path().join("out/sub").exists());
         assert!(run(&["-x", "-f", &archive, "-C", &at("out"), "nothing"]).is_err());
+    }
+
+    #[test]
+    fn a_backup_keeps_links_and_pipes_and_passes_over_sockets_and_itself() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let at = |name: &str| dir.path().join(name).display().to_string();
+        for directory in ["in/data/cache", "out"] {
+            fs::create_dir_all(at(directory)).expect("made");
+        }
+        for file in ["in/data/file", "in/data/a.log", "in/data/cache/x"] {
+            fs::write(at(file), "x").expect("written");
+        }
+        fs::hard_link(at("in/data/file"), at("in/data/same")).expect("made");
+        nix::unistd::mkfifo(at("in/data/pipe").as_str(), Mode::S_IRWXU).expect("made");
+        std::os::unix::net::UnixListener::bind(at("in/data/socket")).expect("made");
+        let archive = at("in/data/self.tgz");
+        run(&["cfzC", &archive, &at("in"), "--exclude=*.log", "--exclude", "data/cache", "."])
+            .expect("it packs");
+        run(&["xf", &archive, "-C", &at("out"), "--strip-components=1"]).expect("it unpacks");
+        let mut names: Vec<_> =
+            fs::read_dir(at("out")).expect("there").flatten().map(|it| it.file_name()).collect();
+        names.sort();
+        assert_eq!(names, ["file", "pipe", "same"]);
+        assert_eq!(fs::metadata(at("out/same")).expect("there").nlink(), 2);
+        assert!(fs::metadata(at("out/pipe")).expect("there").file_type().is_fifo());
     }
 
     #[test]
