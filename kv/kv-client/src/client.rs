@@ -363,8 +363,12 @@ pub fn never_sent(status: &Status) -> bool {
 
 /// What a call that failed says, and what was the matter below it: "transport error" alone is of no help.
 pub(crate) fn with_causes(status: &Status) -> String {
-    let mut text = status.message().to_owned();
-    let mut cause = status.source();
+    add_causes(status.message().to_owned(), status)
+}
+
+/// The text, and each cause of the error that it does not have yet.
+pub(crate) fn add_causes(mut text: String, error: &dyn std::error::Error) -> String {
+    let mut cause = error.source();
     while let Some(error) = cause {
         let next = error.to_string();
         if !text.contains(&next) {

@@ -13,6 +13,7 @@ use hyper_util::rt::TokioIo;
 
 use crate::{
     Config, ConfigError, Tls,
+    client::add_causes,
     connect::{self, Wire},
 };
 
@@ -105,12 +106,12 @@ pub async fn open(
 /// When it breaks off or is too large.
 pub async fn read(url: &str, response: Response<Incoming>) -> Result<(u16, HeaderMap, String), FetchError> {
     let (parts, body) = response.into_parts();
-    let body = Limited::new(body, MAX_ANSWER).collect().await.map_err(|error| broken(url, &error))?;
+    let body = Limited::new(body, MAX_ANSWER).collect().await.map_err(|error| broken(url, &*error))?;
     Ok((parts.status.as_u16(), parts.headers, String::from_utf8_lossy(&body.to_bytes()).into_owned()))
 }
 
-fn broken(url: &str, reason: &impl ToString) -> FetchError {
-    FetchError::Broken { url: url.to_owned(), reason: reason.to_string() }
+fn broken(url: &str, error: &dyn std::error::Error) -> FetchError {
+    FetchError::Broken { url: url.to_owned(), reason: add_causes(error.to_string(), error) }
 }
 
 /// `scheme://host:port` of a URL.
@@ -125,8 +126,14 @@ fn endpoint(url: &str) -> Result<String, FetchError> {
 async fn exchange(stream: Box<dyn Wire>, request: Request<Bytes>) -> hyper::Result<Response<Incoming>> {
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     // Ends once the sender and the response are dropped.
-    tokio::spawn(connection.with_upgrades());
-    sender.send_request(request.map(Full::new)).await
+    let connection = tokio::spawn(connection.with_upgrades());
+    match sender.send_request(request.map(Full::new)).await {
+        // The connection failed first, and knows why: the server may have refused our certificate.
+        Err(error) if error.is_canceled() => {
+            Err(connection.await.ok().and_then(Result::err).unwrap_or(error))
+        }
+        response => response,
+    }
 }
 
 /// TLS to the host of `uri`, through a proxy's CONNECT.

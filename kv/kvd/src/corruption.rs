@@ -51,7 +51,7 @@ pub(crate) async fn suspects(config: &Config, view: View, own_id: u64) -> Vec<u6
     for member in members.iter().filter(|member| member.id != own_id) {
         let Some(url) = member.peer_ur_ls.first() else { continue };
         let response = dial::get(&format!("{url}{PATH}?{revision}"), &client, TIMEOUT).await;
-        let theirs = response.and_then(|(_, text)| serde_json::from_str::<Digest>(&text).ok());
+        let theirs = response.ok().and_then(|(_, text)| serde_json::from_str::<Digest>(&text).ok());
         match theirs.filter(|theirs| theirs.compacted == own.compacted) {
             Some(theirs) if theirs.hash == own.hash => is_confirmed = true,
             Some(_) => different.push(member.id),

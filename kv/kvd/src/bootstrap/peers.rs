@@ -60,7 +60,7 @@ pub(crate) async fn first_listing(urls: &[String], client: &kv_client::Config) -
 }
 
 async fn listing(url: &str, client: &kv_client::Config) -> Option<Listing> {
-    let (headers, text) = dial::get(&format!("{url}/members"), client, LIMIT).await?;
+    let (headers, text) = dial::get(&format!("{url}/members"), client, LIMIT).await.ok()?;
     let cluster_id = headers.get("x-etcd-cluster-id")?.to_str().ok()?;
     Some(Listing {
         cluster_id: u64::from_str_radix(cluster_id, 16).ok()?,
@@ -106,6 +106,16 @@ pub(crate) async fn is_new(
     Ok(answered == others.len() || is_quorum && waited >= WAIT_FOR_ALL)
 }
 
+/// Logs why members do not answer: they may be running, and refuse this member's certificate.
+async fn report_silent(config: &Config, others: &[Vec<String>]) -> Result<(), BootstrapError> {
+    let client = &dial::to_peers(config).map_err(BootstrapError::Wire)?;
+    let ask = |url| async move { dial::get(&format!("{url}/members"), client, LIMIT).await.err() };
+    for error in join_all(others.iter().flatten().map(ask)).await.into_iter().flatten() {
+        tracing::warn!(error, "waiting for the other members of --initial-cluster: too few of them answer");
+    }
+    Ok(())
+}
+
 /// Waits until enough of the others have confirmed that this member is new.
 pub(crate) async fn confirm(
     config: &Config,
@@ -113,11 +123,11 @@ pub(crate) async fn confirm(
     others: &[Vec<String>],
 ) -> Result<(), BootstrapError> {
     let began = Instant::now();
-    let mut message = began;
+    let mut next_report = began + WAIT_FOR_ALL;
     while !is_new(config, identity, others, began.elapsed()).await? {
-        if message.elapsed() >= REMIND {
-            message = Instant::now();
-            tracing::warn!("waiting for the other members of --initial-cluster: too few of them answer");
+        if Instant::now() >= next_report {
+            next_report = Instant::now() + REMIND;
+            report_silent(config, others).await?;
         }
         sleep(RETRY_DELAY).await;
     }

@@ -121,8 +121,7 @@ impl Members {
         for endpoint in self.client().endpoints() {
             let base =
                 if endpoint.contains("://") { endpoint.clone() } else { format!("{scheme}://{endpoint}") };
-            if let Some((_, text)) =
-                dial::get(&format!("{base}/metrics"), &self.config, RESPONSE_TIMEOUT).await
+            if let Ok((_, text)) = dial::get(&format!("{base}/metrics"), &self.config, RESPONSE_TIMEOUT).await
             {
                 return Some(text);
             }

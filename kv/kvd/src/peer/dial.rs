@@ -25,16 +25,23 @@ pub(crate) fn to_peers(config: &Config) -> Result<kv_client::Config, ConfigError
     })
 }
 
-/// The headers and the body of a page, if it is served within `limit`.
+/// The headers and the body of a page, or why it is not served within `limit`.
 pub(crate) async fn get(
     url: &str,
     client: &kv_client::Config,
     limit: Duration,
-) -> Option<(HeaderMap, String)> {
+) -> Result<(HeaderMap, String), String> {
     let page =
         async { fetch::read(url, fetch::open(url, Request::new(Bytes::new()), client, None).await?).await };
-    let (status, headers, text) = tokio::time::timeout(limit, page).await.ok()?.ok()?;
-    (status == 200).then_some((headers, text))
+    match tokio::time::timeout(limit, page).await {
+        Ok(Ok((200, headers, text))) => Ok((headers, text)),
+        Ok(Ok((status, ..))) => Err(format!("{url} answers with status {status}")),
+        // In Go's words, which are what users search for.
+        Ok(Err(error)) => Err(error
+            .to_string()
+            .replace("received fatal alert: BadCertificate", "remote error: tls: bad certificate")),
+        Err(_) => Err(format!("{url} did not answer in time")),
+    }
 }
 
 /// Members that sign their certificates themselves cannot check each other's.

@@ -100,7 +100,7 @@ impl ClientCertVerifier for Verifier {
             name = common_name(certificate),
             "client certificate authentication failed: the certificate has none of the allowed names"
         );
-        Err(Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure))
+        Err(Error::InvalidCertificate(CertificateError::NotValidForName))
     }
 
     fn verify_tls12_signature(

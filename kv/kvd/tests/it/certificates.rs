@@ -137,3 +137,19 @@ fn a_peer_must_come_from_an_address_of_its_certificate_if_that_is_requested() {
         assert_eq!(is_served("127.0.0.2"), flag.is_none());
     }
 }
+
+#[test]
+fn a_member_whose_certificate_is_refused_says_so() {
+    let Some(files) = Files::new() else { return };
+    let [cert, key, ca, log] = ["server.crt", "server.key", "ca.crt", "log"].map(|name| files.path(name));
+    let [a, b] = ["a", "b"]
+        .map(|name| Layout::new(name, files.0.path()))
+        .map(|it| Layout { peer: it.peer.replace("http", "https"), ..it });
+    let cluster = format!("--initial-cluster=a={},b={}", a.peer, b.peer);
+    let flags = [&cluster, "--peer-cert-file", &cert, "--peer-key-file", &key, "--peer-trusted-ca-file", &ca];
+    let _strict = Member::start(KVD, &a, &[&flags[..], &["--peer-cert-allowed-cn=other"]].concat());
+    let _refused = Member::start(KVD, &b, &[&flags[..], &["--log-outputs", &log]].concat());
+    eventually("it logs the reason", TIMEOUT, || {
+        std::fs::read_to_string(&log).is_ok_and(|log| log.contains("remote error: tls: bad certificate"))
+    });
+}
