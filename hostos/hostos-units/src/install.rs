@@ -67,9 +67,44 @@ fn links(base: &Path, name: &UnitName, config: &InstallConfig, path: &Path) -> V
     found
 }
 
-/// Makes the links.
+/// Enables units by name or by the absolute path of their file. A file outside of the unit directories is linked there.
+pub(crate) fn enable_files(
+    options: &Options,
+    units: &[String],
+    runtime: bool,
+) -> Result<(Vec<UnitName>, Vec<String>), WireError> {
+    let (mut names, mut outside) = (Vec::new(), Vec::new());
+    for unit in units {
+        let path = Path::new(unit);
+        let file =
+            path.file_name().filter(|_| path.is_absolute()).and_then(|name| name.to_str()?.parse().ok());
+        let Some(name): Option<UnitName> = file else {
+            names.push(units_core::parse_name(unit)?);
+            continue;
+        };
+        let real = path.canonicalize().map_err(failed(format!("Failed to enable unit: {unit}")))?;
+        match lookup::fragment(options, &name) {
+            Fragment::Missing => outside.push((dir(options, runtime).join(name.as_str()), real)),
+            Fragment::File(known) if known.canonicalize().is_ok_and(|known| known != real) => {
+                return Err(exists_already(&known));
+            }
+            _ => {}
+        }
+        names.push(name);
+    }
+    let enabled =
+        make_links(&outside).and_then(|linked| Ok([linked, enable(options, &names, runtime)?].concat()));
+    if enabled.is_err() {
+        for (link, _) in &outside {
+            let _ = fs::remove_file(link);
+        }
+    }
+    Ok((names, enabled?))
+}
+
+/// Makes the links, or none if a unit cannot be enabled.
 pub(crate) fn enable(options: &Options, names: &[UnitName], runtime: bool) -> Result<Vec<String>, WireError> {
-    let mut changes = Vec::new();
+    let (mut changes, mut wanted) = (Vec::new(), Vec::new());
     let mut queue: Vec<UnitName> = names.to_vec();
     let mut seen = Vec::new();
     while let Some(name) = queue.pop() {
@@ -81,19 +116,44 @@ pub(crate) fn enable(options: &Options, names: &[UnitName], runtime: bool) -> Re
         if config.is_empty() {
             changes.push(format!("Unit {name} has no installation config (WantedBy=, RequiredBy=, Also=, Alias=); it is started by others or by hand."));
         }
-        for (link, target) in links(dir(options, runtime), &name, &config, &path) {
-            if fs::read_link(&link).is_ok_and(|known| known == target) {
-                continue;
-            }
-            let what = format!("could not make link {}", link.display());
-            if let Some(parent) = link.parent() {
-                fs::create_dir_all(parent).map_err(failed(what.clone()))?;
-            }
-            let _ = fs::remove_file(&link);
-            symlink(&target, &link).map_err(failed(what))?;
-            changes.push(format!("Created symlink {} \u{2192} {}.", link.display(), target.display()));
+        let needs_instance = name.is_template() && config.default_instance.is_none() && names.contains(&name);
+        let mut targets = config.wanted_by.iter().chain(&config.required_by);
+        if needs_instance && let Some(target) = targets.find(|target| !target.contains('@')) {
+            let message = format!(
+                "Failed to enable unit: {name} is a template, and {target} is not: name an instance."
+            );
+            return Err(WireError { kind: ErrorKind::BadName, message });
         }
+        wanted.extend(links(dir(options, runtime), &name, &config, &path));
         seen.push(name);
+    }
+    if let Some((file, _)) = wanted.iter().find(|(link, _)| link.exists() && !link.is_symlink()) {
+        return Err(exists_already(file));
+    }
+    changes.extend(make_links(&wanted)?);
+    Ok(changes)
+}
+
+fn exists_already(file: &Path) -> WireError {
+    WireError {
+        kind: ErrorKind::Io,
+        message: format!("Failed to enable unit: File {} already exists.", file.display()),
+    }
+}
+
+fn make_links(links: &[(PathBuf, PathBuf)]) -> Result<Vec<String>, WireError> {
+    let mut changes = Vec::new();
+    for (link, target) in links {
+        if fs::read_link(link).is_ok_and(|known| known == *target) {
+            continue;
+        }
+        let what = format!("could not make link {}", link.display());
+        if let Some(parent) = link.parent() {
+            fs::create_dir_all(parent).map_err(failed(what.clone()))?;
+        }
+        let _ = fs::remove_file(link);
+        symlink(target, link).map_err(failed(what))?;
+        changes.push(format!("Created symlink {} \u{2192} {}.", link.display(), target.display()));
     }
     Ok(changes)
 }

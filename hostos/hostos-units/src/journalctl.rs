@@ -6,6 +6,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use regex::{Regex, RegexBuilder};
+use unit_file::UnitName;
+
 use crate::arguments::{Argument, split};
 use crate::clock::wall_clock;
 use crate::journal::{Filter, Reader, Stored, Transport};
@@ -14,7 +17,9 @@ use crate::journal::{Filter, Reader, Stored, Transport};
 enum Format {
     #[default]
     Short,
+    ShortFull,
     ShortIso,
+    ShortPrecise,
     ShortMonotonic,
     Json,
     Cat,
@@ -34,7 +39,7 @@ struct Call {
     boot: Option<String>,
 }
 
-const TAKE_VALUE: [&str; 17] = [
+const TAKE_VALUE: [&str; 18] = [
     "-u",
     "--unit",
     "-n",
@@ -52,15 +57,16 @@ const TAKE_VALUE: [&str; 17] = [
     "-D",
     "--directory",
     "-g",
+    "--grep",
 ];
 
 const HELP: &str = "\
 journalctl [OPTION...]
 
   -u --unit=UNIT  -t --identifier=NAME  -k --dmesg  -b[=ID|OFFSET]  -p --priority=LEVEL
-  -S --since=TIME  -U --until=TIME  -g TEXT  _PID=N
+  -S --since=TIME  -U --until=TIME  -g PATTERN  _PID=N
   -n --lines=N  -f --follow  -r --reverse  -q --quiet
-  -o --output=short|short-iso|short-monotonic|json|cat
+  -o --output=short|short-full|short-iso|short-precise|short-monotonic|json|cat
   --list-boots  --disk-usage  -D --directory=DIR
 ";
 
@@ -109,9 +115,9 @@ fn parse(args: &[OsString]) -> Result<Option<Call>, String> {
         match name.as_str() {
             "-h" | "--help" => return Ok(None),
             "-u" | "--unit" => {
-                let known =
-                    text.rsplit_once('.').is_some_and(|(_, suffix)| !suffix.is_empty()) || text.contains('*');
-                call.filter.units.push(if known { text } else { format!("{text}.service") });
+                let name =
+                    UnitName::from_operator(&text).ok().filter(|_| !unit_file::glob::is_pattern(&text));
+                call.filter.units.push(name.map_or(text, |name| name.to_string()));
             }
             "-t" | "--identifier" => call.filter.identifiers.push(text),
             "-k" | "--dmesg" => {
@@ -126,18 +132,21 @@ fn parse(args: &[OsString]) -> Result<Option<Call>, String> {
             "-U" | "--until" => {
                 call.filter.until = Some(moment(&text).ok_or(format!("Failed to parse timestamp: {text}"))?)
             }
-            "-g" | "--grep" => call.filter.contains = Some(text),
-            "-n" | "--lines" if text == "all" => call.lines = None,
+            "-g" | "--grep" => call.filter.pattern = Some(pattern(&text)?),
+            "-n" | "--lines" if text == "all" => call.lines = Some(usize::MAX),
             "-n" | "--lines" => {
                 call.lines = Some(text.parse().map_err(|_| format!("Failed to parse lines '{text}'"))?)
             }
             "-f" | "--follow" => call.follow = true,
+            "--no-tail" => call.lines = Some(usize::MAX),
             "-r" | "--reverse" => call.reverse = true,
             "-e" | "--pager-end" => call.lines = call.lines.or(Some(1000)),
             "-q" | "--quiet" => call.quiet = true,
             "-o" | "--output" => {
                 call.format = match text.as_str() {
-                    "short" | "short-precise" | "short-full" => Format::Short,
+                    "short" => Format::Short,
+                    "short-full" => Format::ShortFull,
+                    "short-precise" => Format::ShortPrecise,
                     "short-iso" => Format::ShortIso,
                     "short-monotonic" => Format::ShortMonotonic,
                     "json" => Format::Json,
@@ -148,8 +157,8 @@ fn parse(args: &[OsString]) -> Result<Option<Call>, String> {
             "-D" | "--directory" => call.dir = text.into(),
             "--list-boots" => call.list_boots = true,
             "--disk-usage" => call.disk_usage = true,
-            "--no-pager" | "-a" | "--all" | "-x" | "--no-hostname" | "--utc" | "-l" | "--full" | "-m"
-            | "--merge" | "--system" => {}
+            "--no-pager" | "-a" | "--all" | "-x" | "--catalog" | "--no-hostname" | "--utc" | "-l"
+            | "--full" | "-m" | "--merge" | "--system" => {}
             other => return Err(format!("unrecognized option '{other}'")),
         }
     }
@@ -194,10 +203,12 @@ impl Call {
         match word.split_once('=') {
             Some(("_SYSTEMD_UNIT" | "UNIT", value)) => self.filter.units.push(value.to_owned()),
             Some(("SYSLOG_IDENTIFIER", value)) => self.filter.identifiers.push(value.to_owned()),
-            Some(("_PID", value)) => self.filter.pid = value.parse().ok(),
+            Some(("_PID", value)) => {
+                self.filter.pid = Some(value.parse().map_err(|_| format!("Failed to add match '{word}'"))?);
+            }
             Some(("_BOOT_ID", value)) => self.boot = Some(value.to_owned()),
             Some(("PRIORITY", value)) => {
-                self.filter.priority = value.parse().ok().map(|level| (level, level))
+                self.filter.priority = Some(priorities(&format!("{value}..{value}"))?);
             }
             _ => {
                 return Err(format!(
@@ -312,6 +323,11 @@ impl Call {
         let entry = &stored.entry;
         match self.format {
             Format::Short => short(stored, host),
+            Format::ShortFull => line(&units_core::timestamp(entry.realtime), stored, host),
+            Format::ShortPrecise => {
+                let stamp = format!("{}.{:06}", short_stamp(entry.realtime), entry.realtime % 1_000_000);
+                line(&stamp, stored, host)
+            }
             Format::Cat => format!("{}\n", entry.message),
             Format::Json => json(stored, host),
             Format::ShortIso => {
@@ -330,8 +346,11 @@ impl Call {
 
 /// `Nov 21 23:18:30 host sh[7]: message`.
 pub(crate) fn short(stored: &Stored, host: &str) -> String {
-    let format = time::macros::format_description!("[month repr:short] [day] [hour]:[minute]:[second]");
-    line(&stamp(stored.entry.realtime, &format), stored, host)
+    line(&short_stamp(stored.entry.realtime), stored, host)
+}
+
+fn short_stamp(micros: u64) -> String {
+    stamp(micros, &time::macros::format_description!("[month repr:short] [day] [hour]:[minute]:[second]"))
 }
 
 fn line(stamp: &str, stored: &Stored, host: &str) -> String {
@@ -369,6 +388,12 @@ fn json(stored: &Stored, host: &str) -> String {
         fields[key] = entry.unit.clone().into();
     }
     format!("{fields}\n")
+}
+
+/// One without capitals matches either case.
+fn pattern(text: &str) -> Result<Regex, String> {
+    let built = RegexBuilder::new(text).case_insensitive(!text.contains(char::is_uppercase)).build();
+    built.map_err(|error| format!("Bad pattern \"{text}\": {error}"))
 }
 
 fn priorities(text: &str) -> Result<(u8, u8), String> {
@@ -450,5 +475,10 @@ mod tests {
         assert_eq!(call(&["-b", "-u", "a"]).boot.as_deref(), Some(""));
         assert_eq!(call(&["-b", "-1"]).boot.as_deref(), Some("-1"));
         assert_eq!(call(&["-u", "a", "-u", "b.timer"]).filter.units, ["a.service", "b.timer"]);
+        assert_eq!(call(&["-u", "my.app", "-u", "web@*"]).filter.units, ["my.app.service", "web@*"]);
+        assert_eq!(call(&["-f", "-n", "all"]).lines, Some(usize::MAX));
+        let matches =
+            |pattern, text| call(&["--grep", pattern]).filter.pattern.expect("given").is_match(text);
+        assert!(matches("error|fail", "Failed") && !matches("Error", "error"));
     }
 }

@@ -149,7 +149,7 @@ impl Supervisor {
         let (fragment, drop_ins) = self.units.files(id);
         let mut files = Vec::new();
         for path in fragment.into_iter().chain(drop_ins) {
-            let text = std::fs::read_to_string(path).unwrap_or_default();
+            let text = text_input::read(path).unwrap_or_default();
             files.push(FileText { path: path.display().to_string(), text });
         }
         if fragment.is_none() {
@@ -166,8 +166,8 @@ impl Supervisor {
 
     /// Enabling only adds: what is in memory learns of it without reading everything again.
     fn call_enable(&mut self, request: &InstallRequest) -> Outcome {
-        let names = request.units.iter().map(|name| parse_name(name)).collect::<Result<Vec<_>, _>>()?;
-        let changes = crate::install::enable(&self.units.host.options, &names, request.runtime)?;
+        let (names, changes) =
+            crate::install::enable_files(&self.units.host.options, &request.units, request.runtime)?;
         for name in names.iter().filter(|name| !name.is_template()) {
             self.units.enabled(name);
         }

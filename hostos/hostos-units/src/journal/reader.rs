@@ -33,8 +33,8 @@ pub(crate) struct Filter {
     pub(crate) until: Option<u64>,
     /// Not less important than this.
     pub(crate) priority: Option<(u8, u8)>,
-    /// The message has this in it.
-    pub(crate) contains: Option<String>,
+    /// The message matches this.
+    pub(crate) pattern: Option<regex::Regex>,
     pub(crate) pid: Option<u32>,
 }
 
@@ -50,7 +50,7 @@ impl Filter {
             && self.since.is_none_or(|since| entry.realtime >= since)
             && self.until.is_none_or(|until| entry.realtime <= until)
             && self.priority.is_none_or(|(from, to)| (from..=to).contains(&entry.priority))
-            && self.contains.as_deref().is_none_or(|text| entry.message.contains(text))
+            && self.pattern.as_ref().is_none_or(|pattern| pattern.is_match(&entry.message))
             && self.pid.is_none_or(|pid| entry.pid == pid)
     }
 }

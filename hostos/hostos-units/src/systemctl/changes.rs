@@ -1,11 +1,40 @@
 //! Subcommands that change something.
 
-use units_api::{ClientError, InstallRequest, JobMode, JobRequest, Method, ShutdownAction};
+use units_api::{ClientError, InstallRequest, JobMode, JobRequest, Method, ShutdownAction, UnitState};
 
-use super::{Call, err, out};
+use super::{Call, POLL_INTERVAL, err, out};
 
 impl Call {
     pub(super) fn jobs(&self, subcommand: &str) -> Result<u8, ClientError> {
+        let units = match subcommand {
+            "force-reload" | "reload-or-try-restart" | "try-reload-or-restart" if !self.units.is_empty() => {
+                let states = self.states_of(&self.units)?.into_iter();
+                // One that does not exist is reported below.
+                let concerned = states.filter(|it| !is_down(it) || it.load == "not-found");
+                concerned.map(|state| state.name).collect()
+            }
+            _ => self.units.clone(),
+        };
+        let code = self.jobs_for(subcommand, &units)?;
+        if code == 0 && self.wait && matches!(subcommand, "start" | "restart") {
+            self.wait_until_down()
+        } else {
+            Ok(code)
+        }
+    }
+
+    /// `--wait`: 1 if a unit has failed.
+    fn wait_until_down(&self) -> Result<u8, ClientError> {
+        loop {
+            let states = self.states_of(&self.units)?;
+            if states.iter().all(is_down) {
+                return Ok(u8::from(states.iter().any(|state| state.active == "failed")));
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    fn jobs_for(&self, subcommand: &str, units: &[String]) -> Result<u8, ClientError> {
         if self.units.is_empty() {
             err("Too few arguments.");
             return Ok(1);
@@ -13,14 +42,14 @@ impl Call {
         let mut client = self.connect()?;
         let mut code = 0;
         // One by one, so that one that is refused does not hold up the others.
-        for unit in &self.units {
+        for unit in units {
             let mode = if subcommand == "isolate" { JobMode::Isolate } else { self.mode };
             let request = JobRequest { units: vec![unit.clone()], mode, wait: !self.no_block };
             let method = match subcommand {
                 "start" | "isolate" => Method::Start(request),
                 "stop" => Method::Stop(request),
                 "restart" => Method::Restart(request),
-                "try-restart" | "condrestart" | "reload-or-try-restart" => Method::TryRestart(request),
+                "try-restart" | "condrestart" => Method::TryRestart(request),
                 "reload" => Method::Reload(request),
                 _ => Method::ReloadOrRestart(request),
             };
@@ -64,17 +93,30 @@ impl Call {
         1
     }
 
-    pub(super) fn install(&self, subcommand: &str) -> Result<u8, ClientError> {
-        if self.units.is_empty() {
+    /// Enables or disables each unit as the preset files say; one that they do not name is enabled.
+    pub(super) fn preset(&self) -> Result<u8, ClientError> {
+        let files = self.connect()?.call(Method::ListFiles)?.unit_files.unwrap_or_default();
+        let is_off = |name: &String| files.iter().any(|file| file.name == *name && file.preset == "disabled");
+        let names = self.states_of(&self.units)?.into_iter().map(|state| state.name);
+        let (off, on): (Vec<_>, Vec<_>) = names.partition(is_off);
+        let code = if on.is_empty() && !off.is_empty() { 0 } else { self.install("enable", &on)? };
+        if off.is_empty() { Ok(code) } else { Ok(code.max(self.install("disable", &off)?)) }
+    }
+
+    pub(super) fn install(&self, subcommand: &str, units: &[String]) -> Result<u8, ClientError> {
+        if units.is_empty() {
             err("Too few arguments.");
             return Ok(1);
         }
         let mut client = self.connect()?;
-        let request = InstallRequest { units: self.units.clone(), runtime: self.runtime };
+        let names: Vec<_> = units.iter().map(|unit| file_name(unit)).collect();
+        let request = InstallRequest { units: names.clone(), runtime: self.runtime };
+        let with_paths =
+            InstallRequest { units: units.iter().map(|unit| absolute(unit)).collect(), ..request };
         let methods = match subcommand {
-            "enable" | "preset" => vec![Method::Enable(request)],
+            "enable" => vec![Method::Enable(with_paths)],
             "disable" => vec![Method::Disable(request)],
-            "reenable" => vec![Method::Disable(request.clone()), Method::Enable(request)],
+            "reenable" => vec![Method::Disable(request), Method::Enable(with_paths)],
             "mask" => vec![Method::Mask(request)],
             _ => vec![Method::Unmask(request)],
         };
@@ -89,8 +131,8 @@ impl Call {
             return Ok(0);
         }
         match subcommand {
-            "enable" => self.jobs("start"),
-            "disable" | "mask" => self.jobs("stop"),
+            "enable" => self.jobs_for("start", &names),
+            "disable" | "mask" => self.jobs_for("stop", &names),
             _ => Ok(0),
         }
     }
@@ -108,7 +150,11 @@ impl Call {
                         set.insert(word.clone(), value);
                     }
                 }
-                _ => unset.push(word.clone()),
+                ("set-environment", None) => {
+                    err(&format!("Failed to set environment: Invalid environment assignment: {word}"));
+                    return Ok(1);
+                }
+                (_, assignment) => unset.push(assignment.map_or(word.as_str(), |(name, _)| name).to_owned()),
             }
         }
         self.simple(Method::SetEnvironment { set, unset })
@@ -132,4 +178,19 @@ impl Call {
         };
         self.simple(Method::Shutdown { action, reason: format!("systemctl {subcommand}") })
     }
+}
+
+fn is_down(state: &UnitState) -> bool {
+    matches!(state.active.as_str(), "inactive" | "failed") && state.job.is_empty()
+}
+
+/// A unit file may be named by its path.
+fn file_name(unit: &str) -> String {
+    let name = unit.rsplit('/').next().filter(|name| name.parse::<unit_file::UnitName>().is_ok());
+    name.unwrap_or(unit).to_owned()
+}
+
+fn absolute(unit: &str) -> String {
+    let path = std::path::absolute(unit).ok().filter(|_| unit.contains('/'));
+    path.map_or_else(|| unit.to_owned(), |path| path.display().to_string())
 }

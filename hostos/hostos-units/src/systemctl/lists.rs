@@ -30,6 +30,11 @@ impl Call {
         }
     }
 
+    /// No pattern names all units.
+    fn is_named(&self, unit: &str) -> bool {
+        self.units.is_empty() || self.units.iter().any(|pattern| glob::matches(pattern, unit))
+    }
+
     fn wanted(&self, state: &UnitState) -> bool {
         let kind = state.name.rsplit('.').next().unwrap_or_default();
         let by_kind = self.types.is_empty() || self.types.iter().any(|wanted| wanted == kind);
@@ -38,11 +43,9 @@ impl Call {
                 .states
                 .iter()
                 .any(|wanted| *wanted == state.active || *wanted == state.sub || *wanted == state.load);
-        let by_name =
-            self.units.is_empty() || self.units.iter().any(|pattern| glob::matches(pattern, &state.name));
         let interesting =
             self.all || !self.states.is_empty() || state.active != "inactive" || !state.job.is_empty();
-        by_kind && by_state && by_name && interesting
+        by_kind && by_state && self.is_named(&state.name) && interesting
     }
 
     pub(super) fn list_units(&self) -> Result<u8, ClientError> {
@@ -89,8 +92,7 @@ impl Call {
                 let kind = file.name.rsplit('.').next().unwrap_or_default();
                 (self.types.is_empty() || self.types.iter().any(|wanted| wanted == kind))
                     && (self.states.is_empty() || self.states.contains(&file.state))
-                    && (self.units.is_empty()
-                        || self.units.iter().any(|pattern| glob::matches(pattern, &file.name)))
+                    && self.is_named(&file.name)
             })
             .map(|file| {
                 let preset = if file.preset.is_empty() { "-".into() } else { file.preset };
@@ -111,6 +113,7 @@ impl Call {
         let or_dash = |text: String| if text.is_empty() { "-".to_owned() } else { text };
         let rows: Vec<_> = timers
             .into_iter()
+            .filter(|timer| self.is_named(&timer.unit))
             .map(|timer| {
                 let left = if timer.next == 0 {
                     "-".into()
@@ -153,7 +156,7 @@ impl Call {
 
     pub(super) fn list_sockets(&self) -> Result<u8, ClientError> {
         let mut states = self.connect()?.list()?;
-        states.retain(|state| state.name.ends_with(".socket"));
+        states.retain(|state| state.name.ends_with(".socket") && self.is_named(&state.name));
         let rows: Vec<_> =
             states.into_iter().map(|state| vec![state.name, state.active, state.sub]).collect();
         self.table(&["UNIT", "ACTIVE", "SUB"], &rows);

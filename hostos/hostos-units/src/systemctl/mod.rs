@@ -23,6 +23,7 @@ struct Call {
     socket: PathBuf,
     quiet: bool,
     no_block: bool,
+    wait: bool,
     now: bool,
     runtime: bool,
     all: bool,
@@ -39,6 +40,9 @@ struct Call {
     journal: PathBuf,
     json: bool,
 }
+
+/// How often `--wait` queries the supervisor.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const TAKE_VALUE: [&str; 18] = [
     "-t",
@@ -64,14 +68,15 @@ const TAKE_VALUE: [&str; 18] = [
 const HELP: &str = "\
 systemctl COMMAND [UNIT...]
 
-  start stop restart try-restart reload reload-or-restart isolate kill UNIT...
+  start stop restart try-restart reload reload-or-restart try-reload-or-restart UNIT...
+  isolate kill UNIT...
   status is-active is-failed is-enabled show cat list-dependencies [UNIT...]
   enable disable mask unmask reenable preset UNIT...
   list-units list-unit-files list-timers list-jobs list-sockets
   daemon-reload reset-failed is-system-running show-environment
   set-environment unset-environment poweroff reboot halt
 
-  -q --quiet  --no-block  --now  --runtime  -a --all  --no-legend  --no-pager
+  -q --quiet  --no-block  --wait  --now  --runtime  -a --all  --no-legend  --no-pager
   -p --property=NAME  --value  -n --lines=N  -t --type=KIND  --state=STATE  --failed
   -s --signal=SIGNAL  -o --output=json
 ";
@@ -132,11 +137,12 @@ fn parse(args: &[OsString]) -> Result<Option<Call>, String> {
                 "--version" => call.subcommand = "version".into(),
                 "-q" | "--quiet" => call.quiet = true,
                 "--no-block" => call.no_block = true,
+                "--wait" => call.wait = true,
                 "--now" => call.now = true,
                 "--runtime" => call.runtime = true,
                 "-a" | "--all" => call.all = true,
                 "--no-legend" => call.no_legend = true,
-                "--legend" => call.no_legend = value.as_deref() == Some("false"),
+                "--legend" => call.no_legend = matches!(value.as_deref(), Some("false" | "no" | "off" | "0")),
                 "--plain" => call.plain = true,
                 "--value" => call.value_only = true,
                 "-P" => {
@@ -147,25 +153,36 @@ fn parse(args: &[OsString]) -> Result<Option<Call>, String> {
                 "-t" | "--type" => call.types.extend(list(value)),
                 "--state" => call.states.extend(list(value)),
                 "--failed" => call.states.push("failed".into()),
-                "-n" | "--lines" => call.lines = value.and_then(|value| value.parse().ok()),
+                "-n" | "--lines" => {
+                    let text = value.unwrap_or_default();
+                    call.lines = Some(text.parse().map_err(|_| format!("Failed to parse lines '{text}'"))?);
+                }
                 "-s" | "--signal" => {
                     let value = value.unwrap_or_default();
                     call.signal =
                         unit_file::signal_from_name(&value).ok_or(format!("unknown signal `{value}`"))?;
                 }
-                "--kill-whom" | "--kill-who" => call.whom = value.unwrap_or_default(),
+                "--kill-whom" | "--kill-who" => {
+                    call.whom = value.unwrap_or_default();
+                    if !["main", "control", "all"].contains(&call.whom.as_str()) {
+                        return Err(format!("Invalid whom argument: {}", call.whom));
+                    }
+                }
                 "-o" | "--output" => call.json = value.is_some_and(|value| value.starts_with("json")),
                 "--socket" => call.socket = value.unwrap_or_default().into(),
                 "--job-mode" => {
                     call.mode = match value.unwrap_or_default().as_str() {
                         "fail" => units_api::JobMode::Fail,
                         "isolate" => units_api::JobMode::Isolate,
-                        "ignore-dependencies" => units_api::JobMode::IgnoreDependencies,
-                        _ => units_api::JobMode::Replace,
+                        "ignore-dependencies" | "ignore-requirements" => {
+                            units_api::JobMode::IgnoreDependencies
+                        }
+                        "replace" | "replace-irreversibly" => units_api::JobMode::Replace,
+                        other => return Err(format!("Job mode {other} is not supported.")),
                     };
                 }
                 "--no-pager" | "-l" | "--full" | "-f" | "--force" | "--no-ask-password" | "--system"
-                | "--wait" | "--no-reload" | "--no-wall" => {}
+                | "--no-reload" | "--no-wall" => {}
                 other => return Err(format!("unrecognized option '{other}'")),
             },
         }
@@ -183,6 +200,10 @@ impl Call {
     }
 
     fn run(&self, subcommand: &str) -> Result<u8, ClientError> {
+        if self.units.is_empty() && matches!(subcommand, "is-active" | "is-enabled" | "cat" | "kill") {
+            err("Too few arguments.");
+            return Ok(1);
+        }
         match subcommand {
             "start"
             | "stop"
@@ -193,6 +214,7 @@ impl Call {
             | "reload-or-restart"
             | "force-reload"
             | "reload-or-try-restart"
+            | "try-reload-or-restart"
             | "isolate" => self.jobs(subcommand),
             "kill" => self.simple(Method::Kill {
                 units: self.units.clone(),
@@ -201,7 +223,8 @@ impl Call {
             }),
             "reset-failed" => self.simple(Method::ResetFailed { units: self.units.clone() }),
             "daemon-reload" | "daemon-reexec" => self.simple(Method::DaemonReload),
-            "enable" | "disable" | "mask" | "unmask" | "reenable" | "preset" => self.install(subcommand),
+            "enable" | "disable" | "mask" | "unmask" | "reenable" => self.install(subcommand, &self.units),
+            "preset" => self.preset(),
             "set-environment" | "unset-environment" | "import-environment" => self.environment(subcommand),
             "show-environment" => self.show_environment(),
             "poweroff" | "reboot" | "halt" | "kexec" | "exit" => self.shutdown(subcommand),
@@ -234,7 +257,7 @@ impl Call {
                 Ok(0)
             }
             other => {
-                err(&format!("Unknown command subcommand {other}."));
+                err(&format!("Unknown command verb {other}."));
                 Ok(1)
             }
         }

@@ -3,11 +3,11 @@
 use units_api::{ClientError, Method, UnitState};
 use units_core::timestamp;
 
-use super::{Call, err, out};
+use super::{Call, POLL_INTERVAL, err, out};
 use crate::journal::{Filter, Reader};
 
 impl Call {
-    fn states_of(&self, units: &[String]) -> Result<Vec<UnitState>, ClientError> {
+    pub(super) fn states_of(&self, units: &[String]) -> Result<Vec<UnitState>, ClientError> {
         let answer = self.connect()?.call(Method::Status { units: units.to_vec() })?;
         Ok(answer.units.unwrap_or_default())
     }
@@ -51,8 +51,14 @@ impl Call {
     }
 
     pub(super) fn is_system_running(&self) -> Result<u8, ClientError> {
-        let answer = self.connect()?.call(Method::Show { unit: String::new() })?;
-        let state = answer.properties.unwrap_or_default().remove("SystemState").unwrap_or_default();
+        let state = loop {
+            let answer = self.connect()?.call(Method::Show { unit: String::new() })?;
+            let state = answer.properties.unwrap_or_default().remove("SystemState").unwrap_or_default();
+            if !self.wait || !matches!(state.as_str(), "initializing" | "starting") {
+                break state;
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        };
         if !self.quiet {
             out(&format!("{state}\n"));
         }

@@ -10,6 +10,7 @@ mod rights;
 mod sockets;
 mod stop;
 mod stress;
+mod systemctl;
 mod timers;
 mod warnings;
 mod world;
