@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use engine_net::Reverse;
+use engine_net::dual_stack::Reverse;
 
 use crate::{Client, Entry, Zone};
 

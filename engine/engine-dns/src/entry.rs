@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use engine_net::Subnet;
+use engine_net::dual_stack::Subnet;
 use serde::{Deserialize, Serialize};
 
 /// The names that one container or one overlay network contributes.

@@ -1,50 +1,16 @@
 //! Container networks: bridges, addresses, the firewall, names.
 //!
-//! ```text
-//! ipam::pick_pool(&ipam::default_pools(), &used)        -> Subnet          172.17/16 … then 192.168.0/20 …
-//! pool.allocate(endpoint_id, wanted)                    -> IpAddr          (Pool is plain serde state)
-//! bridge::ensure(&network); bridge::remove(&network)    the bridge: there, up, addressed; or gone
-//! Netns::create(path) / Netns::open(path)               a namespace pinned by a bind mount, lo up
-//! ns.connect(&endpoint, &network, default_routes)       veth, addresses, routes: two system calls
-//! Netns::remove(path)                                   after the container's end; its veth goes by itself
-//! Firewall::new().set_networks(networks)                one nft table a family, replaced atomically
-//! firewall.change(&closed, &opened)                     published ports and links, one by one
-//! conntrack::forget(ipv6, is_stale)                     connections that would keep an old translation
-//! Monitor::new()?.changed().await; firewall.heal()      restores it after a flush from outside
-//! Ports::new().reserve(protocol, ips, range)            holds the host port against other programs
-//! ports.relay(protocol, ip, port, target)               serves clients that the firewall cannot redirect
-//! Overlay::create(path, settings)?.update(&topology)    a network across machines, with its load balancer
-//! DnsServer::start(&ns, Arc<dyn Names>)                 127.0.0.11:53 inside the namespace
-//! files::{hosts, hostname, Resolver}                    contents of the three files
-//! ```
-//!
-//! It keeps no state of its own: what is in [`model`] is given in, changed and
-//! kept by `engined`. All calls but the resolver and the monitor are blocking
-//! and short (a millisecond at most, but for `disconnect` and bridge removal).
-//! Host-side calls act in the network namespace of the calling thread.
+//! [`dual_stack`] is the implementation, for IPv4 and IPv6, and what the engine uses. The items at the top of the
+//! crate are its IPv4 API: the same operations with `Ipv4Addr` in their signatures, which do not change.
 
-pub mod bridge;
-pub mod conntrack;
-mod dns;
-mod error;
-pub mod files;
-pub mod ipam;
-mod mac;
-pub mod model;
-mod netlink;
-mod netns;
-mod nft;
-pub mod overlay;
-mod ports;
-mod relay;
-mod route;
-pub mod subnet;
+pub mod dual_stack;
+mod ipv4;
 
-pub use dns::{DnsServer, Names, Reverse};
-pub use error::NetError;
-pub use mac::{address_by_mac, mac_of};
-pub use netlink::NetlinkError;
-pub use netns::Netns;
-pub use nft::{Firewall, Monitor, Openings, Rules, TABLE, USER_CHAIN};
-pub use ports::{Ports, has_ipv6};
-pub use subnet::Subnet;
+pub use dual_stack::{Monitor, NetlinkError, Reverse, TABLE, USER_CHAIN};
+pub use ipv4::dns::{DnsServer, Names};
+pub use ipv4::error::NetError;
+pub use ipv4::firewall::{Firewall, Rules};
+pub use ipv4::netns::Netns;
+pub use ipv4::ports::Ports;
+pub use ipv4::subnet::Subnet;
+pub use ipv4::{bridge, files, ipam, mac_of, model, subnet};

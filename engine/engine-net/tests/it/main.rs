@@ -3,6 +3,7 @@
 //! Needs root. Each test moves its thread into a new network and mount
 //! namespace, so the host's interfaces, routes and firewall are never touched.
 
+mod ipv4;
 mod overlay;
 mod rig;
 
@@ -10,9 +11,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use engine_net::conntrack;
-use engine_net::model::{DefaultRoutes, Link, Network, Protocol, PublishedPort};
-use engine_net::{DnsServer, Firewall, Monitor, Names, Netns, Openings, Reverse};
+use engine_net::dual_stack::conntrack;
+use engine_net::dual_stack::model::{DefaultRoutes, Link, Network, Protocol, PublishedPort};
+use engine_net::dual_stack::{DnsServer, Firewall, Monitor, Names, Netns, Openings, Reverse};
 use rig::{Rig, WORLD, rig};
 
 fn port(rig: &Rig, host_ip: &str, host_port: u16, container: impl Into<IpAddr>) -> PublishedPort {
@@ -117,7 +118,11 @@ async fn ports_come_and_go_one_by_one() {
     for port in [8080, 8081] {
         rig.world.request(rig::HOST, port).expect("written anew");
     }
-    let rules = engine_net::Rules { networks: vec![rig.network.clone()], ports: first.ports, links: vec![] };
+    let rules = engine_net::dual_stack::Rules {
+        networks: vec![rig.network.clone()],
+        ports: first.ports,
+        links: vec![],
+    };
     firewall.apply(&rules).unwrap();
     rig.world.request(rig::HOST, 8080).expect("in the rules");
     assert!(rig.world.request(rig::HOST, 8081).is_err(), "not in the rules");

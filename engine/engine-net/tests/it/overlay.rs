@@ -5,9 +5,9 @@ use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine_net::model::{Endpoint, Protocol, PublishedPort};
-use engine_net::overlay::{Overlay, Service, ServicePort, Settings, Topology, UPLINK};
-use engine_net::{Netns, mac_of};
+use engine_net::dual_stack::model::{Endpoint, Protocol, PublishedPort};
+use engine_net::dual_stack::overlay::{Overlay, Service, ServicePort, Settings, Topology, UPLINK};
+use engine_net::dual_stack::{Netns, mac_of};
 
 use crate::rig::{self, HOST, Host, OUT, Rig, WORLD, rig};
 

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use engine_net::model::{DefaultRoutes, Endpoint, Network, Pool};
-use engine_net::{Netns, bridge, mac_of};
+use engine_net::dual_stack::model::{DefaultRoutes, Endpoint, Network, Pool};
+use engine_net::dual_stack::{Netns, bridge, mac_of};
 
 pub(crate) const HOST: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 pub(crate) const WORLD: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 9);

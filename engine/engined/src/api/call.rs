@@ -242,8 +242,8 @@ impl From<engine_image::ImageError> for ApiError {
     }
 }
 
-impl From<engine_net::NetError> for ApiError {
-    fn from(error: engine_net::NetError) -> ApiError {
+impl From<engine_net::dual_stack::NetError> for ApiError {
+    fn from(error: engine_net::dual_stack::NetError) -> ApiError {
         Error::from(error).into()
     }
 }

@@ -7,8 +7,8 @@ use engine_core::network::endpoint;
 use engine_core::record::Record;
 use engine_core::{Error, Result};
 use engine_host::random;
-use engine_net::model::Endpoint;
-use engine_net::{address_by_mac, mac_of};
+use engine_net::dual_stack::model::Endpoint;
+use engine_net::dual_stack::{address_by_mac, mac_of};
 
 use super::Daemon;
 use super::networks::NetRecord;

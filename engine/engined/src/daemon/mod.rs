@@ -190,7 +190,7 @@ impl Daemon {
         }
         tokio::spawn(async move {
             self.networks.once_up().await;
-            let Ok(monitor) = engine_net::Monitor::new() else { return };
+            let Ok(monitor) = engine_net::dual_stack::Monitor::new() else { return };
             while monitor.changed().await.is_ok() {
                 match self.networks.firewall.heal() {
                     Ok(true) => tracing::warn!("the firewall table was changed from outside and is put back"),

@@ -6,7 +6,7 @@ use std::path::Path;
 use engine_core::Result;
 use engine_core::record::Record;
 use engine_core::spec::file_mount;
-use engine_net::files::{self, Resolver};
+use engine_net::dual_stack::files::{self, Resolver};
 use engine_runtime::spec::Mount;
 
 use super::Daemon;

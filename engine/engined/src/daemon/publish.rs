@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use engine_core::network::ports;
 use engine_core::record::Record;
 use engine_core::{Error, Result};
-use engine_net::Ports;
-use engine_net::model::PublishedPort;
+use engine_net::dual_stack::Ports;
+use engine_net::dual_stack::model::PublishedPort;
 
 /// Where a container serves, by way of its gateway networks.
 #[derive(Debug, Clone, Default)]
@@ -35,7 +35,7 @@ impl Target {
     /// is left out without a word, as the next network may make it good.
     fn host_ips(&self, named: Option<IpAddr>) -> Vec<IpAddr> {
         let all = || {
-            let v6 = engine_net::has_ipv6().then_some(IpAddr::V6(Ipv6Addr::UNSPECIFIED));
+            let v6 = engine_net::dual_stack::has_ipv6().then_some(IpAddr::V6(Ipv6Addr::UNSPECIFIED));
             [Some(IpAddr::V4(Ipv4Addr::UNSPECIFIED)), v6].into_iter().flatten().collect()
         };
         let mut ips: Vec<IpAddr> = named.or(self.host_address).map_or_else(all, |ip| vec![ip]);
@@ -79,7 +79,7 @@ fn take(
     wanted: &ports::PortRequest,
     target: &Target,
     old: &mut Vec<PublishedPort>,
-) -> std::result::Result<Vec<PublishedPort>, engine_net::NetError> {
+) -> std::result::Result<Vec<PublishedPort>, engine_net::dual_stack::NetError> {
     let ips = target.host_ips(wanted.host_ip);
     let Some(first) = ips.first() else { return Ok(Vec::new()) };
     let is_same = |port: &PublishedPort| {
@@ -119,7 +119,7 @@ pub(crate) fn relay(ports: &Ports, published: &[PublishedPort]) -> Result<()> {
 mod tests {
     use super::*;
     use engine_api::host_config::PortBinding;
-    use engine_net::model::Protocol;
+    use engine_net::dual_stack::model::Protocol;
 
     fn target(last: u8) -> Target {
         let ipv4 = Some(([10, 0, 0, last].into(), format!("br-{last}")));
@@ -130,7 +130,7 @@ mod tests {
     fn record() -> Record {
         let binding = |ip: &str| PortBinding { host_ip: ip.into(), host_port: String::new() };
         let mut both = vec![binding("127.0.0.1"), binding("::1")];
-        both.truncate(if engine_net::has_ipv6() { 2 } else { 1 });
+        both.truncate(if engine_net::dual_stack::has_ipv6() { 2 } else { 1 });
         let bindings = [("80/tcp".to_owned(), both)];
         let mut record = Record::default();
         record.host.port_bindings = Some(bindings.into());
@@ -143,7 +143,7 @@ mod tests {
         let mut published = Vec::new();
         publish(&ports, &record, &target(2), &mut published).unwrap();
         let before = published.clone();
-        assert_eq!(before.len(), if engine_net::has_ipv6() { 2 } else { 1 });
+        assert_eq!(before.len(), if engine_net::dual_stack::has_ipv6() { 2 } else { 1 });
         publish(&ports, &record, &target(3), &mut published).unwrap();
         assert_eq!(published[0].host_port, before[0].host_port);
         assert_eq!((published[0].container_ip, published[0].bridge.as_str()), ([10, 0, 0, 3].into(), "br-3"));

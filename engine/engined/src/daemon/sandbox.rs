@@ -11,8 +11,8 @@ use engine_core::network::gateway::Gateways;
 use engine_core::network::{endpoint, ports};
 use engine_core::record::Record;
 use engine_core::{Error, Result, names};
-use engine_net::model::{DefaultRoutes, Endpoint};
-use engine_net::{Netns, Openings, bridge};
+use engine_net::dual_stack::model::{DefaultRoutes, Endpoint};
+use engine_net::dual_stack::{Netns, Openings, bridge};
 use engine_runtime::spec::{Mount, Namespace};
 use engine_types::error::chain;
 

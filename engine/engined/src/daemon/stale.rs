@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, UdpSocket};
 use std::sync::{Arc, Mutex};
 
-use engine_net::conntrack::{self, Connection};
-use engine_net::model::{Protocol, PublishedPort};
+use engine_net::dual_stack::conntrack::{self, Connection};
+use engine_net::dual_stack::model::{Protocol, PublishedPort};
 use engine_types::error::chain;
 use tokio::sync::Notify;
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine_core::names;
-use engine_net::Netns;
+use engine_net::dual_stack::Netns;
 use engine_runtime::Adopted;
 use engine_types::error::chain;
 

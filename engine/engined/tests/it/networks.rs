@@ -157,7 +157,7 @@ fn a_taken_port_is_reported_once_in_dockers_words() {
     let rules = engine.inside("nft").args(["list", "ruleset"]).output().expect("nft runs");
     let rules = String::from_utf8_lossy(&rules.stdout).into_owned();
     assert!(rules.contains("table ip engine") && !rules.contains("masquerade"), "{rules}");
-    let namespace = engine_net::Netns::open(&engine.net()).expect("the namespace is there");
+    let namespace = engine_net::dual_stack::Netns::open(&engine.net()).expect("the namespace is there");
     let _holder = namespace.run(|| std::net::TcpListener::bind("0.0.0.0:18091")).expect("the port is free");
     let refused = engine.shell("docker run --rm -p 18091:80 busybox true");
     let words = String::from_utf8_lossy(&refused.stderr).into_owned();
@@ -171,7 +171,7 @@ fn a_udp_port_leads_its_clients_along() {
     let Some(engine) = start(&[]) else { return };
     let timeout = Some(std::time::Duration::from_secs(10));
     let socket = |namespace: &Path, address: &str| {
-        let namespace = engine_net::Netns::open(namespace).expect("the namespace is there");
+        let namespace = engine_net::dual_stack::Netns::open(namespace).expect("the namespace is there");
         let socket = namespace.run(|| std::net::UdpSocket::bind(address)).expect("the address is free");
         socket.set_read_timeout(timeout).expect("a time is set");
         socket

@@ -6,8 +6,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use engine_api::network::{Ipam, IpamPool, NetworkCreate};
 use engine_core::{Error, Result, names};
 use engine_host::{clock, random};
-use engine_net::model::{Network, Pool};
-use engine_net::{NetError, Subnet, bridge, ipam};
+use engine_net::dual_stack::model::{Network, Pool};
+use engine_net::dual_stack::{NetError, Subnet, bridge, ipam};
 use engine_options::Config;
 
 use super::{NetRecord, Networks, Role, host_address, shown_pool};

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use engine_api::network::Ipam;
 use engine_core::{Error, Result};
 use engine_host::{clock, random};
-use engine_net::model::{Network, Pool};
-use engine_net::{Subnet, bridge, ipam};
+use engine_net::dual_stack::model::{Network, Pool};
+use engine_net::dual_stack::{Subnet, bridge, ipam};
 use engine_options::Config;
 
 use super::{NetRecord, Networks, host_address, shown_pool};

@@ -9,9 +9,9 @@ use engine_api::network::{EndpointSettings, NetworkCreate};
 use engine_core::record::Record;
 use engine_core::{Error, Result};
 use engine_host::random;
-use engine_net::model::{DefaultRoutes, Endpoint, Protocol, PublishedPort};
-use engine_net::overlay::{Overlay, UPLINK};
-use engine_net::{Openings, bridge};
+use engine_net::dual_stack::model::{DefaultRoutes, Endpoint, Protocol, PublishedPort};
+use engine_net::dual_stack::overlay::{Overlay, UPLINK};
+use engine_net::dual_stack::{Openings, bridge};
 use engine_node_api::{IngressPort, Network, NetworkErrors};
 
 use super::{Overlays, lock, translate};
@@ -159,7 +159,8 @@ impl Daemon {
     ) -> Result<Vec<PublishedPort>> {
         let mut addresses = vec![IpAddr::V4(Ipv4Addr::UNSPECIFIED)];
         addresses.extend(
-            (self.config.relay && engine_net::has_ipv6()).then_some(IpAddr::V6(Ipv6Addr::UNSPECIFIED)),
+            (self.config.relay && engine_net::dual_stack::has_ipv6())
+                .then_some(IpAddr::V6(Ipv6Addr::UNSPECIFIED)),
         );
         self.networks.ports.reserve(protocol, &addresses, Some(port..=port))?;
         let published = |host_ip| PublishedPort {

@@ -13,9 +13,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use engine_core::{Error, Result};
 use engine_data::durable::{self, Survive};
-use engine_net::Netns;
-use engine_net::model::Endpoint;
-use engine_net::overlay::Overlay;
+use engine_net::dual_stack::Netns;
+use engine_net::dual_stack::model::Endpoint;
+use engine_net::dual_stack::overlay::Overlay;
 use engine_node_api::{Attachments, Network, NetworkErrors, Networks};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

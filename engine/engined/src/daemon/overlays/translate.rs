@@ -4,9 +4,9 @@ use std::net::Ipv4Addr;
 
 use engine_core::{Error, Result};
 use engine_dns::{Entry, Record};
-use engine_net::Subnet;
-use engine_net::model::{self, Pool, Protocol};
-use engine_net::overlay::{self, ServicePort, Settings, Topology};
+use engine_net::dual_stack::Subnet;
+use engine_net::dual_stack::model::{self, Pool, Protocol};
+use engine_net::dual_stack::overlay::{self, ServicePort, Settings, Topology};
 use engine_node_api::{Network, Owner, Port, Service};
 
 use crate::daemon::networks::{NetRecord, Role};

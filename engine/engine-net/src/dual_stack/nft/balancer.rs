@@ -9,9 +9,9 @@ use super::expression::Expression::{self, *};
 use super::published::Element;
 use super::rules::{Chain, FORWARD, Family, POSTROUTING, PREROUTING, hook};
 use super::transaction::{self, ADDRESS, NEW_ELEMENTS, NUMBER, Shape};
-use crate::netlink::Message;
-use crate::overlay::{Service, UPLINK};
-use crate::{NetError, Subnet};
+use crate::dual_stack::netlink::Message;
+use crate::dual_stack::overlay::{Service, UPLINK};
+use crate::dual_stack::{NetError, Subnet};
 
 /// Replaces the balancer of the calling thread's namespace in one transaction.
 pub(crate) fn replace(services: &[Service]) -> Result<(), NetError> {

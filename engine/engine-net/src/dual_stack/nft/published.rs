@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use super::rules::Family;
-use crate::model::{Protocol, PublishedPort};
-use crate::route::{address_of, bytes};
+use crate::dual_stack::model::{Protocol, PublishedPort};
+use crate::dual_stack::route::{address_of, bytes};
 
 /// The kernel's sets that we keep, of each family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 pub use engine_types::network::{DefaultRoutes, Endpoint, Link, Protocol, PublishedPort};
 use serde::{Deserialize, Serialize};
 
-use crate::subnet::Subnet;
+use crate::dual_stack::subnet::Subnet;
 
 /// A bridge network.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::ports::Socket;
+use crate::dual_stack::ports::Socket;
 
 /// How long the container has to take a connection.
 const CONNECT: Duration = Duration::from_secs(10);
@@ -131,8 +131,8 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
-    use crate::model::Protocol;
-    use crate::ports::{Ports, has_ipv6};
+    use crate::dual_stack::model::Protocol;
+    use crate::dual_stack::ports::{Ports, has_ipv6};
 
     const V4: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
     const V6: IpAddr = IpAddr::V6(Ipv6Addr::LOCALHOST);

@@ -12,9 +12,9 @@ use std::sync::Mutex;
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 
-use crate::error::NetError;
-use crate::model::Protocol;
-use crate::relay::Relay;
+use crate::dual_stack::error::NetError;
+use crate::dual_stack::model::Protocol;
+use crate::dual_stack::relay::Relay;
 
 /// The ports this engine has published.
 #[derive(Debug, Default)]
@@ -61,7 +61,7 @@ impl Ports {
                     return Err(NetError::PortAllocated { ip: *ip, port });
                 }
                 let address = SocketAddr::new(*ip, port);
-                let in_use = |error| NetError::PortInUse { protocol, address, reason: reason(&error) };
+                let in_use = |cause| NetError::PortInUse { protocol, address, cause };
                 let socket = Socket::bind(protocol, address).map_err(in_use)?;
                 Ok(Held { ip: *ip, socket, relay: None })
             });
@@ -99,6 +99,11 @@ impl Ports {
         }
     }
 
+    /// The addresses on which a port is reserved.
+    pub(crate) fn addresses(&self, protocol: Protocol, port: u16) -> Vec<IpAddr> {
+        self.lock().get(&(protocol, port)).into_iter().flatten().map(|held| held.ip).collect()
+    }
+
     fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<(Protocol, u16), Vec<Held>>> {
         self.held.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
@@ -112,14 +117,6 @@ fn ephemeral() -> RangeInclusive<u16> {
         (Some(first), Some(last)) => first..=last,
         _ => 32768..=60999,
     }
-}
-
-/// The kernel's reason as Go prints it: in lower case and without its number.
-fn reason(error: &io::Error) -> String {
-    let text = error.to_string();
-    let text = text.split(" (os error").next().unwrap_or_default();
-    let mut letters = text.chars();
-    letters.next().map(|first| first.to_ascii_lowercase().to_string() + letters.as_str()).unwrap_or_default()
 }
 
 /// Whether this host can listen on IPv6 addresses at all.

@@ -4,9 +4,9 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use crate::Subnet;
-use crate::model::Protocol;
-use crate::netlink::NetlinkError;
+use crate::dual_stack::Subnet;
+use crate::dual_stack::model::Protocol;
+use crate::dual_stack::netlink::NetlinkError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum NetError {
@@ -45,10 +45,18 @@ pub enum NetError {
     #[error("Bind for {ip}:{port} failed: port is already allocated")]
     PortAllocated { ip: IpAddr, port: u16 },
     /// Docker's words, which programs search for; the reason is in them, so it is no source.
-    #[error("Error starting userland proxy: listen {protocol}{family} {address}: bind: {reason}", family = if .address.is_ipv4() { 4 } else { 6 })]
-    PortInUse { protocol: Protocol, address: SocketAddr, reason: String },
+    #[error("Error starting userland proxy: listen {protocol}{family} {address}: bind: {reason}", family = if .address.is_ipv4() { 4 } else { 6 }, reason = reason(.cause))]
+    PortInUse { protocol: Protocol, address: SocketAddr, cause: io::Error },
     #[error("all ports are allocated")]
     NoFreePort,
+}
+
+/// The kernel's reason as Go prints it: in lower case and without its number.
+fn reason(error: &io::Error) -> String {
+    let text = error.to_string();
+    let text = text.split(" (os error").next().unwrap_or_default();
+    let mut letters = text.chars();
+    letters.next().map(|first| first.to_ascii_lowercase().to_string() + letters.as_str()).unwrap_or_default()
 }
 
 impl From<NetError> for engine_types::Error {

@@ -15,12 +15,12 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-use crate::error::NetError;
-use crate::mac::parse_mac;
-use crate::model::{DefaultRoutes, Endpoint, Network};
-use crate::netlink::Socket;
-use crate::nft::bridged_packets_are_filtered;
-use crate::route;
+use crate::dual_stack::error::NetError;
+use crate::dual_stack::mac::parse_mac;
+use crate::dual_stack::model::{DefaultRoutes, Endpoint, Network};
+use crate::dual_stack::netlink::Socket;
+use crate::dual_stack::nft::bridged_packets_are_filtered;
+use crate::dual_stack::route;
 
 /// An open namespace.
 #[derive(Debug)]

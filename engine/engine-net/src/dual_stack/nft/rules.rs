@@ -10,8 +10,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use super::USER_CHAIN;
 use super::expression::Expression::{self, *};
 use super::published::Set;
-use crate::Subnet;
-use crate::model::{Link, Network, Pool};
+use crate::dual_stack::Subnet;
+use crate::dual_stack::model::{Link, Network, Pool};
 
 /// A chain of our table, with all its rules.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -220,7 +220,7 @@ fn linked(link: &Link) -> [Vec<Expression>; 2] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::Protocol as Transport;
+    use crate::dual_stack::model::Protocol as Transport;
 
     fn network(bridge: &str, subnet: &str) -> Network {
         Network {

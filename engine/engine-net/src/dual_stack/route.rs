@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-use crate::netlink::{CREATE, DUMP, EXCLUSIVE, Message, NetlinkError, Socket, attributes};
+use crate::dual_stack::netlink::{CREATE, DUMP, EXCLUSIVE, Message, NetlinkError, Socket, attributes};
 
 const IFF_UP: u32 = 1;
 const VETH_INFO_PEER: u16 = 1;
@@ -132,7 +132,8 @@ pub(crate) fn add_address(index: u32, address: IpAddr, prefix: u8) -> Message {
     let own = bytes(address);
     message.attribute(libc::IFA_LOCAL, &own).attribute(libc::IFA_ADDRESS, &own);
     if address.is_ipv4() && prefix < 32 {
-        message.attribute(libc::IFA_BROADCAST, &bytes(crate::Subnet::new(address, prefix).last()));
+        message
+            .attribute(libc::IFA_BROADCAST, &bytes(crate::dual_stack::Subnet::new(address, prefix).last()));
     }
     message
 }
@@ -202,7 +203,7 @@ fn is_link_local(address: IpAddr) -> bool {
 }
 
 /// The subnets this host has routes to (default routes and link-local ones left out).
-pub(crate) fn routed_subnets(socket: &mut Socket) -> Result<Vec<crate::Subnet>, NetlinkError> {
+pub(crate) fn routed_subnets(socket: &mut Socket) -> Result<Vec<crate::dual_stack::Subnet>, NetlinkError> {
     let mut found = Vec::new();
     let mut message = Message::new(libc::RTM_GETROUTE, DUMP, &[0; 12], "list routes");
     socket.dump(&mut message, |_, body| {
@@ -213,7 +214,7 @@ pub(crate) fn routed_subnets(socket: &mut Socket) -> Result<Vec<crate::Subnet>, 
         }
         let target = attributes(rest).find(|(kind, _)| *kind == libc::RTA_DST).map(|(_, value)| value);
         let target = target.and_then(address_of).filter(|a| !is_link_local(*a));
-        found.extend(target.map(|address| crate::Subnet::new(address, head[1])));
+        found.extend(target.map(|address| crate::dual_stack::Subnet::new(address, head[1])));
     })?;
     Ok(found)
 }

@@ -8,10 +8,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::AsRawFd;
 
 use super::Settings;
-use crate::mac::mac_bytes;
-use crate::netlink::{CREATE, DUMP, EXCLUSIVE, Message, REPLACE, attributes};
-use crate::route::{self, IFLA_INFO_DATA, IFLA_INFO_KIND};
-use crate::{NetError, Netns};
+use crate::dual_stack::mac::mac_bytes;
+use crate::dual_stack::netlink::{CREATE, DUMP, EXCLUSIVE, Message, REPLACE, attributes};
+use crate::dual_stack::route::{self, IFLA_INFO_DATA, IFLA_INFO_KIND};
+use crate::dual_stack::{NetError, Netns};
 
 const DEVICE: &str = "vxlan0";
 

@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::message::{self, A, AAAA, Code, PTR, Question};
-use crate::netns::Netns;
+use crate::dual_stack::netns::Netns;
 
 const ADDRESS: (Ipv4Addr, u16) = (Ipv4Addr::new(127, 0, 0, 11), 53);
 /// How long an upstream server has.
@@ -153,7 +153,7 @@ impl Resolver {
                 };
                 // A name without an address of the wanted family exists all the same.
                 let wanted = addresses.into_iter().filter(|a| a.is_ipv4() == (question.kind == A));
-                let records: Vec<Vec<u8>> = wanted.map(crate::route::bytes).collect();
+                let records: Vec<Vec<u8>> = wanted.map(crate::dual_stack::route::bytes).collect();
                 answer(Code::Ok, &records)
             }
             PTR => {

@@ -8,8 +8,8 @@ use std::borrow::Borrow;
 use super::published::{Element, Published, SETS, Set};
 use super::rules::{Chain, Family};
 use super::{TABLE, USER_CHAIN};
-use crate::error::NetError;
-use crate::netlink::{APPEND, CREATE, DUMP, Message, NetlinkError, Socket, attributes};
+use crate::dual_stack::error::NetError;
+use crate::dual_stack::netlink::{APPEND, CREATE, DUMP, Message, NetlinkError, Socket, attributes};
 
 const SUBSYSTEM: u16 = 10 << 8;
 const NEW_TABLE: u16 = SUBSYSTEM;

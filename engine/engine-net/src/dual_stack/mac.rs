@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 pub use engine_types::network::mac_of;
 
-use crate::Subnet;
+use crate::dual_stack::Subnet;
 
 /// The IPv6 address that Docker gives a container of the default bridge: that with its MAC address at the
 /// end, if the subnet leaves room for it.

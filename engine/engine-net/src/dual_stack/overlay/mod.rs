@@ -16,12 +16,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
-use crate::bridge::set_sysctl;
-use crate::mac::mac_bytes;
-use crate::model::{DefaultRoutes, Endpoint, Protocol};
-use crate::netns::BridgePort;
-use crate::nft::balancer;
-use crate::{NetError, Netns, conntrack, route};
+use crate::dual_stack::bridge::set_sysctl;
+use crate::dual_stack::mac::mac_bytes;
+use crate::dual_stack::model::{DefaultRoutes, Endpoint, Protocol};
+use crate::dual_stack::netns::BridgePort;
+use crate::dual_stack::nft::balancer;
+use crate::dual_stack::{NetError, Netns, conntrack, route};
 use tunnel::Tunnel;
 
 const BRIDGE: &str = "br0";
@@ -131,7 +131,7 @@ impl Overlay {
         Ok(route::index_of(&mut self.namespace.lock(), UPLINK)?.is_some())
     }
 
-    /// Gives a container an interface. Other machines expect its MAC address to be [`crate::mac_of`] its address.
+    /// Gives a container an interface. Other machines expect its MAC address to be [`crate::dual_stack::mac_of`] its address.
     pub fn connect(&self, container: &Netns, endpoint: &Endpoint) -> Result<(), NetError> {
         let port = BridgePort { bridge: self.bridge, mtu: self.settings.mtu, hairpin: false };
         container.plug_into(&mut self.namespace.lock(), port, endpoint, DefaultRoutes::default())
@@ -205,7 +205,7 @@ fn set_rules(old: Option<&Topology>, new: &Topology) -> Result<(), NetError> {
 }
 
 fn set_sysctls() -> Result<(), NetError> {
-    crate::bridge::enable_forwarding()?;
+    crate::dual_stack::bridge::enable_forwarding()?;
     // Balanced packets leave by the interface they came from.
     set_sysctl("/proc/sys/net/ipv4/conf/all/send_redirects", "0")?;
     set_sysctl("/proc/sys/net/ipv4/conf/default/send_redirects", "0")

@@ -4,10 +4,10 @@ use std::net::Ipv4Addr;
 
 use super::published::Set;
 use super::rules::Family;
-use crate::Subnet;
-use crate::model::Protocol;
-use crate::netlink::Message;
-use crate::route::bytes;
+use crate::dual_stack::Subnet;
+use crate::dual_stack::model::Protocol;
+use crate::dual_stack::netlink::Message;
+use crate::dual_stack::route::bytes;
 
 /// A condition or an action; a rule is a list of them.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -16,7 +16,7 @@ pub struct Subnet {
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid CIDR address: {0}")]
-pub struct SubnetError(String);
+pub struct SubnetError(pub(crate) String);
 
 impl Subnet {
     /// Clears the host bits; a prefix longer than the address counts as its length.
@@ -69,15 +69,6 @@ impl Subnet {
     #[must_use]
     pub fn last(self) -> IpAddr {
         from_number(number(self.base) | (self.size() - 1), self.base)
-    }
-
-    /// The broadcast address; `0.0.0.0` for IPv6, which has none.
-    #[must_use]
-    pub fn broadcast(self) -> Ipv4Addr {
-        match self.last() {
-            IpAddr::V4(last) => last,
-            IpAddr::V6(_) => Ipv4Addr::UNSPECIFIED,
-        }
     }
 
     /// Number of addresses, network and broadcast included; one less for `::/0`.

@@ -17,9 +17,9 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Mutex;
 
-use crate::Subnet;
-use crate::error::NetError;
-use crate::model::{Link, Network, PublishedPort};
+use crate::dual_stack::Subnet;
+use crate::dual_stack::error::NetError;
+use crate::dual_stack::model::{Link, Network, PublishedPort};
 pub use engine_types::network::Openings;
 
 pub use monitor::Monitor;

@@ -2,10 +2,10 @@
 
 use std::net::IpAddr;
 
-use crate::error::NetError;
-use crate::mac::{mac_of, parse_mac};
-use crate::model::Network;
-use crate::{Subnet, route};
+use crate::dual_stack::error::NetError;
+use crate::dual_stack::mac::{mac_of, parse_mac};
+use crate::dual_stack::model::Network;
+use crate::dual_stack::{Subnet, route};
 
 /// Makes the network's bridge what it should be: there, up, with the gateways'
 /// addresses. What is right already stays as it is.

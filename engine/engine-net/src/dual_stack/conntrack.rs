@@ -6,10 +6,10 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::error::NetError;
-use crate::model::Protocol;
-use crate::netlink::{DUMP, Message, NetlinkError, Socket, attributes};
-use crate::route::address_of;
+use crate::dual_stack::error::NetError;
+use crate::dual_stack::model::Protocol;
+use crate::dual_stack::netlink::{DUMP, Message, NetlinkError, Socket, attributes};
+use crate::dual_stack::route::address_of;
 
 const SUBSYSTEM: u16 = 1 << 8;
 const GET: u16 = SUBSYSTEM | 1;

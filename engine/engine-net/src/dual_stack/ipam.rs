@@ -3,9 +3,9 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use crate::Subnet;
-use crate::error::NetError;
-use crate::model::Pool;
+use crate::dual_stack::Subnet;
+use crate::dual_stack::error::NetError;
+use crate::dual_stack::model::Pool;
 
 /// A range of addresses that is cut into subnets of one size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,24 +42,6 @@ pub fn pick_subnet(sources: &[Source], used: &[Subnet], ipv6: bool) -> Result<Su
         .flat_map(|source| source.subnets())
         .filter(|subnet| !used.iter().any(|other| subnet.overlaps(*other)));
     free.next().ok_or(NetError::NoFreePool { family: if ipv6 { "IPv6" } else { "IPv4" } })
-}
-
-/// The subnets of [`default_sources`].
-#[must_use]
-pub fn default_pools() -> Vec<Subnet> {
-    default_sources().into_iter().flat_map(Source::subnets).collect()
-}
-
-/// [`Source::subnets`] as a list.
-#[must_use]
-pub fn split_pool(base: Subnet, size: u8) -> Vec<Subnet> {
-    Source { base, size }.subnets().collect()
-}
-
-/// [`pick_subnet`] from a list of IPv4 subnets.
-pub fn pick_pool(pools: &[Subnet], used: &[Subnet]) -> Result<Subnet, NetError> {
-    let sources: Vec<_> = pools.iter().map(|&base| Source { base, size: base.prefix() }).collect();
-    pick_subnet(&sources, used, false)
 }
 
 impl Pool {
@@ -159,13 +141,6 @@ mod tests {
         used.push("192.168.0.0/16".parse().unwrap());
         assert!(matches!(pick(&used), Err(NetError::NoFreePool { family: "IPv4" })));
         assert!(pick_subnet(&sources, &[], true).is_err(), "none of IPv6 among them");
-    }
-
-    #[test]
-    fn a_pool_is_picked_from_a_list() {
-        let used = split_pool("172.16.0.0/12".parse().unwrap(), 13);
-        assert_eq!((default_pools().len(), used.len()), (31, 2));
-        assert_eq!(pick_pool(&default_pools(), &used).unwrap().broadcast(), ip("192.168.15.255"));
     }
 
     #[test]

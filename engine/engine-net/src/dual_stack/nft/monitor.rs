@@ -7,7 +7,7 @@ use std::os::fd::OwnedFd;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-use crate::netlink::Socket;
+use crate::dual_stack::netlink::Socket;
 
 /// `NFNLGRP_NFTABLES`
 const GROUP: i32 = 7;
@@ -32,7 +32,7 @@ impl Monitor {
         let mut ready = self.socket.readable().await?;
         let mut buffer = [0; 8192];
         loop {
-            match crate::netlink::read_nonblocking(self.socket.get_ref(), &mut buffer) {
+            match crate::dual_stack::netlink::read_nonblocking(self.socket.get_ref(), &mut buffer) {
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     ready.clear_ready();

@@ -1,0 +1,36 @@
+//! Bridges on the host.
+
+use std::net::Ipv4Addr;
+
+use super::subnet::Subnet;
+use super::v4;
+use crate::NetError;
+use crate::dual_stack::bridge;
+use crate::model::Network;
+
+/// Makes the network's bridge what it should be: there, up, with the gateway's address.
+pub fn ensure(network: &Network) -> Result<(), NetError> {
+    bridge::ensure(&network.widen()).map_err(NetError::narrow)
+}
+
+/// Deletes the network's bridge, if it is ours and still there.
+pub fn remove(network: &Network) -> Result<(), NetError> {
+    bridge::remove(&network.widen()).map_err(NetError::narrow)
+}
+
+/// The IPv4 addresses of an existing bridge, for `-b`.
+pub fn addresses(name: &str) -> Result<Vec<(Ipv4Addr, u8)>, NetError> {
+    let all = bridge::addresses(name).map_err(NetError::narrow)?;
+    Ok(all.into_iter().filter_map(|(address, prefix)| Some((v4(address)?, prefix))).collect())
+}
+
+/// IPv4 subnets this host routes somewhere, which a new network must not cover.
+pub fn used_subnets() -> Result<Vec<Subnet>, NetError> {
+    let all = bridge::used_subnets().map_err(NetError::narrow)?;
+    Ok(all.into_iter().filter(|subnet| !subnet.is_ipv6()).map(Subnet).collect())
+}
+
+/// `--ip-forward`
+pub fn enable_forwarding() -> Result<(), NetError> {
+    bridge::enable_forwarding().map_err(NetError::narrow)
+}

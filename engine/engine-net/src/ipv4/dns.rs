@@ -1,0 +1,53 @@
+//! A resolver for names that have IPv4 addresses only.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+
+use super::v4;
+use crate::{Netns, Reverse, dual_stack};
+
+/// What the engine knows of names, as one container may see them. Asked anew
+/// for each question, so that it may change at any time.
+pub trait Names: Send + Sync + 'static {
+    /// The addresses of a name, `None` if it is no container's. An empty list
+    /// is a name without IPv4 address.
+    fn addresses(&self, name: &str) -> Option<Vec<Ipv4Addr>>;
+    /// The name of an address.
+    fn name_of(&self, address: Ipv4Addr) -> Reverse;
+    /// Servers to pass other questions on to; none on internal networks.
+    fn upstreams(&self) -> Vec<IpAddr>;
+}
+
+/// A running resolver; dropping it ends it.
+#[derive(Debug)]
+pub struct DnsServer(dual_stack::DnsServer);
+
+impl DnsServer {
+    /// Binds 127.0.0.11:53 inside and serves from here. Needs a tokio runtime.
+    pub fn start(namespace: &Netns, names: Arc<dyn Names>) -> io::Result<Self> {
+        dual_stack::DnsServer::start(&namespace.0, Arc::new(Widened(names))).map(Self)
+    }
+
+    /// Are both sockets still served?
+    #[must_use]
+    pub fn is_serving(&self) -> bool {
+        self.0.is_serving()
+    }
+}
+
+struct Widened(Arc<dyn Names>);
+
+impl dual_stack::Names for Widened {
+    fn addresses(&self, name: &str) -> Option<Vec<IpAddr>> {
+        Some(self.0.addresses(name)?.into_iter().map(IpAddr::V4).collect())
+    }
+
+    fn name_of(&self, address: IpAddr) -> Reverse {
+        v4(address).map_or(Reverse::Foreign, |address| self.0.name_of(address))
+    }
+
+    fn upstreams(&self) -> Vec<IpAddr> {
+        self.0.upstreams()
+    }
+}

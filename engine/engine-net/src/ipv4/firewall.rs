@@ -1,0 +1,48 @@
+//! The firewall of IPv4 networks, described whole and replaced atomically.
+
+use crate::model::{Link, Network, PublishedPort};
+use crate::{NetError, dual_stack};
+
+/// All that the firewall depends on.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Rules {
+    pub networks: Vec<Network>,
+    pub ports: Vec<PublishedPort>,
+    pub links: Vec<Link>,
+}
+
+/// Keeps the kernel's tables as they were last applied.
+#[derive(Debug, Default)]
+pub struct Firewall(dual_stack::Firewall);
+
+impl Firewall {
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Replaces the tables in one transaction.
+    pub fn apply(&self, rules: &Rules) -> Result<(), NetError> {
+        let rules = dual_stack::Rules {
+            networks: rules.networks.iter().map(Network::widen).collect(),
+            ports: rules.ports.iter().map(PublishedPort::widen).collect(),
+            links: rules.links.clone(),
+        };
+        self.0.apply(&rules).map_err(NetError::narrow)
+    }
+
+    /// Are all our rules still there? Another program may have flushed them.
+    pub fn intact(&self) -> Result<bool, NetError> {
+        self.0.intact().map_err(NetError::narrow)
+    }
+
+    /// Puts the tables back if they are not what was applied last. True if they were not.
+    pub fn heal(&self) -> Result<bool, NetError> {
+        self.0.heal().map_err(NetError::narrow)
+    }
+
+    /// Removes the tables, users' chains included.
+    pub fn remove(&self) -> Result<(), NetError> {
+        self.0.remove().map_err(NetError::narrow)
+    }
+}

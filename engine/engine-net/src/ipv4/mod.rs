@@ -1,0 +1,30 @@
+//! The IPv4 API at the top of the crate: types with `Ipv4Addr`, converted to and from those of
+//! [`crate::dual_stack`], which does the work. `tests/it/ipv4.rs` holds its signatures.
+
+pub mod bridge;
+pub(crate) mod dns;
+pub(crate) mod error;
+pub mod files;
+pub(crate) mod firewall;
+pub mod ipam;
+pub mod model;
+pub(crate) mod netns;
+pub(crate) mod ports;
+pub mod subnet;
+
+use std::net::{IpAddr, Ipv4Addr};
+
+/// Docker's: `02:42` and the four bytes of the address.
+#[must_use]
+pub fn mac_of(address: Ipv4Addr) -> String {
+    crate::dual_stack::mac_of(address)
+}
+
+fn v4(address: IpAddr) -> Option<Ipv4Addr> {
+    if let IpAddr::V4(v4) = address { Some(v4) } else { None }
+}
+
+/// An address that was computed from IPv4 arguments.
+fn known_v4(address: IpAddr) -> Ipv4Addr {
+    v4(address).expect("IPv4 arguments give IPv4 results")
+}

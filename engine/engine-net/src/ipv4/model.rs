@@ -1,0 +1,147 @@
+//! IPv4 networks, endpoints and ports as values.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Subnet;
+use crate::dual_stack::model as wide;
+pub use crate::dual_stack::model::{Link, Protocol};
+
+/// A bridge network.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Network {
+    /// 64 hexadecimal digits.
+    pub id: String,
+    pub name: String,
+    /// The bridge interface: `docker0`, or `br-` and 12 digits of the id.
+    pub bridge: String,
+    pub pool: Pool,
+    pub mtu: u32,
+    /// No way out and no published ports.
+    pub internal: bool,
+    /// Containers of this network may talk to each other.
+    pub icc: bool,
+    pub masquerade: bool,
+    /// The address published ports bind to unless they name one.
+    pub host_address: Option<Ipv4Addr>,
+    /// False for docker0: there, only links resolve.
+    pub embedded_dns: bool,
+    /// The bridge was there before (`-b`): neither made nor deleted.
+    pub foreign_bridge: bool,
+}
+
+/// The addresses of a network and who has them.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Pool {
+    pub subnet: Subnet,
+    pub gateway: Option<Ipv4Addr>,
+    /// `--ip-range`, `--fixed-cidr`: dynamic addresses come from here.
+    pub range: Option<Subnet>,
+    /// `--aux-address`: name → address never given out.
+    pub auxiliary: BTreeMap<String, Ipv4Addr>,
+    /// Address → endpoint id.
+    pub taken: BTreeMap<Ipv4Addr, String>,
+    /// Where the last search ended, so that an address rests before reuse.
+    pub last: Option<Ipv4Addr>,
+}
+
+/// A container's place in a network.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Endpoint {
+    pub id: String,
+    pub network: String,
+    pub container: String,
+    pub address: Option<Ipv4Addr>,
+    pub prefix: u8,
+    pub gateway: Option<Ipv4Addr>,
+    /// `02:42:ac:11:00:02`
+    pub mac: String,
+    /// The interface on the host, `veth` and 7 digits.
+    pub host_interface: String,
+    /// The interface in the container, `eth0`.
+    pub interface: String,
+}
+
+/// A port reachable from outside.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PublishedPort {
+    pub protocol: Protocol,
+    pub host_ip: IpAddr,
+    pub host_port: u16,
+    pub container_ip: Ipv4Addr,
+    pub container_port: u16,
+    /// The bridge behind which the container sits.
+    pub bridge: String,
+}
+
+impl Network {
+    pub(super) fn widen(&self) -> wide::Network {
+        wide::Network {
+            id: self.id.clone(),
+            name: self.name.clone(),
+            bridge: self.bridge.clone(),
+            pool: Some(self.pool.widen()),
+            pool6: None,
+            mtu: self.mtu,
+            internal: self.internal,
+            icc: self.icc,
+            masquerade: self.masquerade,
+            host_address: self.host_address.map(IpAddr::V4),
+            embedded_dns: self.embedded_dns,
+            foreign_bridge: self.foreign_bridge,
+        }
+    }
+}
+
+impl Pool {
+    /// Without the owners of its addresses, which no operation reads.
+    pub(super) fn widen(&self) -> wide::Pool {
+        wide::Pool {
+            subnet: self.subnet.0,
+            gateway: self.gateway.map(IpAddr::V4),
+            range: self.range.map(|range| range.0),
+            auxiliary: self.auxiliary.iter().map(|(name, a)| (name.clone(), IpAddr::V4(*a))).collect(),
+            taken: Arc::new(self.taken.keys().map(|a| (IpAddr::V4(*a), String::new())).collect()),
+            free_from: 0,
+        }
+    }
+}
+
+impl Endpoint {
+    pub(super) fn widen(&self) -> wide::Endpoint {
+        let Self { id, network, container, address, prefix, gateway, mac, host_interface, interface } =
+            self.clone();
+        wide::Endpoint {
+            id,
+            network,
+            container,
+            address,
+            prefix,
+            gateway,
+            mac,
+            host_interface,
+            interface,
+            ..wide::Endpoint::default()
+        }
+    }
+}
+
+impl PublishedPort {
+    pub(super) fn widen(&self) -> wide::PublishedPort {
+        let Self { protocol, host_ip, host_port, container_ip, container_port, bridge } = self.clone();
+        wide::PublishedPort {
+            protocol,
+            host_ip,
+            host_port,
+            container_ip: container_ip.into(),
+            container_port,
+            bridge,
+        }
+    }
+}

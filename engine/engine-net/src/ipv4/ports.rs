@@ -1,0 +1,39 @@
+//! Host ports on one address each, held so that no other program takes them.
+
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+
+use crate::model::Protocol;
+use crate::{NetError, dual_stack};
+
+/// The ports that are reserved.
+#[derive(Debug, Default)]
+pub struct Ports(dual_stack::Ports);
+
+impl Ports {
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Takes the first free port of `range`; without a range, any from the kernel's ephemeral range.
+    pub fn reserve(
+        &self,
+        protocol: Protocol,
+        ip: IpAddr,
+        range: Option<RangeInclusive<u16>>,
+    ) -> Result<u16, NetError> {
+        let overlaps = |other: &IpAddr| ip.is_unspecified() || other.is_unspecified();
+        self.0.reserve(protocol, &[ip], range).map_err(|error| match NetError::narrow(error) {
+            NetError::PortInUse { port, .. } if self.0.addresses(protocol, port).iter().any(overlaps) => {
+                NetError::PortAllocated { ip, port }
+            }
+            other => other,
+        })
+    }
+
+    /// Frees a port; one that is not reserved is no error.
+    pub fn release(&self, protocol: Protocol, ip: IpAddr, port: u16) {
+        self.0.release(protocol, ip, port);
+    }
+}
