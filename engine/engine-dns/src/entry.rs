@@ -35,6 +35,9 @@ pub struct Client {
     pub zones: Vec<Zone>,
     /// The servers for all other names.
     pub upstreams: Vec<IpAddr>,
+    /// Those of `--dns`, which replace `upstreams` and are queried from the container's namespace.
+    #[serde(default)]
+    pub named_servers: Vec<IpAddr>,
 }
 
 /// A network as one container sees it.

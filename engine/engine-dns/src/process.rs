@@ -166,4 +166,8 @@ impl Names for View {
     fn upstreams(&self) -> Vec<IpAddr> {
         lock(&self.directory).client(&self.key).map(|client| client.upstreams.clone()).unwrap_or_default()
     }
+
+    fn named_servers(&self) -> Vec<IpAddr> {
+        lock(&self.directory).client(&self.key).map(|client| client.named_servers.clone()).unwrap_or_default()
+    }
 }

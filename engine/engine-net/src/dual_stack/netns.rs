@@ -44,10 +44,7 @@ impl Netns {
     /// Makes a new namespace, loopback up, IPv6 off but for it, pinned at `path`.
     pub fn create(path: &Path) -> Result<Self, NetError> {
         let at = |source| NetError::Namespace { path: path.to_owned(), source };
-        if let Some(dir) = path.parent() {
-            std::fs::create_dir_all(dir).map_err(at)?;
-        }
-        File::create_new(path).or_else(|error| replace_stale(path, error)).map_err(at)?;
+        create_mount_point(path).map_err(at)?;
         let made = on_own_thread(|| {
             // SAFETY: this thread alone leaves its namespace, and ends soon.
             check(unsafe { libc::unshare(libc::CLONE_NEWNET) })?;
@@ -75,6 +72,16 @@ impl Netns {
         let file = File::open(path).map_err(at)?;
         let socket = inside(&file, || Socket::open(libc::NETLINK_ROUTE)).map_err(at)?;
         Ok(Self { path: path.to_owned(), file, inside: Mutex::new(socket) })
+    }
+
+    /// Pins the namespace of a process, `/proc/PID/ns/net`, at `path`.
+    pub fn pin(source: &Path, path: &Path) -> Result<Self, NetError> {
+        let pinned = create_mount_point(path).and_then(|()| bind_mount(source, path));
+        pinned.map_err(|source| {
+            let _ = Self::remove(path);
+            NetError::Namespace { path: path.to_owned(), source }
+        })?;
+        Self::open(path)
     }
 
     /// Unpins the namespace; with its last user its interfaces go, in the
@@ -244,6 +251,13 @@ impl Netns {
     }
 }
 
+fn create_mount_point(path: &Path) -> io::Result<()> {
+    if let Some(dir) = path.parent() {
+        std::fs::create_dir_all(dir)?;
+    }
+    File::create_new(path).or_else(|error| replace_stale(path, error)).map(drop)
+}
+
 fn replace_stale(path: &Path, error: io::Error) -> io::Result<File> {
     if error.kind() != io::ErrorKind::AlreadyExists {
         return Err(error);
@@ -252,7 +266,10 @@ fn replace_stale(path: &Path, error: io::Error) -> io::Result<File> {
     File::create_new(path)
 }
 
-fn inside<T: Send>(namespace: &File, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+pub(crate) fn inside<T: Send>(
+    namespace: &File,
+    work: impl FnOnce() -> io::Result<T> + Send,
+) -> io::Result<T> {
     on_own_thread(|| {
         // SAFETY: this thread alone changes its namespace, and ends soon.
         check(unsafe { libc::setns(namespace.as_raw_fd(), libc::CLONE_NEWNET) })?;

@@ -24,7 +24,7 @@ pub trait Names: Send + Sync + 'static {
 pub struct DnsServer(dual_stack::DnsServer);
 
 impl DnsServer {
-    /// Binds 127.0.0.11:53 inside and serves from here. Needs a tokio runtime.
+    /// Serves 127.0.0.11:53 of the namespace from here. Needs a tokio runtime.
     pub fn start(namespace: &Netns, names: Arc<dyn Names>) -> io::Result<Self> {
         dual_stack::DnsServer::start(&namespace.0, Arc::new(Widened(names))).map(Self)
     }

@@ -50,10 +50,17 @@ impl Daemon {
         gateway::sort(&mut order);
         zones.sort_by_key(|zone| order.iter().position(|candidate| candidate.network == zone.name));
         let is_internal = joined.iter().all(|(_, network)| network.internal);
-        let upstreams = if is_internal { Vec::new() } else { self.resolver(record).servers };
+        let resolver = self.resolver(record);
+        let named_servers = if resolver.named { resolver.servers.clone() } else { Vec::new() };
+        let upstreams = if is_internal { Vec::new() } else { resolver.servers };
         Some(Entry {
             records,
-            client: Some(Client { namespace: record.sandbox.clone().into(), zones, upstreams }),
+            client: Some(Client {
+                namespace: record.sandbox.clone().into(),
+                zones,
+                upstreams,
+                named_servers,
+            }),
         })
     }
 }

@@ -265,3 +265,20 @@ fn networks_of_both_families() {
     let shown = engine.must("docker run --rm --network six busybox ip addr show eth0");
     assert!(shown.contains("inet6 fd") && !shown.contains("inet "), "{shown}");
 }
+
+#[test]
+fn a_container_can_be_its_own_name_server() {
+    let Some(engine) = start(&[]) else { return };
+    engine.must("docker network create --internal back");
+    engine.must("docker run -d --name app --network back --dns 127.0.0.1 busybox sleep 999");
+    let pid = engine.must("docker inspect -f '{{.State.Pid}}' app");
+    let namespace = engine_net::dual_stack::Netns::open(format!("/proc/{pid}/ns/net").as_ref()).unwrap();
+    let server = namespace.run(|| std::net::UdpSocket::bind("0.0.0.0:53")).expect("the port is free");
+    let _tcp = namespace.run(|| std::net::TcpListener::bind("0.0.0.0:53")).expect("the port is free");
+    engine.must("docker exec app timeout 10 nslookup -type=a app.");
+    server.set_read_timeout(Some(std::time::Duration::from_secs(10))).unwrap();
+    engine.must("docker exec -d app nslookup outside.test");
+    let mut query = [0; 512];
+    server.recv(&mut query).expect("the query is forwarded");
+    assert!(query[12..].starts_with(b"\x07outside\x04test"));
+}

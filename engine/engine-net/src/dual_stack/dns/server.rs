@@ -1,17 +1,20 @@
 //! One resolver: two sockets in a container's namespace, and its upstream servers.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::message::{self, A, AAAA, Code, PTR, Question};
-use crate::dual_stack::netns::Netns;
+use crate::dual_stack::model::Protocol;
+use crate::dual_stack::netns::{self, Netns};
+use crate::dual_stack::nft;
 
 const ADDRESS: (Ipv4Addr, u16) = (Ipv4Addr::new(127, 0, 0, 11), 53);
 /// How long an upstream server has.
@@ -30,6 +33,11 @@ pub trait Names: Send + Sync + 'static {
     fn name_of(&self, address: IpAddr) -> Reverse;
     /// Servers to pass other questions on to; none on internal networks.
     fn upstreams(&self) -> Vec<IpAddr>;
+    /// Servers that the user named. They replace [`Names::upstreams`] and are queried from the container's
+    /// namespace, so they may be on its loopback or in an internal network.
+    fn named_servers(&self) -> Vec<IpAddr> {
+        Vec::new()
+    }
 }
 
 /// What is known of an address.
@@ -49,14 +57,23 @@ pub struct DnsServer {
 }
 
 impl DnsServer {
-    /// Binds 127.0.0.11:53 inside and serves from here. Needs a tokio runtime.
+    /// Serves 127.0.0.11:53 of the namespace from here. Needs a tokio runtime.
+    ///
+    /// The sockets have other ports, to which a rule redirects: a name server in the container must be able to bind
+    /// port 53 of all addresses. Only on a kernel without NAT they have that port themselves.
     pub fn start(namespace: &Netns, names: Arc<dyn Names>) -> io::Result<Self> {
-        let (udp, tcp) = namespace.bind_dns(ADDRESS)?;
-        Self::serve(UdpSocket::from_std(udp)?, TcpListener::from_std(tcp)?, names)
+        let (mut udp, mut tcp) = namespace.bind_dns((ADDRESS.0, 0))?;
+        let targets = [(Protocol::Udp, udp.local_addr()?.port()), (Protocol::Tcp, tcp.local_addr()?.port())];
+        if let Err(error) = namespace.enter(|| nft::resolver::redirect(ADDRESS, targets)) {
+            tracing::warn!(%error, "the resolver takes port 53 of the container");
+            (udp, tcp) = namespace.bind_dns(ADDRESS)?;
+        }
+        Self::serve(UdpSocket::from_std(udp)?, TcpListener::from_std(tcp)?, names, namespace.path())
     }
 
-    fn serve(udp: UdpSocket, tcp: TcpListener, names: Arc<dyn Names>) -> io::Result<Self> {
-        let resolver = Arc::new(Resolver { names, slots: Semaphore::new(AT_ONCE) });
+    fn serve(udp: UdpSocket, tcp: TcpListener, names: Arc<dyn Names>, namespace: &Path) -> io::Result<Self> {
+        let resolver =
+            Arc::new(Resolver { names, namespace: namespace.to_owned(), slots: Semaphore::new(AT_ONCE) });
         let mut tasks = JoinSet::new();
         tasks.spawn(serve_udp(Arc::new(udp), resolver.clone()));
         tasks.spawn(serve_tcp(tcp, resolver));
@@ -72,6 +89,7 @@ impl DnsServer {
 
 struct Resolver {
     names: Arc<dyn Names>,
+    namespace: PathBuf,
     slots: Semaphore,
 }
 
@@ -171,7 +189,12 @@ impl Resolver {
     }
 
     async fn forward(&self, query: &[u8], question: &Question, tcp: bool) -> Vec<u8> {
-        let upstreams = self.names.upstreams();
+        let (mut upstreams, namespace) = match self.names.named_servers() {
+            named if named.is_empty() => (self.names.upstreams(), None),
+            named => (named, Some(self.namespace.as_path())),
+        };
+        // This resolver itself.
+        upstreams.retain(|server| namespace.is_none() || *server != ADDRESS.0);
         let none_left = || message::respond(query, question, Code::ServerFailure, &[], tcp);
         if upstreams.is_empty() {
             return none_left();
@@ -179,8 +202,13 @@ impl Resolver {
         let Ok(_slot) = self.slots.acquire().await else { return none_left() };
         for upstream in upstreams {
             let server = SocketAddr::new(upstream, 53);
-            let exchange =
-                async { if tcp { query_tcp(server, query).await } else { query_udp(server, query).await } };
+            let exchange = async {
+                if tcp {
+                    query_tcp(server, query, namespace).await
+                } else {
+                    query_udp(server, query, namespace).await
+                }
+            };
             if let Ok(Ok(answer)) = tokio::time::timeout(UPSTREAM_TIMEOUT, exchange).await {
                 return answer;
             }
@@ -190,13 +218,12 @@ impl Resolver {
 }
 
 /// A socket for each question, so that its port is as hard to guess as its id.
-async fn query_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
-    let any = if server.is_ipv4() {
-        IpAddr::V4(Ipv4Addr::UNSPECIFIED)
-    } else {
-        "::".parse().map_err(io::Error::other)?
-    };
-    let socket = UdpSocket::bind((any, 0)).await?;
+async fn query_udp(server: SocketAddr, query: &[u8], namespace: Option<&Path>) -> io::Result<Vec<u8>> {
+    let any: IpAddr =
+        if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = open_in(namespace, || std::net::UdpSocket::bind((any, 0)))?;
+    socket.set_nonblocking(true)?;
+    let socket = UdpSocket::from_std(socket)?;
     socket.connect(server).await?;
     socket.send(query).await?;
     let mut buffer = vec![0; 65_535];
@@ -209,8 +236,10 @@ async fn query_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     }
 }
 
-async fn query_tcp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect(server).await?;
+async fn query_tcp(server: SocketAddr, query: &[u8], namespace: Option<&Path>) -> io::Result<Vec<u8>> {
+    let socket =
+        open_in(namespace, || if server.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() })?;
+    let mut stream = socket.connect(server).await?;
     let mut out = (query.len() as u16).to_be_bytes().to_vec();
     out.extend_from_slice(query);
     stream.write_all(&out).await?;
@@ -218,6 +247,14 @@ async fn query_tcp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     let mut answer = vec![0; usize::from(length)];
     stream.read_exact(&mut answer).await?;
     Ok(answer)
+}
+
+/// Opens a socket in a pinned namespace, or else in that of this process.
+fn open_in<T: Send>(namespace: Option<&Path>, open: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+    match namespace {
+        Some(path) => netns::inside(&std::fs::File::open(path)?, open),
+        None => open(),
+    }
 }
 
 #[cfg(test)]
@@ -254,8 +291,9 @@ mod tests {
         let udp = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (udp_at, tcp_at) = (udp.local_addr().unwrap(), tcp.local_addr().unwrap());
-        let server = DnsServer::serve(udp, tcp, Arc::new(Fixed)).unwrap();
-        let ask = async |name: &str, kind| query_udp(udp_at, &message::query(name, kind)).await.unwrap();
+        let server = DnsServer::serve(udp, tcp, Arc::new(Fixed), Path::new("")).unwrap();
+        let ask =
+            async |name: &str, kind| query_udp(udp_at, &message::query(name, kind), None).await.unwrap();
         assert!(ask("WEB", A).await.ends_with(&[0, 4, 10, 0, 0, 3]));
         assert!(
             ask("web", AAAA).await.ends_with(&[0, 16, 0xfd, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2])
@@ -265,7 +303,7 @@ mod tests {
         assert_eq!(ask("elsewhere.example", A).await[3] & 15, Code::ServerFailure as u8);
         assert!(ask("2.0.0.10.in-addr.arpa", PTR).await.ends_with(b"\x03web\x03net\0"));
         assert_eq!(ask("9.0.0.10.in-addr.arpa", PTR).await[3] & 15, Code::NoSuchName as u8);
-        let answer = query_tcp(tcp_at, &message::query("web", A)).await.unwrap();
+        let answer = query_tcp(tcp_at, &message::query("web", A), None).await.unwrap();
         assert!(answer.ends_with(&[0, 4, 10, 0, 0, 3]));
         assert!(server.is_serving());
     }

@@ -10,6 +10,7 @@ pub(crate) mod balancer;
 mod expression;
 mod monitor;
 mod published;
+pub(crate) mod resolver;
 mod rules;
 mod transaction;
 

@@ -60,7 +60,7 @@ pub(super) struct Hook {
 
 pub(super) const PREROUTING: u32 = 0;
 pub(super) const FORWARD: u32 = 2;
-const OUTPUT: u32 = 3;
+pub(super) const OUTPUT: u32 = 3;
 pub(super) const POSTROUTING: u32 = 4;
 
 pub(super) fn hook(kind: &'static str, number: u32, priority: i32) -> Option<Hook> {

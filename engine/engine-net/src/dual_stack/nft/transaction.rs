@@ -94,7 +94,7 @@ fn send(chains: &[Chain], published: &Published, families: &[Family]) -> Result<
     for &family in families {
         batch.push(new_table(family));
         if family != Family::Bridge {
-            batch.push(new_chain(family, USER_CHAIN, None));
+            batch.push(new_chain(TABLE, family, USER_CHAIN, None));
             batch.extend(SETS.into_iter().flat_map(|set| empty_set(family, set.name(), shape(family, set))));
             batch.extend(elements(NEW_ELEMENTS, family, published));
         }
@@ -114,27 +114,42 @@ pub(super) fn commit(mut batch: Vec<Message>) -> Result<(), NetError> {
 }
 
 pub(super) fn new_table(family: Family) -> Message {
+    new_table_named(TABLE, family)
+}
+
+pub(super) fn new_table_named(name: &str, family: Family) -> Message {
     let mut table = Message::new(NEW_TABLE, CREATE, &header(family.number()), "create the firewall table");
-    table.text(1, TABLE).big(2, 0);
+    table.text(1, name).big(2, 0);
     table
 }
 
 /// A message about one chain or set of our table.
 fn about(kind: u16, flags: u16, family: Family, name: &str, action: &str) -> Message {
+    about_in(TABLE, kind, flags, family, name, action)
+}
+
+fn about_in(table: &str, kind: u16, flags: u16, family: Family, name: &str, action: &str) -> Message {
     let mut message = Message::new(kind, flags, &header(family.number()), format!("{action} {name}"));
-    message.text(1, TABLE).text(2, name);
+    message.text(1, table).text(2, name);
     message
 }
 
 /// Creates missing chains and replaces the rules of all.
 pub(super) fn write_chains<'a>(chains: impl Iterator<Item = &'a Chain> + Clone) -> Vec<Message> {
+    write_chains_in(TABLE, chains)
+}
+
+pub(super) fn write_chains_in<'a>(
+    table: &str,
+    chains: impl Iterator<Item = &'a Chain> + Clone,
+) -> Vec<Message> {
     let mut batch: Vec<_> =
-        chains.clone().map(|chain| new_chain(chain.family, chain.name, chain.hook)).collect();
+        chains.clone().map(|chain| new_chain(table, chain.family, chain.name, chain.hook)).collect();
     for chain in chains {
-        batch.push(about(DELETE_RULE, 0, chain.family, chain.name, "empty the firewall chain"));
+        batch.push(about_in(table, DELETE_RULE, 0, chain.family, chain.name, "empty the firewall chain"));
         for rule in &chain.rules {
             let action = format!("add the rule {rule:?} to the firewall chain");
-            let mut message = about(NEW_RULE, CREATE | APPEND, chain.family, chain.name, &action);
+            let mut message = about_in(table, NEW_RULE, CREATE | APPEND, chain.family, chain.name, &action);
             message.nest(4, |list| rule.iter().for_each(|expression| expression.encode(chain.family, list)));
             batch.push(message);
         }
@@ -237,10 +252,10 @@ fn encode(element: &Element, message: &mut Message) {
     }
 }
 
-fn new_chain(family: Family, name: &str, hook: Option<super::rules::Hook>) -> Message {
+fn new_chain(table: &str, family: Family, name: &str, hook: Option<super::rules::Hook>) -> Message {
     let purpose = format!("create the firewall chain {name}");
     let mut message = Message::new(NEW_CHAIN, CREATE, &header(family.number()), purpose);
-    message.text(1, TABLE).text(3, name);
+    message.text(1, table).text(3, name);
     if let Some(hook) = hook {
         message.nest(4, |inner| {
             inner.big(1, hook.number).big(2, hook.priority as u32);
