@@ -91,7 +91,8 @@ pub struct Config {
     pub dns: Vec<String>,
     pub dns_options: Vec<String>,
     pub dns_search: Vec<String>,
-    pub host_gateway: Option<IpAddr>,
+    /// What `host-gateway` stands for in `--add-host`; if empty, the addresses of the default bridge.
+    pub host_gateways: Vec<IpAddr>,
     pub address_pools: Vec<AddressPool>,
     /// Options of new networks, by driver.
     pub network_opts: BTreeMap<String, BTreeMap<String, String>>,
@@ -190,7 +191,7 @@ impl Config {
             dns: get.list("dns"),
             dns_options: get.list("dns-opts"),
             dns_search: get.list("dns-search"),
-            host_gateway: host_gateway(&get)?,
+            host_gateways: host_gateways(&get)?,
             address_pools: values::read_pools(settings.get("default-address-pools"))?,
             network_opts: network_opts(settings.get("default-network-opts")),
             registry_mirrors: get.list("registry-mirrors"),
@@ -395,14 +396,13 @@ fn check_features(get: &Getter<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// The address is IPv4; that of IPv6 in a list is for networks that are not there.
-fn host_gateway(get: &Getter<'_>) -> Result<Option<IpAddr>, String> {
+fn host_gateways(get: &Getter<'_>) -> Result<Vec<IpAddr>, String> {
     if let Some(one) = get.ip("host-gateway-ip")? {
-        return Ok(Some(one));
+        return Ok(vec![one]);
     }
     let listed = get.list("host-gateway-ips");
     listed.iter().try_for_each(|ip| values::check_ip(ip))?;
-    Ok(listed.iter().filter_map(|ip| ip.parse().ok()).find(IpAddr::is_ipv4))
+    Ok(listed.iter().filter_map(|ip| ip.parse().ok()).collect())
 }
 
 fn attempts(get: &Getter<'_>) -> Result<u32, String> {

@@ -11,6 +11,12 @@ use crate::record::Record;
 
 const SYSCTLS: &str = "com.docker.network.endpoint.sysctls";
 
+/// The name of the interface in the container, if the user chose it.
+pub fn interface_name(settings: &EndpointSettings) -> Option<&str> {
+    let name = settings.driver_opts.as_ref()?.get("com.docker.network.endpoint.ifname")?;
+    Some(name.as_str()).filter(|name| !name.is_empty())
+}
+
 /// Settings of the interface in the container, as `net/ipv4/conf/IFNAME/forwarding` and value.
 pub fn sysctls(settings: &EndpointSettings) -> Vec<(String, String)> {
     requested(settings).filter_map(parse).collect()
@@ -75,7 +81,7 @@ pub fn clear(shown: &mut EndpointSettings) {
     let address =
         [&shown.ip_address, &shown.global_ipv6_address].into_iter().find_map(|a| a.parse::<IpAddr>().ok());
     // Made from the address, unless the user chose it.
-    if address.is_none_or(|address| shown.mac_address == mac_of(address)) {
+    if address.is_some_and(|address| shown.mac_address == mac_of(address)) {
         shown.mac_address.clear();
     }
     shown.endpoint_id.clear();
@@ -155,6 +161,8 @@ mod tests {
             let mut settings = EndpointSettings::default();
             show(&mut settings, &endpoint, false);
             assert_eq!(settings.ip_address, "10.0.0.2");
+            clear(&mut settings);
+            // As after a start that failed before it had an address.
             clear(&mut settings);
             assert_eq!((settings.ip_address.as_str(), settings.mac_address.as_str()), ("", kept));
         }

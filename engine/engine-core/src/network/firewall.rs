@@ -19,7 +19,9 @@ pub fn openings(config: &Config, record: &Record, bridge: &str, links: &[KnownLi
         return Openings::default();
     }
     let ports = record.published.iter().filter(|port| config.firewall6 || port.host_ip.is_ipv4());
-    let links = match record.endpoints.iter().find_map(|endpoint| endpoint.address) {
+    let id = record.networks.get("bridge").map(|settings| &settings.network_id);
+    let own = record.endpoints.iter().find(|endpoint| Some(&endpoint.network) == id);
+    let links = match own.and_then(|endpoint| endpoint.address) {
         Some(from) if !config.icc => links.iter().flat_map(|link| link_rules(bridge, from, link)).collect(),
         _ => Vec::new(),
     };

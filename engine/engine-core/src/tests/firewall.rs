@@ -21,8 +21,14 @@ fn ports_and_links_are_opened_as_the_settings_allow() {
         container_port: 80,
         bridge: "docker0".into(),
     };
+    let endpoint = |network: &str, address| Endpoint {
+        network: network.into(),
+        address: Some(address),
+        ..Endpoint::default()
+    };
     let record = Record {
-        endpoints: vec![Endpoint { address: Some(from), ..Endpoint::default() }],
+        networks: serde_json::from_value(json!({ "bridge": { "NetworkID": "default" } })).unwrap(),
+        endpoints: vec![endpoint("other", Ipv4Addr::new(10, 1, 0, 2)), endpoint("default", from)],
         published: vec![port("0.0.0.0"), port("::")],
         ..Record::default()
     };

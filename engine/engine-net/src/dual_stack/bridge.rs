@@ -54,13 +54,17 @@ fn set_up_ipv6(network: &Network) -> Result<(), NetError> {
     set_sysctl(&path("disable_ipv6"), "0")
 }
 
+/// Whether the interface of this name is a bridge; `None` if there is no such interface.
+pub fn is_bridge(name: &str) -> Result<Option<bool>, NetError> {
+    Ok(route::find_link(&mut route::open()?, name)?.map(|link| link.is_bridge))
+}
+
 /// Deletes the network's bridge, if it is ours and still there.
 pub fn remove(network: &Network) -> Result<(), NetError> {
-    let mut socket = route::open()?;
-    if network.foreign_bridge || route::index_of(&mut socket, &network.bridge)?.is_none() {
+    if network.foreign_bridge || is_bridge(&network.bridge)? != Some(true) {
         return Ok(());
     }
-    socket.batch(&mut [route::delete_link(&network.bridge)]).map_err(Into::into)
+    route::open()?.batch(&mut [route::delete_link(&network.bridge)]).map_err(Into::into)
 }
 
 /// The addresses of an existing bridge, for `-b`.

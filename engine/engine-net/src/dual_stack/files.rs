@@ -20,6 +20,18 @@ pub fn hosts(ipv6: bool, entries: &[(String, String)]) -> String {
     text
 }
 
+/// Applies to `current`, a hosts file that its container may have edited, the changes from `old` to `new`.
+#[must_use]
+pub fn merge_hosts(current: &str, old: &str, new: &str) -> String {
+    if current == old {
+        return new.to_owned();
+    }
+    let has = |text: &str, line: &str| text.lines().any(|own| own == line);
+    let kept = current.lines().filter(|line| has(new, line) || !has(old, line));
+    let added = new.lines().filter(|line| !has(old, line) && !has(current, line));
+    kept.chain(added).flat_map(|line| [line, "\n"]).collect()
+}
+
 /// `/etc/hostname`
 #[must_use]
 pub fn hostname(name: &str) -> String {
@@ -138,6 +150,12 @@ mod tests {
         assert_eq!(own.text(false), "nameserver 1.2.3.4\noptions edns0\n");
         let local = own.overridden(&["127.0.0.1".parse().unwrap()], &[], &[]);
         assert_eq!(local.text(false), "nameserver 127.0.0.1\noptions edns0\n");
+    }
+
+    #[test]
+    fn edits_of_hosts_survive_a_change() {
+        let (old, new) = ("same\ndeleted\nleft\n", "same\ndeleted\njoined\n");
+        assert_eq!(merge_hosts("same\nleft\nown", old, new), "same\nown\njoined\n");
     }
 
     #[test]

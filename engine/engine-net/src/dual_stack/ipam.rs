@@ -100,7 +100,8 @@ impl Pool {
     }
 
     /// Addresses that mean the network as a whole: the first, and in IPv4 the last.
-    fn is_reserved(&self, address: IpAddr) -> bool {
+    #[must_use]
+    pub fn is_reserved(&self, address: IpAddr) -> bool {
         let all_are_hosts = self.subnet.size() <= 2;
         !all_are_hosts
             && (address == self.subnet.address() || (address.is_ipv4() && address == self.subnet.last()))

@@ -72,7 +72,17 @@ impl Pool {
     /// names by which Docker knows it.
     #[must_use]
     pub fn router(&self) -> Option<IpAddr> {
-        let name = if self.subnet.is_ipv6() { "DefaultGatewayIPv6" } else { "DefaultGatewayIPv4" };
-        self.auxiliary.get(name).copied().or(self.gateway)
+        self.auxiliary.get(self.router_name()).copied().or(self.gateway)
+    }
+
+    /// Leaves the bridge without an address. Containers still route by the gateway, which another device may have.
+    pub fn take_gateway_off_bridge(&mut self) {
+        if let Some(gateway) = self.gateway.take() {
+            self.auxiliary.entry(self.router_name().into()).or_insert(gateway);
+        }
+    }
+
+    fn router_name(&self) -> &'static str {
+        if self.subnet.is_ipv6() { "DefaultGatewayIPv6" } else { "DefaultGatewayIPv4" }
     }
 }

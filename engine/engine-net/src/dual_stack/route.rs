@@ -166,16 +166,28 @@ pub(crate) fn delete_default_route(ipv6: bool) -> Message {
 
 /// Name → index of an interface, in the socket's namespace.
 pub(crate) fn index_of(socket: &mut Socket, name: &str) -> Result<Option<u32>, NetlinkError> {
+    Ok(find_link(socket, name)?.map(|link| link.index))
+}
+
+pub(crate) struct FoundLink {
+    pub(crate) index: u32,
+    pub(crate) is_bridge: bool,
+}
+
+pub(crate) fn find_link(socket: &mut Socket, name: &str) -> Result<Option<FoundLink>, NetlinkError> {
+    fn has_text(list: &[u8], kind: u16, text: &str) -> bool {
+        attributes(list)
+            .any(|(own, value)| own == kind && value.strip_suffix(&[0]).unwrap_or(value) == text.as_bytes())
+    }
     let mut found = None;
     let mut message = Message::new(libc::RTM_GETLINK, DUMP, &link_header(0, false), "list interfaces");
     socket.dump(&mut message, |_, body| {
         let (Some(header), Some(rest)) = (body.get(..16), body.get(16..)) else { return };
-        let index = u32::from_ne_bytes([header[4], header[5], header[6], header[7]]);
-        let is_it = attributes(rest).any(|(kind, value)| {
-            kind == libc::IFLA_IFNAME && value.strip_suffix(&[0]).unwrap_or(value) == name.as_bytes()
-        });
-        if is_it {
-            found = Some(index);
+        if has_text(rest, libc::IFLA_IFNAME, name) {
+            let index = u32::from_ne_bytes([header[4], header[5], header[6], header[7]]);
+            let is_bridge = attributes(rest)
+                .any(|(kind, info)| kind == libc::IFLA_LINKINFO && has_text(info, IFLA_INFO_KIND, "bridge"));
+            found = Some(FoundLink { index, is_bridge });
         }
     })?;
     Ok(found)

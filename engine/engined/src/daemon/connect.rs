@@ -117,7 +117,7 @@ impl Daemon {
                 return Err(error);
             }
             let record = container.record().clone();
-            self.write_files(container, &record)?;
+            self.update_files(container, &record)?;
             self.emit_network(&network, "connect", &container.id);
         }
         Ok(container.save(Survive::PowerCut)?)
@@ -153,7 +153,7 @@ impl Daemon {
         container.record().networks.remove(&network.name);
         if record.state.is_alive() {
             let record = container.record().clone();
-            self.write_files(container, &record)?;
+            self.update_files(container, &record)?;
             self.emit_network(&network, "disconnect", &container.id);
             self.networks.overlays.update_attachments(container);
         }

@@ -146,7 +146,7 @@ impl Daemon {
         if !record.state.is_alive() {
             return Ok(());
         }
-        self.write_files(container, &record)?;
+        self.update_files(container, &record)?;
         self.refresh_link_rules(container)
     }
 

@@ -44,6 +44,8 @@ pub(crate) struct NetRecord {
     pub(crate) own_subnet: bool,
     /// The same for IPv6.
     pub(crate) own_subnet6: bool,
+    /// The bridge existed before the network, so it is not deleted with it.
+    pub(crate) keeps_bridge: bool,
     pub(crate) attachable: bool,
     pub(crate) options: BTreeMap<String, String>,
     pub(crate) labels: BTreeMap<String, String>,
@@ -77,6 +79,10 @@ impl NetRecord {
                 ipv6: routes(self.net.pool6.as_ref()) && endpoint::uses_ipv6(record, settings),
             },
         }
+    }
+
+    fn remove_bridge(&self) -> Result<()> {
+        if self.keeps_bridge { Ok(()) } else { Ok(bridge::remove(&self.net)?) }
     }
 
     pub(crate) fn is_bridge(&self) -> bool {
@@ -258,7 +264,7 @@ impl Networks {
 
     /// Takes a network away. Whether it is in use is the caller's to know.
     pub(crate) fn remove(&self, record: &NetRecord) -> Result<()> {
-        bridge::remove(&record.net)?;
+        record.remove_bridge()?;
         std::fs::remove_file(self.dir.join(format!("{}.json", record.id)))?;
         self.all().remove(&record.id);
         Ok(())

@@ -38,6 +38,15 @@ impl Sandbox {
         Sandbox { ns, endpoints: Vec::new(), gateways: None, openings: Openings::default() }
     }
 
+    /// The first name with this prefix that no endpoint has or requests.
+    fn next_interface(&self, record: &Record, prefix: &str) -> String {
+        let used = self.endpoints.iter().map(|(_, endpoint)| endpoint.interface.as_str());
+        let used: Vec<&str> =
+            used.chain(record.networks.values().filter_map(endpoint::interface_name)).collect();
+        let mut names = (0..=used.len()).map(|number| format!("{prefix}{number}"));
+        names.find(|name| !used.contains(&name.as_str())).expect("there are more names than used ones")
+    }
+
     fn unplug(&mut self, record: &mut Record, endpoint: &Endpoint) -> Result<()> {
         self.ns.disconnect(endpoint)?;
         self.endpoints.retain(|(_, e)| e.id != endpoint.id);
@@ -55,11 +64,13 @@ impl Daemon {
     ) -> Result<(Namespace, Vec<Mount>)> {
         self.networks.are_up().await;
         let mode = record.host.network().to_owned();
+        // `network connect` and `disconnect` may have replaced the network of `--network`.
+        let is_none = record.networks.contains_key("none") || (mode == "none" && record.networks.is_empty());
         let net = if mode == "host" {
             Namespace::Host
         } else if let Some(other) = record.host.network_of() {
             return self.share_network(container, self.containers.find(other)?, record);
-        } else if mode == "none" || record.config.network_disabled {
+        } else if is_none || record.config.network_disabled {
             Namespace::New
         } else {
             self.obtain_networks(record).await?;
@@ -136,14 +147,26 @@ impl Daemon {
         // The network of --network comes first: it is eth0.
         order.sort_by_key(|name| *name != mode);
         let gateways = self.gateways(record);
-        for (number, name) in order.iter().enumerate() {
-            let interface = format!("eth{number}");
+        for name in &order {
+            let interface = self
+                .requested_interface(sandbox, record, name)
+                .unwrap_or_else(|| sandbox.next_interface(record, "eth"));
             self.join_network(sandbox, record, name, &interface, gateways.by(name))?;
         }
         self.use_gateway_bridge(sandbox, record, &gateways, gateways.by(GATEWAY_BRIDGE))?;
         sandbox.gateways = Some(gateways);
         self.publish(sandbox, record)?;
         self.publish_names(record)
+    }
+
+    /// The name that the options of the endpoint or of the network give an interface.
+    fn requested_interface(&self, sandbox: &Sandbox, record: &Record, network: &str) -> Option<String> {
+        if let Some(name) = record.networks.get(network).and_then(endpoint::interface_name) {
+            return Some(name.to_owned());
+        }
+        let options = self.networks.find(network).ok()?.options;
+        let prefix = options.get("com.docker.network.container_iface_prefix").filter(|it| !it.is_empty())?;
+        Some(sandbox.next_interface(record, prefix))
     }
 
     /// The networks that lead a container out.
@@ -272,11 +295,23 @@ impl Daemon {
 
     /// Connects a container that runs. Blocking.
     pub(crate) fn join_running(&self, container: &Container, name: &str) -> Result<()> {
+        if name == "none" {
+            return Ok(());
+        }
         let mut slot = container.network.lock().expect("no code panics holding it");
+        let mut record = container.record().clone();
+        if slot.is_none() && !record.config.network_disabled {
+            // It was started in the network `none`, with a namespace that the shim made.
+            let path = self.netns_path(&container.id);
+            *slot = Some(Sandbox::new(Netns::pin(&container.running_program()?.namespace("net"), &path)?));
+            record.sandbox = path.display().to_string();
+            container.record().set_network(&record);
+        }
         let sandbox =
             slot.as_mut().ok_or_else(|| Error::internal("the container has no network of its own"))?;
-        let interface = sandbox.ns.free_interface()?;
-        let mut record = container.record().clone();
+        let interface = self
+            .requested_interface(sandbox, &record, name)
+            .map_or_else(|| sandbox.ns.free_interface(), Ok)?;
         let endpoint = self.join_network(sandbox, &mut record, name, &interface, DefaultRoutes::default())?;
         let mut done = self.choose_gateways(sandbox, &mut record);
         if done.is_err() {

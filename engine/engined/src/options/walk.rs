@@ -114,7 +114,7 @@ const WALK: &[(&str, &str, Outcome)] = &[
     ("host", "fd://4", Effect(|c| c.hosts == [Host::Passed(Some(4))])),
     ("host", "fd://web", Refused("should be a number: web")),
     ("host", "tcp://0.0.0.0:2375", Refused("use --tlsverify with --tlscacert, --tlscert and --tlskey")),
-    ("host-gateway-ip", "10.0.0.7", Effect(|c| c.host_gateway == "10.0.0.7".parse().ok())),
+    ("host-gateway-ip", "10.0.0.7", Effect(|c| c.host_gateways == [std::net::IpAddr::from([10, 0, 0, 7])])),
     ("http-proxy", "http://p:3128", Effect(|c| c.proxies.http == "http://p:3128")),
     ("https-proxy", "http://q:3128", Effect(|c| c.proxies.https == "http://q:3128")),
     ("icc", "false", Effect(|c| !c.icc)),
@@ -258,7 +258,7 @@ fn keys_that_are_no_flags() {
         (json!({ "proxies": { "x": "y" } }), Refused("don't match any configuration option: x")),
         (
             json!({ "host-gateway-ips": ["fd00::1", "10.0.0.9"] }),
-            Effect(|c| c.host_gateway == "10.0.0.9".parse().ok()),
+            Effect(|c| format!("{:?}", c.host_gateways) == "[fd00::1, 10.0.0.9]"),
         ),
         (
             json!({ "builder": { "gc": { "enabled": true } } }),

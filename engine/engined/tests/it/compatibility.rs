@@ -120,3 +120,61 @@ fn a_32_bit_program_gets_a_socket() {
     run(&engine, &format!("echo '{SOCKETCALL}' | as --32 -o socket.o; ld -m elf_i386 -o socket socket.o"));
     assert_eq!(run(&engine, "docker run -v $PWD/socket:/socket busybox /socket || echo $?"), "3");
 }
+
+#[test]
+fn edits_of_hosts_and_resolv_conf_survive_a_change_of_networks() {
+    let Some(engine) = set_up(&["busybox"]) else { return };
+    run(
+        &engine,
+        "docker network create --subnet 10.7.0.0/24 app; docker run -d --name app busybox sleep 999",
+    );
+    run(
+        &engine,
+        "docker exec app sh -c 'echo 10.1.1.1 own >>/etc/hosts; echo nameserver 10.2.2.2 >/etc/resolv.conf'",
+    );
+    let found = |change: &str| {
+        let files =
+            run(&engine, &format!("docker {change} app; docker exec app cat /etc/hosts /etc/resolv.conf"));
+        ["10.1.1.1 own", "10.2.2.2", "10.7.0.2"].map(|text| files.contains(text))
+    };
+    assert_eq!(found("network connect app"), [true, true, true]);
+    assert_eq!(found("network disconnect app"), [true, true, false]);
+    assert_eq!(found("restart -t 0"), [false, false, false]);
+}
+
+#[test]
+fn behind_systemd_resolved_a_container_gets_the_real_name_servers() {
+    let Some(engine) = set_up(&["busybox"]) else { return };
+    engine.mounted(&format!(
+        "cd {} && echo nameserver 127.0.0.53 >stub && mount --bind stub /etc/resolv.conf && mount -t tmpfs run /run &&
+        mkdir -p /run/systemd/resolve && echo nameserver 10.3.3.3 >/run/systemd/resolve/resolv.conf",
+        engine.dir.path().display()
+    ));
+    assert_eq!(run(&engine, "docker run busybox cat /etc/resolv.conf"), "nameserver 10.3.3.3");
+}
+
+#[test]
+fn options_of_networks_take_effect_or_are_refused() {
+    let Some(engine) = set_up(&["busybox"]) else { return };
+    let create =
+        |options: &str| format!("docker network create {}", options.replace('@', "-o com.docker.network."));
+    run(&engine, &create("@bridge.name=bare @bridge.inhibit_ipv4=true @container_iface_prefix=net bare"));
+    run(&engine, &create("@bridge.name=shut @bridge.gateway_mode_ipv4=isolated --internal shut"));
+    engine.mounted("addresses=$(ip -4 addr show bare && ip -4 addr show shut) && test -z \"$addresses\"");
+    let networks = "--network bare --network name=shut,driver-opt=com.docker.network.endpoint.ifname=lan";
+    assert_eq!(run(&engine, &format!("docker run {networks} busybox ls /sys/class/net")), "lan\nlo\nnet0");
+    for (options, reason) in [
+        ("@bridge.name=bare", "networks have same bridge name"),
+        ("@bridge.name=lo", "existing interface lo is not a bridge"),
+        ("--subnet 10.7.0.0/24 --gateway 10.7.0.0", "failed to allocate gateway"),
+        ("--subnet 10.7.0.0/24 --aux-address a=10.7.0.1", "failed to allocate secondary ip address"),
+        ("@bridge.gateway_mode_ipv4=routed", "routed is not supported"),
+        ("--subnet 10.7.0.0/24 --ip-range 10.7.0.0/16", "bigger than its associated subnet"),
+    ] {
+        let error = run(&engine, &format!("! {} wrong 2>&1", create(options)));
+        assert!(error.contains(reason), "{error}");
+    }
+    engine.mounted("ip link add own type bridge");
+    run(&engine, &format!("{}; docker network rm own shut", create("@bridge.name=own own")));
+    engine.mounted("ip link show own && ! ip link show shut");
+}

@@ -282,3 +282,19 @@ fn a_container_can_be_its_own_name_server() {
     server.recv(&mut query).expect("the query is forwarded");
     assert!(query[12..].starts_with(b"\x07outside\x04test"));
 }
+
+#[test]
+fn a_container_leaves_the_network_none_and_returns_to_it() {
+    let Some(engine) = start(&[]) else { return };
+    engine.must("docker network create app && docker run -d --name app --network none busybox sleep 999");
+    for (from, to, interfaces) in [("none", "app", "eth0\nlo"), ("app", "none", "lo")] {
+        let change = format!("docker network disconnect {from} app && docker network connect {to} app");
+        for step in [change.as_str(), "docker restart -t 0 app"] {
+            engine.must(step);
+            assert_eq!(engine.must("docker exec app ls /sys/class/net"), interfaces, "{step}");
+            if to == "app" {
+                engine.must("docker exec app timeout 10 nslookup -type=a app.");
+            }
+        }
+    }
+}

@@ -51,7 +51,7 @@ impl Networks {
             return Err(Error::bad("IPv4 or IPv6 must be enabled"));
         }
         let mtu = option("driver.mtu").and_then(|m| m.parse().ok()).unwrap_or(config.mtu);
-        let net = Network {
+        let mut net = Network {
             id: id.clone(),
             name: request.name.clone(),
             bridge: option("bridge.name").map_or_else(|| format!("br-{}", names::short(&id)), str::to_owned),
@@ -67,6 +67,24 @@ impl Networks {
             pool,
             pool6,
         };
+        if let Some(other) = self.all().values().find(|n| n.is_bridge() && n.net.bridge == net.bridge) {
+            return Err(Error::forbidden(format!(
+                "cannot create network {id} ({0}): conflicts with network {1} ({0}): networks have same bridge name",
+                net.bridge, other.id
+            )));
+        }
+        let existing = bridge::is_bridge(&net.bridge)?;
+        if existing == Some(false) {
+            return Err(Error::bad(format!("existing interface {} is not a bridge", net.bridge)));
+        }
+        let shown = net.pools().map(|p| shown_pool(p, requested_pool(request, p.subnet.is_ipv6()))).collect();
+        let is_isolated = |family: &str| option(&format!("bridge.gateway_mode_{family}")) == Some("isolated");
+        if is_isolated("ipv4") || option("bridge.inhibit_ipv4").is_some_and(is_true) {
+            net.pool.iter_mut().for_each(Pool::take_gateway_off_bridge);
+        }
+        if is_isolated("ipv6") {
+            net.pool6.iter_mut().for_each(Pool::take_gateway_off_bridge);
+        }
         let chosen = |ipv6| requested_pool(request, ipv6).filter(|pool| !pool.subnet.is_empty());
         let ipam = request.ipam.clone().unwrap_or_default();
         let record = NetRecord {
@@ -78,14 +96,12 @@ impl Networks {
             ipam: Ipam {
                 driver: if ipam.driver.is_empty() { "default".into() } else { ipam.driver },
                 options: ipam.options,
-                config: net
-                    .pools()
-                    .map(|p| shown_pool(p, requested_pool(request, p.subnet.is_ipv6())))
-                    .collect(),
+                config: shown,
             },
             internal: request.internal,
             own_subnet: chosen(false).is_some(),
             own_subnet6: chosen(true).is_some(),
+            keeps_bridge: existing.is_some(),
             attachable: request.attachable,
             options: request.options.clone(),
             labels: request.labels.clone(),
@@ -93,11 +109,11 @@ impl Networks {
         };
         if let Err(error) = bridge::ensure(&record.net) {
             // Half a bridge is of no use, nor is one without its description.
-            let _ = bridge::remove(&record.net);
+            let _ = record.remove_bridge();
             return Err(error.into());
         }
         if let Err(error) = self.save(std::slice::from_ref(&record)) {
-            let _ = bridge::remove(&record.net);
+            let _ = record.remove_bridge();
             return Err(error);
         }
         self.all().insert(record.id.clone(), record.clone());
@@ -137,12 +153,27 @@ impl Networks {
                 "invalid network config:\ninvalid ip-range {outside}: parent subnet {own} doesn't contain ip-range"
             )));
         }
+        if let Some(larger) = range.filter(|r| r.prefix() < own.prefix()) {
+            return Err(Error::bad(format!(
+                "invalid network config:\ninvalid ip-range {larger}: CIDR block is bigger than its associated subnet {own}"
+            )));
+        }
         let mut pool = Pool::new(own, gateway, range);
+        if let Some(gateway) = gateway.filter(|gateway| gateway.is_ipv4() && pool.is_reserved(*gateway)) {
+            return Err(Error::forbidden(format!(
+                "failed to allocate gateway ({gateway}): Address already in use"
+            )));
+        }
         for (name, text) in &config.auxiliary {
             let reserved = address(text)?;
             if !own.contains(reserved) {
                 return Err(Error::forbidden(format!(
                     "auxiliary address: ({name}:{reserved}) must belong to the master pool: {own}"
+                )));
+            }
+            if pool.gateway == Some(reserved) {
+                return Err(Error::forbidden(format!(
+                    "failed to allocate secondary ip address ({name}:{reserved}): Address already in use"
                 )));
             }
             pool.auxiliary.insert(name.clone(), reserved);
@@ -164,7 +195,7 @@ fn is_true(value: &str) -> bool {
 
 /// Options of bridges whose values mean something.
 fn check_options(options: &BTreeMap<String, String>) -> Result<()> {
-    for key in ["enable_icc", "enable_ip_masquerade", "default_bridge"] {
+    for key in ["enable_icc", "enable_ip_masquerade", "default_bridge", "inhibit_ipv4"] {
         let key = format!("com.docker.network.bridge.{key}");
         let Some(value) = options.get(&key) else { continue };
         if !BOOLS.contains(&value.as_str()) {
@@ -179,6 +210,24 @@ fn check_options(options: &BTreeMap<String, String>) -> Result<()> {
         Some(value) => Err(Error::bad(format!("failed to parse {key} value: {value} (nil ip)"))),
         None => Ok(()),
     }
+}
+
+/// Rejects the options of Docker's bridge driver that would have no effect here.
+fn check_support(request: &NetworkCreate) -> Result<()> {
+    for (key, value) in request.options.iter().filter(|(_, value)| !value.is_empty()) {
+        let hint = match (key.strip_prefix("com.docker.network.").unwrap_or_default(), value.as_str()) {
+            ("bridge.gateway_mode_ipv4" | "bridge.gateway_mode_ipv6", mode) => match mode {
+                "nat" => continue,
+                "isolated" if request.internal => continue,
+                _ => "use nat, or isolated with --internal",
+            },
+            ("bridge.trusted_host_interfaces", _) => "publish ports with -p",
+            ("host_ipv6", _) => "outgoing IPv6 packets get the address of the interface they leave by",
+            _ => continue,
+        };
+        return Err(Error::bad(format!("{key}={value} is not supported: {hint}")));
+    }
+    Ok(())
 }
 
 fn check_create(request: &NetworkCreate) -> Result<()> {
@@ -226,6 +275,7 @@ fn check_create(request: &NetworkCreate) -> Result<()> {
         }
     }
     check_options(&request.options)?;
+    check_support(request)?;
     if let Some(mtu) = request.options.get("com.docker.network.driver.mtu")
         && mtu.parse::<u32>().is_err()
     {
