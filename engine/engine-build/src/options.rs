@@ -169,6 +169,9 @@ impl BuildOptions {
                 ));
             }
             "version" if !matches!(value, "" | "1") => return Err(OptionError::Version(value.to_owned())),
+            "isolation" if !matches!(value, "" | "default") => {
+                return Err(OptionError::Refused("Unsupported isolation: linux only supports 'default'"));
+            }
             "outputs" if !value.is_empty() => {
                 return Err(OptionError::Refused("outputs need BuildKit, which this engine does not have"));
             }
@@ -220,7 +223,13 @@ mod tests {
             ["buildargs", "labels", "cachefrom", "ulimits", "securityopt"].map(|name| (name, "null"));
         assert_eq!(BuildOptions::from_query(nothing).unwrap(), BuildOptions::default());
         assert!(BuildOptions::from_query([("squash", "1")]).unwrap().squash);
-        for (name, value) in [("version", "2"), ("version", "3"), ("ulimits", "x"), ("cachefrom", "x")] {
+        for (name, value) in [
+            ("version", "2"),
+            ("version", "3"),
+            ("ulimits", "x"),
+            ("cachefrom", "x"),
+            ("isolation", "hyperv"),
+        ] {
             assert!(BuildOptions::from_query([(name, value)]).is_err(), "{name}={value}");
         }
     }

@@ -17,6 +17,7 @@ pub fn check(config: &RunConfig, host: &HostConfig) -> Result<(), String> {
     if host.annotations.as_ref().is_some_and(|a| a.contains_key("")) {
         return Err("invalid Annotations: the empty string is not permitted as an annotation key".into());
     }
+    check_realtime(host.cpu_realtime_period, host.cpu_realtime_runtime)?;
     check_hosts(host)?;
     if host.links.iter().flatten().any(String::is_empty) {
         return Err("empty string specified for links".into());
@@ -29,6 +30,14 @@ pub fn check(config: &RunConfig, host: &HostConfig) -> Result<(), String> {
         check_shared_network(config, host)?;
     }
     Ok(())
+}
+
+/// `--cpu-rt-period` and `--cpu-rt-runtime`.
+pub(crate) fn check_realtime(period: i64, runtime: i64) -> Result<(), String> {
+    if period == 0 && runtime == 0 {
+        return Ok(());
+    }
+    Err("This engine does not support CPU real-time scheduler: use --cpu-shares or --cpus".into())
 }
 
 fn check_modes(host: &HostConfig) -> Result<(), String> {
@@ -151,8 +160,10 @@ fn check_health(health: &Healthcheck) -> Result<()> {
     if health.retries < 0 {
         return Err(Error::bad("Retries in Healthcheck cannot be negative"));
     }
-    if health.start_period != 0 && health.start_period < 1_000_000 {
-        return Err(Error::bad("StartPeriod in Healthcheck cannot be less than 1ms"));
+    for (name, value) in [("StartPeriod", health.start_period), ("StartInterval", health.start_interval)] {
+        if value != 0 && value < 1_000_000 {
+            return Err(Error::bad(format!("{name} in Healthcheck cannot be less than 1ms")));
+        }
     }
     Ok(())
 }

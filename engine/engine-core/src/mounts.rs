@@ -375,16 +375,34 @@ fn tmpfs_data(options: &str) -> Result<String, String> {
     let mut data = Vec::new();
     for option in options.split(',').filter(|o| !o.is_empty()) {
         match option.split_once('=').map_or(option, |(key, _)| key) {
-            "size" | "mode" | "uid" | "gid" | "nr_inodes" | "nr_blocks" => data.push(option),
-            "rw" | "ro" | "exec" | "noexec" | "suid" | "nosuid" | "dev" | "nodev" | "sync" | "async"
-            | "dirsync" | "remount" | "mand" | "nomand" | "atime" | "noatime" | "diratime" | "nodiratime"
-            | "bind" | "rbind" | "unbindable" | "runbindable" | "private" | "rprivate" | "shared"
-            | "rshared" | "slave" | "rslave" | "relatime" | "norelatime" | "strictatime"
-            | "nostrictatime" | "mpol" | "defaults" => {}
+            "size" | "mode" | "uid" | "gid" | "nr_inodes" | "nr_blocks" | "mpol" => data.push(option),
+            key if is_mount_flag(key) => {}
             _ => return Err(format!("invalid tmpfs option [{option:?}]")),
         }
     }
     Ok(data.join(","))
+}
+
+/// Whether an option of mount(8) is about the mount, and not for the file system.
+pub fn is_mount_flag(option: &str) -> bool {
+    const SWITCHES: [&str; 8] =
+        ["exec", "suid", "dev", "mand", "atime", "diratime", "relatime", "strictatime"];
+    const OTHERS: [&str; 11] = [
+        "rw",
+        "ro",
+        "sync",
+        "async",
+        "dirsync",
+        "remount",
+        "bind",
+        "rbind",
+        "unbindable",
+        "runbindable",
+        "defaults",
+    ];
+    SWITCHES.contains(&option.strip_prefix("no").unwrap_or(option))
+        || OTHERS.contains(&option)
+        || PROPAGATIONS.contains(&option)
 }
 
 #[cfg(test)]

@@ -330,10 +330,19 @@ pub fn check_log(driver: &str, options: &BTreeMap<String, String>) -> Result<(),
     Ok(())
 }
 
+/// What a `--security-opt` says of `no-new-privileges`, in any spelling of Go's booleans.
+pub(crate) fn no_new_privileges(option: &str) -> Option<bool> {
+    match option.split_once(['=', ':']).unwrap_or((option, "")) {
+        ("no-new-privileges", "" | "1" | "t" | "T" | "true" | "True" | "TRUE") => Some(true),
+        ("no-new-privileges", "0" | "f" | "F" | "false" | "False" | "FALSE") => Some(false),
+        _ => None,
+    }
+}
+
 fn check_security(opt: &str) -> Result<(), String> {
     let (key, value) = opt.split_once(['=', ':']).unwrap_or((opt, ""));
     match (key, value) {
-        ("no-new-privileges", "" | "true" | "false") => Ok(()),
+        ("no-new-privileges", _) if no_new_privileges(opt).is_some() => Ok(()),
         ("seccomp", profile) if !profile.is_empty() => Ok(()),
         ("apparmor" | "label" | "systempaths", _) => Ok(()),
         _ if opt.contains(['=', ':']) => Err(format!("invalid --security-opt 2: {opt:?}")),

@@ -6,8 +6,8 @@ use serde::Deserialize;
 
 use crate::create::NO_BLKIO_WEIGHT;
 use crate::record::Record;
-use crate::settings;
 use crate::system::System;
+use crate::{checks, settings};
 
 /// What `POST /containers/{id}/update` may change. Zero and empty leave a setting as it is.
 #[derive(Debug, Default, Deserialize)]
@@ -18,6 +18,8 @@ pub struct Update {
     nano_cpus: i64,
     cpu_period: i64,
     cpu_quota: i64,
+    cpu_realtime_period: i64,
+    cpu_realtime_runtime: i64,
     cpuset_cpus: String,
     cpuset_mems: String,
     memory_reservation: i64,
@@ -30,6 +32,7 @@ pub struct Update {
 impl Update {
     /// The container's settings after the update, and warnings for the client.
     pub fn plan(mut self, record: &Record, system: &dyn System) -> Result<(HostConfig, Vec<String>)> {
+        checks::check_realtime(self.cpu_realtime_period, self.cpu_realtime_runtime).map_err(Error::bad)?;
         let mut warnings = Vec::new();
         if self.blkio_weight > 0 && !system.has_blkio_weight() {
             self.blkio_weight = 0;

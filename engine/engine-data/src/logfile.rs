@@ -50,11 +50,23 @@ fn parse_slowly(line: &[u8], entry: &mut Entry) -> bool {
     entry.stderr = value["stream"] == "stderr";
     entry.time = value["time"].as_str().unwrap_or_default().to_owned();
     if let Some(attrs) = value["attrs"].as_object() {
-        let pairs: Vec<String> =
-            attrs.iter().map(|(k, v)| format!("{k}={}", v.as_str().unwrap_or_default())).collect();
+        let pairs: Vec<String> = attrs
+            .iter()
+            .map(|(k, v)| format!("{}={}", query_escape(k), query_escape(v.as_str().unwrap_or_default())))
+            .collect();
         entry.details = pairs.join(",");
     }
     true
+}
+
+/// As in the query of a URL, so that a space ends the details and a comma ends a pair.
+fn query_escape(text: &str) -> String {
+    let escape = |byte: u8| match byte {
+        b' ' => "+".to_owned(),
+        _ if byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    };
+    text.bytes().map(escape).collect()
 }
 
 /// Decodes a JSON string up to its closing quote; what follows the quote comes back.
@@ -209,8 +221,11 @@ mod tests {
         ));
         assert_eq!(String::from_utf8_lossy(&e.text), "a\"b\\é😀\n");
         assert!(e.stderr && e.time == "2026-01-01T00:00:00Z");
-        assert!(parse_line(br#"{"log":"x","stream":"stdout","attrs":{"a":"b","c":"d"},"time":"t"}"#, &mut e));
-        assert_eq!(e.details, "a=b,c=d");
+        assert!(parse_line(
+            br#"{"log":"x","stream":"stdout","attrs":{"a":"b","c":"d e,f"},"time":"t"}"#,
+            &mut e
+        ));
+        assert_eq!(e.details, "a=b,c=d+e%2Cf");
         for cut in [&b"{"[..], br#"{"log":"ab"#, br#"{"log":"ab","stream":"std"#, b""] {
             assert!(!parse_line(cut, &mut e));
         }

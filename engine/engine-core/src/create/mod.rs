@@ -66,6 +66,10 @@ impl CreateRequest {
         let CreateRequest { config, host, .. } = self;
         settings::merge_image(config, image);
         checks::check_config(config)?;
+        if config.working_dir.split('/').any(|part| part == "..") {
+            // What it passes through need not exist.
+            config.working_dir = mounts::clean(&config.working_dir);
+        }
         config.volumes = config.volumes.take().filter(|volumes| !volumes.is_empty());
         caps::check(host)?;
         settings::fill_host(host, engine, system.is_cgroup2());

@@ -66,7 +66,7 @@ pub fn build(record: &Record, process: Process, resolved: Resolved, system: &dyn
         masked_paths: host.masked_paths.clone().unwrap_or_default(),
         readonly_paths: host.readonly_paths.clone().unwrap_or_default(),
         readonly_rootfs: host.readonly_rootfs,
-        log: stdio::log(record, log_path),
+        log: stdio::log(record, log_path)?,
         init: host.init.unwrap_or(false),
         root_propagation: mount::root_propagation(&record.mounts),
         stdin: stdio::stdin(record),

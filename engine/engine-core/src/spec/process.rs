@@ -6,9 +6,9 @@ use engine_options::Config;
 use engine_types::Result;
 use engine_types::spec::{Process, Rlimit};
 
-use crate::caps;
 use crate::network::links::KnownLink;
 use crate::record::Record;
+use crate::{caps, settings};
 
 const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
@@ -71,9 +71,13 @@ impl ProcessContext<'_> {
         let mut env = environment(record, exec.tty);
         override_env(&mut env, exec.env.as_deref().unwrap_or_default());
         crate::network::links::add_environment(&mut env, &record.name, self.links);
-        let privileged = exec.privileged.then(|| HostConfig { privileged: true, ..record.host.clone() });
-        let host = privileged.as_ref().unwrap_or(&record.host);
-        let capabilities = caps::of(host)?;
+        let host = &record.host;
+        let mut capabilities = caps::of(host)?;
+        // A privileged exec gains capabilities, and keeps the container's filter.
+        let seccomp = (self.compile)(Seccomp::of(host, self.config), &capabilities)?;
+        if exec.privileged {
+            capabilities = caps::of(&HostConfig { privileged: true, ..HostConfig::default() })?;
+        }
         let pick =
             |own: &str, inherited: &str| if own.is_empty() { inherited.to_owned() } else { own.to_owned() };
         Ok(Process {
@@ -84,7 +88,7 @@ impl ProcessContext<'_> {
             groups: host.group_add.clone().unwrap_or_default(),
             tty: exec.tty,
             console_size: console_size.filter(|size| !size.contains(&0)).map(Into::into),
-            seccomp: (self.compile)(Seccomp::of(host, self.config), &capabilities)?,
+            seccomp,
             capabilities,
             no_new_privileges: no_new_privileges(host, self.config),
             rlimits: rlimits(host, self.config),
@@ -95,14 +99,10 @@ impl ProcessContext<'_> {
     }
 }
 
+/// The container's last option counts, else the engine's setting.
 fn no_new_privileges(host: &HostConfig, config: &Config) -> bool {
-    let allowed = has_option(host, &["no-new-privileges:false", "no-new-privileges=false"]);
-    has_option(host, &["no-new-privileges", "no-new-privileges:true", "no-new-privileges=true"])
-        || (config.no_new_privileges && !allowed)
-}
-
-fn has_option(host: &HostConfig, options: &[&str]) -> bool {
-    host.security_opt.iter().flatten().any(|o| options.contains(&o.as_str()))
+    let own = host.security_opt.iter().flatten().rev().find_map(|option| settings::no_new_privileges(option));
+    own.unwrap_or(config.no_new_privileges)
 }
 
 /// PATH, HOSTNAME and TERM, unless the container says otherwise.

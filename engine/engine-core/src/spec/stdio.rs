@@ -1,42 +1,79 @@
 //! A container's log and standard input.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use engine_types::spec::{Log, Stdin};
+use engine_types::{Error, Result};
+use go_template::{Missing, Template, TemplateError};
+use regex::Regex;
+use serde_json::json;
 
 use crate::names;
 use crate::record::Record;
 
-pub(super) fn log(record: &Record, path: PathBuf) -> Log {
+pub(super) fn log(record: &Record, path: PathBuf) -> Result<Log> {
     let config = &record.host.log_config;
     if config.kind == "none" {
-        return Log::None;
+        return Ok(Log::None);
     }
     let option = |key: &str| config.config.get(key).map(String::as_str);
-    let labels = record.config.labels.clone().unwrap_or_default();
-    let chosen = |key: &str| option(key).into_iter().flat_map(|list| list.split(',')).map(str::to_owned);
-    let mut attrs: std::collections::BTreeMap<String, String> =
-        chosen("labels").filter_map(|k| labels.get(&k).map(|v| (k.clone(), v.clone()))).collect();
-    for key in chosen("env") {
-        let pair =
-            record.config.env.iter().flatten().find_map(|e| e.split_once('=').filter(|(k, _)| *k == key));
-        attrs.extend(pair.map(|(k, v)| (k.to_owned(), v.to_owned())));
-    }
-    if let Some(tag) = option("tag").filter(|t| !t.is_empty()) {
-        let tag = tag.replace("{{.Name}}", &record.name).replace("{{.ID}}", names::short(&record.id));
-        attrs.insert(
-            "tag".into(),
-            tag.replace("{{.FullID}}", &record.id).replace("{{.ImageName}}", &record.config.image),
-        );
-    }
+    let attrs = attributes(record)
+        .map_err(|reason| Error::internal(format!("failed to initialize logging driver: {reason}")))?;
     // The local driver is for those who want bounds without setting them; its files are private.
     let (size, files) = if config.kind == "local" { (20 << 20, 5) } else { (0, 1) };
-    Log::JsonFile {
+    Ok(Log::JsonFile {
         path,
         max_size: option("max-size").and_then(engine_api::size::parse).unwrap_or(size),
         max_file: option("max-file").and_then(|n| n.parse().ok()).unwrap_or(files),
         attrs,
+    })
+}
+
+/// What every line of the log carries: the chosen labels and variables, and the tag.
+fn attributes(record: &Record) -> Result<BTreeMap<String, String>, String> {
+    let option = |key: &str| record.host.log_config.config.get(key).filter(|value| !value.is_empty());
+    let labels = record.config.labels.iter().flatten().map(|(key, value)| (key.as_str(), value.as_str()));
+    let env = record.config.env.iter().flatten().filter_map(|entry| entry.split_once('='));
+    let mut attrs = BTreeMap::new();
+    for (kind, pairs) in [("labels", Vec::from_iter(labels)), ("env", Vec::from_iter(env))] {
+        let pattern = option(&format!("{kind}-regex")).map(|text| Regex::new(text));
+        let pattern = pattern.transpose().map_err(|error| format!("{kind}-regex: {error}"))?;
+        let is_chosen = |key: &str| {
+            option(kind).is_some_and(|list| list.split(',').any(|listed| listed == key))
+                || pattern.as_ref().is_some_and(|pattern| pattern.is_match(key))
+        };
+        let chosen = pairs.into_iter().filter(|(key, _)| is_chosen(key));
+        attrs.extend(chosen.map(|(key, value)| (key.to_owned(), value.to_owned())));
     }
+    if let Some(template) = option("tag") {
+        let tag = tag(record, template).map_err(|error| format!("tag: {error}"))?;
+        attrs.extend((!tag.is_empty()).then(|| ("tag".to_owned(), tag)));
+    }
+    Ok(attrs)
+}
+
+fn tag(record: &Record, template: &str) -> Result<String, TemplateError> {
+    let fields = json!({
+        "ID": names::short(&record.id),
+        "FullID": record.id,
+        "Name": record.name,
+        "ImageID": names::short(record.image_id.trim_start_matches("sha256:")),
+        "ImageFullID": record.image_id,
+        "ImageName": record.config.image,
+        "DaemonName": "docker",
+        "Command": format!("{} {}", record.path, record.args.join(" ")).trim_end(),
+        "Config": record.host.log_config.config,
+        "ContainerID": record.id,
+        "ContainerName": format!("/{}", record.name),
+        "ContainerEntrypoint": record.path,
+        "ContainerArgs": record.args,
+        "ContainerImageID": record.image_id,
+        "ContainerImageName": record.config.image,
+        "ContainerEnv": record.config.env,
+        "ContainerLabels": record.config.labels,
+    });
+    Template::parse(template)?.fill(&fields, Missing::Error)
 }
 
 pub(super) fn stdin(record: &Record) -> Stdin {

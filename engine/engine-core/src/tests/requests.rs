@@ -2,8 +2,10 @@
 
 use std::path::Path;
 
+use engine_api::container::ExecConfig;
 use engine_api::host_config::HostConfig;
 use engine_types::Result;
+use engine_types::spec::{Log, Process};
 use http::StatusCode;
 use serde_json::{Value, json};
 
@@ -71,6 +73,7 @@ fn invalid_requests_get_dockers_status_and_message() {
             400,
             "does not exist",
         ),
+        (json!({ "CpuRealtimeRuntime": 1000 }), 400, "real-time"),
         (json!({ "VolumeDriver": "nfs" }), 404, "volume plugin nfs"),
     ] {
         let error = with_host(host).unwrap_err();
@@ -103,7 +106,60 @@ fn an_update_changes_only_what_it_names() {
         update(json!({ "CpuShares": 5 })).unwrap().0,
         HostConfig { cpu_shares: 5, ..record.host.clone() }
     );
+    assert!(update(json!({ "CpuRealtimePeriod": 1000 })).unwrap_err().message.contains("real-time"));
     for conflicting in [json!({ "Memory": 1 << 30 }), json!({ "CpuQuota": 2000 })] {
         assert_eq!(update(conflicting).unwrap_err().status, StatusCode::CONFLICT);
     }
+}
+
+#[test]
+fn a_limit_that_cannot_be_enforced_is_discarded_with_a_warning() {
+    let plain = with_host(json!({ "OomKillDisable": null })).unwrap().record.host;
+    for (host, word) in [
+        (json!({ "PidsLimit": 5 }), "PIDs limit"),
+        (json!({ "MemorySwappiness": 0 }), "swappiness"),
+        (json!({ "OomKillDisable": true }), "OomKillDisable"),
+        (json!({ "BlkioWeightDevice": [{ "Path": "/dev/sda", "Weight": 100 }] }), "Weight-device"),
+    ] {
+        let Plan { mut record, warnings, .. } = with_host(host).unwrap();
+        assert!(matches!(&warnings[..], [only] if only.contains(word)), "{warnings:?}");
+        record.host.oom_kill_disable.get_or_insert(false);
+        assert_eq!(record.host, plain, "{word}");
+    }
+}
+
+#[test]
+fn a_privileged_exec_keeps_the_containers_filter() {
+    let record =
+        with_host(json!({ "CapDrop": ["ALL"], "SecurityOpt": ["no-new-privileges=1"] })).unwrap().record;
+    let compile = |choice: Seccomp<'_>, capabilities: &[String]| {
+        Ok(vec![u64::from(choice == Seccomp::EngineDefault), capabilities.len() as u64])
+    };
+    let exec = ExecConfig { privileged: true, ..ExecConfig::default() };
+    let context = ProcessContext { config: &engine("{}"), links: &[], compile: &compile };
+    let process = context.exec(&record, &exec, None).unwrap();
+    assert_eq!((process.seccomp, process.no_new_privileges), (vec![1, 0], true));
+    assert!(process.capabilities.iter().any(|name| name.ends_with("SYS_ADMIN")));
+}
+
+#[test]
+fn log_options_choose_attributes() {
+    let attributes = |options: Value| -> Result<Value> {
+        let host = json!({ "LogConfig": { "Config": options } });
+        let body = json!({ "Image": "app", "Labels": { "a.x": "1", "b": "2" }, "Env": ["E1=3"], "HostConfig": host });
+        let spec = spec::build(&plan(body)?.record, Process::default(), Resolved::default(), &FakeSystem)?;
+        let Log::JsonFile { attrs, .. } = spec.log else { panic!("json-file is the default") };
+        Ok(json!(attrs))
+    };
+    let options = json!({ "labels-regex": "^a", "env": "A", "env-regex": "^E", "tag": "{{ .ID }}/{{.ImageName | upper}}" });
+    let expected = json!({ "a.x": "1", "A": "image", "E1": "3", "tag": "0123456789ab/APP" });
+    assert_eq!(attributes(options).unwrap(), expected);
+    for wrong in [json!({ "env-regex": "(" }), json!({ "tag": "{{.Missing}}" })] {
+        assert!(attributes(wrong).unwrap_err().message.starts_with("failed to initialize logging driver"));
+    }
+}
+
+#[test]
+fn parent_directories_in_the_working_directory_are_resolved() {
+    assert_eq!(plan(json!({ "WorkingDir": "/a/../b" })).unwrap().record.config.working_dir, "/b");
 }
