@@ -180,6 +180,12 @@ pub enum Backing {
 }
 
 impl Volume {
+    /// Whether the option `o` has `flag`, and not `opposite` after it.
+    pub fn has_flag(&self, flag: &str, opposite: &str) -> bool {
+        let all = self.options.as_ref().and_then(|options| options.get("o"));
+        all.and_then(|all| all.split(',').rfind(|one| *one == flag || *one == opposite)) == Some(flag)
+    }
+
     /// Interprets the options of the local driver.
     pub fn backing(&self) -> Backing {
         let Some(options) = self.options.as_ref().filter(|o| !o.is_empty()) else {
@@ -188,7 +194,10 @@ impl Volume {
         let get = |key: &str| options.get(key).map_or("", String::as_str);
         let is_bind = get("o").split(',').any(|o| matches!(o, "bind" | "rbind"));
         match get("type") {
-            "tmpfs" => Backing::Tmpfs(get("o").to_owned()),
+            "tmpfs" => {
+                let is_data = |option: &&str| !mounts::is_mount_flag(option);
+                Backing::Tmpfs(get("o").split(',').filter(is_data).collect::<Vec<_>>().join(","))
+            }
             "none" | "" if is_bind => Backing::Bind(get("device").into()),
             "" => Backing::Directory,
             other => Backing::Other(other.to_owned()),

@@ -7,6 +7,7 @@ pub use engine_types::run_config::{Empty, Healthcheck, RunConfig};
 use serde::{Deserialize, Serialize};
 
 use crate::digest::DiffId;
+use crate::platform::Platform;
 
 /// The image configuration file.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -37,6 +38,17 @@ pub struct ImageConfig {
     pub variant: String,
     #[serde(default, rename = "os.version", skip_serializing_if = "String::is_empty")]
     pub os_version: String,
+}
+
+impl ImageConfig {
+    /// The platform that the image is for.
+    pub fn platform(&self) -> Platform {
+        Platform {
+            os: self.os.clone(),
+            architecture: self.architecture.clone(),
+            variant: self.variant.clone(),
+        }
+    }
 }
 
 /// One line of `docker history`.

@@ -17,6 +17,7 @@ use crate::digest::{Digest, ImageId};
 use crate::dirfd;
 use crate::error::{ImageError, NO_TAR, Result};
 use crate::event::{Event, Sink};
+use crate::platform::Platform;
 use crate::reference::Reference;
 use crate::store::{LayerHold, Store};
 
@@ -34,6 +35,8 @@ pub(super) struct Parts {
     pub layers: HashMap<PathBuf, LayerHold>,
     /// Links: old archives name a repeated layer by one.
     pub links: HashMap<PathBuf, PathBuf>,
+    /// Images for other platforms are skipped.
+    pub platform: Option<Platform>,
 }
 
 #[derive(Deserialize)]
@@ -51,8 +54,19 @@ struct ManifestItem {
 impl Store {
     /// Loads every image of an archive. Events: a bar per layer unless `quiet`, then `Loaded image: …`.
     pub fn load(&self, archive: impl BufRead + Send, quiet: bool, sink: &dyn Sink) -> Result<Vec<ImageId>> {
+        self.load_for(archive, None, quiet, sink)
+    }
+
+    /// [`Store::load`] for the images of one platform, of which the archive must have one.
+    pub fn load_for(
+        &self,
+        archive: impl BufRead + Send,
+        platform: Option<Platform>,
+        quiet: bool,
+        sink: &dyn Sink,
+    ) -> Result<Vec<ImageId>> {
         let (_, archive) = archive::decompress(archive).map_err(ImageError::stream(NO_TAR))?;
-        let mut parts = Parts::default();
+        let mut parts = Parts { platform, ..Parts::default() };
         let mut reader = Reader::new(archive, NoWatch);
         let failed = || ImageError::stream(NO_TAR);
         let mut sum = 0;
@@ -109,9 +123,13 @@ impl Store {
 
     fn assemble_images(&self, parts: &Parts, quiet: bool, sink: &dyn Sink) -> Result<Vec<ImageId>> {
         if let Some(manifest) = parts.json.get(Path::new("manifest.json")) {
-            let items: Vec<ManifestItem> = serde_json::from_slice(manifest).map_err(|error| {
+            let mut items: Vec<ManifestItem> = serde_json::from_slice(manifest).map_err(|error| {
                 ImageError::Invalid(format!("manifest.json of the archive cannot be read: {error}"))
             })?;
+            items.retain(|item| parts.is_wanted(&item.config));
+            if items.is_empty() && parts.platform.is_some() {
+                return Err(parts.none_fits());
+            }
             let ids: Vec<_> =
                 items.iter().map(|item| self.add_item(item, parts, quiet, sink)).collect::<Result<_>>()?;
             // A parent may come after its children.
@@ -203,6 +221,21 @@ impl Store {
 }
 
 impl Parts {
+    /// Whether the image with this configuration is to be loaded. One that cannot be read is, and fails then.
+    pub(super) fn is_wanted(&self, config: &Path) -> bool {
+        let Some(wanted) = &self.platform else { return true };
+        let parsed =
+            self.json_of(config).ok().and_then(|json| serde_json::from_slice::<ImageConfig>(json).ok());
+        parsed.is_none_or(|config| wanted.runs(&config.platform()))
+    }
+
+    pub(super) fn none_fits(&self) -> ImageError {
+        ImageError::Invalid(match &self.platform {
+            Some(wanted) => format!("no image of the archive fits the platform {wanted}"),
+            None => "no image of the archive fits this machine's platform".into(),
+        })
+    }
+
     pub(super) fn json_of(&self, name: &Path) -> Result<&[u8]> {
         let name = dirfd::clean(name);
         let found = self.json.get(&name).map(Vec::as_slice);

@@ -45,7 +45,7 @@ impl Store {
         let index: Index = read(parts, Path::new("index.json"))?;
         let mut loaded = Vec::new();
         let mut known = BTreeSet::new();
-        for descriptor in fitting(&index.manifests) {
+        for descriptor in fitting(&index.manifests, parts.platform.as_ref()) {
             let names = names_of(descriptor);
             // Of several platforms under one name the first is the best.
             if !names.is_empty() && !known.insert(names.clone()) {
@@ -57,7 +57,7 @@ impl Store {
             }
         }
         if loaded.is_empty() {
-            return Err(ImageError::Invalid("no image of the archive fits this machine's platform".into()));
+            return Err(parts.none_fits());
         }
         Ok(loaded)
     }
@@ -78,7 +78,7 @@ impl Store {
             || descriptor.media_type.ends_with("manifest.list.v2+json")
         {
             let nested: Index = read(parts, &path)?;
-            for descriptor in fitting(&nested.manifests) {
+            for descriptor in fitting(&nested.manifests, parts.platform.as_ref()) {
                 if let Some(id) = self.load_manifest(descriptor, parts, quiet, sink, depth + 1)? {
                     return Ok(Some(id));
                 }
@@ -86,16 +86,20 @@ impl Store {
             return Ok(None);
         }
         let manifest: Manifest = read(parts, &path)?;
-        let config = parts.json_of(&blob_path(&manifest.config.digest))?;
+        let config = blob_path(&manifest.config.digest);
+        if !parts.is_wanted(&config) {
+            return Ok(None);
+        }
+        let config = parts.json_of(&config)?;
         let layers: Vec<PathBuf> = manifest.layers.iter().map(|layer| blob_path(&layer.digest)).collect();
         self.add_loaded(config, &layers, parts, quiet, sink).map(Some)
     }
 }
 
-/// Those that this machine runs, the best first. Images for a lesser architecture count only where there is none
-/// for its own.
-fn fitting(descriptors: &[Descriptor]) -> Vec<&Descriptor> {
-    let here = Platform::best_here();
+/// Those that `platform` runs, by default this machine, the best first. Images for a lesser architecture count only
+/// where there is none for its own.
+fn fitting<'a>(descriptors: &'a [Descriptor], platform: Option<&Platform>) -> Vec<&'a Descriptor> {
+    let here = platform.cloned().unwrap_or_else(Platform::best_here);
     let rank = |descriptor: &Descriptor| match &descriptor.platform {
         Some(platform) => here.rank(platform),
         None => Some(usize::MAX),
@@ -160,7 +164,7 @@ mod tests {
         let chosen = |platforms: &[&str]| -> Vec<String> {
             let index = index(platforms);
             let shown = |one: &Descriptor| one.platform.as_ref().map(ToString::to_string).unwrap_or_default();
-            fitting(&index).into_iter().map(shown).collect()
+            fitting(&index, None).into_iter().map(shown).collect()
         };
         assert_eq!(chosen(&["linux/386", "", &own, "linux/s390x"]), [own.as_str(), ""]);
         assert_eq!(chosen(&["linux/s390x"]), Vec::<String>::new());

@@ -73,6 +73,14 @@ impl Query {
         Query(pairs.collect())
     }
 
+    /// A platform as JSON, which is how the endpoints of stored images take it.
+    pub(crate) fn platform(&self, key: &str) -> Result<Option<engine_image::Platform>, ApiError> {
+        let parse = |text| {
+            serde_json::from_str(text).map_err(|e| ApiError::bad(format!("failed to parse platform: {e}")))
+        };
+        self.get(key).filter(|text| !text.is_empty()).map(parse).transpose()
+    }
+
     pub(crate) fn get(&self, key: &str) -> Option<&str> {
         self.0.iter().find(|(k, _)| k == key).map(|(_, v)| v.as_str())
     }

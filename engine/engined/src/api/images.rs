@@ -129,7 +129,7 @@ fn glob(pattern: &str, text: &str) -> bool {
 }
 
 pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
-    let image = d.store.lookup(name)?;
+    let image = d.image_for(name, call.query.platform("platform")?.as_ref())?;
     let config = &image.config;
     let empty = engine_image::RunConfig::default();
     let mut body = json!({
@@ -178,7 +178,7 @@ fn graph_driver(d: &Daemon, image: &Image) -> Value {
 }
 
 pub(super) async fn history(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
-    let image = d.store.lookup(name)?;
+    let image = d.image_for(name, call.query.platform("platform")?.as_ref())?;
     let lines: Vec<Value> = d
         .store
         .history(&image)
@@ -252,7 +252,7 @@ pub(super) async fn remove(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> 
     if name.trim().is_empty() {
         return Err(ApiError::bad("image name cannot be blank"));
     }
-    let id = d.store.lookup(name)?.id;
+    let id = d.image_for(name, call.query.platform("platforms")?.as_ref())?.id;
     d.finish_removals(|record| record.image_id == id.to_string()).await;
     let (daemon, name) = (d.clone(), name.to_owned());
     let removed = blocking(move || {

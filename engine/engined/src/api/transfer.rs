@@ -66,12 +66,13 @@ pub(super) async fn url_pipe(d: &Daemon, url: &str) -> Result<engine_image::pipe
 
 pub(super) async fn load(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let quiet = call.query.flag_or("quiet", true);
+    let platform = call.query.platform("platform")?;
     let archive = body_pipe(call).await?;
     let d = d.clone();
     progress::stream(call, false, |sink| async move {
         let loading = d.clone();
         let reporter = sink.clone();
-        let work = move || loading.store.load(archive, quiet, &*sink).map_err(Error::from);
+        let work = move || loading.store.load_for(archive, platform, quiet, &*sink).map_err(Error::from);
         match tokio::task::spawn_blocking(work).await.map_err(|e| Error::internal(e.to_string()))? {
             Ok(ids) => {
                 for id in ids {
@@ -98,6 +99,9 @@ pub(super) async fn save_many(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult
 
 async fn save(d: &Arc<Daemon>, call: &mut Call<'_>, names: Vec<String>) -> ApiResult {
     let items = d.store.plan_save(&names)?;
+    if let Some(platform) = call.query.platform("platform")? {
+        names.iter().try_for_each(|name| d.image_for(name, Some(&platform)).map(drop))?;
+    }
     let (mut out, mut pieces) = pipe_out();
     let store = d.store.clone();
     let ids: Vec<_> = names.iter().filter_map(|n| d.store.lookup(n).ok()).map(|i| i.id).collect();
@@ -205,6 +209,9 @@ pub(super) async fn push(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> Ap
         tag => engine_image::reference::with_optional_tag(name, tag),
     };
     let reference = reference.map_err(ImageError::from)?;
+    if let Some(platform) = call.query.platform("platform")? {
+        d.image_for(&reference.to_string(), Some(&platform))?;
+    }
     let auth = call.registry_auth();
     let d = d.clone();
     progress::stream(call, true, |sink| async move {

@@ -1,4 +1,4 @@
-//! Filling a new volume with what the image has at its place.
+//! What a mount takes from the image: the files for a new volume, the mode for a tmpfs.
 
 use std::io::BufReader;
 use std::os::fd::{AsFd, OwnedFd};
@@ -13,8 +13,8 @@ use rustix::fs::{AtFlags, Mode, OFlags};
 use super::Daemon;
 
 impl Daemon {
-    /// Copies into a volume that is empty; anything in it stays as it is. True when something was copied.
-    pub(crate) fn copy_up(&self, id: &str, mount: &Mounted) -> Result<bool> {
+    /// Copies into the directory of a volume if it is empty. True when something was copied.
+    pub(crate) fn copy_up(&self, id: &str, mount: &Mounted, directory: &Path) -> Result<bool> {
         let wrong = |error: std::io::Error| {
             Error::internal(format!(
                 "failed to copy the image's {} into volume {}: {error}",
@@ -22,7 +22,7 @@ impl Daemon {
             ))
         };
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let top = rustix::fs::open(&mount.source, flags, Mode::empty()).map_err(|e| wrong(e.into()))?;
+        let top = rustix::fs::open(directory, flags, Mode::empty()).map_err(|e| wrong(e.into()))?;
         // Only a part that is there is filled; a start will say that it is missing.
         let Some(place) = part_of(top, &mount.subpath) else { return Ok(false) };
         let is_empty = dirfd::entries(place.as_fd()).map_err(wrong)?.is_empty();
@@ -42,6 +42,25 @@ impl Daemon {
         let has_files = !dirfd::entries(source.as_fd()).map_err(wrong)?.is_empty();
         copy_tree(source, place).map_err(wrong)?;
         Ok(has_files)
+    }
+
+    /// Gives a tmpfs without a mode that of the directory it covers, so that `--tmpfs /run` is not open to all.
+    /// Decided at creation: later the mount point exists even if the image lacks it.
+    pub(super) fn inherit_mode(&self, id: &str, mount: &mut Mounted) -> Result<()> {
+        let has_mode = mount.data.split(',').any(|option| option.starts_with("mode="));
+        let is_of_image =
+            !["/dev", "/proc", "/sys"].iter().any(|top| Path::new(&mount.target).starts_with(top));
+        let Some(writable) = self.store.writable(id).filter(|_| is_of_image && !has_mode) else {
+            return Ok(());
+        };
+        let root = self.store.view(&writable)?;
+        let inside = Path::new(mount.target.trim_start_matches('/'));
+        if let Ok(covered) = dirfd::open_directory_in(root.as_fd(), inside) {
+            let mode = rustix::fs::fstat(covered).map_err(std::io::Error::from)?.st_mode & 0o7777;
+            let separator = if mount.data.is_empty() { "" } else { "," };
+            mount.data = format!("mode={mode:o}{separator}{}", mount.data);
+        }
+        Ok(())
     }
 }
 

@@ -1,7 +1,8 @@
 //! Making a container: checked, complete, and on disk before it is answered.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use engine_core::create::{Assigned, CreateRequest, Plan};
 use engine_core::mounts::{self, Planned};
 use engine_core::record::Mounted;
 use engine_core::{Error, Result, names};
-use engine_data::volumes::Volume;
+use engine_data::volumes::{Backing, Volume};
 use engine_data::{durable, layout};
 use engine_host::host::LocalSystem;
 use engine_host::{clock, random};
@@ -23,6 +24,9 @@ use super::{Daemon, events};
 /// How long a creation waits for what the container needs to reach the disk: an image that was made a moment ago, and
 /// volumes that were filled from it.
 const DATA_SYNC: Duration = Duration::from_secs(5);
+
+/// Directories on the file systems of the volumes that were filled.
+type Filled = BTreeSet<PathBuf>;
 
 /// A container, and what could not be had as requested.
 pub(crate) struct Created {
@@ -49,12 +53,18 @@ impl Daemon {
         platform: Option<Platform>,
     ) -> Result<Created> {
         request.check(&LocalSystem)?;
-        let image = self.image_for(&request.config.image, platform.as_ref())?;
+        let image = match request.config.image.as_str() {
+            "" => None,
+            name => Some(self.image_for(name, platform.as_ref())?),
+        };
         let of_image = image.as_ref().and_then(|image| image.config.config.as_ref());
         request.complete(of_image.unwrap_or(&RunConfig::default()), &self.config, &LocalSystem)?;
         let id = random::id();
         let name = self.reserve_name(&request.name, &id)?;
-        let made = self.make(&id, &name, request, image.as_deref());
+        let mut made = self.make(&id, &name, request, image.as_deref());
+        if let (Ok(created), Some(image), None) = (&mut made, &image, platform) {
+            created.warnings.extend(foreign_platform(&image.config.platform()));
+        }
         if made.is_err() {
             self.containers.release(&name);
             self.store.remove_writable(&id);
@@ -64,23 +74,17 @@ impl Daemon {
         made
     }
 
-    fn image_for(&self, name: &str, platform: Option<&Platform>) -> Result<Option<Arc<Image>>> {
-        if name.is_empty() {
-            return Ok(None);
-        }
+    /// Looks up an image, which must be for `platform` if one is given.
+    pub(crate) fn image_for(&self, name: &str, platform: Option<&Platform>) -> Result<Arc<Image>> {
         let image = self.store.lookup(name)?;
-        let own = Platform {
-            os: image.config.os.clone(),
-            architecture: image.config.architecture.clone(),
-            variant: image.config.variant.clone(),
-        };
+        let own = image.config.platform();
         if let Some(wanted) = platform.filter(|wanted| !wanted.runs(&own)) {
             // Not found: clients pull the right one then.
             return Err(Error::missing(format!(
                 "image with reference {name} was found but does not match the specified platform: wanted {wanted}, actual: {own}"
             )));
         }
-        Ok(Some(image))
+        Ok(image)
     }
 
     pub(super) fn reserve_name(&self, requested: &str, id: &str) -> Result<String> {
@@ -139,11 +143,14 @@ impl Daemon {
             networks: self.planned_networks(&request)?,
             inherited: self.inherited_mounts(&request.host)?,
         };
-        let Plan { mut record, mounts: planned, warnings } =
+        let Plan { mut record, mounts: mut planned, warnings } =
             request.plan(assigned, &self.config, &LocalSystem)?;
         // Synced below, together with the container's own record.
         self.store.create_writable(id, image.map(|i| &i.id), false)?;
         layout::note(&self.config.data_root, id)?;
+        for Planned { mount, .. } in planned.iter_mut().filter(|planned| planned.mount.kind == "tmpfs") {
+            self.inherit_mode(id, mount)?;
+        }
         let of_image = image.and_then(|i| i.config.config.as_ref()).map_or("", |c| c.working_dir.as_str());
         if record.config.working_dir != of_image {
             self.make_working_dir(id, &record.config.working_dir)?;
@@ -154,8 +161,8 @@ impl Daemon {
         if let Some(image) = image.filter(|_| !record.host.auto_remove) {
             self.store.settle(&image.config.rootfs.diff_ids, DATA_SYNC);
         }
-        if filled && !record.host.auto_remove {
-            durable::sync_filesystem(self.volumes.root(), DATA_SYNC);
+        for directory in filled.iter().filter(|_| !record.host.auto_remove) {
+            durable::sync_filesystem(directory, DATA_SYNC);
         }
 
         let dir = self.container_dir(id);
@@ -183,8 +190,8 @@ impl Daemon {
         Ok(inherited)
     }
 
-    /// Makes the volumes that are missing and fills empty ones from the image. True when one was filled.
-    fn make_volumes(&self, id: &str, planned: Vec<Planned>) -> Result<(Vec<Mounted>, bool)> {
+    /// Makes the volumes that are missing and fills empty ones from the image.
+    fn make_volumes(&self, id: &str, planned: Vec<Planned>) -> Result<(Vec<Mounted>, Filled)> {
         let mut made = Vec::new();
         let done = self.try_make_volumes(id, planned, &mut made);
         if done.is_err() {
@@ -201,8 +208,8 @@ impl Daemon {
         id: &str,
         planned: Vec<Planned>,
         made: &mut Vec<String>,
-    ) -> Result<(Vec<Mounted>, bool)> {
-        let (mut mounts, mut filled) = (Vec::new(), false);
+    ) -> Result<(Vec<Mounted>, Filled)> {
+        let (mut mounts, mut filled) = (Vec::new(), Filled::new());
         for Planned { mut mount, labels, options } in planned {
             if mount.kind == "volume" {
                 let wanted = Volume {
@@ -223,9 +230,19 @@ impl Daemon {
                     );
                 }
                 mount.source = self.volumes.data_dir(&volume.name);
-                mount.name = volume.name;
-                if !mount.no_copy {
-                    filled |= self.copy_up(id, &mount)?;
+                mount.name.clone_from(&volume.name);
+                let directory = match volume.backing() {
+                    Backing::Bind(path) => path,
+                    _ => mount.source.clone(),
+                };
+                // A start reports a directory that is missing.
+                let can_fill = !mount.no_copy && !volume.has_flag("ro", "rw") && directory.is_dir();
+                if can_fill && self.copy_up(id, &mount, &directory)? {
+                    filled.insert(if directory == mount.source {
+                        self.volumes.root().into()
+                    } else {
+                        directory
+                    });
                 }
             }
             mounts.push(mount);
@@ -258,4 +275,14 @@ impl Daemon {
         }
         Ok(networks)
     }
+}
+
+/// The warning for an image that this machine probably cannot run.
+fn foreign_platform(image: &Platform) -> Option<String> {
+    let here = Platform::best_here();
+    (!image.architecture.is_empty() && !here.runs(image)).then(|| {
+        format!(
+            "The requested image's platform ({image}) does not match the detected host platform ({here}) and no specific platform was requested"
+        )
+    })
 }

@@ -124,6 +124,10 @@ impl Daemon {
         use engine_data::volumes::Backing;
         let volume = self.volumes.get(&mount.name);
         let volume = volume.ok_or_else(|| Error::missing(format!("get {}: no such volume", mount.name)))?;
+        out.readonly |= volume.has_flag("ro", "rw");
+        out.noexec = volume.has_flag("noexec", "exec");
+        out.nosuid = volume.has_flag("nosuid", "suid");
+        out.nodev = volume.has_flag("nodev", "dev");
         match volume.backing() {
             Backing::Directory => {}
             Backing::Bind(path) if !path.exists() => {

@@ -178,3 +178,51 @@ fn options_of_networks_take_effect_or_are_refused() {
     run(&engine, &format!("{}; docker network rm own shut", create("@bridge.name=own own")));
     engine.mounted("ip link show own && ! ip link show shut");
 }
+
+#[test]
+fn options_of_local_volumes_take_effect() {
+    let Some(engine) = set_up(&["busybox"]) else { return };
+    run(
+        &engine,
+        "mkdir empty; docker volume create -o type=none -o o=bind -o device=$PWD/empty filled
+        docker volume create -o type=none -o o=bind,ro -o device=$PWD/empty readonly
+        docker volume create -o type=tmpfs -o o=size=1m,noexec -o device=tmpfs memory",
+    );
+    let mounts =
+        run(&engine, "docker run -v filled:/etc -v readonly:/r -v memory:/m busybox cat /proc/mounts");
+    let has = |target: &str, option: &str| {
+        mounts.lines().any(|line| line.contains(target) && line.split([' ', ',']).any(|own| own == option))
+    };
+    assert!(has(" /r ", "ro") && has(" /m ", "noexec") && has(" /m ", "size=1024k"), "{mounts}");
+    run(&engine, "grep root empty/passwd");
+}
+
+#[test]
+fn a_tmpfs_has_the_mode_of_the_directory_it_covers() {
+    let Some(engine) = set_up(&["busybox"]) else { return };
+    build(&engine, "app", "RUN mkdir -m 710 /a /b");
+    run(
+        &engine,
+        "docker create --name app --tmpfs /a --tmpfs /b:mode=777 --tmpfs /new app stat -c %a /a /b /new",
+    );
+    for _ in 0..2 {
+        assert_eq!(run(&engine, "docker start -a app"), "710\n777\n1777");
+    }
+}
+
+#[test]
+fn a_platform_selects_stored_images() {
+    let Some(engine) = set_up(&["busybox"]) else { return };
+    run(&engine, "tar c daemon.json | docker import --platform linux/s390x - localhost:1/foreign");
+    let warning =
+        run(&engine, "docker create --name foreign localhost:1/foreign true 2>&1; docker rm foreign");
+    assert!(warning.contains("(linux/s390x) does not match the detected host platform"), "{warning}");
+    for command in ["save -o none.tar", "history", "image inspect", "push", "rmi"] {
+        let error =
+            run(&engine, &format!("! docker {command} --platform linux/riscv64 localhost:1/foreign 2>&1"));
+        assert!(error.contains("does not match the specified platform"), "{command}: {error}");
+    }
+    run(&engine, "docker save -o both.tar busybox localhost:1/foreign");
+    let loaded = run(&engine, "docker load --platform linux/s390x -qi both.tar");
+    assert_eq!(loaded, "Loaded image: localhost:1/foreign:latest");
+}
