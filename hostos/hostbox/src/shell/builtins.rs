@@ -16,9 +16,13 @@ use brush_parser::SourceSpan;
 use brush_parser::ast::{Assignment, AssignmentName, AssignmentValue};
 
 use super::script::MISUSED;
+use super::session::INTERRUPTED;
 
 type Builtin = CommandExecuteFunc<DefaultShellExtensions>;
 type Outcome<'a> = BoxFuture<'a, Result<ExecutionResult, Error>>;
+
+/// The command that leaves all loops if SIGINT has ended the command before it, and otherwise keeps `$?`.
+pub(super) const INTERRUPT: &str = "__end_if_interrupted";
 
 /// The code of a process that SIGPIPE has ended.
 const BROKEN_PIPE: u8 = 141;
@@ -101,6 +105,17 @@ fn exit(context: ExecutionContext<'_>, args: Vec<CommandArg>) -> Outcome<'_> {
         }
         Ok(result)
     })
+}
+
+/// The command [`INTERRUPT`].
+pub(super) fn end_if_interrupted(context: ExecutionContext<'_>, _args: Vec<CommandArg>) -> Outcome<'_> {
+    let code = context.shell.last_exit_status();
+    let next_control_flow = match code {
+        INTERRUPTED if context.shell.in_function() => ExecutionControlFlow::ReturnFromFunctionOrScript,
+        INTERRUPTED => ExecutionControlFlow::BreakLoop { levels: usize::MAX },
+        _ => ExecutionControlFlow::Normal,
+    };
+    Box::pin(async move { Ok(ExecutionResult { next_control_flow, exit_code: code.into() }) })
 }
 
 /// A shell whose reader has gone ends, as by SIGPIPE.

@@ -90,6 +90,15 @@ pub(super) fn find(pid: u32) -> Option<Job> {
     JOBS.lock().unwrap_or_else(PoisonError::into_inner).get(&pid).cloned()
 }
 
+/// The process id of the stopped program that `%NUMBER` names, unless a job that runs has the number.
+pub(super) fn stopped(shell: &Shell, name: &str) -> Option<String> {
+    let number: usize = name.strip_prefix('%')?.parse().ok()?;
+    if own(shell).get(number.checked_sub(1)?).is_some_and(Job::is_running) {
+        return None;
+    }
+    Some(shell.jobs().jobs.iter().find(|job| job.id == number)?.representative_pid()?.to_string())
+}
+
 pub(super) fn mark_reported(pid: u32) {
     if let Some(job) = JOBS.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&pid) {
         job.reported = true;

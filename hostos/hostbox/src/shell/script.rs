@@ -116,7 +116,8 @@ pub(super) fn equip(shell: &mut Shell) {
     if let Some(kill) = shell.builtin_mut("kill") {
         kill.disabled = true;
     }
-    let own: [(&str, CommandExecuteFunc<DefaultShellExtensions>); 4] = [
+    let own: [(&str, CommandExecuteFunc<DefaultShellExtensions>); 5] = [
+        (builtins::INTERRUPT, builtins::end_if_interrupted),
         (glob::COMMAND, glob::run),
         (background::START, background::start),
         (background::SUBSHELL, background::subshell),

@@ -18,7 +18,7 @@ use super::{rewrite, script};
 
 /// `core@host ~ $`.
 const PROMPT: &str = r"\u@\h \w \$ ";
-const INTERRUPTED: u8 = 130;
+pub(super) const INTERRUPTED: u8 = 130;
 
 pub(super) fn run(call: Call) -> ExitCode {
     let name = call.name.clone();

@@ -7,6 +7,7 @@
 //! | the same behind the last `\|` | lets its `exit` end the shell | a subshell |
 //! | `( … )` with `trap`, `umask` or `ulimit` | applies them to the whole process | [`background::SUBSHELL`] |
 //! | `> /dev/stderr` | opens the process's own, whatever was redirected | `/dev/fd/2` |
+//! | a loop at a terminal | goes on after Control-C has ended a program in it | [`builtins::INTERRUPT`] |
 //!
 //! The tree is changed in the form that serde gives it: lists are arrays of `[pipelines, "Async" or "Sequence"]`,
 //! words are objects with a text `value`. What replaces a command contains it, so that functions can be exported.
@@ -15,19 +16,24 @@ use brush_core::Shell;
 use brush_parser::ast::Command;
 use serde_json::{Value, json};
 
-use super::{background, words};
+use super::{background, builtins, jobs, words};
 
 /// The tree of `text` with these changes; none if it needs none, or does not parse.
 pub(super) fn adapted(shell: &Shell, text: &str) -> Option<Value> {
     let separators = words::separators(shell, text);
-    if separators.is_empty() && !may_need_changes(text) {
+    // The check after each command is a command too, which these two would notice.
+    let has_typed_loop = shell.options().interactive
+        && text.contains("done")
+        && !text.contains("PIPESTATUS")
+        && !shell.options().exit_on_nonzero_command_exit;
+    if separators.is_empty() && !has_typed_loop && !may_need_changes(text) {
         return None;
     }
     let original = parse(shell, text)?;
     let mut functions = Vec::new();
     find_functions(&original, &mut functions);
     let mut tree = original.clone();
-    Adapter { shell, text, functions, separators }.visit(&mut tree, false);
+    Adapter { shell, text, functions, separators, has_typed_loop }.visit(&mut tree, false);
     (tree != original).then_some(tree)
 }
 
@@ -62,6 +68,7 @@ struct Adapter<'a> {
     /// Those that the text defines.
     functions: Vec<String>,
     separators: String,
+    has_typed_loop: bool,
 }
 
 impl Adapter<'_> {
@@ -97,12 +104,22 @@ impl Adapter<'_> {
             }
             ("seq", Value::Array(stages)) => self.separate_stages(stages),
             ("Subshell", subshell) => drop(self.run_as_process(subshell)),
-            ("Simple", command) => name_jobs(command),
+            ("Simple", command) => name_jobs(self.shell, command),
             ("Filename", word) => name_descriptor(word),
             ("OutputAndError", redirect) => name_descriptor(&mut redirect[0]),
             _ => {}
         }
         self.visit(field, matches!(key, "Word" | "word_or_name" | "values" | "Filename"));
+        let body = match key {
+            "ForClause" | "ArithmeticForClause" => field.pointer_mut("/body/list"),
+            "WhileClause" | "UntilClause" => field.pointer_mut("/1/list"),
+            _ => None,
+        };
+        if let Some(Value::Array(commands)) = body.filter(|_| self.has_typed_loop)
+            && let Some(check) = self.command(builtins::INTERRUPT).map(|check| list_of(check)[0].take())
+        {
+            *commands = commands.drain(..).flat_map(|command| [command, check.clone()]).collect();
+        }
     }
 
     fn start_in_background(&self, list: &mut Value, separator: &mut Value) {
@@ -228,7 +245,7 @@ fn is_equivalent(a: &Value, b: &Value) -> bool {
 }
 
 /// `kill %1` and `wait %1` get the process id.
-fn name_jobs(command: &mut Value) {
+fn name_jobs(shell: &Shell, command: &mut Value) {
     if !matches!(command["word_or_name"]["value"].as_str(), Some("kill" | "wait")) {
         return;
     }
@@ -236,7 +253,7 @@ fn name_jobs(command: &mut Value) {
         if let Some(Value::String(word)) = item.pointer_mut("/Word/value")
             && word.starts_with('%')
         {
-            *word = format!("\"$(jobs -p {word})\"");
+            *word = jobs::stopped(shell, word).unwrap_or_else(|| format!("\"$(jobs -p {word})\""));
         }
     }
 }

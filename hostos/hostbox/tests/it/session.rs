@@ -163,6 +163,13 @@ fn a_terminal_edits_remembers_and_completes() {
     terminal.wait_for_prompt();
     terminal.press("echo code $?\r");
     terminal.shows("code 130");
+    // It ends the loop around a program too.
+    terminal.press("while :; do /bin/sh -c 'echo looping; exec sleep 60'; true; done; echo not-this\r");
+    terminal.shows("looping");
+    terminal.press("\x03");
+    terminal.wait_for_prompt();
+    terminal.press("echo after-loop $?\r");
+    terminal.shows("after-loop 130");
     terminal.press("stty size\r");
     terminal.shows("24 60");
     // A process in the background; then the end of input.
