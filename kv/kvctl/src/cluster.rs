@@ -65,9 +65,8 @@ pub(crate) async fn member(
             let request = MemberAddRequest { peer_ur_ls: urls(&peer_urls)?, is_learner: learner };
             let reply = connect().await?.member_add(request).await.map_err(failed)?.into_inner();
             let (added, header) = (reply.member.clone().unwrap_or_default(), reply.header.as_ref());
-            let kind = if learner { " as learner" } else { "" };
             let simple = || {
-                say!("Member {:16x} added{kind} to cluster {:16x}", added.id, cluster_id(&reply.header));
+                say!("Member {:16x} added to cluster {:16x}", added.id, cluster_id(&reply.header));
                 say_environment(name, &added, &reply.members);
             };
             let fields = || {

@@ -136,6 +136,8 @@ pub(crate) enum Command {
         /// All members
         #[arg(long)]
         cluster: bool,
+        #[arg(long, hide = true)]
+        data_dir: Option<String>,
     },
     /// Copy the v2 keys of a stopped member to the v3 API
     Migrate(crate::migrate::Migrate),
@@ -644,10 +646,15 @@ fn with_values(command: clap::Command) -> clap::Command {
             .require_equals(true)
             .default_missing_value("true")
             .default_value("false")
-            .value_parser(clap::value_parser!(bool)),
+            .value_parser(clap::builder::BoolishValueParser::new()),
         _ => arg,
     };
     command.mut_args(switch).mut_subcommands(with_values)
+}
+
+/// Reads a command line or a line of input, whose switches may have values.
+pub(crate) fn parse<T: Parser>(words: Vec<impl Into<OsString> + Clone>) -> Result<T, clap::Error> {
+    T::from_arg_matches(&with_values(T::command()).try_get_matches_from(words)?)
 }
 
 /// A command's only argument.
@@ -661,6 +668,17 @@ pub(crate) fn only(args: &[String], wrong: &str) -> Result<String, CliError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn switches_take_values_in_every_grammar() {
+        for (switch, expected) in [("--prefix", true), ("--prefix=T", true), ("--prefix=0", false)] {
+            let Ok(Request::Get(get)) = parse(vec!["get", "k", switch]) else { panic!("{switch}") };
+            assert_eq!(get.keys.prefix, expected);
+        }
+        assert!(
+            parse::<crate::v2::Args>(vec!["etcdctl", "--no-sync=true", "ls", "--recursive=false"]).is_ok()
+        );
+    }
 
     fn read(line: &str) -> Result<Args, clap::Error> {
         Args::read(line.split(' ').map(OsString::from).collect())

@@ -47,7 +47,14 @@ pub(crate) async fn lock(
     // The lock is given back also when the command could not be run.
     session.client.resign(&ours).await?;
     lease.revoke().await?;
-    Ok(ExitCode::from(u8::try_from(status?.code().unwrap_or(1)).unwrap_or(1)))
+    let status = status?;
+    match status.code() {
+        Some(0) => Ok(ExitCode::SUCCESS),
+        Some(code) => {
+            Err(CliError::error(format!("exit status {code}")).with_code(u8::try_from(code).unwrap_or(1)))
+        }
+        None => Err(CliError::error(status.to_string())),
+    }
 }
 
 /// Stands for election with a proposal, or only observes who leads.

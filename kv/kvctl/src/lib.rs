@@ -109,7 +109,10 @@ async fn perform(args: Args) -> Result<ExitCode, CliError> {
         Command::Member(command) => cluster::member(&session, out, command).await,
         Command::Endpoint(command) => cluster::endpoint(&session, out, command).await,
         Command::Alarm(command) => cluster::alarm(&session, out, command).await,
-        Command::Defrag { args: _, cluster } => cluster::defrag(&session, cluster).await,
+        Command::Defrag { data_dir: Some(_), .. } => Err(CliError::arguments(
+            "only kvd rewrites its files: start it with --bootstrap-defrag-threshold-megabytes=1",
+        )),
+        Command::Defrag { cluster, .. } => cluster::defrag(&session, cluster).await,
         Command::MoveLeader { args } => cluster::move_leader(&session, &args).await,
         Command::Snapshot(Snapshot::Save { args }) => snapshot::save(&session, &args).await,
         Command::Lock { name, ttl, exec } => hold::lock(&session, out, name.as_deref(), ttl, &exec).await,

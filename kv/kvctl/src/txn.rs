@@ -3,7 +3,6 @@
 
 use std::{io::BufRead, process::ExitCode};
 
-use clap::Parser as _;
 use kv_api::etcdserverpb::{
     Compare, RequestOp, TxnResponse,
     compare::{CompareResult, CompareTarget, TargetUnion},
@@ -147,7 +146,7 @@ fn request(line: &str) -> Result<RequestOp, CliError> {
         return Err(CliError::input(format!("invalid txn compare request: {line}")));
     }
     let bad = |why: String| CliError::input(format!("invalid txn request: {line}{why}"));
-    let read = flags::Request::try_parse_from(words).map_err(|_| bad(String::new()))?;
+    let read = flags::parse::<flags::Request>(words).map_err(|_| bad(String::new()))?;
     let request = match read {
         flags::Request::Put(put) => put_request(put, false).map(Request::RequestPut),
         flags::Request::Get(get) => get_request(get).map(Request::RequestRange),

@@ -189,10 +189,12 @@ pub(crate) async fn role(session: &Session, out: Output, command: Role) -> Resul
         }
         Role::RevokePermission { name: role, keys } => {
             let (key, range_end) = keys_of(&keys, REVOKE)?;
+            // As it was typed: an empty key is sent as a zero byte.
+            let typed = if key == "\0" { &[][..] } else { &key[..] };
             let what = if range_end.is_empty() {
-                format!("key {}", out.text(&key))
+                format!("key {}", out.text(typed))
             } else {
-                format!("range {}", shown_range(out, &key, &range_end))
+                format!("range {}", shown_range(out, typed, &range_end))
             };
             let text = format!("Permission of {what} is revoked from role {role}");
             let request = pb::AuthRoleRevokePermissionRequest { role, key, range_end };

@@ -50,7 +50,7 @@ enum Format {
 /// The command line of the key-value store, for the first API
 #[derive(Parser)]
 #[command(name = "etcdctl", disable_version_flag = true)]
-struct Args {
+pub(crate) struct Args {
     /// Print the version
     #[arg(short, long, action = ArgAction::SetTrue, exclusive = true)]
     version: bool,
@@ -122,7 +122,7 @@ enum Command {
 
 /// The program, for who asks for the first API.
 pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
-    let args = match Args::try_parse_from(args) {
+    let args = match crate::flags::parse::<Args>(args) {
         Ok(args) => args,
         Err(error) => {
             let _ = error.print();

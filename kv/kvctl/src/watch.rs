@@ -2,7 +2,6 @@
 
 use std::{ffi::OsString, io::BufRead as _, process::ExitCode};
 
-use clap::Parser as _;
 use kv_api::mvccpb::{Event, event::EventType};
 use kv_client::{Client, WatchError, WatchOptions, Watched};
 
@@ -57,7 +56,7 @@ async fn interactive(session: &Session, out: Output) -> Result<ExitCode, CliErro
                     eprintln!("Invalid command {line} (only support watch)");
                     continue;
                 }
-                match flags::WatchLine::try_parse_from(words) {
+                match flags::parse(words) {
                     Ok(flags::WatchLine::Watch(command)) => match with_environment(command) {
                         Ok(command) => drop(watches.spawn(follow(session.client.clone(), out, command))),
                         Err(failure) => eprintln!("Invalid command {line} ({})", failure.text),

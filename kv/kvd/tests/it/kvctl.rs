@@ -223,3 +223,21 @@ fn a_secret_is_typed_without_being_shown() {
     assert!(kvctl.text(&["put", "--secret", "k", "v"]).contains("leave the value out"));
     assert_eq!(kvctl.text(&["get", "", "--prefix"]), "hunter2\nhunter2\n");
 }
+
+#[test]
+fn lines_that_scripts_match_are_etcdctls() {
+    let Some(program) = program() else { return };
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let member = alone(&Layout::new("one", dir.path()), &[]);
+    for (line, expected) in [
+        (&["lock", "l", "--", "sh", "-c", "exit 3"][..], "Error: exit status 3\n"),
+        (&["role", "add", "r"], "created"),
+        (&["role", "grant-permission", "r", "read", "", "--from-key"], "updated"),
+        (&["role", "revoke-permission", "r", "", "--from-key"], "range [, <open ended> is revoked"),
+        (&["member", "add", "b", "--learner", "--peer-urls=http://127.0.0.1:1"], " added to cluster "),
+        (&["defrag", "--data-dir=d"], "--bootstrap-defrag-threshold-megabytes"),
+    ] {
+        let output = shown(Command::new(&program).args(["--endpoints", &member.client]).args(line));
+        assert!(output.contains(expected), "{line:?}: {output}");
+    }
+}
