@@ -12,7 +12,7 @@ mod usage;
 
 use std::{collections::BTreeSet, ffi::OsString};
 
-use clap::{CommandFactory as _, FromArgMatches as _, Parser};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, parser::ValueSource};
 
 use environment::Environment;
 use go_syntax::{normalise, switch};
@@ -326,6 +326,15 @@ impl Flags {
         };
         let matches = command.try_get_matches_from(args).map_err(in_words)?;
         let mut flags = Self::from_arg_matches(&matches).map_err(in_words)?;
+        let stage = &flags.v2_deprecation;
+        if flags.enable_v2
+            && stage != "not-yet"
+            && matches.value_source("enable_v2") == Some(ValueSource::CommandLine)
+        {
+            return Err(Misuse::refused(format!(
+                "--enable-v2 and --v2-deprecation={stage} are mutually exclusive"
+            )));
+        }
         if !(4..=31).contains(&flags.bcrypt_cost) {
             ignored.push(format!("--bcrypt-cost={} is not between 4 and 31: 10 is used", flags.bcrypt_cost));
             flags.bcrypt_cost = 10;

@@ -137,7 +137,8 @@ async fn live(config: Config) -> ExitCode {
         },
         reason = server.stopped() => {
             tracing::error!(reason, "this member cannot go on");
-            return ExitCode::FAILURE;
+            // As etcd: a service manager must not restart a member that was removed.
+            return if reason == server::REMOVED { ExitCode::SUCCESS } else { ExitCode::FAILURE };
         }
     }
     server.shut_down().await;

@@ -189,6 +189,7 @@ impl Transport for Wire {
                 io::Error::other(status.message().to_owned())
             })?;
             reading.await.map_err(io::Error::other)??;
+            tracing::info!(member = format!("{to:x}"), "sent database snapshot");
             let reply = reply.into_inner();
             if reply.error.is_empty() { Ok(reply.payload) } else { Err(io::Error::other(reply.error)) }
         })

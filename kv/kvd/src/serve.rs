@@ -298,7 +298,10 @@ async fn serve_tls<H: Handler>(
                 }
             }
         }
-        Ok(Err(error)) => tracing::info!(%error, "rejected connection"),
+        Ok(Err(error)) => {
+            let endpoint = if handler.lines().is_some() { "peer" } else { "client" };
+            tracing::info!(from = from.map(tracing::field::display), %error, "rejected connection on {endpoint} endpoint");
+        }
         Err(_) => tracing::info!("a client did not finish its handshake"),
     }
 }

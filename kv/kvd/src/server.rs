@@ -47,6 +47,8 @@ mod retained;
 mod storage;
 mod unsynced;
 
+/// What [`Server::stopped`] returns for the one end that is no failure.
+pub(crate) const REMOVED: &str = "the member has been permanently removed from the cluster";
 /// How often a member looks whether it was removed.
 const REMOVED_EACH: Duration = Duration::from_millis(500);
 /// What the state keeps in memory of its file at most: enough for the tree's inner pages. The kernel caches the rest.
@@ -131,6 +133,14 @@ impl Core {
             let known = self.node.view().member(self.node.id()).ok().flatten();
             known.is_some_and(|member| member.is_learner)
         }
+    }
+
+    /// Whether the members table has this member's name and client URLs.
+    fn is_published(&self) -> bool {
+        let known = self.node.view().member(self.node.id()).ok().flatten();
+        known.is_some_and(|known| {
+            known.name == self.config.name && known.client_ur_ls == self.config.advertise_client
+        })
     }
 
     /// The header of a reply at this revision.
@@ -354,7 +364,7 @@ impl Server {
             }
             // Let the others learn that we know.
             tokio::time::sleep(Duration::from_secs(1)).await;
-            "the member has been permanently removed from the cluster".to_owned()
+            REMOVED.to_owned()
         };
         let mut refused = self.refused.clone();
         let refused = async {
@@ -406,10 +416,7 @@ async fn publish(core: Arc<Core>) {
         ..Default::default()
     };
     loop {
-        let known = core.node.view().member(reported.id).ok().flatten();
-        if known
-            .is_some_and(|known| known.name == reported.name && known.client_ur_ls == reported.client_ur_ls)
-        {
+        if core.is_published() {
             let (member, cluster) = (format!("{:x}", reported.id), format!("{:x}", core.cluster_id));
             tracing::info!(
                 member,
@@ -419,18 +426,20 @@ async fn publish(core: Arc<Core>) {
             );
             return;
         }
-        if core.node.leader().is_some() {
-            let _ = core.propose(op::Op::MemberAttributes(reported.clone())).await;
+        core.node.next_leader(None).await;
+        let _ = core.propose(op::Op::MemberAttributes(reported.clone())).await;
+        if !core.is_published() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
-/// Counts the leaders this member sees.
+/// Logs and counts the leaders this member sees.
 async fn follow_leaders(core: Arc<Core>) {
     let mut last = None;
     while let Some(leader) = core.node.next_leader(last).await {
         last = Some(leader);
+        tracing::info!("{leader:x} became leader at term {}", core.node.term());
         core.metrics.saw_new_leader();
         core.v2.leads(leader);
     }

@@ -121,3 +121,10 @@ fn a_command_line_is_shown_without_passwords() {
         ["kvd", "--discovery-password=***", "--discovery-user=***", "--name=a"]
     );
 }
+
+#[test]
+fn v2_cannot_be_both_requested_and_deprecated() {
+    assert!(read(&["kvd", "--v2-deprecation=gone"], &[]).is_ok());
+    let error = read(&["kvd", "--v2-deprecation=gone"], &[("ETCD_ENABLE_V2", "1")]).expect_err("a conflict");
+    assert!(error.to_string().contains("mutually exclusive"), "{error}");
+}

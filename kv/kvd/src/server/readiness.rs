@@ -12,8 +12,10 @@ use sd_notify::NotifyState;
 use super::Core;
 
 const RETRY_DELAY: Duration = Duration::from_millis(10);
+/// A member that cannot write, as on a full disk, still serves reads.
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Waits until the cluster has a leader, and reports that this member is ready.
+/// Waits until the cluster has a leader and lists this member's client URLs, and reports that this member is ready.
 pub(super) async fn report(core: Arc<Core>) {
     let (started, mut limit) = (Instant::now(), core.config.tuning.experimental_wait_cluster_ready_timeout);
     while core.node.leader().is_none() {
@@ -21,6 +23,10 @@ pub(super) async fn report(core: Arc<Core>) {
             tracing::warn!("timed out waiting for a leader; only serializable reads are served");
             notify_ready();
         }
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+    let deadline = Instant::now() + PUBLISH_TIMEOUT;
+    while !core.is_published() && Instant::now() < deadline {
         tokio::time::sleep(RETRY_DELAY).await;
     }
     let (member, cluster) = (format!("{:x}", core.node.id()), format!("{:x}", core.cluster_id));

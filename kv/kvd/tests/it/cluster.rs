@@ -86,7 +86,7 @@ fn a_member_joins_learns_and_votes_and_another_leaves() {
     assert!(added.contains("added to cluster"), "{added}");
     let id = added.split_whitespace().nth(1).expect("an id").to_owned();
     let both = format!("{initial_cluster},second={}", second.peer);
-    let two =
+    let mut two =
         Member::start(KVD, &second, &["--initial-cluster", &both, "--initial-cluster-state", "existing"]);
     eventually("the learner is promoted", Duration::from_secs(20), || {
         text(&one.client, &["member", "promote", &id]).contains("promoted in cluster")
@@ -100,6 +100,7 @@ fn a_member_joins_learns_and_votes_and_another_leaves() {
         text(&one.client, &["member", "list"]).lines().count() == 1
             && text(&one.client, &["put", "k", "w"]) == "OK\n"
     });
+    eventually("the removed member exits with 0", Duration::from_secs(30), || two.exit_code() == Some(0));
 }
 
 #[test]

@@ -95,6 +95,10 @@ impl Member {
         self.child.as_mut().is_none_or(|child| child.try_wait().is_ok_and(|status| status.is_some()))
     }
 
+    pub(crate) fn exit_code(&mut self) -> Option<i32> {
+        self.child.as_mut()?.try_wait().ok()??.code()
+    }
+
     /// Sends SIGKILL and does not wait for the end: for several at the same moment.
     pub(crate) fn send_kill(&mut self) {
         if let Some(child) = &mut self.child {

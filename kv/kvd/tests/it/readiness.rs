@@ -2,7 +2,10 @@
 
 use std::{os::unix::net::UnixDatagram, process::Command, time::Duration};
 
-use crate::process::{KVD, Layout};
+use crate::{
+    process::{KVD, Layout},
+    proxies::curl,
+};
 
 #[test]
 fn the_service_manager_is_notified_once_the_member_serves() {
@@ -22,10 +25,9 @@ fn the_service_manager_is_notified_once_the_member_serves() {
         .expect("it starts");
     let mut message = [0; 100];
     let received = socket.recv(&mut message);
-    let port = layout.client.trim_start_matches("http://").to_owned();
-    let connected = std::net::TcpStream::connect(port);
+    let members = curl(&layout.client, "/v2/members", &[]);
     let _ = child.kill();
     let _ = child.wait();
     assert_eq!(message[..received.expect("notified in time")].trim_ascii(), b"READY=1");
-    connected.expect("it listens by then");
+    assert!(members.contains(&layout.client), "it serves and has published its URL by then: {members}");
 }

@@ -141,6 +141,7 @@ fn the_log_has_etcds_ready_lines_and_names_what_has_no_effect() {
     for line in [
         "enabled capabilities for version",
         "published",
+        "became leader at term",
         "ready to serve client requests",
         "--auto-compaction-retention=0 keeps it",
         "--max-snapshots has no effect here: there are no snapshot files",
