@@ -44,15 +44,17 @@ pub fn command() -> clap::Command {
 /// Runs `rmachine` with these arguments, the first being the program's name.
 #[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
-    let command = match drivers::flags::adapt(command(), &args) {
+    let mut command = match drivers::flags::adapt(command(), &args) {
         Ok(command) => command,
         Err(failure) => return failure.print(),
     };
-    let parsed = command.try_get_matches_from(args).and_then(|matches| cli::Cli::from_arg_matches(&matches));
+    let parsed =
+        command.try_get_matches_from_mut(args).and_then(|matches| cli::Cli::from_arg_matches(&matches));
     let cli = match parsed {
         Ok(cli) => cli,
-        Err(error) => return misuse::report(error),
+        Err(error) => return misuse::report(error, &mut command),
     };
+    drop(command);
     if cli.global.debug {
         let subscriber =
             tracing_subscriber::fmt().with_writer(std::io::stderr).with_max_level(tracing::Level::DEBUG);

@@ -9,8 +9,10 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use crate::guide::SYNONYMS;
 
-/// Prints why the arguments are invalid, or the requested help.
-pub(crate) fn report(mut error: clap::Error) -> ExitCode {
+const NO_NAME: &str = "Error: No machine name specified";
+
+/// Prints why the arguments are invalid, or the requested help. `command` is what read them.
+pub(crate) fn report(mut error: clap::Error, command: &mut clap::Command) -> ExitCode {
     command_guide::explain(&mut error, crate::command(), SYNONYMS);
     let error = &error;
     match (error.kind(), sentence(error)) {
@@ -31,7 +33,10 @@ pub(crate) fn report(mut error: clap::Error) -> ExitCode {
         }
         // docker-machine prints its help before these, and nothing but these for the others.
         (ErrorKind::MissingRequiredArgument, Some(sentence)) => {
-            eprintln!("{}\n\n{sentence}", usage(error));
+            // That of `create` has the flags of the selected driver.
+            let create = command.find_subcommand_mut("create").filter(|_| sentence == NO_NAME);
+            let help = create.map_or_else(|| usage(error), |create| create.render_help().to_string());
+            eprintln!("{}\n\n{sentence}", help.trim_end());
             ExitCode::FAILURE
         }
         (_, Some(sentence)) => {
@@ -56,9 +61,7 @@ fn is_of_the_program(help: &str) -> bool {
 fn sentence(error: &clap::Error) -> Option<&'static str> {
     let usage = usage(error);
     match error.kind() {
-        ErrorKind::MissingRequiredArgument if usage.contains(" create ") => {
-            Some("Error: No machine name specified")
-        }
+        ErrorKind::MissingRequiredArgument if usage.contains(" create ") => Some(NO_NAME),
         ErrorKind::MissingRequiredArgument if usage.contains(" rm ") => {
             Some("Error: Expected to get one or more machine names as arguments")
         }

@@ -38,8 +38,11 @@ pub(crate) fn all() -> Vec<&'static dyn DriverKind> {
 pub(crate) fn find(name: &str) -> Result<&'static dyn DriverKind, Failure> {
     built_in(name).or_else(|| machine_driver_external::find(name)).ok_or_else(|| {
         let names: Vec<&str> = all().iter().map(|kind| kind.info().name).collect();
-        Failure::compat(format!("Driver \"{name}\" not found."))
-            .hint(format!("the drivers are {}; others must be on PATH", names.join(", ")))
+        let plugin = format!("docker-machine-driver-{name}");
+        Failure::compat(format!(
+            "Driver \"{name}\" not found. Do you have the plugin binary \"{plugin}\" accessible in your PATH?"
+        ))
+        .hint(format!("the drivers are {}; others must be on PATH", names.join(", ")))
     })
 }
 
