@@ -19,7 +19,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
 
     // With the whole workspace and its examples cargo chooses the same features as for the tests.
     let mut build = cargo::cargo(["build", "--quiet", "--workspace", "--lib", "--bins", "--examples"]);
-    build.args(["--features", "xtask/docs"]).args(args.check.then_some("--all-targets"));
+    build.args(["--features", "xtask/docs"]).args(if args.check { crate::ci::INTEGRATION } else { &[] });
     cargo::run(cargo::checked(&mut build))?;
     let program = cargo::target_dir().join("debug/xtask");
     cargo::run(std::process::Command::new(program).arg("docs").args(args.check.then_some("--check")))

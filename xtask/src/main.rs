@@ -47,6 +47,9 @@ enum Task {
     Tidy,
     /// Build the daemons that the rolling upgrade test starts from
     PreviousRelease,
+    /// Build what `test` needs after the system tests
+    #[command(hide = true)]
+    RemainingBuilds,
 }
 
 fn main() -> std::process::ExitCode {
@@ -59,6 +62,7 @@ fn main() -> std::process::ExitCode {
         Task::Bench(args) => bench::run(&args),
         Task::Docs(args) => docs::run(&args),
         Task::PreviousRelease => previous_release::build(),
+        Task::RemainingBuilds => ci::remaining_builds(),
         Task::Tidy => tidy::run(),
     };
     match outcome {
