@@ -63,6 +63,7 @@ const EVERYWHERE: &[&str] = &[
     "blocking-http",
     "capability-names",
     "command-guide",
+    "connection-limit",
     "dhcp-packet",
     "engine-options",
     "go-duration",
