@@ -103,7 +103,7 @@ impl Store {
     }
 
     pub(crate) async fn watch(&self, options: WatchOptions) -> Result<Watcher> {
-        self.counted(WATCH, self.client.watch(options)).await
+        Ok(self.counted(WATCH, self.client.read_and_watch(options)).await?.1)
     }
 
     /// Waiting for the lead takes as long as the leader lives: it is not counted.

@@ -1,11 +1,12 @@
-//! Follows a prefix of the store through outages and compactions.
+//! Follows a prefix of the store through outages, compactions and restores.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kv_client::{Client, EventType, KeyValue, WatchOptions, Watcher};
+use kv_client::pb::RangeResponse;
+use kv_client::{Client, Event, EventType, Interruption, KeyValue, WatchOptions, Watcher};
 use serde::de::DeserializeOwned;
-use tokio::time::Instant;
+use tokio::task::JoinSet;
 
 const RETRY: Duration = Duration::from_millis(250);
 
@@ -14,7 +15,8 @@ pub struct Feed {
     client: Client,
     prefix: String,
     watcher: Option<Watcher>,
-    retry_at: Instant,
+    /// A task of its own, so that it makes progress however often [`Feed::next`] is cancelled.
+    reading: JoinSet<(Batch, Watcher)>,
 }
 
 /// One or more whole revisions.
@@ -38,46 +40,68 @@ pub struct Entry {
 impl Feed {
     /// Reads nothing before the first [`Feed::next`].
     pub fn new(client: Client, prefix: impl Into<String>) -> Self {
-        Self { client, prefix: prefix.into(), watcher: None, retry_at: Instant::now() }
+        Self { client, prefix: prefix.into(), watcher: None, reading: JoinSet::new() }
     }
 
     /// The next batch; waits while the store is unreachable. Cancel safe.
     pub async fn next(&mut self) -> Batch {
         loop {
-            match self.try_next().await {
-                Ok(batch) => return batch,
-                Err(error) => tracing::debug!(prefix = self.prefix, %error, "reading the prefix again"),
+            let Some(watcher) = &mut self.watcher else {
+                if let Some(Ok((batch, watcher))) = self.reading.join_next().await {
+                    self.watcher = Some(watcher);
+                    return batch;
+                }
+                self.reading.spawn(snapshot(self.client.clone(), self.prefix.clone(), None));
+                continue;
+            };
+            match watcher.next().await {
+                Ok(watched) => return Batch::of_events(&self.prefix, &watched.events),
+                Err(error) => {
+                    tracing::debug!(prefix = self.prefix, %error, "reading the prefix again");
+                    let interruption = Some(self.client.interruption(&error));
+                    self.reading.spawn(snapshot(self.client.clone(), self.prefix.clone(), interruption));
+                    self.watcher = None;
+                }
             }
-            self.watcher = None;
-            self.retry_at = Instant::now() + RETRY;
         }
     }
+}
 
-    async fn try_next(&mut self) -> kv_client::Result<Batch> {
-        let Some(watcher) = &mut self.watcher else { return self.snapshot().await };
-        let events = watcher.next().await?.events;
-        let entries: Vec<Entry> = events
-            .iter()
-            .filter_map(|event| Some(Entry::new(&self.prefix, event.kv.as_ref()?, event.r#type())))
-            .collect();
-        Ok(Batch { is_snapshot: false, revision: entries.last().map_or(0, |entry| entry.revision), entries })
-    }
-
-    async fn snapshot(&mut self) -> kv_client::Result<Batch> {
-        tokio::time::sleep_until(self.retry_at).await;
-        let batch = Batch::read(&self.client, &self.prefix).await?;
-        let options = WatchOptions::prefix(self.prefix.clone()).from_revision(batch.revision + 1);
-        self.watcher = Some(self.client.watch(options).await?);
-        Ok(batch)
+/// Tries until the store answers.
+async fn snapshot(
+    client: Client,
+    prefix: String,
+    mut interruption: Option<Interruption>,
+) -> (Batch, Watcher) {
+    loop {
+        if interruption.is_some() {
+            tokio::time::sleep(RETRY).await;
+        }
+        match client.read_and_watch(WatchOptions::prefix(prefix.clone())).await {
+            Ok((range, watcher)) => return (Batch::of_range(&prefix, &range), watcher),
+            Err(error) => {
+                tracing::debug!(prefix, %error, "could not read the prefix");
+                interruption.get_or_insert_with(|| client.interruption(&error)).update(&error);
+            }
+        }
     }
 }
 
 impl Batch {
     /// The present content of a prefix.
     pub async fn read(client: &Client, prefix: &str) -> kv_client::Result<Self> {
-        let range = client.get_prefix(prefix.to_owned()).await?;
+        Ok(Self::of_range(prefix, &client.get_prefix(prefix.to_owned()).await?))
+    }
+
+    fn of_range(prefix: &str, range: &RangeResponse) -> Self {
         let entries = range.kvs.iter().map(|pair| Entry::new(prefix, pair, EventType::Put)).collect();
-        Ok(Self { is_snapshot: true, revision: range.header.unwrap_or_default().revision, entries })
+        Self { is_snapshot: true, revision: range.header.unwrap_or_default().revision, entries }
+    }
+
+    fn of_events(prefix: &str, events: &[Event]) -> Self {
+        let entry = |event: &Event| Some(Entry::new(prefix, event.kv.as_ref()?, event.r#type()));
+        let entries: Vec<Entry> = events.iter().filter_map(entry).collect();
+        Self { is_snapshot: false, revision: entries.last().map_or(0, |entry| entry.revision), entries }
     }
 }
 

@@ -27,6 +27,11 @@ impl MachineStore {
         &self.machine
     }
 
+    /// Changes when what this machine wrote may be gone: see [`Client::resumed`].
+    pub fn resumed(&self) -> tokio::sync::watch::Receiver<()> {
+        self.client.resumed()
+    }
+
     /// Makes the node ready for as long as the lease lives.
     pub async fn announce(&self, presence: &Presence, lease: i64) -> Result<()> {
         self.client.put_leased(keys::presence(&self.machine), encode(presence), lease).await.map(drop)

@@ -27,6 +27,7 @@ use tonic::{Code, Response, Status};
 use crate::{
     Config, ConfigError, Error, Result, Tls, Txn, Unreachable,
     connect::{self, Channel},
+    lag::Interruptions,
 };
 
 const MAX_MESSAGE: usize = 512 << 20;
@@ -53,6 +54,7 @@ struct Inner {
     current: AtomicUsize,
     /// See [`Client::prefer_first`].
     prefers_first: AtomicBool,
+    interruptions: Interruptions,
     config: Config,
 }
 
@@ -81,8 +83,8 @@ impl Client {
             .map(|e| connect::channel(e, &config))
             .collect::<std::result::Result<_, _>>()?;
         let names = config.endpoints.clone();
-        let (current, prefers_first) = Default::default();
-        Ok(Self { inner: Arc::new(Inner { names, channels, current, prefers_first, config }) })
+        let (current, prefers_first, interruptions) = Default::default();
+        Ok(Self { inner: Arc::new(Inner { names, channels, current, prefers_first, interruptions, config }) })
     }
 
     /// A client of only the `index`th endpoint, for status calls and the like.
@@ -96,6 +98,7 @@ impl Client {
                 channels: vec![channels[at].clone()],
                 current: AtomicUsize::new(0),
                 prefers_first: AtomicBool::new(false),
+                interruptions: Interruptions::default(),
                 config: config.clone(),
             }),
         }
@@ -139,7 +142,17 @@ impl Client {
     /// The connection calls go to at present, reachable or not. See [`Client::pinned`].
     #[must_use]
     pub fn channel(&self) -> Channel {
-        self.inner.channels[self.inner.current.load(Ordering::Relaxed) % self.inner.channels.len()].clone()
+        self.current().1
+    }
+
+    /// The present connection, and its turn for [`Client::move_on_from`].
+    pub(crate) fn current(&self) -> (usize, Channel) {
+        let turn = self.inner.current.load(Ordering::Relaxed);
+        (turn, self.inner.channels[turn % self.inner.channels.len()].clone())
+    }
+
+    pub(crate) fn interruptions(&self) -> &Interruptions {
+        &self.inner.interruptions
     }
 
     pub(crate) fn request_timeout(&self) -> Duration {
@@ -150,6 +163,14 @@ impl Client {
     pub(crate) fn move_on(&self) {
         if !self.inner.prefers_first.load(Ordering::Relaxed) {
             self.inner.current.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// The same, unless another caller has moved on already: three that fail together on one of three endpoints
+    /// would otherwise all come back to it.
+    pub(crate) fn move_on_from(&self, turn: usize) {
+        if !self.inner.prefers_first.load(Ordering::Relaxed) {
+            let _ = self.inner.current.compare_exchange(turn, turn + 1, Ordering::Relaxed, Ordering::Relaxed);
         }
     }
 
@@ -174,14 +195,14 @@ impl Client {
         let mut failed = 0_u32;
         loop {
             let left = end.saturating_duration_since(Instant::now());
-            let channel = self.channel();
+            let (turn, channel) = self.current();
             let channel = if kind == Kind::Local { channel } else { channel.needing_a_leader() };
             let status = match tokio::time::timeout(left, send(channel)).await {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
                 Ok(Err(status)) => status,
                 Err(_) => {
                     self.prefer_none();
-                    self.move_on();
+                    self.move_on_from(turn);
                     return Err(Error::Timeout(limit));
                 }
             };
@@ -191,7 +212,7 @@ impl Client {
             if never_sent(&status) {
                 self.prefer_none();
             }
-            self.move_on();
+            self.move_on_from(turn);
             failed += 1;
             let round = self.inner.channels.len() as u32;
             let pause =

@@ -14,7 +14,7 @@ use kv_api::{
     prefix_end,
 };
 
-use crate::{Client, Error, LeaseKeeper, Result, Txn, WatchOptions, compare, op};
+use crate::{Client, Error, Event, EventType, LeaseKeeper, Result, Txn, WatchOptions, compare, op};
 
 /// We own the lock, or lead.
 #[derive(Debug, Clone)]
@@ -129,13 +129,11 @@ impl Client {
             };
             let older = self.range(request).await?;
             let Some(pair) = older.kvs.first() else { return Ok(()) };
-            let from = older.header.unwrap_or_default().revision + 1;
-            let mut watch = self.watch(WatchOptions::key(pair.key.clone()).from_revision(from)).await?;
-            loop {
-                let gone = |e: &kv_api::mvccpb::Event| e.r#type() == kv_api::mvccpb::event::EventType::Delete;
-                if watch.next().await?.events.iter().any(gone) {
-                    break;
-                }
+            let (now, mut watch) = self.read_and_watch(WatchOptions::key(pair.key.clone())).await?;
+            if now.kvs.first().is_some_and(|now| now.create_revision == pair.create_revision) {
+                // A watch that ended, after a compaction or a restore, is a reason to look again too.
+                let stays = |event: &Event| event.r#type() == EventType::Put;
+                while watch.next().await.is_ok_and(|watched| watched.events.iter().all(stays)) {}
             }
         }
     }

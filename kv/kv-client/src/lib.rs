@@ -12,6 +12,8 @@ mod config;
 pub mod connect;
 mod election;
 pub mod fetch;
+mod history;
+mod lag;
 mod lease;
 pub mod resolve;
 pub mod tls;
@@ -27,6 +29,7 @@ pub use kv_api::{
     mvccpb::{Event, KeyValue, event::EventType},
     prefix_end,
 };
+pub use lag::{Interruption, Lag};
 pub use lease::LeaseKeeper;
 pub use tls::{Tls, Trust};
 pub use txn::{Txn, compare, op};

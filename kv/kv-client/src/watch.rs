@@ -1,22 +1,23 @@
 //! A watch that survives: broken streams, restarted servers and changed leaders are picked up at the next
-//! revision, without a gap and without an event twice. It ends only when history was compacted away or the
-//! caller drops it.
+//! revision, without a gap and without an event twice. It ends only when history was compacted away, the store
+//! has gone back in time, or the caller drops it.
 
-use std::{collections::VecDeque, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use kv_api::{
+    ErrorKind,
     etcdserverpb::{
-        ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse, watch_client::WatchClient,
-        watch_request::RequestUnion,
+        RangeRequest, RangeResponse, ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse,
+        watch_client::WatchClient, watch_request::RequestUnion,
     },
     mvccpb::Event,
     prefix_end,
 };
-use tokio::sync::mpsc;
-use tonic::Streaming;
+use tokio::{sync::mpsc, task::JoinSet};
+use tonic::{Status, Streaming};
 
-use crate::{Client, Error};
+use crate::{Client, Error, Interruption, connect::Channel, history::Content};
 
 /// What to watch.
 #[derive(Debug, Clone, Default)]
@@ -57,6 +58,14 @@ impl WatchOptions {
         self.prev_kv = true;
         self
     }
+
+    /// Reads the range as it was before the first revision wanted.
+    fn range(&self) -> RangeRequest {
+        // A watch accepts the empty key, and a read does not.
+        let key = if self.key.is_empty() { Bytes::from_static(&[0]) } else { self.key.clone() };
+        let revision = (self.start_revision - 1).max(0);
+        RangeRequest { key, range_end: self.range_end.clone(), revision, ..Default::default() }
+    }
 }
 
 /// One delivery: all events of one or more whole revisions.
@@ -81,30 +90,72 @@ pub enum WatchError {
 /// A running watch. Dropping it cancels.
 pub struct Watcher {
     client: Client,
-    options: WatchOptions,
-    stream: Option<(mpsc::Sender<WatchRequest>, Streaming<WatchResponse>)>,
-    failures: u32,
-    ready: VecDeque<Watched>,
+    position: Position,
+    /// Kept for [`Client::read_and_watch`] only.
+    content: Option<Content>,
+    stream: Option<Stream>,
+    /// A task of its own, so that it makes progress however often [`Watcher::next`] is cancelled.
+    reconnecting: JoinSet<Result<Stream, WatchError>>,
     /// Events of a revision whose remaining fragments are still to come.
     partial: Vec<Event>,
+}
+
+/// Where a watch continues, and what the store must look like for that.
+#[derive(Clone, Default)]
+struct Position {
+    options: WatchOptions,
+    /// The header with the highest revision so far.
+    seen: Option<ResponseHeader>,
+    /// Of the range before `options.start_revision`.
+    digest: Option<u64>,
+}
+
+struct Stream {
+    _requests: mpsc::Sender<WatchRequest>,
+    responses: Streaming<WatchResponse>,
+    /// The header of the response that confirmed the watch.
+    created: ResponseHeader,
+    /// See [`Client::move_on_from`].
+    turn: usize,
 }
 
 impl Client {
     /// Starts a watch and waits until the server has it, so that later writes are certain to be seen.
     ///
+    /// It notices a restored store by its cluster id or its lower revision. Callers that keep a copy of the range
+    /// use [`Client::read_and_watch`].
+    ///
     /// # Errors
     /// When no endpoint answers within the request timeout, or the start revision is compacted.
     pub async fn watch(&self, options: WatchOptions) -> Result<Watcher, Error> {
-        let mut watcher = Watcher {
-            client: self.clone(),
-            options,
-            stream: None,
-            failures: 0,
-            ready: VecDeque::new(),
-            partial: Vec::new(),
-        };
+        self.start_watch(Position { options, ..Position::default() }, None).await
+    }
+
+    /// Reads the range as it was before the start revision (now, if that is 0), and watches it from there.
+    ///
+    /// The pairs and the events always add up to what the store has. Each reconnect reads the range again to check
+    /// that, and ends the watch if the store was restored, even one whose revision has caught up since.
+    ///
+    /// # Errors
+    /// As [`Client::watch`] and [`Client::range`].
+    pub async fn read_and_watch(&self, mut options: WatchOptions) -> Result<(RangeResponse, Watcher), Error> {
+        let range = self.range(options.range()).await?;
+        if options.start_revision == 0 {
+            options.start_revision = range.header.unwrap_or_default().revision + 1;
+        }
+        let position = Position { options, seen: range.header, digest: None };
+        let watcher = self.start_watch(position, Some(Content::of(&range.kvs))).await?;
+        Ok((range, watcher))
+    }
+
+    async fn start_watch(&self, position: Position, content: Option<Content>) -> Result<Watcher, Error> {
         let limit = self.request_timeout();
-        tokio::time::timeout(limit, watcher.establish()).await.map_err(|_| Error::Timeout(limit))??;
+        let stream = tokio::time::timeout(limit, position.connect(self, None));
+        let stream = stream.await.map_err(|_| Error::Timeout(limit))??;
+        let (reconnecting, partial) = Default::default();
+        let mut watcher =
+            Watcher { client: self.clone(), position, content, stream: None, reconnecting, partial };
+        watcher.continue_on(stream);
         Ok(watcher)
     }
 }
@@ -116,50 +167,109 @@ impl Watcher {
     /// Only when the watch cannot go on: see [`WatchError`].
     pub async fn next(&mut self) -> Result<Watched, WatchError> {
         loop {
-            if let Some(watched) = self.ready.pop_front() {
-                return Ok(watched);
-            }
-            self.establish().await?;
-            let Some((_, stream)) = &mut self.stream else { continue };
-            match stream.message().await {
-                Ok(Some(response)) => self.take(response)?,
-                Ok(None) => self.broken("stream closed"),
-                Err(status) => self.broken(status.message()),
-            }
-        }
-    }
-
-    async fn establish(&mut self) -> Result<(), WatchError> {
-        while self.stream.is_none() {
-            if self.failures > 0 {
-                let pause = Duration::from_millis(20 << self.failures.min(6));
-                tokio::time::sleep(pause).await;
-            }
-            if let Err(reason) = self.open().await {
-                self.broken(&reason);
+            let Some(stream) = &mut self.stream else {
+                let Some(Ok(stream)) = self.reconnecting.join_next().await else {
+                    return Err(WatchError::Canceled("it has ended before".into()));
+                };
+                self.continue_on(stream?);
                 continue;
-            }
-            // The created response decides where "from now" is.
-            while let Some((_, stream)) = &mut self.stream {
-                match stream.message().await {
-                    Ok(Some(response)) if response.created && !response.canceled => {
-                        let now = response.header.unwrap_or_default().revision;
-                        if self.options.start_revision == 0 {
-                            self.options.start_revision = now + 1;
-                        }
-                        self.failures = 0;
-                        return Ok(());
+            };
+            match stream.receive().await {
+                Ok(response) => {
+                    if let Some(watched) = self.take(response) {
+                        return Ok(watched);
                     }
-                    Ok(Some(response)) => self.take(response)?,
-                    Ok(None) => self.broken("stream closed"),
-                    Err(status) => self.broken(status.message()),
                 }
+                Err(Error::Watch(ended)) => {
+                    self.stream = None;
+                    return Err(ended);
+                }
+                Err(error) => self.reconnect(&error),
             }
         }
-        Ok(())
     }
 
-    async fn open(&mut self) -> Result<(), String> {
+    fn continue_on(&mut self, stream: Stream) {
+        if self.position.options.start_revision == 0 {
+            self.position.options.start_revision = stream.created.revision + 1;
+        }
+        self.position.see(stream.created);
+        self.stream = Some(stream);
+    }
+
+    fn reconnect(&mut self, error: &Error) {
+        tracing::debug!(%error, from = self.position.options.start_revision, "watch broke off, resuming");
+        if let Some(stream) = self.stream.take() {
+            self.client.move_on_from(stream.turn);
+        }
+        self.partial.clear();
+        let position =
+            Position { digest: self.content.as_ref().map(Content::digest), ..self.position.clone() };
+        let (client, interruption) = (self.client.clone(), self.client.interruption(error));
+        self.reconnecting.spawn(async move {
+            tokio::time::sleep(pause_after(0)).await;
+            position.connect(&client, Some(&interruption)).await
+        });
+    }
+
+    fn take(&mut self, response: WatchResponse) -> Option<Watched> {
+        let header = response.header.unwrap_or_default();
+        self.position.see(header);
+        self.partial.extend(response.events);
+        if response.fragment {
+            return None;
+        }
+        let (events, options) = (std::mem::take(&mut self.partial), &mut self.position.options);
+        match events.iter().filter_map(|e| e.kv.as_ref()).map(|kv| kv.mod_revision).max() {
+            Some(last) => options.start_revision = last + 1,
+            None if !options.progress_notify => return None,
+            None => options.start_revision = options.start_revision.max(header.revision + 1),
+        }
+        if let Some(content) = &mut self.content {
+            events.iter().for_each(|event| content.apply(event));
+        }
+        Some(Watched { revision: header.revision, header, events })
+    }
+}
+
+fn pause_after(failures: u32) -> Duration {
+    Duration::from_millis(40 << failures.min(5))
+}
+
+impl Position {
+    fn see(&mut self, header: ResponseHeader) {
+        if self.seen.is_none_or(|seen| seen.revision < header.revision) {
+            self.seen = Some(header);
+        }
+    }
+
+    /// Tries one endpoint after the other until the watch runs, or cannot.
+    async fn connect(
+        &self,
+        client: &Client,
+        interruption: Option<&Interruption>,
+    ) -> Result<Stream, WatchError> {
+        let (limit, mut failures) = (client.request_timeout(), 0_u32);
+        loop {
+            let (turn, channel) = client.current();
+            // A member that is cut off would say nothing for ever.
+            let opened = tokio::time::timeout(limit, self.open(channel.needing_a_leader(), turn)).await;
+            let error = match opened.unwrap_or(Err(Error::Timeout(limit))) {
+                Ok(stream) => return Ok(stream),
+                Err(Error::Watch(ended)) => return Err(ended),
+                Err(error) => error,
+            };
+            tracing::debug!(%error, from = self.options.start_revision, "could not watch, trying again");
+            if let Some(interruption) = interruption {
+                interruption.update(&error);
+            }
+            client.move_on_from(turn);
+            tokio::time::sleep(pause_after(failures)).await;
+            failures = failures.saturating_add(1);
+        }
+    }
+
+    async fn open(&self, channel: Channel, turn: usize) -> Result<Stream, Error> {
         let (sender, receiver) = mpsc::channel(4);
         let create = WatchCreateRequest {
             key: self.options.key.clone(),
@@ -173,49 +283,60 @@ impl Watcher {
         let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         sender.send(create).await.expect("the receiver is below");
         let requests = tokio_stream::wrappers::ReceiverStream::new(receiver);
-        // A member that is cut off would say nothing for ever.
-        let channel = self.client.channel().needing_a_leader();
-        let mut client = WatchClient::new(channel).max_decoding_message_size(512 << 20);
-        let limit = self.client.request_timeout();
-        let opened = tokio::time::timeout(limit, client.watch(requests)).await;
-        let stream = opened.map_err(|_| "timed out".to_owned())?.map_err(|s| s.message().to_owned())?;
-        self.stream = Some((sender, stream.into_inner()));
-        Ok(())
+        let mut client = WatchClient::new(channel.clone()).max_decoding_message_size(512 << 20);
+        let responses = client.watch(requests).await?.into_inner();
+        let mut stream = Stream { _requests: sender, responses, created: ResponseHeader::default(), turn };
+        stream.created = stream.receive().await?.header.unwrap_or_default();
+        // After the stream is open: a store that is replaced later breaks it again.
+        self.verify(channel, stream.created).await?;
+        Ok(stream)
     }
 
-    fn take(&mut self, response: WatchResponse) -> Result<(), WatchError> {
-        let header = response.header.unwrap_or_default();
-        let revision = header.revision;
-        if response.canceled {
-            if response.compact_revision > 0 {
-                return Err(WatchError::Compacted(response.compact_revision));
+    /// Ends the watch if this store does not continue the history seen so far.
+    async fn verify(&self, channel: Channel, created: ResponseHeader) -> Result<(), Error> {
+        let Some(seen) = self.seen else { return Ok(()) };
+        let rewound = |how: String| {
+            tracing::warn!("the store has gone back in time: {how}");
+            Err(WatchError::Canceled(format!("the store has gone back in time ({how}); read again")).into())
+        };
+        if created.cluster_id != seen.cluster_id {
+            return rewound("it has another cluster id".into());
+        }
+        let mut kv = Client::kv(channel);
+        if created.revision < seen.revision {
+            // This member may only be behind: a linearizable read tells.
+            let one = RangeRequest { key: self.options.range().key, count_only: true, ..Default::default() };
+            let now = kv.range(one).await?.into_inner().header.unwrap_or_default().revision;
+            if now < seen.revision {
+                return rewound(format!("from revision {} to {now}", seen.revision));
             }
-            if response.cancel_reason.contains("no leader") {
-                self.broken(&response.cancel_reason);
-                return Ok(());
+        }
+        let Some(digest) = self.digest else { return Ok(()) };
+        match kv.range(self.options.range()).await.map_err(Error::from) {
+            Ok(range) if Content::of(&range.get_ref().kvs).digest() == digest => Ok(()),
+            Ok(_) | Err(Error::Etcd(ErrorKind::FutureRev)) => {
+                rewound(format!("revision {} has other content", self.options.start_revision - 1))
             }
-            return Err(WatchError::Canceled(response.cancel_reason));
+            Err(Error::Etcd(ErrorKind::Compacted)) => {
+                Err(WatchError::Compacted(self.options.start_revision).into())
+            }
+            Err(error) => Err(error),
         }
-        self.partial.extend(response.events);
-        if response.fragment {
-            return Ok(());
-        }
-        let events = std::mem::take(&mut self.partial);
-        let last = events.iter().filter_map(|e| e.kv.as_ref()).map(|kv| kv.mod_revision).max();
-        match last {
-            Some(last) => self.options.start_revision = last + 1,
-            None if !self.options.progress_notify => return Ok(()),
-            None => self.options.start_revision = self.options.start_revision.max(revision + 1),
-        }
-        self.ready.push_back(Watched { revision, header, events });
-        Ok(())
     }
+}
 
-    fn broken(&mut self, reason: &str) {
-        tracing::debug!(reason, from = self.options.start_revision, "watch broke off, resuming");
-        self.stream = None;
-        self.partial.clear();
-        self.failures += 1;
-        self.client.move_on();
+impl Stream {
+    /// [`Error::Watch`] ends the watch; after any other error it can continue on a new stream.
+    async fn receive(&mut self) -> Result<WatchResponse, Error> {
+        let response = self.responses.message().await?.ok_or_else(|| Status::unavailable("stream closed"))?;
+        if !response.canceled {
+            Ok(response)
+        } else if response.compact_revision > 0 {
+            Err(WatchError::Compacted(response.compact_revision).into())
+        } else if response.cancel_reason.contains("no leader") {
+            Err(Error::Etcd(ErrorKind::NoLeader))
+        } else {
+            Err(WatchError::Canceled(response.cancel_reason).into())
+        }
     }
 }

@@ -7,7 +7,9 @@ use std::{
     time::Duration,
 };
 
-use kv_client::{Client, Config, Error, ErrorKind, EventType, Txn, WatchError, WatchOptions, compare, op};
+use kv_client::{
+    Client, Config, Error, ErrorKind, EventType, Txn, WatchError, WatchOptions, Watched, Watcher, compare, op,
+};
 
 struct Etcd {
     child: Child,
@@ -56,6 +58,15 @@ impl Etcd {
         let _ = self.child.kill();
         let _ = self.child.wait();
         self.child = spawn(self.port, self.data.path()).expect("it started before");
+    }
+
+    /// Stops it, runs a shell script in its data directory, and starts it.
+    fn while_stopped(&mut self, script: &str) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+        let status = Command::new("sh").args(["-ec", script]).current_dir(self.data.path()).status();
+        assert!(status.expect("a shell").success());
+        self.restart();
     }
 
     async fn client(&self) -> Client {
@@ -115,6 +126,60 @@ async fn a_watch_resumes_after_a_restart_without_gap_or_repeat() {
     }
     let expected: Vec<_> = (0..3).flat_map(|r| (0..5).map(move |i| format!("{r}/{i}"))).collect();
     assert_eq!(seen, expected);
+}
+
+/// As a `select!` does whose other branch is always busy.
+async fn next_impatiently(watch: &mut Watcher) -> Result<Watched, WatchError> {
+    for _ in 0..6000 {
+        if let Ok(next) = tokio::time::timeout(Duration::from_millis(5), watch.next()).await {
+            return next;
+        }
+    }
+    panic!("the watch delivers nothing");
+}
+
+#[tokio::test]
+async fn a_watch_that_is_cancelled_all_the_time_resumes_and_reports_its_lag() {
+    let Some(mut etcd) = Etcd::start() else { return };
+    let client = etcd.client().await;
+    client.put("w/old", "1").await.expect("put");
+    let (_, mut watch) = client.read_and_watch(WatchOptions::prefix("w/")).await.expect("watch");
+    client.delete("w/old").await.expect("delete");
+    client.put("w/k", "1").await.expect("put");
+    while next_impatiently(&mut watch)
+        .await
+        .expect("events")
+        .events
+        .iter()
+        .all(|e| e.r#type() != EventType::Put)
+    {}
+    let resumed = client.resumed();
+    etcd.child.kill().expect("it runs");
+    while client.lag().is_none_or(|lag| !lag.reason.contains("could not connect")) {
+        assert!(tokio::time::timeout(Duration::from_millis(5), watch.next()).await.is_err());
+    }
+    etcd.restart();
+    let revision = etcd.client().await.put("w/k", "2").await.expect("put");
+    assert_eq!(next_impatiently(&mut watch).await.expect("the same history").revision, revision);
+    assert!(client.lag().is_none() && resumed.has_changed().expect("the client lives"));
+}
+
+#[tokio::test]
+async fn a_watch_ends_when_the_store_has_gone_back_in_time() {
+    let Some(mut etcd) = Etcd::start() else { return };
+    etcd.client().await.put("w/k", "backed up").await.expect("put");
+    etcd.while_stopped("cp -a member backup");
+    let client = etcd.client().await;
+    let lost = client.put("w/k", "lost").await.expect("put");
+    let mut plain = client.watch(WatchOptions::prefix("w/")).await.expect("watch");
+    let (_, mut copy) = client.read_and_watch(WatchOptions::prefix("w/")).await.expect("watch");
+    etcd.while_stopped("rm -r member; mv backup member");
+    let ended = next_impatiently(&mut plain).await.expect_err("the revision is lower");
+    assert!(ended.to_string().contains("gone back in time (from revision"), "{ended}");
+    // The same cluster id, revision, key and version: only the value differs.
+    assert_eq!(etcd.client().await.put("w/k", "new").await.expect("put"), lost);
+    let ended = next_impatiently(&mut copy).await.expect_err("the content is another");
+    assert!(ended.to_string().contains("has other content"), "{ended}");
 }
 
 #[tokio::test]

@@ -58,9 +58,19 @@ impl Core {
         self.history[at..].iter().filter(concerns).cloned().collect()
     }
 
+    fn keys_at(&self, revision: i64) -> BTreeMap<Bytes, KeyValue> {
+        let pairs = self.history.iter().filter_map(|event| event.kv.clone());
+        let pairs = pairs.take_while(|pair| pair.mod_revision <= revision);
+        let mut keys: BTreeMap<_, _> = pairs.map(|pair| (pair.key.clone(), pair)).collect();
+        keys.retain(|_, pair| pair.version > 0);
+        keys
+    }
+
     pub(crate) fn range(&self, request: &RangeRequest) -> RangeResponse {
-        let mut found: Vec<KeyValue> = self
-            .keys
+        let past = (1..self.revision).contains(&request.revision).then(|| self.keys_at(request.revision));
+        let mut found: Vec<KeyValue> = past
+            .as_ref()
+            .unwrap_or(&self.keys)
             .values()
             .filter(|pair| is_in(&pair.key, &request.key, &request.range_end))
             .filter(|pair| {

@@ -1,0 +1,42 @@
+//! Recognises a store that has gone back in time: one restored from a backup, or rebuilt from a member that was behind.
+//!
+//! Its revision does not always show it, since new writes raise it again, and neither do its cluster id and term. Its
+//! content does: a watch can continue after revision N exactly if the range, read at N, is what the watcher saw then.
+
+use std::{
+    collections::HashMap,
+    hash::{DefaultHasher, Hash, Hasher as _},
+};
+
+use kv_api::mvccpb::{Event, KeyValue, event::EventType};
+
+/// The hash of each pair in a range, by the hash of its key.
+pub(crate) struct Content(HashMap<u64, u64>);
+
+impl Content {
+    pub(crate) fn of(pairs: &[KeyValue]) -> Self {
+        Self(pairs.iter().map(hashes).collect())
+    }
+
+    pub(crate) fn apply(&mut self, event: &Event) {
+        let Some((key, pair)) = event.kv.as_ref().map(hashes) else { return };
+        match event.r#type() {
+            EventType::Put => self.0.insert(key, pair),
+            EventType::Delete => self.0.remove(&key),
+        };
+    }
+
+    pub(crate) fn digest(&self) -> u64 {
+        self.0.values().fold(0, |sum, pair| sum.wrapping_add(*pair))
+    }
+}
+
+fn hashes(pair: &KeyValue) -> (u64, u64) {
+    (hash(&pair.key), hash((&pair.key, &pair.value, pair.mod_revision)))
+}
+
+fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
