@@ -220,6 +220,8 @@ async fn units_are_run(new: impl Fn() -> SystemdManager) {
     until(&mut manager, &a, "loaded", "inactive", "dead").await;
     let mut watching = new();
     watching.changed().await.expect("the first call returns at once");
+    // Queries of stopped units must not wake the agent, which would query again.
+    manager.states(&[a.clone(), b.clone()]).await.expect("states");
     let quiet = tokio::time::timeout(Duration::from_secs(2), watching.changed()).await;
     assert!(quiet.is_err(), "nothing changed: {quiet:?}");
     manager.start(&a, 0).await.expect("starts");

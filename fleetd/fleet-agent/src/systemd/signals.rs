@@ -26,8 +26,8 @@ pub(super) fn parse_signal(signal: &Message) -> Signal {
             reader.text()
         }),
         "JobRemoved" => ended(signal).map(|job| job.unit),
-        "UnitNew" | "UnitRemoved" => signal.reader("so").and_then(|mut reader| reader.text()),
         "Reloading" => return Signal::All,
+        // UnitNew and UnitRemoved too: systemd sends both whenever the state of a stopped unit is queried.
         _ => return Signal::Nothing,
     };
     unit.map_or(Signal::All, Signal::Unit)
