@@ -58,6 +58,9 @@ impl Coordinator<'_> {
         let mut lock = self.read(&client.group).await?;
         lock.check_free(&client.id)?;
         let cluster = self.registry.snapshot().await?;
+        // A time that a clock ahead of ours has written would lengthen the wait.
+        let ahead = lock.restart_of(client).filter(|restart| restart.holder.since > self.now);
+        let was_ahead = ahead.map(|restart| restart.holder.since = self.now).is_some();
         let known = lock.restart_of(client).cloned();
         let restart = known.clone().unwrap_or_else(|| Restart::new(client, &cluster, self.now));
         // On every request: another member may fail while this machine drains.
@@ -66,7 +69,7 @@ impl Coordinator<'_> {
                 lock.restarts.value.iter().filter_map(|other| other.address.as_deref()).collect();
             quorum::check(self.registry.client(), address, &restarting).await?;
         }
-        if lock.semaphore.value.holders.insert(client.id.clone()) || known.is_none() {
+        if lock.semaphore.value.holders.insert(client.id.clone()) || known.is_none() || was_ahead {
             lock.restarts.value.extend(known.is_none().then(|| restart.clone()));
             self.write(&lock).await?;
         }
@@ -82,7 +85,7 @@ impl Coordinator<'_> {
         if let Some(restart) = lock.restart_of(client) {
             self.end_drain(restart).await?;
             if let Some(unit) = restart.missing_unit(&self.registry.snapshot().await?, self.now).cloned() {
-                if restart.returned.is_none() {
+                if restart.returned.is_none_or(|returned| returned > self.now) {
                     restart.returned = Some(self.now);
                     self.write(&lock).await?;
                 }

@@ -144,6 +144,21 @@ async fn the_next_machine_waits_for_a_unit_that_could_not_move() {
 }
 
 #[tokio::test]
+async fn a_clock_that_is_set_back_lengthens_no_wait() {
+    let Some(mut cluster) = Cluster::start() else { return };
+    cluster.populate().await;
+    for (now, expected) in [(20_000, "423 draining"), (1000, "423 draining"), (1300, "200")] {
+        cluster.now = now;
+        assert_eq!(cluster.lock("a").await, expected);
+    }
+    cluster.unschedule().await;
+    for (now, expected) in [(20_000, "423 resuming"), (2000, "423 resuming"), (2300, "200")] {
+        cluster.now = now;
+        assert_eq!(cluster.unlock("a").await, expected);
+    }
+}
+
+#[tokio::test]
 async fn the_lock_of_a_lost_machine_ends_by_hand_or_with_its_removal() {
     let Some(cluster) = Cluster::start() else { return };
     cluster.populate().await;
