@@ -1,5 +1,7 @@
 //! `list-machines`, `list-unit-files`, `list-units`: columns chosen by name.
 
+use std::io::IsTerminal as _;
+
 use fleet_api::{Machine, Unit, UnitState};
 use fleet_unit::UnitOptions;
 
@@ -15,6 +17,8 @@ type Column<T> = (&'static str, fn(&T, &Context) -> String);
 
 struct Context {
     full: bool,
+    /// Scripts get fleet's columns and no others.
+    is_terminal: bool,
     machines: Machines,
 }
 
@@ -34,15 +38,20 @@ impl Context {
         or_dash(self.machines.by_id(id).map_or("", |machine| machine.hostname.as_str()))
     }
 
-    /// fleet's columns, and behind them the names of these machines, if any has one.
+    /// fleet's columns, and on a terminal the names of these machines, if any has one.
     fn with_names<'a>(&self, columns: &str, mut ids: impl Iterator<Item = &'a str>) -> String {
-        let suffix = if ids.any(|id| self.hostname(id) != "-") { ",hostname" } else { "" };
+        let suffix =
+            if self.is_terminal && ids.any(|id| self.hostname(id) != "-") { ",hostname" } else { "" };
         format!("{columns}{suffix}")
     }
 }
 
 async fn context(client: &Client, args: &ListArgs) -> Result<Context, CliError> {
-    Ok(Context { full: args.full, machines: Machines::of(client).await? })
+    Ok(Context {
+        full: args.full,
+        is_terminal: std::io::stdout().is_terminal(),
+        machines: Machines::of(client).await?,
+    })
 }
 
 fn show<T>(
@@ -103,7 +112,7 @@ pub(crate) async fn machines(client: &Client, args: &ListArgs, json: bool) -> Re
         ("state", |machine, _| if machine.draining { "draining".into() } else { "-".into() }),
     ];
     let mut default = context.with_names("machine,ip,metadata", machines.iter().map(|it| it.id.as_str()));
-    if machines.iter().any(|machine| machine.draining) {
+    if context.is_terminal && machines.iter().any(|machine| machine.draining) {
         default.push_str(",state");
     }
     show(&machines, &columns, &default, args, &context)

@@ -11,7 +11,14 @@ use crate::commands::update::report_outdated;
 use crate::error::CliError;
 use crate::unit_args::{submitted, unit_name};
 
+/// As for autoscaling.
+const MAX_INSTANCES: u32 = 10_000;
+
 pub(crate) async fn run(client: &Client, args: &ScaleArgs) -> Result<u8, CliError> {
+    if args.instances > MAX_INSTANCES {
+        let count = args.instances;
+        return Err(CliError::Usage(format!("{count} instances are too many: the limit is {MAX_INSTANCES}")));
+    }
     let template = template_name(&args.template)?;
     let source = submitted_template(client, &args.template, &template).await?;
     let all = client.units().await?;

@@ -94,8 +94,8 @@ fn a_units_life_in_fleets_words() {
     eventually("it runs", LIMIT, || world.ok(&["list-units", "--no-legend"]).contains("running"));
     assert_eq!(
         world.ok(&["list-units"]),
-        "UNIT\t\tMACHINE\t\t\tACTIVE\tSUB\tHOSTNAME\n\
-         a.service\t01234567.../10.0.0.1\tactive\trunning\talpha\n"
+        "UNIT\t\tMACHINE\t\t\tACTIVE\tSUB\n\
+         a.service\t01234567.../10.0.0.1\tactive\trunning\n"
     );
     let fields = ["list-units", "--full", "--no-legend", "--fields", "machine,load"];
     assert_eq!(world.ok(&fields), format!("{ID}/10.0.0.1\tloaded\n"));
@@ -137,8 +137,10 @@ fn lists_have_fleets_columns() {
     let Some(world) = World::start() else { return };
     assert_eq!(
         world.ok(&["list-machines"]),
-        "MACHINE\t\tIP\t\tMETADATA\t\t\tHOSTNAME\n01234567...\t10.0.0.1\tdisk=ssd,ram=1024,zone=a\talpha\n"
+        "MACHINE\t\tIP\t\tMETADATA\n01234567...\t10.0.0.1\tdisk=ssd,ram=1024,zone=a\n"
     );
+    let refused = world.run(&["scale", "web@", "4000000000"]);
+    assert!(refused.code != Some(0) && refused.err.contains("the limit is 10000"), "{}", refused.err);
     assert_eq!(world.ok(&["list-machines", "-l", "--no-legend", "--fields", "machine"]), format!("{ID}\n"));
     let json: Vec<serde_json::Value> =
         serde_json::from_str(&world.ok(&["list-machines", "--format", "json"])).expect("JSON");
@@ -301,7 +303,8 @@ fn a_machine_is_drained_and_events_tell_of_it() {
 
     let drained = "Machine alpha drains, 1 unit stops: no other machine takes units\n";
     assert_eq!(world.ok(&["drain", "01234567..."]), drained);
-    let listed = world.ok(&["list-machines", "--no-legend"]);
+    assert!(world.ok(&["list-machines"]).ends_with("zone=a\n"), "a script gets fleet's columns");
+    let listed = world.on_terminal("list-machines --no-legend");
     assert!(listed.trim_end().ends_with("alpha\tdraining"), "{listed:?}");
     eventually("it runs nothing", LIMIT, || world.supervisor.running().is_empty());
     assert!(world.ok(&["why", "a"]).contains("drain"));

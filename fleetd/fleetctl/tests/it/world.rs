@@ -69,6 +69,14 @@ impl World {
         printed.out
     }
 
+    /// What it prints on a terminal.
+    pub(crate) fn on_terminal(&self, args: &str) -> String {
+        let fleetctl = self.command(&[]);
+        let line = format!("{} {args}", fleetctl.get_program().display());
+        let variables = fleetctl.get_envs().filter_map(|(name, value)| Some((name, value?)));
+        printed(Command::new("script").args(["-qec", &line, "/dev/null"]).envs(variables)).out
+    }
+
     pub(crate) fn write(&self, name: &str, text: &str) -> PathBuf {
         let path = self.dir.path().join(name);
         std::fs::write(&path, text).expect("writes");

@@ -132,7 +132,7 @@ fn usage_has_a_history(tab: &Tab<'_>) {
 fn a_machine_is_killed(site: &Site, tab: &Tab<'_>) {
     // Frees a machine for the instance on node3.
     let instance_on = |node| {
-        site.run(&format!("until fleetctl list-units | grep -Po '^web@.(?=.*{node})'; do sleep 1; done"))
+        site.run(&format!("until fleetctl list-units --fields unit,hostname | grep -Po '^web@.(?=.*{node})'; do sleep 1; done"))
     };
     let moving = instance_on("node3");
     site.run(&format!("fleetctl destroy {}", instance_on("node2")));
