@@ -70,6 +70,9 @@ fn a_worker_may_do_with_each_key_what_its_daemon_needs() {
         (true, false),
         "the election of the scheduler"
     );
-    assert_eq!(may(worker, "/_rmachine/secrets/a"), (false, false));
+    for key in ["/_rmachine/secrets/a", "/_rmachine/new/a", "/registry/secrets/default/s", "compact_rev_key"]
+    {
+        assert_eq!([may(worker, key), may(READ_ONLY, key)], [(false, false); 2], "{key}");
+    }
     assert_eq!(may(worker, "/services/web/1"), (true, true), "units announce what they serve");
 }

@@ -18,6 +18,8 @@ pub const RULES: &str = include_str!("../../../machine/machine-core/src/store-ru
 pub(crate) const OF_A_CLUSTER: &str = "ETCD_TRUSTED_CA_FILE=/var/lib/fleet/tls/ca.pem";
 const RULES_VARIABLE: &str = "ETCD_CLIENT_CERT_RULES_FILE=";
 const SWARM_KEYS: &str = "/_rmachine/swarm/*";
+/// What the rules close since those of swarm mode were added: Kubernetes' keys, and whatever rmachine stores next.
+const LATER_KEYS: [&str; 3] = ["/registry/*", "compact_rev_key", "/_rmachine/*"];
 /// A unit runs as root on any machine, so it can read any secret.
 const UNIT_KEYS: [&str; 3] =
     ["/_coreos.com/fleet/unit/*", "/_coreos.com/fleet/global/*", "/_coreos.com/fleet/previous/*"];
@@ -47,7 +49,7 @@ impl Keys {
     }
 }
 
-/// Adds the rules of swarm mode to the configuration in `etc`, once. What an administrator added stays.
+/// Adds the rules of later releases to the configuration in `etc`, once. What an administrator added stays.
 ///
 /// # Errors
 /// A file cannot be read or written.
@@ -62,17 +64,23 @@ pub fn upgrade(etc: &Path) -> Result<()> {
         return append(&etc.join("kv.env"), &format!("{RULES_VARIABLE}{}", file.display()));
     };
     let text = text_input::read(Path::new(file)).with_context(|| format!("could not read {file}"))?;
-    if text.contains(SWARM_KEYS) {
+    let has_swarm_rules = text.contains(SWARM_KEYS);
+    if has_swarm_rules && LATER_KEYS.iter().all(|key| text.contains(key)) {
         return Ok(());
     }
     let mut rules: Vec<Rule> =
         serde_json::from_str(&text).with_context(|| format!("invalid rules in {file}"))?;
-    if !text.contains(UNIT_KEYS[0]) {
+    if !has_swarm_rules && !text.contains(UNIT_KEYS[0]) {
         // The administrator had closed units to workers; managers must not submit them on their behalf.
         append(&etc.join("fleet.env"), "FLEET_NO_WORKER_UNITS=true")?;
     }
     for new in serde_json::from_str::<Vec<Rule>>(RULES)? {
         match rules.iter_mut().find(|rule| rule.organizational_unit == new.organizational_unit) {
+            Some(rule) if has_swarm_rules => {
+                let later = || Keys { closed: LATER_KEYS.map(str::to_owned).into(), open: Vec::new() };
+                rule.read.add(later());
+                rule.write.add(later());
+            }
             Some(rule) => {
                 rule.read.add(new.read);
                 rule.write.add(new.write);
@@ -158,5 +166,13 @@ mod tests {
             );
             assert_eq!(read("fleet.env").trim(), settings);
         }
+        std::fs::remove_file(etc.path().join("fleet.env")).unwrap();
+        let of_swarm_mode = RULES.replace("/registry/*", "/mine/*").replace("compact_rev_key", "mine");
+        let new: Vec<Rule> =
+            serde_json::from_str(&upgrade_with("kv-client-cert-rules.json", &of_swarm_mode)).unwrap();
+        for keys in [&new[0].read, &new[0].write, &new[1].read] {
+            assert!(LATER_KEYS.iter().chain(&["/mine/*"]).all(|key| keys.closed.contains(&key.to_string())));
+        }
+        assert_eq!(read("fleet.env"), "");
     }
 }
