@@ -1,4 +1,4 @@
-//! Sends the states of tasks to the store in batches, and keeps the latest of each through an outage.
+//! Sends the states of tasks to the store in batches, and keeps the latest of each through an outage or a restore.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,6 +13,8 @@ const BATCH: Duration = Duration::from_millis(20);
 #[derive(Default)]
 pub(crate) struct Reports {
     pending: watch::Sender<BTreeMap<String, TaskStatus>>,
+    /// What the store should have of each task.
+    latest: watch::Sender<BTreeMap<String, TaskStatus>>,
     /// The tasks that have ended or are being stopped as unhealthy, whether or not the store knows it.
     pub(crate) ended: watch::Sender<BTreeSet<String>>,
 }
@@ -21,17 +23,41 @@ impl Reports {
     pub(crate) fn add(&self, task: &str, status: TaskStatus) {
         let is_over = status.state.is_terminal() || !status.err.is_empty();
         self.ended.send_if_modified(|ended| is_over && ended.insert(task.to_owned()));
+        self.latest.send_modify(|latest| drop(latest.insert(task.to_owned(), status.clone())));
         self.pending.send_modify(|pending| drop(pending.insert(task.to_owned(), status)));
     }
 
     /// For a task that the cluster has deleted.
     pub(crate) fn forget(&self, task: &str) {
         self.pending.send_if_modified(|pending| pending.remove(task).is_some());
+        self.latest.send_if_modified(|latest| latest.remove(task).is_some());
         self.ended.send_if_modified(|ended| ended.remove(task));
     }
 
     /// Never returns.
     pub(crate) async fn send_to(&self, store: &MachineStore) {
+        tokio::join!(self.send_pending(store), self.resend_lost(store));
+    }
+
+    /// A restored store has older reports, or none. The leader deletes those of tasks that it does not know.
+    async fn resend_lost(&self, store: &MachineStore) {
+        let mut resumed = store.resumed();
+        let mut earlier = crate::retry(|| store.reports()).await;
+        self.latest.send_modify(|latest| {
+            earlier.append(latest);
+            *latest = earlier;
+        });
+        while resumed.changed().await.is_ok() {
+            let stored = crate::retry(|| store.reports()).await;
+            self.pending.send_modify(|pending| {
+                let latest = self.latest.borrow();
+                let lost = latest.iter().filter(|(task, status)| stored.get(*task) != Some(*status));
+                pending.extend(lost.map(|(task, status)| (task.clone(), status.clone())));
+            });
+        }
+    }
+
+    async fn send_pending(&self, store: &MachineStore) {
         let mut pending = self.pending.subscribe();
         while pending.wait_for(|pending| !pending.is_empty()).await.is_ok() {
             tokio::time::sleep(BATCH).await;

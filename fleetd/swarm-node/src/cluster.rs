@@ -121,7 +121,7 @@ impl Cluster {
     /// Signals whenever the record or a public key may have changed, until it is cancelled.
     pub async fn watch(&self, changed: &watch::Sender<()>) {
         loop {
-            if let Ok(mut watcher) = self.0.watch(WatchOptions::prefix(PUBLIC)).await {
+            if let Ok((_, mut watcher)) = self.0.read_and_watch(WatchOptions::prefix(PUBLIC)).await {
                 changed.send_replace(());
                 while watcher.next().await.is_ok() {
                     changed.send_replace(());

@@ -139,8 +139,16 @@ async fn apply(agent: &Agent, mesh: &Mesh, desired: Networks) -> Result<()> {
 
 /// Mirrors the requests in the store. Deletions go first: a restarted container may request its old address.
 async fn store_requests(store: &MachineStore, mut changes: watch::Receiver<AttachRequests>) {
+    let mut resumed = store.resumed();
     let mut stored = retry(|| store.attach_requests()).await;
-    while changes.changed().await.is_ok() {
+    // Until the engine has answered, the requests are unknown, not empty.
+    let mut is_known = false;
+    loop {
+        tokio::select! {
+            changed = changes.changed() => if changed.is_err() { return },
+            _ = resumed.changed(), if is_known => stored = retry(|| store.attach_requests()).await,
+        }
+        is_known = true;
         let desired = changes.borrow_and_update().clone();
         for key in stored.keys() {
             if !desired.contains_key(key) {
