@@ -3,6 +3,7 @@
 //! Empty fields are left out, as fleet leaves them out: clients test for their presence.
 
 pub mod autoscale;
+pub mod health;
 mod page;
 mod read;
 

@@ -3,7 +3,7 @@
 use fleet_api::ClusterEvent;
 use fleet_api::autoscale::Autoscaler;
 use fleet_registry::Registry;
-use swarm_store::Feed;
+use swarm_store::{Entry, Feed};
 
 use crate::records::{self, Records};
 
@@ -25,7 +25,11 @@ impl Events {
         let batch = self.feed.next().await;
         let is_first = self.records.is_none();
         let (known, mut events) = (self.records.get_or_insert_default(), Vec::new());
-        for entry in &batch.entries {
+        // What a new snapshot lacks was deleted meanwhile.
+        let is_gone = |key: &&String| batch.is_snapshot && !batch.entries.iter().any(|it| it.key == **key);
+        let deletion = |key: &String| Entry { key: key.clone(), value: None, revision: batch.revision };
+        let deletions: Vec<Entry> = known.keys().filter(is_gone).map(deletion).collect();
+        for entry in deletions.iter().chain(&batch.entries) {
             let old = records::apply(known, entry).unwrap_or_default().autoscaler;
             let new = known.get(&entry.key).map(|record| &record.autoscaler);
             events.extend(changes(&old, new).into_iter().map(|(action, detail)| ClusterEvent {

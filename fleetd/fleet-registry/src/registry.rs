@@ -296,6 +296,23 @@ impl Registry {
         Ok(())
     }
 
+    /// The states that the store has of a machine's units under this lease.
+    ///
+    /// # Errors
+    /// The store does not answer.
+    pub async fn states_under(
+        &self,
+        machine: &str,
+        lease: &LeaseKeeper,
+    ) -> Result<BTreeMap<UnitName, StateRecord>, RegistryError> {
+        let answer = self.client.get_prefix(self.keys.states_of(machine)).await?;
+        let states = answer.kvs.iter().filter_map(|pair| match self.keys.parse(&pair.key)? {
+            Key::State(_, name) if pair.lease == lease.id() => Some((name, read(pair)?)),
+            _ => None,
+        });
+        Ok(states.collect())
+    }
+
     /// Sets or (with nothing) removes metadata of a machine at run time; it outlives the machine's lease.
     ///
     /// # Errors

@@ -8,6 +8,7 @@ use crate::{eventually, free_port};
 
 /// An etcd that ends with this value.
 pub struct Etcd {
+    command: Command,
     child: Child,
     data: tempfile::TempDir,
     endpoint: String,
@@ -67,12 +68,30 @@ impl Etcd {
             .stderr(log)
             .spawn()
             .ok()?;
-        let etcd = Self { child, data, endpoint: client };
+        let etcd = Self { command, child, data, endpoint: client };
+        etcd.wait();
+        Some(etcd)
+    }
+
+    fn wait(&self) {
         eventually("etcd serves", Duration::from_secs(30), || {
-            std::fs::read_to_string(etcd.log())
+            std::fs::read_to_string(self.log())
                 .is_ok_and(|log| log.contains("ready to serve client requests"))
         });
-        Some(etcd)
+    }
+
+    /// Kills it, runs a shell script beside its directory `data`, and starts it again.
+    ///
+    /// # Panics
+    /// When the script fails, or it does not serve within 30 s.
+    pub fn restart_after(&mut self, script: &str) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+        let status = Command::new("sh").args(["-ec", script]).current_dir(self.data.path()).status();
+        assert!(status.is_ok_and(|status| status.success()), "{script}");
+        let log = std::fs::File::create(self.log()).expect("a file");
+        self.child = self.command.stderr(log).spawn().expect("it started before");
+        self.wait();
     }
 
     /// Its address for clients.

@@ -15,6 +15,7 @@ use fleet_registry::{
     StateRecord, override_metadata,
 };
 use fleet_unit::{Placement, TargetState, UnitName, UnitOptions};
+use kv_client::Interruption;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -66,9 +67,11 @@ struct Session {
 impl<M: UnitManager> Agent<M> {
     /// Runs until it is cancelled.
     pub async fn run(mut self) {
+        let mut interruption = None;
         loop {
-            if let Err(error) = self.session().await {
+            if let Err(error) = self.session(&mut interruption).await {
                 let error = &error as &dyn std::error::Error;
+                self.note(&mut interruption, error);
                 tracing::warn!(machine = %self.machine, error, "agent lost sight of the store; units go on");
             }
             self.stop_if_removed().await;
@@ -78,11 +81,19 @@ impl<M: UnitManager> Agent<M> {
 
     /// As [`Agent::run`], once the store's format is known. A removed machine never learns it.
     pub(crate) async fn run_checked(mut self, format: crate::format::FormatGate) {
-        while format.check().await.is_err() {
+        let mut interruption = None;
+        while let Err(error) = format.check().await {
+            self.note(&mut interruption, &error);
             self.stop_if_removed().await;
             tokio::time::sleep(PAUSE).await;
         }
+        drop(interruption);
         format.guard(self.run()).await;
+    }
+
+    /// For the machine's health.
+    fn note(&self, interruption: &mut Option<Interruption>, error: &dyn std::error::Error) {
+        interruption.get_or_insert_with(|| self.registry.client().interruption(error)).update(error);
     }
 
     async fn stop_if_removed(&mut self) {
@@ -106,7 +117,7 @@ impl<M: UnitManager> Agent<M> {
         removed
     }
 
-    async fn session(&mut self) -> Result<(), RegistryError> {
+    async fn session(&mut self, interruption: &mut Option<Interruption>) -> Result<(), RegistryError> {
         let desired = self.registry.desired_of(&self.machine).await?;
         if let Some(registered) = &desired.registered {
             registered.makes_room_for(&self.record.borrow())?;
@@ -117,6 +128,8 @@ impl<M: UnitManager> Agent<M> {
             self.registry.watch_globals(revision).await?,
             self.registry.watch_settings_of(&self.machine, revision).await?,
         ];
+        *interruption = None;
+        let mut resumed = self.registry.client().resumed();
         let mut session = Session { desired, watches, published: BTreeMap::new(), published_under: 0 };
         loop {
             // Without a lease the store may not answer, or may not let this machine in any more.
@@ -137,6 +150,10 @@ impl<M: UnitManager> Agent<M> {
                 changes = settings.next() => changes?.changes,
                 () = self.units_changed.notified() => {
                     tokio::time::sleep(DEBOUNCE).await;
+                    Vec::new()
+                }
+                _ = resumed.changed() => {
+                    session.published_under = 0;
                     Vec::new()
                 }
                 _ = self.lease.changed() => Vec::new(),
@@ -290,7 +307,9 @@ impl<M: UnitManager> Agent<M> {
     async fn publish(&mut self, session: &mut Session) -> Result<(), RegistryError> {
         let Some(lease) = self.lease.borrow_and_update().clone() else { return Ok(()) };
         if session.published_under != lease.id() {
-            session.published.clear();
+            // A lease may outlive a session, and a restore brings back older states.
+            session.published = self.registry.states_under(&self.machine, &lease).await?;
+            session.published.values_mut().for_each(|state| (state.since, state.reason) = Default::default());
             session.published_under = lease.id();
         }
         let names: Vec<UnitName> = self.ledger.units().keys().cloned().collect();

@@ -1,7 +1,8 @@
 //! Puts the parts together, reloads on SIGHUP, ends on SIGTERM.
 
-use std::net::{IpAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use fleet_agent::Ledger;
@@ -14,7 +15,9 @@ use crate::config::{Cli, Config};
 use crate::credentials::{Change, Credentials};
 use crate::session::Session;
 use crate::swarm::hosted::{self, EngineSocket, Follower};
-use crate::{api, endpoints, renewal, revocations, sign_off};
+use crate::{api, endpoints, health, renewal, revocations, sign_off};
+
+const ADDRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs until SIGTERM or SIGINT. Units go on when it has ended, unless its service was stopped for good.
 ///
@@ -70,6 +73,9 @@ async fn serve_session(
     tracing::info!(machine = %config.machine_id, listen = ?config.listen, "fleetd serves");
     let units_directory = config.units_directory.clone();
     let reloaded = Reloaded { units_directory, record_in: session.record.clone(), api: session.api.clone() };
+    if config.public_ip.is_empty() {
+        session.tasks.spawn(follow_address(session.record.clone(), cli.clone()));
+    }
     let ended = loop {
         let request = tokio::select! {
             ended = until_ended(cli, &reloaded, signals, &mut renewed, &mut credentials) => break ended,
@@ -125,6 +131,22 @@ async fn start_session(
         session.tasks.spawn(hosted::serve_default_port(node, on_all_addresses));
     }
     Ok(session)
+}
+
+/// Chooses the machine's address again when it is gone, unless a reload has set one.
+async fn follow_address(published: watch::Sender<MachineRecord>, cli: Cli) {
+    loop {
+        tokio::time::sleep(ADDRESS_INTERVAL).await;
+        let is_gone = !published.borrow().public_ip.parse().is_ok_and(health::is_local);
+        if is_gone
+            && let Some(address) = own_address()
+            && let Ok(config) = Config::load(&cli, &|key| std::env::var(key).ok())
+            && config.public_ip.is_empty()
+        {
+            tracing::info!(%address, "machine has another address");
+            published.send_replace(record(&hosted::complete(config)));
+        }
+    }
 }
 
 /// What a reload reaches.
@@ -246,11 +268,9 @@ pub(crate) fn record(config: &Config) -> MachineRecord {
     }
 }
 
-/// The address that the default route leaves from. Connecting a datagram socket sends nothing.
+/// The address that the default route leaves from.
 fn own_address() -> Option<IpAddr> {
-    let socket = UdpSocket::bind(("0.0.0.0", 0)).ok()?;
-    socket.connect(("192.0.2.1", 9)).ok()?;
-    Some(socket.local_addr().ok()?.ip())
+    health::source_towards(Ipv4Addr::new(192, 0, 2, 1).into())
 }
 
 fn total_memory() -> Option<u64> {

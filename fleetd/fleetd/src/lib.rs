@@ -14,6 +14,7 @@ mod credentials;
 mod daemon;
 mod endpoints;
 mod format;
+mod health;
 mod member;
 mod metrics;
 mod neighbours;

@@ -68,6 +68,17 @@ async fn hold(
                 return PAUSE;
             }
             changed = record.changed() => if changed.is_err() { return PAUSE },
+            () = until_reverted(registry, id, &current) => {}
+        }
+    }
+}
+
+/// Returns when a restored store has another record of this machine, or none.
+async fn until_reverted(registry: &Registry, id: &str, record: &MachineRecord) {
+    let mut resumed = registry.client().resumed();
+    while resumed.changed().await.is_ok() {
+        if registry.machine(id).await.is_ok_and(|stored| stored.as_ref() != Some(record)) {
+            return;
         }
     }
 }

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use fleet_join::{
-    CertificateRole, Identity, Issued, Joined, Member, RenewOrder, RenewRequest, SigningRequest, names_of,
+    Authority, CertificateRole, Identity, Issued, Joined, Member, RenewOrder, RenewRequest, SigningRequest,
+    names_of,
 };
 use rustls::pki_types::CertificateDer;
 use time::OffsetDateTime;
@@ -21,6 +22,8 @@ use crate::config::Config;
 /// How often it looks, unless certificates live so short that it must look oftener.
 const POLL_INTERVAL: Duration = Duration::from_secs(3600);
 const RETRY_DELAY: Duration = Duration::from_secs(60);
+/// For the daemons to load a new certificate.
+const REGISTER_DELAY: Duration = Duration::from_secs(3);
 const LIMIT: Duration = Duration::from_secs(30);
 
 /// The directory that the machine's certificate came to by joining.
@@ -72,8 +75,15 @@ pub(crate) async fn register(api: &Api, identity: &Identity) -> Result<()> {
 }
 
 async fn check(api: &Api, identity: &Identity) -> Result<(bool, Duration)> {
-    register(api, identity).await?;
     let validity = identity.validity()?;
+    if validity.until < OffsetDateTime::now_utc()
+        && let Some(authority) = api.signer().authority()
+    {
+        // The store refuses an expired certificate. The next check registers the new one.
+        renew_alone(authority, identity, api.member_life)?;
+        return Ok((true, REGISTER_DELAY));
+    }
+    register(api, identity).await?;
     let life = validity.until - validity.from;
     let pause = Duration::try_from(life / 20).unwrap_or(POLL_INTERVAL).min(POLL_INTERVAL);
     if !validity.is_old(OffsetDateTime::now_utc()) {
@@ -104,4 +114,19 @@ async fn check(api: &Api, identity: &Identity) -> Result<(bool, Duration)> {
     identity.save(&joined).context("the new certificate could not be kept")?;
     tracing::info!(machine = %id, "certificate renewed");
     Ok((true, pause))
+}
+
+fn renew_alone(authority: &Authority, identity: &Identity, life: time::Duration) -> Result<()> {
+    let (chain, _) = identity.load()?;
+    let Some(CertificateRole::Machine { id, role }) = CertificateRole::of(&chain[0]) else {
+        bail!("the certificate is not a machine's");
+    };
+    let SigningRequest { request, key } = SigningRequest::create(&id)?;
+    let certificate =
+        authority.sign(&request, &id, &names_of(&chain[0]), role, OffsetDateTime::now_utc(), life)?;
+    let joined =
+        Joined { authority: authority.pair().cert.clone(), certificate, key, role, authority_key: None };
+    identity.save(&joined).context("the new certificate could not be kept")?;
+    tracing::info!(machine = %id, "expired certificate renewed");
+    Ok(())
 }

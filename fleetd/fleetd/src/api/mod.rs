@@ -1,5 +1,5 @@
 //! The HTTP API: fleet's v1 under both its paths, Prometheus' figures, and what is ours (why, journal,
-//! events, drain).
+//! events, drain, health).
 //!
 //! On a unix socket everyone who may open it is an administrator. On TCP a client's certificate says what
 //! it may do ([`CertificateRole`]): everything, only read, or, for a machine, read and see to its own
@@ -10,6 +10,7 @@ mod api_error;
 mod autoscale;
 mod dashboard;
 mod discovery;
+mod health;
 mod journal;
 mod listen;
 mod machines;
@@ -37,6 +38,7 @@ use tokio::sync::watch;
 
 use crate::config::Config;
 use crate::format::FormatGate;
+use crate::health::Checks;
 use crate::metrics::Metrics;
 use crate::signer::Signer;
 
@@ -66,6 +68,7 @@ pub(crate) struct Api {
     /// What the machine says of itself; other machines that have its id say something else.
     record: watch::Receiver<MachineRecord>,
     dashboard: ::dashboard::Member,
+    checks: Arc<Checks>,
     token_limit: u16,
     metrics: Arc<Metrics>,
     pub(crate) recorder: metrics_recorder::Recorder,
@@ -88,7 +91,9 @@ impl Api {
     ) -> Result<Self> {
         let identity = Arc::new(RwLock::new(Identity::load(config)?));
         let signer = Arc::new(RwLock::new(signer_of(config)?));
+        let checks = Arc::new(Checks::new(config, &record.borrow().public_ip));
         Ok(Self {
+            checks,
             format: FormatGate::new(registry.clone()),
             node: Arc::default(),
             dashboard: ::dashboard::Member::default(),
@@ -175,6 +180,9 @@ impl Api {
         if path == "/metrics" {
             return self.prometheus(&request).await.unwrap_or_else(ApiError::into_reply);
         }
+        if path == "/health" && matches!(*request.method(), Method::GET | Method::HEAD) {
+            return self.health_check().await;
+        }
         if path == "/" {
             return error(StatusCode::METHOD_NOT_ALLOWED, "");
         }
@@ -259,8 +267,8 @@ impl Api {
             return Err(api_error(StatusCode::NOT_FOUND, ""));
         }
         let item = item.filter(|item| !item.is_empty());
-        let only_read =
-            ["discovery", "why", "previous", "journal", "status", "events", "metrics"].contains(&resource);
+        let only_read = ["discovery", "why", "previous", "journal", "status", "events", "metrics", "health"]
+            .contains(&resource);
         if only_read && request.method() != Method::GET {
             let message = "only GET supported against this resource";
             return Err(api_error(StatusCode::METHOD_NOT_ALLOWED, message));
@@ -281,6 +289,7 @@ impl Api {
             ("metrics", Some("history")) => self.history(&request).await,
             ("metrics", Some("readings")) => self.probe(role, &request).await,
             ("autoscale", template) => self.autoscale(template, request).await,
+            ("health", None) => self.health(&request).await,
             ("events", None) => Ok(self.events()),
             ("updates", path) => self.updates(path.unwrap_or_default(), role, request).await,
             ("drain", Some(machine)) => self.drain(machine, request.method()).await,

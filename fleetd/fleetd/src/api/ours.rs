@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use fleet_api::{ClusterEvent, Unit, UnitReport, Why};
-use fleet_registry::{Change, Changes, Registry, Snapshot};
+use fleet_registry::{Change, ChangeWatch, Changes, Registry, RegistryError, Snapshot};
 use fleet_unit::{Placement, TargetState, UnitName};
 use http::StatusCode;
 use http_body_util::{BodyExt, StreamBody};
@@ -18,7 +18,7 @@ use super::Api;
 use super::api_error::{ApiError, api_error};
 use super::machines::called;
 use super::outcome::Seen;
-use super::reply::{Reply, json, with_body};
+use super::reply::{Reply, json, with_body, with_causes};
 use crate::view::View;
 
 /// Events that a slow reader may be behind; then its stream ends.
@@ -103,8 +103,7 @@ fn reports(snapshot: &Snapshot, name: &UnitName) -> Vec<UnitReport> {
 }
 
 async fn send_events(registry: Registry, send: mpsc::Sender<Bytes>) {
-    let Ok(snapshot) = registry.snapshot().await else { return };
-    let Ok(mut watch) = registry.watch_all(snapshot.revision).await else { return };
+    let Ok((_, mut watch)) = watch_from_now(&registry).await else { return };
     let mut autoscalers = fleet_autoscale::Events::new(&registry);
     loop {
         let batch = tokio::select! {
@@ -112,7 +111,21 @@ async fn send_events(registry: Registry, send: mpsc::Sender<Bytes>) {
             batch = autoscalers.next() => Ok(batch),
             () = send.closed() => return,
         };
-        let Ok(batch) = batch else { return };
+        let batch = match batch {
+            Ok(batch) => batch,
+            Err(error) => {
+                let Ok((revision, next)) = watch_from_now(&registry).await else { return };
+                watch = next;
+                let (kind, action) = ("events".to_owned(), "missed".to_owned());
+                vec![ClusterEvent {
+                    revision,
+                    kind,
+                    action,
+                    detail: with_causes(&error),
+                    ..ClusterEvent::default()
+                }]
+            }
+        };
         for event in batch {
             let mut line = serde_json::to_vec(&event).expect("an event holds only strings and a number");
             line.push(b'\n');
@@ -121,6 +134,11 @@ async fn send_events(registry: Registry, send: mpsc::Sender<Bytes>) {
             }
         }
     }
+}
+
+async fn watch_from_now(registry: &Registry) -> Result<(i64, ChangeWatch), RegistryError> {
+    let revision = registry.snapshot_of_machines().await?.revision;
+    Ok((revision, registry.watch_all(revision).await?))
 }
 
 fn events(changes: Changes) -> impl Iterator<Item = ClusterEvent> {

@@ -64,7 +64,10 @@ impl Api {
     }
 
     /// The response of the machine that `machineID` names by id or host name; `None` if this one is meant.
-    async fn of_other_machine(&self, request: &Request<Incoming>) -> Result<Option<Bytes>, ApiError> {
+    pub(super) async fn of_other_machine(
+        &self,
+        request: &Request<Incoming>,
+    ) -> Result<Option<Bytes>, ApiError> {
         let name = query(request, "machineID").pop().unwrap_or_default();
         if name.is_empty() || name == self.machine || request.headers().contains_key(PASSED_ON) {
             return Ok(None);

@@ -8,6 +8,7 @@ mod join;
 mod namespaces;
 mod outage;
 mod placing;
+mod recovery;
 mod tls;
 mod worker;
 mod world;
