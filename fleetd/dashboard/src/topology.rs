@@ -56,7 +56,7 @@ pub struct Cluster {
     /// As `--cluster` takes it; empty on a member.
     pub(crate) name: String,
     pub(crate) registry: Registry,
-    fleet: Vec<Endpoint>,
+    pub(crate) fleet: Vec<Endpoint>,
     /// The index in `fleet` that answered last.
     preferred: AtomicUsize,
 }

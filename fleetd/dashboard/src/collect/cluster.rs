@@ -36,6 +36,7 @@ impl Collector {
             units,
             tasks,
             self.follow_members(&cluster),
+            self.poll_health(&cluster),
             self.poll_autoscalers(&cluster),
             self.poll_machines(&cluster)
         );

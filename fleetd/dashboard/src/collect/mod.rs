@@ -2,6 +2,7 @@
 
 mod cluster;
 pub(crate) mod engine;
+mod health;
 pub(crate) mod members;
 pub(crate) mod swarm;
 

@@ -11,7 +11,7 @@ use super::Collector;
 use super::engine::Identified;
 use crate::Endpoint;
 use crate::error::Result;
-use crate::observed::Observation;
+use crate::observed::{EngineChange, Observation};
 
 /// For changes that nothing signals.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -36,12 +36,23 @@ pub(crate) enum SwarmReading {
 #[serde(default, rename_all = "PascalCase")]
 struct Info {
     swarm: SwarmInfo,
+    warnings: Option<Vec<String>>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct SwarmInfo {
     control_available: bool,
+    error: String,
+}
+
+impl Info {
+    /// The node's error, and the warning of a full disk.
+    fn problem(&self) -> String {
+        let warnings = self.warnings.iter().flatten().filter_map(|it| it.strip_prefix("WARNING: "));
+        let disks = warnings.filter(|it| it.starts_with("The disk of "));
+        [self.swarm.error.as_str()].into_iter().chain(disks).collect::<Vec<_>>().join(" ").trim().to_owned()
+    }
 }
 
 impl Collector {
@@ -49,21 +60,31 @@ impl Collector {
         let mut changed = self.swarm_changed.subscribe();
         let report = |reading| self.report(Observation::Swarm(machine.to_owned(), reading));
         loop {
-            if engine.get_json::<Info>("/info").await.is_ok_and(|info| !info.swarm.control_available) {
+            if self.read_info(machine, engine).await.is_some_and(|info| !info.swarm.control_available) {
                 report(SwarmReading::NotAManager).await;
                 sleep(INTERVAL).await;
                 continue;
             }
-            let mut start = Instant::now();
+            let (mut start, mut info_read) = (Instant::now(), Instant::now());
             while let Ok(swarm) = read(engine).await {
                 report(SwarmReading::Read(swarm)).await;
                 sleep(start.elapsed().max(MIN_PAUSE)).await;
                 let _ = timeout(INTERVAL, changed.changed()).await;
+                if info_read.elapsed() >= INTERVAL {
+                    self.read_info(machine, engine).await;
+                    info_read = Instant::now();
+                }
                 start = Instant::now();
             }
             report(SwarmReading::Failed).await;
             sleep(super::RETRY_DELAY).await;
         }
+    }
+
+    async fn read_info(&self, machine: &str, engine: &Endpoint) -> Option<Info> {
+        let info: Info = engine.get_json("/info").await.ok()?;
+        self.report(Observation::Engine(machine.to_owned(), EngineChange::Problem(info.problem()))).await;
+        Some(info)
     }
 }
 

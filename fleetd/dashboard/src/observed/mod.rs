@@ -5,6 +5,7 @@ mod fleet;
 use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_api::autoscale::Autoscaler;
+use fleet_api::health::Problem;
 use fleet_registry::{Change, Snapshot};
 
 use crate::collect::engine::Container;
@@ -29,6 +30,8 @@ pub(crate) enum Observation {
     Engine(String, EngineChange),
     Swarm(String, SwarmReading),
     Disk(String, u8),
+    /// Of all machines whose fleetd reports any.
+    Problems(BTreeMap<String, Vec<Problem>>),
 }
 
 pub(crate) enum EngineChange {
@@ -37,6 +40,7 @@ pub(crate) enum EngineChange {
     Removed(String),
     Failed { error: String, last_seen: Option<Millis> },
     Probed(Option<Status>),
+    Problem(String),
 }
 
 #[derive(Default)]
@@ -49,6 +53,8 @@ pub(crate) struct Observed {
     pub(crate) engines: BTreeMap<String, Engine>,
     /// Percent in use, by machine.
     pub(crate) full_disks: BTreeMap<String, u8>,
+    /// What fleetd reports, by machine.
+    pub(crate) problems: BTreeMap<String, Vec<Problem>>,
 }
 
 #[derive(Default)]
@@ -59,6 +65,8 @@ pub(crate) struct Engine {
     /// When it last answered, if it no longer does.
     pub(crate) last_seen: Option<Millis>,
     pub(crate) diagnosis: Option<Status>,
+    /// What it reports as wrong, in whole sentences.
+    pub(crate) problem: String,
     pub(crate) containers: BTreeMap<String, Container>,
     pub(crate) swarm: Option<Swarm>,
     /// `None` before the first reading.
@@ -81,6 +89,7 @@ impl Observed {
                 self.fleet.joined = members.into_iter().map(|it| (it.machine_id.clone(), it)).collect();
             }
             Observation::StoreMembers(members) => return replace(&mut self.store_members, Some(members)),
+            Observation::Problems(problems) => return replace(&mut self.problems, problems),
             Observation::Autoscalers(autoscalers) => self.autoscalers = autoscalers,
             Observation::Engine(id, change) => {
                 return self.engines.get_mut(&id).is_some_and(|it| it.apply(change));
@@ -99,7 +108,7 @@ impl Observed {
     fn set_topology(&mut self, topology: Topology, followed: BTreeSet<String>) {
         let name = |it: &Topology| it.cluster.as_ref().map(|cluster| cluster.name.clone());
         if name(&topology) != name(&self.topology) {
-            (self.fleet, self.store_members, self.autoscalers) = Default::default();
+            (self.fleet, self.store_members, self.autoscalers, self.problems) = Default::default();
         }
         self.engines.retain(|id, _| followed.contains(id));
         for id in followed {
@@ -134,6 +143,7 @@ impl Engine {
                 (self.connected, self.last_seen) = (false, last_seen.or(self.last_seen));
                 return replace(&mut self.error, Some(error));
             }
+            EngineChange::Problem(problem) => return replace(&mut self.problem, problem),
             EngineChange::Probed(status) => return replace(&mut self.diagnosis, status),
         }
         true

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use fleet_api::health::Problem;
+
 use super::{Health, Kind, Row, Status, pairs};
 use crate::Millis;
 use crate::observed::Observed;
@@ -20,7 +22,11 @@ pub(super) fn rows(observed: &Observed, outage: bool, now: Millis) -> Vec<Row> {
         let absence = absence(observed, id, is_member, outage);
         let is_absent = absence.is_some();
         let mut status = absence.unwrap_or_else(|| condition(observed, id));
-        if validity.is_some_and(|seconds| seconds < 0) && status.health < Health::Failed {
+        if let Some(reported) = reported(observed, id, outage) {
+            status = reported;
+        } else if validity.is_some_and(|seconds| seconds < 0)
+            && (status.health < Health::Failed || status.state == "lost")
+        {
             status = Status::new(Health::Failed, "expired")
                 .because("Its certificate has expired.")
                 .next("Members refuse its new connections. `rmachine regenerate-certs` issues another.");
@@ -41,6 +47,45 @@ pub(super) fn rows(observed: &Observed, outage: bool, now: Millis) -> Vec<Row> {
             .with_trait("console", known.is_some_and(|it| it.console.is_some()))
     };
     ids.into_iter().map(row).collect()
+}
+
+/// What a machine itself reports as wrong: by its fleetd, its engine, or its swarm node. That names the cause, where
+/// "lost" is only the effect.
+fn reported(observed: &Observed, id: &str, outage: bool) -> Option<Status> {
+    // The rows of the store say what is wrong with that.
+    let is_own = |it: &&Problem| it.kind != "store" && !(outage && it.kind == "lag");
+    if let Some(problem) = observed.problems.get(id).into_iter().flatten().find(is_own) {
+        let state = match problem.kind.as_str() {
+            "certificate" => "invalid certificate",
+            "address" => "address gone",
+            "disk" => "disk full",
+            "lag" => "out of sync",
+            _ => "unhealthy",
+        };
+        return Some(
+            Status::new(Health::Failed, state)
+                .because(sentence(&problem.cause))
+                .next(sentence(&problem.remedy)),
+        );
+    }
+    let problem = match observed.engines.get(id).filter(|it| it.connected) {
+        Some(engine) => &engine.problem,
+        None => {
+            let (node, engines) = (swarm_api::node_id(id), observed.engines.values());
+            let current = engines.filter(|it| it.connected && it.swarm_failed == Some(false));
+            let mut nodes = current.filter_map(|it| it.swarm.as_ref()).flat_map(|swarm| &swarm.nodes);
+            &nodes.find(|it| it.id == node && it.status.state == swarm_api::NodeState::Ready)?.status.message
+        }
+    };
+    let is_explained =
+        outage && observed.fleet.is_registered(id) || problem.contains("does not have a leader");
+    (!problem.is_empty() && !is_explained).then(|| Status::new(Health::Failed, "unhealthy").because(problem))
+}
+
+fn sentence(text: &str) -> String {
+    let mut letters = text.chars();
+    let first = letters.next().filter(|_| !text.starts_with("fleetd"));
+    first.map_or_else(|| format!("{text}."), |first| format!("{}{}.", first.to_uppercase(), letters.as_str()))
 }
 
 /// Why a machine, or one of its daemons, is out of reach.

@@ -74,7 +74,7 @@ fn member_status(member: &StoreMember, spare: Option<usize>) -> Status {
             .next("An election succeeds once a majority can reach each other."),
         Some(report) if !report.errors.is_empty() => Status::new(Health::Failed, "alarm")
             .because(report.errors.join("; "))
-            .next("Writes are refused until you fix the cause and run `kvctl alarm disarm`."),
+            .next("Writes are refused until you fix the cause. If the alarm stays after that, run `kvctl alarm disarm`."),
         Some(_) if member.listed.is_learner => Status::new(Health::Ok, "learner"),
         Some(_) => Status::new(Health::Ok, if leads(member) { "leader" } else { "follower" }),
     }

@@ -5,7 +5,7 @@ use fleet_unit::TargetState;
 use serde_json::{Value, from_value, json};
 
 use super::*;
-use crate::observed::Observation;
+use crate::observed::{EngineChange, Observation};
 
 #[test]
 fn a_stopped_container_is_distinguished_from_a_failed_one() {
@@ -88,4 +88,26 @@ fn a_machine_stays_until_it_is_removed() {
     assert_eq!(state_after(Observation::Disk("m".into(), 97)).unwrap(), "low on disk");
     assert_eq!(state_after(Observation::Registry(Snapshot::default())).unwrap(), "lost");
     assert_eq!(state_after(Observation::RegistryChanged(vec![Change::Removed("m".into(), true)])), None);
+}
+
+#[test]
+fn a_machine_shows_the_cause_that_it_reports_until_that_ends() {
+    let mut observed = Observed::default();
+    let mut status_after = |observation| {
+        observed.apply(observation, 7);
+        derive(&observed, 9).1.pop().map(|row| (row.status.state, row.status.reason, row.status.next))
+    };
+    let topology =
+        crate::Topology { machines: [("m".to_owned(), Default::default())].into(), ..Default::default() };
+    let engine = |change| Observation::Engine("m".into(), change);
+    status_after(Observation::Topology(topology, ["m".to_owned()].into()));
+    status_after(engine(EngineChange::Connected(Vec::new())));
+    assert_eq!(status_after(engine(EngineChange::Problem("It expired.".into()))).unwrap().1, "It expired.");
+    let problems = vec![fleet_api::health::Problem::new("disk", "the disk is full", "`prune` helps")];
+    assert_eq!(
+        status_after(Observation::Problems([("m".to_owned(), problems)].into())).unwrap(),
+        ("disk full".into(), "The disk is full.".into(), "`prune` helps.".into())
+    );
+    status_after(Observation::Problems(Default::default()));
+    assert_eq!(status_after(engine(EngineChange::Problem(String::new()))).unwrap().0, "running");
 }

@@ -1,0 +1,56 @@
+//! Polls what each fleetd reports as wrong with its machine. Those with an address here answer without a quorum too.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use fleet_api::health::Health;
+use fleet_registry::Key;
+use futures_util::future::join_all;
+use tokio::time::sleep;
+
+use super::Collector;
+use crate::Cluster;
+use crate::endpoint::{decode, within};
+use crate::observed::Observation;
+
+const PATH: &str = "/fleet/v1/health";
+const INTERVAL: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// Of the machines that are reached through another, in one round.
+const MAX_RELAYED: usize = 12;
+
+impl Collector {
+    pub(super) async fn poll_health(&self, cluster: &Cluster) {
+        let (mut relayed, mut due) = (BTreeMap::new(), Vec::new());
+        loop {
+            let direct = cluster.fleet.iter().map(|fleet| within(TIMEOUT, fleet.get_json::<Health>(PATH)));
+            let direct = join_all(direct.collect::<Vec<_>>()).await.into_iter().flatten();
+            let mut problems: BTreeMap<_, _> = direct.map(|it| (it.machine_id, it.problems)).collect();
+            if due.is_empty() {
+                due = registered(cluster).await;
+                due.retain(|id| !problems.contains_key(id));
+                relayed.retain(|id, _| due.contains(id));
+            }
+            let round = due.split_off(due.len().saturating_sub(MAX_RELAYED));
+            relayed
+                .extend(join_all(round.into_iter().map(|id| relay(cluster, id)).collect::<Vec<_>>()).await);
+            problems.extend(relayed.clone());
+            problems.retain(|_, problems| !problems.is_empty());
+            self.report(Observation::Problems(problems)).await;
+            sleep(INTERVAL).await;
+        }
+    }
+}
+
+async fn registered(cluster: &Cluster) -> Vec<String> {
+    let keys = cluster.registry.keys();
+    let pairs = cluster.registry.client().get_prefix(keys.machines()).await.unwrap_or_default().kvs;
+    let id = |key: Key| if let Key::Machine(id) = key { Some(id) } else { None };
+    pairs.iter().filter_map(|pair| id(keys.parse(&pair.key)?)).collect()
+}
+
+async fn relay(cluster: &Cluster, id: String) -> (String, Vec<fleet_api::health::Problem>) {
+    let health = async { decode::<Health>(cluster.get(&format!("{PATH}?machineID={id}")).await?).await };
+    let problems = within(TIMEOUT, health).await.unwrap_or_default().problems;
+    (id, problems)
+}
