@@ -43,6 +43,9 @@ pub enum SourceError {
         /// What it lacks.
         lacks: &'static str,
     },
+    /// Two places at once. This crate does not return it: of both, the URL counts, as in Ignition.
+    #[error("the kernel command line has both {URL} and {DEVICE}; give one")]
+    Both,
     /// Fetching.
     #[error("cannot get the config of the kernel command line")]
     Fetch(#[source] FetchError),
