@@ -1,11 +1,13 @@
 //! Calendar expressions of `OnCalendar=`: `Mon..Fri *-*-* 12:00/5:00`, `daily`, `*:0/15`.
 //!
-//! All in UTC: machines of this project keep no other zone, and another zone is refused.
+//! Times are local, unless `UTC` or the name of a zone follows the expression.
 
 mod next;
 mod parse;
 
 use std::fmt;
+
+use crate::Zone;
 
 /// A set of moments.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,7 +23,8 @@ pub struct Calendar {
     minutes: Field,
     /// In microseconds.
     seconds: Field,
-    utc: bool,
+    /// The zone that the expression names.
+    zone: Option<(String, Zone)>,
 }
 
 /// Why a text is not a calendar expression.
@@ -62,7 +65,7 @@ impl fmt::Display for Calendar {
         let dash = if self.from_end { '~' } else { '-' };
         write!(f, "{}-{}{dash}{} ", text(&self.years, 4), text(&self.months, 2), text(&self.days, 2))?;
         write!(f, "{}:{}:{}", text(&self.hours, 2), text(&self.minutes, 2), seconds_text(&self.seconds))?;
-        if self.utc { f.write_str(" UTC") } else { Ok(()) }
+        self.zone.as_ref().map_or(Ok(()), |(name, _)| write!(f, " {name}"))
     }
 }
 

@@ -1,8 +1,8 @@
 //! systemd unit syntax, as values: files with their order kept, unit names, specifiers, command
 //! lines, environments, time spans, calendar expressions, signals and sizes.
 //!
-//! Pure: nothing here reads a file, a clock or a host's name. What an option *means* is for
-//! `hostos-units`; here is only how it is written. Rules are systemd's (252), also where they are
+//! Pure: nothing here reads a clock, a host's name, or a file other than the time zone database. What an option
+//! *means* is for `hostos-units`; here is only how it is written. Rules are systemd's (252), also where they are
 //! odd, and each odd one has a test.
 
 mod calendar;
@@ -18,6 +18,7 @@ mod specifier;
 mod time_span;
 mod value;
 mod words;
+mod zone;
 
 pub use calendar::{Calendar, CalendarError};
 pub use command::{CommandError, ExecCommand, expand_arguments, parse_exec};
@@ -30,3 +31,4 @@ pub use specifier::{Specifiers, expand};
 pub use time_span::{TimeSpan, format_relative, format_span, parse_span};
 pub use value::{parse_bool, parse_percent, parse_size};
 pub use words::{WordsError, split_names, split_words};
+pub use zone::Zone;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use unit_file::{Calendar, CalendarError, format_span};
+use unit_file::{Calendar, CalendarError, Zone, format_span};
 
 /// A recurring period.
 #[derive(Clone, Debug)]
@@ -19,12 +19,18 @@ impl Window {
         Ok(Self { text: start.to_owned(), start: start.parse()?, length })
     }
 
-    /// Whether it is open at `now`, in seconds since 1970.
+    /// Whether it is open at `now`, in seconds since 1970, on a machine that keeps UTC.
     #[must_use]
     pub fn is_open(&self, now: u64) -> bool {
+        self.is_open_in(now, &Zone::UTC)
+    }
+
+    /// Whether it is open at `now` on a machine in the zone `local`.
+    #[must_use]
+    pub fn is_open_in(&self, now: u64, local: &Zone) -> bool {
         let micros = |seconds: u64| i64::try_from(seconds.saturating_mul(1_000_000)).unwrap_or(i64::MAX);
         let earliest = now.saturating_sub(self.length.as_secs());
-        self.start.next_after(micros(earliest)).is_some_and(|opened| opened <= micros(now))
+        self.start.next_in(micros(earliest), local).is_some_and(|opened| opened <= micros(now))
     }
 }
 

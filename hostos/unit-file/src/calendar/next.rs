@@ -1,13 +1,38 @@
 //! Moments of a calendar expression: the next one after another.
 
 use super::{Calendar, Field, LAST_YEAR, Part, SECOND};
+use crate::Zone;
 use crate::civil::{date_from_days, days_from_date, days_in_month, weekday};
 
 impl Calendar {
-    /// The first moment later than `after`, both in microseconds since 1970 UTC.
+    /// As [`Self::next_in`] on a machine that keeps UTC.
     #[must_use]
     pub fn next_after(&self, after: i64) -> Option<i64> {
-        let mut at = Moment::from_micros(after.max(0) + 1);
+        self.next_in(after, &Zone::UTC)
+    }
+
+    /// The first moment later than `after`, both in microseconds since 1970 UTC, on a machine in the zone `local`.
+    ///
+    /// As in systemd, a time that daylight saving skips does not occur, and one that it repeats occurs once.
+    #[must_use]
+    pub fn next_in(&self, after: i64, local: &Zone) -> Option<i64> {
+        let zone = self.zone.as_ref().map_or(local, |(_, zone)| zone);
+        let after = after.max(0);
+        let mut clock = zone.clock_at(after)?;
+        loop {
+            clock = self.next_on_the_clock(clock)?;
+            let times = zone.times_of(clock);
+            if times.is_empty() {
+                // Zones change at whole minutes, so the rest of this one is skipped too.
+                clock += 60 * SECOND - 1 - clock.rem_euclid(60 * SECOND);
+            } else if let Some(time) = times.into_iter().find(|time| *time > after) {
+                return Some(time);
+            }
+        }
+    }
+
+    fn next_on_the_clock(&self, after: i64) -> Option<i64> {
+        let mut at = Moment::from_micros(after + 1);
         // Each turn moves at least to the next candidate; 200 years of days are enough.
         for _ in 0..200 * 366 {
             match self.step(&mut at) {

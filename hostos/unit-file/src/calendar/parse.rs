@@ -4,6 +4,7 @@
 use std::str::FromStr;
 
 use super::{Calendar, CalendarError, Field, LAST_YEAR, Part, SECOND, WEEKDAYS};
+use crate::Zone;
 use crate::civil::date_from_days;
 
 type Reason = &'static str;
@@ -35,11 +36,11 @@ impl FromStr for Calendar {
 }
 
 fn parse(text: &str) -> Result<Calendar, Reason> {
-    let utc = text
-        .len()
-        .checked_sub(4)
-        .filter(|at| text.is_char_boundary(*at) && text[*at..].eq_ignore_ascii_case(" utc"));
-    let text = &text[..utc.unwrap_or(text.len())];
+    let named = text.rsplit_once(' ').and_then(|(rest, name)| match name.eq_ignore_ascii_case("utc") {
+        true => Some((rest, ("UTC".to_owned(), Zone::UTC))),
+        false => Some((rest, (name.to_owned(), Zone::named(name)?))),
+    });
+    let (text, zone) = named.map_or((text, None), |(rest, zone)| (rest, Some(zone)));
     if text.is_empty() {
         return Err("it is empty");
     }
@@ -53,7 +54,7 @@ fn parse(text: &str) -> Result<Calendar, Reason> {
         hours: vec![],
         minutes: vec![],
         seconds: vec![],
-        utc: utc.is_some(),
+        zone,
     };
     let mut reader = Reader { rest: shorthand.map_or(text, |(_, long)| long) };
     reader.weekdays(&mut calendar)?;
@@ -259,7 +260,8 @@ impl Calendar {
         let one = |value: i64| vec![Part::once(value)];
         (self.years, self.months, self.days) = (one(year), one(month), one(day));
         (self.hours, self.minutes) = (one(seconds / 3600 % 24), one(seconds / 60 % 60));
-        (self.seconds, self.utc) = (one(seconds % 60 * SECOND), true);
+        self.seconds = one(seconds % 60 * SECOND);
+        self.zone = Some(("UTC".to_owned(), Zone::UTC));
         Ok(())
     }
 

@@ -63,3 +63,22 @@ fn unpadded(text: &str) -> String {
     let spaces = |side: &str| " ".repeat(side.len());
     format!("{}{inner}{}", spaces(front), spaces(back))
 }
+
+/// Lines of `zones.txt`: the machine's zone, a time in seconds, an expression, and its next moments in UTC.
+#[test]
+fn zones_and_daylight_saving_work_as_in_systemd() {
+    for line in include_str!("zones.txt").lines().filter(|line| !line.starts_with('#')) {
+        let [local, after, expression, expected] = line.split(" | ").collect::<Vec<_>>()[..] else {
+            panic!("{line}")
+        };
+        let local = unit_file::Zone::named(local).expect("a zone");
+        let Ok(calendar) = expression.parse::<Calendar>() else {
+            assert_eq!(expected, "!", "{line}");
+            continue;
+        };
+        assert_eq!(calendar.to_string().parse(), Ok(calendar.clone()));
+        let after = after.parse::<i64>().expect("seconds") * 1_000_000;
+        let moments = std::iter::successors(Some(after), |at| calendar.next_in(*at, &local));
+        assert_eq!(moments.skip(1).take(3).map(written).collect::<Vec<_>>().join(", "), expected, "{line}");
+    }
+}
