@@ -7,11 +7,13 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use regex::{Regex, RegexBuilder};
-use unit_file::UnitName;
+use unit_file::{Calendar, UnitName, Zone};
+use units_core::timestamp_in;
 
 use crate::arguments::{Argument, split};
 use crate::clock::wall_clock;
 use crate::journal::{Filter, Reader, Stored, Transport};
+use crate::zone::LOCAL;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Format {
@@ -34,6 +36,7 @@ struct Call {
     lines: Option<usize>,
     reverse: bool,
     quiet: bool,
+    utc: bool,
     list_boots: bool,
     disk_usage: bool,
     boot: Option<String>,
@@ -65,7 +68,7 @@ journalctl [OPTION...]
 
   -u --unit=UNIT  -t --identifier=NAME  -k --dmesg  -b[=ID|OFFSET]  -p --priority=LEVEL
   -S --since=TIME  -U --until=TIME  -g PATTERN  _PID=N
-  -n --lines=N  -f --follow  -r --reverse  -q --quiet
+  -n --lines=N  -f --follow  -r --reverse  -q --quiet  --utc
   -o --output=short|short-full|short-iso|short-precise|short-monotonic|json|cat
   --list-boots  --disk-usage  -D --directory=DIR
 ";
@@ -127,10 +130,16 @@ fn parse(args: &[OsString]) -> Result<Option<Call>, String> {
             "-b" | "--boot" => call.boot = Some(text),
             "-p" | "--priority" => call.filter.priority = Some(priorities(&text)?),
             "-S" | "--since" => {
-                call.filter.since = Some(moment(&text).ok_or(format!("Failed to parse timestamp: {text}"))?)
+                call.filter.since = Some(
+                    moment(&text, wall_clock(), &LOCAL)
+                        .ok_or(format!("Failed to parse timestamp: {text}"))?,
+                )
             }
             "-U" | "--until" => {
-                call.filter.until = Some(moment(&text).ok_or(format!("Failed to parse timestamp: {text}"))?)
+                call.filter.until = Some(
+                    moment(&text, wall_clock(), &LOCAL)
+                        .ok_or(format!("Failed to parse timestamp: {text}"))?,
+                )
             }
             "-g" | "--grep" => call.filter.pattern = Some(pattern(&text)?),
             "-n" | "--lines" if text == "all" => call.lines = Some(usize::MAX),
@@ -155,10 +164,11 @@ fn parse(args: &[OsString]) -> Result<Option<Call>, String> {
                 };
             }
             "-D" | "--directory" => call.dir = text.into(),
+            "--utc" => call.utc = true,
             "--list-boots" => call.list_boots = true,
             "--disk-usage" => call.disk_usage = true,
-            "--no-pager" | "-a" | "--all" | "-x" | "--catalog" | "--no-hostname" | "--utc" | "-l"
-            | "--full" | "-m" | "--merge" | "--system" => {}
+            "--no-pager" | "-a" | "--all" | "-x" | "--catalog" | "--no-hostname" | "-l" | "--full" | "-m"
+            | "--merge" | "--system" => {}
             other => return Err(format!("unrecognized option '{other}'")),
         }
     }
@@ -226,7 +236,7 @@ impl Call {
             let boots = Reader::new(&self.dir).boots();
             for (index, (boot, first, last)) in boots.iter().enumerate() {
                 let offset = index.cast_signed() - boots.len().cast_signed() + 1;
-                let (first, last) = (units_core::timestamp(*first), units_core::timestamp(*last));
+                let (first, last) = (timestamp_in(*first, &self.zone()), timestamp_in(*last, &self.zone()));
                 writeln!(out, "{offset:>3} {boot} {first}\u{2014}{last}")?;
             }
             return out.flush();
@@ -319,22 +329,19 @@ impl Call {
             .ok_or_else(|| std::io::Error::other(format!("no boot {offset} in the journal")))
     }
 
+    fn zone(&self) -> Zone {
+        if self.utc { Zone::UTC } else { LOCAL.clone() }
+    }
+
     fn render(&self, stored: &Stored, host: &str) -> String {
-        let entry = &stored.entry;
+        let (entry, zone) = (&stored.entry, self.zone());
         match self.format {
-            Format::Short => short(stored, host),
-            Format::ShortFull => line(&units_core::timestamp(entry.realtime), stored, host),
-            Format::ShortPrecise => {
-                let stamp = format!("{}.{:06}", short_stamp(entry.realtime), entry.realtime % 1_000_000);
-                line(&stamp, stored, host)
-            }
+            Format::Short => short(stored, host, &zone),
+            Format::ShortFull => line(&timestamp_in(entry.realtime, &zone), stored, host),
+            Format::ShortPrecise => line(&zone.format("%b %d %H:%M:%S%.6f", entry.realtime), stored, host),
             Format::Cat => format!("{}\n", entry.message),
             Format::Json => json(stored, host),
-            Format::ShortIso => {
-                let format =
-                    time::macros::format_description!("[year]-[month]-[day]T[hour]:[minute]:[second]+0000");
-                line(&stamp(entry.realtime, &format), stored, host)
-            }
+            Format::ShortIso => line(&zone.format("%Y-%m-%dT%H:%M:%S%z", entry.realtime), stored, host),
             Format::ShortMonotonic => {
                 let stamp =
                     format!("[{:>5}.{:06}]", entry.monotonic / 1_000_000, entry.monotonic % 1_000_000);
@@ -345,26 +352,14 @@ impl Call {
 }
 
 /// `Nov 21 23:18:30 host sh[7]: message`.
-pub(crate) fn short(stored: &Stored, host: &str) -> String {
-    line(&short_stamp(stored.entry.realtime), stored, host)
-}
-
-fn short_stamp(micros: u64) -> String {
-    stamp(micros, &time::macros::format_description!("[month repr:short] [day] [hour]:[minute]:[second]"))
+pub(crate) fn short(stored: &Stored, host: &str, zone: &Zone) -> String {
+    line(&zone.format("%b %d %H:%M:%S", stored.entry.realtime), stored, host)
 }
 
 fn line(stamp: &str, stored: &Stored, host: &str) -> String {
     let entry = &stored.entry;
     let pid = if entry.pid == 0 { String::new() } else { format!("[{}]", entry.pid) };
     format!("{stamp} {host} {}{pid}: {}\n", entry.identifier, entry.message)
-}
-
-fn stamp(micros: u64, format: &(impl time::formatting::Formattable + ?Sized)) -> String {
-    let seconds = i64::try_from(micros / 1_000_000).unwrap_or(0);
-    time::OffsetDateTime::from_unix_timestamp(seconds)
-        .ok()
-        .and_then(|at| at.format(format).ok())
-        .unwrap_or_default()
 }
 
 fn json(stored: &Stored, host: &str) -> String {
@@ -411,16 +406,26 @@ fn priorities(text: &str) -> Result<(u8, u8), String> {
 }
 
 /// `2026-11-21 23:18:30`, `2026-11-21`, `23:18`, `yesterday`, `today`, `now`, `-1h`, `1 hour ago`, `@SECONDS`.
-fn moment(text: &str) -> Option<u64> {
-    let now = wall_clock();
-    let day = 86_400_000_000;
-    let midnight = now - now % day;
+/// Dates and times are in `zone`, unless `UTC` or the name of another follows.
+fn moment(text: &str, now: u64, zone: &Zone) -> Option<u64> {
     let text = text.trim();
+    if let Some((rest, name)) = text.rsplit_once(' ').or_else(|| Some((text.strip_suffix('Z')?, "UTC")))
+        && let Some(named) = if name == "UTC" { Some(Zone::UTC) } else { Zone::named(name) }
+    {
+        return moment(rest, now, &named);
+    }
+    let first = |calendar: &str, after: u64| {
+        let at = calendar.parse::<Calendar>().ok()?.next_in(i64::try_from(after).ok()?, zone)?;
+        u64::try_from(at).ok()
+    };
+    // The first minute of a day, which is not midnight where daylight saving skips that.
+    let day_of = |time: u64| first(&zone.format("%Y-%m-%d *:*", time), 0);
+    let half_a_day = 43_200_000_000;
     match text {
         "now" => return Some(now),
-        "today" => return Some(midnight),
-        "yesterday" => return Some(midnight - day),
-        "tomorrow" => return Some(midnight + day),
+        "today" => return day_of(now),
+        "yesterday" => return day_of(day_of(now)?.checked_sub(half_a_day)?),
+        "tomorrow" => return day_of(day_of(now)? + 3 * half_a_day),
         _ => {}
     }
     if let Some(seconds) = text.strip_prefix('@') {
@@ -437,16 +442,15 @@ fn moment(text: &str) -> Option<u64> {
         return Some(now.saturating_add(span(ahead)?));
     }
     // A date alone is its midnight, a time alone is today's: what calendars need spelled out.
-    let full = match (text.contains('-'), text.contains(':')) {
-        (true, _) => text.replacen('T', " ", 1).trim_end_matches(['Z']).trim_end_matches(" UTC").to_owned(),
-        (false, true) => {
-            let date = units_core::timestamp(now);
-            format!("{} {text}", date.split(' ').nth(1)?)
+    match (text.contains('-'), text.contains(':')) {
+        (true, true) if text.starts_with(|c: char| c.is_ascii_digit()) => {
+            first(&text.replacen('T', " ", 1), 0)
         }
-        (false, false) => return None,
-    };
-    let calendar: unit_file::Calendar = full.parse().ok()?;
-    calendar.next_after(-1).and_then(|at| u64::try_from(at).ok())
+        (true, true) => first(text, 0),
+        (true, false) => first(&format!("{text} *:*"), 0),
+        (false, true) => first(&format!("{} {text}", zone.format("%Y-%m-%d", now)), 0),
+        (false, false) => None,
+    }
 }
 
 #[cfg(test)]
@@ -454,7 +458,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn moments_are_local() {
+        // 2026-11-22 08:18:30 in Tokyo.
+        let (now, tokyo) = (1_795_303_110_000_000, Zone::named("Asia/Tokyo").expect("a zone"));
+        let shown = |text| Zone::UTC.format("%d %H:%M", moment(text, now, &tokyo).expect(text));
+        assert_eq!(
+            ["today", "yesterday", "tomorrow", "2026-11-22"].map(shown),
+            ["21 15:00", "20 15:00", "22 15:00", "21 15:00"]
+        );
+        assert_eq!(["08:00", "2026-11-22T08:00", "Sun 2026-11-22 08:00"].map(shown), ["21 23:00"; 3]);
+        assert_eq!(
+            ["08:00 UTC", "2026-11-21T08:00Z", "2026-11-21 09:00 Europe/Berlin"].map(shown),
+            ["21 08:00"; 3]
+        );
+    }
+
+    #[test]
     fn moments() {
+        let moment = |text| moment(text, wall_clock(), &Zone::UTC);
         assert_eq!(moment("2026-11-21 23:18:30"), Some(1_795_303_110_000_000));
         assert_eq!(moment("2026-11-21"), Some(1_795_219_200_000_000));
         assert_eq!(moment("@5"), Some(5_000_000));

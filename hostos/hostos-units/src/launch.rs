@@ -238,7 +238,9 @@ impl System {
                 OpenOptions::new().read(true).write(true).open(&exec.tty).ok().map(OwnedFd::from)
             }
             Input::Data(data) => data_file(data),
-            Input::File(path) => OpenOptions::new().read(true).open(path).ok().map(OwnedFd::from),
+            Input::File(path) => {
+                descriptor_of_process(path).or_else(|| fs::File::open(path).ok().map(OwnedFd::from))
+            }
             Input::Socket => plan.passed.first().and_then(|fd| fd.try_clone().ok()),
         };
         if plan.stdin.is_none() {
@@ -289,7 +291,7 @@ impl System {
             Output::JournalAndConsole => self.captures.open(unit, identifier, Some(exec), true),
             Output::Kmsg => open(Path::new("/dev/kmsg"), false, false),
             Output::Tty => open(&exec.tty, false, false),
-            Output::File(path) => open(path, false, false),
+            Output::File(path) => descriptor_of_process(path).or_else(|| open(path, false, false)),
             Output::Append(path) => open(path, true, false),
             Output::Truncate(path) => open(path, false, true),
             Output::Socket => plan.passed.first().and_then(|fd| fd.try_clone().ok()),
@@ -374,6 +376,15 @@ fn make_directory(path: &Path, mode: u32, owner: Option<(u32, u32)>) -> std::io:
 
 fn open_null() -> Option<OwnedFd> {
     OpenOptions::new().read(true).write(true).open("/dev/null").ok().map(OwnedFd::from)
+}
+
+/// For `/proc/PID/fd/N`, that very descriptor: a socket cannot be opened again, and a file would lose its position.
+fn descriptor_of_process(path: &Path) -> Option<OwnedFd> {
+    use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
+    let (pid, number) = path.to_str()?.strip_prefix("/proc/")?.split_once("/fd/")?;
+    let process =
+        pidfd_open(Pid::from_raw(pid.parse::<u32>().ok()?.try_into().ok()?)?, PidfdFlags::empty()).ok()?;
+    pidfd_getfd(process, number.parse().ok()?, PidfdGetfdFlags::empty()).ok()
 }
 
 fn data_file(data: &[u8]) -> Option<OwnedFd> {

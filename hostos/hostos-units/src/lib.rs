@@ -54,8 +54,10 @@ mod swap;
 mod syslog;
 mod system;
 mod systemctl;
+mod transient;
 mod virtualization;
 mod wall;
+mod zone;
 
 pub use error::SupervisorError;
 pub use install::apply_presets;

@@ -92,7 +92,7 @@ impl Supervisor {
         let mut system = System::new(options.clone(), poller, cgroups, control, path_watches);
         system.read_fstab();
         let specifiers = crate::host::specifiers(&options);
-        Ok(Self {
+        let mut supervisor = Self {
             units: Units::new(system, options, specifiers),
             finished: None,
             signals,
@@ -103,7 +103,11 @@ impl Supervisor {
             clock_change,
             kernel_log,
             extra: HashMap::new(),
-        })
+        };
+        if let Err(error) = supervisor.follow_zone() {
+            supervisor.log(4, &format!("timers will not notice a change of the time zone: {error}"));
+        }
+        Ok(supervisor)
     }
 
     /// Called for every event, from inside the loop.
@@ -210,6 +214,7 @@ impl Supervisor {
     /// Runs what follows from the last events, and ends the supervisor's work if that completes a shutdown.
     pub(crate) fn dispatch(&mut self) {
         self.units.dispatch();
+        self.remove_transient_units();
         if self.finished.is_none()
             && let Some(action) = self.units.finished()
         {

@@ -6,7 +6,7 @@ use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use unit_file::UnitName;
+use unit_file::{UnitName, Zone};
 use units_core::config::Capacity;
 use units_core::config::conditions::ConditionKind;
 use units_core::config::general::InstallConfig;
@@ -42,6 +42,8 @@ pub(crate) struct System {
     pub(crate) exec_reports: HashMap<UnitId, OwnedFd>,
     /// The directories made for `PrivateTmp=`.
     pub(crate) private_tmp: BTreeMap<UnitName, PathBuf>,
+    /// Submitted units that have just become inactive or failed.
+    pub(crate) stopped: Vec<String>,
     pub(crate) listener: Option<Box<dyn FnMut(&Event)>>,
 }
 
@@ -65,6 +67,7 @@ impl System {
             sockets: Sockets::default(),
             exec_reports: HashMap::new(),
             private_tmp: BTreeMap::new(),
+            stopped: Vec::new(),
             listener: None,
         }
     }
@@ -94,6 +97,11 @@ impl System {
     fn emit(&mut self, event: &Event) {
         if let Event::UnitChanged(state) = event {
             self.control.notify_subscribers(&mut self.poller, state);
+            if matches!(state.active.as_str(), "inactive" | "failed")
+                && Path::new(&state.fragment).starts_with(&self.options.transient_dir)
+            {
+                self.stopped.push(state.name.clone());
+            }
         }
         if let Some(listener) = &mut self.listener {
             listener(event);
@@ -153,6 +161,10 @@ impl Host for System {
 
     fn wall_clock(&self) -> u64 {
         clock::wall_clock()
+    }
+
+    fn time_zone(&self) -> Zone {
+        crate::zone::read(&self.options.config_dir)
     }
 
     fn random_id(&mut self) -> String {

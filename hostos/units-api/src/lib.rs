@@ -29,6 +29,10 @@ use serde::{Deserialize, Serialize};
 /// Where the supervisor of a machine listens.
 pub const SOCKET: &str = "/run/units.sock";
 
+/// A key of `[Unit]` in a submitted file: the states, `inactive` or `inactive failed`, in which the supervisor removes
+/// the file after the unit has run.
+pub const TRANSIENT_KEY: &str = "X-RemoveWhen";
+
 /// Longest line either side accepts, in bytes.
 pub const LONGEST_LINE: usize = 4 * 1024 * 1024;
 

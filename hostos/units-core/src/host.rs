@@ -5,7 +5,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use unit_file::UnitName;
+use unit_file::{UnitName, Zone};
 
 use crate::config::Capacity;
 use crate::config::conditions::ConditionKind;
@@ -26,6 +26,10 @@ pub trait Host: UnitFiles {
     fn now(&self) -> Moment;
     /// Microseconds since 1970.
     fn wall_clock(&self) -> u64;
+    /// The machine's time zone. After a change the host calls [`Units::rearm_timers`](crate::Units::rearm_timers).
+    fn time_zone(&self) -> Zone {
+        Zone::UTC
+    }
     /// 32 fresh hexadecimal digits.
     fn random_id(&mut self) -> String;
     /// Evaluates one condition. Path, mount and device units query paths this way too.

@@ -47,6 +47,6 @@ pub use ids::{JobId, UnitId};
 pub use moment::{Moment, micros};
 pub use options::Options;
 pub use requests::parse_name;
-pub use show::timestamp;
+pub use show::{timestamp, timestamp_in};
 pub use states::JobKind;
 pub use units::Units;

@@ -160,8 +160,10 @@ impl<H: Host> Units<H> {
         let general = Section::new(&file, "Unit", &name, &host).with_origins(&origins);
         let config = UnitConfig::parse(&general);
         let install = InstallConfig::parse(&Section::new(&file, "Install", &name, &host));
-        let own =
-            Section::new(&file, name.kind().section().unwrap_or("Unit"), &name, &host).with_origins(&origins);
+        // The scopes of `systemd-run` are services whose command moves the caller into their cgroup.
+        let is_run = name.kind() == UnitKind::Scope && file.last("Service", "ExecStart").is_some();
+        let section = if is_run { "Service" } else { name.kind().section().unwrap_or("Unit") };
+        let own = Section::new(&file, section, &name, &host).with_origins(&origins);
         let own = Section { capacity: H::capacity, ..own };
         let detail = self.parse_detail(&own);
         warnings.extend(crate::config::keys::ignored(&file, &|index| place(&file, &origins, index)));
@@ -197,7 +199,7 @@ impl<H: Host> Units<H> {
 
     fn parse_detail(&self, section: &Section<'_>) -> Result<Detail, String> {
         Ok(match section.unit.kind() {
-            UnitKind::Service => {
+            UnitKind::Service | UnitKind::Scope if section.name == "Service" => {
                 let config = ServiceConfig::parse(section, &self.options)?;
                 Detail::Service(Box::new(Service::new(config)))
             }

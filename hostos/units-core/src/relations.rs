@@ -130,7 +130,7 @@ impl<H: Host> Units<H> {
             UnitKind::Swap => {
                 &[(Conflicts, "umount.target"), (Before, "umount.target"), (Before, "swap.target")]
             }
-            UnitKind::Target => &[],
+            UnitKind::Target | UnitKind::Scope => &[],
             _ => return,
         };
         // Nothing waits for a filesystem that may be missing.

@@ -7,6 +7,8 @@ use std::time::Duration;
 use unit_file::UnitKind;
 use units_api::UnitState;
 
+use unit_file::Zone;
+
 use crate::config::general::Relation;
 use crate::config::service::Step;
 use crate::exit::Exit;
@@ -104,13 +106,14 @@ impl<H: Host> Units<H> {
         put("DefaultDependencies", yes_no(unit.config.default_dependencies));
         put("StartLimitBurst", unit.config.start_limit_burst.to_string());
         put("StartLimitIntervalUSec", span(unit.config.start_limit_interval));
-        put("ActiveEnterTimestamp", timestamp(unit.times.active_enter_wall));
+        let zone = self.host.time_zone();
+        put("ActiveEnterTimestamp", timestamp_in(unit.times.active_enter_wall, &zone));
         put("ActiveEnterTimestampMonotonic", unit.times.active_enter.0.to_string());
         put("ActiveExitTimestampMonotonic", unit.times.active_exit.0.to_string());
-        put("InactiveEnterTimestamp", timestamp(unit.times.inactive_enter_wall));
+        put("InactiveEnterTimestamp", timestamp_in(unit.times.inactive_enter_wall, &zone));
         put("InactiveEnterTimestampMonotonic", unit.times.inactive_enter.0.to_string());
         put("InactiveExitTimestampMonotonic", unit.times.inactive_exit.0.to_string());
-        put("StateChangeTimestamp", timestamp(unit.times.changed));
+        put("StateChangeTimestamp", timestamp_in(unit.times.changed, &zone));
         for relation in Relation::ALL {
             let others: Vec<_> =
                 unit.related(relation).map(|other| self.unit(other).name.to_string()).collect();
@@ -131,7 +134,7 @@ impl<H: Host> Units<H> {
             put("MemoryCurrent", read("memory.current"));
         }
         if let Detail::Service(service) = &unit.detail {
-            service_properties(service, &mut put);
+            service_properties(service, &zone, &mut put);
         }
         if let Detail::Timer(timer) = &unit.detail {
             put("Unit", timer.config.unit.to_string());
@@ -140,7 +143,7 @@ impl<H: Host> Units<H> {
     }
 }
 
-fn service_properties(service: &Service, mut put: impl FnMut(&str, String)) {
+fn service_properties(service: &Service, zone: &Zone, mut put: impl FnMut(&str, String)) {
     let config = &service.config;
     put("Type", config.kind.name().to_owned());
     put("Restart", config.restart.name().to_owned());
@@ -171,8 +174,8 @@ fn service_properties(service: &Service, mut put: impl FnMut(&str, String)) {
     put("ExecMainStatus", service.main_exit.map_or(0, Exit::status).to_string());
     if let Some(execution) = service.main_execution {
         put("ExecMainPID", execution.pid.to_string());
-        put("ExecMainStartTimestamp", timestamp(execution.started));
-        put("ExecMainExitTimestamp", timestamp(execution.ended));
+        put("ExecMainStartTimestamp", timestamp_in(execution.started, zone));
+        put("ExecMainExitTimestamp", timestamp_in(execution.ended, zone));
     }
     for step in Step::ALL {
         let commands = config.commands(step);
@@ -198,15 +201,10 @@ fn span(span: Duration) -> String {
 
 /// `Sat 2026-11-21 23:18:30 UTC`, or empty for never.
 pub fn timestamp(micros: u64) -> String {
-    if micros == 0 {
-        return String::new();
-    }
-    let format = time::macros::format_description!(
-        "[weekday repr:short] [year]-[month]-[day] [hour]:[minute]:[second] UTC"
-    );
-    let seconds = i64::try_from(micros / 1_000_000).unwrap_or(0);
-    time::OffsetDateTime::from_unix_timestamp(seconds)
-        .ok()
-        .and_then(|at| at.format(&format).ok())
-        .unwrap_or_default()
+    timestamp_in(micros, &Zone::UTC)
+}
+
+/// `Sun 2026-11-22 08:18:30 JST`, or empty for never.
+pub fn timestamp_in(micros: u64, zone: &Zone) -> String {
+    if micros == 0 { String::new() } else { zone.format("%a %Y-%m-%d %H:%M:%S %Z", micros) }
 }

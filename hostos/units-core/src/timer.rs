@@ -73,7 +73,7 @@ impl<H: Host> Units<H> {
         self.set_state(id, ActiveState::Inactive, "dead");
     }
 
-    /// After the clock or the files have changed.
+    /// After the clock, the time zone or the files have changed.
     pub fn rearm_timers(&mut self) {
         let all = (0..self.units.len()).filter_map(|index| u32::try_from(index).ok()).map(UnitId);
         let waiting: Vec<_> = all
@@ -152,8 +152,11 @@ impl<H: Host> Units<H> {
         for calendar in &timer.config.calendars {
             // A persistent timer makes up for what it missed while the machine was off.
             let base = if timer.config.persistent && timer.last > 0 { timer.last } else { wall };
-            let base = i64::try_from(base).unwrap_or(i64::MAX);
-            if let Some(at) = calendar.next_after(base).and_then(|at| u64::try_from(at).ok()) {
+            let zone = self.host.time_zone();
+            let next = |after| u64::try_from(calendar.next_in(i64::try_from(after).ok()?, &zone)?).ok();
+            // When daylight saving ends, the time at which it has just elapsed comes once more.
+            let after_last = Some(timer.last).filter(|last| (1..=wall).contains(last)).and_then(next);
+            if let Some(at) = next(base).map(|at| at.max(after_last.unwrap_or(0))) {
                 candidates.push(now.after(Duration::from_micros(at.saturating_sub(wall))));
             }
         }

@@ -1,8 +1,8 @@
 //! Subcommands that list.
 
+use crate::zone::timestamp;
 use unit_file::glob;
 use units_api::{ClientError, Method, UnitState};
-use units_core::timestamp;
 
 use super::{Call, out};
 use crate::clock::wall_clock;

@@ -1,7 +1,7 @@
 //! Subcommands that report on single units.
 
+use crate::zone::timestamp;
 use units_api::{ClientError, Method, UnitState};
-use units_core::timestamp;
 
 use super::{Call, POLL_INTERVAL, err, out};
 use crate::journal::{Filter, Reader};
@@ -165,7 +165,7 @@ impl Call {
             out("\n");
         }
         for stored in lines {
-            out(&crate::journalctl::short(&stored, &crate::host::host_name()));
+            out(&crate::journalctl::short(&stored, &crate::host::host_name(), &crate::zone::LOCAL));
         }
     }
 

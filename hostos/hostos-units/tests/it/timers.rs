@@ -19,3 +19,26 @@ fn a_stamp_of_the_future_does_not_hold_a_timer_up() {
     world.await_property("late.service", "ExecMainCode", "1");
     assert!(world.log_of("late.timer").contains("in the future"));
 }
+
+#[test]
+fn a_waiting_timer_follows_a_change_of_the_zone() {
+    let cgroup = tempfile::tempdir().expect("temp dir");
+    let world = World::with_directory(&cgroup.path().join("none"), &[]);
+    world.write_unit("nightly.service", "[Service]\nExecStart=/bin/true\n");
+    world.write_unit("nightly.timer", "[Timer]\nOnCalendar=2100-01-02 03:00:30\n");
+    assert_eq!(world.systemctl(&["start", "nightly.timer"]).0, 0);
+    let due = || {
+        let socket = world.units.with_file_name("run").join("units.sock");
+        let mut client = units_api::Client::connect(&socket, None).expect("it listens");
+        let timers = client.call(units_api::Method::ListTimers).expect("it answers").timers.expect("a list");
+        unit_file::Zone::UTC.format("%d %H:%M", timers[0].next)
+    };
+    assert_eq!(due(), "02 03:00");
+    let link = world.units.with_file_name("etc").join("localtime");
+    std::os::unix::fs::symlink("/usr/share/zoneinfo/Asia/Tokyo", link).expect("a link");
+    let follows = (0..600).any(|_| {
+        std::thread::sleep(Duration::from_millis(50));
+        due() == "01 18:00"
+    });
+    assert!(follows, "{}", due());
+}
