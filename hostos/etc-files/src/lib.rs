@@ -1,0 +1,47 @@
+//! Configuration files of other programs that a machine obeys: `sshd_config`, `sudoers` and `tmpfiles.d`.
+//!
+//! The parsers read through [`Files`], so the same code checks the files in an Ignition config on a workstation and
+//! those on a machine. Each reports every line that has no effect. Nothing here changes the system.
+
+mod files;
+pub mod sshd;
+pub mod sudoers;
+pub mod tmpfiles;
+
+use std::fmt;
+
+pub use files::{Disk, Files};
+
+/// A line that is not obeyed as it is written.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Problem {
+    /// The file.
+    pub path: String,
+    /// From 1; 0 for the whole file.
+    pub line: usize,
+    /// What is wrong, and what follows from it.
+    pub message: String,
+}
+
+impl Problem {
+    fn new(path: &str, line: usize, message: impl Into<String>) -> Self {
+        Self { path: path.to_owned(), line, message: message.into() }
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.line {
+            0 => write!(f, "{}: {}", self.path, self.message),
+            line => write!(f, "{}:{line}: {}", self.path, self.message),
+        }
+    }
+}
+
+/// The problems of all these files, at their usual paths.
+pub fn problems(files: &dyn Files) -> Vec<Problem> {
+    let sshd = sshd::Config::read(files, sshd::PATH).problems;
+    let tmpfiles = tmpfiles::read(files, &tmpfiles::paths(files)).1;
+    [sshd, sudoers::Policy::read(files).problems, tmpfiles].concat()
+}

@@ -1,0 +1,256 @@
+//! `sudoers` and `sudoers.d`: who may run which command as whom, with the semantics of sudoers(5).
+//!
+//! The last rule that matches decides. No account can prove itself by password, so only `NOPASSWD` rules grant anything;
+//! the administrators are exempt from passwords. What is not supported never grants, and denies where it is negated.
+
+mod parse;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use unit_file::glob;
+
+use crate::{Files, Problem};
+
+/// Members of these groups may run everything, unless a later rule says otherwise.
+const ADMINISTRATORS: [&str; 3] = ["core", "sudo", "wheel"];
+
+/// Of aliases within aliases.
+const MAX_DEPTH: usize = 8;
+
+/// All rules of a machine.
+#[derive(Clone, Debug, Default)]
+pub struct Policy {
+    rules: Vec<Rule>,
+    /// By their kind, such as `User`, and name.
+    aliases: BTreeMap<(&'static str, String), Vec<Item>>,
+    /// Each with the users that it is limited to.
+    defaults: Vec<(Option<Vec<Item>>, Setting)>,
+    /// Every line that is not obeyed as it is written.
+    pub problems: Vec<Problem>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Rule {
+    users: Vec<Item>,
+    hosts: Vec<Item>,
+    /// Root only if `None`, the caller only if empty.
+    run_as: Option<Vec<Item>>,
+    password: Option<bool>,
+    set_environment: Option<bool>,
+    /// It has a restriction that cannot be enforced.
+    unsupported: bool,
+    command: Item,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Item {
+    negated: bool,
+    text: String,
+    unsupported: bool,
+}
+
+#[derive(Clone, Debug)]
+enum Setting {
+    Authenticate(bool),
+    SetEnvironment(bool),
+    NoExec(bool),
+    SecurePath(Option<String>),
+    /// The operator (`=`, `+` or `-`) and the variables.
+    Keep(char, Vec<String>),
+}
+
+/// A user.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Identity {
+    /// Its name.
+    pub name: String,
+    /// Its uid.
+    pub id: u32,
+    /// The name and id of each of its groups.
+    pub groups: Vec<(String, u32)>,
+}
+
+/// What a user wants to run.
+#[derive(Clone, Copy, Debug)]
+pub struct Request<'a> {
+    /// The caller.
+    pub user: &'a Identity,
+    /// The name of this machine.
+    pub host: &'a str,
+    /// Whom the command is to run as.
+    pub target: &'a Identity,
+    /// The program, with the symbolic links of its directory resolved.
+    pub program: &'a str,
+    /// Its arguments.
+    pub arguments: &'a [String],
+}
+
+/// The answer to a [`Request`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// It may run.
+    Allowed {
+        /// Whether the caller may pass any variable.
+        set_environment: bool,
+    },
+    /// A rule allows it after a password.
+    NeedsPassword,
+    /// No rule allows it.
+    Denied,
+}
+
+/// The `Defaults` for one user.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Defaults {
+    /// Replaces `PATH`.
+    pub secure_path: Option<String>,
+    /// Patterns of further variables that a command keeps.
+    pub keep: Vec<String>,
+    no_password: bool,
+    set_environment: Option<bool>,
+    no_exec: bool,
+}
+
+impl Policy {
+    /// Reads `/etc/sudoers` and `/etc/sudoers.d`, neither of which need exist.
+    pub fn read(files: &dyn Files) -> Self {
+        parse::read(files)
+    }
+
+    /// The settings for this user.
+    #[must_use]
+    pub fn defaults(&self, user: &Identity) -> Defaults {
+        let mut defaults = Defaults::default();
+        let (general, own): (Vec<_>, Vec<_>) = self.defaults.iter().partition(|(users, _)| users.is_none());
+        for (users, setting) in general.into_iter().chain(own) {
+            match setting {
+                _ if users.as_ref().is_some_and(|users| !self.lists(users, "User", user)) => {}
+                Setting::Authenticate(on) => defaults.no_password = !on,
+                Setting::SetEnvironment(on) => defaults.set_environment = Some(*on),
+                Setting::NoExec(on) => defaults.no_exec = *on,
+                Setting::SecurePath(path) => defaults.secure_path.clone_from(path),
+                Setting::Keep('+', names) => defaults.keep.extend(names.iter().cloned()),
+                Setting::Keep('-', names) => defaults.keep.retain(|name| !names.contains(name)),
+                Setting::Keep(_, names) => defaults.keep.clone_from(names),
+            }
+        }
+        defaults
+    }
+
+    /// `resolve` returns the path of a directory without symbolic links, since `/bin` is `/usr/bin`.
+    pub fn decide(&self, request: &Request<'_>, resolve: &dyn Fn(&str) -> String) -> Verdict {
+        let defaults = self.defaults(request.user);
+        let is_administrator = is_administrator(request.user);
+        for rule in self.rules_for(request.user, request.host).rev() {
+            let as_target = match &rule.run_as {
+                None => request.target.id == 0,
+                Some(users) if users.is_empty() => request.target.id == request.user.id,
+                Some(users) => self.lists(users, "Runas", request.target),
+            };
+            let command = std::slice::from_ref(&rule.command);
+            match self.last_match(command, "Cmnd", &|text| is_command(text, request, resolve)) {
+                Some(_) if !as_target => {}
+                None => {}
+                Some(true) if !rule.unsupported && (is_administrator || !defaults.no_exec) => {
+                    if rule.password.unwrap_or(!defaults.no_password) && !is_administrator {
+                        return Verdict::NeedsPassword;
+                    }
+                    let implied = rule.command.text == "ALL" || defaults.set_environment == Some(true);
+                    return Verdict::Allowed { set_environment: rule.set_environment.unwrap_or(implied) };
+                }
+                Some(_) => return Verdict::Denied,
+            }
+        }
+        if is_administrator { Verdict::Allowed { set_environment: true } } else { Verdict::Denied }
+    }
+
+    /// The rules for this user, as `sudo -l` shows them.
+    #[must_use]
+    pub fn list(&self, user: &Identity, host: &str) -> Vec<String> {
+        let shown = |item: &Item| format!("{}{}", if item.negated { "!" } else { "" }, item.text);
+        let line = |rule: &Rule| {
+            let users = rule.run_as.as_ref().map(|users| users.iter().map(shown).collect::<Vec<_>>());
+            let tag = if rule.password == Some(false) { "NOPASSWD: " } else { "" };
+            format!(
+                "({}) {tag}{}",
+                users.map_or("root".into(), |users| users.join(", ")),
+                shown(&rule.command)
+            )
+        };
+        let all = is_administrator(user).then(|| "(ALL) NOPASSWD: ALL".to_owned());
+        all.into_iter().chain(self.rules_for(user, host).map(line)).collect()
+    }
+
+    fn rules_for<'a>(
+        &'a self,
+        user: &'a Identity,
+        host: &'a str,
+    ) -> impl DoubleEndedIterator<Item = &'a Rule> {
+        let is_host = move |pattern: &str| {
+            let name = if pattern.contains('.') { host } else { host.split('.').next().unwrap_or(host) };
+            glob::matches(&pattern.to_lowercase(), &name.to_lowercase())
+        };
+        self.rules.iter().filter(move |rule| {
+            self.lists(&rule.users, "User", user)
+                && self.last_match(&rule.hosts, "Host", &is_host) == Some(true)
+        })
+    }
+
+    fn lists(&self, items: &[Item], kind: &'static str, user: &Identity) -> bool {
+        let is = |text: &str, name: &str, id: u32| text == name || text == format!("#{id}");
+        let matches = |text: &str| match text.strip_prefix('%') {
+            Some(group) => user.groups.iter().any(|(name, id)| is(group, name, *id)),
+            None => is(text, &user.name, user.id),
+        };
+        self.last_match(items, kind, &matches) == Some(true)
+    }
+
+    /// Whether the last item that matches includes or excludes.
+    fn last_match(&self, items: &[Item], kind: &'static str, matches: &dyn Fn(&str) -> bool) -> Option<bool> {
+        self.search(items, kind, matches, (0, false))
+    }
+
+    fn search(
+        &self,
+        items: &[Item],
+        kind: &'static str,
+        matches: &dyn Fn(&str) -> bool,
+        (depth, excluding): (usize, bool),
+    ) -> Option<bool> {
+        items.iter().rev().find_map(|item| {
+            let excluding = excluding != item.negated;
+            let found = match self.aliases.get(&(kind, item.text.clone())) {
+                _ if item.unsupported || depth > MAX_DEPTH => excluding.then_some(true),
+                Some(members) => self.search(members, kind, matches, (depth + 1, excluding)),
+                None => (item.text == "ALL" || matches(&item.text)).then_some(true),
+            };
+            found.map(|included| included != item.negated)
+        })
+    }
+}
+
+fn is_administrator(user: &Identity) -> bool {
+    user.id == 0 || user.groups.iter().any(|(name, _)| ADMINISTRATORS.contains(&name.as_str()))
+}
+
+/// `text` is a program or a directory, then optionally a pattern for all arguments, or `""` for none.
+fn is_command(text: &str, request: &Request<'_>, resolve: &dyn Fn(&str) -> String) -> bool {
+    let (path, arguments) = text.split_once(' ').map_or((text, None), |(path, rest)| (path, Some(rest)));
+    let (Some((directory, name)), Some((given_directory, given_name))) =
+        (path.rsplit_once('/'), request.program.rsplit_once('/'))
+    else {
+        return false;
+    };
+    let directory = resolve(directory);
+    // A wildcard in a path does not match a slash.
+    directory.matches('/').count() == given_directory.matches('/').count()
+        && glob::matches(&directory, given_directory)
+        && (name.is_empty() || glob::matches(name, given_name))
+        && arguments.is_none_or(|pattern| match pattern {
+            "\"\"" => request.arguments.is_empty(),
+            _ => glob::matches(pattern, &request.arguments.join(" ")),
+        })
+}
