@@ -7,6 +7,7 @@
 pub mod data_url;
 mod decode;
 mod diagnostic;
+mod ineffective;
 mod json;
 mod kernel_arguments;
 mod merge;
@@ -19,6 +20,7 @@ mod validate;
 mod version;
 
 pub use diagnostic::{Diagnostic, Rejected, Severity};
+pub use ineffective::{ineffective, ineffective_entries};
 pub use merge::merge;
 pub use parse::parse;
 pub use plan::{Step, plan};

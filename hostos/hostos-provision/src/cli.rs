@@ -97,7 +97,7 @@ struct Failed;
 fn validate(file: &Path) -> Result<(), Failed> {
     let (bytes, name) = read(file)?;
     let (config, warnings) = hostos_config::parse(&bytes, &name).map_err(rejected)?;
-    warnings.iter().for_each(say);
+    warnings.iter().chain(&hostos_config::ineffective(&config, &name)).for_each(say);
     for refused in unsupported(&config) {
         eprintln!("warning: {name}: valid, but machines of this release refuse it: {refused}");
     }

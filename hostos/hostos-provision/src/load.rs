@@ -53,6 +53,7 @@ pub fn load(source: &[u8], name: &str) -> Result<Loaded, LoadError> {
     let config = render(source, name, &Config::default(), 0, &mut warnings)?;
     let errors: Vec<Diagnostic> = validate(&config).into_iter().filter(Diagnostic::is_error).collect();
     if errors.is_empty() {
+        warnings.extend(hostos_config::ineffective_entries(&config, name));
         Ok(Loaded { config, warnings })
     } else {
         Err(LoadError::Merged { name: name.into(), rejected: Rejected { diagnostics: errors } })

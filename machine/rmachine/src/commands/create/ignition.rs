@@ -27,6 +27,7 @@ pub(crate) fn read(path: &Path) -> Result<Config, Failure> {
     let fix = |failure: Failure| failure.hint("fix the config at that place, and try again").code(3);
     let (config, warnings) = check(&shown, text.as_bytes()).map_err(fix)?;
     warn(&warnings);
+    warn(&hostos_config::ineffective(&config, &shown));
     daemon_json::take_out(&config).map_err(|failure| failure.within(&shown).code(3))?;
     Ok(config)
 }
@@ -107,7 +108,7 @@ fn parse(name: &str, bytes: &[u8]) -> Result<Config, Failure> {
 }
 
 /// Says what a machine ignores, and what was meant if that can be guessed.
-fn warn(warnings: &[Diagnostic]) {
+pub(crate) fn warn(warnings: &[Diagnostic]) {
     for warning in warnings {
         eprintln!("warning: {warning}");
         if !warning.hint.is_empty() {

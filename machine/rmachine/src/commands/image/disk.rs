@@ -87,6 +87,8 @@ fn read_config(path: &Path) -> Result<Vec<u8>, Failure> {
     let name = path.display().to_string();
     let text =
         text_input::read(path).map_err(|error| Failure::because(format!("could not read {name}"), &error))?;
-    hostos_config::parse(text.as_bytes(), &name).map_err(|rejected| Failure::new(rejected.to_string()))?;
+    let (config, warnings) = hostos_config::parse(text.as_bytes(), &name)
+        .map_err(|rejected| Failure::new(rejected.to_string()))?;
+    crate::commands::create::ignition::warn(&[warnings, hostos_config::ineffective(&config, &name)].concat());
     Ok(text.into_bytes())
 }

@@ -1,0 +1,147 @@
+//! What a config declares that other systems obey and a machine does not. It is written all the same, and named.
+
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::io::Read as _;
+
+use unit_file::glob;
+
+use crate::data_url;
+use crate::diagnostic::Diagnostic;
+use crate::types::{Config, File, Resource, Unit};
+
+/// Bytes of a file that are examined.
+const LARGEST: u64 = 1 << 20;
+
+/// [`ineffective_entries`], and the lines without effect in those of `sshd_config`, `sudoers` and `tmpfiles.d` that
+/// the config holds inline. `name` is what the warnings call the config.
+#[must_use]
+pub fn ineffective(config: &Config, name: &str) -> Vec<Diagnostic> {
+    let files = &config.storage.files;
+    let wanted =
+        files.iter().filter(|file| ["ssh", "sudo", "tmpfiles"].iter().any(|it| file.path.contains(it)));
+    let texts: BTreeMap<_, _> = wanted.filter_map(|file| Some((file.path.clone(), text(file)?))).collect();
+    let lines = etc_files::problems(&texts).into_iter().map(|problem| {
+        let index = files.iter().position(|file| file.path == problem.path);
+        let at = index.map(|index| format!("$.storage.files.{index}")).unwrap_or_default();
+        Diagnostic::warning(at, problem.to_string()).in_file(name)
+    });
+    ineffective_entries(config, name).into_iter().chain(lines).collect()
+}
+
+/// A warning for each file, unit and password that has no effect as a whole.
+#[must_use]
+pub fn ineffective_entries(config: &Config, name: &str) -> Vec<Diagnostic> {
+    let mut found = Vec::new();
+    let mut warn = |at: String, what: &str, reason: &str| {
+        found.push(Diagnostic::warning(at, format!("{what} has no effect: {reason}")).in_file(name));
+    };
+    let storage = &config.storage;
+    let files = storage.files.iter().enumerate().map(|(index, file)| ("files", index, &file.path));
+    // A link to /dev/null turns something off, which it is already.
+    let links =
+        storage.links.iter().enumerate().filter(|(_, link)| link.target.as_deref() != Some("/dev/null"));
+    for (list, index, path) in files.chain(links.map(|(index, link)| ("links", index, &link.path))) {
+        if let Some(reason) = reason_for_path(config, path) {
+            warn(format!("$.storage.{list}.{index}"), path, &reason);
+        }
+    }
+    for (index, unit) in config.systemd.units.iter().enumerate() {
+        if let Some(what) = use_of(unit).filter(|_| !exists(config, &unit.name)) {
+            let what = format!("{what} `{}`", unit.name);
+            warn(format!("$.systemd.units.{index}"), &what, &missing(&unit.name));
+        }
+    }
+    let users = config.passwd.users.iter().map(|user| (&user.name, &user.password_hash));
+    let groups = config.passwd.groups.iter().map(|group| (&group.name, &group.password_hash));
+    let accounts =
+        users.enumerate().map(|it| ("users", it)).chain(groups.enumerate().map(|it| ("groups", it)));
+    for (list, (index, (name, hash))) in accounts {
+        if hash.as_ref().is_some_and(|hash| !hash.is_empty() && !hash.starts_with(['*', '!'])) {
+            let reason = "no login takes a password; use sshAuthorizedKeys";
+            warn(
+                format!("$.passwd.{list}.{index}.passwordHash"),
+                &format!("the passwordHash of `{name}`"),
+                reason,
+            );
+        }
+    }
+    found
+}
+
+fn reason_for_path(config: &Config, path: &str) -> Option<String> {
+    let listed = table::PATHS.iter().find(|(patterns, _)| is_listed(patterns, path));
+    if let Some((_, reason)) = listed {
+        // The config may bring the program that reads it.
+        let is_read = |text: &Option<String>| text.as_ref().is_some_and(|text| text.contains(path));
+        let mentions =
+            |unit: &Unit| is_read(&unit.contents) || unit.dropins.iter().any(|it| is_read(&it.contents));
+        let mut own = config.systemd.units.iter().filter(|unit| exists(config, &unit.name));
+        return (!reason.is_empty() && !own.any(mentions)).then(|| (*reason).to_owned());
+    }
+    let (directory, file) = path.strip_prefix("/etc/systemd/system/")?.split_once('/')?;
+    let unit = match directory.rsplit_once('.')? {
+        (unit, "d") if unit.contains('.') && !unit.contains("-.") => unit,
+        (_, "wants" | "requires") => {
+            // Such a link may lead to a unit file anywhere.
+            let target = config.storage.links.iter().find(|link| link.path == path)?.target.as_ref()?;
+            (!config.storage.files.iter().any(|own| own.path == *target)).then_some(file)?
+        }
+        _ => return None,
+    };
+    (!exists(config, unit)).then(|| missing(unit))
+}
+
+fn is_listed(patterns: &str, text: &str) -> bool {
+    patterns.split_whitespace().any(|pattern| glob::matches(pattern, text))
+}
+
+/// What the config does with a unit that must exist for it.
+fn use_of(unit: &Unit) -> Option<&'static str> {
+    match unit.enabled {
+        _ if unit.mask == Some(true) => None,
+        Some(true) => Some("enabling"),
+        _ => (!unit.dropins.is_empty()).then_some("a drop-in for"),
+    }
+}
+
+fn missing(unit: &str) -> String {
+    let known = table::MISSING_UNITS.iter().find(|(patterns, _)| is_listed(patterns, unit));
+    known.map_or(format!("neither the machine nor the config has a unit {unit}"), |(_, it)| (*it).to_owned())
+}
+
+fn exists(config: &Config, unit: &str) -> bool {
+    let template = unit.split_once('@').zip(unit.rsplit_once('.')).map(|(a, b)| format!("{}@.{}", a.0, b.1));
+    let paths = config.storage.files.iter().map(|file| &file.path);
+    let paths = paths.chain(config.storage.links.iter().map(|link| &link.path));
+    let written = paths.filter_map(|path| Some(path.split_once("/systemd/system/")?.1));
+    let declared =
+        config.systemd.units.iter().filter(|it| it.contents.as_ref().is_some_and(|it| !it.is_empty()));
+    // Mount and swap units also come from /etc/fstab.
+    let has_fstab = config.storage.files.iter().any(|file| file.path == "/etc/fstab");
+    is_listed(table::UNITS, unit)
+        || has_fstab && is_listed("*.mount *.swap", unit)
+        || written
+            .chain(declared.map(|it| it.name.as_str()))
+            .any(|it| it == unit || Some(it) == template.as_deref())
+}
+
+/// `None` if a part has to be fetched.
+fn text(file: &File) -> Option<String> {
+    let parts = [&file.contents].into_iter().chain(&file.append).filter(|part| part.source.is_some());
+    let bytes = parts.map(inline).collect::<Option<Vec<_>>>()?.concat();
+    Some(text_input::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes)).into_owned())
+}
+
+fn inline(resource: &Resource) -> Option<Vec<u8>> {
+    let bytes = data_url::decode(resource.source.as_deref()?).ok()?;
+    if resource.compression.as_deref() != Some("gzip") {
+        return Some(bytes);
+    }
+    let mut plain = Vec::new();
+    flate2::read::GzDecoder::new(bytes.as_slice()).take(LARGEST).read_to_end(&mut plain).ok()?;
+    Some(plain)
+}

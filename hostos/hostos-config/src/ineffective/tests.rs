@@ -1,0 +1,99 @@
+//! Which parts of a config are named, and which are not.
+
+use std::io::Write as _;
+
+use base64::Engine as _;
+use serde_json::{Value, json};
+
+use super::*;
+
+fn warnings(mut config: Value) -> Vec<String> {
+    config["ignition"] = json!({ "version": "3.4.0" });
+    let (config, _) = crate::parse(config.to_string().as_bytes(), "c").expect("it is valid");
+    ineffective(&config, "c").iter().map(ToString::to_string).collect()
+}
+
+fn of_file(path: &str) -> Vec<String> {
+    warnings(json!({ "storage": { "files": [{ "path": path }] } }))
+}
+
+#[test]
+fn well_known_files_without_effect_are_named() {
+    for path in [
+        "/var/lib/iptables/rules-save",
+        "/etc/systemd/network/10-bond.netdev",
+        "/etc/NetworkManager/system-connections/a.nmconnection",
+        "/etc/containers/systemd/web.container",
+        "/etc/systemd/zram-generator.conf",
+        "/etc/systemd/system/serial-getty@ttyS0.service.d/autologin.conf",
+        "/etc/ssh/sshd_config.d/10-access",
+        "/etc/sudoers.d/ops.conf",
+    ] {
+        assert!(
+            matches!(&of_file(path)[..], [only] if only.contains(path) && only.contains("no effect")),
+            "{path}"
+        );
+    }
+    for path in [
+        "/etc/ssh/sshd_config.d/10.conf",
+        "/etc/ssh/ssh_host_ed25519_key",
+        "/etc/sudoers.d/ops",
+        "/etc/tmpfiles.d/a.conf",
+        "/etc/systemd/network/a.network",
+        "/etc/systemd/system/docker.service.d/a.conf",
+        "/etc/systemd/system/service.d/a.conf",
+        "/opt/app/config",
+    ] {
+        assert_eq!(of_file(path), [""; 0]);
+    }
+}
+
+#[test]
+fn a_file_that_a_unit_of_the_config_reads_is_in_effect() {
+    let unit =
+        json!({ "name": "a.service", "contents": "[Service]\nExecStart=/opt/bin/nft -f /etc/nftables.conf" });
+    let config =
+        json!({ "storage": { "files": [{ "path": "/etc/nftables.conf" }] }, "systemd": { "units": [unit] } });
+    assert_eq!(warnings(config), [""; 0]);
+}
+
+#[test]
+fn units_that_do_not_exist_and_passwords_are_named() {
+    let found = warnings(json!({
+        "systemd": { "units": [
+            { "name": "iptables-restore.service", "enabled": true },
+            { "name": "docker.service", "enabled": true },
+            { "name": "web@.service", "contents": "[Service]\nExecStart=/bin/true" },
+            { "name": "web@1.service", "enabled": true },
+            { "name": "locksmithd.service", "mask": true },
+            { "name": "wbe.service", "dropins": [{ "name": "a.conf" }] },
+        ] },
+        "passwd": { "users": [{ "name": "a", "passwordHash": "*" }, { "name": "b", "passwordHash": "$6$secret" }] },
+    }));
+    let places: Vec<_> = found.iter().filter_map(|warning| warning.split("(at $.").nth(1)).collect();
+    assert_eq!(places, ["systemd.units.0)", "systemd.units.5)", "passwd.users.1.passwordHash)"]);
+    assert!(!found.concat().contains("secret"));
+}
+
+#[test]
+fn lines_are_checked_also_in_what_butane_has_compressed() {
+    let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    packed.write_all(b"AllowUsers core\nX11Forwarding yes\n").unwrap();
+    let data = base64::engine::general_purpose::STANDARD.encode(packed.finish().unwrap());
+    let contents = json!({ "compression": "gzip", "source": format!("data:;base64,{data}") });
+    assert_eq!(
+        warnings(
+            json!({ "storage": { "files": [{ "path": "/etc/ssh/sshd_config", "contents": contents }] } })
+        ),
+        ["c: /etc/ssh/sshd_config:2: `X11Forwarding yes` has no effect (at $.storage.files.0)"]
+    );
+}
+
+#[test]
+fn the_table_has_every_unit_of_the_image() {
+    let directory = "../../images/rootfs/usr/lib/systemd/system";
+    let entries = std::fs::read_dir(directory).unwrap().flatten().filter(|entry| entry.path().is_file());
+    for name in entries.map(|entry| entry.file_name().into_string().unwrap()) {
+        assert!(is_listed(table::UNITS, &name), "{name}");
+    }
+}
