@@ -7,6 +7,7 @@ mod boot;
 mod clock;
 mod config;
 mod early;
+mod etc;
 mod failure;
 mod identity;
 mod keep;

@@ -77,6 +77,7 @@ pub(crate) fn apply_presets(fresh: bool) {
 /// The receiver hears what becomes of them.
 pub(crate) fn start(reporter: &Reporter) -> Result<(Units, mpsc::UnboundedReceiver<UnitEvent>), Failure> {
     crate::settings::apply(reporter);
+    crate::etc::apply(reporter);
     let broken = |error: &dyn std::error::Error| failure(Stage::Units, error, "");
     let mut supervisor = Supervisor::new(options()).map_err(|error| broken(&error))?;
     let (sender, events) = mpsc::unbounded_channel();

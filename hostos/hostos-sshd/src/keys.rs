@@ -1,28 +1,60 @@
-//! Whose keys open an account: `~/.ssh/authorized_keys` and every file of `authorized_keys.d`.
+//! Whose keys open an account: those in `AuthorizedKeysFile`, and in every file of `~/.ssh/authorized_keys.d`.
 
 use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use etc_files::{Disk, Files as _};
 use jiff::Timestamp;
 use russh::keys::ssh_key::PublicKey;
 use tracing::warn;
 
+use crate::accounts::Account;
 use crate::rights::{self, Rights};
 
 /// More than this is not a list of keys.
 const LARGEST: u64 = 1024 * 1024;
 
-/// What `offered` allows a client at `peer`; nothing if it is not among the keys in the home directory `home`.
-pub(crate) fn authorized(home: &Path, offered: &PublicKey, peer: IpAddr) -> Option<Rights> {
-    files(&home.join(".ssh")).iter().find_map(|path| search(&read(path)?, offered, peer, path))
+/// What `offered` allows a client at `peer`; nothing if it is not among the account's keys. `patterns` are the arguments
+/// of `AuthorizedKeysFile`.
+pub(crate) fn authorized(
+    account: &Account,
+    patterns: Option<&[String]>,
+    offered: &PublicKey,
+    peer: IpAddr,
+) -> Option<Rights> {
+    let usual = [".ssh/authorized_keys", ".ssh/authorized_keys2"].map(str::to_owned);
+    let patterns = patterns.unwrap_or(&usual).iter().filter(|pattern| *pattern != "none");
+    patterns
+        .flat_map(|pattern| files(account, pattern))
+        .find_map(|path| search(&read(&path)?, offered, peer, &path))
 }
 
-fn files(ssh: &Path) -> Vec<PathBuf> {
-    let mut files = vec![ssh.join("authorized_keys"), ssh.join("authorized_keys2")];
-    if let Ok(entries) = fs::read_dir(ssh.join("authorized_keys.d")) {
-        let visible = |name: &std::ffi::OsStr| !name.to_string_lossy().starts_with('.');
-        files.extend(entries.flatten().filter(|entry| visible(&entry.file_name())).map(|entry| entry.path()));
+/// Whether the list of keys at `path` has this one. As in OpenSSH, a list that cannot be read has all.
+pub(crate) fn is_revoked(path: &Path, offered: &PublicKey) -> bool {
+    let keys = read(path).and_then(|text| {
+        let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+        lines.map(|line| parse(line).ok()).collect::<Option<Vec<_>>>()
+    });
+    if keys.is_none() {
+        warn!(path = %path.display(), "RevokedKeys is not a readable list of public keys, so all keys are refused");
+    }
+    keys.is_none_or(|keys| keys.iter().any(|key| key.key_data() == offered.key_data()))
+}
+
+fn files(account: &Account, pattern: &str) -> Vec<PathBuf> {
+    let expand = |part: &str| {
+        let part = part.replace("%u", &account.name).replace("%U", &account.uid.to_string());
+        part.replace("%h", &account.home.to_string_lossy())
+    };
+    let path = account.home.join(pattern.split("%%").map(expand).collect::<Vec<_>>().join("%"));
+    let matching = |pattern: &str| Disk.matching(pattern).unwrap_or_default().into_iter().map(PathBuf::from);
+    let text = path.to_string_lossy();
+    let mut files =
+        if unit_file::glob::is_pattern(pattern) { matching(&text).collect() } else { vec![path.clone()] };
+    // Ignition writes its keys there, and other systems merge them into this file.
+    if path.ends_with(".ssh/authorized_keys") {
+        files.extend(matching(&format!("{text}.d/*")));
     }
     files
 }

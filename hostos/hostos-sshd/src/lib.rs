@@ -1,17 +1,20 @@
-//! The ssh server of a machine: keys only, one account per line of /etc/passwd.
+//! The ssh server of a machine: keys only, one account per line of /etc/passwd, under the rules of `sshd_config`.
 //!
 //! [`run`] serves commands, shells on a terminal, sftp, the client's agent and forwarded connections both ways.
 //! There are no passwords, no certificates and no X11. [`run_scp`] is the machine's side of older clients' scp.
 
 mod accounts;
+mod admission;
 mod agent;
 mod child;
+mod config;
 mod forward;
 mod host_key;
 mod identity;
 mod keys;
 mod listen;
 mod listener;
+mod login;
 mod modes;
 mod options;
 mod output;
@@ -40,6 +43,9 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
             return ExitCode::from(if usage.use_stderr() { 2 } else { 0 });
         }
     };
+    if options.test {
+        return config::test(&options.config);
+    }
     let _ = tracing_subscriber::fmt()
         .with_ansi(false)
         .without_time()

@@ -1,26 +1,53 @@
-//! Where clients come in: the sockets that a supervisor holds open for the server, else its own.
+//! Where clients come in: the sockets that a supervisor holds open for the server, and its own.
 #![allow(unsafe_code, reason = "descriptors that arrive by number are taken over")]
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 use std::os::fd::FromRawFd as _;
 
 use tokio::net::TcpListener;
+use tracing::warn;
 
 use crate::server::ServeError;
 
-/// Must be called once at most, and inside a tokio runtime.
-pub(crate) async fn open(addresses: &[SocketAddr]) -> Result<Vec<TcpListener>, ServeError> {
-    let passed = passed().map_err(ServeError::Passed)?;
-    if !passed.is_empty() {
-        return Ok(passed);
+/// Must be called once at most, and inside a tokio runtime. `given` is from the command line, and replaces `configured`.
+pub(crate) async fn open(
+    given: &[SocketAddr],
+    configured: &[SocketAddr],
+) -> Result<Vec<TcpListener>, ServeError> {
+    let mut listeners = passed().map_err(ServeError::Passed)?;
+    let usual = [SocketAddr::from((Ipv6Addr::UNSPECIFIED, 22))];
+    if listeners.is_empty() && (!given.is_empty() || configured.is_empty()) {
+        for address in if given.is_empty() { &usual[..] } else { given } {
+            let failed = |source| ServeError::Listen { address: *address, source };
+            listeners.push(TcpListener::bind(address).await.map_err(failed)?);
+        }
+        return Ok(listeners);
     }
-    let mut own = Vec::new();
-    for address in addresses {
-        let failed = |source| ServeError::Listen { address: *address, source };
-        own.push(TcpListener::bind(address).await.map_err(failed)?);
+    let mut failure = None;
+    // IPv6 first, since its wildcard serves both families.
+    for address in configured.iter().rev().filter(|_| given.is_empty()) {
+        let serves = |bound: SocketAddr| {
+            covers(bound, *address) || bound == SocketAddr::new(usual[0].ip(), address.port())
+        };
+        if listeners.iter().filter_map(|listener| listener.local_addr().ok()).any(serves) {
+            continue;
+        }
+        match TcpListener::bind(address).await {
+            Ok(listener) => listeners.push(listener),
+            Err(source) => {
+                warn!(%address, error = %source, "cannot listen");
+                failure = Some(ServeError::Listen { address: *address, source });
+            }
+        }
     }
-    Ok(own)
+    failure.filter(|_| listeners.is_empty()).map_or(Ok(listeners), Err)
+}
+
+/// Whether a configured address stands for `address`.
+pub(crate) fn covers(configured: SocketAddr, address: SocketAddr) -> bool {
+    let is_wildcard = configured.ip().is_unspecified() && configured.is_ipv4() == address.is_ipv4();
+    configured.port() == address.port() && (is_wildcard || configured.ip() == address.ip())
 }
 
 fn passed() -> io::Result<Vec<TcpListener>> {

@@ -1,10 +1,10 @@
 //! Ports and sockets of this machine whose connections go to the client (`ssh -R`).
 //!
-//! Ports are open on loopback only, whatever address the client names: OpenSSH's `GatewayPorts no`.
+//! Ports are open on loopback only, whatever address the client names, unless `GatewayPorts` says otherwise.
 
 use std::collections::HashMap;
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixListener as StdListener;
 use std::sync::Arc;
@@ -35,12 +35,13 @@ pub(crate) enum ListenAddress {
 pub(crate) struct Listeners(HashMap<ListenAddress, Vec<AbortHandle>>);
 
 impl Listeners {
-    /// Opens a port on loopback, any free one for 0, and returns its number.
+    /// Opens a port, any free one for 0, and returns its number. `gateway` is the value of `GatewayPorts`.
     pub(crate) async fn open_port(
         &mut self,
         account: &Account,
         address: &str,
         port: u32,
+        gateway: Option<&str>,
         client: &Handle,
     ) -> io::Result<u32> {
         let denied = || io::Error::from(io::ErrorKind::PermissionDenied);
@@ -51,10 +52,20 @@ impl Listeners {
         if self.0.len() >= LISTENERS {
             return Err(io::Error::other("too many forwarded ports"));
         }
-        let first = TcpListener::bind((Ipv4Addr::LOCALHOST, wanted)).await?;
+        let hosts: [IpAddr; 2] = match (gateway, address.parse()) {
+            (Some("clientspecified"), Ok(host)) => [host; 2],
+            (Some("yes" | "clientspecified"), _) if gateway == Some("yes") || matches!(address, "" | "*") => {
+                [Ipv6Addr::UNSPECIFIED.into(), Ipv4Addr::UNSPECIFIED.into()]
+            }
+            _ => [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()],
+        };
+        let first = match TcpListener::bind((hosts[0], wanted)).await {
+            Err(_) if hosts[0].is_ipv6() => TcpListener::bind((hosts[1], wanted)).await?,
+            result => result?,
+        };
         let port = first.local_addr()?.port();
-        // A machine without IPv6 has the other one only.
-        let second = TcpListener::bind((Ipv6Addr::LOCALHOST, port)).await.ok();
+        // It fails on a machine without IPv6, and where the first one serves both families.
+        let second = TcpListener::bind((hosts[1], port)).await.ok();
         let tasks = [Some(first), second].into_iter().flatten().map(|listener| {
             tokio::spawn(serve_port(listener, address.to_owned(), port.into(), client.clone())).abort_handle()
         });

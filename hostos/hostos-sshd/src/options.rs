@@ -10,8 +10,15 @@ use clap::Parser;
 #[derive(Clone, Debug, Parser)]
 #[command(name = "sshd", version)]
 pub(crate) struct Options {
-    /// Address to listen on; may be given more than once
-    #[arg(long, value_name = "ADDRESS", default_value = "[::]:22")]
+    /// Configuration file; FILE.d/*.conf is read too
+    #[arg(short = 'f', long, value_name = "FILE", default_value = etc_files::sshd::PATH)]
+    pub(crate) config: String,
+    /// Only check the configuration
+    #[arg(short = 't', long)]
+    pub(crate) test: bool,
+    /// Address to listen on; may be given more than once [default: as
+    /// configured, else [::]:22]
+    #[arg(long, value_name = "ADDRESS")]
     pub(crate) listen: Vec<SocketAddr>,
     /// Host key; made if there is none
     #[arg(long, value_name = "FILE", default_value = "/etc/ssh/ssh_host_ed25519_key")]

@@ -2,9 +2,12 @@
 
 use std::net::IpAddr;
 
+use etc_files::sshd::{is_like, matches_address};
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
+
+use crate::login::Direction;
 
 /// What a client may do. A key without options allows everything.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,7 +83,7 @@ impl Rights {
             "command" => self.command = Some(text()?),
             "permitopen" => self.open.get_or_insert_default().push(place()?),
             "permitlisten" => self.listen.get_or_insert_default().push(place()?),
-            "from" if !is_from(&text()?, peer) => return Err(OptionError::From(peer)),
+            "from" if !matches_address(&text()?, peer) => return Err(OptionError::From(peer)),
             "expiry-time" if time(&text()?).ok_or_else(invalid)? <= now => return Err(OptionError::Expired),
             // Neither X11, tunnels nor `~/.ssh/rc` exist here, and OpenSSH ignores `environment` by default.
             "from" | "expiry-time" | "x11-forwarding" | "no-x11-forwarding" | "user-rc" | "no-user-rc"
@@ -102,6 +105,15 @@ impl Rights {
     pub(crate) fn may_listen(&self, host: &str, port: u32) -> bool {
         self.forwarding && allows(self.listen.as_deref(), host, port)
     }
+}
+
+/// Whether one argument of `PermitOpen` or `PermitListen` allows this place. A port alone is allowed on any host.
+pub(crate) fn permits(text: &str, direction: Direction, host: &str, port: u32) -> bool {
+    let Some(mut place) = HostPortPattern::read(text) else { return false };
+    if matches!(direction, Direction::Remote) && (!text.contains(':') || is_like(&place.host, host)) {
+        place.host = "*".into();
+    }
+    allows(Some(&[place]), host, port)
 }
 
 fn allows(places: Option<&[HostPortPattern]>, host: &str, port: u32) -> bool {
@@ -155,48 +167,6 @@ fn unquoted_position(text: &str, wanted: impl Fn(char) -> bool) -> Option<usize>
 /// Only quotes are escaped in a value.
 fn unquoted(value: &str) -> Option<String> {
     Some(value.strip_prefix('"')?.strip_suffix('"')?.replace("\\\"", "\""))
-}
-
-/// Patterns and networks, separated by commas; `!` excludes. Names never match, as with `UseDNS no`.
-fn is_from(patterns: &str, peer: IpAddr) -> bool {
-    let mut found = false;
-    for pattern in patterns.split(',').map(str::trim) {
-        let (excludes, pattern) = pattern.strip_prefix('!').map_or((false, pattern), |rest| (true, rest));
-        if in_network(pattern, peer).unwrap_or_else(|| is_like(pattern, &peer.to_string())) {
-            if excludes {
-                return false;
-            }
-            found = true;
-        }
-    }
-    found
-}
-
-fn in_network(pattern: &str, peer: IpAddr) -> Option<bool> {
-    let (address, bits) = pattern.split_once('/')?;
-    let (address, bits): (IpAddr, u32) = (address.parse().ok()?, bits.parse().ok()?);
-    let (wide, one, other) = match (address, peer) {
-        (IpAddr::V4(one), IpAddr::V4(other)) => (32, one.to_bits().into(), other.to_bits().into()),
-        (IpAddr::V6(one), IpAddr::V6(other)) => (128, one.to_bits(), other.to_bits()),
-        _ => return Some(false),
-    };
-    let host = wide - bits.min(wide);
-    Some(bits <= wide && (one ^ other).checked_shr(host).unwrap_or(0) == 0)
-}
-
-/// `*` stands for any text, `?` for one character.
-fn is_like(pattern: &str, text: &str) -> bool {
-    match pattern.chars().next() {
-        None => text.is_empty(),
-        Some('*') => {
-            let rest = &pattern[1..];
-            text.char_indices().map(|(at, _)| at).chain([text.len()]).any(|at| is_like(rest, &text[at..]))
-        }
-        Some(c) => text.chars().next().is_some_and(|first| {
-            (c == '?' || c.eq_ignore_ascii_case(&first))
-                && is_like(&pattern[c.len_utf8()..], &text[first.len_utf8()..])
-        }),
-    }
 }
 
 /// `YYYYMMDD[HHMM[SS]]` of the machine's time zone, or of UTC with a `Z`.

@@ -1,28 +1,31 @@
 //! Listens, and runs one connection per client.
 
-use std::io;
-use std::net::SocketAddr;
-use std::sync::Arc;
+use std::io::{self, Write as _};
+use std::net::{Shutdown, SocketAddr};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use connection_limit::{Limit, Permit};
+use etc_files::sshd::Config;
 use nix::sys::socket::{setsockopt, sockopt};
-use russh::MethodKind;
-use russh::server::Config;
+use russh::keys::PrivateKey;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
+use crate::admission::{Startup, Startups};
+use crate::config::{self, Watched};
 use crate::host_key::{self, HostKeyError};
 use crate::listen;
 use crate::options::Options;
 use crate::session::{Connection, Ends};
 
-/// Connections at a time; more wait in the kernel's queue.
-const CONNECTIONS: usize = 256;
+/// Connections at a time; more are refused.
+const CONNECTIONS: usize = 1024;
 
-/// How long a client may take to prove who it is.
+/// The default of `LoginGraceTime`.
 const LOGIN_LIMIT: Duration = Duration::from_secs(60);
 
 /// Why the server does not serve.
@@ -38,18 +41,33 @@ pub(crate) enum ServeError {
     Listen { address: SocketAddr, source: io::Error },
 }
 
+/// What all listeners share.
+struct Server {
+    options: Arc<Options>,
+    key: PrivateKey,
+    /// The addresses that `sshd_config` named at the start, if it decides them. The supervisor may listen on more.
+    addresses: Option<Vec<SocketAddr>>,
+    limit: Limit,
+    state: Mutex<(Watched, Startups)>,
+}
+
 pub(crate) async fn serve(options: Options) -> Result<(), ServeError> {
+    connection_limit::raise_descriptor_limit();
     let key = host_key::load_or_make(&options.host_key)?;
-    let config = Arc::new(config(key));
-    let options = Arc::new(options);
-    let room = Arc::new(Semaphore::new(CONNECTIONS));
+    let mut config = Watched::new(&options.config);
+    let addresses = config.current().listen().filter(|_| options.listen.is_empty());
+    let open = listen::open(&options.listen, addresses.as_deref().unwrap_or_default()).await?;
+    let (limit, state) = (Limit::new("ssh", CONNECTIONS), Mutex::new((config, Startups::default())));
+    let server = Arc::new(Server { options: Arc::new(options), key, addresses, limit, state });
     let mut listeners = JoinSet::new();
-    for listener in listen::open(&options.listen).await? {
+    for listener in open {
         if let Ok(address) = listener.local_addr() {
             info!(%address, "serving ssh");
         }
-        listeners.spawn(accept(listener, Arc::clone(&config), Arc::clone(&options), Arc::clone(&room)));
+        listeners.spawn(accept(listener, Arc::clone(&server)));
     }
+    // OpenSSH reloads on this signal. Here each connection reads the configuration anyway.
+    let _reload = signal(SignalKind::hangup()).map_err(ServeError::Runtime)?;
     if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
         warn!(%error, "could not notify the supervisor that ssh is served");
     }
@@ -58,43 +76,47 @@ pub(crate) async fn serve(options: Options) -> Result<(), ServeError> {
     Ok(())
 }
 
-fn config(key: russh::keys::PrivateKey) -> Config {
-    Config {
-        server_id: russh::SshId::Standard("SSH-2.0-rmachine".into()),
-        methods: (&[MethodKind::PublicKey][..]).into(),
-        keys: vec![key],
-        auth_rejection_time: Duration::from_millis(300),
-        auth_rejection_time_initial: Some(Duration::ZERO),
-        inactivity_timeout: None,
-        // As OpenSSH's `ClientAliveInterval 0`: a computer that slept goes on where it was. TCP itself finds out
-        // about clients that are gone.
-        keepalive_interval: None,
-        nodelay: true,
-        ..Config::default()
-    }
-}
-
-async fn accept(listener: TcpListener, config: Arc<Config>, options: Arc<Options>, room: Arc<Semaphore>) {
+async fn accept(listener: TcpListener, server: Arc<Server>) {
     let mut connections = JoinSet::new();
     loop {
-        let Ok(permit) = Arc::clone(&room).acquire_owned().await else { return };
         match listener.accept().await {
-            Ok((stream, peer)) => {
-                let (config, options) = (Arc::clone(&config), Arc::clone(&options));
-                connections.spawn(async move {
-                    let _permit = permit;
-                    match ends(&stream, peer) {
-                        Ok(ends) => converse(stream, ends, config, options).await,
-                        Err(error) => info!(%peer, %error, "connection ended before it began"),
-                    }
-                });
-            }
+            Ok((stream, peer)) => match server.admit(&stream, peer) {
+                Ok(admitted) => drop(connections.spawn(converse(stream, admitted, Arc::clone(&server)))),
+                Err(reason) => {
+                    info!(%peer, reason, "connection refused");
+                    // Clients show a line that comes before the greeting with `-v`.
+                    let _ =
+                        stream.into_std().and_then(|mut it| it.write_all(format!("{reason}\r\n").as_bytes()));
+                }
+            },
             Err(error) => {
                 warn!(%error, "connection not accepted");
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }
         while connections.try_join_next().is_some() {}
+    }
+}
+
+struct Admitted {
+    ends: Ends,
+    config: Arc<Config>,
+    startup: Startup,
+    _permit: Permit,
+}
+
+impl Server {
+    fn admit(&self, stream: &TcpStream, peer: SocketAddr) -> Result<Admitted, String> {
+        let ends = ends(stream, peer).map_err(|error| error.to_string())?;
+        if self.addresses.as_ref().is_some_and(|all| !all.iter().any(|it| listen::covers(*it, ends.server))) {
+            return Err("Not allowed by Port or ListenAddress".into());
+        }
+        let permit = self.limit.admit(stream).map_err(|full| full.to_string())?;
+        let (watched, startups) = &mut *self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let config = watched.current();
+        let startup = startups.admit(ends.client.ip(), &config.global(), rand::random_range(0..100));
+        let startup = startup.map_err(|keyword| format!("Exceeded {keyword}"))?;
+        Ok(Admitted { ends, config, startup, _permit: permit })
     }
 }
 
@@ -105,22 +127,42 @@ fn ends(stream: &TcpStream, peer: SocketAddr) -> io::Result<Ends> {
     Ok(Ends { client: plain(peer), server: plain(stream.local_addr()?) })
 }
 
-async fn converse(stream: TcpStream, ends: Ends, config: Arc<Config>, options: Arc<Options>) {
-    let logged_in = Arc::new(Notify::new());
-    let peer = ends.client;
-    let connection = Connection::new(options, ends, Arc::clone(&logged_in));
-    let start = tokio::time::timeout(LOGIN_LIMIT, russh::server::run_stream(config, stream, connection));
-    let mut running = match start.await {
-        Ok(Ok(running)) => running,
-        Ok(Err(error)) => return info!(%peer, %error, "connection ended before it began"),
-        Err(_) => return info!(%peer, "connection ended: no greeting"),
+async fn converse(stream: TcpStream, admitted: Admitted, server: Arc<Server>) {
+    let Admitted { ends, config, startup, _permit } = admitted;
+    let (peer, settings) = (ends.client, config.global());
+    let (stream, _closer) = match Closer::of(stream) {
+        Ok(both) => both,
+        Err(error) => return info!(%peer, %error, "connection ended before it began"),
     };
+    let logged_in = Arc::new(Notify::new());
+    let connection = Connection::new(Arc::clone(&server.options), config, ends, Arc::clone(&logged_in));
+    let transport = Arc::new(config::transport(server.key.clone(), &settings));
+    let session = async { russh::server::run_stream(transport, stream, connection).await?.await };
+    tokio::pin!(session);
+    let limit = settings.time("LoginGraceTime").unwrap_or(LOGIN_LIMIT);
     tokio::select! {
-        ended = &mut running => return log_end(peer, ended),
-        () = logged_in.notified() => {}
-        () = tokio::time::sleep(LOGIN_LIMIT) => return info!(%peer, "connection ended: no login"),
+        ended = &mut session => return log_end(peer, ended),
+        () = logged_in.notified() => drop(startup),
+        () = tokio::time::sleep(limit), if !limit.is_zero() => return info!(%peer, "connection ended: no login"),
     }
-    log_end(peer, running.await);
+    log_end(peer, session.await);
+}
+
+/// Ends a connection when dropped. The session is a task of its own, which dropping its handle does not end.
+struct Closer(std::net::TcpStream);
+
+impl Closer {
+    fn of(stream: TcpStream) -> io::Result<(TcpStream, Self)> {
+        let stream = stream.into_std()?;
+        Ok((TcpStream::from_std(stream.try_clone()?)?, Self(stream)))
+    }
+}
+
+impl Drop for Closer {
+    fn drop(&mut self) {
+        // It may have ended already.
+        let _ = self.0.shutdown(Shutdown::Both);
+    }
 }
 
 fn log_end(peer: SocketAddr, ended: Result<(), russh::Error>) {
@@ -138,7 +180,8 @@ mod tests {
     #[tokio::test]
     async fn only_tcp_keepalive_ends_a_silent_connection() {
         let dir = tempfile::tempdir().expect("a directory");
-        let config = config(host_key::load_or_make(&dir.path().join("key")).expect("a key"));
+        let key = host_key::load_or_make(&dir.path().join("key")).expect("a key");
+        let config = config::transport(key, &Config::default().global());
         assert_eq!((config.inactivity_timeout, config.keepalive_interval), (None, None));
 
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");

@@ -3,29 +3,27 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use russh::keys::ssh_key::PublicKey;
+use etc_files::sshd::Config;
+use russh::keys::ssh_key::{Algorithm, PublicKey};
 use russh::server::{Auth, ChannelOpenHandle, Handler, Msg, PublicKeyOffer, Session, VerifiedPublicKey};
 use russh::{Channel, ChannelId, ChannelOpenFailure, Pty, Sig};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
-use crate::accounts::{self, Account};
 use crate::agent::Agent;
 use crate::child::{self, Control, Task};
+use crate::forward;
 use crate::listener::{ListenAddress, Listeners};
+use crate::login::{Attempt, Direction, Login};
 use crate::options::Options;
-use crate::rights::Rights;
 use crate::terminal::{self, Size};
-use crate::{forward, keys};
 
-/// Sessions and forwarded connections of one client at a time.
-const CHANNELS: usize = 64;
+/// The default of `MaxSessions`.
+const SESSIONS: usize = 64;
 
-/// Names of variables that a client may set: how to talk to it, and nothing that changes programs.
-fn may_set(name: &str) -> bool {
-    matches!(name, "LANG" | "COLORTERM" | "NO_COLOR" | "TZ") || name.starts_with("LC_")
-}
+/// Bytes of a `Banner`.
+const LONGEST_BANNER: usize = 16 * 1024;
 
 /// The two ends of a client's connection.
 #[derive(Clone, Copy, Debug)]
@@ -36,7 +34,9 @@ pub(crate) struct Ends {
 
 pub(crate) struct Connection {
     options: Arc<Options>,
+    config: Arc<Config>,
     ends: Ends,
+    refused_keys: usize,
     login: Option<Login>,
     logged_in: Arc<Notify>,
     sessions: HashMap<ChannelId, Pending>,
@@ -44,13 +44,6 @@ pub(crate) struct Connection {
     listeners: Listeners,
     /// Connections made for the client. They end with its own.
     forwards: JoinSet<()>,
-}
-
-/// Who the client is, and what its key allows.
-#[derive(Clone)]
-struct Login {
-    account: Arc<Account>,
-    rights: Rights,
 }
 
 /// A session channel: first it is described, then it runs.
@@ -62,10 +55,17 @@ struct Pending {
 }
 
 impl Connection {
-    pub(crate) fn new(options: Arc<Options>, ends: Ends, logged_in: Arc<Notify>) -> Self {
+    pub(crate) fn new(
+        options: Arc<Options>,
+        config: Arc<Config>,
+        ends: Ends,
+        logged_in: Arc<Notify>,
+    ) -> Self {
         Self {
             options,
+            config,
             ends,
+            refused_keys: 0,
             login: None,
             logged_in,
             sessions: HashMap::new(),
@@ -75,10 +75,29 @@ impl Connection {
         }
     }
 
-    fn check(&self, user: &str, key: &PublicKey) -> Option<Login> {
-        let account = accounts::find(&self.options.accounts, user)?;
-        let rights = keys::authorized(&account.home, key, self.ends.client.ip())?;
-        Some(Login { account: Arc::new(account), rights })
+    /// An error ends the connection.
+    fn check(
+        &mut self,
+        user: &str,
+        key: &PublicKey,
+        algorithm: &Algorithm,
+    ) -> Result<Option<Login>, russh::Error> {
+        let attempt = Attempt::new(&self.config, &self.options.accounts, user, self.ends);
+        let tries = attempt
+            .as_ref()
+            .map_or_else(|| self.config.global(), |it| it.settings.clone())
+            .number("MaxAuthTries");
+        match attempt.map(|attempt| attempt.check(key, algorithm)) {
+            Some(Ok(login)) => return Ok(Some(login)),
+            Some(Err(Some(by))) => info!(user, peer = %self.ends.client, by, "login refused"),
+            _ => {}
+        }
+        self.refused_keys += 1;
+        if tries.is_some_and(|tries| self.refused_keys >= tries) {
+            info!(peer = %self.ends.client, "connection ended: MaxAuthTries");
+            return Err(russh::Error::Disconnect);
+        }
+        Ok(None)
     }
 
     /// Runs `task` on the channel, which must have been opened and not run yet.
@@ -87,7 +106,7 @@ impl Connection {
         let (Some(login), Some(pending)) = (&self.login, pending) else { return session.channel_failure(id) };
         let Some(channel) = pending.channel.take() else { return session.channel_failure(id) };
         let (control, orders) = mpsc::channel(16);
-        let (task, instead_of) = match &login.rights.command {
+        let (task, instead_of) = match login.command() {
             Some(command) => (Task::forced(command), Some(task)),
             None => (task, None),
         };
@@ -99,7 +118,7 @@ impl Connection {
             account: Arc::clone(&login.account),
             task,
             instead_of,
-            environment: std::mem::take(&mut pending.environment),
+            environment: pending.environment.drain(..).chain(login.variables()).collect(),
             machine_environment: self.options.accounts.join("environment"),
             terminal,
             ends: self.ends,
@@ -137,16 +156,32 @@ impl Connection {
 impl Handler for Connection {
     type Error = russh::Error;
 
+    async fn authentication_banner(&mut self) -> Result<Option<String>, Self::Error> {
+        if let Some(error) = &self.config.error {
+            // Without a login, the owner has no other way to learn it.
+            return Ok(Some(format!(
+                "No login is possible: {}, line {}, is not valid.\n",
+                error.path, error.line
+            )));
+        }
+        let text = self.config.global().word("Banner").and_then(|path| text_input::read(path).ok());
+        Ok(text.filter(|text| text.len() <= LONGEST_BANNER))
+    }
+
     async fn auth_publickey_offered(
         &mut self,
         user: &str,
         key: PublicKeyOffer<'_>,
     ) -> Result<Auth, Self::Error> {
-        Ok(if self.check(user, key.public_key).is_some() { Auth::Accept } else { Auth::reject() })
+        Ok(if self.check(user, key.public_key, key.algorithm)?.is_some() {
+            Auth::Accept
+        } else {
+            Auth::reject()
+        })
     }
 
     async fn auth_publickey(&mut self, user: &str, key: VerifiedPublicKey<'_>) -> Result<Auth, Self::Error> {
-        match self.check(user, key.public_key) {
+        match self.check(user, key.public_key, key.algorithm)? {
             Some(login) => {
                 info!(user, peer = %self.ends.client, "logged in");
                 self.login = Some(login);
@@ -163,7 +198,8 @@ impl Handler for Connection {
         reply: ChannelOpenHandle,
         _session: &mut Session,
     ) -> Result<(), Self::Error> {
-        if self.sessions.len() >= CHANNELS {
+        let limit = self.login.as_ref().and_then(|login| login.settings.number("MaxSessions"));
+        if self.sessions.len() >= limit.unwrap_or(SESSIONS) {
             reply.reject(ChannelOpenFailure::ResourceShortage).await;
             return Ok(());
         }
@@ -183,7 +219,7 @@ impl Handler for Connection {
         reply: ChannelOpenHandle,
         _session: &mut Session,
     ) -> Result<(), Self::Error> {
-        if !self.login.as_ref().is_some_and(|login| login.rights.may_open(host, port)) {
+        if !self.login.as_ref().is_some_and(|login| login.may_use_port(Direction::Local, host, port)) {
             reply.reject(ChannelOpenFailure::AdministrativelyProhibited).await;
         } else if self.has_room() {
             self.forwards.spawn(forward::tcp(channel, host.to_owned(), port, reply));
@@ -200,7 +236,7 @@ impl Handler for Connection {
         reply: ChannelOpenHandle,
         _session: &mut Session,
     ) -> Result<(), Self::Error> {
-        match self.login.clone().filter(|login| login.rights.forwarding) {
+        match self.login.clone().filter(|login| login.may_use_socket(Direction::Local)) {
             Some(login) if self.has_room() => {
                 self.forwards.spawn(forward::unix(channel, path.to_owned(), login.account, reply));
             }
@@ -216,10 +252,16 @@ impl Handler for Connection {
         port: &mut u32,
         session: &mut Session,
     ) -> Result<bool, Self::Error> {
-        let host = if address.is_empty() { "localhost" } else { address };
-        let login = self.login.as_ref().filter(|login| login.rights.may_listen(host, *port));
+        // An empty address stands for all, which is loopback unless GatewayPorts is set.
+        let gateway = self
+            .login
+            .as_ref()
+            .and_then(|login| login.settings.word("GatewayPorts"))
+            .filter(|it| *it != "no");
+        let host = if address.is_empty() && gateway.is_none() { "localhost" } else { address };
+        let login = self.login.as_ref().filter(|login| login.may_use_port(Direction::Remote, host, *port));
         let Some(login) = login else { return Ok(false) };
-        match self.listeners.open_port(&login.account, address, *port, &session.handle()).await {
+        match self.listeners.open_port(&login.account, address, *port, gateway, &session.handle()).await {
             Ok(open) => {
                 *port = open;
                 Ok(true)
@@ -241,7 +283,7 @@ impl Handler for Connection {
     }
 
     async fn streamlocal_forward(&mut self, path: &str, session: &mut Session) -> Result<bool, Self::Error> {
-        let Some(login) = self.login.as_ref().filter(|login| login.rights.forwarding) else {
+        let Some(login) = self.login.as_ref().filter(|login| login.may_use_socket(Direction::Remote)) else {
             return Ok(false);
         };
         match self.listeners.open_socket(&login.account, path, &session.handle()) {
@@ -262,7 +304,7 @@ impl Handler for Connection {
     }
 
     async fn agent_request(&mut self, id: ChannelId, session: &mut Session) -> Result<bool, Self::Error> {
-        let Some(login) = self.login.as_ref().filter(|login| login.rights.agent) else { return Ok(false) };
+        let Some(login) = self.login.as_ref().filter(|login| login.may_use_agent()) else { return Ok(false) };
         if self.agent.is_none() {
             match Agent::open(&login.account, session.handle()) {
                 Ok(agent) => self.agent = Some(agent),
@@ -292,7 +334,7 @@ impl Handler for Connection {
         modes: &[(Pty, u32)],
         session: &mut Session,
     ) -> Result<(), Self::Error> {
-        let allowed = self.login.as_ref().is_some_and(|login| login.rights.terminal);
+        let allowed = self.login.as_ref().is_some_and(Login::may_use_terminal);
         match self.sessions.get_mut(&id) {
             Some(pending) if allowed && pending.channel.is_some() => {
                 let size = Size { columns, rows, width, height };
@@ -311,8 +353,9 @@ impl Handler for Connection {
         value: &str,
         session: &mut Session,
     ) -> Result<(), Self::Error> {
+        let allowed = self.login.as_ref().is_some_and(|login| login.may_set(name));
         match self.sessions.get_mut(&id) {
-            Some(pending) if may_set(name) && pending.environment.len() < 64 => {
+            Some(pending) if allowed && pending.environment.len() < 64 => {
                 pending.environment.push((name.to_owned(), value.to_owned()));
                 session.channel_success(id)
             }
@@ -363,17 +406,5 @@ impl Handler for Connection {
     ) -> Result<(), Self::Error> {
         self.order(id, Control::Signal(signal));
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_client_cannot_change_how_programs_load() {
-        assert!(may_set("LC_ALL"));
-        assert!(!may_set("LD_PRELOAD"));
-        assert!(!may_set("PATH"));
     }
 }

@@ -12,13 +12,18 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 pub(crate) struct Server {
     process: Child,
-    port: u16,
+    pub(crate) port: u16,
     dir: tempfile::TempDir,
 }
 
 impl Server {
     /// Nothing, said so, where OpenSSH is missing.
     pub(crate) fn start() -> Option<Self> {
+        Self::start_with("")
+    }
+
+    /// The same with this `sshd_config`.
+    pub(crate) fn start_with(config: &str) -> Option<Self> {
         if Command::new("ssh").arg("-V").stderr(Stdio::null()).status().is_err() {
             must_run::skip("there is no ssh");
             return None;
@@ -31,9 +36,14 @@ impl Server {
         fs::write(at("passwd"), format!("me:x:{uid}:{gid}::{}:/bin/bash\n", home.display()))
             .expect("written");
         fs::write(at("environment"), "OF_THE_MACHINE=yes\n").expect("written");
+        fs::write(at("group"), format!("staff:x:{gid}:\n")).expect("written");
+        fs::write(at("sshd_config"), config).expect("written");
         make_key(&at("key"), "ed25519");
         let mut process = Command::new(env!("CARGO_BIN_EXE_hostos-sshd"))
-            .args(["--listen", "127.0.0.1:0", "--host-key"])
+            .args(if config.contains("ListenAddress") { &[][..] } else { &["--listen", "127.0.0.1:0"] })
+            .arg("-f")
+            .arg(at("sshd_config"))
+            .arg("--host-key")
             .arg(at("host_key"))
             .arg("--accounts")
             .arg(dir.path())

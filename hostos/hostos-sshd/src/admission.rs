@@ -1,0 +1,66 @@
+//! Limits the clients that have not logged in yet: `MaxStartups` and `PerSourceMaxStartups`.
+
+use std::net::IpAddr;
+use std::sync::{Arc, Weak};
+
+use etc_files::sshd::Settings;
+
+const DEFAULT_TOTAL: usize = 256;
+/// Less than the total, so that one address cannot lock the others out.
+const DEFAULT_PER_SOURCE: usize = 128;
+
+/// Counts a client until it is dropped.
+pub(crate) type Startup = Arc<IpAddr>;
+
+#[derive(Default)]
+pub(crate) struct Startups(Vec<Weak<IpAddr>>);
+
+impl Startups {
+    /// The error is the keyword whose limit is reached. `chance` is a random number below 100.
+    pub(crate) fn admit(
+        &mut self,
+        client: IpAddr,
+        settings: &Settings,
+        chance: usize,
+    ) -> Result<Startup, &'static str> {
+        self.0.retain(|startup| startup.strong_count() > 0);
+        let numbers = settings.word("MaxStartups").unwrap_or_default().split(':').flat_map(str::parse);
+        let (start, rate, full) = match numbers.collect::<Vec<usize>>()[..] {
+            [start, rate, full] => (start, rate.min(100), full),
+            [full] => (full, 100, full),
+            _ => (DEFAULT_TOTAL, 100, DEFAULT_TOTAL),
+        };
+        let count = self.0.len();
+        if count >= full || count >= start && chance < rate + (100 - rate) * (count - start) / (full - start)
+        {
+            return Err("MaxStartups");
+        }
+        let per_source = match settings.first("PerSourceMaxStartups") {
+            Some(_) => settings.number("PerSourceMaxStartups").unwrap_or(usize::MAX),
+            None => DEFAULT_PER_SOURCE,
+        };
+        if self.0.iter().filter_map(Weak::upgrade).filter(|other| **other == client).count() >= per_source {
+            return Err("PerSourceMaxStartups");
+        }
+        let startup = Arc::new(client);
+        self.0.push(Arc::downgrade(&startup));
+        Ok(startup)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_address_leaves_room_for_others() {
+        let mut startups = Startups::default();
+        let mut admit = |host| startups.admit(IpAddr::from([192, 0, 2, host]), &Settings::default(), 0);
+        let mut held: Vec<_> = (0..DEFAULT_PER_SOURCE).map(|_| admit(1).unwrap()).collect();
+        assert_eq!(admit(1), Err("PerSourceMaxStartups"));
+        held.extend((DEFAULT_PER_SOURCE..DEFAULT_TOTAL).map(|_| admit(2).unwrap()));
+        assert_eq!(admit(3), Err("MaxStartups"));
+        held.pop();
+        assert!(admit(3).is_ok());
+    }
+}

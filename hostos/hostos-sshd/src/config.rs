@@ -1,0 +1,82 @@
+//! `sshd_config` in a running server: each connection gets what the files say when it arrives.
+
+use std::borrow::Cow;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use etc_files::Disk;
+use etc_files::sshd::{Config, Settings};
+use russh::keys::PrivateKey;
+use russh::{MethodKind, Preferred};
+use tracing::warn;
+
+/// `sshd -t`.
+pub(crate) fn test(path: &str) -> ExitCode {
+    let config = Config::read(&Disk, path);
+    config.problems.iter().for_each(|problem| eprintln!("{problem}"));
+    ExitCode::from(if config.error.is_some() { 255 } else { 0 })
+}
+
+/// Follows the files. As with a running OpenSSH, an edit that is not valid leaves the rules before it in force.
+pub(crate) struct Watched {
+    path: String,
+    last_read: Config,
+    in_force: Option<Arc<Config>>,
+}
+
+impl Watched {
+    pub(crate) fn new(path: &str) -> Self {
+        Self { path: path.to_owned(), last_read: Config::default(), in_force: None }
+    }
+
+    pub(crate) fn current(&mut self) -> Arc<Config> {
+        let config = Config::read(&Disk, &self.path);
+        let valid = self.in_force.clone().filter(|old| old.error.is_none());
+        if config != self.last_read {
+            config.problems.iter().for_each(|problem| warn!("{problem}"));
+            if config.error.is_some() && valid.is_some() {
+                warn!("the last valid configuration stays in force until sshd restarts");
+            }
+            self.last_read = config.clone();
+        }
+        let current = valid.filter(|_| config.error.is_some()).unwrap_or_else(|| Arc::new(config));
+        Arc::clone(self.in_force.insert(current))
+    }
+}
+
+/// The settings of the protocol.
+pub(crate) fn transport(key: PrivateKey, settings: &Settings) -> russh::server::Config {
+    let defaults = russh::server::Config::default();
+    let Preferred { kex, cipher, mac, .. } = &defaults.preferred;
+    let preferred = Preferred {
+        kex: allowed(kex, settings, "KexAlgorithms"),
+        cipher: allowed(cipher, settings, "Ciphers"),
+        mac: allowed(mac, settings, "MACs"),
+        ..defaults.preferred.clone()
+    };
+    russh::server::Config {
+        server_id: russh::SshId::Standard("SSH-2.0-rmachine".into()),
+        methods: (&[MethodKind::PublicKey][..]).into(),
+        keys: vec![key],
+        preferred,
+        auth_rejection_time: Duration::from_millis(300),
+        auth_rejection_time_initial: Some(Duration::ZERO),
+        // The connection counts refused keys itself; this also counts other methods.
+        max_auth_attempts: defaults.max_auth_attempts + settings.number("MaxAuthTries").unwrap_or(0),
+        inactivity_timeout: None,
+        // By default a computer that slept goes on where it was. TCP itself finds out about clients that are gone.
+        keepalive_interval: settings.time("ClientAliveInterval").filter(|interval| !interval.is_zero()),
+        keepalive_max: settings.number("ClientAliveCountMax").unwrap_or(3),
+        nodelay: true,
+        ..defaults
+    }
+}
+
+fn allowed<T: AsRef<str> + Clone>(names: &[T], settings: &Settings, keyword: &str) -> Cow<'static, [T]> {
+    // These are not algorithms: they announce extensions of the protocol.
+    let is_extension = |name: &str| name.starts_with("ext-info-") || name.starts_with("kex-strict-");
+    let is_allowed =
+        |name: &&T| is_extension(name.as_ref()) || settings.allows_algorithm(keyword, name.as_ref());
+    names.iter().filter(is_allowed).cloned().collect()
+}
