@@ -26,6 +26,7 @@ mod system;
 mod systemd_run;
 mod tar;
 mod timedatectl;
+mod tmpfiles;
 mod which;
 pub mod zone;
 
@@ -91,6 +92,7 @@ pub const OWN: &[Program] = &[
     own!("systemd-cat", notices::cat),
     own!("systemd-notify", notices::notify),
     own!("systemd-run", systemd_run::run),
+    own!("systemd-tmpfiles", tmpfiles::run),
     own!("tar", tar::run),
     own!("timedatectl", timedatectl::run),
     own!("top", processes::top),

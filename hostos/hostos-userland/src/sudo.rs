@@ -1,36 +1,51 @@
 //! `sudo COMMAND`: for units and people that say it out of habit.
 //!
-//! No program on a machine is set-uid. Root runs the command itself; anyone else asks the supervisor to
-//! run it as a service of its own, and the supervisor decides by the caller: administrators may, others
-//! may not. The command takes its input and output from this process, a terminal too. It is not the terminal's own
-//! program, so a shell in it has no job control.
+//! No program on a machine is set-uid. Root runs the command itself; anyone else sends it to `sudo.service`, which
+//! decides by `sudoers`. The command takes its input and output from this process, a terminal too. It is not the
+//! terminal's own program, so a shell in it has no job control.
 
+mod client;
+mod permit;
 mod service;
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
 
-pub(crate) use service::{quote, wait};
-use units_api::{ClientError, ErrorKind};
+use serde::{Deserialize, Serialize};
 
 use crate::accounts;
 
-const USAGE: &str = "Usage: sudo [-E] [-n] [-u USER] [NAME=VALUE]... COMMAND [ARGUMENT]...";
+const USAGE: &str = "Usage: sudo [-E] [-n] [-u USER] [NAME=VALUE]... COMMAND [ARGUMENT]...\n       sudo -l";
 
-/// What is to be run.
-#[derive(Debug, Default, PartialEq, Eq)]
+/// Where `sudo.socket` listens.
+const SOCKET: &str = "/run/sudo.sock";
+
+/// What is to be run. The client sends one byte with its standard descriptors, this as a line of JSON, and then a byte
+/// for each signal. The service answers with a [`Reply`] and closes the connection.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Call {
     user: Option<String>,
+    list: bool,
     keep_environment: bool,
+    /// That of the caller.
+    environment: Vec<(String, String)>,
     variables: Vec<String>,
     command: Vec<String>,
 }
 
+#[derive(Debug, Serialize, Deserialize)]
+enum Reply {
+    Exited(u8),
+    Rules(Vec<String>),
+    Refused(String),
+}
+
 pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
     let words: Vec<String> = args.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect();
-    if let Some((service::EXECUTE, rest)) = words.split_first().map(|(first, rest)| (first.as_str(), rest)) {
-        return service::execute(rest);
+    if words == ["--serve"] {
+        let Err(error) = service::serve();
+        return crate::failed("sudo", &format!("cannot serve: {error}"));
     }
     let call = match parse(&words) {
         Ok(call) => call,
@@ -39,19 +54,23 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    if call.command.is_empty() {
+    if call.command.is_empty() && !call.list {
         // `sudo -v` and the like: nothing is requested here.
         return ExitCode::SUCCESS;
     }
-    if nix::unistd::geteuid().is_root() {
+    if nix::unistd::geteuid().is_root() && !call.list {
         return execute(&call.command, call.user.as_deref(), &call.variables);
     }
-    match service::run(&call) {
-        Ok(code) => ExitCode::from(code),
-        Err(ClientError::Refused(error)) if error.kind == ErrorKind::AccessDenied => {
-            crate::failed("sudo", "only the administrators of this machine, such as user core, may do that")
+    match client::send(call) {
+        Ok(Reply::Exited(code)) => ExitCode::from(code),
+        Ok(Reply::Rules(lines)) => {
+            println!("{}", lines.join("\n"));
+            ExitCode::SUCCESS
         }
-        Err(error) => crate::failed("sudo", &error.to_string()),
+        Ok(Reply::Refused(reason)) => crate::failed("sudo", &reason),
+        Err(error) => {
+            crate::failed("sudo", &format!("{SOCKET}: {error}; see `systemctl status sudo.socket sudo`"))
+        }
     }
 }
 
@@ -83,6 +102,7 @@ fn parse(words: &[String]) -> Result<Call, String> {
             "--" => break,
             "-n" | "-H" | "-S" | "-k" | "-K" | "-v" | "--non-interactive" | "--set-home" => {}
             "-E" | "--preserve-env" => call.keep_environment = true,
+            "-l" | "-nl" | "--list" => call.list = true,
             "-i" | "-s" | "--login" | "--shell" => shell = true,
             "-iu" | "-su" => (shell, call.user) = (true, words.next().cloned()),
             "-u" | "-Hu" | "-nu" | "--user" => call.user = words.next().cloned(),
@@ -145,16 +165,6 @@ mod tests {
         assert_eq!((parsed.user.as_deref(), parsed.command[3].as_str()), (Some("core"), r"sh -c a\;\ b ''"));
         for unsupported in ["--nonsense", "-b", "-g"] {
             assert!(parse(&[unsupported.to_owned()]).is_err(), "{unsupported}");
-        }
-    }
-
-    #[test]
-    fn words_arrive_as_they_were_written() {
-        for word in ["plain", "with blank", "a\"b\\c", "100%", "$HOME ${X}", "two\nlines", ""] {
-            let line = format!("-:/bin/echo {}", quote(word));
-            let parsed = unit_file::parse_exec(&line, &|text| text.replace("%%", "%")).expect("it parses");
-            let arguments = unit_file::expand_arguments(&parsed[0], &|_| None);
-            assert_eq!(arguments.last().map(String::as_str), Some(word), "{line}");
         }
     }
 }

@@ -1,17 +1,20 @@
-//! `systemd-run`: a command as a service of its own, now or by a timer.
+//! `systemd-run`: a command as a service of its own, now or by a timer, or in a scope.
+
+mod scope;
+mod units;
 
 use std::ffi::OsString;
+use std::io::{Error, Result};
 use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Parser;
-use units_api::{Client, ClientError, SOCKET};
-
-use crate::sudo::quote;
+use units_api::{Client, Method, SOCKET, UnitState};
 
 /// Run a command as a service of its own
 #[derive(Debug, Parser)]
-#[command(name = "systemd-run", disable_version_flag = true)]
+#[command(name = "systemd-run", disable_version_flag = true, args_override_self = true)]
+#[command(group = clap::ArgGroup::new("timer").multiple(true))]
 struct Call {
     /// Name of the unit
     #[arg(short = 'u', long, value_name = "UNIT")]
@@ -43,153 +46,199 @@ struct Call {
     /// It stays active after its end
     #[arg(short = 'r', long)]
     remain_after_exit: bool,
-    /// Wait for its end
-    #[arg(long)]
+    /// Run it in the foreground, as this very process, in a cgroup of its own
+    #[arg(long, conflicts_with_all = ["wait", "pipe", "no_block", "remain_after_exit", "service_type", "timer"])]
+    scope: bool,
+    /// Wait for its end, and exit with its status
+    #[arg(long, conflicts_with_all = ["no_block", "timer"])]
     wait: bool,
+    /// The same, with this program's input and output
+    #[arg(short = 'P', long, conflicts_with_all = ["no_block", "timer"])]
+    pipe: bool,
+    /// Type of the service, such as oneshot
+    #[arg(long, value_name = "TYPE")]
+    service_type: Option<String>,
+    /// Its nice level
+    #[arg(long, allow_negative_numbers = true)]
+    nice: Option<i32>,
+    /// There is only the system's supervisor
+    #[arg(long = "system", hide = true)]
+    _system: bool,
+    /// Nothing takes a password
+    #[arg(long = "no-ask-password", hide = true)]
+    _no_ask_password: bool,
     /// Do not wait until it runs
     #[arg(long)]
     no_block: bool,
     /// Only errors are shown
     #[arg(short = 'q', long)]
     quiet: bool,
-    /// Accepted: a unit of this kind is always forgotten after its end
-    #[arg(short = 'G', long, hide = true)]
+    /// Remove the unit after its end, even if it has failed
+    #[arg(short = 'G', long)]
     collect: bool,
     /// Start it after this time
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", group = "timer")]
     on_active: Option<String>,
     /// Start it so long after the machine
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", group = "timer")]
     on_boot: Option<String>,
     /// Start it again so long after its last start
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", group = "timer")]
     on_unit_active: Option<String>,
     /// Start it at these times
-    #[arg(long, value_name = "CALENDAR")]
+    #[arg(long, value_name = "CALENDAR", group = "timer")]
     on_calendar: Option<String>,
+    /// A setting of the timer, such as Persistent=yes
+    #[arg(long, value_name = "NAME=VALUE", requires = "timer")]
+    timer_property: Vec<String>,
     /// The command and its arguments
-    #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
+    #[arg(required = true, trailing_var_arg = true)]
     command: Vec<String>,
 }
 
-impl Call {
-    fn name(&self) -> String {
-        let name = self.unit.clone().unwrap_or_else(|| format!("run-p{}", std::process::id()));
-        name.trim_end_matches(".service").to_owned()
-    }
-
-    fn service(&self, here: Option<&str>) -> Result<String, String> {
-        let command: Vec<String> = self.command.iter().map(|word| quote(word)).collect();
-        let description = self.description.clone().unwrap_or_else(|| self.command.join(" "));
-        let mut text = format!(
-            "[Unit]\nDescription={}\n\n[Service]\nExecStart=:{}\n",
-            description.replace('\n', " ").replace('%', "%%"),
-            command.join(" ")
-        );
-        let directory = self.working_directory.as_deref().or(here.filter(|_| self.same_dir));
-        let settings = [
-            ("User", self.uid.as_deref()),
-            ("Group", self.gid.as_deref()),
-            ("Slice", self.slice.as_deref()),
-            ("WorkingDirectory", directory),
-            ("RemainAfterExit", self.remain_after_exit.then_some("yes")),
-        ];
-        for (key, value) in settings {
-            if let Some(value) = value {
-                text.push_str(&format!("{key}={value}\n"));
-            }
-        }
-        for variable in &self.setenv {
-            let whole = match variable.contains('=') {
-                true => variable.clone(),
-                false => format!("{variable}={}", std::env::var(variable).unwrap_or_default()),
-            };
-            text.push_str(&format!("Environment={}\n", quote(&whole)));
-        }
-        for property in &self.property {
-            if !property.contains('=') {
-                return Err(format!("`{property}` is not a setting: write NAME=VALUE"));
-            }
-            text.push_str(&format!("{property}\n"));
-        }
-        Ok(text)
-    }
-
-    /// Nothing if it is to run now.
-    fn timer(&self) -> Option<String> {
-        let times = [
-            ("OnActiveSec", &self.on_active),
-            ("OnBootSec", &self.on_boot),
-            ("OnUnitActiveSec", &self.on_unit_active),
-            ("OnCalendar", &self.on_calendar),
-        ];
-        let lines: Vec<String> =
-            times.iter().filter_map(|(key, value)| Some(format!("{key}={}\n", value.as_ref()?))).collect();
-        (!lines.is_empty()).then(|| format!("[Timer]\nAccuracySec=1s\n{}", lines.concat()))
-    }
-}
-
 pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
-    let call = match Call::try_parse_from(args) {
-        Ok(call) => call,
-        Err(usage) => return crate::misused(&usage),
+    let result = match &args[..] {
+        [_, option, pid] if option == scope::ADOPT => scope::adopt(pid).map(|()| 0),
+        _ => match Call::try_parse_from(args) {
+            Ok(call) => start(call),
+            Err(usage) => {
+                let _ = usage.print();
+                return ExitCode::from(u8::from(usage.use_stderr()));
+            }
+        },
     };
-    let here = std::env::current_dir().ok().map(|dir| dir.display().to_string());
-    let service = match call.service(here.as_deref()) {
-        Ok(service) => service,
-        Err(problem) => return crate::failed("systemd-run", &problem),
-    };
-    match start(&call, &service) {
-        Ok(code) => ExitCode::from(code),
-        Err(error) => crate::failed("systemd-run", &error.to_string()),
-    }
+    result.map_or_else(|error| crate::failed("systemd-run", &error.to_string()), ExitCode::from)
 }
 
-fn start(call: &Call, service: &str) -> Result<u8, ClientError> {
-    let say = |line: String| {
-        if !call.quiet {
-            eprintln!("{line}");
-        }
-    };
-    let name = call.name();
-    let mut client = Client::connect(Path::new(SOCKET), None)?;
-    client.submit(&format!("{name}.service"), service)?;
-    if let Some(timer) = call.timer() {
-        client.submit(&format!("{name}.timer"), &timer)?;
-        client.start(&format!("{name}.timer"), true)?;
-        say(format!("Running timer as unit: {name}.timer"));
-        say(format!("Will run service as unit: {name}.service"));
+fn start(mut call: Call) -> Result<u8> {
+    if !call.property.iter().any(|it| it.starts_with("RootDirectory=") || it.starts_with("ExecSearchPath=")) {
+        call.command[0] = find_program(&call.command[0])?;
+    }
+    if call.same_dir {
+        call.working_directory = Some(std::env::current_dir()?.display().to_string());
+    }
+    let (unit, text) = (call.name(), call.unit_text().map_err(Error::other)?);
+    let timer = call.timer_text().map_err(Error::other)?;
+    let mut client = connect()?;
+    submit(&mut client, &unit, &text)?;
+    if let Some(text) = timer {
+        let timer = format!("{}.timer", unit.trim_end_matches(".service"));
+        submit(&mut client, &timer, &text).inspect_err(|_| remove(&mut client, &unit))?;
+        start_unit(&mut client, &timer, true)?;
+        call.say(&format!("Running timer as unit: {timer}\nWill run service as unit: {unit}"));
         return Ok(0);
     }
-    let unit = format!("{name}.service");
-    client.start(&unit, !call.no_block)?;
-    say(format!("Running as unit: {unit}"));
-    if call.wait { crate::sudo::wait(&mut client, &unit) } else { Ok(0) }
+    if call.wait || call.pipe {
+        return run_to_the_end(&call, &mut client, &unit);
+    }
+    start_unit(&mut client, &unit, !call.no_block)?;
+    if call.scope {
+        call.say(&format!("Running scope as unit: {unit}"));
+        return Err(scope::execute(&call));
+    }
+    call.say(&format!("Running as unit: {unit}"));
+    Ok(0)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn call(line: &str) -> Call {
-        Call::try_parse_from(line.split(' ')).expect("it is plain")
+impl Call {
+    fn say(&self, text: &str) {
+        if !self.quiet {
+            eprintln!("{text}");
+        }
     }
+}
 
-    #[test]
-    fn a_call_becomes_a_service_and_perhaps_a_timer() {
-        let now = call("systemd-run --unit=x.service -p MemoryMax=1G --uid core -E A=b /bin/echo -n $HOME");
-        assert_eq!((now.name().as_str(), now.timer()), ("x", None));
-        let text = now.service(None).expect("it is whole");
-        assert_eq!(
-            text,
-            "[Unit]\nDescription=/bin/echo -n $HOME\n\n[Service]\nExecStart=:\"/bin/echo\" \"-n\" \"$HOME\"\n\
-             User=core\nEnvironment=\"A=b\"\nMemoryMax=1G\n"
-        );
-        let later = call("systemd-run --on-active=30s --on-calendar=daily true");
-        assert_eq!(
-            later.timer().expect("it has times"),
-            "[Timer]\nAccuracySec=1s\nOnActiveSec=30s\nOnCalendar=daily\n"
-        );
-        assert!(call("systemd-run -p Nonsense true").service(None).is_err());
+fn connect() -> Result<Client> {
+    let socket = std::env::var_os("UNITS_SOCKET").unwrap_or_else(|| SOCKET.into());
+    Client::connect(Path::new(&socket), None).map_err(Error::other)
+}
+
+fn find_program(name: &str) -> Result<String> {
+    let path = std::env::var_os("PATH").unwrap_or_else(|| "/opt/bin:/usr/local/bin:/usr/bin".into());
+    let found = crate::which::find(Path::new(name), &path).into_iter().next();
+    let found = found.ok_or_else(|| Error::other(format!("Failed to find executable {name}")))?;
+    Ok(std::path::absolute(found)?.display().to_string())
+}
+
+fn state(client: &mut Client, unit: &str) -> Result<UnitState> {
+    Ok(client.status(&[unit]).map_err(Error::other)?.pop().unwrap_or_default())
+}
+
+fn is_down(state: &UnitState) -> bool {
+    matches!(state.active.as_str(), "inactive" | "failed") && state.job.is_empty()
+}
+
+/// Replaces only an earlier transient unit that has ended. A setting that cannot be read is an error.
+fn submit(client: &mut Client, unit: &str, text: &str) -> Result<()> {
+    let before = state(client, unit)?;
+    if !is_down(&before) || !(before.fragment.is_empty() || before.fragment.contains("/run/")) {
+        return Err(Error::other(format!("Unit {unit} already exists; choose another name with --unit")));
     }
+    client.submit(unit, text).map_err(Error::other)?;
+    for warning in state(client, unit)?.warnings {
+        let message = warning.split_once(": ").map_or(warning.as_str(), |(_, message)| message);
+        if message.starts_with("could not read") {
+            remove(client, unit);
+            return Err(Error::other(message.trim_end_matches(", ignoring").to_owned()));
+        }
+        eprintln!("systemd-run: warning: {message}");
+    }
+    Ok(())
+}
+
+fn remove(client: &mut Client, unit: &str) {
+    // Left behind, it is only a file below /run.
+    let _ = client.call(Method::ResetFailed { units: vec![unit.to_owned()] });
+    let _ = client.remove(unit);
+}
+
+fn start_unit(client: &mut Client, unit: &str, wait: bool) -> Result<()> {
+    let jobs = client.start(unit, wait).map_err(Error::other).inspect_err(|_| remove(client, unit))?;
+    match jobs.iter().find(|job| !matches!(job.result.as_str(), "" | "done" | "skipped")) {
+        Some(job) => Err(Error::other(format!(
+            "Job for {unit} ended with result '{}'; see `journalctl -u {unit}`",
+            job.result
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn run_to_the_end(call: &Call, client: &mut Client, unit: &str) -> Result<u8> {
+    let mut events = connect()?;
+    events.subscribe().map_err(Error::other)?;
+    let begun = std::time::Instant::now();
+    let started = start_unit(client, unit, true);
+    let mut now = state(client, unit)?;
+    // A command that has run, as that of a oneshot service has by now, is judged by its status.
+    if now.exit_code.is_empty() {
+        started?;
+    }
+    call.say(&format!("Running as unit: {unit}"));
+    while !is_down(&now) {
+        match events.next_event() {
+            Ok(event) if event.name != unit => {}
+            Ok(_) => now = state(client, unit)?,
+            Err(error) => return Err(Error::other(error)),
+        }
+    }
+    if call.wait {
+        let runtime = unit_file::format_span(begun.elapsed(), std::time::Duration::from_millis(1));
+        let status = match now.exit_code.as_str() {
+            "killed" | "dumped" => unit_file::signal_name(now.exit_status).replace("SIG", ""),
+            _ => now.exit_status.to_string(),
+        };
+        call.say(&format!(
+            "Finished with result: {}\nMain processes terminated with: code={}/status={status}\nService runtime: {runtime}",
+            now.result, now.exit_code
+        ));
+    }
+    if call.collect || now.active == "inactive" {
+        remove(client, unit);
+    }
+    Ok(match now.result.as_str() {
+        "success" => 0,
+        "exit-code" => u8::try_from(now.exit_status).unwrap_or(1).max(1),
+        "signal" => 255,
+        _ => 1,
+    })
 }

@@ -25,7 +25,7 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
     code
 }
 
-fn find(name: &Path, path: &std::ffi::OsStr) -> Vec<PathBuf> {
+pub(crate) fn find(name: &Path, path: &std::ffi::OsStr) -> Vec<PathBuf> {
     let places: Vec<PathBuf> = if name.components().count() > 1 {
         vec![name.to_owned()]
     } else {

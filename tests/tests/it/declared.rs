@@ -79,7 +79,7 @@ fn nothing_listens_but_what_is_declared(running: &Running<'_>) -> Result<()> {
             open.insert((u16::from_str_radix(port, 16)?, local));
         }
     }
-    let declared = BTreeSet::from([(22, false), (2379, true), (2380, true)]);
+    let declared = BTreeSet::from([(22, false), (2222, false), (2379, true), (2380, true)]);
     ensure!(open == declared, "ports (and whether only the machine reaches them): {open:?}");
     Ok(())
 }

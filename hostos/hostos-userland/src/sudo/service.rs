@@ -1,154 +1,155 @@
-//! A command that the supervisor runs for another user's `sudo`.
+//! `sudo.service`: runs commands for other users, as root. The kernel says who a caller is; all else is its claim.
+#![allow(
+    unsafe_code,
+    reason = "the listener arrives by number, and the user is changed between fork and exec"
+)]
 
-use std::io;
-use std::os::fd::AsFd as _;
-use std::path::Path;
-use std::process::ExitCode;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::io::{self, BufRead as _, BufReader, IoSliceMut, Read as _, Write as _};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd as _, FromRawFd as _, OwnedFd};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::os::unix::process::CommandExt as _;
+use std::process::{Child, Command};
+use std::sync::Arc;
+use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::signal::{SigSet, Signal};
-use rustix::io::Errno;
-use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
-use units_api::{Client, ClientError, Method, SOCKET};
+use nix::sys::signal::{Signal, killpg};
+use nix::sys::socket::{UnixCredentials, getsockopt, sockopt};
+use nix::unistd::{Gid, Pid, Uid, setgid, setgroups, setsid, setuid};
+use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
+use rustix::process::{PidfdFlags, pidfd_open};
 
-use super::{Call, execute as become_command, is_name};
+use super::permit::{self, Permit};
+use super::{Call, Reply};
 
-/// Begins the words of the supervisor's call.
-pub(super) const EXECUTE: &str = "--execute";
+/// What a caller may send its command.
+pub(super) const SIGNALS: [Signal; 4] = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP, Signal::SIGQUIT];
 
-/// What of the caller's environment a command keeps: how to talk to its terminal.
-const KEPT: &[&str] = &["TERM", "COLORTERM", "NO_COLOR", "LANG"];
+const CALLS_PER_USER: usize = 256;
+const LONGEST_CALL: u64 = 4 << 20;
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Has the supervisor run it, and waits for its end. Returns its exit code.
-pub(super) fn run(call: &Call) -> Result<u8, ClientError> {
-    // The thread to come must not take signals either.
-    let mut signals = SigSet::empty();
-    for signal in [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP, Signal::SIGQUIT] {
-        signals.add(signal);
-    }
-    signals.thread_block().map_err(io::Error::from)?;
-    let mut client = Client::connect(Path::new(SOCKET), None)?;
-    let own = std::process::id();
-    let name = format!("sudo-{own}-{}.service", nix::unistd::getuid());
-    client.submit(&name, &unit(call, own))?;
-    pass_signals_on(signals, &name);
-    let code = client.start(&name, true).and_then(|_| wait(&mut client, &name));
-    // Left behind it would only be a file below /run.
-    let _ = client.call(Method::ResetFailed { units: vec![name.clone()] });
-    let _ = client.remove(&name);
-    code
-}
-
-/// In the service, as root: `PID USER COMMAND…`. The command gets the standard descriptors of that process
-/// themselves, so that it takes only what it reads of them.
-pub(super) fn execute(words: &[String]) -> ExitCode {
-    let [pid, user, command @ ..] = words else {
-        return crate::failed("sudo", "only the supervisor calls this");
-    };
-    let taken = pid.parse().ok().and_then(Pid::from_raw).ok_or(Errno::SRCH).and_then(take_descriptors);
-    if let Err(error) = taken {
-        return crate::failed("sudo", &format!("cannot take over the descriptors of process {pid}: {error}"));
-    }
-    if command.is_empty() {
-        return ExitCode::SUCCESS;
-    }
-    become_command(command, Some(user), &[])
-}
-
-fn take_descriptors(from: Pid) -> rustix::io::Result<()> {
-    let process = pidfd_open(from, PidfdFlags::empty())?;
-    let place: [fn(std::os::fd::OwnedFd) -> nix::Result<()>; 3] =
-        [nix::unistd::dup2_stdin, nix::unistd::dup2_stdout, nix::unistd::dup2_stderr];
-    for (number, place) in (0..).zip(place) {
-        match pidfd_getfd(&process, number, PidfdGetfdFlags::empty()) {
-            Ok(descriptor) => place(descriptor).map_err(|error| Errno::from_raw_os_error(error as i32))?,
-            // The caller has closed it.
-            Err(Errno::BADF) => {}
-            Err(error) => return Err(error),
+pub(super) fn serve() -> io::Result<Infallible> {
+    let fd =
+        sd_notify::listen_fds()?.next().ok_or_else(|| io::Error::other("only sudo.socket starts this"))?;
+    // SAFETY: the supervisor opened it for this process, and nothing else here knows its number.
+    let listener = unsafe { UnixListener::from_raw_fd(fd) };
+    rustix::io::fcntl_setfd(&listener, rustix::io::FdFlags::CLOEXEC)?;
+    listener.set_nonblocking(false)?;
+    // Each call holds a reference to its user's entry.
+    let mut users: BTreeMap<u32, Arc<()>> = BTreeMap::new();
+    loop {
+        let Ok((stream, _)) = listener.accept() else {
+            std::thread::sleep(Duration::from_millis(100));
+            continue;
+        };
+        let Ok(peer) = getsockopt(&stream, sockopt::PeerCredentials) else { continue };
+        users.retain(|_, calls| Arc::strong_count(calls) > 1);
+        let call = Arc::clone(users.entry(peer.uid()).or_default());
+        if Arc::strong_count(&call) > CALLS_PER_USER + 1 {
+            reply(
+                &stream,
+                &Reply::Refused(format!("a user may run at most {CALLS_PER_USER} commands at a time")),
+            );
+            continue;
         }
+        // Without a thread the connection closes, which the caller reports.
+        let _ = std::thread::Builder::new().spawn(move || {
+            reply(&stream, &answer(&stream, peer).unwrap_or_else(|error| Reply::Refused(error.to_string())));
+            drop(call);
+        });
     }
-    Ok(())
 }
 
-fn pass_signals_on(signals: SigSet, name: &str) {
-    let name = name.to_owned();
-    std::thread::spawn(move || {
-        while let Ok(signal) = signals.wait() {
-            let units = vec![name.clone()];
-            let kill = Method::Kill { units, signal: signal as i32, whom: "all".into() };
-            let sent = Client::connect(Path::new(SOCKET), None).and_then(|mut client| client.call(kill));
-            if sent.is_err() {
-                std::process::exit(128 + signal as i32);
+fn reply(mut stream: &UnixStream, reply: &Reply) {
+    // The caller may be gone.
+    let _ = stream.write_all(&serde_json::to_vec(reply).unwrap_or_default());
+}
+
+fn answer(stream: &UnixStream, peer: UnixCredentials) -> io::Result<Reply> {
+    stream.set_read_timeout(Some(READ_TIMEOUT))?;
+    let descriptors = receive_descriptors(stream)?;
+    let (mut reader, mut line) = (BufReader::new(stream), String::new());
+    reader.by_ref().take(LONGEST_CALL).read_line(&mut line)?;
+    let call: Call = serde_json::from_str(&line)
+        .map_err(|_| io::Error::other("the call is larger than 4 MiB, or damaged"))?;
+    if call.list && call.command.is_empty() {
+        return Ok(permit::list(peer.uid()).map_or_else(Reply::Refused, Reply::Rules));
+    }
+    let directory = std::fs::read_link(format!("/proc/{}/cwd", peer.pid())).ok().filter(|path| path.is_dir());
+    let directory = directory.unwrap_or_else(|| "/".into());
+    let permit = permit::check(peer.uid(), &call, &directory);
+    let outcome = permit.as_ref().map_or_else(Clone::clone, |permit| format!("USER={}", permit.user.name));
+    let record = format!(
+        "uid {} : {outcome} ; PWD={} ; COMMAND={}",
+        peer.uid(),
+        directory.display(),
+        call.command.join(" ")
+    );
+    // A journal that cannot be written must not keep an administrator from repairing it.
+    let _ = writeln!(io::stderr(), "{}", record.replace(char::is_control, " "));
+    let permit = permit.map_err(io::Error::other)?;
+    if call.list {
+        return Ok(Reply::Rules(vec![
+            [std::slice::from_ref(&permit.program), &call.command[1..]].concat().join(" "),
+        ]));
+    }
+    let child = command(&permit, &call, descriptors).current_dir(directory).spawn();
+    let child = child.map_err(|error| io::Error::other(format!("{}: {error}", permit.program)))?;
+    wait(child, &mut reader).map(Reply::Exited)
+}
+
+fn receive_descriptors(stream: &UnixStream) -> io::Result<[OwnedFd; 3]> {
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
+    let mut control = RecvAncillaryBuffer::new(&mut space);
+    recvmsg(stream, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::CMSG_CLOEXEC)?;
+    let descriptors: Vec<_> = match control.drain().next() {
+        Some(RecvAncillaryMessage::ScmRights(descriptors)) => descriptors.collect(),
+        _ => Vec::new(),
+    };
+    descriptors.try_into().map_err(|_| io::Error::other("the call lacks its standard descriptors"))
+}
+
+fn command(permit: &Permit, call: &Call, [stdin, stdout, stderr]: [OwnedFd; 3]) -> Command {
+    let mut command = Command::new(&permit.program);
+    // One executable is many programs, so the caller must not choose what it is called.
+    command.arg0(permit.program.rsplit('/').next().unwrap_or_default()).args(&call.command[1..]);
+    command.env_clear().envs(&permit.environment).stdin(stdin).stdout(stdout).stderr(stderr);
+    let groups: Vec<Gid> = permit.groups.iter().copied().map(Gid::from_raw).collect();
+    let (uid, gid) = (Uid::from_raw(permit.user.uid), Gid::from_raw(permit.user.gid));
+    let prepare = move || {
+        setsid()?;
+        setgroups(&groups)?;
+        setgid(gid)?;
+        Ok(setuid(uid)?)
+    };
+    // SAFETY: the closure makes system calls only; it takes no lock and allocates nothing.
+    unsafe { command.pre_exec(prepare) };
+    command
+}
+
+/// Passes the caller's signals on until the command ends, and returns its exit code.
+fn wait(mut child: Child, caller: &mut BufReader<&UnixStream>) -> io::Result<u8> {
+    if let Ok(process) = pidfd_open(rustix::process::Pid::from_child(&child), PidfdFlags::empty()) {
+        loop {
+            if caller.buffer().is_empty() {
+                let mut ready =
+                    [process.as_fd(), caller.get_ref().as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
+                if poll(&mut ready, PollTimeout::NONE).is_err() || ready[0].any() == Some(true) {
+                    break;
+                }
+            }
+            let mut number = [0];
+            if caller.read_exact(&mut number).is_err() {
+                break;
+            }
+            if let Some(signal) = SIGNALS.into_iter().find(|signal| *signal as u8 == number[0]) {
+                let _ = killpg(Pid::from_raw(child.id().cast_signed()), signal);
             }
         }
-    });
-}
-
-/// The exit code of a service, once it has ended.
-pub(crate) fn wait(client: &mut Client, name: &str) -> Result<u8, ClientError> {
-    loop {
-        let answer = client.call(Method::Show { unit: name.to_owned() })?;
-        let properties = answer.properties.unwrap_or_default();
-        let get = |key: &str| properties.get(key).map(String::as_str).unwrap_or_default();
-        if ["inactive", "failed"].contains(&get("ActiveState")) {
-            let status: u8 = get("ExecMainStatus").parse().unwrap_or(1);
-            // 1 is an exit, 2 and 3 are signals.
-            let killed = ["2", "3"].contains(&get("ExecMainCode"));
-            return Ok(if killed { 128u8.saturating_add(status) } else { status });
-        }
-        let main = get("MainPID").parse().ok().and_then(Pid::from_raw);
-        if let Some(Ok(main)) = main.map(|pid| pidfd_open(pid, PidfdFlags::empty())) {
-            // Readable once it has ended. An interrupted wait is begun again.
-            let _ = poll(&mut [PollFd::new(main.as_fd(), PollFlags::POLLIN)], PollTimeout::NONE);
-        }
-        // The supervisor needs a moment to see it.
-        std::thread::sleep(std::time::Duration::from_millis(10));
     }
-}
-
-/// The text of the service.
-fn unit(call: &Call, own: u32) -> String {
-    let caller = nix::unistd::getuid();
-    let command: Vec<String> = call.command.iter().map(|word| quote(word)).collect();
-    let user = quote(call.user.as_deref().unwrap_or("root"));
-    let mut text = format!(
-        "[Unit]\nDescription=sudo for user {caller}\nDefaultDependencies=no\n\n\
-         [Service]\nType=exec\nExecStart=-:/usr/bin/sudo {EXECUTE} {own} {user} {}\n",
-        command.join(" ")
-    );
-    if let Ok(directory) = std::env::current_dir() {
-        text.push_str(&format!("WorkingDirectory=-{}\n", directory.display().to_string().replace('%', "%%")));
-    }
-    // A login's environment begins with what the machine sets for everyone. By `EnvironmentFile=` it would have the
-    // last word, before the caller's own variables.
-    let of_the_machine = text_input::read("/etc/environment").unwrap_or_default();
-    let mut variables: Vec<String> = unit_file::parse_environment_file(&of_the_machine)
-        .into_iter()
-        .map(|(key, value)| format!("{key}={value}"))
-        .collect();
-    variables.extend([format!("SUDO_UID={caller}"), "HOME=/root".into(), "USER=root".into()]);
-    variables.extend(
-        std::env::vars()
-            .filter(|(key, _)| is_name(key) && (call.keep_environment || KEPT.contains(&key.as_str())))
-            .map(|(key, value)| format!("{key}={value}")),
-    );
-    variables.extend(call.variables.iter().cloned());
-    for variable in variables {
-        text.push_str(&format!("Environment={}\n", quote(&variable)));
-    }
-    text
-}
-
-/// A word as unit files want it, where `$` means nothing.
-pub(crate) fn quote(word: &str) -> String {
-    let mut quoted = String::from("\"");
-    for c in word.chars() {
-        match c {
-            '"' | '\\' => quoted.extend(['\\', c]),
-            '\n' => quoted.push_str("\\n"),
-            '%' => quoted.push_str("%%"),
-            c => quoted.push(c),
-        }
-    }
-    quoted + "\""
+    child.wait().map(crate::exit_code)
 }

@@ -1,3 +1,4 @@
 //! The text tools that units use, given the same lines as the reference programs and compared.
 
 mod text;
+mod tmpfiles;

@@ -17,10 +17,26 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("TZ=CET-1CEST date -d @0 +%H:%M", "01:00\n"),
     ("type top stty getent diff cmp ss ping lsblk blkid systemd-run su && echo all", "\nall\n"),
     ("sudo nope", "sudo: nope: command not found\n"),
+    ("stat -c '%U %a' /run/from-tmpfiles", "ops 750\n"),
+    ("sudo -u ops sudo id -un", "root\n"),
+    ("sudo -u ops sudo id -u", "not allowed to execute"),
+    ("sudo systemd-run -q --scope -u a sh -c 'cat /proc/self/cgroup; exit 3'; echo $?", "/a.scope\n3\n"),
+    (
+        "echo piped | sudo systemd-run -q --pipe --uid ops sh -c 'cat; id -un; exit 4'; echo $?",
+        "piped\nops\n4\n",
+    ),
+    ("systemd-run --wait false; echo $?", "code=exited/status=1\n"),
+    ("echo $FROM_SSHD_CONFIG", "yes\n"),
+    // Port 2222, which sshd_config adds.
+    ("grep -c ':08AE ' /proc/net/tcp6", "1\n"),
 ];
 
 pub(super) fn configure(config: Config) -> Config {
     let options = "--log-opt max-size=50m --insecure-registry=127.0.0.1:5000";
+    let config = config
+        .file("/etc/tmpfiles.d/a.conf", 0o644, "d /run/from-tmpfiles 0750 ops\n")
+        .file("/etc/sudoers.d/ops", 0o440, "ops ALL = NOPASSWD: /bin/id -un\n")
+        .file("/etc/ssh/sshd_config.d/a.conf", 0o644, "Port 22\nPort 2222\nSetEnv FROM_SSHD_CONFIG=yes\n");
     config.file("/etc/profile.d/editor.sh", 0o644, "export EDITOR=vi\n").file(
         DROP_IN,
         0o644,

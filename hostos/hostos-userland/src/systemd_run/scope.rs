@@ -1,0 +1,61 @@
+//! `systemd-run --scope`: the caller moves into the cgroup of a unit and becomes the command.
+
+use std::ffi::OsStr;
+use std::io::{Error, Result};
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::Command;
+
+use nix::unistd::{Gid, setgid};
+
+use super::Call;
+use crate::accounts;
+
+/// The option of the scope's own command.
+pub(super) const ADOPT: &str = "--adopt-process";
+
+/// In the unit, as root: moves that process into this one's cgroup.
+pub(super) fn adopt(pid: &OsStr) -> Result<()> {
+    let own = std::fs::read_to_string("/proc/self/cgroup")?;
+    let cgroup = own.lines().find_map(|line| line.strip_prefix("0::")).unwrap_or_default();
+    let root = ["/sys/fs/cgroup/unified", "/sys/fs/cgroup"].into_iter().find(|root| Path::new(root).exists());
+    match root.filter(|_| cgroup.ends_with(".scope")) {
+        Some(root) => std::fs::write(format!("{root}{cgroup}/cgroup.procs"), pid.as_encoded_bytes()),
+        None => Err(Error::other("a scope needs cgroups")),
+    }
+}
+
+/// Returns only if the command cannot run.
+pub(super) fn execute(call: &Call) -> Error {
+    match prepare(call) {
+        Ok(mut command) => crate::named(Path::new(&call.command[0]), &command.exec()),
+        Err(error) => error,
+    }
+}
+
+fn prepare(call: &Call) -> Result<Command> {
+    let mut command = Command::new(&call.command[0]);
+    command.args(&call.command[1..]);
+    if let Some(directory) = &call.working_directory {
+        command.current_dir(directory);
+    }
+    if let Some(nice) = call.nice {
+        rustix::process::setpriority_process(None, nice)?;
+    }
+    let groups = std::fs::read_to_string(accounts::GROUP).unwrap_or_default();
+    let unknown = |what: &str, name: &str| Error::other(format!("unknown {what} {name}"));
+    let gid =
+        call.gid.as_ref().map(|name| passwd_file::gid(&groups, name).ok_or_else(|| unknown("group", name)));
+    match (&call.uid, gid.transpose()?) {
+        (Some(name), gid) => {
+            let mut user = accounts::user(name).ok_or_else(|| unknown("user", name))?;
+            user.gid = gid.unwrap_or(user.gid);
+            accounts::become_user(&user)?;
+            accounts::name_user(&mut command, &user);
+        }
+        (None, Some(gid)) => setgid(Gid::from_raw(gid))?,
+        (None, None) => {}
+    }
+    command.envs(call.setenv.iter().filter_map(|pair| pair.split_once('=')));
+    Ok(command)
+}
