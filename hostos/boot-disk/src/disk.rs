@@ -7,7 +7,9 @@ use sha2::{Digest, Sha256};
 use update_core::{BootState, Slot, environment_block};
 
 use crate::fat::{Node, Plan, Volume};
-use crate::layout::{self, COMMAND_LINE, CONFIG, ENVIRONMENT, INITRAMFS, KERNEL, MANIFEST, MIB, ROOT};
+use crate::layout::{
+    self, COMMAND_LINE, CONFIG, ENVIRONMENT, INITRAMFS, KERNEL, MANIFEST, MIB, REQUEST, ROOT,
+};
 use crate::release::CHUNK;
 use crate::{DiskError, Extent, MINIMUM_SIZE, Medium, Release, gpt};
 
@@ -54,6 +56,11 @@ impl<M: Medium> BootDisk<M> {
     /// The Ignition config that the disk was installed with.
     pub fn config(&self) -> Result<Option<Vec<u8>>, DiskError> {
         Ok(BOOT_VOLUME.read(&self.medium, CONFIG)?)
+    }
+
+    /// The id of the request that the disk was installed for.
+    pub fn request(&self) -> Result<Option<String>, DiskError> {
+        Ok(BOOT_VOLUME.read(&self.medium, REQUEST)?.map(|id| String::from_utf8_lossy(&id).into_owned()))
     }
 
     /// Makes a copy of an image a disk of its own: gives it an id, and extends the state partition to its end.

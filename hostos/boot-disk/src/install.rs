@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use crate::disk::{BOOT_VOLUME, is_installed, plan_slot, slot_volume, verify_payload};
 use crate::fat::{Node, Plan};
-use crate::layout::{BIOS, CONFIG, ENVIRONMENT, MIB};
+use crate::layout::{BIOS, CONFIG, ENVIRONMENT, MIB, REQUEST};
 use crate::medium::put;
 use crate::{BootDisk, DiskError, Extent, MINIMUM_SIZE, Medium, Release, gpt};
 
@@ -63,10 +63,20 @@ pub struct Installation<M> {
 
 impl<M: Medium> Installation<M> {
     /// Overwrites `medium`, whatever it holds; see [`inspect`]. All input is checked before the first write.
-    pub fn begin(mut medium: M, release: &Release, options: &InstallOptions) -> Result<Self, DiskError> {
+    pub fn begin(medium: M, release: &Release, options: &InstallOptions) -> Result<Self, DiskError> {
+        Self::begin_request(medium, release, options, None)
+    }
+
+    /// As [`Self::begin`], and records the id of the request that it fulfils; see [`BootDisk::request`].
+    pub fn begin_request(
+        mut medium: M,
+        release: &Release,
+        options: &InstallOptions,
+        request: Option<&str>,
+    ) -> Result<Self, DiskError> {
         check_size(&medium)?;
         let (boot_code, core) = bios_loader(release)?;
-        let boot_partition = plan_boot_partition(release, options)?;
+        let boot_partition = plan_boot_partition(release, options, request)?;
         plan_slot(Slot::A, release)?;
         verify_payload(release)?;
 
@@ -139,7 +149,11 @@ fn bios_loader(release: &Release) -> Result<(Vec<u8>, Vec<u8>), DiskError> {
     Ok((boot_code, core))
 }
 
-fn plan_boot_partition(release: &Release, options: &InstallOptions) -> Result<Plan, DiskError> {
+fn plan_boot_partition(
+    release: &Release,
+    options: &InstallOptions,
+    request: Option<&str>,
+) -> Result<Plan, DiskError> {
     let state = BootState { append: options.kernel_arguments.clone(), ..BootState::new(Slot::A) };
     let mut environment = state.to_sector()?;
     environment.resize(1024, b'#');
@@ -150,6 +164,7 @@ fn plan_boot_partition(release: &Release, options: &InstallOptions) -> Result<Pl
     let efi = [Node::Directory("boot", &programs), Node::Directory("debian", &script)];
     let mut root = vec![Node::File(ENVIRONMENT, &environment), Node::Directory("efi", &efi)];
     root.extend(options.config.as_deref().map(|config| Node::File(CONFIG, config)));
+    root.extend(request.map(|id| Node::File(REQUEST, id.as_bytes())));
     BOOT_VOLUME.plan(&root)
 }
 

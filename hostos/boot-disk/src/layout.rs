@@ -45,6 +45,7 @@ pub(crate) const BOOT: Extent = Extent { start: BIOS.end(), size: 32 * MIB };
 pub(crate) const BOOT_LABEL: &str = "RM-BOOT";
 pub(crate) const ENVIRONMENT: &str = "grubenv";
 pub(crate) const CONFIG: &str = "config.ign";
+pub(crate) const REQUEST: &str = "request";
 
 pub(crate) const KERNEL: &str = "vmlinuz";
 pub(crate) const INITRAMFS: &str = "initrd";

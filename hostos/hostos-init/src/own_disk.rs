@@ -53,6 +53,11 @@ fn open(path: impl AsRef<Path>) -> Result<BootDisk<Device>, DiskError> {
     BootDisk::open(Device::open(path.as_ref())?)
 }
 
+/// Whether `device` is a partition of an installed disk.
+pub(crate) fn is_on_a_boot_disk(device: &Path) -> bool {
+    block_devices::disk_of(device).is_some_and(|(disk, _)| open(disk).is_ok())
+}
+
 /// The config that the boot disk was installed with.
 pub(crate) fn config() -> Result<Option<Source>, DiskError> {
     let bytes = if boot().is_some() { open(paths::BOOT_DISK)?.config()? } else { None };

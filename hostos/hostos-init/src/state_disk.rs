@@ -2,7 +2,8 @@
 //! the size of the disk.
 //!
 //! A disk is ours if its ext4 label says so, or if it is blank and its serial number says so. Nothing
-//! else is ever written to. A machine that booted from its own disk uses that disk's last partition.
+//! else is ever written to. A machine that booted from its own disk uses that disk's last partition;
+//! any other boot leaves boot disks alone, so that they can be installed again.
 #![allow(unsafe_code, reason = "a mounted filesystem is grown by ioctl, which nix has no wrapper for")]
 
 use std::fs::{self, File, OpenOptions};
@@ -106,8 +107,9 @@ fn use_or_make(device: PathBuf) -> Result<(PathBuf, bool), DiskError> {
 fn find_or_make(class: &Path) -> Result<Option<(PathBuf, bool)>, DiskError> {
     let names = disks(class);
     let device = |name: &String| Path::new("/dev").join(name);
-    if let Some(name) = names.iter().find(|name| label(&device(name)).as_deref() == Some(STATE_DISK)) {
-        return Ok(Some((device(name), false)));
+    let mut labelled = names.iter().map(device).filter(|path| label(path).as_deref() == Some(STATE_DISK));
+    if let Some(path) = labelled.find(|path| !own_disk::is_on_a_boot_disk(path)) {
+        return Ok(Some((path, false)));
     }
     let ours = names.iter().find(|name| {
         fs::read_to_string(class.join(name).join("serial")).is_ok_and(|serial| serial.trim() == STATE_DISK)

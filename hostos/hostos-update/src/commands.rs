@@ -103,6 +103,7 @@ pub(crate) fn allow(host: &Host, name: &str) -> Result<String> {
         }
     }
     updater.change(|record| record.rejected.retain(|rejection| !meant.contains(rejection)))?;
+    host.set_status(&updater.status(None)?)?;
     Ok(format!("{name} may be tried again"))
 }
 

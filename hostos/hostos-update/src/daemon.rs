@@ -6,13 +6,13 @@ use std::os::fd::AsFd as _;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
-use hostos_api::update::Status;
+use hostos_api::update::{Rejection, Status};
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
 use update_core::health::{self, Check, Verdict};
 use update_core::{Settings, paths};
 
-use crate::host::{Host, now};
+use crate::host::{Host, OWN_KEYS, SETTINGS, now};
 use crate::record::{Pending, Urgency};
 use crate::source::{self, Lookup};
 use crate::updater::{Phase, Updater};
@@ -43,6 +43,8 @@ struct LastCheck {
     at: Instant,
     failed: bool,
     note: Option<String>,
+    /// What the result depends on besides the channel. A change makes the next check due at once.
+    inputs: (String, Vec<Rejection>),
 }
 
 impl<'a> Daemon<'a> {
@@ -124,19 +126,25 @@ impl<'a> Daemon<'a> {
         if settings.source.is_none() || by_hand {
             return Ok(None);
         }
-        if let Some(last) = &self.last_check {
+        let rejected = match (cluster::rejections(updater), &self.last_check) {
+            // A cluster that does not answer matters only once a check is due.
+            (Err(_), Some(last)) if last.at.elapsed() < settings.interval => return Ok(last.note.clone()),
+            (result, _) => result?,
+        };
+        let files = [SETTINGS, OWN_KEYS].map(|path| self.host.read(path)).concat();
+        let inputs = (files, rejected.clone());
+        if let Some(last) = self.last_check.as_ref().filter(|last| last.inputs == inputs) {
             let interval =
                 if last.failed { settings.interval.min(RETRY_INTERVAL) } else { settings.interval };
             if last.at.elapsed() < interval {
                 return Ok(last.note.clone());
             }
         }
-        let rejected = cluster::rejections(updater)?;
         let result = source::look_up(updater, settings, &rejected, Urgency::Automatic)
             .and_then(|found| follow(updater, found));
         let failed = result.is_err();
         let note = result.unwrap_or_else(|error| Some(format!("cannot update: {error:#}")));
-        self.last_check = Some(LastCheck { at: Instant::now(), failed, note: note.clone() });
+        self.last_check = Some(LastCheck { at: Instant::now(), failed, note: note.clone(), inputs });
         Ok(note)
     }
 
@@ -147,7 +155,7 @@ impl<'a> Daemon<'a> {
         pending: &Pending,
     ) -> Result<Option<String>> {
         if pending.urgency == Urgency::Automatic
-            && let Some(reason) = postponement(settings)
+            && let Some(reason) = postponement(self.host, settings)
         {
             return cluster::unlock(updater).map(|()| Some(reason));
         }
@@ -245,11 +253,11 @@ fn follow(updater: &mut Updater<'_>, found: Lookup) -> Result<Option<String>> {
 }
 
 /// Why the machine does not restart by itself now.
-fn postponement(settings: &Settings) -> Option<String> {
+fn postponement(host: &Host, settings: &Settings) -> Option<String> {
     if !settings.restarts {
         return Some("waiting for `hostos update apply`".into());
     }
-    let closed = settings.window.as_ref().filter(|window| !window.is_open(now()));
+    let closed = settings.window.as_ref().filter(|window| !window.is_open_in(now(), &host.time_zone()));
     closed.map(|window| format!("waiting for the window {window}"))
 }
 

@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result};
 use hostos_api::update::Status;
 use machine_release::PublicKey;
 use tokio::runtime::Runtime;
+use unit_file::Zone;
 use units_api::{Method, ShutdownAction};
 use update_core::{Boot, Settings, paths};
 
@@ -52,6 +53,11 @@ impl Host {
 
     pub(crate) fn machine_id(&self) -> String {
         self.read("/etc/machine-id")
+    }
+
+    /// Read at each call, since it may change while the daemon runs.
+    pub(crate) fn time_zone(&self) -> Zone {
+        Zone::from_tzif(&fs::read(self.path("/etc/localtime")).unwrap_or_default())
     }
 
     pub(crate) fn boot(&self) -> Result<Boot> {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use boot_disk::device::Device;
-use boot_disk::{Content, InstallOptions, Installation};
+use boot_disk::{BootDisk, Content, InstallOptions, Installation};
 use clap::Args;
 use hostos_stage1::drivers::Drivers;
 use update_core::kernel_argument;
@@ -18,6 +18,9 @@ use crate::host::Host;
 use crate::source::{self, Offer};
 
 const APPEAR_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The kernel argument that requests a new installation over an old one, once for each value.
+const AGAIN: &str = "rmachine.install.again";
 
 /// Kernel arguments that concern only the present boot.
 const TRANSIENT: [&str; 9] = [
@@ -69,14 +72,23 @@ pub(crate) fn run(host: &Host, args: Install) -> Result<String> {
     result.inspect_err(|error| host.announce(&format!("not installed: {error:#}")))
 }
 
-fn install(host: &Host, args: &Install, line: &str) -> Result<String> {
+pub(crate) fn install(host: &Host, args: &Install, line: &str) -> Result<String> {
     let name = args.device.as_deref().context("no disk is named")?;
     let path = find_disk(name)?;
     let device = Device::open(&path).with_context(|| format!("cannot open {name}"))?;
+    let request = kernel_argument(line, AGAIN).filter(|id| !id.is_empty());
+    // A damaged disk is a reason to install again.
+    let fulfilled = BootDisk::open(Device::open(&path)?).and_then(|disk| disk.request()).ok().flatten();
     match boot_disk::inspect(&device).with_context(|| format!("cannot use {name}"))? {
+        Content::Installed if args.unattended && request.is_some() && request != fulfilled.as_deref() => {
+            check_unused(&path)?;
+        }
         // Or a machine that always boots from the network would install in a loop.
         Content::Installed if args.unattended => {
-            let message = format!("{name} is installed already; put it first in the firmware's boot order");
+            let message = format!(
+                "{name} is installed already; put it first in the firmware's boot order, or erase it and install \
+                 again with {AGAIN}=ID and a new ID"
+            );
             host.announce(&message);
             return Ok(message);
         }
@@ -100,7 +112,8 @@ fn install(host: &Host, args: &Install, line: &str) -> Result<String> {
     let kernel_arguments = [lasting_arguments(line, &manifest.cmdline), args.append_karg.clone()].concat();
     let options = InstallOptions { kernel_arguments, config, format_state: keeps_state };
     let write = || {
-        let installation = Installation::begin(device, &offer.release, &options)?;
+        let installation =
+            Installation::begin_request(device, &offer.release, &options, request.or(fulfilled.as_deref()))?;
         source::remove_download(host);
         if keeps_state {
             state::copy(host, installation.medium(), &path)?;
@@ -142,7 +155,11 @@ fn check_unused(path: &Path) -> Result<()> {
 fn read_config(path: &Path) -> Result<Vec<u8>> {
     let name = path.display().to_string();
     let text = text_input::read(path).with_context(|| format!("cannot read {name}"))?;
-    hostos_config::parse(text.as_bytes(), &name).map_err(|rejected| anyhow::anyhow!("{rejected}"))?;
+    let (config, warnings) =
+        hostos_config::parse(text.as_bytes(), &name).map_err(|rejected| anyhow::anyhow!("{rejected}"))?;
+    for warning in warnings.iter().chain(&hostos_config::ineffective(&config, &name)) {
+        eprintln!("warning: {warning}");
+    }
     Ok(text.into_bytes())
 }
 

@@ -4,16 +4,51 @@ use serde_json::Value;
 
 use crate::groups::Group;
 
-/// The kernel arguments for `install_disk` and `install_wipe`, each with a space before it.
+/// The kernel arguments for `install_disk`, `install_wipe` and `install_again`, each with a space before it.
 pub(crate) fn arguments(group: &Group) -> Result<String, String> {
-    let wipe = group.metadata.get("install_wipe").is_some_and(|value| *value == true || *value == "true");
-    match group.metadata.get("install_disk") {
-        None => Ok(String::new()),
+    let invalid =
+        |key: &str, value: &Value, hint: &str| format!("{key} of group `{}` is {value}; {hint}", group.id);
+    let mut arguments = match group.metadata.get("install_disk") {
+        None => return Ok(String::new()),
         Some(Value::String(disk)) if disk.starts_with("/dev/") && !disk.contains(char::is_whitespace) => {
-            Ok(format!(" rmachine.install={disk}{}", if wipe { " rmachine.install.wipe=1" } else { "" }))
+            format!(" rmachine.install={disk}")
         }
-        Some(other) => {
-            Err(format!("install_disk of group `{}` is {other}; name a disk such as /dev/sda", group.id))
+        Some(other) => return Err(invalid("install_disk", other, "name a disk such as /dev/sda")),
+    };
+    if group.metadata.get("install_wipe").is_some_and(|value| *value == true || *value == "true") {
+        arguments.push_str(" rmachine.install.wipe=1");
+    }
+    if let Some(value) = group.metadata.get("install_again") {
+        let hint = "give each request a new id of letters, digits, `.`, `_` and `-`, such as the date";
+        let id = request_id(value).ok_or_else(|| invalid("install_again", value, hint))?;
+        arguments.push_str(&format!(" rmachine.install.again={id}"));
+    }
+    Ok(arguments)
+}
+
+/// Words for "no" are not ids: they would erase the disk.
+fn request_id(value: &Value) -> Option<String> {
+    let id = value.as_str().map(str::to_owned).or_else(|| value.as_u64().map(|number| number.to_string()))?;
+    let is_plain = id.len() <= 64 && id.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+    (is_plain && !["", "0", "false", "no", "off"].contains(&id.to_lowercase().as_str())).then_some(id)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_request_to_install_again_needs_an_id() {
+        let with = |id: Value| {
+            let metadata = json!({ "install_disk": "/dev/sda", "install_again": id });
+            arguments(&serde_json::from_value(json!({ "profile": "p", "metadata": metadata })).unwrap())
+        };
+        assert_eq!(with(json!(2)).unwrap(), " rmachine.install=/dev/sda rmachine.install.again=2");
+        assert!(with(json!("2026-06-01")).unwrap().ends_with("again=2026-06-01"));
+        for id in [json!(true), json!(false), json!("false"), json!(0), json!(""), json!("a b")] {
+            assert!(with(id).unwrap_err().contains("new id"));
         }
     }
 }

@@ -49,8 +49,12 @@ fn a_release_that_never_comes_up_is_not_tried_again_until_it_is_allowed() {
     // As after a power cut between recording the rollback and ending the trial.
     machine.disk().change_state(|state| state.trial = Some(Trial { tries: 0, watchdog: 1 })).unwrap();
     machine.assert_stays("is skipped");
+    // One daemon lives through the command, and its next check is an hour away.
+    let mut daemon = crate::daemon::Daemon::new(&machine.host);
+    daemon.round().unwrap();
     commands::allow(&machine.host, "2.0.0").unwrap();
-    machine.round();
+    assert!(!machine.host.status().unwrap().to_string().contains("is skipped"));
+    daemon.round().unwrap();
     assert_eq!(machine.boot(), Slot::B);
 }
 
@@ -115,4 +119,29 @@ fn the_loaders_last_resort_becomes_the_good_slot() {
     machine.configure("REBOOT_STRATEGY=off");
     machine.write("/proc/cmdline", "rmachine.disk= rmachine.slot=A");
     machine.assert_stays("waiting for `hostos update apply`");
+}
+
+#[test]
+fn a_change_of_the_settings_is_noticed_before_the_next_check() {
+    let machine = Machine::new();
+    machine.publish("2.0.0");
+    machine.configure("CHANNEL=missing");
+    let mut daemon = crate::daemon::Daemon::new(&machine.host);
+    daemon.round().unwrap();
+    assert_eq!(machine.host.status().unwrap().pending, None);
+    machine.configure("REBOOT_STRATEGY=off");
+    daemon.round().unwrap();
+    assert_eq!(machine.host.status().unwrap().pending.unwrap().version, "2.0.0");
+}
+
+#[test]
+fn the_window_is_in_the_zone_of_the_machine() {
+    let machine = Machine::new();
+    let hour_in_tokyo = (crate::host::now() / 3600 + 9) % 24;
+    machine.configure(&format!("REBOOT_WINDOW_START={hour_in_tokyo}:00\nREBOOT_WINDOW_LENGTH=2h"));
+    machine.publish("2.0.0");
+    machine.assert_stays("waiting for the window");
+    std::fs::copy("/usr/share/zoneinfo/Asia/Tokyo", machine.host.path("/etc/localtime")).unwrap();
+    machine.round();
+    assert_eq!(machine.boot(), Slot::B);
 }

@@ -1,11 +1,12 @@
-//! A bare machine comes by PXE, installs itself as its group requests, and boots without the server.
+//! A bare machine comes by PXE, installs itself as its group requests, does so again on request, and boots without
+//! the server.
 
 use std::fs::{self, File};
 use std::path::Path;
 
 use anyhow::Result;
-use serde_json::json;
-use system_tests::Cluster;
+use serde_json::{Value, json};
+use system_tests::{Cluster, Workstation};
 
 use super::bare::{Computer, DISK};
 use super::{Process, TIMEOUT, read_log, wait_for_line};
@@ -15,36 +16,41 @@ const MAC: &str = "52:54:00:00:00:21";
 /// Its disk is SCSI, as in most clouds, so the driver has to be found too.
 fn start<'a>(store: &'a Path, more: &str) -> Result<Computer<'a>> {
     let hardware = format!(
-        "-no-reboot -device virtio-scsi-pci -device scsi-hd,drive=disk,bootindex=0 \
+        "-no-reboot -device virtio-scsi-pci -device scsi-hd,drive=disk,bootindex=1 \
          -netdev stream,id=n,server=off,addr.type=unix,addr.path=clusters/lab/switch.sock \
          -device virtio-net-pci,netdev=n,mac={MAC},{more}"
     );
     Computer::start(store, &hardware)
 }
 
+/// Boots from the network, with this metadata in the machine's group, until the machine restarts.
+fn install(here: &Workstation, metadata: &Value, network: &str) -> Result<()> {
+    let store = here.store();
+    let group = json!({ "profile": "own", "selector": { "mac": MAC }, "metadata": metadata });
+    for (dir, content) in [("groups", group), ("profiles", json!({ "id": "own" }))] {
+        fs::create_dir_all(store.join(dir))?;
+        fs::write(store.join(dir).join("own.json"), content.to_string())?;
+    }
+    let mut serve = here.command(&["pxe", "serve", "--cluster", "lab", "--matchbox"]);
+    let log = File::create(store.join("server.log"))?;
+    let _server = Process(serve.arg(store).stdout(log.try_clone()?).stderr(log).spawn()?);
+    // Firmware tries the network only once.
+    wait_for_line(&["serving machines"], || read_log(&store.join("server.log")))?;
+    let mut machine = start(store, network)?;
+    machine.shows(&["rmachine: ", "installed"])?;
+    anyhow::ensure!(machine.console().contains("is installed on /dev/sda"), "{}", machine.console());
+    system_tests::eventually("it restarts", TIMEOUT, || machine.is_off())
+}
+
 #[test]
 fn a_machine_installed_by_pxe_boots_from_its_disk_as_the_same_member() -> Result<()> {
     let cluster = Cluster::create("lab", &["head"], &[])?;
     let (here, store) = (&cluster.here, cluster.here.store());
-    let group =
-        json!({ "profile": "own", "selector": { "mac": MAC }, "metadata": { "install_disk": "/dev/sda" } });
-    for (dir, content) in [("groups", group), ("profiles", json!({ "id": "own" }))] {
-        fs::create_dir(store.join(dir))?;
-        fs::write(store.join(dir).join("own.json"), content.to_string())?;
-    }
     let disk = File::create(store.join(DISK))?;
     disk.set_len(2 << 30)?;
-
-    let mut serve = here.command(&["pxe", "serve", "--cluster", "lab", "--matchbox"]);
-    let log = File::create(store.join("server.log"))?;
-    let server = Process(serve.arg(store).stdout(log.try_clone()?).stderr(log).spawn()?);
-    // Firmware tries the network only once.
-    wait_for_line(&["serving machines"], || read_log(&store.join("server.log")))?;
-    let mut machine = start(store, "bootindex=1")?;
-    machine.shows(&["rmachine: ", "installed"])?;
-    anyhow::ensure!(machine.console().contains("is installed on /dev/sda"), "{}", machine.console());
-    system_tests::eventually("it restarts", TIMEOUT, || machine.is_off())?;
-    drop(server);
+    install(here, &json!({ "install_disk": "/dev/sda" }), "bootindex=2")?;
+    // This succeeds only if the network boot has left the state partition of the first installation alone.
+    install(here, &json!({ "install_disk": "/dev/sda", "install_again": 1 }), "bootindex=0")?;
 
     disk.set_len(3 << 30)?;
     let machine = start(store, "romfile= -bios /usr/share/ovmf/OVMF.fd")?;
