@@ -14,7 +14,7 @@ pub use keys::{KeyRange, prefix_end};
 pub use urls::check_url;
 
 /// The version we report wherever etcd reports its own. Clients turn features on by it.
-pub const ETCD_VERSION: &str = "3.5.21";
+pub const ETCD_VERSION: &str = "3.5.29";
 /// The cluster version that goes with [`ETCD_VERSION`].
 pub const ETCD_CLUSTER_VERSION: &str = "3.5.0";
 

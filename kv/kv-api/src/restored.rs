@@ -14,6 +14,12 @@ pub struct Restored {
     pub peer_urls: String,
 }
 
+/// How far to raise the revision when a store goes back in time: more than a week of 1500 writes a second.
+pub const REVISION_BUMP: i64 = 1_000_000_000;
+/// The largest bump that is accepted.
+pub const MAX_REVISION_BUMP: i64 = 1 << 56;
+
+const BUMP: &str = "bump-revision: ";
 const NAMES: [&str; 3] = ["initial-cluster", "initial-cluster-token", "initial-advertise-peer-urls"];
 
 impl Restored {
@@ -34,6 +40,19 @@ impl Restored {
     pub fn text(&self) -> String {
         let values = [&self.cluster, &self.token, &self.peer_urls];
         NAMES.iter().zip(values).map(|(name, value)| format!("{name}: {value}\n")).collect()
+    }
+
+    /// The same text, which also asks to raise the snapshot's revision and to compact all history.
+    #[must_use]
+    pub fn text_with_bump(&self, amount: i64) -> String {
+        format!("{}{BUMP}{amount}\n", self.text())
+    }
+
+    /// The bump that a text asks for, 0 if none; nothing if it is not valid.
+    #[must_use]
+    pub fn parse_bump(text: &str) -> Option<i64> {
+        let Some(amount) = text.lines().find_map(|line| line.strip_prefix(BUMP)) else { return Some(0) };
+        amount.parse().ok().filter(|amount| (0..=MAX_REVISION_BUMP).contains(amount))
     }
 
     /// Reads it; nothing if something is missing.
@@ -58,6 +77,9 @@ mod tests {
             token: "a b".to_owned(),
             peer_urls: "http://1.1.1.1:2380".to_owned(),
         };
+        assert_eq!(Restored::parse_bump(&restored.text()), Some(0));
+        assert_eq!(Restored::parse_bump(&restored.text_with_bump(7)), Some(7));
+        assert_eq!(Restored::parse_bump(&restored.text_with_bump(-7)), None);
         assert_eq!(Restored::parse(&restored.text()), Some(restored));
         assert_eq!(Restored::parse("initial-cluster: a=http://1.1.1.1:2380\n"), None);
     }

@@ -10,10 +10,53 @@ use kv_api::{
         range_request::{SortOrder, SortTarget},
         request_op::Request,
     },
+    internal::{Op, op::Op as Kind, v2_request::Action},
 };
+use prost::Message as _;
+
+use crate::v2;
 
 /// etcd's default limit of comparisons, and of operations per branch.
 pub const MAX_TXN_OPS: usize = 128;
+/// Transactions in one another, the outermost included. Protobuf decoders stop at 100 levels: each transaction takes
+/// two, and the wrappings of the log and of replies take up to four more.
+pub const MAX_TXN_DEPTH: usize = 48;
+/// The largest operation, whatever the flags allow: half of what members send each other in one message.
+pub const MAX_OP_BYTES: usize = 128 << 20;
+
+/// The limits that every operation must keep to before it enters the log, wherever it comes from. They are not checked
+/// when it is applied: the log may hold operations that an earlier release accepted.
+///
+/// # Errors
+/// When it is too deep or too large.
+pub fn check_op(op: &Op) -> Result<(), ErrorKind> {
+    let inner = match &op.op {
+        Some(Kind::Asked(asked)) => asked.op.as_ref().and_then(|op| op.op.as_ref()),
+        op => op.as_ref(),
+    };
+    match inner {
+        Some(Kind::Asked(_)) => Err(ErrorKind::InvalidAuthMgmt),
+        Some(Kind::Txn(txn)) if txn_depth(txn) > MAX_TXN_DEPTH => Err(ErrorKind::TooManyOps),
+        Some(Kind::V2(request))
+            if matches!(request.action(), Action::Set | Action::CreateInOrder)
+                && v2::check_depth(request).is_err() =>
+        {
+            Err(ErrorKind::RequestTooLarge)
+        }
+        _ if op.encoded_len() > MAX_OP_BYTES => Err(ErrorKind::RequestTooLarge),
+        _ => Ok(()),
+    }
+}
+
+/// How many transactions are in one another; 1 without nesting.
+#[must_use]
+pub fn txn_depth(txn: &TxnRequest) -> usize {
+    let nested = txn.success.iter().chain(&txn.failure).filter_map(|op| match &op.request {
+        Some(Request::RequestTxn(nested)) => Some(txn_depth(nested)),
+        _ => None,
+    });
+    1 + nested.max().unwrap_or(0)
+}
 
 /// # Errors
 /// What etcd answers to such a request.
@@ -51,6 +94,9 @@ pub fn check_delete(request: &DeleteRangeRequest) -> Result<(), ErrorKind> {
 /// # Errors
 /// What etcd answers to such a request.
 pub fn check_txn(txn: &TxnRequest, max_ops: usize) -> Result<(), ErrorKind> {
+    if txn_depth(txn) > MAX_TXN_DEPTH {
+        return Err(ErrorKind::TooManyOps);
+    }
     check_shape(txn, max_ops)?;
     writes(&txn.success)?;
     writes(&txn.failure)?;

@@ -27,6 +27,16 @@ impl State {
         Ok(CompactionResponse { header: self.header() })
     }
 
+    /// Raises the revision by `amount` and compacts all history, so that every watcher must list again: for a store
+    /// that went back in time. Does nothing unless `amount` is positive.
+    pub fn bump_revision(&mut self, amount: i64) {
+        if amount > 0 {
+            let raised = self.view.revision.saturating_add(amount).min(i64::MAX / 2);
+            self.view.revision = self.view.revision.max(raised);
+            self.view.compacted = self.view.revision;
+        }
+    }
+
     /// Removes up to `most` obsolete versions; answers whether there may be more.
     ///
     /// # Errors
@@ -68,10 +78,17 @@ impl State {
         Ok(false)
     }
 
+    /// How many versions were removed since the state was opened.
+    #[must_use]
+    pub fn swept(&self) -> u64 {
+        self.swept
+    }
+
     fn forget(&mut self, obsolete: &Obsolete, at: At) -> io::Result<()> {
         let key = layout::record(at);
         if let Some(bytes) = self.view.get(&key)? {
             self.view.live -= Record::decode(at, &bytes)?.weight();
+            self.swept += 1;
             self.unset(key);
             self.unset(layout::old(obsolete.space, &obsolete.key, at));
         }

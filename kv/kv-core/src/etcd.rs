@@ -148,7 +148,9 @@ impl State {
         let written = KeyValue::decode(value.clone()).map_err(|_| damaged("pair"))?;
         let before = self.view.current(Space::V3, &written.key)?;
         self.next = At { main, sub };
-        if !gone {
+        if written.key.is_empty() {
+            // How `etcdutl snapshot restore --bump-revision` raises the revision.
+        } else if !gone {
             let KeyValue { key, value, create_revision: created, version, lease, .. } = written;
             let generation = Generation { at: self.next, created, version, lease };
             self.write_generation(Space::V3, key, value, generation, before);

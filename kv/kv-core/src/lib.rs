@@ -9,7 +9,8 @@
 //! - `layout`: which keys of the ordered map hold what
 //! - `view` and `range`: reading; `history`: what a watch is fed from; `hash`: comparing members
 //! - `state`, `txn`, `lease`, `member`, `compact`: writing
-//! - `check`: what is refused before it is even proposed
+//! - `check`: what is refused before it is even proposed; `growth`: what is refused when space is short
+//! - `entry`: how the log's entries are read
 //! - `auth`: users, roles and tokens; `rights`: what they may do; `restriction`: what no user makes up for
 //! - `etcd`: the same state in etcd's tables
 //! - `v2`: the tree of etcd's first API, in a key space of its own within the same revisions
@@ -17,8 +18,10 @@
 mod auth;
 mod check;
 mod compact;
+mod entry;
 mod error;
 mod etcd;
+mod growth;
 mod hash;
 mod history;
 mod layout;
@@ -34,7 +37,11 @@ pub mod v2;
 mod view;
 
 pub use auth::Auth;
-pub use check::{MAX_TXN_OPS, check_delete, check_put, check_range, check_txn};
+pub use check::{
+    MAX_OP_BYTES, MAX_TXN_DEPTH, MAX_TXN_OPS, check_delete, check_op, check_put, check_range, check_txn,
+    txn_depth,
+};
+pub use entry::LogEntry;
 pub use error::OpError;
 pub use etcd::TABLES;
 pub use history::Change;

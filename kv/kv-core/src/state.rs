@@ -1,6 +1,10 @@
 //! Applying operations. One call per operation of the log; refused operations change nothing.
 
-use std::{io, sync::Arc};
+use std::{
+    io,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use kv_api::{
@@ -31,6 +35,22 @@ pub struct State {
     pub(crate) sweep_from: Bytes,
     /// What the current operation wrote over, while it may have to be undone.
     undo: Option<Vec<(Bytes, Option<Option<Bytes>>)>>,
+    pub(crate) swept: u64,
+    /// Bytes of the values and their keys in the active overlay, and in the sealed one.
+    unstored: [usize; 2],
+}
+
+/// What an operation may change beside the overlay, and how much of the undo list was there before it.
+#[derive(Clone, Copy)]
+struct Savepoint {
+    writes: usize,
+    changes: usize,
+    next: At,
+    live: i64,
+    compacted: i64,
+    auth: Auth,
+    full: bool,
+    unstored: [usize; 2],
 }
 
 impl State {
@@ -52,7 +72,16 @@ impl State {
         let view = View { base, sealed, active, revision, compacted, live, auth };
         let full = is_full(&view)?;
         let next = At { main: revision + 1, sub: 0 };
-        Ok(Self { view, changes: Vec::new(), next, full, sweep_from: Bytes::new(), undo: None })
+        Ok(Self {
+            view,
+            changes: Vec::new(),
+            next,
+            full,
+            sweep_from: Bytes::new(),
+            undo: None,
+            swept: 0,
+            unstored: [0; 2],
+        })
     }
 
     /// The state now. Stays as it is when the state moves on.
@@ -64,7 +93,8 @@ impl State {
     /// Performs an operation. `time_ms` is the proposer's clock, milliseconds since 1970.
     ///
     /// # Errors
-    /// Only when the storage fails: the member must stop then. A refusal is a reply.
+    /// Only when the storage fails: the member must stop then. A refusal is a reply, and so is a panic: it
+    /// would happen on every member, at every start. A [`Backend`] must therefore report its own failures as errors.
     pub fn apply(&mut self, op: Op, time_ms: i64) -> io::Result<Reply> {
         self.next = At { main: self.view.revision + 1, sub: 0 };
         let (caller, op) = match op.op {
@@ -74,7 +104,7 @@ impl State {
             }
             op => (Caller::default(), op),
         };
-        let answer = match self.perform(&caller, op, time_ms) {
+        let answer = match self.isolated(|state| state.perform(&caller, op, time_ms)) {
             Ok(answer) => answer,
             Err(OpError::Refused(kind)) => Answer::Error(kind.name().to_owned()),
             // The log knows users only: restrictions are checked where a call comes in.
@@ -139,6 +169,7 @@ impl State {
         {
             self.set_meta(name, Bytes::copy_from_slice(&value.to_be_bytes()));
         }
+        self.unstored = [0, self.unstored_bytes()];
         let active = std::mem::take(&mut self.view.active);
         self.view.sealed = if self.view.sealed.is_empty() {
             active
@@ -155,6 +186,13 @@ impl State {
     pub fn stored(&mut self, base: Arc<dyn Backend>) {
         self.view.base = base;
         self.view.sealed = Overlay::new();
+        self.unstored[1] = 0;
+    }
+
+    /// About how many bytes are not in the base yet.
+    #[must_use]
+    pub fn unstored_bytes(&self) -> usize {
+        self.unstored.iter().sum()
     }
 
     /// How many keys changed since the last seal.
@@ -172,13 +210,28 @@ impl State {
     }
 
     fn put_over(&mut self, key: Bytes, value: Option<Bytes>) {
-        match &mut self.undo {
-            None => drop(self.view.active.insert(key, value)),
-            Some(undo) => {
-                let before = self.view.active.insert(key.clone(), value);
-                undo.push((key, before));
-            }
+        let size = |value: Option<&Bytes>| value.map_or(0, |value| key.len() + value.len());
+        self.unstored[0] += size(value.as_ref());
+        let before = self.view.active.insert(key.clone(), value);
+        self.unstored[0] = self.unstored[0].saturating_sub(size(before.as_ref().and_then(Option::as_ref)));
+        if let Some(undo) = &mut self.undo {
+            undo.push((key, before));
         }
+    }
+
+    /// Runs one operation. If it panics, it is undone and refused.
+    fn isolated(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> Result<Answer, OpError>,
+    ) -> Result<Answer, OpError> {
+        self.undo = Some(Vec::with_capacity(4));
+        let before = self.savepoint();
+        let result = catch_unwind(AssertUnwindSafe(|| work(self))).unwrap_or_else(|_| {
+            self.roll_back(before);
+            Err(ErrorKind::Canceled.into())
+        });
+        self.undo = None;
+        result
     }
 
     /// Undoes what the current operation wrote, unless it succeeds.
@@ -186,21 +239,33 @@ impl State {
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<T, E>,
     ) -> Result<T, E> {
-        let (live, next, changes) = (self.view.live, self.next, self.changes.len());
-        self.undo = Some(Vec::new());
-        let result = work(self);
-        let undo = self.undo.take().unwrap_or_default();
-        if result.is_err() {
-            for (key, before) in undo.into_iter().rev() {
-                match before {
-                    Some(before) => drop(self.view.active.insert(key, before)),
-                    None => drop(self.view.active.remove(&key)),
-                }
-            }
-            (self.view.live, self.next) = (live, next);
-            self.changes.truncate(changes);
+        let before = self.savepoint();
+        work(self).inspect_err(|_| self.roll_back(before))
+    }
+
+    fn savepoint(&self) -> Savepoint {
+        Savepoint {
+            writes: self.undo.as_ref().map_or(0, Vec::len),
+            changes: self.changes.len(),
+            next: self.next,
+            live: self.view.live,
+            compacted: self.view.compacted,
+            auth: self.view.auth,
+            full: self.full,
+            unstored: self.unstored,
         }
-        result
+    }
+
+    fn roll_back(&mut self, to: Savepoint) {
+        for (key, before) in self.undo.iter_mut().flat_map(|undo| undo.drain(to.writes..).rev()) {
+            match before {
+                Some(before) => drop(self.view.active.insert(key, before)),
+                None => drop(self.view.active.remove(&key)),
+            }
+        }
+        self.changes.truncate(to.changes);
+        (self.view.live, self.view.compacted, self.view.auth) = (to.live, to.compacted, to.auth);
+        (self.next, self.full, self.unstored) = (to.next, to.full, to.unstored);
     }
 
     /// The revision that reads inside the current transaction see.

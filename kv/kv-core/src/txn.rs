@@ -7,7 +7,7 @@ use bytes::Bytes;
 use kv_api::{
     ErrorKind, KeyRange,
     etcdserverpb::{
-        Compare, RequestOp, ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
+        Compare, RangeRequest, RangeResponse, RequestOp, ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
         compare::{CompareResult, CompareTarget, TargetUnion},
         request_op::Request,
         response_op::Response,
@@ -19,17 +19,47 @@ use crate::{
     layout::{Generation, Space},
 };
 
+/// What one transaction may read before it begins another range or comparison. Every member runs it, and a small request
+/// can name the whole store thousands of times.
+const MAX_READ_BYTES: usize = 256 << 20;
+/// What a key counts that is only looked at, and a pair beside its key and value.
+const VISIT_BYTES: usize = 16;
+const PAIR_BYTES: usize = 96;
+
+/// What a transaction has read so far.
+#[derive(Default)]
+struct Budget(usize);
+
+impl Budget {
+    fn check(&self) -> Result<(), OpError> {
+        if self.0 > MAX_READ_BYTES { Err(ErrorKind::RequestTooLarge.into()) } else { Ok(()) }
+    }
+
+    fn range(&mut self, view: &View, request: &RangeRequest) -> Result<RangeResponse, OpError> {
+        self.check()?;
+        let reply = view.range(request)?;
+        self.0 += reply.count as usize * VISIT_BYTES;
+        self.0 += reply.kvs.iter().map(|pair| PAIR_BYTES + pair.key.len() + pair.value.len()).sum::<usize>();
+        Ok(reply)
+    }
+}
+
 impl State {
     pub(crate) fn txn(&mut self, request: &TxnRequest) -> Result<TxnResponse, OpError> {
-        let mut path = VecDeque::new();
-        choose(&self.view, request, &mut path)?;
+        let (mut path, mut budget) = (VecDeque::new(), Budget::default());
+        choose(&self.view, request, &mut path, &mut budget)?;
         if writes(request, &mut path.clone()) {
             self.refuse_when_full()?;
         }
-        self.all_or_nothing(|state| state.run(request, &mut path))
+        self.all_or_nothing(|state| state.run(request, &mut path, &mut budget))
     }
 
-    fn run(&mut self, request: &TxnRequest, path: &mut VecDeque<bool>) -> Result<TxnResponse, OpError> {
+    fn run(
+        &mut self,
+        request: &TxnRequest,
+        path: &mut VecDeque<bool>,
+        budget: &mut Budget,
+    ) -> Result<TxnResponse, OpError> {
         let succeeded = path.pop_front().expect("one choice per transaction");
         let mut responses = Vec::new();
         for op in branch(request, succeeded) {
@@ -37,7 +67,7 @@ impl State {
                 Some(Request::RequestRange(range)) => {
                     let mut view = self.view.clone();
                     view.revision = self.revision_within();
-                    let mut reply = view.range(range)?;
+                    let mut reply = budget.range(&view, range)?;
                     reply.header = self.header();
                     Response::ResponseRange(reply)
                 }
@@ -45,7 +75,7 @@ impl State {
                 Some(Request::RequestDeleteRange(delete)) => {
                     Response::ResponseDeleteRange(self.delete_range(delete)?)
                 }
-                Some(Request::RequestTxn(nested)) => nested_response(self.run(nested, path)?),
+                Some(Request::RequestTxn(nested)) => nested_response(self.run(nested, path, budget)?),
                 None => return Err(ErrorKind::KeyNotFound.into()),
             };
             responses.push(ResponseOp { response: Some(response) });
@@ -71,23 +101,35 @@ impl View {
     /// # Errors
     /// As for a range; a write in it is refused as not capable.
     pub fn read_txn(&self, request: &TxnRequest) -> Result<TxnResponse, OpError> {
-        let mut path = VecDeque::new();
-        choose(self, request, &mut path)?;
-        self.read(request, &mut path)
+        let (mut path, mut budget) = (VecDeque::new(), Budget::default());
+        choose(self, request, &mut path, &mut budget)?;
+        self.read(request, &mut path, &mut budget)
     }
 
-    fn read(&self, request: &TxnRequest, path: &mut VecDeque<bool>) -> Result<TxnResponse, OpError> {
+    /// Whether the branches that would run on this state have a put.
+    pub(crate) fn would_put(&self, request: &TxnRequest) -> Result<bool, OpError> {
+        let mut path = VecDeque::new();
+        choose(self, request, &mut path, &mut Budget::default())?;
+        Ok(writes(request, &mut path))
+    }
+
+    fn read(
+        &self,
+        request: &TxnRequest,
+        path: &mut VecDeque<bool>,
+        budget: &mut Budget,
+    ) -> Result<TxnResponse, OpError> {
         let succeeded = path.pop_front().expect("one choice per transaction");
         let header = Some(ResponseHeader { revision: self.revision, ..Default::default() });
         let mut responses = Vec::new();
         for op in branch(request, succeeded) {
             let response = match &op.request {
                 Some(Request::RequestRange(range)) => {
-                    let mut reply = self.range(range)?;
+                    let mut reply = budget.range(self, range)?;
                     reply.header = header;
                     Response::ResponseRange(reply)
                 }
-                Some(Request::RequestTxn(nested)) => nested_response(self.read(nested, path)?),
+                Some(Request::RequestTxn(nested)) => nested_response(self.read(nested, path, budget)?),
                 _ => return Err(ErrorKind::NotCapable.into()),
             };
             responses.push(ResponseOp { response: Some(response) });
@@ -106,15 +148,20 @@ fn branch(request: &TxnRequest, succeeded: bool) -> &[RequestOp] {
 }
 
 /// Decides every transaction on the way, outermost first, in the order they will run.
-fn choose(view: &View, request: &TxnRequest, path: &mut VecDeque<bool>) -> Result<(), OpError> {
+fn choose(
+    view: &View,
+    request: &TxnRequest,
+    path: &mut VecDeque<bool>,
+    budget: &mut Budget,
+) -> Result<(), OpError> {
     let mut succeeded = true;
     for compare in &request.compare {
-        succeeded = succeeded && holds(view, compare)?;
+        succeeded = succeeded && holds(view, compare, budget)?;
     }
     path.push_back(succeeded);
     for op in branch(request, succeeded) {
         if let Some(Request::RequestTxn(nested)) = &op.request {
-            choose(view, nested, path)?;
+            choose(view, nested, path, budget)?;
         }
     }
     Ok(())
@@ -133,13 +180,15 @@ fn writes(request: &TxnRequest, path: &mut VecDeque<bool>) -> bool {
     any
 }
 
-fn holds(view: &View, compare: &Compare) -> Result<bool, OpError> {
+fn holds(view: &View, compare: &Compare, budget: &mut Budget) -> Result<bool, OpError> {
+    budget.check()?;
     let keys = KeyRange::new(&compare.key, &compare.range_end);
     let mut found = Vec::new();
     view.each_generation(Space::V3, &keys, i64::MAX, &mut |_, generation| {
         found.push(generation);
         Ok(())
     })?;
+    budget.0 += found.len() * VISIT_BYTES;
     if found.is_empty() {
         return Ok(compare.target() != CompareTarget::Value && matches(compare, &ABSENT, &Bytes::new()));
     }
@@ -148,6 +197,7 @@ fn holds(view: &View, compare: &Compare) -> Result<bool, OpError> {
             CompareTarget::Value => view.record(generation.at)?.value,
             _ => Bytes::new(),
         };
+        budget.0 += value.len();
         if !matches(compare, &generation, &value) {
             return Ok(false);
         }

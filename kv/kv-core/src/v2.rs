@@ -2,10 +2,12 @@
 //!
 //! A node is a key of [`Space::V2`] whose name is its path (see `node` for what is stored with it). So v2 shares v3's
 //! revisions (they are its indices), log, snapshots and history. Expiry is proposed by the leader; the clock here is
-//! the proposal's. `error` is what may go wrong, `events` what a watcher receives, `prefixed` the same tree in v3 keys.
+//! the proposal's. `error` is what may go wrong, `listing` the answer to a read,
+//! `events` what a watcher receives, `prefixed` the same tree in v3 keys.
 
 mod error;
 mod events;
+mod listing;
 mod node;
 mod prefixed;
 
@@ -63,6 +65,26 @@ pub fn clean(path: &str) -> String {
         }
     }
     format!("/{}", parts.join("/"))
+}
+
+/// The most names in the path of a new node. Each directory above it is stored with its whole path.
+pub const MAX_DEPTH: usize = 256;
+
+/// Refuses to write a node that is too deep. Any node may be deleted.
+///
+/// # Errors
+/// When it is.
+pub fn check_depth(request: &V2Request) -> Result<(), KeyError> {
+    let depth = clean(&request.path).matches('/').count();
+    let depth = match request.action() {
+        Action::Set => depth,
+        Action::CreateInOrder => depth + 1,
+        Action::Delete | Action::Expire => 0,
+    };
+    if depth > MAX_DEPTH {
+        return Err(KeyError::new(209, format!("the key has {depth} levels; the limit is {MAX_DEPTH}")));
+    }
+    Ok(())
 }
 
 /// Makes a change; answers the JSON of it.
@@ -378,11 +400,9 @@ fn below(view: &View, path: &str) -> io::Result<impl Iterator<Item = (Bytes, Gen
 pub fn get(view: &View, path: &str, recursive: bool, now_ms: i64) -> Result<String, Error> {
     let path = clean(path);
     let node = if path == "/" { Node::root() } else { Node::find(view, &path)?.0 };
-    let mut out = node.shown(now_ms);
-    if node.dir {
-        out.nodes = listing(&path, &descendants(view, &path)?, recursive, now_ms);
-    }
-    Ok(answer("get", out, None, now_ms))
+    let mut below = if node.dir { descendants(view, &path)? } else { Vec::new() };
+    below.retain(|node| !node.path.rsplit('/').next().is_some_and(|name| name.starts_with('_')));
+    Ok(listing::answer(&node, &below, recursive, now_ms))
 }
 
 /// All nodes below a directory, hidden ones too, in the order of their paths.
@@ -401,20 +421,4 @@ pub fn descendants(view: &View, path: &str) -> io::Result<Vec<Node>> {
         ));
     }
     Ok(nodes)
-}
-
-fn listing(dir: &str, all: &[Node], recursive: bool, now_ms: i64) -> Vec<NodeJson> {
-    let prefix = if dir == "/" { dir.to_owned() } else { format!("{dir}/") };
-    let direct = |node: &&Node| {
-        node.path.strip_prefix(&prefix).is_some_and(|name| !name.contains('/') && !name.starts_with('_'))
-    };
-    let mut nodes = Vec::new();
-    for node in all.iter().filter(direct) {
-        let mut out = node.shown(now_ms);
-        if node.dir && recursive {
-            out.nodes = listing(&node.path, all, true, now_ms);
-        }
-        nodes.push(out);
-    }
-    nodes
 }

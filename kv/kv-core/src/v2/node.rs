@@ -166,14 +166,13 @@ impl Node {
         let is_root = self.path == "/";
         let expires = self.expires_ms != 0;
         // Seconds begun count whole; none left is not reported.
-        let left = (self.expires_ms - now_ms + 999).div_euclid(1000);
+        let left = self.expires_ms.saturating_sub(now_ms).saturating_add(999).div_euclid(1000);
         NodeJson {
             key: if is_root { String::new() } else { self.path.clone() },
             value: (!self.dir).then(|| String::from_utf8_lossy(&self.value).into_owned()),
             dir: self.dir,
             expiration: expires.then(|| rfc3339(self.expires_ms)),
             ttl: Some(left).filter(|left| expires && *left > 0),
-            nodes: Vec::new(),
             modified_index: Some(self.modified).filter(|_| !is_root),
             created_index: Some(self.created).filter(|_| !is_root),
         }
@@ -194,8 +193,6 @@ pub(crate) struct NodeJson {
     pub(crate) expiration: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) ttl: Option<i64>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) nodes: Vec<NodeJson>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) modified_index: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -23,7 +23,8 @@ use kv_api::{
 };
 
 use super::{
-    Error, KeyError, Node, Watching, answer, clean, compare, gone, node::NodeJson, refuse_root, value_of,
+    Error, KeyError, Node, Watching, answer, check_depth, clean, compare, gone, listing, refuse_root,
+    value_of,
 };
 use crate::{Change, Space, View};
 
@@ -70,26 +71,23 @@ impl Prefixed {
         let path = clean(path);
         let node = if path == "/" { Some(Node::root()) } else { Reading::new(self, view).node(&path)? };
         let node = node.ok_or_else(|| KeyError::new(100, &path))?;
-        let nodes = if node.dir { self.listing(view, &path, recursive)? } else { Vec::new() };
-        Ok(answer("get", NodeJson { nodes, ..node.shown(0) }, None, 0))
-    }
-
-    fn listing(&self, view: &View, dir: &str, recursive: bool) -> Result<Vec<NodeJson>, Error> {
-        let level = self.level(dir, 1);
-        let mut nodes = Vec::new();
-        for node in range(view, &level, &prefix_end(level.as_bytes()))?.iter().filter_map(|it| self.node(it))
-        {
-            let below =
-                if recursive && node.dir { self.listing(view, &node.path, true)? } else { Vec::new() };
-            nodes.push(NodeJson { nodes: below, ..node.shown(0) });
+        let mut below = Vec::new();
+        for depth in 1.. {
+            let level = self.level(&path, depth);
+            let pairs = range(view, &level, &prefix_end(level.as_bytes()))?;
+            below.extend(pairs.iter().filter_map(|pair| self.node(pair)));
+            if pairs.is_empty() || !recursive {
+                break;
+            }
         }
-        nodes.sort_by(|a, b| a.key.cmp(&b.key));
-        Ok(nodes)
+        below.sort_by(|a, b| a.path.cmp(&b.path));
+        Ok(listing::answer(&node, &below, recursive, 0))
     }
 
     /// # Errors
     /// When the tree refuses the change, or the storage fails.
     pub fn plan(&self, view: &View, request: &V2Request) -> Result<Plan, Error> {
+        check_depth(request)?;
         if request.ttl_seconds.is_some() || request.refresh {
             return Err(KeyError::new(300, "TTLs are unsupported").into());
         }
