@@ -23,6 +23,8 @@ pub(crate) struct Index {
     /// Number of the first entry kept; the entries follow each other.
     pub(crate) first: u64,
     pub(crate) entries: VecDeque<Location>,
+    pub(crate) room: u64,
+    pub(crate) is_short_of_room: bool,
 }
 
 impl Index {
@@ -61,6 +63,18 @@ impl Reader {
     pub fn range(&self) -> Range<u64> {
         let index = self.lock();
         index.first..index.next()
+    }
+
+    /// Bytes that are allocated after the last frame.
+    #[must_use]
+    pub fn room(&self) -> u64 {
+        self.lock().room
+    }
+
+    /// Whether the disk refused more, so that [`Reader::room`] is all there is.
+    #[must_use]
+    pub fn is_short_of_room(&self) -> bool {
+        self.lock().is_short_of_room
     }
 
     /// The bytes of all entries, and the number of the oldest of the newest that take no more than `most` together.

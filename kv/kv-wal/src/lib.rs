@@ -5,12 +5,13 @@
 //! atomicity: it carries one checksum and a sequence number, and the next is only written when it is on disk. So on
 //! opening, a frame that does not check is a torn tail if nothing valid follows, and is cut; if a valid frame does
 //! follow, something that was safe got damaged, and the log refuses to open. After a failed write or sync the log
-//! refuses everything: what reached the disk is unknown then, and a second sync could lie.
+//! refuses everything: what reached the disk is unknown then, and a second sync could lie. A full disk is no
+//! such failure: room is allocated before anything is written, so the write can be repeated.
 //!
 //! What a process wrote but did not sync outlives the process, not the power. So opening writes the last frame once
 //! more and syncs it before a caller relies on it: there is never more than one that may not be on disk.
 //!
-//! Segments are preallocated, and zeros are written ahead of the frames: the first write to a preallocated block changes
+//! Room is allocated, and zeros are written ahead of the frames: the first write to a preallocated block changes
 //! the file's extents, and a sync then waits for the file system's journal. On ext4, 1500 synced frames of 1.1 KiB
 //! need 1500 commits of the journal without the zeros, 25 with them. Each segment starts with the newest slots; old
 //! segments go as a whole when their entries are purged. [`Disk`] is the files underneath: [`RealDisk`], or

@@ -1,11 +1,12 @@
 //! Writing: frames at the end of the newest segment, a new segment when it is full.
 
-use std::sync::Arc;
+use std::{io::ErrorKind, sync::Arc};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 
 use crate::{
-    Disk, DiskFile, Reader, Record, WalError, frame,
+    Disk, DiskFile, Reader, Record, WalError,
+    frame::{self, Placed},
     index::Location,
     open::{self, Segment, io},
 };
@@ -16,6 +17,9 @@ pub(crate) const MAGIC: &[u8; 8] = b"RKVWAL1\n";
 const ZEROS: u64 = 64 << 10;
 /// The smallest segment that is begun when the disk has no room for a usual one.
 const MIN_SEGMENT: u64 = 256 << 10;
+
+/// One part in so many of a segment is kept allocated ahead of the frames.
+const RESERVE_SHARE: u64 = 8;
 
 pub(crate) fn name(segment: u64) -> String {
     format!("{segment:016x}.wal")
@@ -84,14 +88,17 @@ impl Wal {
             segments: found.segments,
             next_frame: found.next_frame,
             end: found.end,
-            room: found.room,
+            room: found.room.max(found.end),
             zeroed: found.end,
             purged: None,
             poisoned: false,
         };
         if wal.end == 0 {
-            wal.begin_segment()?;
+            let number = wal.segments.pop().map_or(1, |unbegun| unbegun.number);
+            let (file, room) = wal.create_segment(number, wal.options.segment_bytes)?;
+            wal.begin_segment(number, file, room)?;
         }
+        wal.reserve()?;
         Ok(wal)
     }
 
@@ -116,20 +123,69 @@ impl Wal {
     /// Writes the records as one, and returns when they are safe. All of them or none survive a crash.
     ///
     /// # Errors
-    /// When an entry leaves a gap (nothing is written then), or the disk fails (nothing is certain then).
+    /// When an entry leaves a gap or the disk has no room (nothing is written then), or the disk fails (nothing is
+    /// certain then, see [`Wal::is_poisoned`]).
     pub fn write(&mut self, records: &[Record]) -> Result<(), WalError> {
         if self.poisoned {
             return Err(WalError::Poisoned);
         }
         self.check_order(records)?;
         self.poisoned = true;
-        if self.end >= self.room.min(self.options.segment_bytes) {
-            self.begin_segment()?;
+        if self.end >= self.options.segment_bytes {
+            self.next_segment()?;
         }
-        self.write_frame(records)?;
+        let frame = frame::encode(self.next_frame, records);
+        if !self.extend(frame.0.len() as u64)? {
+            self.poisoned = false;
+            let number = self.segments.last().map_or(0, |segment| segment.number);
+            return Err(io("allocate", number)(ErrorKind::StorageFull.into()));
+        }
+        self.write_frame(records, frame)?;
         self.drop_segments()?;
         self.poisoned = false;
+        self.reserve()
+    }
+
+    /// Whether a write failed so that the log takes no more.
+    #[must_use]
+    pub fn is_poisoned(&self) -> bool {
+        self.poisoned
+    }
+
+    /// Allocates room ahead of the last frame if the disk has any, so that the log can go on for a while when other
+    /// programs fill it. Every write does this; call it while [`Reader::is_short_of_room`].
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn reserve(&mut self) -> Result<(), WalError> {
+        let reserve = self.options.segment_bytes / RESERVE_SHARE;
+        let has_reserve = self.room - self.end >= reserve || self.extend(self.reserve_step())?;
+        let mut index = self.reader.lock();
+        (index.room, index.is_short_of_room) = (self.room - self.end, !has_reserve);
         Ok(())
+    }
+
+    /// Half as much again as the reserve, so that allocating is rare.
+    fn reserve_step(&self) -> u64 {
+        self.options.segment_bytes / RESERVE_SHARE * 3 / 2
+    }
+
+    /// Allocates so many bytes after the last frame; false if the disk has no room.
+    fn extend(&mut self, bytes: u64) -> Result<bool, WalError> {
+        let segment = self.segments.last().expect("begun in open");
+        if self.end + bytes <= self.room {
+            return Ok(true);
+        }
+        match segment.file.allocate(self.end + bytes) {
+            Ok(()) => self.room = self.end + bytes,
+            // What was allocated before the disk was full is given back.
+            Err(error) if is_full(&error) => {
+                segment.file.truncate(self.room).map_err(io("cut", segment.number))?;
+                return Ok(false);
+            }
+            Err(error) => return Err(io("allocate", segment.number)(error)),
+        }
+        Ok(true)
     }
 
     /// Entries must follow each other: a hole would be taken for something that was never said.
@@ -152,8 +208,8 @@ impl Wal {
         Ok(())
     }
 
-    fn write_frame(&mut self, records: &[Record]) -> Result<(), WalError> {
-        let (frame, placed) = frame::encode(self.next_frame, records);
+    fn write_frame(&mut self, records: &[Record], encoded: (Bytes, Vec<Placed>)) -> Result<(), WalError> {
+        let (frame, placed) = encoded;
         let segment = self.segments.last_mut().expect("begun in open");
         let end = self.end + frame.len() as u64;
         if end > self.zeroed {
@@ -196,23 +252,41 @@ impl Wal {
         }
         self.next_frame += 1;
         self.end = end;
+        self.room = self.room.max(end);
         Ok(())
     }
 
-    /// Begins a segment with what must not be lost with older ones.
-    fn begin_segment(&mut self) -> Result<(), WalError> {
-        let reuse = self.end == 0 && !self.segments.is_empty();
-        let number = match self.segments.last() {
-            Some(last) if reuse => last.number,
-            Some(last) => last.number + 1,
-            None => 1,
-        };
-        let file = self.disk.open(&name(number), true).map_err(io("create", number))?;
-        if reuse {
-            file.truncate(0).map_err(io("cut", number))?;
-            self.segments.pop();
+    /// Goes on in a new segment, or in the current one if the disk has no room for another.
+    fn next_segment(&mut self) -> Result<(), WalError> {
+        let last = self.segments.last().expect("begun in open");
+        let (previous, previous_end, number) = (last.file.clone(), self.end, last.number + 1);
+        // It grows as it is written: on a tight disk, a whole segment would take the room that the state needs.
+        match self.create_segment(number, self.reserve_step()) {
+            Ok((file, room)) => self.begin_segment(number, file, room)?,
+            Err(WalError::Io { what, source, .. }) if is_full(&source) => {
+                // Only the last segment may be torn, so the unused one must be gone for sure.
+                if what != "create" {
+                    self.disk.remove(&name(number)).map_err(io("remove", number))?;
+                    self.disk.sync().map_err(io("sync the directory of", number))?;
+                }
+                return Ok(());
+            }
+            Err(error) => return Err(error),
         }
-        self.room = allocate(&*file, self.options.segment_bytes).map_err(io("allocate", number))?;
+        previous.truncate(previous_end).map_err(io("cut", number - 1))
+    }
+
+    /// An empty file, and how much is allocated for it.
+    fn create_segment(&self, number: u64, bytes: u64) -> Result<(Arc<dyn DiskFile>, u64), WalError> {
+        let file = self.disk.open(&name(number), true).map_err(io("create", number))?;
+        file.truncate(0).map_err(io("cut", number))?;
+        let room = allocate(&*file, bytes).map_err(io("allocate", number))?;
+        Ok((file, room))
+    }
+
+    /// Begins a segment with what must not be lost with older ones.
+    fn begin_segment(&mut self, number: u64, file: Arc<dyn DiskFile>, room: u64) -> Result<(), WalError> {
+        self.room = room.max(MAGIC.len() as u64);
         file.write_at(MAGIC, 0).map_err(io("write to", number))?;
         file.sync().map_err(io("sync", number))?;
         self.disk.sync().map_err(io("sync the directory of", number))?;
@@ -227,7 +301,7 @@ impl Wal {
             records.push(Record::Purge(first - 1));
         }
         if !records.is_empty() {
-            self.write_frame(&records)?;
+            self.write_frame(&records, frame::encode(self.next_frame, &records))?;
         }
         Ok(())
     }
@@ -249,6 +323,10 @@ impl Wal {
     }
 }
 
+fn is_full(error: &std::io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+}
+
 /// How many zeros to write behind a frame of this size, when there is so much room.
 fn zeros(frame: u64, room: u64) -> usize {
     if frame < ZEROS / 4 && room >= ZEROS { ZEROS as usize } else { 0 }
@@ -266,7 +344,7 @@ fn allocate(file: &dyn DiskFile, usual: u64) -> std::io::Result<u64> {
                 return Ok(length / 2);
             }
             Ok(()) => return Ok(length),
-            Err(error) if error.kind() == std::io::ErrorKind::StorageFull && length / 2 >= MIN_SEGMENT => {
+            Err(error) if is_full(&error) && length / 2 >= MIN_SEGMENT => {
                 // What was reserved before the disk was full stays with the file.
                 file.truncate(0)?;
                 length /= 2;

@@ -200,6 +200,25 @@ fn a_full_disk_stops_the_log_and_loses_nothing() {
 }
 
 #[test]
+fn a_write_that_finds_no_room_can_be_repeated() {
+    // Too little for the entry, or even to begin a segment.
+    for (entries, space) in (1..30).flat_map(|entries| [(entries, 500), (entries, 50)]) {
+        let disk = SimDisk::default();
+        let (mut wal, mut model) = filled(&disk, entries);
+        disk.set_faults(Faults { space: Some(space), ..Faults::default() });
+        let records = [Record::Entry(entries + 1, Bytes::from(vec![7; 600]))];
+        assert!(matches!(wal.write(&records), Err(WalError::Io { what: "allocate", .. })));
+        assert!(!wal.is_poisoned());
+        disk.set_faults(Faults::default());
+        wal.write(&records).expect("there is room again");
+        assert!(!wal.reader().is_short_of_room() && wal.reader().room() >= SMALL.segment_bytes / 8);
+        model.apply(&records);
+        disk.crash(Unsynced::Lost);
+        assert_eq!(Model::of(&open(&disk).expect("intact")), model, "{entries} entries");
+    }
+}
+
+#[test]
 fn a_disk_that_lies_about_syncs_is_noticed_by_this_very_harness() {
     let disk = SimDisk::default();
     let (mut wal, model) = filled(&disk, 2);
