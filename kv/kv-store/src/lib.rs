@@ -1,13 +1,15 @@
 //! Where a member's state is stored: one redb file holding the flat pairs of `kv-core`.
 //!
 //! The raft log is this file's write-ahead log: the state is flushed here now and then, with the position it
-//! covers, and the log is only purged up to there. So a flush need not be frequent, and opening reads nothing but
-//! what is asked for. A snapshot from the leader is collected in a second file and takes the place of the first by
+//! covers, and the log is only purged up to there. So a flush need not be frequent. Opening verifies the checksums of
+//! the whole file. A snapshot from the leader is collected in a second file and takes the place of the first by
 //! a rename. [`Store`] is the same over memory, for simulations.
 
+mod deferring;
 mod incoming;
 mod merge;
 mod redb_store;
+mod stored;
 
 use std::{
     io,
@@ -30,7 +32,8 @@ pub trait Store: Send + Sync + 'static {
     /// Stores changes durably, as a whole or not at all.
     ///
     /// # Errors
-    /// When the storage fails. The process must not go on.
+    /// `StorageFull`: reads go on, and the same changes, or more, must be stored again later. After any other error the
+    /// process must not go on.
     fn store(&self, changes: &Overlay) -> io::Result<Arc<dyn Backend>>;
     /// Begins to collect a state that is to replace this one.
     ///
@@ -42,6 +45,14 @@ pub trait Store: Send + Sync + 'static {
     /// # Errors
     /// When the storage fails. The process must not go on.
     fn replace(&self, collected: Collected) -> io::Result<Arc<dyn Backend>>;
+    /// Gives unused space back without needing room for a copy. Not while changes are being stored. Answers false if
+    /// readers are in the way.
+    ///
+    /// # Errors
+    /// As for [`Store::store`].
+    fn shrink(&self) -> io::Result<bool> {
+        Ok(true)
+    }
     /// Bytes the state takes where it is stored.
     fn size(&self) -> u64;
     /// Bytes that can still be stored there.

@@ -5,20 +5,19 @@ use std::{
     io,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak,
         atomic::{AtomicU64, Ordering},
     },
     thread::{self, JoinHandle},
     time::{Duration, Instant},
 };
 
-use bytes::Bytes;
-use kv_core::{Backend, Overlay, Pairs};
-use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase, TableDefinition};
+use kv_core::{Backend, Overlay};
+use redb::{Database, Durability, TableDefinition, backends::FileBackend};
 
-use crate::{Collected, Incoming, Pair, Store, merge::merge};
+use crate::{Collected, Incoming, Pair, Store, deferring::Deferring, merge::merge, stored::Stored};
 
-const TABLE: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("kv");
+pub(crate) const TABLE: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("kv");
 
 /// Bytes of a whole state that are written in one transaction.
 const INCOMING_BATCH: usize = 4 << 20;
@@ -44,21 +43,54 @@ pub enum OpenError {
     },
 }
 
+impl OpenError {
+    /// Whether the file's content is at fault, not the system.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        use redb::{DatabaseError, StorageError};
+        let Self::Open { source, .. } = self else { return false };
+        match &**source {
+            DatabaseError::Storage(StorageError::Io(error)) => error.raw_os_error().is_none(),
+            DatabaseError::Storage(StorageError::Corrupted(_)) | DatabaseError::UpgradeRequired(_) => true,
+            _ => false,
+        }
+    }
+}
+
 /// The state in one file of a directory.
 pub struct RedbStore {
     dir: PathBuf,
     cache_bytes: usize,
-    open: Mutex<Arc<Database>>,
+    open: Mutex<Open>,
     incoming: AtomicU64,
     /// When the disk was last found to have plenty of room, and how much.
     plenty: Mutex<Option<(Instant, u64)>>,
+}
+
+#[derive(Clone)]
+struct Open {
+    database: Arc<RwLock<Database>>,
+    file: Deferring,
+    /// What was handed out last.
+    newest: Weak<Stored>,
+}
+
+impl Open {
+    fn new(path: &Path, cache_bytes: usize, verify: bool) -> Result<Self, redb::DatabaseError> {
+        let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
+        let file = Deferring::new(FileBackend::new(file)?);
+        let mut builder = Database::builder();
+        builder.set_cache_size(cache_bytes).set_check_integrity_on_open(verify);
+        let database = Arc::new(RwLock::new(builder.create_with_backend(file.clone())?));
+        Ok(Self { database, file, newest: Weak::new() })
+    }
 }
 
 impl RedbStore {
     /// Opens the state of a directory, a new one when there is none. `cache_bytes` bounds what is kept in memory.
     ///
     /// # Errors
-    /// When the file cannot be opened, or is not ours.
+    /// When the file cannot be opened, is damaged, or is not ours.
     pub fn open(dir: &Path, cache_bytes: usize) -> Result<Self, OpenError> {
         let prepare = |source| OpenError::Prepare { path: dir.into(), source };
         if !dir.exists() {
@@ -77,29 +109,23 @@ impl RedbStore {
             // behind it.
             File::open(&path).and_then(|file| file.sync_all()).map_err(prepare)?;
         }
-        let database =
-            database(&path, cache_bytes).map_err(|source| OpenError::Open { path, source: source.into() })?;
+        let open = Open::new(&path, cache_bytes, true)
+            .map_err(|source| OpenError::Open { path, source: source.into() })?;
         sync_dir(dir).map_err(prepare)?;
-        let open = Mutex::new(Arc::new(database));
+        let open = Mutex::new(open);
         Ok(Self { dir: dir.into(), cache_bytes, open, incoming: AtomicU64::new(0), plenty: Mutex::default() })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Arc<Database>> {
+    fn lock(&self) -> MutexGuard<'_, Open> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-fn database(path: &Path, cache_bytes: usize) -> Result<Database, redb::DatabaseError> {
-    let mut builder = Database::builder();
-    builder.set_cache_size(cache_bytes);
-    builder.create(path)
 }
 
 fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-fn failed(error: impl Into<redb::Error>) -> io::Error {
+pub(crate) fn failed(error: impl Into<redb::Error>) -> io::Error {
     match error.into() {
         redb::Error::Io(error) => error,
         other => io::Error::other(other),
@@ -123,19 +149,37 @@ fn write<B: AsRef<[u8]>>(
 
 impl Store for RedbStore {
     fn current(&self) -> io::Result<Arc<dyn Backend>> {
-        Ok(Arc::new(Stored::of(&self.lock())?))
+        let mut open = self.lock();
+        let stored = Arc::new(Stored::of(&open.database)?);
+        open.newest = Arc::downgrade(&stored);
+        Ok(stored)
     }
 
     fn store(&self, changes: &Overlay) -> io::Result<Arc<dyn Backend>> {
-        let database = self.lock().clone();
+        let Open { database, file, .. } = self.lock().clone();
+        file.catch_up()?;
+        let database = database.read().unwrap_or_else(PoisonError::into_inner);
         write(&database, changes.iter().map(|(key, value)| (key, value.as_ref())), true)?;
-        Ok(Arc::new(Stored::of(&database)?))
+        drop(database);
+        file.catch_up()?;
+        self.current()
+    }
+
+    fn shrink(&self) -> io::Result<bool> {
+        let Open { database, file, newest } = self.lock().clone();
+        file.catch_up()?;
+        let done = match newest.upgrade() {
+            Some(newest) => newest.compact()?,
+            None => Stored::of(&database)?.compact()?,
+        };
+        file.catch_up().map(|()| done)
     }
 
     fn begin(&self) -> io::Result<Box<dyn Incoming>> {
         let number = self.incoming.fetch_add(1, Ordering::Relaxed);
         let path = self.dir.join(format!("{number}.incoming"));
-        let database = database(&path, self.cache_bytes.min(16 << 20)).map_err(failed)?;
+        let database = Database::builder().set_cache_size(self.cache_bytes.min(16 << 20)).create(&path);
+        let database = database.map_err(failed).inspect_err(|_| drop(fs::remove_file(&path)))?;
         Ok(Box::new(IncomingFile {
             path,
             database: Some(database),
@@ -150,9 +194,11 @@ impl Store for RedbStore {
         fs::rename(&path, self.dir.join("state.redb"))?;
         sync_dir(&self.dir)?;
         // The old file lives on, without a name, as long as a view reads it.
-        let new = Arc::new(database(&self.dir.join("state.redb"), self.cache_bytes).map_err(failed)?);
-        *self.lock() = new.clone();
-        Ok(Arc::new(Stored::of(&new)?))
+        let new = Open::new(&self.dir.join("state.redb"), self.cache_bytes, false).map_err(failed)?;
+        let old = std::mem::replace(&mut *self.lock(), new);
+        drop(old);
+        *self.plenty.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        self.current()
     }
 
     fn size(&self) -> u64 {
@@ -226,58 +272,10 @@ impl Drop for IncomingFile {
     }
 }
 
-/// The state at one flush.
-struct Stored {
-    /// Absent until something was stored.
-    table: Option<ReadOnlyTable<&'static [u8], &'static [u8]>>,
-    _database: Arc<Database>,
-}
-
-impl Stored {
-    fn of(database: &Arc<Database>) -> io::Result<Self> {
-        let transaction = database.begin_read().map_err(failed)?;
-        let table = match transaction.open_table(TABLE) {
-            Ok(table) => Some(table),
-            Err(redb::TableError::TableDoesNotExist(_)) => None,
-            Err(error) => return Err(failed(error)),
-        };
-        Ok(Self { table, _database: database.clone() })
-    }
-}
-
-impl Backend for Stored {
-    fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
-        let Some(table) = &self.table else { return Ok(None) };
-        let value = table.get(key).map_err(failed)?;
-        Ok(value.map(|value| Bytes::copy_from_slice(value.value())))
-    }
-
-    fn scan(&self, start: &[u8], end: &[u8]) -> io::Result<Pairs<'_>> {
-        let Some(table) = &self.table else { return Ok(Box::new(std::iter::empty())) };
-        if start >= end {
-            return Ok(Box::new(std::iter::empty()));
-        }
-        let range = table.range(start..end).map_err(failed)?;
-        Ok(Box::new(range.map(|pair| {
-            let (key, value) = pair.map_err(failed)?;
-            Ok((Bytes::copy_from_slice(key.value()), Bytes::copy_from_slice(value.value())))
-        })))
-    }
-
-    fn keys(&self, start: &[u8], end: &[u8], visit: &mut dyn FnMut(&[u8])) -> io::Result<()> {
-        let Some(table) = &self.table else { return Ok(()) };
-        if start >= end {
-            return Ok(());
-        }
-        for pair in table.range(start..end).map_err(failed)? {
-            visit(pair.map_err(failed)?.0.value());
-        }
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
 
     fn changes(pairs: &[(&'static str, Option<&'static str>)]) -> Overlay {
@@ -298,6 +296,37 @@ mod tests {
         let again = RedbStore::open(dir.path(), 1 << 20).expect("ours");
         let now = again.current().expect("reads");
         assert_eq!(now.scan(b"", b"~").expect("reads").count(), 2);
+    }
+
+    #[test]
+    fn a_flipped_bit_is_noticed_at_opening() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let store = RedbStore::open(dir.path(), 1 << 20).expect("fresh");
+        store.store(&changes(&[("a", Some("a precious value"))])).expect("stores");
+        drop(store);
+        let path = dir.path().join("state.redb");
+        let mut bytes = fs::read(&path).expect("reads");
+        let at = bytes.windows(8).position(|window| window == b"precious").expect("stored");
+        bytes[at] ^= 1;
+        fs::write(&path, bytes).expect("writes");
+        assert!(matches!(RedbStore::open(dir.path(), 1 << 20), Err(OpenError::Open { .. })));
+    }
+
+    #[test]
+    fn shrinking_keeps_the_newest_reader_and_waits_for_older_ones() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let store = RedbStore::open(dir.path(), 1 << 20).expect("fresh");
+        let key = |n: u8| Bytes::from(vec![n]);
+        let old = store.store(&(0..40).map(|n| (key(n), Some(Bytes::from(vec![n; 200_000])))).collect());
+        let newest = store.store(&(0..39).map(|n| (key(n), None::<Bytes>)).collect()).expect("stores");
+        assert!(!store.shrink().expect("healthy"));
+        drop(old);
+        let scan = newest.scan(b"", b"~").expect("reads");
+        assert!(!store.shrink().expect("healthy"));
+        drop(scan);
+        assert!(store.shrink().expect("healthy"));
+        assert!(store.size() < 2 << 20, "{}", store.size());
+        assert_eq!(newest.get(&[39]).expect("reads").expect("there"), vec![39; 200_000]);
     }
 
     #[test]

@@ -1,0 +1,225 @@
+//! The file under redb. After a failed write redb refuses everything, reads too; so a full disk is hidden from it.
+//!
+//! From the first write that finds no room, all writes and syncs wait in memory, in order, and reads see them. The file
+//! is then as after a crash in the middle of a commit, which redb recovers from.
+
+use std::{
+    collections::VecDeque,
+    io,
+    ops::Bound,
+    sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
+};
+
+use bytes::Bytes;
+use redb::{BackendError, StorageBackend};
+
+#[derive(Debug, Clone)]
+enum Step {
+    Write(u64, Bytes),
+    SetLen(u64),
+    Sync,
+}
+
+/// Clones are handles to the same file.
+#[derive(Debug, Clone)]
+pub(crate) struct Deferring {
+    file: Arc<dyn StorageBackend>,
+    waiting: Arc<RwLock<VecDeque<Step>>>,
+}
+
+impl Deferring {
+    pub(crate) fn new(file: impl StorageBackend) -> Self {
+        Self { file: Arc::new(file), waiting: Arc::default() }
+    }
+
+    /// Performs what waits. Only when this succeeds is the last commit durable. One caller at a time.
+    pub(crate) fn catch_up(&self) -> io::Result<()> {
+        loop {
+            let Some(step) = self.waiting().front().cloned() else { return Ok(()) };
+            match step {
+                Step::Write(offset, data) => self.file.write(offset, &data).map_err(one_kind_of_full)?,
+                Step::SetLen(length) => self.file.set_len(length).map_err(one_kind_of_full)?,
+                Step::Sync => self.sync_file()?,
+            }
+            self.waiting_mut().pop_front();
+        }
+    }
+
+    /// A sync that failed must not be repeated, so its error never passes for a full disk.
+    fn sync_file(&self) -> io::Result<()> {
+        self.file.sync_data().map_err(io::Error::other)
+    }
+
+    fn perform(&self, now: impl FnOnce() -> io::Result<()>, later: impl FnOnce() -> Step) -> io::Result<()> {
+        if self.waiting().is_empty() {
+            match now().map_err(one_kind_of_full) {
+                Err(error) if error.kind() == io::ErrorKind::StorageFull => {}
+                done => return done,
+            }
+        }
+        self.waiting_mut().push_back(later());
+        Ok(())
+    }
+
+    fn waiting(&self) -> RwLockReadGuard<'_, VecDeque<Step>> {
+        self.waiting.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn waiting_mut(&self) -> RwLockWriteGuard<'_, VecDeque<Step>> {
+        self.waiting.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn one_kind_of_full(error: io::Error) -> io::Error {
+    match error.kind() {
+        io::ErrorKind::QuotaExceeded => io::Error::new(io::ErrorKind::StorageFull, error),
+        _ => error,
+    }
+}
+
+impl StorageBackend for Deferring {
+    fn len(&self) -> io::Result<u64> {
+        let waiting = self.waiting();
+        Ok(waiting.iter().fold(self.file.len()?, |length, step| match step {
+            Step::Write(offset, data) => length.max(offset + data.len() as u64),
+            Step::SetLen(length) => *length,
+            Step::Sync => length,
+        }))
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        let waiting = self.waiting();
+        if waiting.is_empty() {
+            return self.file.read(offset, out);
+        }
+        let wanted = out.len() as u64;
+        let index = |position: u64| position.saturating_sub(offset).min(wanted) as usize;
+        let (in_file, beyond) = out.split_at_mut(index(self.file.len()?));
+        self.file.read(offset, in_file)?;
+        beyond.fill(0);
+        for step in waiting.iter() {
+            match step {
+                Step::Write(start, data) => {
+                    let part = &mut out[index(*start)..index(start + data.len() as u64)];
+                    if !part.is_empty() {
+                        part.copy_from_slice(&data[offset.saturating_sub(*start) as usize..][..part.len()]);
+                    }
+                }
+                Step::SetLen(length) => out[index(*length)..].fill(0),
+                Step::Sync => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn set_len(&self, length: u64) -> io::Result<()> {
+        self.perform(|| self.file.set_len(length), || Step::SetLen(length))
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.perform(|| self.sync_file(), || Step::Sync)
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.perform(|| self.file.write(offset, data), || Step::Write(offset, Bytes::copy_from_slice(data)))
+    }
+
+    fn close(&self) -> io::Result<()> {
+        self.file.close()
+    }
+
+    fn try_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
+        self.file.try_lock_range(start, end)
+    }
+
+    fn unlock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
+        self.file.unlock_range(start, end)
+    }
+
+    fn query_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
+        self.file.query_lock_range(start, end)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicI64, Ordering};
+
+    use redb::{Database, ReadableDatabase as _, TableDefinition, backends::InMemoryBackend};
+
+    use super::*;
+
+    const TABLE: TableDefinition<'static, u64, &[u8]> = TableDefinition::new("t");
+
+    /// Has room for so many more writes.
+    #[derive(Debug, Clone)]
+    struct Small(Arc<InMemoryBackend>, Arc<AtomicI64>);
+
+    impl StorageBackend for Small {
+        fn len(&self) -> io::Result<u64> {
+            self.0.len()
+        }
+
+        fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+            if out.is_empty() { Ok(()) } else { self.0.read(offset, out) }
+        }
+
+        fn set_len(&self, length: u64) -> io::Result<()> {
+            self.0.set_len(length)
+        }
+
+        fn sync_data(&self) -> io::Result<()> {
+            Ok(())
+        }
+
+        fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+            if self.1.fetch_sub(1, Ordering::Relaxed) <= 0 {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+            self.0.write(offset, data)
+        }
+    }
+
+    fn open(file: impl StorageBackend) -> Database {
+        Database::builder().set_cache_size(0).create_with_backend(file).expect("opens")
+    }
+
+    fn put(database: &Database, key: u64) {
+        let transaction = database.begin_write().expect("begins");
+        transaction.open_table(TABLE).expect("opens").insert(key, &[7; 700_000][..]).expect("inserts");
+        transaction.commit().expect("commits");
+    }
+
+    fn has(database: &Database, key: u64) -> bool {
+        let table = database.begin_read().expect("begins").open_table(TABLE).expect("opens");
+        table.get(key).expect("reads").is_some_and(|value| value.value() == [7; 700_000])
+    }
+
+    fn after_crash(disk: &Small) -> Database {
+        let mut bytes = vec![0; disk.len().expect("memory") as usize];
+        disk.read(0, &mut bytes).expect("memory");
+        let copy = InMemoryBackend::new();
+        copy.set_len(bytes.len() as u64).and_then(|()| copy.write(0, &bytes)).expect("memory");
+        open(copy)
+    }
+
+    #[test]
+    fn a_commit_on_a_full_disk_is_read_at_once_and_durable_when_there_is_room() {
+        for room in 0..3 {
+            let disk = Small(Arc::default(), Arc::new(i64::MAX.into()));
+            let file = Deferring::new(disk.clone());
+            let database = open(file.clone());
+            put(&database, 1);
+            disk.1.store(room, Ordering::Relaxed);
+            (2..=3).for_each(|key| put(&database, key));
+            assert_eq!(file.catch_up().expect_err("no room").kind(), io::ErrorKind::StorageFull);
+            assert!((1..=3).all(|key| has(&database, key)));
+            let crashed = after_crash(&disk);
+            assert!(has(&crashed, 1) && !has(&crashed, 3));
+            disk.1.store(i64::MAX, Ordering::Relaxed);
+            file.catch_up().expect("room");
+            let crashed = after_crash(&disk);
+            assert!((1..=3).all(|key| has(&crashed, key)));
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! The state at one flush, for reading.
+
+use std::{
+    io,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::{Arc, PoisonError, RwLock},
+};
+
+use bytes::Bytes;
+use kv_core::{Backend, Pairs};
+use redb::{CompactionError, Database, ReadOnlyTable, ReadableDatabase as _};
+
+use crate::redb_store::{TABLE, failed};
+
+type Table = ReadOnlyTable<&'static [u8], &'static [u8]>;
+
+enum Contents {
+    /// Nothing was stored yet.
+    Empty,
+    Table(Table),
+    /// While the file is compacted, and after that failed.
+    Closed,
+}
+
+pub(crate) struct Stored {
+    contents: RwLock<Contents>,
+    database: Arc<RwLock<Database>>,
+}
+
+impl Stored {
+    pub(crate) fn of(database: &Arc<RwLock<Database>>) -> io::Result<Self> {
+        let contents = contents(&database.read().unwrap_or_else(PoisonError::into_inner))?;
+        Ok(Self { contents: RwLock::new(contents), database: database.clone() })
+    }
+
+    /// Moves the pages to the start of the file and cuts it. This must be the newest flush; its readers wait. Answers
+    /// false if a scan, or a reader of an older flush, is in the way.
+    pub(crate) fn compact(&self) -> io::Result<bool> {
+        let mut held = self.contents.write().unwrap_or_else(PoisonError::into_inner);
+        let mut database = self.database.write().unwrap_or_else(PoisonError::into_inner);
+        *held = Contents::Closed;
+        let done = match database.compact() {
+            Ok(_) => true,
+            Err(CompactionError::TransactionInProgress) => false,
+            Err(error) => return Err(failed(error)),
+        };
+        *held = contents(&database)?;
+        Ok(done)
+    }
+
+    fn read<T>(&self, work: impl FnOnce(&Table) -> io::Result<T>) -> io::Result<Option<T>> {
+        match &*self.contents.read().unwrap_or_else(PoisonError::into_inner) {
+            Contents::Empty => Ok(None),
+            Contents::Table(table) => guarded(|| work(table)).map(Some),
+            Contents::Closed => Err(io::Error::other("the state's file could not be compacted")),
+        }
+    }
+}
+
+fn contents(database: &Database) -> io::Result<Contents> {
+    match database.begin_read().map_err(failed)?.open_table(TABLE) {
+        Ok(table) => Ok(Contents::Table(table)),
+        Err(redb::TableError::TableDoesNotExist(_)) => Ok(Contents::Empty),
+        Err(error) => Err(failed(error)),
+    }
+}
+
+/// redb may panic on a damaged page. That must stop this member, not pass for the fault of an operation.
+fn guarded<T>(work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    catch_unwind(AssertUnwindSafe(work))
+        .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::InvalidData, "the state's file is damaged")))
+}
+
+impl Backend for Stored {
+    fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
+        let value = self.read(|table| {
+            Ok(table.get(key).map_err(failed)?.map(|value| Bytes::copy_from_slice(value.value())))
+        });
+        Ok(value?.flatten())
+    }
+
+    fn scan(&self, start: &[u8], end: &[u8]) -> io::Result<Pairs<'_>> {
+        let range =
+            if start < end { self.read(|table| table.range(start..end).map_err(failed))? } else { None };
+        let Some(mut range) = range else { return Ok(Box::new(std::iter::empty())) };
+        Ok(Box::new(std::iter::from_fn(move || {
+            let next = guarded(|| {
+                let Some((key, value)) = range.next().transpose().map_err(failed)? else { return Ok(None) };
+                Ok(Some((Bytes::copy_from_slice(key.value()), Bytes::copy_from_slice(value.value()))))
+            });
+            next.transpose()
+        })))
+    }
+
+    fn keys(&self, start: &[u8], end: &[u8], visit: &mut dyn FnMut(&[u8])) -> io::Result<()> {
+        let range =
+            if start < end { self.read(|table| table.range(start..end).map_err(failed))? } else { None };
+        guarded(|| {
+            for pair in range.into_iter().flatten() {
+                visit(pair.map_err(failed)?.0.value());
+            }
+            Ok(())
+        })
+    }
+}
