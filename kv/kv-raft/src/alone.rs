@@ -5,8 +5,9 @@ use std::{collections::BTreeMap, io};
 
 use kv_api::{
     etcdserverpb::Member,
-    internal::{Batch, Op, op},
+    internal::{Op, op},
 };
+use kv_core::LogEntry;
 use openraft::{EntryPayload, storage::RaftLogStorage as _};
 use prost::Message as _;
 
@@ -22,6 +23,20 @@ impl LogStore {
     /// # Errors
     /// When the log cannot be written.
     pub async fn keep_only(&mut self, machine: &Machine, member: Member, time_ms: i64) -> io::Result<()> {
+        self.keep_only_and_bump(machine, member, time_ms, 0).await
+    }
+
+    /// As [`LogStore::keep_only`]; then raises the revision by `bump` and compacts all history, unless that is 0.
+    ///
+    /// # Errors
+    /// When the log cannot be written.
+    pub async fn keep_only_and_bump(
+        &mut self,
+        machine: &Machine,
+        member: Member,
+        time_ms: i64,
+        bump: i64,
+    ) -> io::Result<()> {
         let applied = machine.live().applied;
         if let Some(applied) = applied
             && self.get_log_state().await?.last_log_id < Some(applied)
@@ -37,7 +52,8 @@ impl LogStore {
         let peer = Peer { name: member.name.clone(), urls: member.peer_ur_ls.clone() };
         let voters = openraft::Membership::new(vec![[member.id].into()], BTreeMap::from([(member.id, peer)]))
             .map_err(io::Error::other)?;
-        let batch = Batch { time_ms, ops: vec![Op { op: Some(op::Op::MemberOnly(member)) }] };
+        let mut batch = LogEntry::of(&Op { op: Some(op::Op::MemberOnly(member)) }, time_ms);
+        batch.bump_revision = bump;
         let entry = |index, payload| Entry { log_id: LogId { leader_id: vote.leader_id, index }, payload };
         let entries = [
             entry(next, EntryPayload::Normal(Proposal(batch.encode_to_vec().into()))),

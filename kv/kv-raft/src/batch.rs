@@ -16,6 +16,7 @@ use kv_api::{
     ErrorKind,
     internal::{Batch, BatchReply, Op, Reply},
 };
+use kv_core::LogEntry;
 use openraft::{errors::ClientWriteError, raft::ClientWriteResult};
 use prost::Message as _;
 use tokio::{
@@ -32,6 +33,8 @@ const MAX_OPS: usize = 1024;
 const MAX_BYTES: usize = 1 << 20;
 /// Operations waiting at a time; more are refused.
 const MAX_WAITING: usize = 16 << 10;
+/// Of the replies to another member's entry: less than members send each other in one message.
+const MAX_REPLY_BYTES: usize = 250 << 20;
 /// How often it is looked for what took too long.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -335,25 +338,53 @@ async fn write_there(node: &Node, leader: u64, batch: &Batch) -> Result<Vec<Repl
     Ok(replies.replies)
 }
 
-/// Answers another member's entry: its operations join ours.
+/// Answers another member's entry: its operations join ours. It may be of a release that checks less, so each is
+/// checked again, and fails alone.
 pub(crate) async fn answer(node: &Node, payload: Bytes) -> Result<Bytes, String> {
-    let batch = Batch::decode(payload).map_err(|error| error.to_string())?;
+    let entry = LogEntry::decode(payload).map_err(|error| error.to_string())?;
+    let not_leader = || Err(ErrorKind::NotLeader.name().to_owned());
     if !node.is_leader() {
-        return Err(ErrorKind::NotLeader.name().to_owned());
+        return not_leader();
+    }
+    let (mut ops, mut admitted) = (Vec::new(), Vec::new());
+    for op in entry.ops() {
+        let checked = async {
+            let op = op?;
+            kv_core::check_op(&op)?;
+            admitted.push(node.admit(&op).await?);
+            Ok(op)
+        };
+        match checked.await {
+            // The sender tries again, until the successor leads.
+            Err(ErrorKind::NoSpace) if node.successor_with_room().is_some() || !node.is_leader() => {
+                return not_leader();
+            }
+            checked => ops.push(checked),
+        }
     }
     let waiting: Vec<_> = {
         let mut queue = node.0.proposals.lock();
-        queue.check_room(batch.ops.len()).map_err(|kind| kind.name().to_owned())?;
-        let waiting = batch.ops.into_iter().map(|op| queue.add(op)).collect();
+        queue.check_room(ops.len()).map_err(|kind| kind.name().to_owned())?;
+        let waiting = ops.into_iter().map(|op| op.map(|op| queue.add(op))).collect();
         if queue.has_room() {
             node.0.proposals.more.notify_one();
         }
         waiting
     };
-    let mut replies = Vec::new();
-    for reply in waiting {
-        let reply = reply.await.unwrap_or(Err(ErrorKind::Stopped));
-        replies.push(reply.map_err(unknown)?);
+    let (mut replies, mut room) = (Vec::new(), MAX_REPLY_BYTES);
+    for waiting in waiting {
+        let reply = match waiting {
+            Ok(reply) => reply.await.unwrap_or(Err(ErrorKind::Stopped)).map_err(unknown)?,
+            Err(kind) => LogEntry::error_reply(kind),
+        };
+        let left = room.checked_sub(reply.encoded_len());
+        room = left.unwrap_or(room);
+        // It was applied, so the error must leave that open.
+        replies.push(if left.is_some() {
+            reply
+        } else {
+            LogEntry::error_reply(ErrorKind::TimeoutDueToConnectionLost)
+        });
     }
     Ok(BatchReply { replies }.encode_to_vec().into())
 }

@@ -12,3 +12,26 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> io::Result<Bytes> {
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     postcard::from_bytes(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
+
+/// A value and the bytes after it, which [`decode`] skips.
+pub(crate) fn decode_with_trailer<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<(T, &[u8])> {
+    postcard::take_from_bytes(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+}
+
+pub(crate) fn encode_with_trailer<T: Serialize>(value: &T, trailer: &[u8]) -> io::Result<Bytes> {
+    let mut bytes = postcard::to_stdvec(value).map_err(io::Error::other)?;
+    bytes.extend_from_slice(trailer);
+    Ok(bytes.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn earlier_releases_skip_a_trailer() {
+        let bytes = encode_with_trailer(&(7_u64, "x"), b"more").expect("encodes");
+        assert_eq!(decode::<(u64, String)>(&bytes).expect("decodes"), (7, "x".into()));
+        assert_eq!(decode_with_trailer::<(u64, String)>(&bytes).expect("decodes").1, b"more");
+    }
+}

@@ -1,6 +1,6 @@
 //! Housekeeping: storing the state, purging the log behind it, sweeping compacted history in small steps.
 
-use std::time::Duration;
+use std::{io, sync::atomic::Ordering, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
@@ -15,9 +15,9 @@ pub(crate) const PURGE_STEP: u64 = 5_000;
 pub(crate) const KEPT_BYTES: u64 = 128 << 20;
 /// But never closer behind what is stored than this.
 const MIN_KEPT: u64 = 100;
-/// With less free space than this the state is not stored: a write that finds no room makes its file unusable, also for
-/// reads. Until there is room again the log keeps what memory has.
-pub(crate) const ROOM_TO_STORE: u64 = 2 << 20;
+/// The state is stored only while this much is free beside its changes: a store that does not fit takes all that is
+/// left. Until there is room again the log keeps what memory has.
+const ROOM_TO_STORE: u64 = 2 << 20;
 /// So many changes between two stores are a burst; after it, when there are a tenth, memory is given back.
 const BURST: usize = 1_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -25,10 +25,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) async fn run(node: Node) {
     let mut stored_at = Instant::now();
     let (mut purged, mut stored) = (0, 0);
-    let mut seen = 0;
+    // How far the log was applied at the last store; none after a sweep.
+    let mut seen = Some(0);
     let (mut swept_to, mut swept_at) = (0, Instant::now());
     let mut burst = false;
-    let mut full = false;
+    let mut sweep_began = None;
     loop {
         let tuning = *node.0.machine.tuning();
         let pause = if node.compacted() > swept_to { tuning.sweep_interval } else { POLL_INTERVAL };
@@ -36,10 +37,16 @@ pub(crate) async fn run(node: Node) {
         let compacted = node.compacted();
         let swept = compacted > swept_to && swept_at.elapsed() >= tuning.sweep_interval;
         if swept {
-            swept_at = Instant::now();
+            (swept_at, seen) = (Instant::now(), None);
+            let began = *sweep_began.get_or_insert(swept_at);
             match node.0.machine.sweep(tuning.sweep_step.max(1)) {
                 Ok(true) => {}
-                Ok(false) => swept_to = compacted,
+                Ok(false) => {
+                    (swept_to, sweep_began) = (compacted, None);
+                    let now = (node.0.options.clock)().unsigned_abs() / 1000;
+                    node.statistics().sweeps.add(began.elapsed());
+                    node.statistics().last_sweep.store(now, Ordering::Relaxed);
+                }
                 Err(error) => return stop(&node, &error).await,
             }
         }
@@ -54,27 +61,20 @@ pub(crate) async fn run(node: Node) {
         if stored > 0 && !starts_later(&node) && !purge(&node, 0).await {
             return;
         }
-        let due = (rested || stored == 0 && applied > 1) && (applied != seen || swept);
+        let due = (rested || stored == 0 && applied > 1) && seen != Some(applied);
         if !due && unstored < tuning.max_unstored.max(1) {
             continue;
         }
-        if node.0.machine.0.store.free() < ROOM_TO_STORE {
-            if !std::mem::replace(&mut full, true) {
-                tracing::error!(
-                    "the disk is full: the state is kept in memory and in the log until there is room"
-                );
-            }
-            stored_at = Instant::now();
+        stored_at = Instant::now();
+        if !has_room_to_store(&node) {
             continue;
         }
-        full = false;
-        (stored_at, seen) = (Instant::now(), applied);
-        let machine = node.0.machine.clone();
-        stored = match tokio::task::spawn_blocking(move || machine.store()).await {
-            Ok(Ok(stored)) => stored.map_or(0, |id| id.index),
-            Ok(Err(error)) => return stop(&node, &error).await,
+        stored = match store(&node).await {
+            Ok(stored) => stored,
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => continue,
             Err(_) => return,
         };
+        seen = Some(applied);
         let (safe, due) = cut(&node.0.options, stored, node.0.log.tail(node.0.options.kept_bytes), purged);
         if due {
             purged = safe;
@@ -83,6 +83,31 @@ pub(crate) async fn run(node: Node) {
             }
         }
     }
+}
+
+pub(crate) fn has_room_to_store(node: &Node) -> bool {
+    node.free_bytes() >= ROOM_TO_STORE + node.0.machine.unstored_bytes()
+}
+
+/// Stores the state; answers the index that is safe then.
+pub(crate) async fn store(node: &Node) -> io::Result<u64> {
+    let node = node.clone();
+    // In a task of its own, so that a failure stops the member even if the caller gives up.
+    let stored = tokio::spawn(async move {
+        let machine = node.0.machine.clone();
+        stop_if_fatal(&node, tokio::task::spawn_blocking(move || machine.store()).await?).await
+    });
+    Ok(stored.await??.map_or(0, |id| id.index))
+}
+
+/// Stops the member after any error of the storage but a full disk.
+pub(crate) async fn stop_if_fatal<T>(node: &Node, result: io::Result<T>) -> io::Result<T> {
+    if let Err(error) = &result
+        && error.kind() != io::ErrorKind::StorageFull
+    {
+        stop(node, error).await;
+    }
+    result
 }
 
 /// Whether the log's first entry is purged. The cluster may have begun with the data of a snapshot, which is in no entry:
@@ -109,7 +134,7 @@ fn cut(options: &Options, stored: u64, tail: (u64, u64), purged: u64) -> (u64, b
 }
 
 /// The storage failed: nothing this member says can be trusted any more.
-async fn stop(node: &Node, error: &std::io::Error) {
+async fn stop(node: &Node, error: &io::Error) {
     tracing::error!(%error, "could not store the state, stopping");
     let _ = node.0.raft.shutdown().await;
 }

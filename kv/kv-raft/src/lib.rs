@@ -4,14 +4,16 @@
 //! move, move leadership. Inside: `batch` puts many clients' operations into one log entry (one sync for all of
 //! them), `read` shares one quorum round between waiting readers, `log` and `machine` are openraft's storage on
 //! `kv-wal` and `kv-core` + `kv-store`, `reconcile` makes the voters follow the members table, `succession` replaces a
-//! leader whose process ended. The wire between members is a [`Transport`] given from outside, as is the disk:
+//! leader whose process ended, `space` and `reclaim` deal with full disks.
+//! The wire between members is a [`Transport`] given from outside, as is the disk:
 //! simulations replace both.
 //!
 //! # Which openraft, and issue 2116
 //! 0.10.0-alpha.37, pinned. 0.9.25 awaits each append's sync in its core loop before it replicates, and has no
 //! pre-vote, leadership transfer or lease reads. openraft#2116 (the core panics when a queued apply runs after a
 //! purge passed its start) needs an automatic purge close behind the applied position; here nothing purges by
-//! itself: `flush` purges by hand, at least [`KEPT_ENTRIES`] behind what is stored durably, and a node that stops
+//! itself: `flush` purges by hand, at least [`KEPT_ENTRIES`] behind what is stored durably (on a full disk: up to
+//! it, which no queued apply is before), and a node that stops
 //! for whatever reason ends the process (see [`Node::stopped`]).
 
 mod alone;
@@ -25,7 +27,10 @@ mod machine;
 mod network;
 mod node;
 mod read;
+mod reclaim;
 mod reconcile;
+mod space;
+mod statistics;
 mod succession;
 pub mod timing;
 mod tuning;
@@ -36,5 +41,6 @@ pub use log::{LogStore, Mode};
 pub use machine::{Applied, Machine};
 pub use network::{BoxFuture, Transport};
 pub use node::{Node, Options, StartError, Status};
+pub use statistics::Statistics;
 pub use tuning::Tuning;
 pub use types::{Image, Kind, Peer, Proposal, Replies, TypeConfig};

@@ -11,7 +11,11 @@ use std::{
     fmt::Debug,
     io,
     ops::{Bound, RangeBounds},
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, mpsc},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        atomic::{AtomicU64, Ordering},
+        mpsc,
+    },
     thread,
     time::{Duration, Instant},
 };
@@ -38,6 +42,8 @@ const PURGED: u8 = 2;
 const CACHED_BYTES: usize = 4 << 20;
 /// Waiting writes put into one frame at most.
 const FRAME_RECORDS: usize = 4096;
+/// How often a full disk is tried again.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// How writes are done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -109,8 +115,25 @@ impl Cache {
     }
 }
 
+/// What the writer did and has yet to do.
+#[derive(Default)]
+pub(crate) struct Writes {
+    /// Of each frame, with its sync.
+    pub(crate) timing: Timing,
+    /// Bytes of entries that were written, and of those that wait.
+    pub(crate) bytes: AtomicU64,
+    pub(crate) queued: AtomicU64,
+}
+
+fn entry_bytes(records: &[Record]) -> u64 {
+    records
+        .iter()
+        .map(|record| if let Record::Entry(_, bytes) = record { bytes.len() as u64 } else { 0 })
+        .sum()
+}
+
 struct Shared {
-    writes: Arc<Timing>,
+    writes: Arc<Writes>,
     cache: Mutex<Cache>,
     reader: Reader,
     writer: Writer,
@@ -155,7 +178,7 @@ impl LogStore {
             while let Some(first) = jobs.recv().await {
                 let frame = Frame::collect_jobs(first, || jobs.try_recv().ok());
                 tokio::time::sleep(takes()).await;
-                frame.write(&mut wal, &shared);
+                frame.write(&mut wal, &shared, false);
             }
         });
         Ok((log, writer.abort_handle()))
@@ -177,8 +200,7 @@ impl LogStore {
         self.0.reader.clone()
     }
 
-    /// How long writes took, each with its sync.
-    pub(crate) fn writes(&self) -> Arc<Timing> {
+    pub(crate) fn writes(&self) -> Arc<Writes> {
         self.0.writes.clone()
     }
 
@@ -187,6 +209,7 @@ impl LogStore {
     }
 
     fn submit(&self, job: Job) -> io::Result<()> {
+        self.0.writes.queued.fetch_add(entry_bytes(&job.records), Ordering::Relaxed);
         match &self.0.writer {
             Writer::Queue(queue) => queue.send(job).map_err(|_| io::ErrorKind::BrokenPipe.into()),
             Writer::Simulated(queue) => queue.send(job).map_err(|_| io::ErrorKind::BrokenPipe.into()),
@@ -198,6 +221,10 @@ impl LogStore {
                 Ok(())
             }
         }
+    }
+
+    pub(crate) fn purged(&self) -> Option<LogId> {
+        self.cache().purged
     }
 
     pub(crate) fn voted(&self) -> Option<Vote> {
@@ -230,8 +257,18 @@ impl LogStore {
 
 /// The writer's life: everything that waits goes into one frame.
 fn write_all(mut wal: Wal, jobs: &mpsc::Receiver<Job>, shared: &Weak<Shared>) {
-    while let Ok(first) = jobs.recv() {
-        Frame::collect_jobs(first, || jobs.try_recv().ok()).write(&mut wal, shared);
+    let reader = wal.reader();
+    loop {
+        let next = match reader.is_short_of_room() {
+            true => jobs.recv_timeout(RETRY_DELAY),
+            false => jobs.recv().map_err(Into::into),
+        };
+        match next {
+            Ok(first) => Frame::collect_jobs(first, || jobs.try_recv().ok()).write(&mut wal, shared, true),
+            // A disk that fails is reported by the next write.
+            Err(mpsc::RecvTimeoutError::Timeout) => drop(wal.reserve()),
+            Err(mpsc::RecvTimeoutError::Disconnected) => return,
+        }
     }
 }
 
@@ -253,20 +290,29 @@ impl Frame {
         Self { records, done }
     }
 
-    fn write(self, wal: &mut Wal, shared: &Weak<Shared>) {
+    fn write(self, wal: &mut Wal, shared: &Weak<Shared>, waits_for_room: bool) {
         let started = Instant::now();
-        let result = wal.write(&self.records);
+        let mut result = wal.write(&self.records);
+        // Entries are admitted only while they fit, but another program may take the room in between.
+        while waits_for_room && is_full(&result) && !wal.is_poisoned() && shared.strong_count() > 0 {
+            thread::sleep(RETRY_DELAY);
+            result = wal.write(&self.records);
+        }
         if let Err(error) = &result {
             tracing::error!(error = chain(error), "could not write the log");
         }
         if let Some(shared) = shared.upgrade() {
-            shared.writes.add(started.elapsed());
+            shared.writes.timing.add(started.elapsed());
             settle(&shared, &self.records, &result);
         }
         for done in self.done {
             complete(done, &result);
         }
     }
+}
+
+fn is_full(result: &Result<(), WalError>) -> bool {
+    matches!(result, Err(WalError::Io { source, .. }) if source.kind() == io::ErrorKind::StorageFull)
 }
 
 fn chain(error: &WalError) -> String {
@@ -276,9 +322,12 @@ fn chain(error: &WalError) -> String {
 
 /// What is safe now may leave the cache.
 fn settle(shared: &Shared, records: &[Record], result: &Result<(), WalError>) {
+    let bytes = entry_bytes(records);
+    shared.writes.queued.fetch_sub(bytes, Ordering::Relaxed);
     if result.is_err() {
         return;
     }
+    shared.writes.bytes.fetch_add(bytes, Ordering::Relaxed);
     let mut cache = shared.cache.lock().unwrap_or_else(PoisonError::into_inner);
     for record in records {
         match record {

@@ -15,8 +15,8 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
-use kv_api::{etcdserverpb::Member, internal::Batch};
-use kv_core::{Change, Space, State, View};
+use kv_api::etcdserverpb::Member;
+use kv_core::{Backend, LogEntry, Overlay, State, View};
 use kv_store::{Collected, Store};
 use openraft::{
     EntryPayload, OptionalSend, RaftSnapshotBuilder,
@@ -26,7 +26,7 @@ use prost::Message as _;
 use tokio::sync::watch;
 
 use crate::{
-    Image, Replies, Tuning, TypeConfig,
+    Image, Replies, Statistics, Tuning, TypeConfig,
     entry::{decode, encode},
     image,
     timing::Timing,
@@ -46,28 +46,9 @@ pub(crate) struct Live {
 #[derive(Debug, Default)]
 pub struct Applied {
     pub puts: AtomicU64,
+    /// Deletions of a range, and of each key of a lease that ended.
     pub deletes: AtomicU64,
-    /// Operations that changed more than one key.
     pub transactions: AtomicU64,
-}
-
-impl Applied {
-    fn count(&self, changes: &[Change]) {
-        let (mut puts, mut deletes, mut transactions) = (0, 0, 0);
-        let ours = |change: &&Change| change.space == Space::V3;
-        for one in changes.chunk_by(|a, b| a.revision() == b.revision()) {
-            let all = one.iter().filter(ours).count();
-            let gone = one.iter().filter(ours).filter(|change| change.is_deletion()).count();
-            puts += all - gone;
-            deletes += gone;
-            transactions += usize::from(all > 1);
-        }
-        for (counter, more) in
-            [(&self.puts, puts), (&self.deletes, deletes), (&self.transactions, transactions)]
-        {
-            counter.fetch_add(more as u64, Ordering::Relaxed);
-        }
-    }
 }
 
 /// What the state machine shares with readers.
@@ -83,10 +64,14 @@ pub(crate) struct Shared {
     pub(crate) live_bytes: AtomicI64,
     /// One more than the index applied last; moves after the view did.
     pub(crate) applied: watch::Sender<u64>,
+    /// The same for what is stored durably.
+    pub(crate) stored: AtomicU64,
+    unstored_bytes: AtomicU64,
     /// Taken while the store is written, so that one does it at a time.
     storing: Mutex<()>,
     pub(crate) stores: Timing,
     pub(crate) counts: Applied,
+    pub(crate) statistics: Statistics,
     pub(crate) tuning: Mutex<Tuning>,
 }
 
@@ -102,7 +87,8 @@ impl Machine {
     pub fn open(store: Arc<dyn Store>) -> io::Result<Self> {
         let live = load(&*store)?;
         let view = live.state.view().clone();
-        let (applied, _) = watch::channel(live.applied.map_or(0, |id| id.index + 1));
+        let next = live.applied.map_or(0, |id| id.index + 1);
+        let (applied, _) = watch::channel(next);
         Ok(Self(Arc::new(Shared {
             live: Mutex::new(live),
             store,
@@ -112,6 +98,9 @@ impl Machine {
             view: RwLock::new(Some(view)),
             looked_at: AtomicBool::new(false),
             applied,
+            stored: AtomicU64::new(next),
+            unstored_bytes: AtomicU64::new(0),
+            statistics: Statistics::default(),
             storing: Mutex::new(()),
             stores: Timing::default(),
             counts: Applied::default(),
@@ -148,31 +137,58 @@ impl Machine {
         self.0.revision.store(view.revision(), Ordering::Release);
         self.0.compacted.store(view.compacted(), Ordering::Release);
         self.0.live_bytes.store(view.live_bytes(), Ordering::Release);
+        self.0.unstored_bytes.store(live.state.unstored_bytes() as u64, Ordering::Release);
         let applied = live.applied.map_or(0, |id| id.index + 1);
         self.0.applied.send_replace(applied);
     }
 
-    /// Stores the state durably; answers the position that is safe then.
+    pub(crate) fn unstored_bytes(&self) -> u64 {
+        self.0.unstored_bytes.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn storing(&self) -> MutexGuard<'_, ()> {
+        self.0.storing.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Stores the state durably; answers the position that is safe then. After `StorageFull` it may be tried again.
     pub(crate) fn store(&self) -> io::Result<Option<LogId>> {
-        let _one_at_a_time = self.0.storing.lock().unwrap_or_else(PoisonError::into_inner);
-        let (changes, applied) = {
-            let mut live = self.live();
-            if let Some(applied) = live.applied {
-                let (applied, membership) = (encode(&applied)?, encode(&live.membership)?);
-                live.state.set_meta(APPLIED, applied);
-                live.state.set_meta(MEMBERSHIP, membership);
-            }
-            let changes = live.state.seal();
-            self.publish(&live);
-            (changes, live.applied)
-        };
+        self.store_holding(&self.storing())
+    }
+
+    pub(crate) fn store_holding(&self, storing: &MutexGuard<'_, ()>) -> io::Result<Option<LogId>> {
+        let (changes, _, applied) = self.seal(storing)?;
         let started = Instant::now();
         let base = self.0.store.store(&changes)?;
         self.0.stores.add(started.elapsed());
+        self.stored(base, applied);
+        Ok(applied)
+    }
+
+    /// Sets the changes aside that are to be stored; answers them, the whole state with them, and its position.
+    pub(crate) fn seal(&self, _storing: &MutexGuard<'_, ()>) -> io::Result<(Overlay, View, Option<LogId>)> {
+        let mut live = self.live();
+        if let Some(applied) = live.applied {
+            let (applied, membership) = (encode(&applied)?, encode(&live.membership)?);
+            live.state.set_meta(APPLIED, applied);
+            live.state.set_meta(MEMBERSHIP, membership);
+        }
+        let changes = live.state.seal();
+        self.publish(&live);
+        Ok((changes, live.state.view().clone(), live.applied))
+    }
+
+    /// What was sealed at this position is durable in `base`.
+    pub(crate) fn stored(&self, base: Arc<dyn Backend>, applied: Option<LogId>) {
         let mut live = self.live();
         live.state.stored(base);
+        self.0.stored.store(applied.map_or(0, |id| id.index + 1), Ordering::Release);
         self.publish(&live);
-        Ok(applied)
+    }
+
+    /// Whether `log` has all entries after this state. If not, the state's file was lost or replaced by an older one.
+    #[must_use]
+    pub fn is_continued_by(&self, log: &crate::LogStore) -> bool {
+        log.purged().map(|id| id.index) <= self.live().applied.map(|id| id.index)
     }
 
     /// Applies the rest of `log`, without a cluster. That includes entries not known to be committed, since they may
@@ -184,7 +200,7 @@ impl Machine {
         let mut live = self.live();
         for index in live.applied.map_or(0, |id| id.index + 1)..log.reader().range().end.saturating_sub(1) {
             if let EntryPayload::Normal(proposal) = log.entry(index)?.payload {
-                live.apply(&proposal.0, &self.0.counts)?;
+                live.apply(&proposal.0, &self.0, false)?;
             }
         }
         Ok(live.state.view().clone())
@@ -193,7 +209,10 @@ impl Machine {
     /// Removes some compacted history; answers whether there may be more.
     pub(crate) fn sweep(&self, most: usize) -> io::Result<bool> {
         let mut live = self.live();
+        let (started, before) = (Instant::now(), live.state.swept());
         let more = live.state.sweep(most)?;
+        self.0.statistics.sweep_steps.add(started.elapsed());
+        self.0.statistics.swept.fetch_add(live.state.swept() - before, Ordering::Relaxed);
         self.publish(&live);
         Ok(more)
     }
@@ -209,7 +228,7 @@ impl Machine {
         Ok(Snapshot { meta, snapshot: Image::View(view) })
     }
 
-    fn collect(&self, image: Image) -> io::Result<Collected> {
+    pub(crate) fn collect(&self, image: Image) -> io::Result<Collected> {
         let view = match image {
             Image::Collected(collected) => return Ok(collected),
             Image::View(view) => view,
@@ -231,13 +250,28 @@ fn load(store: &dyn Store) -> io::Result<Live> {
 }
 
 impl Live {
-    fn apply(&mut self, proposal: &Bytes, counts: &Applied) -> io::Result<Replies> {
-        let batch = Batch::decode(proposal.clone())
-            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-        let replies = batch.ops.into_iter().map(|op| self.state.apply(op, batch.time_ms));
-        let replies = Replies(replies.collect::<io::Result<_>>()?);
-        counts.count(&self.state.take_changes());
-        Ok(replies)
+    /// What cannot be decoded is refused, on every member alike. Replies are kept only if they are `awaited`.
+    fn apply(&mut self, proposal: &Bytes, shared: &Shared, awaited: bool) -> io::Result<Replies> {
+        let entry = LogEntry::decode(proposal.clone()).unwrap_or_else(|error| {
+            tracing::error!(%error, "skipping an entry of the log that cannot be decoded");
+            LogEntry::default()
+        });
+        let mut replies = Vec::new();
+        for op in entry.ops() {
+            let reply = match op {
+                Ok(op) => self.state.apply(op, entry.time_ms)?,
+                Err(kind) => {
+                    tracing::warn!("skipping a request in the log that cannot be decoded");
+                    LogEntry::error_reply(kind)
+                }
+            };
+            shared.statistics.count(&shared.counts, &reply, &self.state.take_changes());
+            if awaited {
+                replies.push(reply);
+            }
+        }
+        self.state.bump_revision(entry.bump_revision);
+        Ok(Replies(replies))
     }
 
     fn bootstrap(&mut self) -> io::Result<()> {
@@ -285,7 +319,9 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 for (entry, responder) in batch.drain(..) {
                     let replies = match &entry.payload {
                         EntryPayload::Blank => Replies::default(),
-                        EntryPayload::Normal(proposal) => live.apply(&proposal.0, &self.0.counts)?,
+                        EntryPayload::Normal(proposal) => {
+                            live.apply(&proposal.0, &self.0, responder.is_some())?
+                        }
                         EntryPayload::Membership(membership) => {
                             live.membership = Membership::new(Some(entry.log_id), membership.clone());
                             live.bootstrap()?;
@@ -301,6 +337,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
             }
             let (took, expected) = (started.elapsed(), self.tuning().slow_apply);
             if took > expected {
+                self.0.statistics.slow_applies.fetch_add(1, Ordering::Relaxed);
                 tracing::warn!(?took, ?expected, "apply request took too long");
             }
             for (responder, replies) in answers {
@@ -316,10 +353,11 @@ impl RaftStateMachine<TypeConfig> for Machine {
 
     async fn install_snapshot(&mut self, _: &Meta, snapshot: Image) -> Result<(), io::Error> {
         let collected = self.collect(snapshot)?;
-        let _one_at_a_time = self.0.storing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = self.storing();
         let mut live = self.live();
         self.0.store.replace(collected)?;
         *live = load(&*self.0.store)?;
+        self.0.stored.store(live.applied.map_or(0, |id| id.index + 1), Ordering::Release);
         self.publish(&live);
         Ok(())
     }

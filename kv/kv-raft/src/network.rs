@@ -1,6 +1,12 @@
 //! openraft's calls over a [`Transport`]. Encodes and decodes; opens no connection itself.
 
-use std::{future::Future, io, pin::Pin, sync::Arc, time::Duration};
+use std::{
+    future::Future,
+    io,
+    pin::Pin,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use kv_core::View;
@@ -17,9 +23,13 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
     Image, Kind, Peer, TypeConfig,
-    entry::{decode, encode},
+    entry::{decode, decode_with_trailer, encode, encode_with_trailer},
+    space::Space,
     types::{Snapshot, Vote},
 };
+
+/// A call may take a millisecond longer for so many bytes, or a large entry would never arrive in time.
+const BYTES_PER_MILLISECOND: u64 = 5_000;
 
 /// A boxed future, as [`Transport`] returns it.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -47,24 +57,38 @@ pub trait Transport: Send + Sync + 'static {
     ) -> BoxFuture<'a, io::Result<Bytes>>;
 }
 
+/// Where the current membership says that a member is.
+pub(crate) type Directory = Box<dyn Fn(u64) -> Option<Peer> + Send + Sync>;
+
 #[derive(Clone)]
-pub(crate) struct Network(pub(crate) Arc<dyn Transport>);
+pub(crate) struct Network {
+    pub(crate) transport: Arc<dyn Transport>,
+    /// Set once the log's core runs.
+    pub(crate) directory: Arc<OnceLock<Directory>>,
+    pub(crate) space: Arc<Space>,
+}
 
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Link;
 
     async fn new_client(&mut self, target: u64, node: &Peer) -> Link {
-        Link { target, peer: node.clone(), transport: self.0.clone() }
+        Link { target, first_known: node.clone(), network: self.clone() }
     }
 }
 
 pub(crate) struct Link {
     target: u64,
-    peer: Peer,
-    transport: Arc<dyn Transport>,
+    first_known: Peer,
+    network: Network,
 }
 
 impl Link {
+    /// The core keeps a link when the member's URLs change.
+    fn peer(&self) -> Peer {
+        let current = self.network.directory.get().and_then(|directory| directory(self.target));
+        current.unwrap_or_else(|| self.first_known.clone())
+    }
+
     async fn call<Q: Serialize, A: DeserializeOwned>(
         &self,
         kind: Kind,
@@ -72,11 +96,20 @@ impl Link {
         option: &RPCOption,
     ) -> Result<A, RPCError<TypeConfig>> {
         let unreachable = |error: io::Error| RPCError::Unreachable(Unreachable::new(&error));
-        let payload = encode(request).map_err(unreachable)?;
-        let limit = option.hard_ttl();
-        let answer =
-            self.transport.call(self.target, &self.peer, kind, payload, limit).await.map_err(unreachable)?;
-        decode(&answer).map_err(unreachable)
+        let Network { transport, space, .. } = &self.network;
+        let trailer = if kind == Kind::Append { space.trailer() } else { Vec::new() };
+        let payload = encode_with_trailer(request, &trailer).map_err(unreachable)?;
+        let limit = option.hard_ttl() + Duration::from_millis(payload.len() as u64 / BYTES_PER_MILLISECOND);
+        let answer = transport.call(self.target, &self.peer(), kind, payload, limit).await;
+        if kind == Kind::Append && answer.is_err() {
+            space.follower_answered(self.target, None);
+        }
+        let answer = answer.map_err(unreachable)?;
+        let (answer, trailer) = decode_with_trailer(&answer).map_err(unreachable)?;
+        if kind == Kind::Append {
+            space.follower_answered(self.target, Some(trailer));
+        }
+        Ok(answer)
     }
 }
 
@@ -119,8 +152,9 @@ impl RaftNetworkV2<TypeConfig> for Link {
             return Err(unreachable(io::ErrorKind::InvalidInput.into()));
         };
         let head = encode(&(vote, snapshot.meta)).map_err(unreachable)?;
+        let peer = self.peer();
         tokio::select! {
-            answer = self.transport.send_image(self.target, &self.peer, head, view) => {
+            answer = self.network.transport.send_image(self.target, &peer, head, view) => {
                 decode(&answer.map_err(unreachable)?).map_err(unreachable)
             }
             closed = cancel => Err(closed.into()),

@@ -18,7 +18,7 @@ use openraft::{
     Config, Raft, SnapshotPolicy,
     async_runtime::watch::WatchReceiver,
     errors::{Fatal, InitializeError},
-    raft::AppendEntriesResponse,
+    raft::{AppendEntriesRequest, AppendEntriesResponse},
 };
 use serde::Serialize;
 use tokio::{
@@ -30,10 +30,12 @@ use crate::{
     Applied, Image, Kind, LogStore, Machine, Peer, Transport, TypeConfig,
     batch::{self, Batcher},
     contact::Contact,
-    entry::{decode, encode},
+    entry::{decode, decode_with_trailer, encode, encode_with_trailer},
     flush,
+    log::Writes,
     network::Network,
     read, reconcile,
+    space::{self, Space},
     timing::Timing,
     types::{Meta, Snapshot, Vote},
 };
@@ -121,7 +123,8 @@ pub(crate) struct Inner {
     pub(crate) contact: Contact,
     /// Held while this member finds out whether the leader is gone.
     pub(crate) succession: tokio::sync::Mutex<()>,
-    log_writes: Arc<Timing>,
+    pub(crate) log_writes: Arc<Writes>,
+    pub(crate) space: Arc<Space>,
     tasks: Mutex<JoinSet<()>>,
 }
 
@@ -142,11 +145,17 @@ impl Node {
         transport: Arc<dyn Transport>,
     ) -> Result<Self, StartError> {
         let config = Arc::new(config(&options).map_err(StartError::Timing)?);
-        let network = Network(transport.clone());
+        let space = Arc::new(Space::new(id));
+        let network =
+            Network { transport: transport.clone(), directory: Arc::default(), space: space.clone() };
+        let directory = network.directory.clone();
         let (log_writes, on_disk) = (log.writes(), log.reader());
         let raft = Raft::new(id, config, network, log, machine.clone())
             .await
             .map_err(|fatal| StartError::Stored(fatal.to_string()))?;
+        let server = raft.server_metrics();
+        let _ = directory
+            .set(Box::new(move |id| server.borrow_watched().membership_config.get_node(&id).cloned()));
         let (reads, readers) = mpsc::channel(16 << 10);
         let tasks = Mutex::new(JoinSet::new());
         let node = Self(Arc::new(Inner {
@@ -161,6 +170,7 @@ impl Node {
             contact: Contact::default(),
             succession: tokio::sync::Mutex::default(),
             log_writes,
+            space,
             tasks,
         }));
         {
@@ -169,6 +179,7 @@ impl Node {
             tasks.spawn(read::run(node.clone(), readers));
             tasks.spawn(flush::run(node.clone()));
             tasks.spawn(reconcile::run(node.clone()));
+            tasks.spawn(space::run(node.clone()));
         }
         node.lead_if_alone().await.map_err(|fatal| StartError::Stored(fatal.to_string()))?;
         Ok(node)
@@ -213,8 +224,11 @@ impl Node {
     /// Performs an operation on the whole cluster, wherever the leader is. A reply may be an error.
     ///
     /// # Errors
-    /// When its fate is not known within the request timeout, or there is no leader.
+    /// When its fate is not known within the request timeout, or there is no leader; `NoSpace` when it would add
+    /// data to a full disk; and what [`kv_core::check_op`] refuses.
     pub async fn propose(&self, op: Op) -> Result<Reply, ErrorKind> {
+        kv_core::check_op(&op)?;
+        let _admitted = self.admit(&op).await?;
         batch::propose(self, op).await
     }
 
@@ -225,6 +239,9 @@ impl Node {
     pub async fn linearizable(&self) -> Result<View, ErrorKind> {
         let index = self.read_index().await?;
         let mut applied = self.applied();
+        if self.is_stalled() && *applied.borrow() <= index {
+            return Err(ErrorKind::Unhealthy);
+        }
         let limit = self.0.options.request_timeout;
         // What it waited for is let go here: it must not be held while taking the state's lock, as for a view.
         let reached = tokio::time::timeout(limit, applied.wait_for(|next| *next > index)).await;
@@ -283,7 +300,7 @@ impl Node {
     /// How long writes of the log took, each with its sync; and storing the state.
     #[must_use]
     pub fn disk(&self) -> (&Timing, &Timing) {
-        (&self.0.log_writes, &self.0.machine.0.stores)
+        (&self.0.log_writes.timing, &self.0.machine.0.stores)
     }
 
     /// What was applied since the member started.
@@ -428,13 +445,7 @@ impl Node {
     pub async fn answer(&self, kind: Kind, payload: Bytes) -> Result<Bytes, String> {
         let raft = &self.0.raft;
         match kind {
-            Kind::Append => {
-                let answer = raft.append_entries(read_in(&payload)?).await;
-                if !matches!(answer, Err(_) | Ok(AppendEntriesResponse::HigherVote(_))) {
-                    self.0.contact.heard();
-                }
-                reply(answer)
-            }
+            Kind::Append => self.append(&payload).await.map_err(|error| error.to_string()),
             Kind::Vote => reply(raft.vote(read_in(&payload)?).await),
             Kind::PreVote => reply(raft.pre_vote(read_in(&payload)?).await),
             Kind::Transfer => reply(raft.handle_transfer_leader(read_in(&payload)?).await),
@@ -444,11 +455,28 @@ impl Node {
         }
     }
 
+    async fn append(&self, payload: &[u8]) -> io::Result<Bytes> {
+        let (request, trailer): (AppendEntriesRequest<TypeConfig>, _) = decode_with_trailer(payload)?;
+        if !request.entries.is_empty() && !self.can_append(payload.len()) {
+            return Err(io::Error::other("the member's disk is full"));
+        }
+        let answer = self.0.raft.append_entries(request).await.map_err(io::Error::other)?;
+        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+            self.0.contact.heard();
+            self.0.space.leader_reported(trailer);
+        }
+        encode_with_trailer(&answer, &self.0.space.trailer())
+    }
+
     /// Begins to receive a state.
     ///
     /// # Errors
     /// When the storage fails.
     pub fn begin_image(&self) -> io::Result<Box<dyn Incoming>> {
+        if self.free_bytes() < space::MIN_FREE {
+            self.0.space.set_stalled(true);
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         self.0.machine.0.store.begin()
     }
 
@@ -459,6 +487,7 @@ impl Node {
     pub async fn install_image(&self, head: Bytes, collected: Collected) -> Result<Bytes, String> {
         let (vote, meta): (Vote, Meta) = read_in(&head)?;
         let snapshot = Snapshot { meta, snapshot: Image::Collected(collected) };
+        self.0.space.set_stalled(false);
         reply(self.0.raft.install_full_snapshot(vote, snapshot).await)
     }
 
@@ -485,7 +514,7 @@ impl Node {
         let _ = self.0.raft.shutdown().await;
         let mut tasks = std::mem::take(&mut *self.0.tasks.lock().unwrap_or_else(PoisonError::into_inner));
         tasks.shutdown().await;
-        if self.free_bytes() < flush::ROOM_TO_STORE {
+        if !flush::has_room_to_store(self) {
             tracing::warn!("the disk is full: the state is not stored on the way out; the log still has it");
         } else if let Err(error) = self.0.machine.store() {
             tracing::warn!(%error, "could not store the state on the way out; the log still has it");

@@ -1,0 +1,119 @@
+//! Giving disk space back: cutting the log right behind the stored state, and defragmenting the state's file.
+
+use std::{
+    io,
+    sync::atomic::Ordering,
+    time::{Duration, Instant},
+};
+
+use tokio::task::spawn_blocking;
+
+use crate::{Image, Machine, Node, flush, space::MIN_FREE};
+
+const PURGE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long readers of the file may keep it from being shrunk.
+const READERS_TIMEOUT: Duration = Duration::from_secs(4);
+/// A follower this close behind the leader keeps the entries that it lacks: a snapshot would need room on its disk.
+const NEARBY: u64 = 1000;
+
+/// Stores the state and cuts the log, unless more than `bytes` are spare. Answers how many are spare then.
+pub(crate) async fn for_write(node: &Node, bytes: u64) -> u64 {
+    let _alone = node.0.space.reclaiming.lock().await;
+    if node.spare_bytes() <= bytes {
+        cut_log(node).await;
+        let is_stored = node.0.machine.0.stored.load(Ordering::Acquire) == *node.0.machine.0.applied.borrow();
+        if !is_stored && flush::has_room_to_store(node) && flush::store(node).await.is_ok() {
+            cut_log(node).await;
+        }
+    }
+    node.spare_bytes()
+}
+
+async fn cut_log(node: &Node) {
+    let stored = node.0.machine.0.stored.load(Ordering::Acquire);
+    let away = node.out_of_touch();
+    let nearby =
+        node.status().matched.into_iter().filter(|(id, at)| !away.contains(id) && at + NEARBY >= stored);
+    // Counted from 1, as the WAL does.
+    let upto = nearby.map(|(_, at)| at).fold(stored, u64::min);
+    if upto < node.0.log.range().start {
+        return;
+    }
+    // The core purges no further than its last snapshot, which is made in the background.
+    let (trigger, wait) = (node.0.raft.trigger(), node.0.raft.wait(Some(PURGE_TIMEOUT)));
+    if trigger.snapshot().await.is_ok()
+        && wait.metrics(|now| now.snapshot.is_some_and(|id| id.index + 1 >= upto), "snapshot").await.is_ok()
+        && trigger.purge_log(upto - 1).await.is_ok()
+    {
+        let _ = wait.metrics(|now| now.purged.is_some_and(|id| id.index + 1 >= upto), "purge").await;
+    }
+}
+
+impl Node {
+    /// Gives the space of compacted history back to the file system. The member serves meanwhile if there is room for a
+    /// copy of its data; else the file is compacted in place, and requests wait.
+    ///
+    /// # Errors
+    /// When there is no room for either, or the storage fails.
+    pub async fn defragment(&self) -> io::Result<()> {
+        // A caller that gives up must not leave it half done.
+        tokio::spawn(defragment(self.clone())).await?
+    }
+}
+
+async fn defragment(node: Node) -> io::Result<()> {
+    let _alone = node.0.space.reclaiming.lock().await;
+    let has_room_to_copy = || node.free_bytes() > node.live_bytes().unsigned_abs() * 2 + MIN_FREE;
+    let is_tight = node.is_disk_full() || !has_room_to_copy();
+    let (machine, before) = (node.0.machine.clone(), node.stored_bytes());
+    let step = machine.tuning().sweep_step.max(1);
+    let swept = spawn_blocking(move || {
+        while machine.sweep(step)? {}
+        io::Result::Ok(())
+    });
+    swept.await??;
+    if is_tight {
+        cut_log(&node).await;
+    }
+    let (machine, copies) = (node.0.machine.clone(), has_room_to_copy());
+    let done = spawn_blocking(move || Ok(copies && machine.rewrite()? || machine.shrink()?)).await?;
+    if is_tight {
+        cut_log(&node).await;
+    }
+    node.recheck_disk();
+    match flush::stop_if_fatal(&node, done).await? {
+        true => tracing::info!(before, after = node.stored_bytes(), "finished defragmenting"),
+        false => return Err(io::Error::other("there is no room for a copy, and a long read is in the way")),
+    }
+    Ok(())
+}
+
+impl Machine {
+    /// Replaces the file by a copy without unused pages. Answers false if none could be made.
+    fn rewrite(&self) -> io::Result<bool> {
+        let storing = self.storing();
+        let (_, view, applied) = self.seal(&storing)?;
+        let copy = self.collect(Image::View(view));
+        let Ok(copy) = copy.inspect_err(|error| tracing::warn!(%error, "could not copy the state")) else {
+            return Ok(false);
+        };
+        // Which file has the name is not certain after an error, so even a full disk is fatal here.
+        let base = self.0.store.replace(copy).map_err(io::Error::other)?;
+        self.stored(base, applied);
+        Ok(true)
+    }
+
+    /// Compacts the file in place. Answers false if readers stay in the way.
+    fn shrink(&self) -> io::Result<bool> {
+        let storing = self.storing();
+        self.store_holding(&storing)?;
+        let deadline = Instant::now() + READERS_TIMEOUT;
+        while !self.0.store.shrink()? {
+            if Instant::now() >= deadline {
+                return Ok(false);
+            }
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        Ok(true)
+    }
+}

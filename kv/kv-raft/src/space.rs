@@ -1,0 +1,273 @@
+//! What a member does when a disk is nearly full. It never stops for that.
+//!
+//! - It refuses operations that add data, after `reclaim` found no more room, until there is clearly room again.
+//! - As a follower it takes entries while its log can hold them. After that it is *stalled*: it falls behind.
+//! - As the leader it hands over, if a quorum has room. If none has, all members refuse to add data, so that what is
+//!   left serves deletions.
+//!
+//! Members learn of each other's disks from a list of ids after each append and its answer, which earlier releases skip.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use kv_api::{ErrorKind, internal::Op};
+use openraft::async_runtime::watch::WatchReceiver as _;
+use prost::Message as _;
+use tokio::time::{Instant, sleep};
+
+use crate::{Node, reclaim};
+
+/// No data is added that would leave less than this free, plus a share of the data: deleting it needs room too.
+pub(crate) const MIN_FREE: u64 = 4 << 20;
+const DATA_SHARE: u64 = 16;
+const MAX_DATA_SHARE: u64 = 256 << 20;
+/// A full member takes writes again when it has this much more.
+const RESUME: u64 = 8 << 20;
+/// A write is in the log once, and takes up to twice its size in the state's pages.
+const COPIES: u64 = 3;
+/// The refusal of a larger write does not make the member count as full.
+const LARGE_WRITE: u64 = 2 << 20;
+/// Kept back in the log for votes and purges. A leader keeps twice as much, for the entries of elections.
+const LOG_MARGIN: u64 = 64 << 10;
+/// A follower that cannot store its state keeps at most this much of it in memory.
+const MAX_UNSTORED: u64 = 128 << 20;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What a member knows of its own disk and of the others'.
+pub(crate) struct Space {
+    id: u64,
+    full: AtomicBool,
+    stalled: AtomicBool,
+    /// Bytes of operations that were admitted and are not answered yet.
+    admitted: AtomicU64,
+    others: Mutex<BTreeMap<u64, Report>>,
+    pub(crate) reclaiming: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default, Clone, Copy)]
+struct Report {
+    full: bool,
+    /// Since when appends to it fail.
+    failing: Option<Instant>,
+}
+
+impl Space {
+    pub(crate) fn new(id: u64) -> Self {
+        Self {
+            id,
+            full: false.into(),
+            stalled: false.into(),
+            admitted: 0.into(),
+            others: Mutex::default(),
+            reclaiming: tokio::sync::Mutex::default(),
+        }
+    }
+
+    fn others(&self) -> MutexGuard<'_, BTreeMap<u64, Report>> {
+        self.others.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn full_members(&self) -> Vec<u64> {
+        let own = self.full.load(Ordering::Relaxed).then_some(self.id);
+        self.others().iter().filter(|(_, report)| report.full).map(|(id, _)| *id).chain(own).collect()
+    }
+
+    /// What follows an append or its answer: nothing while all disks have room.
+    pub(crate) fn trailer(&self) -> Vec<u8> {
+        self.full_members().into_iter().flat_map(u64::to_be_bytes).collect()
+    }
+
+    /// A follower answered an append with this trailer, or did not answer.
+    pub(crate) fn follower_answered(&self, id: u64, trailer: Option<&[u8]>) {
+        let mut others = self.others();
+        let report = others.entry(id).or_default();
+        match trailer {
+            Some(trailer) => *report = Report { full: ids(trailer).any(|full| full == id), failing: None },
+            None => report.failing = report.failing.or_else(|| Some(Instant::now())),
+        }
+    }
+
+    /// The leader sent this trailer.
+    pub(crate) fn leader_reported(&self, trailer: &[u8]) {
+        let others = ids(trailer).filter(|id| *id != self.id);
+        *self.others() = others.map(|id| (id, Report { full: true, failing: None })).collect();
+    }
+
+    pub(crate) fn set_stalled(&self, stalled: bool) {
+        if stalled {
+            self.set_full(true);
+        }
+        self.stalled.store(stalled, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_full(&self, full: bool) {
+        match (self.full.swap(full, Ordering::Relaxed), full) {
+            (false, true) => tracing::error!(
+                "the disk is nearly full: writes that add data are refused; free space on it, or delete keys, \
+                 compact and defragment"
+            ),
+            (true, false) => tracing::info!("the disk has room again"),
+            _ => {}
+        }
+    }
+}
+
+fn ids(trailer: &[u8]) -> impl Iterator<Item = u64> + '_ {
+    trailer.as_chunks::<8>().0.iter().map(|id| u64::from_be_bytes(*id))
+}
+
+/// An operation's claim on the disk, until it is answered.
+pub(crate) struct Admitted<'s>(&'s AtomicU64, u64);
+
+impl Drop for Admitted<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(self.1, Ordering::Relaxed);
+    }
+}
+
+impl Node {
+    /// Whether this member's disk is nearly full.
+    #[must_use]
+    pub fn is_disk_full(&self) -> bool {
+        self.0.space.full.load(Ordering::Relaxed)
+    }
+
+    /// The members whose disks are nearly full, as far as this one knows.
+    #[must_use]
+    pub fn full_members(&self) -> Vec<u64> {
+        let mut full = self.0.space.full_members();
+        full.retain(|id| *id == self.0.id || self.replicates_to(*id));
+        full
+    }
+
+    /// Whether this member refuses to add data, for its own disk or for those of too many others.
+    #[must_use]
+    pub fn lacks_space(&self) -> bool {
+        self.is_disk_full()
+            || self.0.space.others().values().any(|report| report.full) && self.voters_with_room().is_none()
+    }
+
+    /// Whether this member falls behind because it cannot store the leader's entries.
+    #[must_use]
+    pub fn is_stalled(&self) -> bool {
+        self.0.space.stalled.load(Ordering::Relaxed) && self.is_disk_full() && !self.is_leader()
+    }
+
+    /// Takes writes again as soon as there is any room, without waiting for a margin.
+    pub fn recheck_disk(&self) {
+        if self.spare_bytes() > 0 {
+            self.0.space.set_full(false);
+        }
+    }
+
+    /// The voters that answer and have room, unless full disks keep them from being a quorum.
+    fn voters_with_room(&self) -> Option<Vec<u64>> {
+        let voters: Vec<u64> =
+            self.0.raft.server_metrics().borrow_watched().membership_config.voter_ids().collect();
+        let full = self.0.space.full_members();
+        let others = self.0.space.others();
+        let is_away = |id: &u64| {
+            others
+                .get(id)
+                .and_then(|report| report.failing)
+                .is_some_and(|at| at.elapsed() > self.0.options.election)
+        };
+        let good: Vec<u64> = voters.iter().copied().filter(|id| !full.contains(id) && !is_away(id)).collect();
+        (good.len() > voters.len() / 2 || !voters.iter().any(|id| full.contains(id))).then_some(good)
+    }
+
+    /// Who should lead instead of this member, if its disk is full.
+    pub(crate) fn successor_with_room(&self) -> Option<u64> {
+        if !self.is_disk_full() || !self.is_leader() {
+            return None;
+        }
+        let matched = self.status().matched;
+        self.voters_with_room()?.into_iter().max_by_key(|id| matched.get(id).copied())
+    }
+
+    /// Free bytes beyond those that are kept back.
+    pub(crate) fn spare_bytes(&self) -> u64 {
+        if self.0.log.is_short_of_room() {
+            return 0;
+        }
+        let for_deletions = (self.live_bytes().unsigned_abs() / DATA_SHARE).min(MAX_DATA_SHARE);
+        let kept_back = MIN_FREE + for_deletions + self.0.machine.unstored_bytes() * (COPIES - 1);
+        self.free_bytes().saturating_sub(kept_back)
+    }
+
+    fn log_can_hold(&self, bytes: u64) -> bool {
+        let needed = bytes + self.0.log_writes.queued.load(Ordering::Relaxed) + LOG_MARGIN;
+        let room = self.0.log.room();
+        needed <= room || !self.0.log.is_short_of_room() && needed - room <= self.free_bytes()
+    }
+
+    /// Whether this follower can take so many bytes of entries.
+    pub(crate) fn can_append(&self, bytes: usize) -> bool {
+        let is_behind = self.is_disk_full() && self.0.machine.unstored_bytes() > MAX_UNSTORED;
+        let can = !is_behind && self.log_can_hold(bytes as u64);
+        self.0.space.set_stalled(!can);
+        can
+    }
+
+    /// Lets an operation pass that the disks have room for, or that adds no data.
+    pub(crate) async fn admit(&self, op: &Op) -> Result<Admitted<'_>, ErrorKind> {
+        let (size, admitted) = (op.encoded_len() as u64, &self.0.space.admitted);
+        let deadline = Instant::now() + self.0.options.request_timeout / 2;
+        loop {
+            let (refuses, spare) = (self.lacks_space(), self.spare_bytes());
+            let fits = !refuses && spare > (admitted.load(Ordering::Relaxed) + size) * COPIES;
+            if refuses && self.is_leader() && !self.log_can_hold(size + LOG_MARGIN) {
+                return Err(ErrorKind::NoSpace);
+            }
+            if fits || !self.view().would_grow(op) {
+                admitted.fetch_add(size, Ordering::Relaxed);
+                return Ok(Admitted(admitted, size));
+            }
+            if refuses || Instant::now() >= deadline {
+                return Err(ErrorKind::NoSpace);
+            }
+            if spare > size * COPIES {
+                // Others are in the way, until they are stored.
+                sleep(Duration::from_millis(10)).await;
+            } else if reclaim::for_write(self, size * COPIES).await <= size * COPIES {
+                if self.spare_bytes() <= LARGE_WRITE * COPIES {
+                    self.0.space.set_full(true);
+                }
+                return Err(ErrorKind::NoSpace);
+            }
+        }
+    }
+}
+
+/// Watches the disk for as long as the member runs.
+pub(crate) async fn run(node: Node) {
+    let (mut next_reclaim, mut next_handover) = (Instant::now(), Instant::now());
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let spare = node.spare_bytes();
+        let is_due = if node.is_disk_full() { Instant::now() >= next_reclaim } else { spare == 0 };
+        if spare >= RESUME {
+            node.0.space.set_full(false);
+        } else if is_due {
+            if reclaim::for_write(&node, RESUME).await == 0 {
+                node.0.space.set_full(true);
+            }
+            next_reclaim = Instant::now() + RECLAIM_INTERVAL;
+        }
+        if Instant::now() >= next_handover
+            && let Some(successor) = node.successor_with_room()
+        {
+            tracing::warn!(to = format!("{successor:x}"), "the disk is nearly full, transferring leadership");
+            if node.move_leader(successor).await.is_err() {
+                next_handover = Instant::now() + node.0.options.election * 5;
+            }
+        }
+    }
+}
