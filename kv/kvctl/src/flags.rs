@@ -542,6 +542,12 @@ pub(crate) struct Restore {
     /// Take a file without a checksum, such as `member/snap/db` of an etcd's data directory
     #[arg(long)]
     pub(crate) skip_hash_check: bool,
+    /// Raise the revision by this much, so that it does not go back; needs --mark-compacted
+    #[arg(long, default_value_t = 0, value_name = "N", value_parser = clap::value_parser!(i64).range(0..=kv_api::restored::MAX_REVISION_BUMP))]
+    pub(crate) bump_revision: i64,
+    /// Compact all history, so that watchers list again; needs --bump-revision
+    #[arg(long)]
+    pub(crate) mark_compacted: bool,
 }
 
 /// The connection, and what else commands need of the flags.

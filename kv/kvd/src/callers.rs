@@ -42,7 +42,7 @@ impl Credentials {
         let headers: &HeaderMap = request.metadata().as_ref();
         let token = HEADERS.iter().find_map(|name| headers.get(*name)?.to_str().ok());
         Self {
-            token: token.map(str::to_owned),
+            token: token.map(|token| token.strip_prefix("Bearer ").unwrap_or(token).to_owned()),
             name: request.extensions().get().cloned(),
             restrictions: request.extensions().get().cloned(),
         }
@@ -147,9 +147,22 @@ impl Core {
         view.rights(&caller).and_then(|rights| authorize(&rights)).map_err(refused)
     }
 
+    /// As [`Core::authorize`], for the calls that etcd before 3.5.28 answers without a token.
+    pub(crate) async fn authorize_if_strict(
+        &self,
+        view: &View,
+        credentials: &Credentials,
+        authorize: impl Fn(&Rights<'_>) -> Result<(), OpError>,
+    ) -> Result<(), Status> {
+        if self.config.tuning.strict_auth {
+            return self.authorize(view, credentials, authorize).await;
+        }
+        credentials.within(|restriction| authorize(&view.rights_within(restriction)))
+    }
+
     /// Refuses who does not say who it is, if that must be said.
     pub(crate) async fn require_authenticated(&self, credentials: &Credentials) -> Result<(), Status> {
-        self.authorize(&self.node.view(), credentials, |_| Ok(())).await
+        self.authorize_if_strict(&self.node.view(), credentials, |_| Ok(())).await
     }
 
     /// Refuses who may not do everything.

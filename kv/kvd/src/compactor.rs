@@ -67,9 +67,7 @@ async fn clear_alarm(core: &Core, full_at: &mut Instant) {
     let view = core.node.view();
     let quota = core.config.quota_bytes;
     let room = quota < 0 || (view.live_bytes() as f64) < quota as f64 * ENOUGH;
-    let raised =
-        view.alarms().is_ok_and(|alarms| alarms.iter().any(|alarm| alarm.alarm() == AlarmType::Nospace));
-    if !room || !raised {
+    if !room || !crate::space::has_stored_alarm(&view) {
         *full_at = Instant::now();
     }
     if full_at.elapsed() >= ROOM_FOR {

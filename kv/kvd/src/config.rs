@@ -140,6 +140,9 @@ pub struct Config {
     pub(crate) storage: StorageFlags,
     pub(crate) tracing: TracingFlags,
     pub(crate) pre_vote: bool,
+    /// How far the revision is raised when the state is made from a snapshot, and by `force_new_cluster`.
+    pub(crate) snapshot_bump: i64,
+    pub(crate) forced_bump: i64,
     /// The v3 prefix that holds the keys of /v2.
     pub(crate) v2_prefix: Option<String>,
     /// The member must not start while v2 keys exist.
@@ -310,9 +313,19 @@ impl Config {
             storage: flags.storage,
             tracing: flags.tracing,
             pre_vote: flags.pre_vote,
+            snapshot_bump: flags.bump_revision,
+            forced_bump: flags.bump_revision,
         };
         config.take_restored()?;
         config.take_backup();
+        if config.forced_bump > 0 && !config.force_new_cluster && config.initial_snapshot.is_none() {
+            let reason = "it needs --force-new-cluster or --initial-snapshot".to_owned();
+            return Err(ConfigError::Url {
+                flag: "bump-revision",
+                url: config.forced_bump.to_string(),
+                reason,
+            });
+        }
         // Who has a place in a cluster goes on there, whatever these flags say by now.
         let by_flags = config.discovery.is_none()
             && config.discovery_srv.is_none()

@@ -87,6 +87,9 @@ pub(crate) struct Flags {
     /// Go on as the only member, with all data: for when a quorum of the others is lost for good
     #[arg(long, env = "ETCD_FORCE_NEW_CLUSTER", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) force_new_cluster: bool,
+    /// With --force-new-cluster or --initial-snapshot: raise the revision by this much and compact all history, so that watchers list again
+    #[arg(long, env = "ETCD_BUMP_REVISION", default_value_t = 0, value_name = "N", value_parser = clap::value_parser!(i64).range(0..=kv_api::restored::MAX_REVISION_BUMP))]
+    pub(crate) bump_revision: i64,
     /// Milliseconds between heartbeats
     #[arg(long, env = "ETCD_HEARTBEAT_INTERVAL", default_value_t = 100)]
     pub(crate) heartbeat_interval: u64,

@@ -1,27 +1,37 @@
 //! The JSON gateway: a POST of JSON to `/v3/...` becomes the gRPC call it stands for, through the same services.
 //! Keys and values are base64, 64-bit numbers are strings, names are those of the .proto files; a stream answers one
-//! JSON object a line, as `{"result":…}`.
+//! JSON object a line, as `{"result":…}`. `json` reads requests, `metadata` their headers; `websocket` carries the same
+//! both ways.
+
+mod json;
+mod metadata;
+mod websocket;
 
 use std::{
     collections::HashMap,
     sync::{Arc, OnceLock},
 };
 
-use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use http::{HeaderValue, Method, Request, Response, StatusCode, header::AUTHORIZATION};
-use http_body_util::{BodyExt as _, Full, StreamBody};
-use prost::Message as _;
-use prost_reflect::{
-    DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor, MethodDescriptor, SerializeOptions,
-};
+use bytes::{Buf as _, Bytes, BytesMut};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream::BoxStream};
+use http::{Method, Request, Response, StatusCode};
+use http_body_util::{BodyExt as _, Limited, StreamBody};
+use hyper::body::Incoming;
+use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor, SerializeOptions};
 use serde_json::json;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::Instant,
+};
+use tonic::Status;
 
 use crate::{
+    config::{Allowed, Config},
     grpc::Services,
-    http::{BufferedRequest, reply},
+    http::{browser, reply, too_large},
     serve::Body,
 };
+use metadata::Metadata;
 
 /// Path below the version, service and method.
 pub(crate) const ROUTES: &[(&str, &str, &str)] = &[
@@ -78,6 +88,7 @@ pub(crate) const ROUTES: &[(&str, &str, &str)] = &[
     ("election/resign", "v3electionpb.Election", "Resign"),
 ];
 
+const DEADLINE_EXCEEDED: &str = "context deadline exceeded";
 const PLAIN: &str = "text/plain; charset=utf-8";
 
 /// Calls services for who speaks JSON.
@@ -87,12 +98,23 @@ pub(crate) struct Gateway {
     methods: OnceLock<HashMap<&'static str, MethodDescriptor>>,
     /// Clients of the gateway share what one connection may ask at a time.
     turns: Arc<Semaphore>,
+    /// Of the JSON of one message.
+    max_bytes: usize,
+    cors: Option<Allowed>,
 }
 
+/// The messages of a call, each as a gRPC frame.
+type Messages = BoxStream<'static, Result<Bytes, Status>>;
+
 impl Gateway {
-    /// With so many calls at a time.
-    pub(crate) fn new(services: Services, most: u32) -> Self {
-        Self { services, methods: OnceLock::new(), turns: Arc::new(Semaphore::new(most as usize)) }
+    pub(crate) fn new(services: Services, config: &Config) -> Self {
+        Self {
+            services,
+            methods: OnceLock::new(),
+            turns: Arc::new(Semaphore::new(config.connections.most_streams as usize)),
+            max_bytes: config.max_request_bytes.saturating_mul(2),
+            cors: config.cors.clone(),
+        }
     }
 
     fn method(&self, path: &str) -> Option<&MethodDescriptor> {
@@ -111,58 +133,72 @@ impl Gateway {
     }
 
     /// Answers a request to `/v3/...`.
-    pub(crate) async fn answer(&self, request: BufferedRequest) -> Response<Body> {
-        let Some(method) = self.method(&request.path) else {
+    pub(crate) async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
+        let Some(method) = self.method(request.uri().path()).cloned() else {
             return reply(StatusCode::NOT_FOUND, PLAIN, "Not Found\n");
         };
-        if request.method != Method::POST {
+        let is_websocket = websocket::is_handshake(&request);
+        if request.method() != Method::POST && !is_websocket {
             return reply(StatusCode::METHOD_NOT_ALLOWED, PLAIN, "Method Not Allowed\n");
         }
-        let text = if request.body.trim().is_empty() { "{}" } else { &request.body };
-        let mut reader = serde_json::Deserializer::from_str(text);
-        // Fields of a later version are none of our business.
-        let options = DeserializeOptions::new().deny_unknown_fields(false);
-        let message = match DynamicMessage::deserialize_with_options(method.input(), &mut reader, &options) {
-            Ok(message) => message,
-            Err(error) => return failure(StatusCode::BAD_REQUEST, 3, &complaint(&error)),
+        let metadata = match Metadata::of(&request, is_websocket) {
+            Ok(metadata) => metadata,
+            Err(problem) => return failure(StatusCode::BAD_REQUEST, 3, &problem),
         };
-        let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
-        let open = method.is_client_streaming() && method.name() == "Watch";
-        let mut call = call(&path, &message, open, request.headers.get(AUTHORIZATION));
-        if let Some(restrictions) = request.restrictions {
-            call.extensions_mut().insert(restrictions);
+        if is_websocket {
+            if !browser::may_connect(request.headers(), &self.cors) {
+                return failure(StatusCode::FORBIDDEN, 7, "this origin is not allowed: see --cors");
+            }
+            return websocket::accept(request, self.max_bytes, move |text| async move {
+                let messages = json::messages(text, method.input(), self.max_bytes);
+                self.call(&method, metadata, messages).await
+            });
         }
-        let turn = self.turns.clone().acquire_owned().await.expect("it is never closed");
-        let response = self.services.call(call).await;
-        if method.is_server_streaming() {
-            return stream(response, method.output(), turn).await;
-        }
-        one(response, &method.output()).await
+        let messages = if method.is_client_streaming() {
+            let text =
+                request.into_body().into_data_stream().map_err(|error| Status::cancelled(error.to_string()));
+            json::messages(text.boxed(), method.input(), self.max_bytes)
+        } else {
+            let Ok(body) = Limited::new(request.into_body(), self.max_bytes).collect().await else {
+                return too_large();
+            };
+            futures_util::stream::iter([json::frame(&body.to_bytes(), &method.input())]).boxed()
+        };
+        self.call(&method, metadata, messages).await
+    }
+
+    async fn call(
+        &self,
+        method: &MethodDescriptor,
+        metadata: Metadata,
+        mut messages: Messages,
+    ) -> Response<Body> {
+        let deadline = metadata.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+        let answer = async {
+            let first = match messages.next().await {
+                Some(Err(status)) => return failure(StatusCode::BAD_REQUEST, 3, status.message()),
+                first => futures_util::stream::iter(first),
+            };
+            let messages =
+                if method.is_client_streaming() { first.chain(messages).boxed() } else { first.boxed() };
+            let body = StreamBody::new(messages.map_ok(http_body::Frame::data));
+            let turn = self.turns.clone().acquire_owned().await.expect("it is never closed");
+            let response = self.services.call(metadata.request(method, body)).await;
+            if method.is_server_streaming() {
+                return stream(response, method.output(), turn, deadline).await;
+            }
+            one(response, &method.output()).await
+        };
+        until(deadline, answer).await.unwrap_or_else(|| failure(http_status(4), 4, DEADLINE_EXCEEDED))
     }
 }
 
-/// A gRPC request of one message; `open` leaves the client's side of the stream open.
-fn call(path: &str, message: &DynamicMessage, open: bool, token: Option<&HeaderValue>) -> Request<Body> {
-    let mut frame = BytesMut::zeroed(1);
-    frame.put_u32(message.encoded_len() as u32);
-    message.encode(&mut frame).expect("buffers grow");
-    let body = if open {
-        let first = tokio_stream::once(Ok(http_body::Frame::data(frame.freeze())));
-        StreamBody::new(tokio_stream::StreamExt::chain(first, futures_util::stream::pending())).boxed_unsync()
-    } else {
-        Full::new(frame.freeze()).map_err(|never| match never {}).boxed_unsync()
-    };
-    let mut request = Request::builder()
-        .method(Method::POST)
-        .uri(format!("http://kv{path}"))
-        .header(http::header::CONTENT_TYPE, "application/grpc")
-        .header(http::header::TE, "trailers")
-        .body(body)
-        .expect("a path of our own table");
-    if let Some(token) = token {
-        request.headers_mut().insert(AUTHORIZATION, token.clone());
+/// The result, unless the deadline comes first.
+async fn until<T>(deadline: Option<Instant>, work: impl Future<Output = T>) -> Option<T> {
+    match deadline {
+        Some(deadline) => tokio::time::timeout_at(deadline, work).await.ok(),
+        None => Some(work.await),
     }
-    request
 }
 
 async fn one(response: Response<Body>, output: &MessageDescriptor) -> Response<Body> {
@@ -191,14 +227,15 @@ async fn stream(
     response: Response<Body>,
     output: MessageDescriptor,
     turn: OwnedSemaphorePermit,
+    deadline: Option<Instant>,
 ) -> Response<Body> {
-    use futures_util::StreamExt as _;
     let status = status_of(response.headers()).filter(|(code, _)| *code != 0);
     let mut lines = Lines {
         body: response.into_body(),
         held: BytesMut::new(),
         output,
         ended: status.is_some(),
+        deadline,
         _turn: turn,
     };
     let first = match status {
@@ -239,6 +276,7 @@ struct Lines {
     held: BytesMut,
     output: MessageDescriptor,
     ended: bool,
+    deadline: Option<Instant>,
     _turn: OwnedSemaphorePermit,
 }
 
@@ -255,7 +293,10 @@ impl Lines {
                     });
                 }
             }
-            match self.body.frame().await {
+            let Some(frame) = until(self.deadline, self.body.frame()).await else {
+                return Some(self.fail(4, DEADLINE_EXCEEDED.to_owned()));
+            };
+            match frame {
                 Some(Ok(frame)) => match frame.into_data() {
                     Ok(data) => self.held.extend_from_slice(&data),
                     Err(frame) => {
@@ -296,6 +337,7 @@ fn status_of(headers: &http::HeaderMap) -> Option<(i32, String)> {
 fn http_status(code: i32) -> StatusCode {
     match code {
         3 | 9 | 11 => StatusCode::BAD_REQUEST,
+        4 => StatusCode::GATEWAY_TIMEOUT,
         5 => StatusCode::NOT_FOUND,
         6 | 10 => StatusCode::CONFLICT,
         7 => StatusCode::FORBIDDEN,
@@ -305,34 +347,6 @@ fn http_status(code: i32) -> StatusCode {
         16 => StatusCode::UNAUTHORIZED,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     }
-}
-
-/// What is wrong with a body, in the words that etcd's users know where there are some.
-fn complaint(error: &serde_json::Error) -> String {
-    let text = error.to_string();
-    if error.is_eof() {
-        return "unexpected EOF".to_owned();
-    }
-    for (ours, theirs) in [("a boolean", "bool"), ("a map", "map[string]json.RawMessage")] {
-        if let Some((_, got)) = text.split_once("invalid type: ")
-            && got.contains(&format!(", expected {ours}"))
-        {
-            let kind = match got.split([' ', ',']).next() {
-                Some("sequence") => "array",
-                Some("map") => "object",
-                Some("boolean") => "bool",
-                Some("string") => "string",
-                _ => "number",
-            };
-            return format!("json: cannot unmarshal {kind} into Go value of type {theirs}");
-        }
-    }
-    if let Some((_, at)) = text.split_once("invalid base64").and_then(|(_, rest)| rest.split_once("offset "))
-    {
-        let digits: String = at.chars().take_while(char::is_ascii_digit).collect();
-        return format!("illegal base64 data at input byte {digits}");
-    }
-    text
 }
 
 /// A failure's JSON, its fields in the order that scripts look for.
@@ -373,7 +387,7 @@ mod tests {
         let frames: Vec<_> = (0..messages).map(frame).chain(trailers).collect();
         let body = StreamBody::new(futures_util::stream::iter(frames)).boxed_unsync();
         let turn = Arc::new(Semaphore::new(1)).acquire_owned().await.expect("open");
-        let response = stream(Response::new(body), descriptor(), turn).await;
+        let response = stream(Response::new(body), descriptor(), turn, None).await;
         let status = response.status().as_u16();
         let text = response.into_body().collect().await.expect("memory").to_bytes();
         (status, String::from_utf8(text.to_vec()).expect("JSON"))

@@ -11,12 +11,14 @@ use crate::{
     http::{method_not_allowed, reply},
     serve::Body,
     server::Core,
+    space::has_stored_alarm,
     v2::form::fields,
 };
 
 const PLAIN: &str = "text/plain; charset=utf-8";
 const LIVE: &[&str] = &["serializable_read"];
-const READY: &[&str] = &["data_corruption", "serializable_read", "linearizable_read"];
+const READY: &[&str] =
+    &["data_corruption", "serializable_read", "linearizable_read", "non_learner", "storage_space"];
 
 /// Answers what is about health; none when the path is not.
 pub(crate) async fn answer(core: &Core, method: &Method, path: &str, query: &str) -> Option<Response<Body>> {
@@ -44,7 +46,9 @@ pub(crate) async fn answer(core: &Core, method: &Method, path: &str, query: &str
     });
     let (mut reported, mut good) = (String::new(), true);
     for name in wanted {
-        match check(core, name).await {
+        let checked = check(core, name).await;
+        core.metrics.checks.count(if all == LIVE { "livez" } else { "readyz" }, name, checked.is_ok());
+        match checked {
             Ok(()) => reported.push_str(&format!("[+]{name} ok\n")),
             Err(why) => {
                 good = false;
@@ -52,7 +56,6 @@ pub(crate) async fn answer(core: &Core, method: &Method, path: &str, query: &str
             }
         }
     }
-    core.metrics.count_health_check(good);
     Some(match good {
         false => reply(StatusCode::SERVICE_UNAVAILABLE, PLAIN, reported + "\n"),
         true if query.iter().any(|(field, _)| field == "verbose") => {
@@ -68,6 +71,16 @@ async fn check(core: &Core, name: &str) -> Result<(), String> {
             true => Err("alarm activated: CORRUPT".to_owned()),
             false => Ok(()),
         },
+        "non_learner" if core.is_learner() => Err("not supported for learner".to_owned()),
+        "non_learner" => Ok(()),
+        "storage_space" => {
+            let view = core.node.view();
+            match core.disk_problem().or_else(|| core.quota_problem(&view)) {
+                Some(problem) => Err(format!("alarm activated: NOSPACE: {problem}")),
+                None if has_stored_alarm(&view) => Err("alarm activated: NOSPACE".to_owned()),
+                None => Ok(()),
+            }
+        }
         "linearizable_read" => read(core, false).await.map_err(|kind| kind.to_string()),
         _ => read(core, true).await.map_err(|kind| kind.to_string()),
     }
@@ -93,6 +106,8 @@ async fn health(core: &Core, method: &Method, query: &str) -> Response<Body> {
     let raised = alarms(core);
     let reason = if let Some(raised) = raised.iter().find(|raised| !has("exclude", kind(raised))) {
         Some(format!("ALARM {}", kind(raised)))
+    } else if let Some(problem) = core.disk_problem().filter(|_| !has("exclude", "NOSPACE")) {
+        Some(format!("ALARM NOSPACE: {problem}"))
     } else if !serializable && !core.node.has_leader() {
         Some("RAFT NO LEADER".to_owned())
     } else {

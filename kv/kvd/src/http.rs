@@ -10,6 +10,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use connection_limit::Limit;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
@@ -36,6 +37,9 @@ use crate::{
 
 const PLAIN: &str = "text/plain; charset=utf-8";
 
+/// Connections to the ports for metrics.
+const MAX_PROBES: usize = 64;
+
 type Answer = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
 
 /// A reply with a body of this type.
@@ -48,6 +52,14 @@ pub(crate) fn reply(status: StatusCode, kind: &'static str, body: impl Into<byte
 
 fn not_found() -> Response<Body> {
     reply(StatusCode::NOT_FOUND, "text/plain; charset=utf-8", "404 page not found\n")
+}
+
+pub(crate) fn too_large() -> Response<Body> {
+    reply(
+        StatusCode::PAYLOAD_TOO_LARGE,
+        "text/plain",
+        "the request is larger than --max-request-bytes allows\n",
+    )
 }
 
 /// A request read whole.
@@ -70,13 +82,7 @@ async fn whole(
     is_tls: bool,
 ) -> Result<BufferedRequest, Response<Body>> {
     let (parts, body) = request.into_parts();
-    let body = Limited::new(body, most).collect().await.map_err(|_| {
-        reply(
-            StatusCode::PAYLOAD_TOO_LARGE,
-            "text/plain",
-            "the request is larger than --max-request-bytes allows\n",
-        )
-    })?;
+    let body = Limited::new(body, most).collect().await.map_err(|_| too_large())?;
     Ok(BufferedRequest {
         method: parts.method,
         path: parts.uri.path().to_owned(),
@@ -115,8 +121,7 @@ enum Serves {
 pub(crate) async fn listen(core: &Arc<Core>, tasks: &mut JoinSet<()>) -> Result<(), ListenError> {
     let config = &core.config;
     let services = Services::new(core);
-    let gateway =
-        config.gateway.then(|| Arc::new(Gateway::new(services.clone(), config.connections.most_streams)));
+    let gateway = config.gateway.then(|| Arc::new(Gateway::new(services.clone(), config)));
     let split = !config.listen_client_http.is_empty();
     let serves = if split { Serves::Grpc } else { Serves::Everything };
     let port = ClientPort {
@@ -207,14 +212,14 @@ async fn plain_or_api(
     {
         return answer;
     }
+    if let Some(gateway) = gateway.filter(|_| ["/v3/", "/v3beta/"].iter().any(|at| path.starts_with(at))) {
+        return gateway.answer(request).await;
+    }
     let most = core.config.max_request_bytes.saturating_mul(2);
     let request = match whole(request, most, is_tls).await {
         Ok(request) => request,
         Err(error) => return error,
     };
-    if let Some(gateway) = gateway.filter(|_| ["/v3/", "/v3beta/"].iter().any(|at| path.starts_with(at))) {
-        return gateway.answer(request).await;
-    }
     if core.config.enable_v2
         && (path == "/v2"
             || path.starts_with("/v2/")
@@ -232,6 +237,11 @@ async fn plain_or_api(
 pub(crate) struct MetricsPort(pub(crate) Arc<Core>);
 
 impl Handler for MetricsPort {
+    /// Probes still get an answer when clients have used up their share.
+    fn limit(&self) -> Limit {
+        Limit::new("metrics", MAX_PROBES).privileged()
+    }
+
     fn handle(&self, request: Request<Incoming>) -> Answer {
         let core = self.0.clone();
         Box::pin(async move {
@@ -272,6 +282,10 @@ impl PeerPort {
 }
 
 impl Handler for PeerPort {
+    fn limit(&self) -> Limit {
+        Limit::new("members", serve::MAX_PEERS).privileged()
+    }
+
     fn reuses_port(&self) -> bool {
         self.reuse_port
     }

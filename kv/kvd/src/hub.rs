@@ -167,6 +167,7 @@ pub(crate) async fn run(
                 if progressed.elapsed() >= progress_every.min(Duration::from_secs(1)) {
                     progressed = Instant::now();
                     hub.notify_progress();
+                    metrics.watching.pending.store(hub.pending(), Ordering::Relaxed);
                 }
             }
             Next::End => return,
@@ -419,13 +420,25 @@ impl Hub {
         let store = |gauge: &AtomicU64, value: usize| gauge.store(value as u64, Ordering::Relaxed);
         store(&watching.watches, self.watches.len());
         store(&watching.behind, self.behind.len());
+        if self.watches.is_empty() {
+            store(&watching.pending, 0);
+        }
         watching.events.fetch_add(std::mem::take(&mut self.sent), Ordering::Relaxed);
+    }
+
+    /// Responses that wait for their clients.
+    fn pending(&self) -> u64 {
+        let waiting =
+            |watch: &Watch| (watch.stream, (watch.out.max_capacity() - watch.out.capacity()) as u64);
+        self.watches.values().map(waiting).collect::<HashMap<_, _>>().values().sum()
     }
 
     fn notify_progress(&mut self) {
         let header = self.header(self.next - 1);
         for (id, watch) in &mut self.watches {
+            // One that starts in the future would take the revision for where to resume.
             if watch.progress
+                && watch.next <= self.next
                 && !self.behind.contains(id)
                 && watch.notified_at.elapsed() >= self.progress_every
             {

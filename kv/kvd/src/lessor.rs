@@ -7,7 +7,10 @@
 use std::{
     collections::HashMap,
     io,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -46,11 +49,14 @@ struct Deadlines {
 pub(crate) struct Lessor {
     node: Node,
     deadlines: Mutex<Deadlines>,
+    /// Renewals and expiries while this member led.
+    pub(crate) renewed: AtomicU64,
+    pub(crate) expired: AtomicU64,
 }
 
 impl Lessor {
     pub(crate) fn new(node: Node) -> Self {
-        Self { node, deadlines: Mutex::default() }
+        Self { node, deadlines: Mutex::default(), renewed: 0.into(), expired: 0.into() }
     }
 
     fn lock(&self) -> MutexGuard<'_, Deadlines> {
@@ -128,7 +134,11 @@ impl Lessor {
             let checkpoint = LeaseCheckpoint { id, remaining_ttl: 0 };
             self.node.propose(Op { op: Some(op::Op::LeaseCheckpoint(checkpoint)) }).await?;
         }
-        if self.lock().renew(&lease, Instant::now()) { Ok(lease.ttl) } else { self.gone(id).await }
+        if !self.lock().renew(&lease, Instant::now()) {
+            return self.gone(id).await;
+        }
+        self.renewed.fetch_add(1, Ordering::Relaxed);
+        Ok(lease.ttl)
     }
 
     fn lease(&self, id: i64) -> Result<Option<LeaseRecord>, ErrorKind> {
@@ -214,6 +224,7 @@ impl Lessor {
                 if join_all(ids.iter().map(end)).await.iter().any(Result::is_err) {
                     break;
                 }
+                self.expired.fetch_add(ids.len() as u64, Ordering::Relaxed);
                 // The next of this id begins anew.
                 let mut deadlines = self.lock();
                 for id in ids {

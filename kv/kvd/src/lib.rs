@@ -6,7 +6,7 @@
 //! - `grpc`: etcd's services, one file each; `callers`: who asks; `jwt`: signed tokens; `hub`: feeding watches; `lessor`: when leases end
 //! - `peer`: the wire between members; `serve`: one port for gRPC and HTTP, with or without TLS
 //! - `http`: what is no gRPC; `health`: what probes ask; `metrics`, `profiles`, `traces`; `gateway`: the JSON gateway; `v2`: keys and discovery of the first API
-//! - `compactor`: forgetting history and guarding the quota; `logging`: where logs go; `tcp_gateway`, `grpc_proxy`, `v2_proxy`: passing clients on
+//! - `compactor`: forgetting history; `space`: the quota and full disks; `logging`: where logs go; `tcp_gateway`, `grpc_proxy`, `v2_proxy`: passing clients on
 //! - `corruption`: comparing the members' data; `restore`, `migration`: taking in what `kvctl` prepared
 //!
 //! The consensus is in `kv-raft`, the rules of the API in `kv-core`.
@@ -34,6 +34,7 @@ mod profiles;
 mod restore;
 mod serve;
 mod server;
+mod space;
 mod tcp_gateway;
 mod tls;
 mod traces;
@@ -51,6 +52,7 @@ pub use server::{Server, ServerError};
 
 /// The program. `args[0]` is the name it was started under; `etcd` behaves the same.
 pub fn run(args: Vec<OsString>) -> ExitCode {
+    connection_limit::raise_descriptor_limit();
     if args.get(1).is_some_and(|arg| arg == "gateway") {
         return tcp_gateway::run(&args[1..]);
     }

@@ -1,11 +1,14 @@
 //! What /metrics exposes, under etcd's names where etcd has one.
 //!
-//! `calls` counts gRPC, `keys` the keys, `peers` what passes between members, `process` asks the kernel.
+//! `calls` counts gRPC, `keys` the keys, `peers` what passes between members, `process` asks the kernel, `store`
+//! the state and the disk.
 
+mod activity;
 mod calls;
 mod keys;
 mod peers;
 mod process;
+mod store;
 
 use std::{
     fmt::{Display, Write as _},
@@ -16,6 +19,7 @@ use std::{
 use kv_api::ErrorKind;
 use kv_raft::timing::Timing;
 
+use activity::{Activity, Checks, HttpRequests};
 pub(crate) use calls::Calls;
 pub(crate) use peers::{Peers, Traffic};
 
@@ -24,9 +28,6 @@ use crate::server::Core;
 /// Upper bounds of the proposals' buckets, seconds.
 const BOUNDS: [f64; 12] =
     [0.0005, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1.024];
-
-/// Upper bounds of a defragmentation's buckets, seconds.
-const DEFRAG_BOUNDS: [f64; 13] = [0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 6.4, 12.8, 25.6, 51.2, 102.4, 204.8, 409.6];
 
 /// Counters of one member.
 pub(crate) struct Metrics {
@@ -38,11 +39,17 @@ pub(crate) struct Metrics {
     warned: AtomicU64,
     /// Reads for which no quorum confirmed the leader in time, and those that failed at once.
     reads: [AtomicU64; 2],
-    pub(crate) defrags: Timing,
+    pub(crate) defrags: Activity,
+    pub(crate) hashes: Activity,
+    pub(crate) revision_hashes: Activity,
+    /// Snapshots for clients.
+    pub(crate) snapshots: Activity,
+    pub(crate) promotions: AtomicU64,
+    pub(crate) checks: Checks,
+    pub(crate) http: HttpRequests,
     /// Probes answered well, and not.
     health: [AtomicU64; 2],
     pub(crate) watching: Watching,
-    pub(crate) leases: Leases,
     pub(crate) calls: Calls,
     keys: keys::Count,
 }
@@ -54,14 +61,7 @@ pub(crate) struct Watching {
     pub(crate) watches: AtomicU64,
     pub(crate) behind: AtomicU64,
     pub(crate) events: AtomicU64,
-}
-
-/// What was done with leases here.
-#[derive(Default)]
-pub(crate) struct Leases {
-    pub(crate) granted: AtomicU64,
-    pub(crate) renewed: AtomicU64,
-    pub(crate) revoked: AtomicU64,
+    pub(crate) pending: AtomicU64,
 }
 
 impl Default for Metrics {
@@ -73,10 +73,15 @@ impl Default for Metrics {
             leaders: AtomicU64::new(0),
             warned: AtomicU64::new(0),
             reads: Default::default(),
-            defrags: Timing::new(&DEFRAG_BOUNDS),
+            defrags: Activity::default(),
+            hashes: Activity::default(),
+            revision_hashes: Activity::default(),
+            snapshots: Activity::default(),
+            promotions: AtomicU64::new(0),
+            checks: Checks::default(),
+            http: HttpRequests::default(),
             health: Default::default(),
             watching: Watching::default(),
-            leases: Leases::default(),
             calls: Calls::default(),
             keys: keys::Count::default(),
         }
@@ -155,14 +160,19 @@ impl Page {
     }
 
     fn histogram(&mut self, name: &str, labels: &str, timing: &Timing) {
+        self.scaled_histogram(name, labels, timing, 1.0);
+    }
+
+    /// In a unit of which a second has `scale`.
+    fn scaled_histogram(&mut self, name: &str, labels: &str, timing: &Timing, scale: f64) {
         let comma = if labels.is_empty() { "" } else { "," };
         let bucket = format!("{name}_bucket");
         for (bound, count) in timing.cumulative() {
-            self.line(&bucket, &format!("{labels}{comma}le=\"{bound}\""), count);
+            self.line(&bucket, &format!("{labels}{comma}le=\"{}\"", bound * scale), count);
         }
         let count = timing.count();
         self.line(&bucket, &format!("{labels}{comma}le=\"+Inf\""), count);
-        self.line(&format!("{name}_sum"), labels, timing.seconds());
+        self.line(&format!("{name}_sum"), labels, timing.seconds() * scale);
         self.line(&format!("{name}_count"), labels, count);
     }
 
@@ -176,7 +186,9 @@ impl Page {
 pub(crate) fn text(core: &Core) -> String {
     let mut page = Page::default();
     server(core, &mut page);
-    store(core, &mut page);
+    store::render(core, &mut page);
+    core.metrics.checks.render(&mut page);
+    core.metrics.http.render(&mut page);
     core.peers.render(core.node.id(), &mut page);
     core.metrics.calls.render(&mut page);
     process::render(&mut page);
@@ -223,6 +235,20 @@ fn server(core: &Core, page: &mut Page) {
     page.one(name, "counter", "The total number of failed proposals seen.", load(&core.metrics.failed));
     let name = "etcd_server_leader_changes_seen_total";
     page.one(name, "counter", "The number of leader changes seen.", load(&core.metrics.leaders));
+    let name = "etcd_server_slow_apply_total";
+    page.one(
+        name,
+        "counter",
+        "Times that applying took too long.",
+        load(&core.node.statistics().slow_applies),
+    );
+    let name = "etcd_server_learner_promote_successes";
+    page.one(
+        name,
+        "counter",
+        "Learners that were promoted through this member.",
+        load(&core.metrics.promotions),
+    );
     let [slow, failed] = &core.metrics.reads;
     let name = "etcd_server_slow_read_indexes_total";
     page.one(name, "counter", "The total number of timed out read index requests.", load(slow));
@@ -262,73 +288,4 @@ fn server(core: &Core, page: &mut Page) {
         page.family(name, "gauge", help);
         page.line(name, &label, 1);
     }
-}
-
-fn store(core: &Core, page: &mut Page) {
-    let view = core.node.view();
-    let mut gauge = |name: &str, help: &str, value: i64| page.one(name, "gauge", help, value);
-    gauge(
-        "etcd_mvcc_db_total_size_in_bytes",
-        "Total size of the underlying database physically allocated in bytes.",
-        core.node.stored_bytes() as i64,
-    );
-    gauge(
-        "etcd_mvcc_db_total_size_in_use_in_bytes",
-        "Total size of the underlying database logically in use in bytes.",
-        view.live_bytes(),
-    );
-    gauge("etcd_debugging_mvcc_keys_total", "Total number of keys.", core.metrics.keys.of(&view));
-    gauge("etcd_debugging_mvcc_current_revision", "The current revision of store.", view.revision());
-    gauge(
-        "etcd_debugging_mvcc_compact_revision",
-        "The revision of the last compaction in store.",
-        view.compacted(),
-    );
-    let load = |count: &AtomicU64| count.load(Ordering::Relaxed);
-    let (watching, leases) = (&core.metrics.watching, &core.metrics.leases);
-    for (name, help, count) in [
-        ("etcd_debugging_mvcc_watch_stream_total", "Total number of watch streams.", &watching.streams),
-        ("etcd_debugging_mvcc_watcher_total", "Total number of watchers.", &watching.watches),
-        (
-            "etcd_debugging_mvcc_slow_watcher_total",
-            "Total number of unsynced slow watchers.",
-            &watching.behind,
-        ),
-    ] {
-        page.one(name, "gauge", help, load(count));
-    }
-    let applied = core.node.counts();
-    for (name, help, count) in [
-        ("etcd_mvcc_put_total", "Total number of puts seen by this member.", &applied.puts),
-        ("etcd_mvcc_delete_total", "Total number of deletes seen by this member.", &applied.deletes),
-        ("etcd_mvcc_txn_total", "Total number of txns seen by this member.", &applied.transactions),
-        ("etcd_debugging_mvcc_events_total", "Total number of events sent by this member.", &watching.events),
-        ("etcd_debugging_lease_granted_total", "The total number of granted leases.", &leases.granted),
-        (
-            "etcd_debugging_lease_renewed_total",
-            "The number of renewed leases seen by the leader.",
-            &leases.renewed,
-        ),
-        ("etcd_debugging_lease_revoked_total", "The total number of revoked leases.", &leases.revoked),
-    ] {
-        page.one(name, "counter", help, load(count));
-    }
-    let [reads, writes, expired] = core.v2.totals();
-    for (name, help, count) in [
-        ("etcd_debugging_store_reads_total", "Total number of reads of the first API's keys.", reads),
-        ("etcd_debugging_store_writes_total", "Total number of writes of the first API's keys.", writes),
-        ("etcd_debugging_store_expires_total", "Total number of expired keys of the first API.", expired),
-    ] {
-        page.one(name, "counter", help, count);
-    }
-    let (log, state) = core.node.disk();
-    let name = "etcd_disk_wal_fsync_duration_seconds";
-    page.family(name, "histogram", "The latency distributions of fsync called by WAL.");
-    page.histogram(name, "", log);
-    let name = "etcd_disk_backend_commit_duration_seconds";
-    page.family(name, "histogram", "The latency distributions of commit called by backend.");
-    page.histogram(name, "", state);
-    let name = "etcd_disk_backend_defrag_duration_seconds";
-    page.family(name, "histogram", "The latency distribution of backend defragmentation.");
-    page.histogram(name, "", &core.metrics.defrags);
 }

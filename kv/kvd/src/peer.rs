@@ -8,7 +8,7 @@ pub(crate) mod line;
 use std::{
     collections::HashMap,
     io,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError, atomic::Ordering},
     time::{Duration, Instant},
 };
 
@@ -41,6 +41,8 @@ pub(crate) struct Wire {
     config: kv_client::Config,
     /// By URL: the connection, and when something was last answered on it.
     channels: Mutex<HashMap<String, (Channel, Instant)>>,
+    /// By member: how often it could not be connected to. That chooses among its URLs.
+    turns: Mutex<HashMap<u64, usize>>,
     lines: Lines,
     peers: Arc<Peers>,
 }
@@ -54,7 +56,15 @@ impl Wire {
     ) -> Self {
         config.connect_timeout = Duration::from_secs(1);
         let lines = Lines::new(config.clone());
-        Self { cluster_id, member_id, config, channels: Mutex::default(), lines, peers }
+        Self {
+            cluster_id,
+            member_id,
+            config,
+            channels: Mutex::default(),
+            turns: Mutex::default(),
+            lines,
+            peers,
+        }
     }
 
     fn channel(&self, url: &str) -> io::Result<Channel> {
@@ -67,8 +77,24 @@ impl Wire {
         Ok(channel)
     }
 
-    fn client(&self, peer: &Peer) -> io::Result<(String, PeerClient<Channel>)> {
-        let url = peer.urls.first().ok_or_else(|| io::Error::other("the member has no peer URL"))?;
+    fn url<'p>(&self, to: u64, peer: &'p Peer) -> io::Result<&'p String> {
+        let turn = self.turns.lock().unwrap_or_else(PoisonError::into_inner).get(&to).copied().unwrap_or(0);
+        peer.urls
+            .get(turn % peer.urls.len().max(1))
+            .ok_or_else(|| io::Error::other("the member has no peer URL"))
+    }
+
+    /// Goes on to a member's next URL, unless another call did since `url` was chosen.
+    fn try_next_url(&self, to: u64, peer: &Peer, url: &String) {
+        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
+        let turn = turns.entry(to).or_default();
+        if peer.urls.get(*turn % peer.urls.len().max(1)) == Some(url) {
+            *turn += 1;
+        }
+    }
+
+    fn client(&self, to: u64, peer: &Peer) -> io::Result<(String, PeerClient<Channel>)> {
+        let url = self.url(to, peer)?;
         let client = PeerClient::new(self.channel(url)?);
         Ok((
             url.clone(),
@@ -106,7 +132,7 @@ impl Wire {
         payload: Bytes,
         limit: Duration,
     ) -> io::Result<Result<Bytes, String>> {
-        let (url, mut client) = self.client(peer)?;
+        let (url, mut client) = self.client(to, peer)?;
         let call =
             PeerCall { kind: kind.into(), cluster_id: self.cluster_id, to, from: self.member_id, payload };
         match tokio::time::timeout(limit, client.call(call)).await {
@@ -141,8 +167,8 @@ impl Transport for Wire {
         Box::pin(async move {
             let traffic = self.peers.with(to);
             let (size, requested) = (payload.len(), Instant::now());
+            let url = self.url(to, peer)?;
             let answer = if line::takes(kind) {
-                let url = peer.urls.first().ok_or_else(|| io::Error::other("the member has no peer URL"))?;
                 let parties = Parties { cluster: self.cluster_id, to, from: self.member_id };
                 let requested = self.lines.round_trip(url, parties, kind, &payload);
                 let answer = tokio::time::timeout(limit, requested).await;
@@ -150,12 +176,24 @@ impl Transport for Wire {
             } else {
                 self.call_by_grpc(to, peer, kind, payload, limit).await
             };
+            let answer = answer.map_err(|error| {
+                if peer.urls.len() < 2 || traffic.is_active() && error.kind() == io::ErrorKind::TimedOut {
+                    return error;
+                }
+                self.try_next_url(to, peer, url);
+                // The member may listen on another, so this is no proof that its process is gone.
+                match error.kind() {
+                    io::ErrorKind::ConnectionRefused => io::Error::new(io::ErrorKind::NotConnected, error),
+                    _ => error,
+                }
+            });
             let answer = answer.inspect_err(|error| {
                 if traffic.not_sent() {
                     tracing::warn!(member = format!("{to:x}"), urls = ?peer.urls, %error, "member not reached");
                 }
                 if kind == Kind::Append {
                     traffic.appended(None);
+                    self.peers.failed_heartbeats.fetch_add(u64::from(size <= HEARTBEAT), Ordering::Relaxed);
                 }
             })?;
             traffic.sent(size);
@@ -178,17 +216,20 @@ impl Transport for Wire {
         view: View,
     ) -> BoxFuture<'a, io::Result<Bytes>> {
         Box::pin(async move {
-            let (url, mut client) = self.client(peer)?;
+            let (url, mut client) = self.client(to, peer)?;
+            let _timed = self.peers.snapshots_sent.begin();
             let (sender, receiver) = tokio::sync::mpsc::channel(4);
             let first = SnapshotChunk { meta: head, cluster_id: self.cluster_id, to, ..Default::default() };
             let traffic = self.peers.with(to);
             let reading = tokio::task::spawn_blocking(move || send_pieces(&sender, first, &view, &traffic));
             let chunks = tokio_stream::wrappers::ReceiverStream::new(receiver);
             let reply = client.install(chunks).await.map_err(|status| {
+                self.peers.with(to).count_snapshot(false);
                 self.forget(&url);
                 io::Error::other(status.message().to_owned())
             })?;
             reading.await.map_err(io::Error::other)??;
+            self.peers.with(to).count_snapshot(true);
             tracing::info!(member = format!("{to:x}"), "sent database snapshot");
             let reply = reply.into_inner();
             if reply.error.is_empty() { Ok(reply.payload) } else { Err(io::Error::other(reply.error)) }
@@ -297,6 +338,7 @@ impl peer_server::Peer for PeerService {
         let (node, _) = self.check(first.cluster_id, first.to)?;
         let failed = |error: io::Error| Status::internal(error.to_string());
         let mut incoming = node.begin_image().map_err(failed)?;
+        let _timed = self.peers.snapshots_received.begin();
         loop {
             let chunk = self.piece(&mut chunks).await?;
             if chunk.last {

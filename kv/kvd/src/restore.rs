@@ -35,8 +35,8 @@ pub enum RestoreError {
     Open(#[from] OpenError),
 }
 
-/// Makes the state in `dir` from a snapshot. It has this name only once it is whole.
-pub(crate) fn restore(file: &Path, data_dir: &Path, dir: &Path) -> Result<(), RestoreError> {
+/// Makes the state in `dir` from a snapshot, with its revision raised by `bump`. It has this name only once it is whole.
+pub(crate) fn restore(file: &Path, data_dir: &Path, dir: &Path, bump: i64) -> Result<(), RestoreError> {
     if dir.exists() {
         tracing::info!("there is a state already, the snapshot is not needed");
         return Ok(());
@@ -64,6 +64,7 @@ pub(crate) fn restore(file: &Path, data_dir: &Path, dir: &Path) -> Result<(), Re
         };
         snapshot.each(table, take).map_err(read)?;
     }
+    state.bump_revision(bump);
     store.store(&state.seal()).map_err(RestoreError::Store)?;
     drop((state, store));
     fs::rename(&part, dir).map_err(RestoreError::Store)?;

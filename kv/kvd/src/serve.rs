@@ -3,10 +3,12 @@
 mod authority;
 mod pings;
 mod prefixed;
+mod upgrade;
 
 use std::{convert::Infallible, future::Future, io, net::SocketAddr, pin::Pin, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
+use connection_limit::Limit;
 use http_body_util::{BodyExt as _, combinators::UnsyncBoxBody};
 use hyper::{Request, Response, body::Incoming};
 use hyper_util::{
@@ -31,6 +33,12 @@ use crate::{
     },
     tls::{Acceptor, TlsError, common_name},
 };
+
+pub(crate) use upgrade::Upgrade;
+
+/// Connections of clients to one process, and of members.
+pub(crate) const MAX_CLIENTS: usize = 60_000;
+pub(crate) const MAX_PEERS: usize = 4096;
 
 /// How often revocations are looked for.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -85,6 +93,11 @@ pub(crate) trait Handler: Clone + Send + Sync + 'static {
     /// Whether other processes may listen on its port too.
     fn reuses_port(&self) -> bool {
         false
+    }
+
+    /// How many connections its ports take together.
+    fn limit(&self) -> Limit {
+        Limit::new("clients", MAX_CLIENTS)
     }
 
     /// How its connections are kept.
@@ -147,12 +160,15 @@ pub(crate) async fn listen_all<H: Handler>(
         Some(rest) => format!("http://{rest}"),
         None => url.replacen("http://", "https://", 1),
     };
+    let limit = handler.limit();
     for url in urls {
         let shared = url.starts_with("http") && urls.contains(&twin(url));
         match (shared, is_tls(url)) {
             (true, true) => {}
-            (true, false) => listen_on(url, Some(files), true, handler.clone(), tasks).await?,
-            (false, tls) => listen_on(url, tls.then_some(files), false, handler.clone(), tasks).await?,
+            (true, false) => listen_on(url, Some(files), true, handler.clone(), limit.clone(), tasks).await?,
+            (false, tls) => {
+                listen_on(url, tls.then_some(files), false, handler.clone(), limit.clone(), tasks).await?
+            }
         }
     }
     Ok(())
@@ -163,6 +179,7 @@ async fn listen_on<H: Handler>(
     tls: Option<&TlsFiles>,
     or_plain: bool,
     handler: H,
+    limit: Limit,
     tasks: &mut JoinSet<()>,
 ) -> Result<(), ListenError> {
     let bind = |source| ListenError::Bind { url: url.to_owned(), source };
@@ -176,15 +193,15 @@ async fn listen_on<H: Handler>(
         tasks.spawn(async move {
             let mut connections = JoinSet::new();
             loop {
-                if let Ok((stream, _)) = listener.accept().await {
-                    let (acceptor, handler) = (acceptor.clone(), handler.clone());
-                    connections.spawn(async move {
-                        match acceptor {
-                            Some(acceptor) => serve_tls(Box::new(stream), None, &acceptor, handler).await,
-                            None => serve(Box::new(stream), handler).await,
-                        }
-                    });
-                }
+                let (stream, _, permit) = limit.accept(|| listener.accept()).await;
+                let (acceptor, handler) = (acceptor.clone(), handler.clone());
+                connections.spawn(async move {
+                    let _permit = permit;
+                    match acceptor {
+                        Some(acceptor) => serve_tls(Box::new(stream), None, &acceptor, handler).await,
+                        None => serve(Box::new(stream), handler).await,
+                    }
+                });
                 while connections.try_join_next().is_some() {}
             }
         });
@@ -197,7 +214,7 @@ async fn listen_on<H: Handler>(
         Some(files) => Security::Tls(acceptor(files)?),
     };
     let listener = bind_tcp(address(url).await.map_err(bind)?, handler.reuses_port()).map_err(bind)?;
-    tasks.spawn(accept(listener, security, handler));
+    tasks.spawn(accept(listener, security, handler, limit));
     Ok(())
 }
 
@@ -218,33 +235,25 @@ async fn address(url: &str) -> io::Result<SocketAddr> {
     Ok(SocketAddr::new(ip, port))
 }
 
-async fn accept<H: Handler>(listener: TcpListener, security: Security, handler: H) {
+async fn accept<H: Handler>(listener: TcpListener, security: Security, handler: H, limit: Limit) {
     let mut connections = JoinSet::new();
     loop {
-        let accepted = match security.acceptor() {
+        let next = limit.accept(|| listener.accept());
+        let (stream, from, permit) = match security.acceptor() {
             // New revocations must be noticed even when no client connects.
-            Some(acceptor) if acceptor.revokes() => {
-                match tokio::time::timeout(POLL_INTERVAL, listener.accept()).await {
-                    Ok(accepted) => accepted,
-                    Err(_) => {
-                        acceptor.config();
-                        continue;
-                    }
+            Some(acceptor) if acceptor.revokes() => match tokio::time::timeout(POLL_INTERVAL, next).await {
+                Ok(accepted) => accepted,
+                Err(_) => {
+                    acceptor.config();
+                    continue;
                 }
-            }
-            _ => listener.accept().await,
-        };
-        let (stream, from) = match accepted {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                tracing::warn!(%error, "could not accept a connection");
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                continue;
-            }
+            },
+            _ => next.await,
         };
         let _ = stream.set_nodelay(true);
         let (security, handler) = (security.clone(), handler.clone());
         connections.spawn(async move {
+            let _permit = permit;
             match security {
                 Security::Plain => serve(Box::new(stream), handler).await,
                 Security::Tls(acceptor) => serve_tls(Box::new(stream), Some(from), &acceptor, handler).await,
@@ -298,6 +307,10 @@ async fn serve_tls<H: Handler>(
                 }
             }
         }
+        // A probe that only connects.
+        Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
+            tracing::debug!(from = from.map(tracing::field::display), "connection closed in the handshake");
+        }
         Ok(Err(error)) => {
             let endpoint = if handler.lines().is_some() { "peer" } else { "client" };
             tracing::info!(from = from.map(tracing::field::display), %error, "rejected connection on {endpoint} endpoint");
@@ -311,9 +324,10 @@ async fn serve<H: Handler>(mut stream: Box<dyn Wire>, handler: H) {
     let mut prefix = BytesMut::with_capacity(GREETING.len());
     // What is no greeting differs from it in its first letter.
     while GREETING.starts_with(&prefix) && prefix.len() < GREETING.len() {
-        match (&mut stream).take((GREETING.len() - prefix.len()) as u64).read_buf(&mut prefix).await {
-            Ok(0) | Err(_) => return,
-            Ok(_) => {}
+        let mut rest = (&mut stream).take((GREETING.len() - prefix.len()) as u64);
+        // Silent connections must not use up what is kept for members.
+        if !matches!(tokio::time::timeout(HANDSHAKE, rest.read_buf(&mut prefix)).await, Ok(Ok(1..))) {
+            return;
         }
     }
     if prefix[..] == GREETING[..] {
@@ -340,7 +354,14 @@ async fn serve_boxed(
         Some(interval) => Box::new(pings::Policed::new(stream, interval)),
         None => stream,
     };
-    let service = hyper::service::service_fn(move |request| {
+    let upgrade = Upgrade::default();
+    let offered = upgrade.clone();
+    let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
+        if request.version() == http::Version::HTTP_11
+            && request.headers().contains_key(http::header::UPGRADE)
+        {
+            request.extensions_mut().insert(offered.clone());
+        }
         let answer = handle(request);
         async move { Ok::<_, Infallible>(answer.await) }
     });
@@ -358,10 +379,11 @@ async fn serve_boxed(
         .keep_alive_timeout(ping_timeout);
     // What is written by slices goes out frame by frame; copied into a buffer, small ones go together.
     let stream = authority::Corrected::new(BufWriter::with_capacity(WRITE_BUFFER, stream));
-    let connection = server.serve_connection(TokioIo::new(stream), service);
+    let connection = server.serve_connection_with_upgrades(TokioIo::new(stream), service);
     if let Err(error) = Yielding::new(connection).await {
         tracing::debug!(%error, "connection ended");
     }
+    upgrade.run().await;
 }
 
 /// Whether a request is gRPC.

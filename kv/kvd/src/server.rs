@@ -15,7 +15,7 @@ use kv_api::{
 use kv_core::View;
 use kv_offline::FORMAT;
 use kv_raft::{LogStore, Machine, Mode, Node, StartError};
-use kv_store::{OpenError, RedbStore};
+use kv_store::OpenError;
 use kv_wal::{Wal, WalError};
 use tokio::{
     sync::{mpsc, watch},
@@ -51,8 +51,6 @@ mod unsynced;
 pub(crate) const REMOVED: &str = "the member has been permanently removed from the cluster";
 /// How often a member looks whether it was removed.
 const REMOVED_EACH: Duration = Duration::from_millis(500);
-/// What the state keeps in memory of its file at most: enough for the tree's inner pages. The kernel caches the rest.
-const CACHE_BYTES: usize = 24 << 20;
 
 /// Why a member could not start.
 #[derive(Debug, thiserror::Error)]
@@ -158,8 +156,9 @@ impl Core {
     pub(crate) async fn propose(&self, op: op::Op) -> Result<reply::Reply, ErrorKind> {
         let started = std::time::Instant::now();
         let _pending = self.metrics.proposing();
-        let Reply { reply } =
-            self.node.propose(Op { op: Some(op) }).await.inspect_err(|_| self.metrics.failed())?;
+        let op = Op { op: Some(op) };
+        self.check_quota(&op).await?;
+        let Reply { reply } = self.node.propose(op).await.inspect_err(|_| self.metrics.failed())?;
         let took = started.elapsed();
         self.metrics.proposed(took);
         let expected = self.config.tuning.warning_unary_request_duration;
@@ -228,10 +227,9 @@ impl Server {
         let mut log = LogStore::open(wal, Mode::Thread).map_err(ServerError::LogContent)?;
         let state_dir = member_dir.join("state");
         if let Some(file) = &config.initial_snapshot {
-            crate::restore::restore(file, &config.data_dir, &state_dir)?;
+            crate::restore::restore(file, &config.data_dir, &state_dir, config.snapshot_bump)?;
         }
-        let store = Arc::new(RedbStore::open(&state_dir, CACHE_BYTES)?);
-        let mut machine = Machine::open(store.clone()).map_err(ServerError::StateContent)?;
+        let (store, mut machine) = storage::open_state(&state_dir, &log)?;
         if storage::defragment(&config.storage, &*store, &machine.view())
             .map_err(ServerError::StateContent)?
         {
@@ -265,11 +263,19 @@ impl Server {
                 peer_ur_ls: config.advertise_peer.clone(),
                 ..Default::default()
             };
-            log.keep_only(&machine, ours, now_ms()).await.map_err(ServerError::LogContent)?;
+            log.keep_only_and_bump(&machine, ours, now_ms(), config.forced_bump)
+                .await
+                .map_err(ServerError::LogContent)?;
             tracing::warn!(
                 "--force-new-cluster: this is the only member now; leave the flag out at the next start, and never \
                  start the others again with their old data"
             );
+            if config.forced_bump == 0 {
+                tracing::warn!(
+                    "if the others were ahead, the revision goes back and watchers miss changes; --bump-revision=1000000000 \
+                     makes them list again"
+                );
+            }
         }
         let peers = Arc::<Peers>::default();
         let answering_peers = PeerService {
@@ -333,6 +339,11 @@ impl Server {
         tasks.spawn(follow_leaders(core.clone()));
         tasks.spawn(grpc::guard::look(core.clone()));
         tasks.spawn(crate::v2::expire(core.clone()));
+        tasks.spawn(crate::space::run(core.clone()));
+        if core.config.force_new_cluster && core.config.forced_bump > 0 && !is_new {
+            // No client may see the revision before the bump.
+            while matches!(core.node.linearizable().await, Err(ErrorKind::Timeout)) {}
+        }
         crate::migration::apply(&core).await.map_err(ServerError::Migration)?;
         let server = Self { core, tasks: Mutex::new(tasks), refused, _lock: lock };
         server.open_client_ports().await?;

@@ -126,15 +126,14 @@ async fn trusted(urls: Vec<String>, ca: &std::path::Path) -> io::Result<Vec<Stri
 }
 
 async fn pass_on(listener: TcpListener, members: Arc<Members>) {
-    let mut connections = JoinSet::new();
+    let (mut connections, limit) =
+        (JoinSet::new(), connection_limit::Limit::new("clients", crate::serve::MAX_CLIENTS));
     loop {
         while connections.try_join_next().is_some() {}
-        let Ok((mut client, _)) = listener.accept().await else {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-            continue;
-        };
+        let (mut client, _, permit) = limit.accept(|| listener.accept()).await;
         let members = members.clone();
         connections.spawn(async move {
+            let _permit = permit;
             if let Some(mut member) = members.connect().await {
                 let _ = (client.set_nodelay(true), member.set_nodelay(true));
                 let _ = tokio::io::copy_bidirectional(&mut client, &mut member).await;

@@ -167,6 +167,7 @@ struct KeysResponse {
 async fn keys(core: &Arc<Core>, tree: Tree, key: &str, request: BufferedRequest) -> Response<Body> {
     let path = decode(&key.replace('+', "%2B"));
     let form = Form::of(&request);
+    let started = Instant::now();
     let result = match request.method {
         Method::GET | Method::HEAD => get(core, tree, &path, &form).await,
         Method::PUT => change(core, &tree, &path, &form, Action::Set).await,
@@ -203,6 +204,7 @@ async fn keys(core: &Arc<Core>, tree: Tree, key: &str, request: BufferedRequest)
         }
     };
     insert(response.headers_mut(), "x-etcd-cluster-id", &format!("{:x}", core.cluster_id));
+    core.metrics.http.count(&request.method, response.status(), started.elapsed());
     response
 }
 
@@ -327,7 +329,8 @@ async fn change(
     action: Action,
 ) -> Result<KeysResponse, ApiError> {
     let request = request(path, form, action)?;
-    if action != Action::Delete && !access::has_room(core, path.len() + request.value.len()) {
+    v2::check_depth(&request)?;
+    if action != Action::Delete && crate::space::has_stored_alarm(&core.node.view()) {
         return Err(refused(core, ErrorKind::NoSpace));
     }
     let text = tree.change(core, request).await.map_err(|kind| refused(core, kind))?;

@@ -21,7 +21,16 @@ use crate::{
 pub(super) fn restore(command: &flags::Restore) -> Result<ExitCode, CliError> {
     let file = only(&command.args, "snapshot restore requires exactly one argument")?;
     let file = Path::new(&file);
+    if (command.bump_revision > 0) != command.mark_compacted {
+        return Err(CliError::arguments(
+            "--mark-compacted required if --revision-bump > 0: give both --bump-revision N and --mark-compacted, or neither",
+        ));
+    }
     let restored = cluster(command)?;
+    let description = match command.bump_revision {
+        0 => restored.text(),
+        amount => restored.text_with_bump(amount),
+    };
     let dir = command.data_dir.clone().unwrap_or_else(|| PathBuf::from(format!("{}.etcd", command.name)));
     if !is_free(&dir) {
         let text = format!("data-dir {:?} not empty or could not be read", dir.display().to_string());
@@ -37,7 +46,7 @@ pub(super) fn restore(command: &flags::Restore) -> Result<ExitCode, CliError> {
     }
     eprintln!("restoring snapshot\tpath={} data-dir={}", file.display(), dir.display());
     let body = if has_checksum { length - CHECKSUM } else { length };
-    write(&dir, input.take(body), &restored)
+    write(&dir, input.take(body), &description)
         .map_err(|error| CliError::error(format!("could not write below {}: {error}", dir.display())))?;
     for member in restored.cluster.split(',') {
         eprintln!("added member\t{member}");
@@ -94,7 +103,7 @@ fn is_free(dir: &Path) -> bool {
 }
 
 /// The description comes last: without it kvd does not look at the rest.
-fn write(dir: &Path, mut snapshot: impl Read, restored: &Restored) -> io::Result<()> {
+fn write(dir: &Path, mut snapshot: impl Read, description: &str) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(dir.join("restored"))?;
     let (mut out, mut digest) = (File::create(Restored::snapshot(dir))?, Sha256::new());
     let mut piece = vec![0; 1 << 20];
@@ -110,6 +119,6 @@ fn write(dir: &Path, mut snapshot: impl Read, restored: &Restored) -> io::Result
     out.write_all(&digest.finalize())?;
     out.sync_all()?;
     let mut member = File::create(Restored::member(dir))?;
-    member.write_all(restored.text().as_bytes())?;
+    member.write_all(description.as_bytes())?;
     member.sync_all()
 }

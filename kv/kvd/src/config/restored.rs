@@ -34,8 +34,12 @@ impl Config {
             }
             Err(error) => return Err(ConfigError::Restored { path, reason: error.to_string() }),
         };
-        let restored = Restored::parse(&text)
-            .ok_or_else(|| ConfigError::Restored { path, reason: "a line is missing".to_owned() })?;
+        let damaged = |reason: &str| ConfigError::Restored { path: path.clone(), reason: reason.to_owned() };
+        let restored = Restored::parse(&text).ok_or_else(|| damaged("a line is missing"))?;
+        let bump = Restored::parse_bump(&text).ok_or_else(|| damaged("bump-revision is not valid"))?;
+        if bump > 0 {
+            self.snapshot_bump = bump;
+        }
         self.start_from(restored, Some(Restored::snapshot(&self.data_dir)).filter(|path| path.exists()))
     }
 

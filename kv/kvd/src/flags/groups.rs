@@ -78,6 +78,9 @@ pub(crate) struct TuningFlags {
     /// Most learners in the cluster
     #[arg(long, env = "ETCD_MAX_LEARNERS", default_value = "1")]
     pub(crate) max_learners: usize,
+    /// With authentication, leases and compaction need a valid token; false: as etcd before 3.5.28
+    #[arg(long, env = "ETCD_STRICT_AUTH", default_value_t = true, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
+    pub(crate) strict_auth: bool,
     /// Set SO_REUSEPORT on the ports for clients and members
     #[arg(long, env = "ETCD_SOCKET_REUSE_PORT", default_value_t = false, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) socket_reuse_port: bool,

@@ -69,7 +69,7 @@ const FLAGS: &[(&str, Kind, Handling)] = &[
     (
         "experimental-stop-grpc-service-on-defrag",
         Switch,
-        Ignored("a running member never pauses to defragment"),
+        Ignored("a member serves while it defragments, if there is room for a copy"),
     ),
     ("experimental-txn-mode-write-with-shared-buffer", Switch, Ignored("transactions copy no read buffer")),
     ("experimental-warning-apply-duration", Time, Alias("warning-apply-duration")),

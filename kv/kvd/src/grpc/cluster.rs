@@ -1,6 +1,9 @@
 //! The Cluster service. It changes the members table; the consensus layer follows it.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use kv_api::{
@@ -228,11 +231,10 @@ impl cluster_server::Cluster for Members {
         &self,
         request: Request<MemberListRequest>,
     ) -> Result<Response<MemberListResponse>, Status> {
-        let credentials = Credentials::by(&request);
+        // Clients look for the members before they log in.
         if request.into_inner().linearizable {
             self.0.view(false).await?;
         }
-        self.0.require_authenticated(&credentials).await?;
         Ok(Response::new(MemberListResponse { header: self.header(), members: self.list()? }))
     }
 
@@ -257,6 +259,7 @@ impl cluster_server::Cluster for Members {
                 .await?;
         }
         self.0.propose(op::Op::MemberPromote(id)).await?;
+        self.0.metrics.promotions.fetch_add(1, Ordering::Relaxed);
         Ok(Response::new(MemberPromoteResponse { header: self.header(), members: self.list_after().await? }))
     }
 }

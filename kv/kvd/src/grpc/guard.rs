@@ -51,7 +51,12 @@ pub(super) fn check(core: &Core, path: &str, headers: &HeaderMap) -> Result<bool
         return Err(ErrorKind::NotSupportedForLearner);
     }
     let wants = headers.get(REQUIRES).is_some_and(|value| value == "true");
-    if wants && !core.node.has_leader() { Err(ErrorKind::NoLeader) } else { Ok(wants) }
+    if wants && !follows_leader(core) { Err(ErrorKind::NoLeader) } else { Ok(wants) }
+}
+
+/// A member that cannot store what its leader sends is as stale as one without a leader.
+fn follows_leader(core: &Core) -> bool {
+    core.node.has_leader() && !core.node.is_stalled()
 }
 
 /// Looks for the leader as long as the member runs.
@@ -59,7 +64,7 @@ pub(crate) async fn look(core: Arc<Core>) {
     let mut without = 0;
     loop {
         tokio::time::sleep(core.config.election.max(Duration::from_millis(10))).await;
-        without = if core.node.has_leader() { 0 } else { without + 1 };
+        without = if follows_leader(&core) { 0 } else { without + 1 };
         if without >= TIMEOUT {
             core.leaderless.0.send_modify(|times| *times += 1);
         }

@@ -1,25 +1,22 @@
 //! The KV service: reads from a view, writes through the log.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use kv_api::{
     ErrorKind,
     etcdserverpb::{
-        AlarmRequest, AlarmType, CompactionRequest, CompactionResponse, DeleteRangeRequest,
-        DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse, ResponseHeader,
-        TxnRequest, TxnResponse, alarm_request::AlarmAction, kv_server, request_op::Request as OpRequest,
+        CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
+        PutResponse, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse, kv_server,
+        request_op::Request as OpRequest,
     },
     internal::{op, reply},
 };
-use kv_core::{OpError, View, check_delete, check_put, check_range, check_txn};
+use kv_core::{MAX_TXN_DEPTH, OpError, View, check_delete, check_put, check_range, check_txn, txn_depth};
 use prost::Message;
 use tonic::{Request, Response, Status};
 
 use super::refused;
 use crate::{callers::Credentials, corruption, server::Core};
-
-/// Nothing is written for clients that would leave less of the disk free.
-const MIN_FREE: u64 = 4 << 20;
 
 pub(crate) struct Kv(pub(crate) Arc<Core>);
 
@@ -28,35 +25,12 @@ impl Kv {
         Some(self.0.header(revision.unwrap_or_default().revision))
     }
 
-    /// Refuses what is too large; raises the alarm when the quota is used up.
-    async fn room(&self, request: &impl Message) -> Result<(), Status> {
-        let size = request.encoded_len();
-        if size > self.0.config.max_request_bytes {
-            return Err(ErrorKind::RequestTooLarge.into());
+    fn check_size(&self, request: &impl Message) -> Result<(), ErrorKind> {
+        if request.encoded_len() > self.0.config.max_request_bytes {
+            Err(ErrorKind::RequestTooLarge)
+        } else {
+            Ok(())
         }
-        let quota = self.0.config.quota_bytes;
-        if quota >= 0 && self.0.node.live_bytes() + size as i64 > quota {
-            raise_alarm(&self.0).await;
-            return Err(ErrorKind::NoSpace.into());
-        }
-        // What is left is for what members write by themselves, so that reads go on.
-        if self.0.node.free_bytes() < MIN_FREE + size as u64 {
-            return Err(ErrorKind::NoSpace.into());
-        }
-        Ok(())
-    }
-}
-
-/// Notifies the cluster that the quota is used up.
-async fn raise_alarm(core: &Core) {
-    let raised = core.node.view().alarms().is_ok_and(|alarms| !alarms.is_empty());
-    if !raised {
-        let alarm = AlarmRequest {
-            action: AlarmAction::Activate.into(),
-            member_id: core.node.id(),
-            alarm: AlarmType::Nospace.into(),
-        };
-        let _ = core.propose(op::Op::Alarm(alarm)).await;
     }
 }
 
@@ -84,6 +58,7 @@ impl kv_server::Kv for Kv {
         let view = self.0.view(request.serializable).await?;
         self.0.authorize(&view, &credentials, |rights| rights.range(&request)).await?;
         let mut reply = read(view.is_small_range(&request), || view.range(&request))?;
+        self.0.node.statistics().ranges.fetch_add(1, Ordering::Relaxed);
         reply.header = Some(self.0.header(view.revision()));
         Ok(Response::new(reply))
     }
@@ -93,7 +68,7 @@ impl kv_server::Kv for Kv {
         let credentials = Credentials::by(&request);
         let request = request.into_inner();
         check_put(&request)?;
-        self.room(&request).await?;
+        self.check_size(&request)?;
         match self.0.propose_as(&credentials, op::Op::Put(request)).await? {
             reply::Reply::Put(mut reply) => {
                 reply.header = self.header(reply.header);
@@ -124,15 +99,20 @@ impl kv_server::Kv for Kv {
         corruption::check(&self.0)?;
         let credentials = Credentials::by(&request);
         let request = request.into_inner();
+        if txn_depth(&request) > MAX_TXN_DEPTH {
+            let text = format!("etcdserver: txn request is nested too deeply (the limit is {MAX_TXN_DEPTH})");
+            return Err(Status::invalid_argument(text));
+        }
         check_txn(&request, self.0.config.max_txn_ops)?;
         if View::only_reads(&request) {
             let view = self.0.view(all_ranges(&request, |range| range.serializable)).await?;
             self.0.authorize(&view, &credentials, |rights| rights.txn(&request)).await?;
             let mut reply = read(is_small_txn(&view, &request), || view.read_txn(&request))?;
+            self.0.node.count_read_txn(&reply);
             reply.header = self.header(reply.header);
             return Ok(Response::new(reply));
         }
-        self.room(&request).await?;
+        self.check_size(&request)?;
         match self.0.propose_as(&credentials, op::Op::Txn(request)).await? {
             reply::Reply::Txn(mut reply) => {
                 reply.header = self.header(reply.header);

@@ -1,9 +1,6 @@
 //! The Lease service.
 
-use std::{
-    pin::Pin,
-    sync::{Arc, atomic::Ordering},
-};
+use std::{pin::Pin, sync::Arc};
 
 use futures_util::{Stream, StreamExt as _};
 use kv_api::{
@@ -40,7 +37,6 @@ impl lease_server::Lease for Leases {
         match self.0.propose(op::Op::LeaseGrant(request)).await? {
             reply::Reply::LeaseGrant(mut reply) => {
                 self.0.lessor.granted(reply.id, reply.ttl);
-                self.0.metrics.leases.granted.fetch_add(1, Ordering::Relaxed);
                 reply.header = self.0.header_now();
                 Ok(Response::new(reply))
             }
@@ -53,7 +49,6 @@ impl lease_server::Lease for Leases {
         request: Request<LeaseRevokeRequest>,
     ) -> Result<Response<LeaseRevokeResponse>, Status> {
         self.0.propose_as(&Credentials::by(&request), op::Op::LeaseRevoke(request.into_inner())).await?;
-        self.0.metrics.leases.revoked.fetch_add(1, Ordering::Relaxed);
         Ok(Response::new(LeaseRevokeResponse { header: self.0.header_now() }))
     }
 
@@ -68,11 +63,10 @@ impl lease_server::Lease for Leases {
             let (core, credentials) = (core.clone(), credentials.clone());
             async move {
                 let id = request?.id;
-                core.authorize(&core.node.view(), &credentials, |rights| rights.lease(id)).await?;
+                core.authorize_if_strict(&core.node.view(), &credentials, |rights| rights.lease(id)).await?;
                 // Were it from afterwards, it could be of a revision by which the lease had ended.
                 let header = core.header_now();
                 let ttl = core.lessor.keep_alive(id).await?;
-                core.metrics.leases.renewed.fetch_add(u64::from(ttl > 0), Ordering::Relaxed);
                 Ok(LeaseKeepAliveResponse { header, id, ttl })
             }
         });
@@ -106,7 +100,7 @@ impl lease_server::Lease for Leases {
         let view = self.0.view(false).await?;
         let leases = view.leases().map_err(storage)?;
         let see = |rights: &Rights<'_>| leases.iter().try_for_each(|lease| rights.lease_keys(lease.id));
-        self.0.authorize(&view, &Credentials::by(&request), see).await?;
+        self.0.authorize_if_strict(&view, &Credentials::by(&request), see).await?;
         let leases = self.0.lessor.by_end(&leases);
         let leases = leases.into_iter().map(|id| LeaseStatus { id }).collect();
         Ok(Response::new(LeaseLeasesResponse { header: Some(self.0.header(view.revision())), leases }))

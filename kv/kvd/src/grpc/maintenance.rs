@@ -1,6 +1,6 @@
 //! The Maintenance service.
 
-use std::{io, pin::Pin, sync::Arc, time::Duration};
+use std::{io, pin::Pin, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::Stream;
@@ -30,13 +30,16 @@ impl maintenance_server::Maintenance for Maintenance {
         let credentials = Credentials::by(&request);
         let request = request.into_inner();
         if request.action() == AlarmAction::Get {
-            self.0.require_authenticated(&credentials).await?;
-            let view = self.0.view(false).await?;
-            let mut alarms = view.alarms().map_err(storage)?;
+            // Monitoring asks without a token, and also a member that is behind for its full disk.
+            let view = self.0.view(self.0.node.is_stalled()).await?;
+            let mut alarms = self.0.alarms(&view).map_err(storage)?;
             alarms.retain(|raised| request.alarm() == AlarmType::None || raised.alarm == request.alarm);
             return Ok(Response::new(AlarmResponse { header: Some(self.0.header(view.revision())), alarms }));
         }
         self.0.root(&credentials).await?;
+        if request.action() == AlarmAction::Deactivate {
+            self.0.node.recheck_disk();
+        }
         match self.0.propose(op::Op::Alarm(request)).await? {
             reply::Reply::Alarm(mut reply) => {
                 reply.header = self.0.header_now();
@@ -54,10 +57,11 @@ impl maintenance_server::Maintenance for Maintenance {
         if leader.is_none() {
             errors.push(ErrorKind::NoLeader.text().to_owned());
         }
-        for alarm in view.alarms().map_err(storage)? {
+        for alarm in self.0.alarms(&view).map_err(storage)? {
             let kind = if alarm.alarm() == AlarmType::Nospace { "NOSPACE" } else { "CORRUPT" };
             errors.push(format!("memberID:{} alarm:{kind} ", alarm.member_id));
         }
+        errors.extend(self.0.disk_problem().into_iter().chain(self.0.quota_problem(&view)));
         let learner = view.member(status.id).map_err(storage)?.is_some_and(|member| member.is_learner);
         Ok(Response::new(StatusResponse {
             header: Some(self.0.header(view.revision())),
@@ -78,14 +82,19 @@ impl maintenance_server::Maintenance for Maintenance {
         request: Request<DefragmentRequest>,
     ) -> Result<Response<DefragmentResponse>, Status> {
         self.0.root(&Credentials::by(&request)).await?;
-        // Freed pages are used again by themselves: there is nothing to do, and it is done at once.
-        self.0.metrics.defrags.add(Duration::ZERO);
+        self.0.defragment().await.map_err(|error| match error.kind() {
+            io::ErrorKind::StorageFull => Status::resource_exhausted(
+                "could not defragment: the disk is full; free a few megabytes on it",
+            ),
+            _ => Status::internal(format!("could not defragment: {error}")),
+        })?;
         Ok(Response::new(DefragmentResponse { header: None }))
     }
 
     async fn hash(&self, request: Request<HashRequest>) -> Result<Response<HashResponse>, Status> {
         self.0.root(&Credentials::by(&request)).await?;
         let view = self.0.node.view();
+        let _timed = self.0.metrics.hashes.begin();
         let (hash, _) = tokio::task::block_in_place(|| view.hash(0)).map_err(refused)?;
         Ok(Response::new(HashResponse { header: Some(self.0.header(view.revision())), hash }))
     }
@@ -94,6 +103,7 @@ impl maintenance_server::Maintenance for Maintenance {
         self.0.root(&Credentials::by(&request)).await?;
         let view = self.0.node.view();
         let requested = request.into_inner().revision;
+        let _timed = self.0.metrics.revision_hashes.begin();
         let (hash, hash_revision) = tokio::task::block_in_place(|| view.hash(requested)).map_err(refused)?;
         let header = Some(self.0.header(view.revision()));
         Ok(Response::new(HashKvResponse { header, hash, compact_revision: view.compacted(), hash_revision }))
@@ -109,7 +119,9 @@ impl maintenance_server::Maintenance for Maintenance {
         let view = self.0.node.view();
         let header = Some(self.0.header(view.revision()));
         let (sender, receiver) = mpsc::channel(4);
+        let metrics = self.0.metrics.clone();
         tokio::task::spawn_blocking(move || {
+            let _timed = metrics.snapshots.begin();
             let send = |blob: Bytes, remaining_bytes: u64| {
                 let version = ETCD_VERSION.to_owned();
                 sender

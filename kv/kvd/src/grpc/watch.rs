@@ -64,7 +64,10 @@ impl watch_server::Watch for Watches {
                         out.closed().await;
                         break;
                     }
-                    Err(_) => break,
+                    Err(status) => {
+                        let _ = out.try_send(Err(status));
+                        break;
+                    }
                 };
                 // Who does not take answers is not listened to meanwhile.
                 let Ok(room) = out.clone().reserve_owned().await else { break };

@@ -15,6 +15,19 @@ pub(crate) fn allowed_origin(headers: &HeaderMap, cors: &Option<Allowed>) -> Opt
     }
 }
 
+/// Whether a request comes from a program, from this site or from one that is allowed. Browsers do not check that
+/// themselves before they open a WebSocket.
+pub(crate) fn may_connect(headers: &HeaderMap, cors: &Option<Allowed>) -> bool {
+    let Some(origin) = headers.get(header::ORIGIN) else { return true };
+    let site = origin
+        .to_str()
+        .ok()
+        .and_then(|origin| origin.split_once("://"))
+        .map(|(_, site)| site.trim_end_matches('/'));
+    let is_own = site.zip(headers.get(header::HOST)).is_some_and(|(site, host)| host == site);
+    is_own || allowed_origin(headers, cors).is_some()
+}
+
 /// Says in an answer that pages of this origin may read it.
 pub(crate) fn allow(mut response: Response<Body>, origin: Option<HeaderValue>) -> Response<Body> {
     if let Some(origin) = origin {

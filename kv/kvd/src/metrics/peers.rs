@@ -12,7 +12,7 @@ use std::{
 use kv_raft::timing::Timing;
 use serde_json::{Value, json};
 
-use super::Page;
+use super::{Activity, Page};
 
 /// etcd's buckets for round trips, seconds.
 const BOUNDS: [f64; 16] = [
@@ -27,6 +27,9 @@ pub(crate) struct Traffic {
     sent: AtomicU64,
     received: AtomicU64,
     send_failures: AtomicU64,
+    disconnects: AtomicU64,
+    /// Snapshots that were sent to it, and that failed to be.
+    snapshots: [AtomicU64; 2],
     trips: Timing,
     appends: Appends,
     /// Milliseconds since `epoch`, plus one; 0 for never.
@@ -82,6 +85,8 @@ impl Traffic {
             sent: AtomicU64::new(0),
             received: AtomicU64::new(0),
             send_failures: AtomicU64::new(0),
+            disconnects: AtomicU64::new(0),
+            snapshots: Default::default(),
             trips: Timing::new(&BOUNDS),
             appends: Appends::default(),
             heard: AtomicU64::new(0),
@@ -103,7 +108,14 @@ impl Traffic {
     /// Answers whether that is worth a line of the log: one for each time that nothing is heard of the member.
     pub(crate) fn not_sent(&self) -> bool {
         self.send_failures.fetch_add(1, Ordering::Relaxed);
-        !self.is_active() && !self.is_missed.swap(true, Ordering::Relaxed)
+        let is_lost = !self.is_active() && !self.is_missed.swap(true, Ordering::Relaxed);
+        let was_there = self.heard.load(Ordering::Relaxed) > 0;
+        self.disconnects.fetch_add(u64::from(is_lost && was_there), Ordering::Relaxed);
+        is_lost
+    }
+
+    pub(crate) fn count_snapshot(&self, sent: bool) {
+        self.snapshots[usize::from(!sent)].fetch_add(1, Ordering::Relaxed);
     }
 
     pub(crate) fn round_trip(&self, took: Duration) {
@@ -130,7 +142,7 @@ impl Traffic {
         *self.appends.latency.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn is_active(&self) -> bool {
+    pub(crate) fn is_active(&self) -> bool {
         let heard = self.heard.load(Ordering::Relaxed);
         let silence = self.epoch.elapsed().saturating_sub(Duration::from_millis(heard.saturating_sub(1)));
         heard > 0 && silence < SILENT
@@ -139,19 +151,24 @@ impl Traffic {
 
 /// All other members that this one has spoken with.
 #[derive(Default)]
-pub(crate) struct Peers(RwLock<BTreeMap<u64, Arc<Traffic>>>);
+pub(crate) struct Peers {
+    members: RwLock<BTreeMap<u64, Arc<Traffic>>>,
+    pub(crate) failed_heartbeats: AtomicU64,
+    pub(crate) snapshots_sent: Activity,
+    pub(crate) snapshots_received: Activity,
+}
 
 impl Peers {
     pub(crate) fn with(&self, id: u64) -> Arc<Traffic> {
-        if let Some(traffic) = self.0.read().unwrap_or_else(PoisonError::into_inner).get(&id) {
+        if let Some(traffic) = self.members.read().unwrap_or_else(PoisonError::into_inner).get(&id) {
             return traffic.clone();
         }
-        let mut all = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.members.write().unwrap_or_else(PoisonError::into_inner);
         all.entry(id).or_insert_with(|| Arc::new(Traffic::new())).clone()
     }
 
     fn all(&self) -> BTreeMap<u64, Arc<Traffic>> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.members.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// How many appends came in, and how many went out.
@@ -179,6 +196,35 @@ impl Peers {
     }
 
     pub(super) fn render(&self, own: u64, page: &mut Page) {
+        let failed = self.failed_heartbeats.load(Ordering::Relaxed);
+        page.one("etcd_server_heartbeat_send_failures_total", "counter", "Unanswered heartbeats.", failed);
+        for (name, help, activity) in [
+            ("etcd_network_snapshot_send_inflights_total", "Snapshots being sent.", &self.snapshots_sent),
+            (
+                "etcd_network_snapshot_receive_inflights_total",
+                "Snapshots being received.",
+                &self.snapshots_received,
+            ),
+            (
+                "etcd_server_snapshot_apply_in_progress_total",
+                "Snapshots being stored.",
+                &self.snapshots_received,
+            ),
+        ] {
+            page.one(name, "gauge", help, activity.running());
+        }
+        for (name, help, activity) in [
+            ("etcd_network_snapshot_send_total_duration_seconds", "Snapshots sent.", &self.snapshots_sent),
+            (
+                "etcd_network_snapshot_receive_total_duration_seconds",
+                "Snapshots received.",
+                &self.snapshots_received,
+            ),
+            ("etcd_snap_db_save_total_duration_seconds", "Snapshots stored.", &self.snapshots_received),
+        ] {
+            page.family(name, "histogram", help);
+            page.histogram(name, "", &activity.took);
+        }
         let all = self.all();
         if all.is_empty() {
             return;
@@ -188,6 +234,11 @@ impl Peers {
         page.family(name, "gauge", "The current number of active peer connections.");
         for (id, traffic) in &all {
             page.line(name, &both(id), u64::from(traffic.is_active()));
+        }
+        let name = "etcd_network_disconnected_peers_total";
+        page.family(name, "counter", "How often a member stopped answering.");
+        for (id, traffic) in &all {
+            page.line(name, &both(id), traffic.disconnects.load(Ordering::Relaxed));
         }
         let mut each = |name: &str, label: &str, help: &str, of: fn(&Traffic) -> &AtomicU64| {
             page.family(name, "counter", help);
@@ -213,6 +264,10 @@ impl Peers {
             "The total number of send failures from peers.",
             |traffic| &traffic.send_failures,
         );
+        each("etcd_network_snapshot_send_success", "To", "Snapshots sent.", |traffic| &traffic.snapshots[0]);
+        each("etcd_network_snapshot_send_failures", "To", "Snapshots not sent.", |traffic| {
+            &traffic.snapshots[1]
+        });
         let name = "etcd_network_peer_round_trip_time_seconds";
         page.family(name, "histogram", "Round-Trip-Time histogram between peers");
         for (id, traffic) in &all {

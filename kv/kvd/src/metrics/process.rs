@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use nix::sys::resource::{Resource, getrlimit};
+
 use super::Page;
 
 /// Ticks of the kernel's clock in a second, as user space sees it on every architecture of Linux.
@@ -27,10 +29,19 @@ pub(super) fn render(page: &mut Page) {
         page.one(name, "gauge", help, boot + field(22) / TICKS);
     }
     if let Ok(open) = fs::read_dir("/proc/self/fd") {
-        page.one("process_open_fds", "gauge", "Number of open file descriptors.", open.count() as u64);
+        let open = open.count();
+        for name in ["process_open_fds", "os_fd_used"] {
+            page.one(name, "gauge", "Number of open file descriptors.", open);
+        }
     }
-    if let Some(most) = most_files() {
-        page.one("process_max_fds", "gauge", "Maximum number of open file descriptors.", most);
+    for (name, help, resource) in [
+        ("process_max_fds", "Maximum number of open file descriptors.", Resource::RLIMIT_NOFILE),
+        ("os_fd_limit", "Maximum number of open file descriptors.", Resource::RLIMIT_NOFILE),
+        ("process_virtual_memory_max_bytes", "Maximum virtual memory in bytes.", Resource::RLIMIT_AS),
+    ] {
+        if let Ok((soft, _)) = getrlimit(resource) {
+            page.one(name, "gauge", help, soft);
+        }
     }
 }
 
@@ -43,12 +54,6 @@ fn resident() -> Option<u64> {
 fn boot_time() -> Option<f64> {
     let stat = fs::read_to_string("/proc/stat").ok()?;
     stat.lines().find_map(|line| line.strip_prefix("btime "))?.trim().parse().ok()
-}
-
-fn most_files() -> Option<u64> {
-    let limits = fs::read_to_string("/proc/self/limits").ok()?;
-    let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
-    line.split_whitespace().next()?.parse().ok()
 }
 
 #[cfg(test)]

@@ -3,13 +3,15 @@
 use std::{io, path::Path, sync::Arc};
 
 use kv_core::View;
-use kv_raft::{Options, Tuning, image};
-use kv_store::Store;
+use kv_raft::{LogStore, Machine, Options, Tuning, image};
+use kv_store::{OpenError, RedbStore, Store};
 use kv_wal::{Disk, RealDisk};
 
-use super::{retained::Retaining, unsynced::Unsynced};
+use super::{ServerError, retained::Retaining, unsynced::Unsynced};
 use crate::{Config, flags::StorageFlags};
 
+/// What the state keeps in memory of its file at most: enough for the tree's inner pages. The kernel caches the rest.
+const CACHE_BYTES: usize = 24 << 20;
 /// Entries that are being applied must not be purged.
 const MIN_KEPT_ENTRIES: u64 = 100;
 
@@ -28,6 +30,28 @@ pub(super) fn disk(flags: &StorageFlags, dir: &Path) -> io::Result<Arc<dyn Disk>
         disk = Arc::new(Retaining { disk, dir: dir.into(), max_files });
     }
     Ok(disk)
+}
+
+/// Opens the state, unless it is damaged or does not go with the log.
+pub(super) fn open_state(dir: &Path, log: &LogStore) -> Result<(Arc<RedbStore>, Machine), ServerError> {
+    let unusable = |problem: &str| {
+        ServerError::StateContent(io::Error::other(format!(
+            "`{}` {problem}. In a cluster, replace this member: `member remove`, `member add`, and start it with an \
+             empty data directory. If it is the only one, restore a backup with `kvctl snapshot restore`",
+            dir.join("state.redb").display()
+        )))
+    };
+    let store = Arc::new(RedbStore::open(dir, CACHE_BYTES).map_err(|error| match &error {
+        OpenError::Open { source, .. } if error.is_damage() => unusable(&format!("is damaged ({source})")),
+        _ => ServerError::State(error),
+    })?);
+    let machine = Machine::open(store.clone()).map_err(|error| unusable(&format!("is damaged ({error})")))?;
+    if !machine.is_continued_by(log) {
+        return Err(unusable(
+            "was deleted, emptied or replaced by an older copy, and the log does not reach back to it",
+        ));
+    }
+    Ok((store, machine))
 }
 
 pub(super) fn options(config: &Config) -> Options {

@@ -1,9 +1,8 @@
-//! What keeps the first API's writes in bounds: v3's users, and the quota that both APIs share. Unless the first API's own
+//! What keeps the first API's writes in bounds: v3's users. Unless the first API's own
 //! users are enabled (`auth`), only who may do everything writes here while v3's are.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::{HeaderMap, header::AUTHORIZATION};
-use kv_api::etcdserverpb::AlarmType;
 use kv_core::Caller;
 
 use crate::server::Core;
@@ -31,16 +30,6 @@ pub(super) fn credentials(headers: &HeaderMap) -> Option<(String, String)> {
     let text = String::from_utf8(STANDARD.decode(encoded.trim()).ok()?).ok()?;
     let (name, password) = text.split_once(':')?;
     Some((name.to_owned(), password.to_owned()))
-}
-
-/// Whether the quota leaves room for so many bytes more.
-pub(super) fn has_room(core: &Core, bytes: usize) -> bool {
-    let quota = core.config.quota_bytes;
-    let is_full = || {
-        let alarms = core.node.view().alarms().unwrap_or_default();
-        alarms.iter().any(|raised| raised.alarm() == AlarmType::Nospace)
-    };
-    (quota < 0 || core.node.live_bytes() + bytes as i64 <= quota) && !is_full()
 }
 
 #[cfg(test)]

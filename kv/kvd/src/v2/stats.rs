@@ -40,8 +40,10 @@ pub(crate) struct Stats {
     began: SystemTime,
     /// Done and refused.
     done: [[AtomicU64; 2]; NAMES.len()],
-    expired: AtomicU64,
-    watchers: AtomicU64,
+    pub(crate) expired: AtomicU64,
+    /// Watches that wait now, and all that began.
+    pub(crate) watchers: AtomicU64,
+    pub(crate) watches: AtomicU64,
     /// Who leads, and since when this member knows.
     leader: std::sync::Mutex<(u64, SystemTime, Instant)>,
 }
@@ -54,6 +56,7 @@ impl Default for Stats {
             done: Default::default(),
             expired: AtomicU64::new(0),
             watchers: AtomicU64::new(0),
+            watches: AtomicU64::new(0),
             leader: std::sync::Mutex::new((0, began, Instant::now())),
         }
     }
@@ -81,6 +84,7 @@ impl Stats {
 
     pub(super) fn waits(&self) -> Waits<'_> {
         self.watchers.fetch_add(1, Ordering::Relaxed);
+        self.watches.fetch_add(1, Ordering::Relaxed);
         Waits(&self.watchers)
     }
 
@@ -90,12 +94,11 @@ impl Stats {
         *known = (leader, SystemTime::now(), Instant::now());
     }
 
-    /// Reads, writes and expired keys, as the metrics have them.
-    pub(crate) fn totals(&self) -> [u64; 3] {
-        let load = |count: &AtomicU64| count.load(Ordering::Relaxed);
-        let of = |[good, bad]: &[AtomicU64; 2]| load(good) + load(bad);
-        let reads = of(&self.done[0]);
-        [reads, self.done[1..].iter().map(of).sum(), load(&self.expired)]
+    /// Requests by their action, as the metrics have them.
+    pub(crate) fn by_action(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
+        NAMES.iter().zip(&self.done).map(|((_, name), counts)| {
+            (name.trim_end_matches('s'), counts.iter().map(|count| count.load(Ordering::Relaxed)).sum())
+        })
     }
 
     fn store(&self) -> Value {

@@ -17,7 +17,7 @@ pub(crate) fn three(dir: &std::path::Path, more: &[&str]) -> (Vec<Layout>, Vec<M
     (layouts, members)
 }
 
-fn leads(member: &Member) -> bool {
+pub(crate) fn leads(member: &Member) -> bool {
     let line = text(&member.client, &["endpoint", "status", "-w", "fields"]);
     let field = |name: &str| {
         let found = line.lines().find_map(|line| line.strip_prefix(&format!("\"{name}\" : ")));
@@ -101,6 +101,30 @@ fn a_member_joins_learns_and_votes_and_another_leaves() {
             && text(&one.client, &["put", "k", "w"]) == "OK\n"
     });
     eventually("the removed member exits with 0", Duration::from_secs(30), || two.exit_code() == Some(0));
+}
+
+#[test]
+fn the_leader_follows_a_member_to_its_new_peer_urls() {
+    if !has("etcdctl") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let (layouts, mut members) = three(dir.path(), &[]);
+    members.iter().for_each(|member| serves(&member.client));
+    let moving = members.iter().position(|member| !leads(member)).expect("two follow");
+    let (layout, other) = (&layouts[moving], members[(moving + 1) % 3].client.clone());
+    let listed = text(&other, &["member", "list"]);
+    let id = listed.lines().find(|line| line.contains(&layout.peer)).and_then(|line| line.split(',').next());
+    // Nothing listens on the first.
+    let [unused, peer] = [(); 2].map(|()| Layout::new("", dir.path()).peer);
+    let urls = format!("--peer-urls={unused},{peer}");
+    assert!(text(&other, &["member", "update", id.expect("listed"), &urls]).contains("updated"));
+    members[moving].kill();
+    let moved = Member::start(KVD, &Layout { peer, ..layout.clone() }, &[]);
+    eventually("it is written to", Duration::from_secs(30), || text(&other, &["put", "k", "v"]) == "OK\n");
+    eventually("it catches up", Duration::from_secs(30), || {
+        text(&moved.client, &["get", "k", "--consistency=s"]) == "k\nv\n"
+    });
 }
 
 #[test]

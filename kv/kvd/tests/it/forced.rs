@@ -84,3 +84,42 @@ fn a_member_that_joins_a_restored_cluster_gets_what_the_snapshot_held() {
     serves(&second.client);
     assert_eq!(text(&second.client, &["get", "k", "--consistency=s"]), "k\nv\n");
 }
+
+/// The revision went from 2 to 1002, the key is as it was, and a watch from before must list again.
+fn assert_bumped(member: &Member) {
+    serves(&member.client);
+    let pair = text(&member.client, &["get", "k", "-w", "fields"]);
+    assert!(pair.contains("\"Revision\" : 1002\n") && pair.contains("\"ModRevision\" : 2\n"), "{pair}");
+    assert!(text(&member.client, &["watch", "k", "--rev=500"]).contains("has been compacted"));
+}
+
+#[test]
+fn a_bumped_revision_makes_watchers_list_again() {
+    let Some(kvctl) = crate::kvctl::program() else { return };
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let [old, restored, seeded] = ["old", "restored", "seeded"].map(|name| Layout::new(name, dir.path()));
+    let file = dir.path().join("saved").display().to_string();
+    let mut member = crate::kvctl::alone(&old, &[]);
+    assert_eq!(text(&member.client, &["put", "k", "v"]), "OK\n");
+    text(&member.client, &["snapshot", "save", &file]);
+    member.kill();
+
+    assert!(Member::start(KVD, &old, &["--bump-revision=1000"]).error_output().contains("it needs"));
+    assert_bumped(&Member::start(KVD, &old, &["--force-new-cluster", "--bump-revision=1000"]));
+    assert_bumped(&Member::start(KVD, &old, &[]));
+    assert_bumped(&crate::kvctl::alone(&seeded, &["--initial-snapshot", &file, "--bump-revision=1000"]));
+
+    let restore = |more: &[&str]| {
+        let mut command = std::process::Command::new(&kvctl);
+        command.args(["snapshot", "restore", &file, "--name=restored", "--data-dir"]).arg(&restored.data);
+        command.arg(format!("--initial-cluster=restored={}", restored.peer));
+        crate::kvctl::shown(command.args(["--initial-advertise-peer-urls", &restored.peer]).args(more))
+    };
+    for half in ["--bump-revision=1000", "--mark-compacted"] {
+        assert!(restore(&[half]).contains("--mark-compacted required"));
+    }
+    assert!(restore(&["--bump-revision=1000", "--mark-compacted"]).contains("restored snapshot"));
+    for _ in 0..2 {
+        assert_bumped(&Member::start(KVD, &restored, &[]));
+    }
+}

@@ -10,10 +10,13 @@ mod diagnostics;
 mod disk;
 mod forced;
 mod full;
+mod gateway;
+mod generated;
 mod golden;
 #[path = "../../../kv-raft/tests/it/history.rs"]
 mod history;
 mod kvctl;
+mod limits;
 mod network;
 mod offline;
 mod options;

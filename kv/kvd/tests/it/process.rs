@@ -91,6 +91,14 @@ impl Member {
         std::fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs")
     }
 
+    /// Starts it again with these soft and hard limits of open files.
+    pub(crate) fn restart_with_files(&mut self, limits: &str) {
+        self.kill();
+        let mut command = Command::new("prlimit");
+        command.arg(format!("--nofile={limits}")).arg(&self.program).args(&self.args);
+        self.child = Some(command.stderr(Stdio::null()).spawn().expect("prlimit starts"));
+    }
+
     pub(crate) fn has_ended(&mut self) -> bool {
         self.child.as_mut().is_none_or(|child| child.try_wait().is_ok_and(|status| status.is_some()))
     }

@@ -72,3 +72,40 @@ fn the_wait_for_a_leader_can_be_limited() {
     let _member = Member::start(KVD, &layout, &flags);
     logs(&log, "timed out waiting for a leader");
 }
+
+#[test]
+fn a_damaged_or_missing_state_is_refused_with_advice() {
+    if !has("etcdctl") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let layout = Layout::new("one", dir.path());
+    let mut member = alone(&layout, &["--backend-batch-limit=1"]);
+    text(&member.client, &["put", "k", "a precious value"]);
+    let file = layout.data.join("member/state/state.redb");
+    let read = || std::fs::read(&file).expect("it exists");
+    let places = |bytes: &[u8]| -> Vec<usize> {
+        bytes.windows(8).enumerate().filter(|(_, text)| text == b"precious").map(|(at, _)| at).collect()
+    };
+    eventually("it is stored", TIMEOUT, || !places(&read()).is_empty());
+    // The first entry is purged a moment after the first store.
+    text(&member.client, &["get", "k"]);
+    std::thread::sleep(std::time::Duration::from_millis(500));
+    member.terminate();
+    eventually("it ends", TIMEOUT, || member.has_ended());
+    let whole = read();
+    let mut flipped = whole.clone();
+    places(&whole).into_iter().for_each(|at| flipped[at] ^= 1);
+    for (bytes, problem) in [
+        (&flipped[..], "is damaged"),
+        (&whole[..whole.len() / 2], "is damaged"),
+        (b"junk", "is damaged"),
+        (b"", "emptied"),
+    ] {
+        std::fs::write(&file, bytes).expect("written");
+        let error = member.error_output();
+        assert!(error.contains(problem) && error.contains("replace this member"), "{error}");
+    }
+    std::fs::remove_file(&file).expect("removed");
+    assert!(member.error_output().contains("was deleted"));
+}
