@@ -8,6 +8,7 @@ use std::{fs, io};
 use engine_core::timestamp::{self, Nanos};
 use engine_core::{Error, mounts};
 use engine_host::{clock, random};
+use engine_image::dirfd::remove_tree;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -73,7 +74,7 @@ impl Volumes {
                     all.insert(volume.name.clone(), volume);
                 }
                 // Its creation was never answered.
-                Ok(None) => fs::remove_dir_all(&dir)?,
+                Ok(None) => remove_tree(&dir)?,
                 Err(error) => {
                     tracing::error!(path = %dir.display(), %error, "unreadable volume is left alone")
                 }
@@ -134,7 +135,7 @@ impl Volumes {
         }
         let dir = self.root.join(name);
         // Without its description the rest is swept at the next start.
-        let removed = fs::remove_file(dir.join("volume.json")).and_then(|()| fs::remove_dir_all(&dir));
+        let removed = fs::remove_file(dir.join("volume.json")).and_then(|()| remove_tree(&dir));
         match removed {
             // Another process was faster.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

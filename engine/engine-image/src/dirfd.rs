@@ -9,10 +9,14 @@ use std::path::{Component, Path, PathBuf};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, ResolveFlags, Stat};
 use rustix::io::Errno;
 
+pub use crate::remove::{remove_all, remove_tree};
+
 /// How often the kernel is called again when something disturbed its walk.
 const TRIES: usize = 64;
 /// Links followed in one path, as the kernel counts them.
 const LINKS: usize = 40;
+/// Levels of directories that are packed, compared or measured. A container can nest any number.
+pub(crate) const MAX_DEPTH: usize = 512;
 
 /// Opens `path` as if `root` were `/`: `..` and absolute links cannot leave it, `/proc` magic links are refused.
 pub fn open_in(root: BorrowedFd<'_>, path: &Path, flags: OFlags) -> io::Result<OwnedFd> {
@@ -154,23 +158,12 @@ pub fn chown(parent: BorrowedFd<'_>, name: &OsStr, uid: u32, gid: u32) -> io::Re
     Ok(rustix::fs::chownat(parent, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?)
 }
 
-/// Deletes an entry and everything below it, never following a link.
-pub fn remove_all(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
-    match rustix::fs::unlinkat(parent, name, AtFlags::empty()) {
-        Ok(()) | Err(Errno::NOENT) => return Ok(()),
-        Err(Errno::ISDIR | Errno::PERM) => {}
-        Err(error) => return Err(error.into()),
-    }
-    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let directory = rustix::fs::openat(parent, name, flags, Mode::empty())?;
-    for entry in entries(directory.as_fd())? {
-        remove_all(directory.as_fd(), &entry)?;
-    }
-    drop(directory);
-    match rustix::fs::unlinkat(parent, name, AtFlags::REMOVEDIR) {
-        Ok(()) | Err(Errno::NOENT) => Ok(()),
-        Err(error) => Err(error.into()),
-    }
+/// The error for a tree beyond [`MAX_DEPTH`].
+pub(crate) fn too_deep(path: &[u8]) -> io::Error {
+    let start = String::from_utf8_lossy(&path[..path.len().min(100)]);
+    io::Error::other(format!(
+        "directories are nested more than {MAX_DEPTH} levels deep, starting with {start:?}"
+    ))
 }
 
 /// Names in an opened directory, sorted by bytes.

@@ -18,6 +18,7 @@ pub mod pipe;
 mod platform;
 pub mod reference;
 pub mod registry;
+mod remove;
 mod store;
 mod transfer;
 

@@ -61,6 +61,9 @@ struct Packer<'a, W> {
 
 impl<W: Write> Packer<'_, W> {
     fn directory(&mut self, directory: BorrowedFd<'_>, prefix: &[u8]) -> io::Result<()> {
+        if prefix.iter().filter(|byte| **byte == b'/').count() >= dirfd::MAX_DEPTH {
+            return Err(dirfd::too_deep(prefix));
+        }
         for name in dirfd::entries(directory)? {
             let path = join(prefix, &name);
             match self.entry(directory, &name, &path) {

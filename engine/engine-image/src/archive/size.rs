@@ -6,13 +6,16 @@ use std::os::fd::{AsFd, BorrowedFd};
 
 use rustix::fs::{AtFlags, FileType, Mode, OFlags};
 
-/// Sum of the sizes of everything but directories below an opened directory.
+/// Sum of the sizes of everything but directories below an opened directory, down to 512 levels.
 pub fn tree_size(root: BorrowedFd<'_>) -> io::Result<u64> {
     let mut seen = HashSet::new();
-    size_below(root, &mut seen)
+    size_below(root, 0, &mut seen)
 }
 
-fn size_below(directory: BorrowedFd<'_>, seen: &mut HashSet<(u64, u64)>) -> io::Result<u64> {
+fn size_below(directory: BorrowedFd<'_>, depth: usize, seen: &mut HashSet<(u64, u64)>) -> io::Result<u64> {
+    if depth > crate::dirfd::MAX_DEPTH {
+        return Ok(0);
+    }
     let mut sum = 0;
     for name in crate::dirfd::entries(directory)? {
         let stat = match rustix::fs::statat(directory, &name, AtFlags::SYMLINK_NOFOLLOW) {
@@ -24,7 +27,7 @@ fn size_below(directory: BorrowedFd<'_>, seen: &mut HashSet<(u64, u64)>) -> io::
         if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
             let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
             match rustix::fs::openat(directory, &name, flags, Mode::empty()) {
-                Ok(child) => sum += size_below(child.as_fd(), seen)?,
+                Ok(child) => sum += size_below(child.as_fd(), depth + 1, seen)?,
                 Err(rustix::io::Errno::NOENT) => {}
                 Err(error) => return Err(error.into()),
             }

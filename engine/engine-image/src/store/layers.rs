@@ -191,7 +191,7 @@ impl Store {
 /// Deletes a tree on a thread of its own, or here if no thread can be had.
 pub(super) fn remove_in_background(directory: PathBuf) {
     let remove = move |directory: &Path| {
-        if let Err(error) = fs::remove_dir_all(directory) {
+        if let Err(error) = crate::dirfd::remove_tree(directory) {
             tracing::warn!(directory = %directory.display(), %error, "could not delete a directory");
         }
     };

@@ -299,6 +299,9 @@ fn changes_below(
     directory: &Path,
     changes: &mut BTreeMap<PathBuf, ChangeKind>,
 ) -> io::Result<()> {
+    if directory.components().count() > dirfd::MAX_DEPTH {
+        return Err(dirfd::too_deep(directory.as_os_str().as_encoded_bytes()));
+    }
     let opened =
         dirfd::open_in(upper.as_fd(), directory, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW)?;
     for name in dirfd::entries(opened.as_fd())? {

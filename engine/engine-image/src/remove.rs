@@ -1,0 +1,118 @@
+//! Deletes trees of any depth. `std::fs::remove_dir_all` takes a stack frame and a descriptor for each level, so a
+//! container could end the engine with `mkdir`.
+
+use std::ffi::{OsStr, OsString};
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::Path;
+
+use rustix::fs::{AtFlags, Mode, OFlags};
+use rustix::io::Errno;
+
+use crate::dirfd::entries;
+
+/// A directory that is being emptied.
+struct Level {
+    name: OsString,
+    /// Device and inode.
+    identity: (u64, u64),
+    remaining: Vec<OsString>,
+}
+
+/// Deletes a path and everything below it, never following a link. It is no error if it does not exist.
+pub fn remove_tree(path: impl AsRef<Path>) -> io::Result<()> {
+    remove_all(rustix::fs::CWD, path.as_ref().as_os_str())
+}
+
+/// Deletes an entry and everything below it, never following a link.
+pub fn remove_all(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
+    if unlink(parent, name)? {
+        return Ok(());
+    }
+    // Only the innermost directory is open; the way back is `..`.
+    let (mut directory, mut level) = enter(parent, name.to_owned())?;
+    let mut above = Vec::new();
+    loop {
+        if let Some(name) = level.remaining.pop() {
+            if !unlink(directory.as_fd(), &name)? {
+                above.push(level);
+                (directory, level) = enter(directory.as_fd(), name)?;
+            }
+            continue;
+        }
+        let Some(outer) = above.pop() else { return remove_empty(parent, &level.name) };
+        directory = open(directory.as_fd(), OsStr::new(".."))?;
+        if identity(&directory)? != outer.identity {
+            return Err(io::Error::other("a directory was moved while it was being deleted"));
+        }
+        remove_empty(directory.as_fd(), &level.name)?;
+        level = outer;
+    }
+}
+
+/// False if it is a directory.
+fn unlink(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<bool> {
+    match rustix::fs::unlinkat(parent, name, AtFlags::empty()) {
+        Ok(()) | Err(Errno::NOENT) => Ok(true),
+        Err(Errno::ISDIR | Errno::PERM) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn remove_empty(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
+    match rustix::fs::unlinkat(parent, name, AtFlags::REMOVEDIR) {
+        Ok(()) | Err(Errno::NOENT) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn enter(parent: BorrowedFd<'_>, name: OsString) -> io::Result<(OwnedFd, Level)> {
+    let directory = open(parent, &name)?;
+    let level = Level { name, identity: identity(&directory)?, remaining: entries(directory.as_fd())? };
+    Ok((directory, level))
+}
+
+fn open(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<OwnedFd> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    Ok(rustix::fs::openat(parent, name, flags, Mode::empty())?)
+}
+
+fn identity(directory: &OwnedFd) -> io::Result<(u64, u64)> {
+    let stat = rustix::fs::fstat(directory)?;
+    Ok((stat.st_dev, stat.st_ino))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::archive::{PackMode, Writer, pack, tree_size};
+
+    #[test]
+    fn a_tree_of_any_depth_is_measured_refused_and_deleted() -> io::Result<()> {
+        let dir = tempfile::tempdir()?;
+        let tree = dir.path().join("tree");
+        fs::create_dir(&tree)?;
+        fs::write(tree.join("file"), "12345")?;
+        let root = OwnedFd::from(fs::File::open(&tree)?);
+        let mut deepest = root.try_clone()?;
+        for _ in 0..2000 {
+            rustix::fs::mkdirat(&deepest, "d", Mode::RWXU)?;
+            deepest = open(deepest.as_fd(), OsStr::new("d"))?;
+        }
+        rustix::fs::symlinkat(dir.path(), &deepest, "link")?;
+        // While it is open, each rmdir above it walks the kernel's cache down to it.
+        drop(deepest);
+        fs::write(dir.path().join("beside"), "")?;
+
+        assert_eq!(tree_size(root.as_fd())?, 5);
+        let packed = pack(root.as_fd(), PackMode::Layer, &mut Writer::new(io::sink()));
+        assert!(packed.is_err_and(|error| error.to_string().contains("more than 512 levels")));
+        // Too small for a frame at each level.
+        let (small_stack, path) = (std::thread::Builder::new().stack_size(64 << 10), tree.clone());
+        small_stack.spawn(|| remove_tree(path))?.join().expect("no panic")?;
+        assert!(!tree.exists() && dir.path().join("beside").exists());
+        remove_tree(&tree)
+    }
+}
