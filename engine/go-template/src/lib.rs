@@ -54,4 +54,6 @@ impl Template {
 }
 
 #[cfg(test)]
+mod limit_tests;
+#[cfg(test)]
 mod tests;

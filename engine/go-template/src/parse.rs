@@ -4,7 +4,7 @@ use crate::TemplateError;
 use crate::functions::FUNCTIONS;
 use crate::lex::{Piece, Word};
 
-/// How deeply blocks and parentheses may be nested.
+/// How deeply blocks, parentheses and pipes may be nested.
 const DEPTH: usize = 64;
 
 #[derive(Debug, Clone, PartialEq)]
@@ -156,10 +156,12 @@ fn declaration(words: &[Word]) -> Result<(Vec<String>, bool, &[Word]), TemplateE
     Ok((names, words[sign] == Word::Assign, &words[sign + 1..]))
 }
 
-fn pipeline_at(words: &[Word], at: &mut usize, depth: usize) -> Result<Expr, TemplateError> {
+fn pipeline_at(words: &[Word], at: &mut usize, mut depth: usize) -> Result<Expr, TemplateError> {
     let mut value = command(words, at, None, depth)?;
     while words.get(*at) == Some(&Word::Pipe) {
         *at += 1;
+        // Each command of a pipeline holds the one before it.
+        depth += 1;
         value = command(words, at, Some(value), depth)?;
     }
     Ok(value)

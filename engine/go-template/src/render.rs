@@ -1,5 +1,7 @@
 //! A tree and a value into text.
 
+use std::cell::Cell;
+
 use serde_json::Value;
 
 use crate::TemplateError;
@@ -16,13 +18,24 @@ pub enum Missing {
     Error,
 }
 
+/// Bytes that one run may produce, in its output and in the values on the way. It ends loops and doubling strings.
+const BUDGET: usize = 64 << 20;
+/// What a step costs at least, and each part of a value.
+const STEP: usize = 32;
+
 pub(crate) fn render(
     nodes: &[Node],
     dot: &Value,
     missing: Missing,
     methods: &Value,
 ) -> Result<String, TemplateError> {
-    let mut run = Run { out: String::new(), variables: vec![(String::new(), dot.clone())], missing, methods };
+    let mut run = Run {
+        out: String::new(),
+        variables: vec![(String::new(), dot.clone())],
+        missing,
+        methods,
+        budget: Cell::new(BUDGET),
+    };
     run.append(nodes, dot)?;
     Ok(run.out)
 }
@@ -41,10 +54,13 @@ struct Run<'a> {
     variables: Vec<(String, Value)>,
     missing: Missing,
     methods: &'a Value,
+    /// What is left of [`BUDGET`].
+    budget: Cell<usize>,
 }
 
 impl Run<'_> {
     fn append(&mut self, nodes: &[Node], dot: &Value) -> Result<Flow, TemplateError> {
+        self.spend(0)?;
         let outside = self.variables.len();
         let mut flow = Flow::On;
         for node in nodes {
@@ -59,7 +75,10 @@ impl Run<'_> {
 
     fn node(&mut self, node: &Node, dot: &Value) -> Result<Flow, TemplateError> {
         match node {
-            Node::Text(text) => self.out.push_str(text),
+            Node::Text(text) => {
+                self.spend(text.len())?;
+                self.out.push_str(text);
+            }
             Node::Value(pipeline) => {
                 let value = self.pipeline(pipeline, dot)?;
                 if pipeline.variables.is_empty() {
@@ -146,7 +165,19 @@ impl Run<'_> {
         Ok(())
     }
 
+    fn spend(&self, bytes: usize) -> Result<(), TemplateError> {
+        let spent = || TemplateError::Fill(format!("it produces more than {} MiB", BUDGET >> 20));
+        self.budget.set(self.budget.get().checked_sub(bytes.saturating_add(STEP)).ok_or_else(spent)?);
+        Ok(())
+    }
+
     fn eval(&self, expr: &Expr, dot: &Value) -> Result<Option<Value>, TemplateError> {
+        let value = self.value_of(expr, dot)?;
+        self.spend(value.as_ref().map_or(0, size))?;
+        Ok(value)
+    }
+
+    fn value_of(&self, expr: &Expr, dot: &Value) -> Result<Option<Value>, TemplateError> {
         match expr {
             Expr::Literal(value) => Ok(Some(value.clone())),
             Expr::Field(path) => self.field(path, dot),
@@ -159,7 +190,18 @@ impl Run<'_> {
                 Some(value) => self.field(path, &value),
                 None => Ok(None),
             },
-            Expr::Call(name, arguments) => call(name, &self.values(arguments, dot)?).map(Some),
+            Expr::Call(name, arguments) => {
+                let values = self.values(arguments, dot)?;
+                // These produce far more than they are given: they pay before they allocate.
+                self.spend(match (name.as_str(), values.as_slice()) {
+                    ("join", [Value::Array(items), separator]) => items.len().saturating_mul(size(separator)),
+                    ("split", [Value::String(text), separator]) => {
+                        text.split(&print(separator)).count() * STEP
+                    }
+                    _ => 0,
+                })?;
+                call(name, &values).map(Some)
+            }
             Expr::Method(field, arguments) => {
                 let method = match field.as_ref() {
                     Expr::Field(path) => path.iter().try_fold(self.methods, |map, name| map.get(name)),
@@ -196,5 +238,15 @@ impl Run<'_> {
             }
         }
         Ok(Some(value.clone()))
+    }
+}
+
+/// Roughly the memory that a value takes.
+fn size(value: &Value) -> usize {
+    match value {
+        Value::String(text) => text.len(),
+        Value::Array(items) => items.iter().map(|item| STEP + size(item)).sum(),
+        Value::Object(fields) => fields.iter().map(|(key, field)| STEP + key.len() + size(field)).sum(),
+        Value::Null | Value::Bool(_) | Value::Number(_) => 0,
     }
 }
