@@ -1,4 +1,4 @@
-//! Machines and a cluster that the previous release created boot today's image with all their data.
+//! Machines and a cluster that releases created boot today's image with all their data.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,9 +11,18 @@ use system_tests::{Cluster, Workstation, eventually, ran};
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[test]
-fn a_released_machine_store_opens_whole_and_its_machines_upgrade() -> Result<()> {
+fn the_store_of_099d3b7_opens_whole_and_its_machines_upgrade() -> Result<()> {
+    opens_whole_and_upgrades("099d3b7")
+}
+
+#[test]
+fn the_store_of_8b7df3c8_opens_whole_and_its_machines_upgrade() -> Result<()> {
+    opens_whole_and_upgrades("8b7df3c8")
+}
+
+fn opens_whole_and_upgrades(release: &str) -> Result<()> {
     let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/released");
-    let released = std::env::var_os("RELEASED_DATA").map_or(beside, PathBuf::from).join("099d3b7");
+    let released = std::env::var_os("RELEASED_DATA").map_or(beside, PathBuf::from).join(release);
     if !released.exists() {
         // Nothing can install it: see tests/released/README.md.
         println!("skipped: {} does not exist", released.display());
@@ -33,6 +42,24 @@ fn a_released_machine_store_opens_whole_and_its_machines_upgrade() -> Result<()>
         contains(&serde_json::from_str(&inspected)?, &expected["seen"]["machines"][name]["inspect"], name)?;
     }
 
+    let shared = tempfile::tempdir()?;
+    if let Some(recorded) = expected["shared"]["folder"].as_str() {
+        let snapshots = here.rmachine(&["snapshot", "ls", "--format=json"])?;
+        contains(
+            &serde_json::from_str::<Value>(&snapshots)?[0],
+            &expected["seen"]["snapshots"][0],
+            "snapshot",
+        )?;
+        // The shared directory is recreated in a place of the test's own.
+        let page = expected["shared"]["files"]["index.html"].as_str().context("a page")?;
+        std::fs::write(shared.path().join("index.html"), page)?;
+        let record = here.machine_dir("keeper").join("config.json");
+        std::fs::write(
+            &record,
+            std::fs::read_to_string(&record)?.replace(recorded, &shared.path().to_string_lossy()),
+        )?;
+    }
+
     here.rmachine(&["upgrade", "keeper"])?;
     let script = expected["inside"]["ask"].as_str().context("a script")?;
     prints(&expected["inside"]["told"], || here.rmachine(&["ssh", "keeper", script]))?;
@@ -45,6 +72,21 @@ fn a_released_machine_store_opens_whole_and_its_machines_upgrade() -> Result<()>
     prints(&expected["cluster"]["units"], || cluster.fleetctl(&units))?;
     eventually("the units run", TIMEOUT, || {
         cluster.is_healthy() && cluster.machine_of("stay@2.service").is_some()
+    })?;
+    expected["cluster"].get("swarm").map_or(Ok(()), |swarm| swarm_is_whole(&cluster.here, swarm))
+}
+
+fn swarm_is_whole(here: &Workstation, expected: &Value) -> Result<()> {
+    for kind in ["config", "network", "node", "secret", "service"] {
+        let name = if kind == "node" { "Hostname" } else { "Name" };
+        let listed = here.docker("a", &[kind, "ls", "--format", &format!("{{{{.ID}}}} {{{{.{name}}}}}")])?;
+        for line in expected[kind].as_array().context("a list")? {
+            ensure!(listed.lines().any(|it| line == it), "no {kind} {line} in {listed}");
+        }
+    }
+    let read = "for task in $(docker ps -q -f name=kept); do docker exec $task cat /run/secrets/word; done";
+    prints(&expected["task reads"], || {
+        ["a", "b", "c"].iter().map(|it| here.rmachine(&["ssh", it, read])).collect()
     })
 }
 

@@ -37,9 +37,14 @@ pub fn current_build() -> PathBuf {
     test.ancestors().nth(2).expect("tests are in target/PROFILE/deps").to_owned()
 }
 
-/// A file that was recorded from the previous release.
+/// A file that was recorded from the first release.
 pub fn released(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../released/099d3b7").join(name)
+    released_by("099d3b7", name)
+}
+
+/// A file that was recorded from a release.
+pub fn released_by(release: &str, name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../released").join(release).join(name)
 }
 
 /// A process that is terminated when the value is dropped. A failing test prints its log.

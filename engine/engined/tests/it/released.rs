@@ -10,19 +10,26 @@ use serde_json::{Value, json};
 
 use crate::engine::{self, Engine};
 
-const RELEASE: &str = "099d3b7";
-
-fn stored() -> Option<PathBuf> {
+fn stored(release: &str) -> Option<PathBuf> {
     let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/released");
     let all = std::env::var_os("RELEASED_DATA").map_or(beside, PathBuf::from);
-    Some(all.join(RELEASE)).filter(|dir| dir.join("engine.tar.zst").exists())
+    Some(all.join(release)).filter(|dir| dir.join("engine.tar.zst").exists())
 }
 
 #[test]
-fn what_a_release_stored_opens_whole() {
-    let Some(stored) = stored() else {
+fn what_099d3b7_stored_opens_whole() {
+    opens_whole("099d3b7");
+}
+
+#[test]
+fn what_8b7df3c8_stored_opens_whole() {
+    opens_whole("8b7df3c8");
+}
+
+fn opens_whole(release: &str) {
+    let Some(stored) = stored(release) else {
         // Nothing can install it, so this is not a failure anywhere.
-        println!("skipped: no data of release {RELEASE} beside the checkout or in RELEASED_DATA");
+        println!("skipped: no data of release {release} beside the checkout or in RELEASED_DATA");
         return;
     };
     if let Err(reason) = engine::needs(&["nsenter", "sha256sum", "find"]) {

@@ -14,8 +14,13 @@ use crate::{
 
 const LIMIT: Duration = Duration::from_secs(30);
 
+/// Runs a check on the archive `name` of each release, which it gets as `RELEASE/NAME`.
+fn of_each_release(name: &'static str, check: fn(&str)) {
+    alone(move || ["099d3b7", "8b7df3c8"].iter().for_each(|release| check(&format!("{release}/{name}"))));
+}
+
 fn file(name: &str) -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/released/099d3b7").join(name)
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(name)
 }
 
 fn expected(name: &str) -> Value {
@@ -221,26 +226,26 @@ fn opens_whole(archive: &str, layout: &Layout, more: &[&str]) {
 
 #[test]
 fn a_member_that_was_stopped_opens_whole() {
-    alone(|| {
-        let dir = unpack("kv-stopped");
-        opens_whole("kv-stopped", &first(dir.path().join("data")), &["--quota-backend-bytes=268435456"]);
+    of_each_release("kv-stopped", |archive| {
+        let dir = unpack(archive);
+        opens_whole(archive, &first(dir.path().join("data")), &["--quota-backend-bytes=268435456"]);
     });
 }
 
 #[test]
 fn a_snapshot_opens_whole() {
-    alone(|| {
-        let dir = unpack("kv-snapshot");
+    of_each_release("kv-snapshot", |archive| {
+        let dir = unpack(archive);
         let saved = format!("--initial-snapshot={}", dir.path().join("snapshot.db").display());
-        opens_whole("kv-snapshot", &first(dir.path().join("new")), &[&saved]);
+        opens_whole(archive, &first(dir.path().join("new")), &[&saved]);
     });
 }
 
 #[test]
 fn a_member_that_was_killed_has_all_that_it_acknowledged() {
-    alone(|| {
-        let dir = unpack("kv-killed");
-        let all = expected("kv-killed");
+    of_each_release("kv-killed", |archive| {
+        let dir = unpack(archive);
+        let all = expected(archive);
         let member = Member::start(KVD, &first(dir.path().join("data")), &ALONE);
         serves(&member);
         let found = block_on(look(&member.client, &Value::Null, &all["before"]));
@@ -273,9 +278,9 @@ fn a_member_that_was_killed_has_all_that_it_acknowledged() {
 
 #[test]
 fn a_cluster_opens_whole() {
-    alone(|| {
-        let dir = unpack("kv-cluster");
-        let all = expected("kv-cluster");
+    of_each_release("kv-cluster", |archive| {
+        let dir = unpack(archive);
+        let all = expected(archive);
         let ports = [("n1", [2379, 2380]), ("n2", [22379, 22380]), ("n3", [32379, 32380])];
         let layouts = ports.map(|(name, ports)| layout(name, ports, dir.path().join(name)));
         let cluster: Vec<String> =
@@ -286,7 +291,7 @@ fn a_cluster_opens_whole() {
         for member in &members {
             serves(member);
             let found = block_on(look(&member.client, &all["look"], &all["seen"]));
-            compare("kv-cluster", &found, &all["seen"]);
+            compare(archive, &found, &all["seen"]);
         }
     });
 }
@@ -326,9 +331,9 @@ async fn users_see_what_they_saw(url: &str, all: &Value) {
 
 #[test]
 fn users_and_roles_open_whole() {
-    alone(|| {
-        let dir = unpack("kv-auth");
-        let all = expected("kv-auth");
+    of_each_release("kv-auth", |archive| {
+        let dir = unpack(archive);
+        let all = expected(archive);
         let member = Member::start(KVD, &first(dir.path().join("data")), &ALONE);
         serves(&member);
         block_on(users_see_what_they_saw(&member.client, &all));

@@ -7,6 +7,7 @@ mod hosted;
 mod machines;
 mod membership;
 mod networks;
+mod released;
 mod scheduling;
 mod sdk;
 mod tasks;

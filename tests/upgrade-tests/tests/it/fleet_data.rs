@@ -1,14 +1,24 @@
-//! Units that the previous release stored keep their text and run again.
+//! Units that releases stored keep their text and run again.
 
 use std::collections::BTreeMap;
 use std::process::Command;
 
 use fleet_testbed::eventually;
 use serde_json::{Value, json};
-use upgrade_tests::{Machine, TIMEOUT, current_build, isolate, released, store_member};
+use upgrade_tests::{Machine, TIMEOUT, current_build, isolate, released_by, store_member};
 
 #[test]
-fn stored_units_open_whole_and_run_again() {
+fn units_of_099d3b7_open_whole_and_run_again() {
+    open_whole_and_run_again("099d3b7");
+}
+
+#[test]
+fn units_of_8b7df3c8_open_whole_and_run_again() {
+    open_whole_and_run_again("8b7df3c8");
+}
+
+fn open_whole_and_run_again(release: &str) {
+    let released = |name| released_by(release, name);
     let Some(dir) = isolate() else { return };
     let mut tar = Command::new("tar");
     tar.args(["--zstd", "-xf"]).arg(released("fleet.tar.zst")).current_dir(&dir);
@@ -26,11 +36,29 @@ fn stored_units_open_whole_and_run_again() {
         .map(|(unit, by_machine)| (unit.clone(), by_machine.as_object().unwrap().values().cloned().collect()))
         .collect();
     // The archive has reports of its own: only an agent that has read the schedule writes its ledger.
-    for ledger in machines.iter().map(|machine| machine.socket.with_file_name("fleet/ledger.json")) {
+    for ledger in machines[..3].iter().map(|machine| machine.socket.with_file_name("fleet/ledger.json")) {
         eventually("the agent has loaded units", TIMEOUT, || ledger.exists());
     }
     eventually("states are as recorded", TIMEOUT, || states(&machines[0]) == recorded);
     eventually("units are as recorded", TIMEOUT, || units(&machines[0]) == expected["seen"]["units"]);
+    if let Some(later) = expected.get("later") {
+        check_policies_and_drains(&machines[0], later);
+    }
+}
+
+fn check_policies_and_drains(machine: &Machine, expected: &Value) {
+    let policy = |it: &Value| (it["name"].as_str().unwrap().to_owned(), it["policy"].clone());
+    let policies: Value = machine.list("autoscale", "autoscalers").iter().map(policy).collect();
+    assert_eq!(policies, expected["policies"]);
+    let previous = format!("previous/{}", expected["previous"]["name"].as_str().unwrap());
+    assert_eq!(json!(machine.list(&previous, "options")), expected["previous"]["options"]);
+    let draining = |all: &[Value]| -> Vec<Value> {
+        all.iter().filter(|it| it["draining"] == true).map(|it| it["id"].clone()).collect()
+    };
+    let recorded = draining(expected["machines"].as_array().unwrap());
+    eventually("the same machine drains", TIMEOUT, || {
+        draining(&machine.list("machines", "machines")) == recorded
+    });
 }
 
 fn states(machine: &Machine) -> BTreeMap<String, Vec<Value>> {
