@@ -30,8 +30,9 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 /// Threads for requests; the work itself is done by the kernel, the shims, and the blocking pool.
 const WORKERS: usize = 2;
-/// Threads for file work; each followed log has one. Idle ones end by themselves.
-const BLOCKING: usize = 512;
+/// Threads for file work; idle ones end by themselves. A followed log or a stalled upload holds one, so there are
+/// more than connections: clients cannot take the last.
+const BLOCKING: usize = 2 * listen::CONNECTIONS + 512;
 
 /// Runs the engine until it is signalled to stop.
 pub fn run(args: Vec<OsString>) -> ExitCode {
@@ -65,6 +66,7 @@ fn serve(config: Config, args: Vec<OsString>) -> anyhow::Result<()> {
     for note in &config.notes {
         tracing::info!("{note}");
     }
+    connection_limit::raise_descriptor_limit();
     let _claim = engine_data::claim::take(&config)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(WORKERS)

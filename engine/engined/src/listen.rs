@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use connection_limit::Limit;
 use engine_http::{Handler, Limits, serve_connection};
 use nix::sys::socket::sockopt::SndBufForce;
 use rustls::server::WebPkiClientVerifier;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::net::{TcpListener, UnixListener};
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
@@ -23,8 +23,9 @@ use crate::options::{Config, Host, Tls};
 use crate::signals::Stop;
 use crate::supervisor::{self, Socket, Sockets};
 
-/// Connections served at once, over all sockets.
-const CONNECTIONS: usize = 4096;
+/// Connections served at once on unix sockets, and as many on TCP: remote clients cannot lock out local ones.
+pub(crate) const CONNECTIONS: usize = 4096;
+const METRICS_CONNECTIONS: usize = 256;
 const HANDSHAKE: Duration = Duration::from_secs(15);
 /// Bytes the kernel keeps for a client that has not read them yet.
 const SEND_ROOM: usize = 512 * 1024;
@@ -222,11 +223,12 @@ pub(crate) async fn serve(
     mut stop: Stop,
 ) {
     let api = Arc::new(InFlight::new(api));
-    let slots = Arc::new(Semaphore::new(CONNECTIONS));
+    let local = Limit::new("unix", CONNECTIONS).privileged();
+    let remote = Limit::new("tcp", CONNECTIONS);
     let mut loops = JoinSet::new();
     let mut sockets = Vec::new();
     for listener in listeners {
-        let (api, metrics, slots) = (api.clone(), metrics.clone(), slots.clone());
+        let (api, metrics) = (api.clone(), metrics.clone());
         match listener {
             Listener::Unix(listener, path) => {
                 if let Some(bound) =
@@ -235,19 +237,19 @@ pub(crate) async fn serve(
                     tracing::info!("API listen on {}", bound.display());
                 }
                 sockets.extend(path);
-                loops.spawn(accept_unix(listener, api, slots));
+                loops.spawn(accept_unix(listener, api, local.clone()));
             }
             Listener::Tcp(listener, tls) => {
                 if let Ok(address) = listener.local_addr() {
                     tracing::info!("API listen on {address}");
                 }
-                loops.spawn(accept_tcp(listener, tls, api, slots));
+                loops.spawn(accept_tcp(listener, tls, api, remote.clone()));
             }
             Listener::Metrics(listener) => {
                 if let Ok(address) = listener.local_addr() {
                     tracing::info!("metrics on http://{address}/metrics");
                 }
-                loops.spawn(accept_tcp(listener, None, metrics, slots));
+                loops.spawn(accept_tcp(listener, None, metrics, Limit::new("metrics", METRICS_CONNECTIONS)));
             }
         }
     }
@@ -264,45 +266,29 @@ pub(crate) async fn serve(
     }
 }
 
-async fn accept_unix(listener: UnixListener, api: Arc<InFlight>, slots: Arc<Semaphore>) {
+async fn accept_unix(listener: UnixListener, api: Arc<InFlight>, limit: Limit) {
     loop {
-        let Ok(slot) = slots.clone().acquire_owned().await else { return };
-        match listener.accept().await {
-            Ok((stream, _)) => {
-                // Logs and images go out in large pieces; the kernel's usual room makes us wait at each.
-                // Without the right to it, the usual room does.
-                let _ = nix::sys::socket::setsockopt(&stream, SndBufForce, &SEND_ROOM);
-                let api = api.clone();
-                tokio::spawn(async move {
-                    let drained = crate::unread::requester(&stream);
-                    let (read, write) = stream.into_split();
-                    let _slot = slot;
-                    talk(Box::new(read), Box::new(write), api, drained).await;
-                });
-            }
-            Err(error) => pause_after(&error).await,
-        }
+        let (stream, _, permit) = limit.accept(|| listener.accept()).await;
+        // Logs and images go out in large pieces; the kernel's usual room makes us wait at each.
+        // Without the right to it, the usual room does.
+        let _ = nix::sys::socket::setsockopt(&stream, SndBufForce, &SEND_ROOM);
+        // It takes a second descriptor, which must be in use before the next client is admitted.
+        let drained = crate::unread::requester(&stream);
+        let api = api.clone();
+        tokio::spawn(async move {
+            let _permit = permit;
+            let (read, write) = stream.into_split();
+            talk(Box::new(read), Box::new(write), api, drained).await;
+        });
     }
 }
 
-async fn accept_tcp<H: Handler>(
-    listener: TcpListener,
-    tls: Option<TlsAcceptor>,
-    api: Arc<H>,
-    slots: Arc<Semaphore>,
-) {
+async fn accept_tcp<H: Handler>(listener: TcpListener, tls: Option<TlsAcceptor>, api: Arc<H>, limit: Limit) {
     loop {
-        let Ok(slot) = slots.clone().acquire_owned().await else { return };
-        let stream = match listener.accept().await {
-            Ok((stream, _)) => stream,
-            Err(error) => {
-                pause_after(&error).await;
-                continue;
-            }
-        };
+        let (stream, _, permit) = limit.accept(|| listener.accept()).await;
         let (api, tls) = (api.clone(), tls.clone());
         tokio::spawn(async move {
-            let _slot = slot;
+            let _permit = permit;
             // Small frames of a terminal must not wait for each other.
             let _ = stream.set_nodelay(true);
             let Some(tls) = tls else {
@@ -330,10 +316,4 @@ async fn talk<H: Handler>(
     if let Err(error) = serve_connection(read, write, api, Limits::default(), drained).await {
         tracing::debug!(%error, "connection ended");
     }
-}
-
-/// Out of descriptors, most likely: it passes, but not at once.
-async fn pause_after(error: &io::Error) {
-    tracing::warn!(%error, "could not accept a connection");
-    tokio::time::sleep(Duration::from_millis(100)).await;
 }

@@ -74,14 +74,13 @@ impl Loopback {
 
     async fn accept(&self) {
         let mut connections = JoinSet::new();
+        let limit = connection_limit::Limit::new("dashboard", 512);
         loop {
-            let Ok((stream, _)) = self.listener.accept().await else {
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                continue;
-            };
+            let (stream, _, permit) = limit.accept(|| self.listener.accept()).await;
             let _ = stream.set_nodelay(true);
             let server = Arc::clone(&self.server);
             let service = service_fn(move |request| {
+                let _held_by_the_connection = &permit;
                 let server = Arc::clone(&server);
                 async move { Ok::<_, Infallible>(server.handle(request).await.unwrap_or_else(reply::error)) }
             });

@@ -83,6 +83,7 @@ fn as_here(arg: OsString) -> OsString {
 }
 
 fn start(cli: config::Cli) -> anyhow::Result<()> {
+    connection_limit::raise_descriptor_limit();
     if let Some(etc) = &cli.upgrade_store_rules {
         return swarm_node::rules::upgrade(etc);
     }

@@ -6,13 +6,14 @@ use std::time::Duration;
 use std::{fs, io};
 
 use anyhow::Result;
+use connection_limit::{Limit, Permit};
 use swarm_endpoint::{Endpoint, Stream};
 use tokio::net::{TcpListener, UnixListener, UnixSocket, UnixStream};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+const CONNECTIONS: usize = 4096;
 const BACKLOG: u32 = 1024;
 
 pub(crate) enum Listener {
@@ -41,27 +42,29 @@ impl Listener {
     /// Never returns.
     pub(crate) async fn serve(self, endpoint: Arc<Endpoint>) {
         let mut connections = JoinSet::new();
+        connection_limit::raise_descriptor_limit();
+        let limit = Limit::new("clients", CONNECTIONS);
         loop {
-            match self.accept().await {
-                Ok((stream, tls)) => {
-                    drop(connections.spawn(serve_client(Arc::clone(&endpoint), stream, tls)))
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "could not accept a connection");
-                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
-                }
-            }
+            let (stream, tls, permit) = self.accept(&limit).await;
+            let endpoint = Arc::clone(&endpoint);
+            connections.spawn(async move {
+                let _permit = permit;
+                serve_client(endpoint, stream, tls).await
+            });
             while connections.try_join_next().is_some() {}
         }
     }
 
-    async fn accept(&self) -> io::Result<(Stream, Option<TlsAcceptor>)> {
+    async fn accept(&self, limit: &Limit) -> (Stream, Option<TlsAcceptor>, Permit) {
         match self {
-            Self::Unix(listener) => Ok((Box::new(listener.accept().await?.0), None)),
+            Self::Unix(listener) => {
+                let (stream, _, permit) = limit.accept(|| listener.accept()).await;
+                (Box::new(stream), None, permit)
+            }
             Self::Tcp(listener, tls) => {
-                let (stream, _) = listener.accept().await?;
-                stream.set_nodelay(true)?;
-                Ok((Box::new(stream), tls.clone()))
+                let (stream, _, permit) = limit.accept(|| listener.accept()).await;
+                let _ = stream.set_nodelay(true);
+                (Box::new(stream), tls.clone(), permit)
             }
         }
     }

@@ -55,13 +55,9 @@ impl Service {
 
     /// Serves until it is dropped.
     pub async fn serve(self: Arc<Self>, listener: TcpListener) {
-        let limit = Arc::new(tokio::sync::Semaphore::new(MAX_CONNECTIONS));
+        let limit = connection_limit::Limit::new("discovery", MAX_CONNECTIONS);
         loop {
-            let Ok(permit) = Arc::clone(&limit).acquire_owned().await else { return };
-            let Ok((stream, _)) = listener.accept().await else {
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                continue;
-            };
+            let (stream, _, permit) = limit.accept(|| listener.accept()).await;
             let service = Arc::clone(&self);
             tokio::spawn(async move {
                 let answer = service_fn(|request| {

@@ -9,7 +9,7 @@ use std::ffi::OsString;
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener, TcpStream, UdpSocket};
 use std::os::fd::AsRawFd as _;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -27,7 +27,11 @@ use crate::tftp::{self, ReadRequest, Step, Transfer};
 const TURN: Duration = Duration::from_millis(200);
 const LIMIT: Duration = Duration::from_secs(30);
 const MAX_HEAD: usize = 4096;
-const CONNECTIONS: usize = 64;
+const BUSY: &[u8] = b"HTTP/1.1 503 Too Many Connections\r\nRetry-After: 5\r\nContent-Length: 0\r\n\r\n";
+/// For the whole head of a request.
+const HEAD_LIMIT: Duration = Duration::from_secs(10);
+/// Of HTTP, and as many transfers of TFTP: some racks that are switched on together.
+const CONNECTIONS: usize = 512;
 
 /// Sockets that are bound already, so that a port that is taken is reported at once.
 pub struct Sockets {
@@ -73,8 +77,7 @@ impl Sockets {
 
     /// Serves until `stop` is set.
     pub fn serve(&self, boot_server: &BootServer, stop: &AtomicBool) {
-        let open = AtomicUsize::new(0);
-        let open = &open;
+        let limit = connection_limit::Limit::new("http", CONNECTIONS);
         thread::scope(|scope| {
             scope.spawn(|| serve_dhcp(boot_server, &self.dhcp, self.address, stop));
             if let Some(socket) = &self.boot_server {
@@ -83,16 +86,19 @@ impl Sockets {
             scope.spawn(|| serve_tftp(boot_server, &self.tftp, stop));
             while !stop.load(Ordering::SeqCst) {
                 match self.http.accept() {
-                    Ok((stream, peer)) if open.load(Ordering::SeqCst) < CONNECTIONS => {
-                        open.fetch_add(1, Ordering::SeqCst);
+                    Ok((mut stream, peer)) => {
+                        let Ok(permit) = limit.admit(&stream) else {
+                            // iPXE waits for `Retry-After` and tries again. It may have left already.
+                            let _ = stream.write_all(BUSY);
+                            continue;
+                        };
                         scope.spawn(move || {
                             if let Err(error) = answer(boot_server, stream, peer) {
                                 tracing::debug!(%peer, %error, "a connection broke off");
                             }
-                            open.fetch_sub(1, Ordering::SeqCst);
+                            drop(permit);
                         });
                     }
-                    Ok(_) => {}
                     Err(_) => thread::sleep(Duration::from_millis(20)),
                 }
             }
@@ -174,7 +180,9 @@ fn serve_tftp(boot_server: &BootServer, socket: &UdpSocket, stop: &AtomicBool) {
         let now = Instant::now();
         if let Ok((length, from)) = socket.recv_from(&mut buffer) {
             let datagram = &buffer[..length];
+            let is_full = transfers.len() >= CONNECTIONS;
             let reply = match (ReadRequest::parse(datagram), transfers.get_mut(&from)) {
+                (Some(_), None) if is_full => Step::Send(tftp::refusal("too many transfers; try again")),
                 (Some(read_request), _) => match boot_server.tftp(&read_request) {
                     Ok(content) => {
                         let (transfer, first) = Transfer::begin(&read_request, content, now);
@@ -208,11 +216,13 @@ fn act(socket: &UdpSocket, transfers: &mut BTreeMap<SocketAddr, Transfer>, clien
 
 fn answer(boot_server: &BootServer, mut stream: TcpStream, peer: SocketAddr) -> io::Result<()> {
     stream.set_nonblocking(false)?;
-    stream.set_read_timeout(Some(LIMIT))?;
+    let deadline = Instant::now() + HEAD_LIMIT;
     stream.set_write_timeout(Some(LIMIT))?;
     let mut head = Vec::new();
     let mut buffer = [0; 1024];
     while !head.windows(4).any(|window| window == b"\r\n\r\n") && head.len() < MAX_HEAD {
+        // No time left is an error, too.
+        stream.set_read_timeout(Some(deadline.saturating_duration_since(Instant::now())))?;
         match stream.read(&mut buffer)? {
             0 => return Ok(()),
             count => head.extend(&buffer[..count]),

@@ -12,6 +12,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use connection_limit::{Limit, Permit};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -60,19 +61,27 @@ impl Drop for Relay {
 
 async fn carry_connections(listener: TcpListener, target: SocketAddr) {
     let mut open = JoinSet::new();
+    // Only for its reserve of descriptors: clients of a container must not take the engine's last ones.
+    let limit = Limit::new("published port", usize::MAX);
     loop {
         while open.try_join_next().is_some() {}
         if open.len() >= CONNECTIONS {
             open.join_next().await;
         }
         match listener.accept().await {
-            Ok((client, _)) => drop(open.spawn(carry_connection(client, target))),
+            Ok((client, _)) => {
+                if let Ok(permit) = limit.admit(&client) {
+                    open.spawn(carry_connection(client, target, permit));
+                }
+                // Lets it open its second socket before the next client is counted.
+                tokio::task::yield_now().await;
+            }
             Err(_) => tokio::time::sleep(PAUSE).await,
         }
     }
 }
 
-async fn carry_connection(mut client: TcpStream, target: SocketAddr) {
+async fn carry_connection(mut client: TcpStream, target: SocketAddr, _permit: Permit) {
     let connected = tokio::time::timeout(CONNECT, TcpStream::connect(target)).await;
     let Ok(Ok(mut container)) = connected else { return };
     let _ = (client.set_nodelay(true), container.set_nodelay(true));
@@ -83,6 +92,7 @@ async fn carry_connection(mut client: TcpStream, target: SocketAddr) {
 async fn carry_datagrams(socket: Arc<UdpSocket>, target: SocketAddr) {
     let mut clients: HashMap<SocketAddr, (Arc<UdpSocket>, AbortHandle)> = HashMap::new();
     let mut answering = JoinSet::new();
+    let limit = Limit::new("published port", usize::MAX);
     let mut buffer = vec![0; LARGEST_DATAGRAM];
     loop {
         let Ok((length, client)) = socket.recv_from(&mut buffer).await else {
@@ -96,6 +106,9 @@ async fn carry_datagrams(socket: Arc<UdpSocket>, target: SocketAddr) {
                 continue;
             }
             let Ok(container) = connect_udp(target).await else { continue };
+            if limit.admit(&container).is_err() {
+                continue;
+            }
             let container = Arc::new(container);
             let answers = answering.spawn(carry_answers(container.clone(), socket.clone(), client));
             clients.insert(client, (container, answers));

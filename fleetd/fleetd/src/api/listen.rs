@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use connection_limit::{Limit, Permit};
 use fleet_join::CertificateRole;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -26,7 +27,8 @@ use crate::config::Config;
 
 const HEADER_LIMIT: Duration = Duration::from_secs(30);
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
-const PAUSE: Duration = Duration::from_millis(100);
+/// Connections that one listener serves at once. Each machine of a cluster keeps a few to a manager.
+pub(crate) const CONNECTIONS: usize = 16_384;
 
 /// A listener that runs until it is cancelled.
 pub(crate) type Listening = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -130,44 +132,38 @@ fn is_same_file(one: &Path, other: &Path) -> bool {
 }
 
 async fn serve_unix(listener: UnixListener, api: Api) {
+    let limit = Limit::new("unix", CONNECTIONS).privileged();
     loop {
-        let stream = accepted(|| listener.accept()).await;
+        let (stream, _, permit) = limit.accept(|| listener.accept()).await;
         let role = Role::Known(CertificateRole::Admin);
-        drop(tokio::spawn(serve_connection(TokioIo::new(stream), api.clone(), role)));
+        spawn_admitted(permit, serve_connection(TokioIo::new(stream), api.clone(), role));
     }
 }
 
 async fn serve_plain(listener: TcpListener, api: Api) {
+    let limit = Limit::new("tcp", CONNECTIONS);
     loop {
-        let stream = accepted(|| listener.accept()).await;
+        let (stream, _, permit) = limit.accept(|| listener.accept()).await;
         let role = Role::Known(CertificateRole::Admin);
-        drop(tokio::spawn(serve_connection(TokioIo::new(stream), api.clone(), role)));
-    }
-}
-
-/// The next connection, however often accepting one fails.
-pub(crate) async fn accepted<S, A, F>(accept: impl Fn() -> F) -> S
-where
-    F: Future<Output = std::io::Result<(S, A)>>,
-{
-    loop {
-        match accept().await {
-            Ok((stream, _)) => return stream,
-            Err(error) => {
-                tracing::warn!(%error, "could not accept a connection");
-                tokio::time::sleep(PAUSE).await;
-            }
-        }
+        spawn_admitted(permit, serve_connection(TokioIo::new(stream), api.clone(), role));
     }
 }
 
 pub(crate) async fn serve_tls(listener: TcpListener, api: Api) {
+    let limit = Limit::new("tls", CONNECTIONS);
     loop {
-        let stream = accepted(|| listener.accept()).await;
+        let (stream, source, permit) = limit.accept(|| listener.accept()).await;
         let _ = stream.set_nodelay(true);
-        let source = stream.peer_addr().ok();
-        tokio::spawn(serve_tls_connection(Box::new(stream), source, api.clone()));
+        spawn_admitted(permit, serve_tls_connection(Box::new(stream), Some(source), api.clone()));
     }
+}
+
+fn spawn_admitted(permit: Permit, serving: impl Future<Output = ()> + Send + 'static) {
+    let serving = Box::pin(serving);
+    tokio::spawn(async move {
+        serving.await;
+        drop(permit);
+    });
 }
 
 pub(crate) async fn serve_tls_connection(stream: Box<dyn Wire>, source: Option<SocketAddr>, api: Api) {

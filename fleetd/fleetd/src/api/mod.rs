@@ -44,7 +44,7 @@ use crate::signer::Signer;
 
 use api_error::{ApiError, api_error};
 pub(crate) use listen::Identity;
-pub(crate) use listen::{accepted, bind, bind_unix, serve_tls, serve_tls_connection};
+pub(crate) use listen::{CONNECTIONS, bind, bind_unix, serve_tls, serve_tls_connection};
 use reply::{Reply, error};
 
 /// The error for a machine that was removed. One that has lost sight of the store stops its units on it.

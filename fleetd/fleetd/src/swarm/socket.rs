@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 use super::error::{self, status};
 use super::{Node, Result};
 use crate::api::reply::{self, Reply, empty, json};
-use crate::api::{accepted, peer, query};
+use crate::api::{CONNECTIONS, peer, query};
 
 pub(super) const ALREADY_A_NODE: &str = "This node is already part of a swarm. Use \"docker swarm leave\" to leave this swarm and join another one.";
 pub(super) const NOT_A_MANAGER: &str = "This node is not a swarm manager. Worker nodes can't be used to view or modify \
@@ -87,9 +87,12 @@ pub(super) async fn serve<F>(
     F: Future<Output = Result<Reply>> + Send + 'static,
 {
     let mut connections = JoinSet::new();
+    let limit = connection_limit::Limit::new("engine", CONNECTIONS).privileged();
     loop {
-        let (stream, handle) = (accepted(|| listener.accept()).await, handle.clone());
+        let (stream, _, permit) = limit.accept(|| listener.accept()).await;
+        let handle = handle.clone();
         let service = service_fn(move |request: Request<Incoming>| {
+            let _held_by_the_connection = &permit;
             let (handle, (head, body)) = (handle.clone(), request.into_parts());
             let reply = async move {
                 let body = body.collect().await?.to_bytes();

@@ -4,6 +4,7 @@ mod authority;
 mod endpoint;
 mod failures;
 mod hosted;
+mod limits;
 mod machines;
 mod membership;
 mod networks;

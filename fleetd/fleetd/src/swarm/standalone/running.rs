@@ -160,10 +160,12 @@ fn config(directories: &Directories, state: &NodeState) -> Config {
 
 async fn serve_port(listener: TcpListener, api: Api, ports: watch::Receiver<Option<Ports>>) {
     let mut connections = JoinSet::new();
+    let limit = connection_limit::Limit::new("swarm port", api::CONNECTIONS);
     loop {
-        let stream = api::accepted(|| listener.accept()).await;
-        let (api, store, source) = (api.clone(), *ports.borrow(), stream.peer_addr().ok());
+        let (stream, source, permit) = limit.accept(|| listener.accept()).await;
+        let (api, store, source) = (api.clone(), *ports.borrow(), Some(source));
         connections.spawn(async move {
+            let _permit = permit;
             match port::dispatch(stream, store).await {
                 Ok(Some(stream)) => api::serve_tls_connection(stream, source, api).await,
                 Ok(None) => {}
