@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Usable without an `ARG`, and no part of the cache.
-const PREDEFINED: [&str; 10] = [
+pub(crate) const PROXY_VARIABLES: [&str; 10] = [
     "HTTP_PROXY",
     "http_proxy",
     "HTTPS_PROXY",
@@ -22,6 +22,8 @@ type Values = BTreeMap<String, Option<String>>;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Arguments {
     given: Values,
+    /// `TARGETARCH` and its relatives.
+    predefined: Values,
     meta: Values,
     stage: Values,
     referenced: BTreeSet<String>,
@@ -32,9 +34,23 @@ impl Arguments {
         Self { given: given.clone(), ..Self::default() }
     }
 
+    pub(crate) fn predefine(&mut self, values: Vec<(String, String)>) {
+        self.predefined = values.into_iter().map(|(name, value)| (name, Some(value))).collect();
+        self.meta.extend(self.predefined.clone());
+    }
+
     /// A new `FROM`: earlier stages' arguments are unknown again.
-    pub(crate) fn begin_stage(&mut self) {
-        self.stage.clear();
+    pub(crate) fn take_stage(&mut self) -> Values {
+        std::mem::take(&mut self.stage)
+    }
+
+    pub(crate) fn resume_stage(&mut self, stage: Values) {
+        self.stage = stage;
+    }
+
+    /// An `ARG` of a stage that may not be built.
+    pub(crate) fn mention(&mut self, name: &str) {
+        self.referenced.insert(name.to_owned());
     }
 
     pub(crate) fn add(&mut self, name: &str, value: Option<String>) {
@@ -62,7 +78,7 @@ impl Arguments {
 
     /// Those of an environment that count for the cache.
     pub(crate) fn cached(&self, environment: &[String]) -> Vec<String> {
-        let counts = |name: &str| self.stage.contains_key(name) || !PREDEFINED.contains(&name);
+        let counts = |name: &str| self.stage.contains_key(name) || !PROXY_VARIABLES.contains(&name);
         environment
             .iter()
             .filter(|pair| counts(pair.split('=').next().unwrap_or_default()))
@@ -74,19 +90,21 @@ impl Arguments {
     pub(crate) fn unused(&self) -> Vec<String> {
         let given = self.given.keys();
         given
-            .filter(|name| !self.referenced.contains(*name) && !PREDEFINED.contains(&name.as_str()))
+            .filter(|name| !self.referenced.contains(*name) && !PROXY_VARIABLES.contains(&name.as_str()))
             .cloned()
             .collect()
     }
 
     fn all(&self, declared: &Values) -> Vec<String> {
-        let names: BTreeSet<&str> = declared.keys().map(String::as_str).chain(PREDEFINED).collect();
+        let names: BTreeSet<&str> = declared.keys().map(String::as_str).chain(PROXY_VARIABLES).collect();
         names.into_iter().filter_map(|name| Some(format!("{name}={}", self.value(name, declared)?))).collect()
     }
 
     fn value(&self, name: &str, declared: &Values) -> Option<String> {
         // One given without a value, which the client's environment does not have either, is as if it was not given.
-        [&self.given, declared, &self.meta].into_iter().find_map(|values| values.get(name).cloned().flatten())
+        [&self.given, declared, &self.meta, &self.predefined]
+            .into_iter()
+            .find_map(|values| values.get(name).cloned().flatten())
     }
 }
 
@@ -110,7 +128,7 @@ mod tests {
         assert_eq!(environment, ["A=given", "M=meta", "N=n", "all_proxy=p"]);
         assert_eq!(arguments.cached(&environment), ["A=given", "M=meta", "N=n"]);
         assert_eq!(arguments.unused(), ["Z"]);
-        arguments.begin_stage();
+        arguments.take_stage();
         assert_eq!(arguments.environment(&[]), ["all_proxy=p"]);
     }
 }

@@ -1,8 +1,9 @@
-//! One build: stages in order, each step from the cache, by copying, or in a container of the host's.
+//! One classic build: the needed stages in order, each step from the cache, by copying, or in a container of the host's.
 //!
 //! Runs on a blocking thread; only running a step and pulling wait on async work. Nothing outlives a build but
 //! finished images: step layers are held by guards.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::AsFd;
 use std::sync::Arc;
 
@@ -13,8 +14,9 @@ use tokio::sync::watch;
 
 use crate::arguments::Arguments;
 use crate::context::Context;
+use crate::dockerfile::Command;
+use crate::dockerfile::document::{Document, Stage, Statement};
 use crate::dockerfile::expand::Expander;
-use crate::dockerfile::{Command, Dockerfile, Instruction, Stage, parse_instruction};
 use crate::error::BuildError;
 use crate::host::{Host, KeptStep, RunStep, StepOutput, StepStream};
 use crate::options::BuildOptions;
@@ -27,7 +29,9 @@ pub(crate) struct Builder {
     pub host: Arc<dyn Host>,
     pub options: Arc<BuildOptions>,
     pub sink: Arc<dyn Sink>,
-    pub context: Context,
+    pub context: Arc<Context>,
+    /// Its last stage is the target.
+    pub document: Arc<Document>,
     pub runtime: Handle,
     pub cancelled: watch::Receiver<bool>,
     pub escape: char,
@@ -36,14 +40,16 @@ pub(crate) struct Builder {
     pub cache_sources: Option<Vec<Arc<engine_image::Image>>>,
     /// A step was not in the cache, so none after it is.
     pub cache_missed: bool,
-    /// Finished stages: name and image.
-    pub finished: Vec<(String, ImageId)>,
+    /// The images of finished stages, by index.
+    pub finished: BTreeMap<usize, ImageId>,
+    pub steps: Steps,
     pub stage: Current,
 }
 
 /// The stage being built.
 #[derive(Default)]
 pub(crate) struct Current {
+    pub index: usize,
     /// None until something was made from scratch.
     pub image: Option<ImageId>,
     /// What it was begun with.
@@ -55,28 +61,31 @@ pub(crate) struct Current {
 }
 
 impl Builder {
-    /// Builds up to the target and names the result.
-    pub(crate) fn build(&mut self, mut dockerfile: Dockerfile) -> Result<ImageId, BuildError> {
-        self.escape = dockerfile.escape;
-        if !self.options.target.is_empty() {
-            let target = dockerfile.stage(&self.options.target).ok_or_else(|| {
-                let target = &self.options.target;
-                BuildError::bad_request(format!("failed to reach build target {target} in Dockerfile"))
-            })?;
-            dockerfile.stages.truncate(target + 1);
+    /// Builds the target and the stages it needs, and names the result.
+    pub(crate) fn build(&mut self) -> Result<ImageId, BuildError> {
+        let document = self.document.clone();
+        if !document.warnings.is_empty() {
+            self.print_error(&format!("{}\n", document.warnings.join("\n")));
         }
-        self.add_client_labels(&mut dockerfile);
-        if !dockerfile.warnings.is_empty() {
-            self.print_error(&format!("{}\n", dockerfile.warnings.join("\n")));
+        let target = Platform::parse(&self.options.platform).unwrap_or_else(|_| Platform::here());
+        let last = document.stages.last().map_or("", |stage| &stage.name);
+        self.arguments.predefine(crate::plan::platform_arguments(&Platform::here(), &target, last));
+        let needed = self.needed_stages();
+        let commands: usize = needed.iter().map(|index| document.stages[*index].statements.len() + 1).sum();
+        self.steps.all = commands + document.global_args.len();
+        for argument in &document.global_args {
+            self.announce(&argument.text);
+            meta_argument(&mut self.arguments, argument, self.escape)?;
         }
-        let commands: usize = dockerfile.stages.iter().map(|stage| stage.commands.len() + 1).sum();
-        let mut steps = Steps { done: 0, all: commands + dockerfile.meta_args.len() };
-        for argument in &dockerfile.meta_args {
-            self.announce(&mut steps, &argument.text);
-            self.meta_argument(argument)?;
+        for index in needed {
+            if !self.finished.contains_key(&index) {
+                self.build_stage(index)?;
+            }
         }
-        for stage in &dockerfile.stages {
-            self.build_stage(stage, &mut steps)?;
+        for statement in document.stages.iter().flat_map(|stage| &stage.statements) {
+            if let Command::Arg(arguments) = &statement.command {
+                arguments.iter().for_each(|(name, _)| self.arguments.mention(name));
+            }
         }
         let unused = self.arguments.unused();
         if !unused.is_empty() {
@@ -88,18 +97,68 @@ impl Builder {
             .ok_or_else(|| BuildError::failed("No image was generated. Is your Dockerfile empty?"))
     }
 
-    fn build_stage(&mut self, stage: &Stage, steps: &mut Steps) -> Result<(), BuildError> {
+    /// The target and what it reaches by `FROM`, `--from` and `from=`, as far as that is known before it runs.
+    fn needed_stages(&self) -> BTreeSet<usize> {
+        let mut arguments = self.arguments.clone();
+        for argument in &self.document.global_args {
+            // It is reported when its step comes.
+            let _ = meta_argument(&mut arguments, argument, self.escape);
+        }
+        let expander = Expander { escape: self.escape, environment: &arguments.meta_environment() };
+        let mut needed = BTreeSet::from_iter(self.document.stages.len().checked_sub(1));
+        for (index, stage) in self.document.stages.iter().enumerate().rev() {
+            if !needed.contains(&index) {
+                continue;
+            }
+            let base = expander.word(&stage.from).unwrap_or_default();
+            let sources = stage.statements.iter().flat_map(Statement::sources);
+            needed.extend(sources.filter_map(|name| self.earlier_stage(&name, index)));
+            // A name that is used twice is an error once both have begun.
+            needed
+                .extend([&base, &stage.name].into_iter().filter_map(|name| self.document.named(name, index)));
+        }
+        needed
+    }
+
+    /// A stage before the one at `index`, by name or number.
+    pub(crate) fn earlier_stage(&self, name: &str, index: usize) -> Option<usize> {
+        self.document.named(name, index).or_else(|| name.parse().ok().filter(|number| *number < index))
+    }
+
+    /// The image of an earlier stage. One that only a variable or a trigger names is built now.
+    pub(crate) fn stage_image(&mut self, index: usize) -> Result<Option<ImageId>, BuildError> {
+        if !self.finished.contains_key(&index) {
+            if self.steps.nested == MOST_NESTED {
+                return Err(BuildError::failed(format!(
+                    "more than {MOST_NESTED} stages name each other by variables"
+                )));
+            }
+            self.steps.all += self.document.stages[index].statements.len() + 1;
+            self.steps.nested += 1;
+            let (stage, missed) = (std::mem::take(&mut self.stage), self.cache_missed);
+            let arguments = self.arguments.take_stage();
+            self.build_stage(index)?;
+            self.arguments.resume_stage(arguments);
+            (self.stage, self.cache_missed) = (stage, missed);
+            self.steps.nested -= 1;
+        }
+        Ok(self.finished.get(&index).copied())
+    }
+
+    fn build_stage(&mut self, index: usize) -> Result<(), BuildError> {
         self.check_cancelled()?;
-        if self.finished_stage(&stage.name).is_some() {
+        let document = self.document.clone();
+        let stage = &document.stages[index];
+        if document.named(&stage.name, index).is_some() {
             return Err(BuildError::failed(format!("{} stage name already used", stage.name)));
         }
-        self.announce(steps, &stage.text);
-        self.begin_stage(stage)?;
+        self.announce(&stage.text);
+        self.begin_stage(stage, index)?;
         self.print_image();
-        for instruction in &stage.commands {
+        for statement in &stage.statements {
             self.check_cancelled()?;
-            self.announce(steps, &instruction.text);
-            self.dispatch(&instruction.command)?;
+            self.announce(&statement.text);
+            self.dispatch(statement)?;
             self.print_image();
         }
         if let Some(image) = self.stage.image {
@@ -107,14 +166,14 @@ impl Builder {
             if !self.options.quiet {
                 self.sink.event(Event::Aux { push: false, value });
             }
-            self.finished.push((stage.name.clone(), image));
+            self.finished.insert(index, image);
         }
         Ok(())
     }
 
-    fn begin_stage(&mut self, stage: &Stage) -> Result<(), BuildError> {
+    fn begin_stage(&mut self, stage: &Stage, index: usize) -> Result<(), BuildError> {
         self.cache_missed = false;
-        self.arguments.begin_stage();
+        self.arguments.take_stage();
         let environment = self.arguments.meta_environment();
         let expander = Expander { escape: self.escape, environment: &environment };
         let name = expander.word(&stage.from).map_err(BuildError::bad_request)?;
@@ -122,19 +181,19 @@ impl Builder {
             return Err(BuildError::failed(format!("base name ({}) should not be blank", stage.from)));
         }
         let platform = expander.word(&stage.platform).map_err(BuildError::bad_request)?;
-        // Empty where a variable of BuildKit's has no value: `--platform=$BUILDPLATFORM` means this machine.
         let platform = if platform.is_empty() { self.options.platform.clone() } else { platform };
         if !platform.is_empty() {
             Platform::parse(&platform).map_err(|error| {
                 BuildError::bad_request(format!("failed to parse platform {platform}: {error}"))
             })?;
         }
-        let mut current = Current::default();
-        if name != "scratch" {
-            let image = match self.finished_stage(&name) {
-                Some(image) => image,
-                None => self.get_image(&name, &platform)?,
-            };
+        let mut current = Current { index, ..Current::default() };
+        let base = match self.document.named(&name, index) {
+            _ if name == "scratch" => None,
+            Some(earlier) => self.stage_image(earlier)?,
+            None => Some(self.get_image(&name, &platform)?),
+        };
+        if let Some(image) = base {
             current.image = Some(image);
             current.base = Some(image);
             let image = self
@@ -161,16 +220,9 @@ impl Builder {
         self.print(&format!("# Executing {} build trigger{plural}", triggers.len()));
         self.print("\n");
         for trigger in &triggers {
-            let instruction = parse_instruction(trigger, 1, self.escape)?;
-            self.dispatch(&instruction.command)?;
+            self.dispatch(&Statement::of_trigger(trigger, &(1..=1), self.escape)?)?;
         }
         Ok(())
-    }
-
-    pub(crate) fn finished_stage(&self, name: &str) -> Option<ImageId> {
-        let lower = name.to_lowercase();
-        let named = self.finished.iter().rev().find(|(known, _)| !known.is_empty() && *known == lower);
-        named.map(|(_, image)| *image)
     }
 
     /// An image by name, pulled if it is not here or is for another platform.
@@ -219,30 +271,6 @@ impl Builder {
         if self.options.quiet { Arc::new(|_: Event| {}) } else { self.sink.clone() }
     }
 
-    fn meta_argument(&mut self, instruction: &Instruction) -> Result<(), BuildError> {
-        let Command::Arg(arguments) = &instruction.command else { return Ok(()) };
-        for (name, value) in arguments {
-            let environment = self.arguments.meta_environment();
-            let expander = Expander { escape: self.escape, environment: &environment };
-            let value = value
-                .as_deref()
-                .map(|value| expander.word(value))
-                .transpose()
-                .map_err(BuildError::bad_request)?;
-            self.arguments.add_meta(name, value);
-        }
-        Ok(())
-    }
-
-    /// `--label` counts as a last instruction.
-    fn add_client_labels(&self, dockerfile: &mut Dockerfile) {
-        let Some(last) = dockerfile.stages.last_mut() else { return };
-        for (name, value) in &self.options.labels {
-            let command = Command::Label { pairs: vec![(name.clone(), value.clone())], literal: true };
-            last.commands.push(Instruction { command, text: format!("LABEL {name}={value}") });
-        }
-    }
-
     /// A step finds the volumes that were declared before it, also where the image has no such directory.
     fn make_volume_directories(&self, writable: &Writable, config: &RunConfig) -> Result<(), BuildError> {
         let Some(volumes) = config.volumes.as_ref().filter(|volumes| !volumes.is_empty()) else {
@@ -261,16 +289,7 @@ impl Builder {
         let writable = self.store.create_writable(id, self.stage.image.as_ref(), false)?;
         let layer = StepLayer { store: self.store.clone(), writable: Some(writable.clone()) };
         self.make_volume_directories(&writable, config)?;
-        let (sink, quiet) = (self.sink.clone(), self.options.quiet);
-        let output: StepOutput = Arc::new(move |stream, bytes| {
-            if !quiet {
-                let text = String::from_utf8_lossy(bytes);
-                sink.event(Event::stream(match stream {
-                    StepStream::Stdout => text.into_owned(),
-                    StepStream::Stderr => in_red(&text),
-                }));
-            }
-        });
+        let output = self.step_output();
         let step = RunStep {
             id: id.to_owned(),
             layer: writable,
@@ -293,6 +312,17 @@ impl Builder {
         Ok(layer)
     }
 
+    pub(crate) fn step_output(&self) -> StepOutput {
+        let sink = self.quiet_sink();
+        Arc::new(move |stream, bytes| {
+            let text = String::from_utf8_lossy(bytes);
+            sink.event(Event::stream(match stream {
+                StepStream::Stdout => text.into_owned(),
+                StepStream::Stderr => in_red(&text),
+            }));
+        })
+    }
+
     pub(crate) fn keep(
         &self,
         id: &str,
@@ -305,7 +335,7 @@ impl Builder {
     }
 
     /// Waits for async work, or for the client to go away.
-    pub(crate) fn wait<T>(&mut self, work: impl Future<Output = T>) -> Result<T, BuildError> {
+    pub(crate) fn wait<T>(&self, work: impl Future<Output = T>) -> Result<T, BuildError> {
         let mut cancelled = self.cancelled.clone();
         self.runtime.block_on(async move {
             tokio::select! {
@@ -322,9 +352,9 @@ impl Builder {
         Ok(())
     }
 
-    fn announce(&self, steps: &mut Steps, text: &str) {
-        steps.done += 1;
-        self.print(&format!("Step {}/{} : {text}", steps.done, steps.all));
+    fn announce(&mut self, text: &str) {
+        self.steps.done += 1;
+        self.print(&format!("Step {}/{} : {text}", self.steps.done, self.steps.all));
         self.print("\n");
     }
 
@@ -342,23 +372,54 @@ impl Builder {
     fn print_error(&self, text: &str) {
         self.print(&in_red(text));
     }
-
-    /// A new container ID.
-    pub(crate) fn new_id(&self) -> String {
-        let mut random = [0; 32];
-        if ring::rand::SecureRandom::fill(&ring::rand::SystemRandom::new(), &mut random).is_err() {
-            let mut hasher = Hasher::new();
-            hasher.update(format!("{:?}", std::time::Instant::now()).as_bytes());
-            random = *hasher.finish().as_bytes();
-        }
-        engine_image::Digest::from_bytes(random).hex()
-    }
 }
 
-struct Steps {
+/// Drops the stages after the target. `--label` counts as its last instruction.
+pub(crate) fn cut_to_target(document: &mut Document, options: &BuildOptions) -> Result<(), BuildError> {
+    let target = &options.target;
+    if !target.is_empty() {
+        let missing =
+            || BuildError::bad_request(format!("failed to reach build target {target} in Dockerfile"));
+        document.stages.truncate(document.stage(target).ok_or_else(missing)? + 1);
+    }
+    let Some(last) = document.stages.last_mut() else { return Ok(()) };
+    for (name, value) in &options.labels {
+        let command = Command::Label { pairs: vec![(name.clone(), value.clone())], literal: true };
+        last.statements.push(Statement::added(command, format!("LABEL {name}={value}")));
+    }
+    Ok(())
+}
+
+fn meta_argument(arguments: &mut Arguments, statement: &Statement, escape: char) -> Result<(), BuildError> {
+    let Command::Arg(declared) = &statement.command else { return Ok(()) };
+    for (name, value) in declared {
+        let expander = Expander { escape, environment: &arguments.meta_environment() };
+        let value = value.as_deref().map(|value| expander.word(value)).transpose();
+        arguments.add_meta(name, value.map_err(BuildError::bad_request)?);
+    }
+    Ok(())
+}
+
+/// For a container or a vertex.
+pub(crate) fn random_id() -> engine_image::Digest {
+    let mut random = [0; 32];
+    if ring::rand::SecureRandom::fill(&ring::rand::SystemRandom::new(), &mut random).is_err() {
+        let mut hasher = Hasher::new();
+        hasher.update(format!("{:?}", std::time::Instant::now()).as_bytes());
+        return hasher.finish();
+    }
+    engine_image::Digest::from_bytes(random)
+}
+
+#[derive(Default)]
+pub(crate) struct Steps {
     done: usize,
     all: usize,
+    /// Stages that are being built within another.
+    nested: usize,
 }
+
+const MOST_NESTED: usize = 20;
 
 /// A step's writable layer; goes with the guard unless it was taken.
 pub(crate) struct StepLayer {

@@ -52,27 +52,66 @@ impl Context {
         &self.root
     }
 
-    /// The Dockerfile's text; it and `.dockerignore` leave the context if that says so.
+    pub(crate) fn path(&self) -> &Path {
+        &self.directory
+    }
+
+    pub(crate) fn is_lone_dockerfile(&self) -> bool {
+        self.lone
+    }
+
+    /// The Dockerfile's text; it and `.dockerignore` leave the context if that says so. So does all that
+    /// `NAME.dockerignore` excludes, which classic clients do not read.
     pub(crate) fn dockerfile(&self, name: &str) -> Result<String, BuildError> {
         let name = if self.lone { "Dockerfile" } else { name };
         let text = self.read_dockerfile(name)?;
-        let ignored = match dirfd::open_file_in(self.root.as_fd(), Path::new(".dockerignore")) {
-            Ok(file) => {
-                let mut bytes = Vec::new();
-                file.take(LARGEST_DOCKERFILE)
-                    .read_to_end(&mut bytes)
-                    .map_err(|e| BuildError::failed(e.to_string()))?;
-                Ignore::read(&bytes).map_err(BuildError::bad_request)?
-            }
-            Err(_) => Ignore::default(),
-        };
+        let ignored = self.ignore_file(".dockerignore")?.unwrap_or_default();
+        let own = self.ignore_file(&format!("{name}.dockerignore"))?;
         for file in [".dockerignore", name] {
             let path = dirfd::clean(Path::new(file));
             if ignored.excludes(&path.to_string_lossy()) {
                 self.remove(&path);
             }
         }
+        if let Some(own) = own {
+            let removed = self.remove_excluded(&own);
+            removed.map_err(|error| {
+                BuildError::failed(format!("could not apply {name}.dockerignore: {error}"))
+            })?;
+        }
         Ok(text)
+    }
+
+    fn ignore_file(&self, name: &str) -> Result<Option<Ignore>, BuildError> {
+        let Ok(file) = dirfd::open_file_in(self.root.as_fd(), Path::new(name)) else { return Ok(None) };
+        let mut bytes = Vec::new();
+        file.take(LARGEST_DOCKERFILE)
+            .read_to_end(&mut bytes)
+            .map_err(|e| BuildError::failed(e.to_string()))?;
+        Ignore::read(&bytes).map(Some).map_err(BuildError::bad_request)
+    }
+
+    fn remove_excluded(&self, ignore: &Ignore) -> std::io::Result<()> {
+        let (mut ahead, mut excluded) = (vec![PathBuf::new()], Vec::new());
+        while let Some(directory) = ahead.pop() {
+            for entry in std::fs::read_dir(self.directory.join(&directory))? {
+                let entry = entry?;
+                let path = directory.join(entry.file_name());
+                match (entry.file_type()?.is_dir(), ignore.excludes(&path.to_string_lossy())) {
+                    (true, is_excluded) => {
+                        excluded.extend(is_excluded.then(|| entry.path()));
+                        ahead.push(path);
+                    }
+                    (false, true) => std::fs::remove_file(entry.path())?,
+                    (false, false) => {}
+                }
+            }
+        }
+        for directory in excluded.iter().rev() {
+            // One with an exception in it stays.
+            let _ = std::fs::remove_dir(directory);
+        }
+        Ok(())
     }
 
     fn read_dockerfile(&self, name: &str) -> Result<String, BuildError> {

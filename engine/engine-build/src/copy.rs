@@ -62,7 +62,7 @@ fn climbs_out(word: &str) -> bool {
     })
 }
 
-fn has_wildcards(word: &str) -> bool {
+pub(crate) fn has_wildcards(word: &str) -> bool {
     let mut chars = word.chars();
     while let Some(c) = chars.next() {
         match c {

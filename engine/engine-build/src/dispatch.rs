@@ -9,23 +9,13 @@ use rustix::fs::FileType;
 use crate::builder::Builder;
 use crate::cache::Hit;
 use crate::copy::{self, Destination, Source};
+use crate::dockerfile::document::Statement;
 use crate::dockerfile::expand::Expander;
 use crate::dockerfile::{Command, RunForm};
 use crate::download::Downloaded;
 use crate::error::BuildError;
+use crate::plan::translate;
 use crate::{cache, golang, ports, signals, users};
-
-const NEEDS_BUILDKIT: &str =
-    "Refer to https://docs.docker.com/go/buildkit/ to learn how to build images with BuildKit enabled";
-
-fn refuse_buildkit(flag: Option<&str>) -> Result<(), BuildError> {
-    match flag {
-        None => Ok(()),
-        Some(flag) => {
-            Err(BuildError::failed(format!("the --{flag} option requires BuildKit. {NEEDS_BUILDKIT}")))
-        }
-    }
-}
 
 /// What `WORKDIR path` makes of a working directory. An absolute path stays as it was written.
 pub(crate) fn working_dir(old: &str, path: &str) -> String {
@@ -37,8 +27,11 @@ pub(crate) fn working_dir(old: &str, path: &str) -> String {
 }
 
 impl Builder {
-    pub(crate) fn dispatch(&mut self, command: &Command) -> Result<(), BuildError> {
-        match command {
+    pub(crate) fn dispatch(&mut self, statement: &Statement) -> Result<(), BuildError> {
+        if statement.needs_solver() {
+            return self.solve_step(statement);
+        }
+        match &statement.command {
             Command::From { .. } => Err(BuildError::failed("FROM is not a step")),
             Command::Arg(arguments) => self.arg(arguments),
             Command::Env(pairs) => self.env(pairs),
@@ -47,15 +40,14 @@ impl Builder {
                 self.stage.maintainer.clone_from(name);
                 self.commit_comment(&format!("MAINTAINER {name}"))
             }
-            Command::Run { form, buildkit_flag } => self.run(form, *buildkit_flag),
+            Command::Run { form, .. } => self.run(form),
             Command::Cmd(form) => self.cmd(form),
             Command::Entrypoint(form) => self.entrypoint(form),
             Command::Shell(shell) => {
                 self.stage.config.shell = Some(shell.clone());
                 self.commit_comment(&format!("SHELL [{}]", shell.join(" ")))
             }
-            Command::Copy { add, from, chown, buildkit_flag, sources, destination } => {
-                refuse_buildkit(*buildkit_flag)?;
+            Command::Copy { add, from, chown, sources, destination, .. } => {
                 self.copy(*add, from, chown, sources, destination)
             }
             Command::Workdir(path) => self.workdir(path),
@@ -118,8 +110,7 @@ impl Builder {
         self.commit_comment(&comment)
     }
 
-    fn run(&mut self, form: &RunForm, buildkit_flag: Option<&str>) -> Result<(), BuildError> {
-        refuse_buildkit(buildkit_flag)?;
+    fn run(&mut self, form: &RunForm) -> Result<(), BuildError> {
         let command = self.command_line(form);
         let environment = self.stage.config.env.clone().unwrap_or_default();
         let arguments = self.arguments.environment(&environment);
@@ -290,7 +281,10 @@ impl Builder {
         let mut found: Vec<Source> = Vec::new();
         let mut fetched: Vec<Downloaded> = Vec::new();
         for word in &words {
-            if add && (word.starts_with("http://") || word.starts_with("https://")) {
+            if add && translate::is_git(word) {
+                return Err(BuildError::failed(translate::git_refusal(word)));
+            }
+            if add && translate::is_http(word) {
                 fetched.push(self.download(word, &destination)?);
                 continue;
             }
@@ -338,24 +332,18 @@ impl Builder {
     }
 
     /// The image that `--from` names: a stage by name or number, or any image.
-    fn copy_from(&mut self, from: &str) -> Result<ImageId, BuildError> {
-        if let Some(image) = self.finished_stage(from) {
-            return Ok(image);
+    pub(crate) fn copy_from(&mut self, from: &str) -> Result<ImageId, BuildError> {
+        let invalid = |reason: &str| BuildError::failed(format!("invalid from flag value {from}: {reason}"));
+        if let Some(index) = self.earlier_stage(from, self.stage.index) {
+            return self.stage_image(index)?.ok_or_else(|| invalid("the stage is empty"));
         }
-        if let Ok(number) = from.parse::<usize>() {
-            return match self.finished.get(number) {
-                Some((_, image)) => Ok(*image),
-                None if number == self.finished.len() => Err(BuildError::failed(format!(
-                    "invalid from flag value {from}: refers to current build stage"
-                ))),
-                None => {
-                    Err(BuildError::failed(format!("invalid from flag value {from}: index out of bounds")))
-                }
-            };
+        match from.parse::<usize>() {
+            Ok(number) if number == self.stage.index => return Err(invalid("refers to current build stage")),
+            Ok(_) => return Err(invalid("index out of bounds")),
+            Err(_) => {}
         }
         let platform = self.options.platform.clone();
-        self.get_image(from, &platform)
-            .map_err(|error| BuildError::failed(format!("invalid from flag value {from}: {error}")))
+        self.get_image(from, &platform).map_err(|error| invalid(&error.to_string()))
     }
 
     /// Absolute, the slash at the end kept.
@@ -389,7 +377,7 @@ impl Builder {
     }
 
     /// Makes the image of a step and moves the stage on to it.
-    fn commit(
+    pub(crate) fn commit(
         &mut self,
         container: Option<&str>,
         mut step: RunConfig,
@@ -434,7 +422,7 @@ impl Builder {
     }
 
     /// True if the step was made before; the stage is there then.
-    fn probe_cache(&mut self, step: &RunConfig) -> bool {
+    pub(crate) fn probe_cache(&mut self, step: &RunConfig) -> bool {
         if self.options.no_cache || self.cache_missed {
             return false;
         }
@@ -480,7 +468,7 @@ impl Builder {
     }
 
     fn announce_container(&self, config: &RunConfig) -> String {
-        let id = self.new_id();
+        let id = crate::builder::random_id().hex();
         self.host.container_event("create", &id, config);
         self.print(&format!(" ---> Running in {}\n", &id[..12]));
         id
@@ -508,12 +496,12 @@ impl Builder {
         RunConfig { image, ..self.stage.config.clone() }
     }
 
-    fn comment_step(&self, words: &[&str]) -> RunConfig {
+    pub(crate) fn comment_step(&self, words: &[&str]) -> RunConfig {
         let shell = self.shell().into_iter().chain(words.iter().map(|word| (*word).to_owned()));
         RunConfig { cmd: Some(shell.collect()), ..self.stage_config() }
     }
 
-    fn shell(&self) -> Vec<String> {
+    pub(crate) fn shell(&self) -> Vec<String> {
         match self.stage.config.shell.as_deref() {
             Some(shell) if !shell.is_empty() => shell.to_vec(),
             _ => vec!["/bin/sh".into(), "-c".into()],

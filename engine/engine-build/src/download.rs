@@ -90,12 +90,12 @@ impl Builder {
 }
 
 /// For root alone, as Docker keeps downloads in the image.
-fn new_file(path: &std::path::Path) -> std::io::Result<File> {
+pub(crate) fn new_file(path: &std::path::Path) -> std::io::Result<File> {
     OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
 }
 
 /// A server that gives no date gets 1970, so that the layer does not change with the day.
-fn set_time(file: &File, modified: Option<i64>) -> std::io::Result<()> {
+pub(crate) fn set_time(file: &File, modified: Option<i64>) -> std::io::Result<()> {
     let seconds = modified.and_then(|s| u64::try_from(s).ok()).unwrap_or(0);
     let time = SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
     file.set_times(FileTimes::new().set_modified(time).set_accessed(time))

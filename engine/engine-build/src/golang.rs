@@ -50,54 +50,32 @@ pub(crate) fn quote_number(number: i64) -> String {
 pub(crate) fn matches(pattern: &str, name: &str) -> Option<bool> {
     let pattern: Vec<char> = pattern.chars().collect();
     let name: Vec<char> = name.chars().collect();
-    matches_chars(&pattern, &name, 0)
-}
-
-fn matches_chars(pattern: &[char], name: &[char], depth: u32) -> Option<bool> {
-    if depth > 64 {
-        return Some(false);
-    }
-    let (mut pattern, mut name) = (pattern, name);
+    let (mut at, mut taken) = (0, 0);
+    // Behind the last `*`, and where the name then went on. Only that one needs to take more.
+    let mut star: Option<(usize, usize)> = None;
     loop {
-        match pattern.first() {
-            None => return Some(name.is_empty()),
+        let c = name.get(taken).copied();
+        let (length, fits) = match pattern.get(at) {
+            None if c.is_none() => return Some(true),
+            None => (0, false),
             Some('*') => {
-                let rest = &pattern[1..];
-                for skipped in 0..=name.len() {
-                    if skipped > 0 && name[skipped - 1] == '/' {
-                        break;
-                    }
-                    if matches_chars(rest, &name[skipped..], depth + 1)? {
-                        return Some(true);
-                    }
-                }
-                return Some(false);
+                at += 1;
+                star = Some((at, taken));
+                continue;
             }
-            Some('?') => match name.first() {
-                Some(c) if *c != '/' => pattern = &pattern[1..],
-                _ => return Some(false),
-            },
-            Some('[') => {
-                let (length, fits) = class(pattern, name.first().copied())?;
-                if !fits {
-                    return Some(false);
-                }
-                pattern = &pattern[length..];
+            Some('?') => (1, c.is_some_and(|c| c != '/')),
+            Some('[') => class(&pattern[at..], c)?,
+            Some('\\') => (2, c == Some(*pattern.get(at + 1)?)),
+            Some(plain) => (1, c == Some(*plain)),
+        };
+        (at, taken) = match &mut star {
+            _ if fits => (at + length, taken + 1),
+            Some((behind, from)) if name.get(*from).is_some_and(|c| *c != '/') => {
+                *from += 1;
+                (*behind, *from)
             }
-            Some('\\') => {
-                if name.first() != Some(pattern.get(1)?) {
-                    return Some(false);
-                }
-                pattern = &pattern[2..];
-            }
-            Some(c) => {
-                if name.first() != Some(c) {
-                    return Some(false);
-                }
-                pattern = &pattern[1..];
-            }
-        }
-        name = name.get(1..)?;
+            _ => return Some(false),
+        };
     }
 }
 
@@ -149,6 +127,7 @@ mod tests {
             assert_eq!(matches(pattern, name), Some(expected), "{pattern} {name}");
         }
         assert_eq!(matches("[a", "a"), None);
+        assert_eq!(matches(&format!("{}b", "*a".repeat(40)), &"a".repeat(200)), Some(false));
     }
 
     #[test]

@@ -62,6 +62,11 @@ pub trait Host: Send + Sync {
         sink: Arc<dyn Sink>,
     ) -> BoxFuture<'a, Result<crate::Fetched, String>>;
 
+    /// What performs the steps with mounts, here-documents or BuildKit's flags. Without it they fail.
+    fn solver(&self) -> Option<crate::solve::Solver> {
+        None
+    }
+
     /// An image was made, tagged or untagged: for the event stream.
     fn image_event(&self, action: &str, image: &engine_image::ImageId, name: &str) {
         let _ = (action, image, name);

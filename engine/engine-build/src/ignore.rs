@@ -12,6 +12,8 @@ pub struct Ignore {
 
 #[derive(Debug, Clone)]
 struct Pattern {
+    /// Cleaned, without its `!`.
+    text: String,
     path: Regex,
     taken_back: bool,
 }
@@ -41,12 +43,29 @@ impl Ignore {
                 }
                 continue;
             }
-            let path = expression(&engine_image::dirfd::clean(Path::new(line)).to_string_lossy());
-            let path = path.and_then(|expression| Regex::new(&expression).ok());
+            let text = engine_image::dirfd::clean(Path::new(line)).to_string_lossy().into_owned();
+            let path = expression(&text).and_then(|expression| Regex::new(&expression).ok());
             let path = path.ok_or("syntax error in pattern")?;
-            patterns.push(Pattern { path, taken_back });
+            patterns.push(Pattern { text, path, taken_back });
         }
         Ok(Self { patterns })
+    }
+
+    /// The patterns as BuildKit's clients take them.
+    pub(crate) fn lines(&self) -> Vec<String> {
+        let patterns = self.patterns.iter().filter(|pattern| !pattern.text.is_empty());
+        patterns
+            .map(|pattern| format!("{}{}", if pattern.taken_back { "!" } else { "" }, pattern.text))
+            .collect()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.patterns.is_empty()
+    }
+
+    /// Whether something below an excluded directory may be included again.
+    pub(crate) fn has_exceptions(&self) -> bool {
+        self.patterns.iter().any(|pattern| pattern.taken_back)
     }
 
     /// True if the path (relative, slashes) is left out, itself or with a directory above it.

@@ -1,7 +1,9 @@
-//! The classic builder behind `POST /build`: a Dockerfile and a context in, an image and Docker's lines out.
+//! Builds images from Dockerfiles, in two ways that read one dialect.
 //!
-//! It works on the image store directly; what it cannot do itself (run a step in a container, pull an image) it
-//! requests of a [`Host`]. It never mounts anything another process could see and holds no state between builds.
+//! [`build`] is the classic builder behind `POST /build`: a context in, Docker's lines and an image per instruction out.
+//! [`solve`] is the builder behind BuildKit's protocol, with parallel stages and a cache of its own; the classic
+//! builder hands it the steps that use mounts, here-documents or BuildKit's flags. Both work on the image store
+//! directly, and leave running containers and pulling images to the engine around them.
 
 mod arguments;
 mod builder;
@@ -13,12 +15,16 @@ mod dispatch;
 pub mod dockerfile;
 mod download;
 mod error;
+mod files;
 mod golang;
 mod host;
 mod ignore;
 mod options;
+mod plan;
 mod ports;
 mod signals;
+pub mod solve;
+mod solved_step;
 mod squash;
 mod text;
 mod users;
@@ -75,7 +81,12 @@ fn build_blocking(
     }
     let tags = options.tags.iter().map(|tag| tag_of(tag)).collect::<Result<Vec<_>, _>>()?;
     let context = context::Context::receive(&store, context)?;
-    let dockerfile = Dockerfile::parse(&context.dockerfile(&options.dockerfile)?)?;
+    let text = context.dockerfile(&options.dockerfile)?;
+    let mut document = dockerfile::document::Document::parse(&text).map_err(|failure| failure.error)?;
+    if let Some((frontend, _)) = dockerfile::lines::syntax(&text) {
+        plan::translate::check_frontend(frontend).map_err(BuildError::bad_request)?;
+    }
+    builder::cut_to_target(&mut document, &options)?;
     let sources = options.cache_from.iter().filter_map(|name| store.lookup(name).ok()).collect();
     let cache_sources = Some(sources).filter(|_| !options.cache_from.is_empty());
     let options = Arc::new(options);
@@ -83,20 +94,22 @@ fn build_blocking(
         store: store.clone(),
         host: host.clone(),
         sink: sink.clone(),
-        context,
+        context: Arc::new(context),
         runtime,
         cancelled,
-        escape: '\\',
+        escape: document.escape,
+        document: Arc::new(document),
         arguments: arguments::Arguments::new(&options.build_args),
         cache_sources,
         cache_missed: false,
-        finished: Vec::new(),
+        finished: std::collections::BTreeMap::new(),
+        steps: builder::Steps::default(),
         stage: builder::Current::default(),
         options: options.clone(),
     };
-    let mut image = builder.build(dockerfile)?;
+    let mut image = builder.build()?;
     if options.squash {
-        image = squash::squash(&store, &builder.new_id(), &image, builder.stage.base)?;
+        image = squash::squash(&store, &builder::random_id().hex(), &image, builder.stage.base)?;
     }
     builder.print(&format!("Successfully built {}\n", image.short()));
     for tag in &tags {

@@ -22,6 +22,30 @@ pub(crate) fn owner(spec: &str, root: BorrowedFd<'_>) -> Result<(u32, u32), Stri
     Ok((uid, gid))
 }
 
+/// The same by BuildKit's rule: a name alone means that user's own group. `None` if `spec` is empty.
+pub(crate) fn chown(spec: &str, root: BorrowedFd<'_>) -> Result<Option<(u32, u32)>, String> {
+    let (user, group) = spec.split_once(':').unwrap_or((spec, ""));
+    let (uid, own_group) = match (user, user.parse::<u32>()) {
+        ("", _) if group.is_empty() => return Ok(None),
+        ("" | "root", _) => (0, 0),
+        (_, Ok(uid)) => (uid, uid),
+        (name, Err(_)) => passwd_file::user(&read(root, "etc/passwd").unwrap_or_default(), name)
+            .map(|user| (user.uid, user.gid))
+            .ok_or_else(|| format!("unable to find user {name}: no such user in /etc/passwd"))?,
+    };
+    let gid = match group {
+        "" => own_group,
+        "root" => 0,
+        name => passwd_file::gid(&read(root, "etc/group").unwrap_or_default(), name)
+            .ok_or_else(|| format!("unable to find group {name}: no such group in /etc/group"))?,
+    };
+    // The kernel takes it for "no change".
+    if uid == u32::MAX || gid == u32::MAX {
+        return Err(format!("invalid owner {spec}"));
+    }
+    Ok(Some((uid, gid)))
+}
+
 fn read(root: BorrowedFd<'_>, file: &str) -> Option<String> {
     let opened = dirfd::open_file_in(root, Path::new(file)).ok()?;
     let mut text = String::new();

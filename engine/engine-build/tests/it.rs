@@ -330,7 +330,7 @@ fn failures_are_dockers() {
         ("FROM bb\nENV a=${x\n", "failed to process \"${x\": missing ':' in substitution"),
         (
             "FROM bb\nRUN --mount=type=cache,target=/x true\n",
-            "the --mount option requires BuildKit. Refer to https://docs.docker.com/go/buildkit/ to learn how to build images with BuildKit enabled",
+            "RUN --mount=type=cache,target=/x true requires BuildKit, which this host does not have",
         ),
     ];
     for (dockerfile, message) in cases {

@@ -1,4 +1,4 @@
-//! The context of a build as a tar: a directory without what its `.dockerignore` names.
+//! The context of a build as a tar: a directory without what its `.dockerignore`, or the Dockerfile's own, names.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -24,6 +24,16 @@ pub(crate) struct Directory {
     text: Option<Vec<u8>>,
 }
 
+fn read_ignore(root: &Path, name: &str) -> Result<Option<Ignore>, CliError> {
+    match fs::read(root.join(name)) {
+        Ok(text) => Ignore::read(&text)
+            .map(Some)
+            .map_err(|problem| CliError::Usage(format!("error checking context: {problem}"))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(CliError::Usage(format!("could not read {name}: {error}"))),
+    }
+}
+
 impl Directory {
     /// With a Dockerfile that is not in the directory. It goes along under a name of its own, which no `COPY` sees.
     pub(crate) fn with_dockerfile(root: &Path, text: Vec<u8>) -> Result<Directory, CliError> {
@@ -45,7 +55,12 @@ impl Directory {
                 wanted.display()
             )));
         }
-        Ok(Directory { dockerfile: dockerfile.to_owned(), ..directory })
+        let own = read_ignore(root, &format!("{dockerfile}{IGNORE}"))?;
+        Ok(Directory {
+            dockerfile: dockerfile.to_owned(),
+            ignore: own.unwrap_or(directory.ignore),
+            ..directory
+        })
     }
 
     fn read(root: &Path) -> Result<Directory, CliError> {
@@ -62,13 +77,7 @@ impl Directory {
                 return Err(CliError::Usage(format!("unable to prepare context: {shown}: {error}")));
             }
         }
-        let text = match fs::read(root.join(".dockerignore")) {
-            Ok(text) => text,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            Err(error) => return Err(CliError::Usage(format!("could not read .dockerignore: {error}"))),
-        };
-        let ignore = Ignore::read(&text)
-            .map_err(|problem| CliError::Usage(format!("error checking context: {problem}")))?;
+        let ignore = read_ignore(root, IGNORE)?.unwrap_or_default();
         Ok(Directory { root: root.to_owned(), ignore, dockerfile: String::new(), text: None })
     }
 

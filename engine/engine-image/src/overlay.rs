@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags};
 use rustix::mount::{
-    FsMountFlags, FsOpenFlags, MountAttrFlags, MountFlags, UnmountFlags, fsconfig_create, fsconfig_set_flag,
-    fsconfig_set_string, fsmount, fsopen, mount, unmount,
+    FsMountFlags, FsOpenFlags, MountAttrFlags, MountFlags, MoveMountFlags, UnmountFlags, fsconfig_create,
+    fsconfig_set_flag, fsconfig_set_string, fsmount, fsopen, mount, move_mount, unmount,
 };
 
 /// Where changes go; `work` must be an empty directory on the same file system.
@@ -32,13 +32,25 @@ pub fn mount_detached(lowers: &[PathBuf], upper: Option<Upper<'_>>, scratch: &Pa
     if !takes_lowers_one_by_one(&rustix::system::uname().release().to_string_lossy()) {
         return mount_aside(lowers, upper.as_ref(), scratch);
     }
-    match mount_by_descriptor(lowers, upper.as_ref()) {
+    match mount_by_descriptor(lowers, upper.as_ref()).and_then(readable) {
         // A kernel whose number says more than it can.
         Err(rustix::io::Errno::INVAL | rustix::io::Errno::NOSYS) => {
             mount_aside(lowers, upper.as_ref(), scratch)
         }
         other => Ok(other?),
     }
+}
+
+/// Mounts these layers, topmost first, on a new directory, for a runtime that takes paths. The caller unmounts it.
+/// Without an upper there must be at least two.
+pub fn mount_at(lowers: &[PathBuf], upper: Option<Upper<'_>>, place: &Path) -> io::Result<()> {
+    fs::create_dir(place)?;
+    if takes_lowers_one_by_one(&rustix::system::uname().release().to_string_lossy())
+        && let Ok(mounted) = mount_by_descriptor(lowers, upper.as_ref())
+    {
+        return Ok(move_mount(mounted, "", rustix::fs::CWD, place, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?);
+    }
+    mount_by_options(lowers, upper.as_ref(), place)
 }
 
 /// Whether a kernel of this release should; one that does not say is tried.
@@ -74,8 +86,7 @@ fn mount_by_descriptor(lowers: &[PathBuf], upper: Option<&Upper<'_>>) -> rustix:
     fsconfig_create(context.as_fd())?;
     let attributes =
         if upper.is_some() { MountAttrFlags::empty() } else { MountAttrFlags::MOUNT_ATTR_RDONLY };
-    let mounted = fsmount(context.as_fd(), FsMountFlags::FSMOUNT_CLOEXEC, attributes)?;
-    readable(mounted)
+    fsmount(context.as_fd(), FsMountFlags::FSMOUNT_CLOEXEC, attributes)
 }
 
 /// Off whatever the kernel's defaults are: our layers must mean the same on every machine.
@@ -89,6 +100,15 @@ fn readable(mounted: OwnedFd) -> rustix::io::Result<OwnedFd> {
 /// The old way: mount on a directory of our own, open it, detach it again.
 fn mount_aside(lowers: &[PathBuf], upper: Option<&Upper<'_>>, scratch: &Path) -> io::Result<OwnedFd> {
     fs::create_dir_all(scratch)?;
+    mount_by_options(lowers, upper, scratch)?;
+    let opened = open_directory(scratch);
+    unmount(scratch, UnmountFlags::DETACH)?;
+    // If it stays, it goes with the next start.
+    let _ = fs::remove_dir(scratch);
+    opened
+}
+
+fn mount_by_options(lowers: &[PathBuf], upper: Option<&Upper<'_>>, place: &Path) -> io::Result<()> {
     let joined: Vec<String> = lowers.iter().map(|path| path.display().to_string()).collect();
     let mut options = format!("lowerdir={},redirect_dir=off,metacopy=off", joined.join(":"));
     let mut flags = MountFlags::RDONLY;
@@ -101,10 +121,7 @@ fn mount_aside(lowers: &[PathBuf], upper: Option<&Upper<'_>>, scratch: &Path) ->
         flags = MountFlags::empty();
     }
     let options = std::ffi::CString::new(options)?;
-    mount("overlay", scratch, "overlay", flags, options.as_c_str())?;
-    let opened = open_directory(scratch);
-    unmount(scratch, UnmountFlags::DETACH)?;
-    opened
+    Ok(mount("overlay", place, "overlay", flags, options.as_c_str())?)
 }
 
 /// The name of earlier releases.

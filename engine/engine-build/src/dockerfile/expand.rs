@@ -2,6 +2,11 @@
 
 use super::pattern::Pattern;
 
+/// How deep substitutions may be nested.
+const DEEPEST: usize = 100;
+/// How many bytes of values one word may take in. The kernel passes no longer variable to a program.
+const LARGEST: usize = 128 << 10;
+
 /// Expands words with an environment of `NAME=value`; of doubled names the first counts.
 pub struct Expander<'a> {
     pub escape: char,
@@ -23,7 +28,30 @@ impl Expander<'_> {
         Ok(scan.words.finish())
     }
 
-    fn value(&self, name: &str) -> Option<&str> {
+    /// The body of a here-document: variables become values, quotes stay.
+    pub(crate) fn document(&self, text: &str) -> Result<String, String> {
+        let mut scan = Scan { keeps_quotes: true, ..Scan::new(text, self) };
+        scan.until(None).map_err(|reason| format!("failed to process {text:?}: {reason}"))
+    }
+
+    /// For display: `$NAME` and `${NAME}` become their values if they have one; all else stays.
+    pub(crate) fn shown(&self, text: &str) -> String {
+        let mut pieces = text.split('$');
+        let mut shown = pieces.next().unwrap_or_default().to_owned();
+        for piece in pieces {
+            let end = piece.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(piece.len());
+            let braced = piece.strip_prefix('{').and_then(|inner| inner.split_once('}'));
+            let (name, rest) = braced.unwrap_or(piece.split_at(end));
+            let is_literal = shown.ends_with(self.escape) || shown.matches('\'').count() % 2 == 1;
+            match self.value(name).filter(|_| !is_literal) {
+                Some(value) => shown.extend([value, rest]),
+                None => shown.extend(["$", piece]),
+            }
+        }
+        shown
+    }
+
+    pub(crate) fn value(&self, name: &str) -> Option<&str> {
         self.environment
             .iter()
             .find_map(|pair| pair.split_once('=').filter(|(key, _)| *key == name).map(|(_, v)| v))
@@ -63,11 +91,23 @@ struct Scan<'a, 'b> {
     words: Words,
     /// In patterns, escapes stay for the pattern to read.
     keeps_escapes: bool,
+    keeps_quotes: bool,
+    depth: usize,
+    /// Bytes that substitutions have produced.
+    produced: usize,
 }
 
 impl<'a, 'b> Scan<'a, 'b> {
     fn new(rest: &'a str, expander: &'b Expander<'b>) -> Self {
-        Self { rest, expander, words: Words::default(), keeps_escapes: false }
+        Self {
+            rest,
+            expander,
+            words: Words::default(),
+            keeps_escapes: false,
+            keeps_quotes: false,
+            depth: 0,
+            produced: 0,
+        }
     }
 
     fn peek(&self) -> Option<char> {
@@ -88,12 +128,12 @@ impl<'a, 'b> Scan<'a, 'b> {
                 return Ok(result);
             }
             match c {
-                '\'' => {
+                '\'' if !self.keeps_quotes => {
                     let text = self.single_quoted()?;
                     self.words.raw(&text);
                     result.push_str(&text);
                 }
-                '"' => {
+                '"' if !self.keeps_quotes => {
                     let text = self.double_quoted()?;
                     self.words.raw(&text);
                     result.push_str(&text);
@@ -170,6 +210,18 @@ impl<'a, 'b> Scan<'a, 'b> {
     }
 
     fn dollar(&mut self) -> Result<String, String> {
+        if self.depth == DEEPEST {
+            return Err(format!("substitutions are nested more than {DEEPEST} deep"));
+        }
+        let before = self.produced;
+        self.depth += 1;
+        let value = self.substitution()?;
+        self.depth -= 1;
+        self.produced = before + value.len();
+        if self.produced > LARGEST { Err(too_large()) } else { Ok(value) }
+    }
+
+    fn substitution(&mut self) -> Result<String, String> {
         self.next();
         if self.peek() != Some('{') {
             let name = self.name();
@@ -243,6 +295,9 @@ impl<'a, 'b> Scan<'a, 'b> {
         let pattern = self.part('/', true)?;
         let replacement = self.part('}', true)?;
         let pattern = Pattern::new(&pattern).map_err(in_substitution(&pattern))?;
+        if all && pattern.count(value).saturating_mul(replacement.len()) > LARGEST {
+            return Err(too_large());
+        }
         Ok(pattern.replace(value, &replacement, all))
     }
 
@@ -272,6 +327,10 @@ impl<'a, 'b> Scan<'a, 'b> {
         self.rest = rest;
         name.to_owned()
     }
+}
+
+fn too_large() -> String {
+    format!("variables expand to more than {} KiB", LARGEST >> 10)
 }
 
 fn in_substitution(pattern: &str) -> impl FnOnce(String) -> String {
@@ -317,6 +376,16 @@ mod tests {
             assert_eq!(expander.word(text).as_deref(), Ok(expected), "{text}");
         }
         assert_eq!(expander.words("$S 'a b' z"), Ok(vec!["x".into(), "y".into(), "a b".into(), "z".into()]));
+    }
+
+    #[test]
+    fn expansion_is_bounded() {
+        let expander = Expander { escape: '\\', environment: &[format!("A={}", "x".repeat(100_000))] };
+        assert_eq!(expander.word("${N:-${N:-$A}}").map(|word| word.len()), Ok(100_000));
+        for text in ["$A$A", "\"$A$A\"", "${A//x/$A}"] {
+            assert!(expander.word(text).unwrap_err().ends_with("more than 128 KiB"), "{text}");
+        }
+        assert!(expander.word(&"${B:-".repeat(100_000)).unwrap_err().ends_with("more than 100 deep"));
     }
 
     #[test]

@@ -46,7 +46,7 @@ pub enum Command {
         add: bool,
         from: String,
         chown: String,
-        /// Given, and of BuildKit alone.
+        /// The first flag that came with BuildKit.
         buildkit_flag: Option<&'static str>,
         sources: Vec<String>,
         destination: String,
@@ -62,16 +62,29 @@ pub enum Command {
 
 /// Reads one line.
 pub fn parse_instruction(text: &str, line: usize, escape: char) -> Result<Instruction, ParseError> {
+    parse_with_flags(text, line, escape).map(|(instruction, _)| instruction)
+}
+
+/// Flags by name, without their dashes, in order.
+pub(super) type GivenFlags = Vec<(String, Option<String>)>;
+
+/// Reads one line, and returns its flags as well: [`Command`] has no place for most of them.
+pub(super) fn parse_with_flags(
+    text: &str,
+    line: usize,
+    escape: char,
+) -> Result<(Instruction, GivenFlags), ParseError> {
     let (word, rest) = text.trim().split_once(char::is_whitespace).unwrap_or((text.trim(), ""));
     let name = word.to_ascii_uppercase();
     let (flags, rest) = words::flags(rest);
     let parser = Parser { name: &name, line, escape, rest: rest.trim() };
     let mut flags = Flags { given: parser.split_flags(flags)? };
+    let given = flags.given.clone();
     let command = parser.command(&mut flags)?;
     if let Some((flag, _)) = flags.given.first() {
         return Err(parser.wrong(format!("Unknown flag: {flag}")));
     }
-    Ok(Instruction { command, text: text.trim().to_owned() })
+    Ok((Instruction { command, text: text.trim().to_owned() }, given))
 }
 
 struct Parser<'a> {
@@ -82,7 +95,7 @@ struct Parser<'a> {
 }
 
 struct Flags {
-    given: Vec<(String, Option<String>)>,
+    given: GivenFlags,
 }
 
 impl Flags {
@@ -247,7 +260,7 @@ impl Parser<'_> {
         Ok(Command::Copy { add, from, chown, buildkit_flag, sources, destination })
     }
 
-    /// What would change the copy and is not known here: to leave it out would be worse than to refuse it.
+    /// The first flag that came with BuildKit.
     fn buildkit_copy_flag(&self, flags: &mut Flags, add: bool) -> Result<Option<&'static str>, ParseError> {
         let mut given = None;
         if !self.value(flags, "chmod")?.is_empty() {

@@ -1,6 +1,9 @@
 //! A Dockerfile's logical lines: directives, comments, continuations.
 
+use std::ops::RangeInclusive;
+
 use super::ParseError;
+use super::heredoc::{self, Heredoc};
 
 /// One instruction as written, continuations joined.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,11 +22,36 @@ pub struct Lines {
     pub warnings: Vec<String>,
 }
 
-/// Splits the text.
+/// Splits the text. A here-document is an error, since a [`Line`] cannot hold one.
 pub fn split(text: &str) -> Result<Lines, ParseError> {
+    let Blocks { blocks, escape, warnings, .. } = blocks(text)?;
+    let line = |block: Block| match block.heredocs.is_empty() {
+        true => Ok(Line { text: block.text, number: *block.lines.start() }),
+        false => Err(ParseError::at(*block.lines.start(), "here-documents are not supported here")),
+    };
+    Ok(Lines { lines: blocks.into_iter().map(line).collect::<Result<_, _>>()?, escape, warnings })
+}
+
+/// One instruction with its here-documents.
+pub(super) struct Block {
+    pub text: String,
+    /// Physical lines, from 1.
+    pub lines: RangeInclusive<usize>,
+    pub heredocs: Vec<Heredoc>,
+    /// It announces a here-document that never ends, and was read as if it announced none.
+    unterminated: bool,
+}
+
+pub(super) struct Blocks {
+    pub blocks: Vec<Block>,
+    pub escape: char,
+    pub warnings: Vec<String>,
+}
+
+pub(super) fn blocks(text: &str) -> Result<Blocks, ParseError> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut directives = Directives { escape: '\\', seen: Vec::new(), open: true };
-    let mut lines = Vec::new();
+    let mut blocks = Vec::new();
     let mut warnings = Vec::new();
     let mut physical = text.lines().enumerate();
     while let Some((at, raw)) = physical.next() {
@@ -34,8 +62,10 @@ pub fn split(text: &str) -> Result<Lines, ParseError> {
             continue;
         }
         let mut empty_continuation = false;
+        let mut last = at;
         while open {
-            let Some((_, raw)) = physical.next() else { break };
+            let Some((at, raw)) = physical.next() else { break };
+            last = at;
             if raw.trim_start().starts_with('#') {
                 continue;
             }
@@ -51,18 +81,42 @@ pub fn split(text: &str) -> Result<Lines, ParseError> {
             warnings.push(format!("[WARNING]: Empty continuation line found in:\n    {joined}"));
         }
         let text = joined.trim().to_owned();
-        if !text.is_empty() {
-            refuse_here_document(&text, at + 1, physical.clone().map(|(_, raw)| raw))?;
-            lines.push(Line { text, number: at + 1 });
+        if text.is_empty() {
+            continue;
         }
+        let mut heredocs = heredoc::announced(&text);
+        let mut unterminated = false;
+        let mut ahead = physical.clone();
+        let mut lines = ahead.by_ref().map(|(_, raw)| raw);
+        match heredocs.iter_mut().map(|heredoc| heredoc.read(&mut lines)).sum::<Option<usize>>() {
+            Some(count) => (physical, last) = (ahead, last + count),
+            None => unterminated = heredocs.drain(..).any(|heredoc| !heredoc.spaced),
+        }
+        blocks.push(Block { text, lines: at + 1..=last + 1, heredocs, unterminated });
     }
     if !warnings.is_empty() {
         warnings.push("[WARNING]: Empty continuation lines will become errors in a future release.".into());
     }
-    if lines.is_empty() {
+    if blocks.is_empty() {
         return Err(ParseError::whole("file with no instructions"));
     }
-    Ok(Lines { lines, escape: directives.escape, warnings })
+    Ok(Blocks { blocks, escape: directives.escape, warnings })
+}
+
+/// The lines of the first instruction whose here-document does not end. Only the classic builder runs such a one.
+pub(crate) fn unterminated(text: &str) -> Option<RangeInclusive<usize>> {
+    blocks(text).ok()?.blocks.into_iter().find(|block| block.unterminated).map(|block| block.lines)
+}
+
+/// The frontend that `# syntax=` names, and the number of that line.
+pub(crate) fn syntax(text: &str) -> Option<(&str, usize)> {
+    let lines = text.strip_prefix('\u{feff}').unwrap_or(text).lines().zip(1..);
+    lines
+        .skip_while(|(line, number)| *number == 1 && line.starts_with("#!"))
+        .map_while(|(line, number)| Some((directive(line)?, number)))
+        .take_while(|((name, _), _)| DIRECTIVES.contains(&name.as_str()))
+        .find(|((name, _), _)| name == "syntax")
+        .and_then(|((_, value), number)| Some((value.split_whitespace().next()?, number)))
 }
 
 fn without_comment(line: &str) -> &str {
@@ -79,8 +133,8 @@ fn continued(line: &str, escape: char) -> (String, bool) {
     }
 }
 
-/// Those that may stand above a Dockerfile; any other comment ends them. Only `escape` has an effect here:
-/// `syntax` names a frontend of BuildKit's, `check` its linter's rules.
+/// Those that may stand above a Dockerfile; any other comment ends them. `check` configures BuildKit's linter and
+/// has no effect here.
 const DIRECTIVES: [&str; 3] = ["syntax", "escape", "check"];
 
 struct Directives {
@@ -128,25 +182,6 @@ fn directive(line: &str) -> Option<(String, &str)> {
     let fits = name.starts_with(|c: char| c.is_ascii_alphabetic())
         && name.chars().all(|c| c.is_ascii_alphanumeric());
     (fits && !value.is_empty()).then(|| (name.to_ascii_lowercase(), value))
-}
-
-/// Here-documents came with BuildKit; without this check their body would read as unknown instructions.
-fn refuse_here_document<'a>(
-    text: &str,
-    number: usize,
-    mut following: impl Iterator<Item = &'a str>,
-) -> Result<(), ParseError> {
-    let instruction = text.split_whitespace().next().unwrap_or_default().to_ascii_uppercase();
-    if !matches!(instruction.as_str(), "RUN" | "COPY" | "ADD") {
-        return Ok(());
-    }
-    let words = text.split_whitespace().filter_map(|word| word.split_once("<<").map(|(_, end)| end));
-    let ends: Vec<&str> = words.map(|end| end.trim_start_matches('-').trim_matches(['"', '\''])).collect();
-    let is_end = |line: &str| ends.iter().any(|end| !end.is_empty() && line.trim() == *end);
-    if ends.is_empty() || !following.any(is_end) {
-        return Ok(());
-    }
-    Err(ParseError::at(number, "here-documents require BuildKit; write the lines with continuations instead"))
 }
 
 #[cfg(test)]

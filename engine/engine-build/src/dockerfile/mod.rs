@@ -1,6 +1,8 @@
 //! Dockerfiles: from text to stages of instructions. Pure; knows no image and no file.
 
+pub(crate) mod document;
 pub mod expand;
+pub(crate) mod heredoc;
 mod instruction;
 pub mod lines;
 mod pattern;

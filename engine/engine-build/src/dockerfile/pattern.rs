@@ -47,6 +47,10 @@ impl Pattern {
         &value[..start.unwrap_or(value.len())]
     }
 
+    pub(super) fn count(&self, value: &str) -> usize {
+        self.part.find_iter(value).count()
+    }
+
     pub(super) fn replace(&self, value: &str, replacement: &str, all: bool) -> String {
         self.part.replacen(value, usize::from(!all), NoExpand(replacement)).into_owned()
     }

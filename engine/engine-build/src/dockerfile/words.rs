@@ -5,7 +5,7 @@ pub(super) fn flags(text: &str) -> (Vec<String>, &str) {
     let mut flags = Vec::new();
     let mut rest = text.trim_start();
     while rest.starts_with("--") {
-        let end = rest.find(char::is_whitespace).unwrap_or(rest.len());
+        let end = flag_end(rest);
         let flag = &rest[..end];
         rest = rest[end..].trim_start();
         if flag == "--" {
@@ -14,6 +14,36 @@ pub(super) fn flags(text: &str) -> (Vec<String>, &str) {
         flags.push(flag.to_owned());
     }
     (flags, rest)
+}
+
+/// The first white space outside quotes. A quote that is never closed protects nothing.
+fn flag_end(text: &str) -> usize {
+    let mut quote = None;
+    for (at, c) in text.char_indices() {
+        match quote {
+            None if c.is_whitespace() => return at,
+            None if c == '"' || c == '\'' => quote = Some(c),
+            Some(open) if c == open => quote = None,
+            _ => {}
+        }
+    }
+    quote.and_then(|_| text.find(char::is_whitespace)).unwrap_or(text.len())
+}
+
+/// The text without its quotes and escapes; variables stay as they are.
+pub(super) fn unquoted(text: &str) -> String {
+    let mut plain = String::new();
+    let mut quote = None;
+    let mut chars = text.chars();
+    while let Some(c) = chars.next() {
+        match quote {
+            None if c == '"' || c == '\'' => quote = Some(c),
+            Some(open) if c == open => quote = None,
+            _ if c == '\\' => plain.extend(chars.next()),
+            _ => plain.push(c),
+        }
+    }
+    plain
 }
 
 /// A JSON list of strings; none if the text is anything else. An error if a list holds something else.

@@ -82,7 +82,7 @@ impl Index {
         let wanted: HashSet<&DiffId> = candidates.iter().collect();
         let images = self.images.values().flat_map(|image| &image.config.rootfs.diff_ids);
         let writables = self.writables.values().flat_map(|writable| &writable.layers);
-        let held = self.holds.keys();
+        let held = self.holds.keys().chain(candidates.iter().filter(|diff_id| self.pins.contains(diff_id)));
         images.chain(writables).chain(held).filter(|diff_id| wanted.contains(diff_id)).copied().collect()
     }
 

@@ -175,8 +175,8 @@ impl Store {
         LayerHold { store: self.clone(), layer: entry }
     }
 
-    /// Takes a directory out of sight at once and deletes it in the background.
-    pub(crate) fn discard(&self, directory: &Path) {
+    /// Takes a directory of the store's file system out of sight at once and deletes it in the background.
+    pub fn discard(&self, directory: &Path) {
         let aside = self.temporary();
         if let Err(error) = fs::rename(directory, &aside) {
             if error.kind() != std::io::ErrorKind::NotFound {

@@ -9,6 +9,7 @@
 //! images/HEX.json    image configurations, byte for byte; HEX.meta beside it is ours
 //! references.json    names and digests → image
 //! pulled.json        digests of manifests and indexes, with a platform → image
+//! pinned/HEX         layers that the build cache keeps
 //! rw/ID/             containers' writable layers
 //! unsynced/HEX       layers a power cut could damage still
 //! tmp/               work in progress; emptied at start, so a killed process leaves no half image
@@ -22,6 +23,7 @@ mod collect;
 mod images;
 mod layers;
 mod lookup;
+mod pins;
 mod pulled;
 mod recover;
 mod references;
@@ -30,7 +32,7 @@ mod shared_size;
 mod unpack;
 mod writable;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -74,6 +76,7 @@ struct Index {
     layers: HashMap<DiffId, Arc<Layer>>,
     /// Layers in use by something that is not an image yet (or no longer): running pulls and builds.
     holds: HashMap<DiffId, usize>,
+    pins: HashSet<DiffId>,
     writables: HashMap<String, Arc<Writable>>,
     /// Directories of mount points made for a stack of layers since the start.
     inits: HashMap<Vec<DiffId>, String>,

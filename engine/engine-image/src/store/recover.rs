@@ -56,6 +56,7 @@ pub(super) fn read_index(root: &Path) -> Result<(Index, u64)> {
         pulled: super::pulled::read(root),
         layers,
         holds: HashMap::new(),
+        pins: super::pins::read(root),
         writables,
         inits: HashMap::new(),
     };

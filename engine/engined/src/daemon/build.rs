@@ -1,17 +1,18 @@
-//! What the builder needs of the engine: containers for its steps, and images pulled.
+//! What the builders need of the engine: containers for their steps, and images pulled.
 
 use std::sync::{Arc, Mutex};
 
 use engine_api::host_config::{HostConfig, Ulimit};
+use engine_build::solve::{self, Execution, Solver};
 use engine_build::{BoxFuture, BuildOptions, Fetched, Host, KeptStep, RunStep, StepOutput, StepStream};
 use engine_core::record::Record;
 use engine_core::{Error, Result, names, settings};
 use engine_host::host::{self, LocalSystem};
-use engine_image::registry::AuthConfigs;
-use engine_image::{Event, ImageId, Platform, Reference, RunConfig, Sink, Writable};
+use engine_image::registry::{Auth, AuthConfigs};
+use engine_image::{Event, ImageId, Platform, Reference, RunConfig, Sink};
 use engine_runtime::spec::Log;
 use engine_runtime::{Chunk, Streams};
-use engine_types::spec::Spec;
+use engine_types::spec::{Mount, Rootfs, Spec};
 use tokio::io::AsyncWriteExt;
 
 use super::Daemon;
@@ -33,8 +34,18 @@ impl BuildHost {
 
 impl Host for BuildHost {
     fn run(&self, step: RunStep, output: StepOutput) -> BoxFuture<'_, Result<i64, String>> {
-        let daemon = self.daemon.clone();
-        Box::pin(async move { daemon.run_step(step, output).await.map_err(|error| error.message) })
+        let step = Step {
+            rootfs: super::resolve::overlay(&step.layer, true),
+            id: step.id,
+            config: step.config,
+            limits: step.limits,
+            mounts: Vec::new(),
+            secret_env: Vec::new(),
+            has_events: true,
+        };
+        // The classic builder drops the future instead.
+        let stop = Box::pin(std::future::pending());
+        Box::pin(async move { self.daemon.run_step(step, output, stop).await.map_err(|error| error.message) })
     }
 
     fn keep(&self, step: KeptStep) -> std::result::Result<(), String> {
@@ -68,23 +79,11 @@ impl Host for BuildHost {
         into: std::fs::File,
         sink: Arc<dyn Sink>,
     ) -> BoxFuture<'a, std::result::Result<Fetched, String>> {
-        Box::pin(async move {
-            let mut file = tokio::fs::File::from_std(into);
-            let mut download = self.daemon.registry().download(url).await.map_err(|e| e.report())?;
-            let mut current = 0;
-            while let Some(piece) = download.chunk().await.map_err(|e| e.report())? {
-                file.write_all(&piece).await.map_err(|e| format!("could not keep {url}: {e}"))?;
-                current += piece.len() as u64;
-                sink.event(Event::Progress {
-                    id: None,
-                    status: "Downloading",
-                    current,
-                    total: download.total,
-                });
-            }
-            file.flush().await.map_err(|e| format!("could not keep {url}: {e}"))?;
-            Ok(Fetched { name: download.name, modified: download.modified })
-        })
+        Box::pin(self.daemon.download_for_build(url, into, sink))
+    }
+
+    fn solver(&self) -> Option<Solver> {
+        Some(self.daemon.solver())
     }
 
     fn image_event(&self, action: &str, image: &ImageId, name: &str) {
@@ -97,6 +96,61 @@ impl Host for BuildHost {
         attributes.insert("name".into(), names::short(id).to_owned());
         self.daemon.events.emit("container", action, id, attributes);
     }
+}
+
+/// The engine as the solver sees it.
+struct SolverEngine(Arc<Daemon>);
+
+impl solve::Engine for SolverEngine {
+    fn execute(
+        &self,
+        execution: Execution,
+        output: StepOutput,
+        stop: BoxFuture<'static, ()>,
+    ) -> BoxFuture<'_, Result<i64, String>> {
+        let Execution { id, rootfs, config, secret_env, mounts, limits, .. } = execution;
+        let step = Step { id, rootfs, config, limits, mounts, secret_env, has_events: false };
+        Box::pin(async move { self.0.run_step(step, output, stop).await.map_err(|error| error.message) })
+    }
+
+    fn pull<'a>(
+        &'a self,
+        reference: &'a Reference,
+        auth: &'a Auth,
+        platform: Option<&'a Platform>,
+        sink: Arc<dyn Sink>,
+    ) -> BoxFuture<'a, Result<ImageId, String>> {
+        Box::pin(async move {
+            let pulled = self.0.registry().pull(&self.0.store, reference, auth, platform, &sink).await;
+            pulled.map_err(|error| error.report())
+        })
+    }
+
+    fn download<'a>(
+        &'a self,
+        url: &'a str,
+        into: std::fs::File,
+        sink: Arc<dyn Sink>,
+    ) -> BoxFuture<'a, Result<Fetched, String>> {
+        Box::pin(self.0.download_for_build(url, into, sink))
+    }
+
+    fn image_event(&self, action: &str, image: &ImageId, name: &str) {
+        self.0.emit_image(action, image, name);
+    }
+}
+
+/// A `RUN` of either builder.
+struct Step {
+    id: String,
+    rootfs: Rootfs,
+    config: RunConfig,
+    limits: Arc<BuildOptions>,
+    mounts: Vec<Mount>,
+    /// Goes into the spec only, never into a record.
+    secret_env: Vec<String>,
+    /// Only the classic builder's steps are containers to clients.
+    has_events: bool,
 }
 
 /// Ends a step whose build was given up, and gives back what it had.
@@ -112,6 +166,12 @@ impl Cleanup {
         self.armed = false;
         clean(&self.daemon, &self.container).await;
     }
+}
+
+async fn kill(program: &engine_runtime::Container) {
+    // What is dead already needs no signal.
+    let _ = program.kill_all();
+    let _ = tokio::time::timeout(std::time::Duration::from_secs(10), program.wait()).await;
 }
 
 async fn clean(daemon: &Arc<Daemon>, container: &Arc<Container>) {
@@ -134,9 +194,7 @@ impl Drop for Cleanup {
             let Ok(runtime) = runtime else { return };
             runtime.block_on(async {
                 if let Some(program) = program {
-                    // What is dead already needs no signal.
-                    let _ = program.kill_all();
-                    let _ = tokio::time::timeout(std::time::Duration::from_secs(10), program.wait()).await;
+                    kill(&program).await;
                 }
                 clean(&daemon, &container).await;
             });
@@ -147,7 +205,39 @@ impl Drop for Cleanup {
 }
 
 impl Daemon {
-    async fn run_step(self: &Arc<Self>, step: RunStep, output: StepOutput) -> Result<i64> {
+    /// The builder behind BuildKit's protocol.
+    pub(crate) fn solver(self: &Arc<Self>) -> Solver {
+        Solver::new(self.build_cache.clone(), Arc::new(SolverEngine(self.clone())), self.build_mounts())
+    }
+
+    pub(super) fn build_mounts(&self) -> std::path::PathBuf {
+        self.config.exec_root.join("build")
+    }
+
+    async fn download_for_build(
+        &self,
+        url: &str,
+        into: std::fs::File,
+        sink: Arc<dyn Sink>,
+    ) -> Result<Fetched, String> {
+        let mut file = tokio::fs::File::from_std(into);
+        let mut download = self.registry().download(url).await.map_err(|e| e.report())?;
+        let mut current = 0;
+        while let Some(piece) = download.chunk().await.map_err(|e| e.report())? {
+            file.write_all(&piece).await.map_err(|e| format!("could not keep {url}: {e}"))?;
+            current += piece.len() as u64;
+            sink.event(Event::Progress { id: None, status: "Downloading", current, total: download.total });
+        }
+        file.flush().await.map_err(|e| format!("could not keep {url}: {e}"))?;
+        Ok(Fetched { name: download.name, modified: download.modified })
+    }
+
+    async fn run_step(
+        self: &Arc<Self>,
+        step: Step,
+        output: StepOutput,
+        stop: BoxFuture<'static, ()>,
+    ) -> Result<i64> {
         let mut limits = host_config(&step.limits)?;
         settings::check_host(&limits, &LocalSystem).map_err(Error::bad)?;
         settings::fill_host(&mut limits, &self.config, host::is_pure_cgroup2());
@@ -158,12 +248,12 @@ impl Daemon {
             program: Mutex::default(),
             armed: true,
         };
-        let code = self.run_in(&cleanup, &step.layer, &output).await;
+        let code = self.run_in(&cleanup, step, &output, stop).await;
         cleanup.finish().await;
         code
     }
 
-    fn step_container(&self, step: &RunStep, limits: HostConfig) -> Result<Arc<Container>> {
+    fn step_container(&self, step: &Step, limits: HostConfig) -> Result<Arc<Container>> {
         let mut record = step_record(&step.id, step.config.clone())?;
         record.config.network_disabled |= engine_core::create::lacks_bridge(&limits, &self.config);
         if limits.network_of().is_none() && !record.config.network_disabled {
@@ -201,24 +291,39 @@ impl Daemon {
     async fn run_in(
         self: &Arc<Self>,
         cleanup: &Cleanup,
-        layer: &Writable,
+        step: Step,
         output: &StepOutput,
+        mut stop: BoxFuture<'static, ()>,
     ) -> Result<i64> {
         let container = &cleanup.container;
         let mut record = container.record().clone();
-        let shim_spec = Spec {
-            log: Log::None,
-            rootfs: super::resolve::overlay(layer, true),
-            ..self.set_up(container, &mut record).await?
-        };
+        let mut shim_spec =
+            Spec { log: Log::None, rootfs: step.rootfs, ..self.set_up(container, &mut record).await? };
+        shim_spec.mounts.extend(step.mounts);
+        // Parents before children.
+        shim_spec.mounts.sort_by_key(|mount| mount.target.split('/').count());
+        for secret in step.secret_env {
+            shim_spec.process.env.retain(|pair| pair.split('=').next() != secret.split('=').next());
+            shim_spec.process.env.push(secret);
+        }
         let program =
             self.runtime.prepare(&shim_spec).await.map_err(|error| super::start::start_error(error).error)?;
         *cleanup.program.lock().expect("no code panics holding it") = Some(program.clone());
         let mut session = program.attach(Streams::OUTPUT).await?;
         program.start().await.map_err(|error| super::start::start_error(error).error)?;
-        self.emit_container(container, "start");
+        if step.has_events {
+            self.emit_container(container, "start");
+        }
         let code = loop {
-            match session.output.next().await {
+            let chunk = tokio::select! {
+                chunk = session.output.next() => chunk,
+                () = &mut stop => {
+                    drop(session);
+                    kill(&program).await;
+                    return Err(Error::internal("context canceled"));
+                }
+            };
+            match chunk {
                 Ok(Chunk::Stdout(bytes)) => output(StepStream::Stdout, &bytes),
                 Ok(Chunk::Stderr(bytes)) => output(StepStream::Stderr, &bytes),
                 Ok(Chunk::Exit(exit)) => {
@@ -228,7 +333,9 @@ impl Daemon {
                 Err(_) => break program.wait().await.code,
             }
         };
-        self.emit_container_with(container, "die", &[("exitCode", &code.to_string())]);
+        if step.has_events {
+            self.emit_container_with(container, "die", &[("exitCode", &code.to_string())]);
+        }
         Ok(i64::from(code))
     }
 }

@@ -30,6 +30,7 @@ impl Daemon {
             // Only a build step has it.
             let _ = std::fs::remove_dir_all(builds.join(&id));
         }
+        engine_build::solve::remove_leftover_mounts(&self.build_mounts());
         for id in self.store.writables() {
             if self.containers.find(&id).is_err() {
                 self.store.remove_writable(&id);

@@ -31,11 +31,6 @@ fn recent_dockerfile_flags_take_effect() {
     assert_eq!(inspect(".Config.Healthcheck.StartInterval"), "50ms");
     eventually("a probe passes", || inspect(".State.Health.Status") == "healthy");
     assert_eq!(inspect("(index .State.Health.Log 0).Output"), "777", "probes have the container's limits");
-
-    for flag in ["COPY --exclude=x", "COPY --parents", "ADD --checksum=sha256:00"] {
-        let error = run(&engine, &format!("! printf 'FROM busybox\n{flag} a /b' | docker build -q - 2>&1"));
-        assert!(error.contains("requires BuildKit"), "{flag}: {error}");
-    }
 }
 
 #[test]

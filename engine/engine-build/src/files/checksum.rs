@@ -1,0 +1,142 @@
+//! Digests of selected files for cache keys: names, types, modes, owners and content, but no times.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use engine_image::digest::Hasher;
+use engine_image::{Digest, dirfd};
+use rustix::fs::{FileType, Stat};
+
+use super::{Entry, Selected, capability, children, locate};
+
+/// The digests of one tree's files and directories, as far as they were needed.
+///
+/// They are trusted without a look at the disk: whoever changes the tree calls [`Checksums::invalidate`].
+#[derive(Default)]
+pub struct Checksums(Mutex<BTreeMap<Box<[u8]>, Digest>>);
+
+impl Checksums {
+    /// Forgets a path that was created, changed or removed, with the directories above it and all below it.
+    pub fn invalidate(&self, path: &Path) {
+        let path = dirfd::clean(path);
+        let mut known = self.known();
+        if known.is_empty() || path.as_os_str().is_empty() {
+            return known.clear();
+        }
+        for ancestor in path.ancestors() {
+            known.remove(ancestor.as_os_str().as_bytes());
+        }
+        let prefix: Box<[u8]> = [path.as_os_str().as_bytes(), b"/"].concat().into();
+        let below =
+            known.range(prefix.clone()..).map(|(path, _)| path).take_while(|path| path.starts_with(&prefix));
+        for path in below.cloned().collect::<Vec<_>>() {
+            known.remove(&path);
+        }
+    }
+
+    pub(crate) fn digest(&self, root: BorrowedFd<'_>, selected: &Selected) -> io::Result<Digest> {
+        let mut walk = Walk { checksums: self, selected, buffer: vec![0; 64 << 10] };
+        let mut hasher = Hasher::new();
+        for found in &selected.matches {
+            hasher.update(found.name.as_os_str().as_bytes());
+            hasher.update(b"\0");
+            for (_, path) in selected.parents(root, found)? {
+                hash_metadata(&dirfd::lstat_in(root, &path)?, &mut hasher);
+            }
+            let (parent, name) = locate(root, &found.path)?;
+            let entry = Entry::of(parent.as_fd(), name)?;
+            hasher.update(walk.entry(&entry, &found.path, selected.filtered_as(found, &entry))?.as_bytes());
+        }
+        Ok(hasher.finish())
+    }
+
+    fn known(&self) -> MutexGuard<'_, BTreeMap<Box<[u8]>, Digest>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+struct Walk<'a> {
+    checksums: &'a Checksums,
+    selected: &'a Selected,
+    buffer: Vec<u8>,
+}
+
+impl Walk<'_> {
+    /// `path` counts from the root, `filtered` is the same as `--exclude` sees it.
+    fn entry(&mut self, entry: &Entry<'_>, path: &Path, filtered: &Path) -> io::Result<Digest> {
+        // A directory of which a part is left out has no digest that holds for others.
+        let is_whole = self.selected.exclude.is_empty() || entry.kind() != FileType::Directory;
+        if let Some(digest) = self.remembered(path).filter(|_| is_whole) {
+            return Ok(digest);
+        }
+        let mut hasher = Hasher::new();
+        // The root's own mode is never copied, and differs by how the tree came here.
+        if !path.as_os_str().is_empty() {
+            hash_metadata(&entry.stat, &mut hasher);
+        }
+        match entry.kind() {
+            FileType::Directory => self.directory(entry, path, filtered, &mut hasher)?,
+            FileType::RegularFile => self.file(entry, &mut hasher)?,
+            FileType::Symlink => {
+                hasher.update(rustix::fs::readlinkat(entry.parent, entry.name, Vec::new())?.as_bytes())
+            }
+            _ => {}
+        }
+        let digest = hasher.finish();
+        if is_whole {
+            self.checksums.known().insert(path.as_os_str().as_bytes().into(), digest);
+        }
+        Ok(digest)
+    }
+
+    fn directory(
+        &mut self,
+        entry: &Entry<'_>,
+        path: &Path,
+        filtered: &Path,
+        hasher: &mut Hasher,
+    ) -> io::Result<()> {
+        let directory = entry.open()?;
+        for name in children(directory.as_fd(), path)? {
+            let (path, filtered) = (path.join(&name), filtered.join(&name));
+            let digest = match self.remembered(&path).filter(|_| self.selected.exclude.is_empty()) {
+                Some(digest) => digest,
+                None => {
+                    let child = Entry::of(directory.as_fd(), &name)?;
+                    if !self.selected.includes(&child, &filtered)? {
+                        continue;
+                    }
+                    self.entry(&child, &path, &filtered)?
+                }
+            };
+            hasher.update(name.as_bytes());
+            hasher.update(b"\0");
+            hasher.update(digest.as_bytes());
+        }
+        Ok(())
+    }
+
+    fn file(&mut self, entry: &Entry<'_>, hasher: &mut Hasher) -> io::Result<()> {
+        let mut file = std::fs::File::from(entry.open()?);
+        hasher.update(format!("{:?}", capability(file.as_fd())).as_bytes());
+        loop {
+            match file.read(&mut self.buffer)? {
+                0 => return Ok(()),
+                read => hasher.update(&self.buffer[..read]),
+            }
+        }
+    }
+
+    fn remembered(&self, path: &Path) -> Option<Digest> {
+        self.checksums.known().get(path.as_os_str().as_bytes()).copied()
+    }
+}
+
+fn hash_metadata(stat: &Stat, hasher: &mut Hasher) {
+    hasher
+        .update(format!("{:o} {} {} {}\n", stat.st_mode, stat.st_uid, stat.st_gid, stat.st_rdev).as_bytes());
+}

@@ -1,0 +1,278 @@
+//! Copies selected files into a step's root, by the rules of BuildKit's `COPY` and `ADD`.
+
+use std::collections::HashMap;
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::{self, BufReader, Read, Write};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::{Path, PathBuf};
+
+use engine_image::archive::{self, ExtractOptions, NoWatch, Reader};
+use engine_image::dirfd;
+use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Stat, Timespec, Timestamps, Uid, XattrFlags};
+use rustix::io::Errno;
+
+use super::select::Match;
+use super::{CAPABILITY, Entry, Selected, capability, children, locate, resolve};
+use crate::plan::mode::Chmod;
+
+/// Files up to this size are copied by one read and one write.
+const SMALL: usize = 128 << 10;
+
+/// One instruction's copy.
+pub(crate) struct Copier<'a> {
+    root: BorrowedFd<'a>,
+    /// Absolute; a slash at the end means a directory.
+    destination: &'a str,
+    /// `--chown`
+    pub owner: Option<(u32, u32)>,
+    pub chmod: Option<&'a Chmod>,
+    /// The current source's owners mean nothing here: without `--chown`, its files go to root.
+    pub drops_owners: bool,
+    /// How many bytes an archive may unpack to.
+    pub room: u64,
+    pub is_cancelled: &'a dyn Fn() -> bool,
+    /// Where files with several names went, by device and inode.
+    links: HashMap<(u64, u64), PathBuf>,
+    buffer: Vec<u8>,
+}
+
+impl<'a> Copier<'a> {
+    pub(crate) fn new(root: BorrowedFd<'a>, destination: &'a str) -> Self {
+        Self {
+            root,
+            destination,
+            owner: None,
+            chmod: None,
+            drops_owners: false,
+            room: u64::MAX,
+            is_cancelled: &|| false,
+            links: HashMap::new(),
+            buffer: vec![0; SMALL],
+        }
+    }
+
+    /// Copies each match; with `unpack`, the content of those that are archives.
+    pub(crate) fn copy(&mut self, from: BorrowedFd<'_>, selected: &Selected, unpack: bool) -> io::Result<()> {
+        for found in &selected.matches {
+            self.links.clear();
+            let (parent, name) = locate(from, &found.path)?;
+            let entry = Entry::of(parent.as_fd(), name)?;
+            if !(unpack && entry.kind() == FileType::RegularFile && self.unpack(&entry)?) {
+                self.copy_match(from, selected, found, &entry)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn copy_match(
+        &mut self,
+        from: BorrowedFd<'_>,
+        selected: &Selected,
+        found: &Match,
+        entry: &Entry<'_>,
+    ) -> io::Result<()> {
+        let filtered = selected.filtered_as(found, entry);
+        let mut target = resolve(self.root, Path::new(self.destination))?;
+        if selected.pivot.is_some() && !filtered.as_os_str().is_empty() {
+            self.make_directories(&target)?;
+            for (name, source) in selected.parents(from, found)? {
+                let path = resolve(self.root, &target.join(name))?;
+                let (parent, name) = locate(self.root, &path)?;
+                if make_directory(parent.as_fd(), name)? {
+                    self.set_metadata(
+                        Entry::of(parent.as_fd(), name)?.open()?.as_fd(),
+                        &dirfd::lstat_in(from, &source)?,
+                    )?;
+                }
+            }
+            target.push(&found.name);
+        } else if entry.kind() == FileType::Directory {
+            let directory = self.make_directories(&target)?;
+            return self.contents(entry, directory.as_fd(), &target, selected, filtered);
+        } else if self.destination.ends_with('/') || dirfd::open_directory_in(self.root, &target).is_ok() {
+            target.push(filtered);
+        }
+        let parent = self.make_directories(target.parent().unwrap_or(Path::new("")))?;
+        self.entry(entry, parent.as_fd(), &target, selected, filtered)
+    }
+
+    fn make_directories(&self, path: &Path) -> io::Result<OwnedFd> {
+        dirfd::make_directories_in(self.root, path, 0o755, Some(self.owner.unwrap_or((0, 0))))
+            .map_err(|error| io::Error::other(format!("cannot copy to /{}: {error}", path.display())))
+    }
+
+    fn contents(
+        &mut self,
+        source: &Entry<'_>,
+        into: BorrowedFd<'_>,
+        target: &Path,
+        selected: &Selected,
+        filtered: &Path,
+    ) -> io::Result<()> {
+        let directory = source.open()?;
+        for name in children(directory.as_fd(), filtered)? {
+            let (child, filtered) = (Entry::of(directory.as_fd(), &name)?, filtered.join(&name));
+            if selected.includes(&child, &filtered)? {
+                self.entry(&child, into, &target.join(&name), selected, &filtered)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies an entry to `target`, whose directory is `into`.
+    fn entry(
+        &mut self,
+        source: &Entry<'_>,
+        into: BorrowedFd<'_>,
+        target: &Path,
+        selected: &Selected,
+        filtered: &Path,
+    ) -> io::Result<()> {
+        if (self.is_cancelled)() {
+            return Err(io::Error::other("context canceled"));
+        }
+        let name = target.file_name().ok_or(Errno::ISDIR)?;
+        if source.kind() != FileType::Directory {
+            let copied = self.leaf(source, into, name, target);
+            return copied.map_err(|error| match error.kind() {
+                io::ErrorKind::IsADirectory => {
+                    io::Error::other(format!("cannot replace directory /{} with a file", target.display()))
+                }
+                kind => io::Error::new(kind, format!("cannot copy to /{}: {error}", target.display())),
+            });
+        }
+        let created = make_directory(into, name)?;
+        // A directory may be copied onto a link to one, such as /bin in current distributions.
+        let directory = match created {
+            true => Entry::of(into, name)?.open(),
+            false => dirfd::open_in(self.root, target, OFlags::RDONLY | OFlags::DIRECTORY),
+        };
+        let directory = directory
+            .map_err(|_| io::Error::other(format!("cannot copy to non-directory: /{}", target.display())))?;
+        self.contents(source, directory.as_fd(), target, selected, filtered)?;
+        self.set_metadata(directory.as_fd(), &source.stat)
+    }
+
+    fn leaf(
+        &mut self,
+        source: &Entry<'_>,
+        into: BorrowedFd<'_>,
+        name: &OsStr,
+        target: &Path,
+    ) -> io::Result<()> {
+        let stat = &source.stat;
+        match source.kind() {
+            FileType::RegularFile => return self.file(source, into, name, target),
+            FileType::Symlink => {
+                let link = rustix::fs::readlinkat(source.parent, source.name, Vec::new())?;
+                replacing(into, name, || rustix::fs::symlinkat(link.as_c_str(), into, name))?;
+            }
+            // A socket means nothing without its process, and a whiteout is no file.
+            FileType::Socket => return Ok(()),
+            _ if dirfd::is_whiteout(stat) => return Ok(()),
+            kind => {
+                replacing(into, name, || rustix::fs::mknodat(into, name, kind, Mode::empty(), stat.st_rdev))?
+            }
+        }
+        let (uid, gid) = self.owner_of(stat);
+        dirfd::chown(into, name, uid, gid)?;
+        if source.kind() != FileType::Symlink {
+            rustix::fs::chmodat(into, name, self.mode_of(stat), AtFlags::empty())?;
+        }
+        Ok(rustix::fs::utimensat(into, name, &times(stat), AtFlags::SYMLINK_NOFOLLOW)?)
+    }
+
+    fn file(
+        &mut self,
+        source: &Entry<'_>,
+        into: BorrowedFd<'_>,
+        name: &OsStr,
+        target: &Path,
+    ) -> io::Result<()> {
+        let stat = &source.stat;
+        if stat.st_nlink > 1 {
+            if let Some(first) = self.links.get(&(stat.st_dev, stat.st_ino)) {
+                let (directory, first) = locate(self.root, first)?;
+                return replacing(into, name, || {
+                    rustix::fs::linkat(&directory, first, into, name, AtFlags::empty())
+                });
+            }
+            self.links.insert((stat.st_dev, stat.st_ino), target.to_owned());
+        }
+        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+        let mut from = File::from(source.open()?);
+        let mut to = File::from(replacing(into, name, || rustix::fs::openat(into, name, flags, Mode::RUSR))?);
+        match usize::try_from(stat.st_size).ok().and_then(|size| self.buffer.get_mut(..size)) {
+            Some(content) => from.read_exact(content).and_then(|()| to.write_all(content))?,
+            None => drop(io::copy(&mut from, &mut to)?),
+        }
+        self.set_metadata(to.as_fd(), stat)?;
+        if let Some(value) = capability(from.as_fd()) {
+            rustix::fs::fsetxattr(&to, CAPABILITY, &value, XattrFlags::empty())?;
+        }
+        Ok(())
+    }
+
+    /// The owner comes first, since changing it clears the setuid bit.
+    fn set_metadata(&self, file: BorrowedFd<'_>, source: &Stat) -> io::Result<()> {
+        let (uid, gid) = self.owner_of(source);
+        rustix::fs::fchown(file, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))?;
+        rustix::fs::fchmod(file, self.mode_of(source))?;
+        Ok(rustix::fs::futimens(file, &times(source))?)
+    }
+
+    fn owner_of(&self, source: &Stat) -> (u32, u32) {
+        self.owner.unwrap_or(if self.drops_owners { (0, 0) } else { (source.st_uid, source.st_gid) })
+    }
+
+    fn mode_of(&self, source: &Stat) -> Mode {
+        let is_directory = FileType::from_raw_mode(source.st_mode) == FileType::Directory;
+        let mode = source.st_mode & 0o7777;
+        Mode::from_raw_mode(self.chmod.map_or(mode, |chmod| chmod.apply(mode, is_directory)))
+    }
+
+    /// False if the file is not an archive.
+    fn unpack(&self, source: &Entry<'_>) -> io::Result<bool> {
+        let open = || {
+            let (_, tar) = archive::decompress(BufReader::with_capacity(SMALL, File::from(source.open()?)))?;
+            Ok::<_, io::Error>(Reader::new(tar, NoWatch))
+        };
+        if !open().is_ok_and(|mut tar| matches!(tar.next_entry(), Ok(Some(_)))) {
+            return Ok(false);
+        }
+        let owner = Some(self.owner.unwrap_or((0, 0)));
+        let directory = dirfd::make_directories_in(self.root, Path::new(self.destination), 0o755, owner)?;
+        let options =
+            ExtractOptions { owner: self.owner, most_bytes: self.room, ..ExtractOptions::default() };
+        archive::extract(directory.as_fd(), &mut open()?, &options).map(|_| true)
+    }
+}
+
+/// False if something is there already.
+fn make_directory(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<bool> {
+    match rustix::fs::mkdirat(parent, name, Mode::RWXU) {
+        Err(Errno::EXIST) => Ok(false),
+        made => Ok(made.map(|()| true)?),
+    }
+}
+
+/// Creates an entry in the place of whatever is there, except a directory.
+fn replacing<T>(
+    parent: BorrowedFd<'_>,
+    name: &OsStr,
+    create: impl Fn() -> rustix::io::Result<T>,
+) -> io::Result<T> {
+    match create() {
+        Err(Errno::EXIST) => {
+            Ok(rustix::fs::unlinkat(parent, name, AtFlags::empty()).and_then(|()| create())?)
+        }
+        created => Ok(created?),
+    }
+}
+
+/// Whole seconds, as a layer's tar has them.
+fn times(source: &Stat) -> Timestamps {
+    let time = Timespec { tv_sec: source.st_mtime, tv_nsec: 0 };
+    Timestamps { last_access: time, last_modification: time }
+}

@@ -1,0 +1,121 @@
+//! File trees that steps read and fill: which entries a source means, their digest, and copying them.
+//!
+//! Everything here blocks, and works below a root descriptor that no link leads out of.
+
+mod checksum;
+mod copier;
+mod select;
+
+use std::ffi::OsStr;
+use std::io;
+use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+pub use checksum::Checksums;
+pub(crate) use copier::Copier;
+use engine_image::{Store, dirfd};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat};
+pub(crate) use select::Selected;
+
+/// Links followed in one path, as the kernel counts them.
+const LINKS: usize = 40;
+/// How deep directories may be nested.
+const DEEPEST: usize = 256;
+const CAPABILITY: &str = "security.capability";
+
+/// What a path means after all its links, relative to the root. What does not exist is taken as written.
+pub(crate) fn resolve(root: BorrowedFd<'_>, path: &Path) -> io::Result<PathBuf> {
+    let parts = |path: &Path| path.iter().rev().map(OsStr::to_owned).collect::<Vec<_>>();
+    let (mut ahead, mut resolved, mut links) = (parts(path), PathBuf::new(), 0);
+    while let Some(name) = ahead.pop() {
+        match name.as_bytes() {
+            b"/" => resolved.clear(),
+            b"." => {}
+            b".." => drop(resolved.pop()),
+            _ => {
+                let parent = dirfd::open_directory_in(root, &resolved);
+                match parent.ok().and_then(|parent| rustix::fs::readlinkat(parent, &name, Vec::new()).ok()) {
+                    Some(_) if links == LINKS => return Err(rustix::io::Errno::LOOP.into()),
+                    Some(link) => {
+                        links += 1;
+                        ahead.extend(parts(Path::new(OsStr::from_bytes(link.as_bytes()))));
+                    }
+                    None => resolved.push(name),
+                }
+            }
+        }
+    }
+    Ok(resolved)
+}
+
+/// An entry of an open directory, not followed if it is a link.
+struct Entry<'a> {
+    parent: BorrowedFd<'a>,
+    name: &'a OsStr,
+    stat: Stat,
+}
+
+impl<'a> Entry<'a> {
+    fn of(parent: BorrowedFd<'a>, name: &'a OsStr) -> io::Result<Self> {
+        Ok(Self { parent, name, stat: rustix::fs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW)? })
+    }
+
+    fn kind(&self) -> FileType {
+        FileType::from_raw_mode(self.stat.st_mode)
+    }
+
+    /// For files and directories.
+    fn open(&self) -> io::Result<OwnedFd> {
+        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        Ok(rustix::fs::openat(self.parent, self.name, flags, Mode::empty())?)
+    }
+}
+
+/// The directory that holds a resolved path, and its name there. The root is `.` in itself.
+fn locate<'a>(root: BorrowedFd<'_>, path: &'a Path) -> io::Result<(OwnedFd, &'a OsStr)> {
+    let parent = dirfd::open_directory_in(root, path.parent().unwrap_or(Path::new("")))?;
+    Ok((parent, path.file_name().unwrap_or(OsStr::new("."))))
+}
+
+/// The names in a directory that is at `path`.
+fn children(directory: BorrowedFd<'_>, path: &Path) -> io::Result<Vec<std::ffi::OsString>> {
+    if path.iter().count() > DEEPEST {
+        return Err(io::Error::other(format!("directories are nested more than {DEEPEST} deep")));
+    }
+    dirfd::entries(directory)
+}
+
+/// The one extended attribute that images carry.
+fn capability(file: BorrowedFd<'_>) -> Option<Vec<u8>> {
+    let mut value = [0; 64];
+    rustix::fs::fgetxattr(file, CAPABILITY, &mut value).ok().map(|length| value[..length].to_vec())
+}
+
+/// A directory below the store's temporary one, deleted with this value.
+pub(crate) struct Scratch {
+    store: Store,
+    pub path: PathBuf,
+}
+
+impl Scratch {
+    /// With mode 755.
+    pub(crate) fn new(store: &Store) -> io::Result<Self> {
+        let scratch = Self { store: store.clone(), path: store.scratch() };
+        std::fs::create_dir(&scratch.path)?;
+        rustix::fs::chmod(&scratch.path, Mode::from_raw_mode(0o755))?;
+        Ok(scratch)
+    }
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        // Most are empty or have been renamed, and need no thread.
+        if std::fs::remove_dir(&self.path).is_err() {
+            self.store.discard(&self.path);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,152 @@
+//! The entries that a [`Selection`] means in a tree: wildcards, links, `--parents` and `--exclude`.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::path::{Path, PathBuf};
+
+use engine_image::dirfd;
+use rustix::fs::FileType;
+
+use super::{Entry, children, locate, resolve};
+use crate::plan::op::Selection;
+use crate::{Ignore, copy, golang};
+
+/// The result of a selection. The digest and the copy both go by it, so that they agree.
+pub(crate) struct Selected {
+    pub(super) matches: Vec<Match>,
+    /// With `--parents`: the directory that the matches' names start at.
+    pub(super) pivot: Option<PathBuf>,
+    pub(super) exclude: Ignore,
+}
+
+pub(super) struct Match {
+    /// As matched, relative to the pivot if there is one.
+    pub name: PathBuf,
+    /// Where it is. A final link is followed, except with `--parents`.
+    pub path: PathBuf,
+}
+
+impl Selected {
+    /// A path without wildcards must exist; a pattern may match nothing.
+    pub(crate) fn find(root: BorrowedFd<'_>, selection: &Selection) -> io::Result<Self> {
+        let exclude = Ignore::parse(&selection.exclude.join("\n"))
+            .map_err(|reason| io::Error::other(format!("invalid --exclude: {reason}")))?;
+        let pivot = selection.pivot.as_ref().map(PathBuf::from);
+        let start = pivot.clone().unwrap_or_default();
+        let mut names = BTreeSet::new();
+        if selection.wildcards && copy::has_wildcards(&selection.path) {
+            let parts: Vec<&str> = selection.path.split('/').collect();
+            Glob { root, start: &start, recursive: pivot.is_some() }.expand(
+                Path::new(""),
+                &parts,
+                &mut names,
+            )?;
+        } else {
+            names.insert(PathBuf::from(&selection.path));
+        }
+        let mut matches: Vec<Match> = Vec::new();
+        for name in names {
+            // A directory brings all that is below it.
+            if matches.last().is_some_and(|last| name.starts_with(&last.name)) {
+                continue;
+            }
+            let whole = start.join(&name);
+            let path = match (&pivot, name.file_name()) {
+                (Some(_), Some(last)) => resolve(root, whole.parent().unwrap_or(&start))?.join(last),
+                _ => resolve(root, &whole)?,
+            };
+            if dirfd::lstat_in(root, &path).is_err() {
+                let shown = format!("/{}", dirfd::clean(&whole).display());
+                return Err(io::Error::new(io::ErrorKind::NotFound, format!("{shown:?}: not found")));
+            }
+            matches.push(Match { name, path });
+        }
+        let mut selected = Self { matches: Vec::new(), pivot, exclude };
+        for found in matches {
+            let (parent, name) = locate(root, &found.path)?;
+            let entry = Entry::of(parent.as_fd(), name)?;
+            if selected.includes(&entry, selected.filtered_as(&found, &entry))? {
+                selected.matches.push(found);
+            }
+        }
+        Ok(selected)
+    }
+
+    /// The path by which `--exclude` sees a match. Patterns count from a copied directory itself.
+    pub(super) fn filtered_as<'a>(&self, found: &'a Match, entry: &Entry<'_>) -> &'a Path {
+        match (&self.pivot, entry.kind()) {
+            (Some(_), _) => &found.name,
+            (None, FileType::Directory) => Path::new(""),
+            (None, _) => Path::new(found.name.file_name().unwrap_or_default()),
+        }
+    }
+
+    /// An excluded directory still counts if an exception includes something below it.
+    pub(super) fn includes(&self, entry: &Entry<'_>, path: &Path) -> io::Result<bool> {
+        if self.exclude.is_empty()
+            || path.as_os_str().is_empty()
+            || !self.exclude.excludes(&path.to_string_lossy())
+        {
+            return Ok(true);
+        }
+        if entry.kind() == FileType::Directory && self.exclude.has_exceptions() {
+            let directory = entry.open()?;
+            for name in children(directory.as_fd(), path)? {
+                if self.includes(&Entry::of(directory.as_fd(), &name)?, &path.join(&name))? {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// With `--parents`: the directories between the pivot and a match, outermost first, by name and by path.
+    pub(super) fn parents<'a>(
+        &self,
+        root: BorrowedFd<'_>,
+        found: &'a Match,
+    ) -> io::Result<Vec<(&'a Path, PathBuf)>> {
+        let Some(pivot) = &self.pivot else { return Ok(Vec::new()) };
+        let mut names: Vec<&Path> =
+            found.name.ancestors().skip(1).filter(|name| !name.as_os_str().is_empty()).collect();
+        names.reverse();
+        names.into_iter().map(|name| Ok((name, resolve(root, &pivot.join(name))?))).collect()
+    }
+}
+
+struct Glob<'a> {
+    root: BorrowedFd<'a>,
+    start: &'a Path,
+    /// `**` stands for any number of directories.
+    recursive: bool,
+}
+
+impl Glob<'_> {
+    fn expand(&self, below: &Path, parts: &[&str], found: &mut BTreeSet<PathBuf>) -> io::Result<()> {
+        let Some((part, rest)) = parts.split_first() else {
+            found.insert(below.to_owned());
+            return Ok(());
+        };
+        let Ok(directory) = dirfd::open_directory_in(self.root, &self.start.join(below)) else {
+            return Ok(());
+        };
+        let is_recursive = self.recursive && *part == "**" && !rest.is_empty();
+        if is_recursive {
+            self.expand(below, rest, found)?;
+        }
+        for name in children(directory.as_fd(), below)? {
+            let matches = golang::matches(part, &name.to_string_lossy());
+            if !matches.ok_or_else(|| io::Error::other(format!("syntax error in pattern {part:?}")))? {
+                continue;
+            }
+            // A wildcard does not lead through a link.
+            let is_directory =
+                || Entry::of(directory.as_fd(), &name).is_ok_and(|it| it.kind() == FileType::Directory);
+            if rest.is_empty() || !copy::has_wildcards(part) || is_directory() {
+                self.expand(&below.join(&name), if is_recursive { parts } else { rest }, found)?;
+            }
+        }
+        Ok(())
+    }
+}

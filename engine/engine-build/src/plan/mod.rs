@@ -1,0 +1,151 @@
+//! Planning: from a Dockerfile to the stages that its target needs, each a list of operations and a configuration.
+//!
+//! Pure: it reads no file and no clock. The configurations of base images are an argument; while one is missing,
+//! the result is the list of those to look up.
+
+mod graph;
+pub(crate) mod mode;
+mod mount;
+pub(crate) mod op;
+mod stage;
+pub(crate) mod translate;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use engine_image::{ImageConfig, Platform};
+
+pub(crate) use graph::plan;
+use op::Op;
+
+use crate::BuildOptions;
+
+/// What a plan depends on besides its Dockerfile.
+pub(crate) struct Settings<'a> {
+    pub options: &'a BuildOptions,
+    pub no_cache_stages: &'a BTreeSet<String>,
+    pub allow_host_network: bool,
+    pub contexts: &'a BTreeMap<String, ContextKind>,
+    pub images: &'a BTreeMap<ImageName, ImageConfig>,
+    /// The platform that steps run on.
+    pub host: Platform,
+}
+
+/// What a named context provides.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ContextKind {
+    Files,
+    /// Layers and a configuration.
+    Image,
+}
+
+/// An image to look up.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ImageName {
+    /// A reference, or the name of a context.
+    pub name: String,
+    /// Empty for the engine's own.
+    pub platform: String,
+}
+
+/// A file tree that steps start from or read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Root {
+    Scratch,
+    /// An index into [`Plan::stages`].
+    Stage(usize),
+    Image(ImageName),
+    /// A named context of files, or the main context if the name is empty.
+    Context(String),
+}
+
+/// Each stage comes after those that it needs; the last is the target.
+pub(crate) struct Plan {
+    pub stages: Vec<StagePlan>,
+}
+
+pub(crate) struct StagePlan {
+    pub base: Root,
+    /// What to show before the base image's name: `[build 1/4] `.
+    pub base_label: String,
+    pub steps: Vec<Step>,
+    /// The history has an entry with a layer for each step, here and in the stages below. New entries have no time.
+    pub image: ImageConfig,
+    pub ignores_cache: bool,
+}
+
+pub(crate) struct Step {
+    pub op: Arc<Op>,
+    pub inputs: Vec<Root>,
+    /// `[build 2/4] RUN make`
+    pub name: String,
+    pub lines: RangeInclusive<usize>,
+}
+
+/// Why there is no plan yet.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Unplanned {
+    /// With the lines that name them.
+    NeedsImages(BTreeMap<ImageName, RangeInclusive<usize>>),
+    Invalid(PlanError),
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) struct PlanError {
+    pub message: String,
+    pub lines: Option<RangeInclusive<usize>>,
+}
+
+impl PlanError {
+    fn at(lines: &RangeInclusive<usize>) -> impl Fn(String) -> Self {
+        move |message| Self { message, lines: Some(lines.clone()) }
+    }
+}
+
+impl Plan {
+    /// The contexts of files that steps read, each with the paths to request; no path means all of it.
+    pub(crate) fn contexts(&self) -> BTreeMap<String, Vec<String>> {
+        let mut contexts: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        for step in self.stages.iter().flat_map(|stage| &stage.steps) {
+            for dependency in step.op.dependencies() {
+                if let op::Dependency::Files(selection) = dependency
+                    && let Root::Context(name) = &step.inputs[selection.input]
+                {
+                    contexts.entry(name.clone()).or_default().insert(selection.requested());
+                }
+            }
+        }
+        let listed =
+            |paths: BTreeSet<String>| if paths.contains("") { Vec::new() } else { Vec::from_iter(paths) };
+        contexts.into_iter().map(|(name, paths)| (name, listed(paths))).collect()
+    }
+}
+
+/// The arguments that exist before the first `FROM` without being declared.
+pub(crate) fn platform_arguments(host: &Platform, target: &Platform, stage: &str) -> Vec<(String, String)> {
+    let of = |prefix: &str, platform: &Platform| {
+        let platform = normalized(platform.clone());
+        let values = [
+            ("PLATFORM", platform.to_string()),
+            ("OS", platform.os),
+            ("OSVERSION", String::new()),
+            ("ARCH", platform.architecture),
+            ("VARIANT", platform.variant),
+        ];
+        values.map(|(name, value)| (format!("{prefix}{name}"), value))
+    };
+    let stage = ("TARGETSTAGE".to_owned(), if stage.is_empty() { "default" } else { stage }.to_owned());
+    of("BUILD", host).into_iter().chain(of("TARGET", target)).chain([stage]).collect()
+}
+
+/// `arm64/v8` is written `arm64`.
+fn normalized(mut platform: Platform) -> Platform {
+    if platform.architecture == "arm64" && platform.variant == "v8" {
+        platform.variant.clear();
+    }
+    platform
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,345 @@
+//! What each instruction does to a stage's variables, configuration and history, by BuildKit's rules.
+
+use engine_image::config::Empty;
+use engine_image::{Healthcheck, History, ImageConfig, RunConfig};
+
+use super::op::{self, Op};
+use super::translate::Scope;
+use crate::arguments::PROXY_VARIABLES;
+use crate::builder::DEFAULT_PATH;
+use crate::dockerfile::document::Statement;
+use crate::dockerfile::expand::Expander;
+use crate::dockerfile::{Command, RunForm};
+use crate::{BuildOptions, golang, ports, signals};
+
+/// A stage after some of its instructions.
+#[derive(Clone)]
+pub(super) struct State {
+    pub config: RunConfig,
+    /// All but `config`.
+    image: ImageConfig,
+    /// Of `ENV` and `ARG` alike; the later one wins.
+    variables: Vec<String>,
+    /// The names that `ARG` declared.
+    arguments: Vec<String>,
+    /// This stage has a `CMD`, which an `ENTRYPOINT` then leaves.
+    has_cmd: bool,
+}
+
+impl State {
+    /// Takes over what an OCI image has; not what describes the container that it was committed from.
+    pub(super) fn of_image(base: &ImageConfig) -> Self {
+        let old = base.config.clone().unwrap_or_default();
+        let mut env = old.env.unwrap_or_default();
+        if !env.iter().any(|pair| pair.starts_with("PATH=")) {
+            env.push(DEFAULT_PATH.to_owned());
+        }
+        let mut variables = Vec::new();
+        for pair in &env {
+            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+            set_variable(&mut variables, name, value);
+        }
+        let config = RunConfig {
+            user: old.user,
+            exposed_ports: old.exposed_ports,
+            env: Some(env),
+            cmd: old.cmd,
+            healthcheck: old.healthcheck,
+            args_escaped: old.args_escaped,
+            volumes: old.volumes,
+            working_dir: old.working_dir,
+            entrypoint: old.entrypoint,
+            on_build: old.on_build,
+            labels: old.labels,
+            stop_signal: old.stop_signal,
+            shell: old.shell,
+            ..RunConfig::default()
+        };
+        let image = ImageConfig {
+            config: None,
+            container: String::new(),
+            container_config: None,
+            docker_version: String::new(),
+            ..base.clone()
+        };
+        Self { config, image, variables, arguments: Vec::new(), has_cmd: false }
+    }
+
+    /// As a stage from scratch begins.
+    pub(super) fn in_root_directory(mut self) -> Self {
+        self.config.working_dir = "/".into();
+        self
+    }
+
+    /// The start of a stage that is built on this one.
+    pub(super) fn child(&self) -> Self {
+        Self { has_cmd: false, ..self.clone() }
+    }
+
+    pub(super) fn image(&self) -> ImageConfig {
+        ImageConfig { config: Some(self.config.clone()), ..self.image.clone() }
+    }
+
+    /// An instruction as the name of its step.
+    pub(super) fn shown(&self, statement: &Statement, escape: char) -> String {
+        let text = Expander { escape, environment: &self.variables }.shown(&statement.text);
+        let (keyword, rest) = text.split_once(char::is_whitespace).unwrap_or((&text, ""));
+        let summary = match (&statement.command, statement.heredocs.first()) {
+            (Command::Run { .. }, Some(heredoc)) => {
+                let mut lines = heredoc.body.trim().lines();
+                format!(" ({}{})", lines.next().unwrap_or_default(), lines.next().map_or("", |_| "..."))
+            }
+            _ => String::new(),
+        };
+        format!("{} {rest}{summary}", keyword.to_uppercase())
+    }
+
+    /// Applies an instruction. One that changes files returns its operation and the names of its inputs.
+    pub(super) fn apply(
+        &mut self,
+        statement: &Statement,
+        escape: char,
+        globals: &[String],
+        options: &BuildOptions,
+    ) -> Result<Option<(Op, Vec<String>)>, String> {
+        let variables = self.variables.clone();
+        let expander = Expander { escape, environment: &variables };
+        let history = match &statement.command {
+            Command::Run { .. } | Command::Copy { .. } => {
+                return self.step(statement, expander, options).map(Some);
+            }
+            Command::Workdir(path) => {
+                return Ok(self.workdir(&expander.word(path)?).map(|op| (op, Vec::new())));
+            }
+            Command::OnBuild(trigger) => {
+                self.config.on_build.get_or_insert_default().push(trigger.clone());
+                return Ok(None);
+            }
+            Command::From { .. } => return Err("FROM isn't allowed as an ONBUILD trigger".into()),
+            Command::Arg(arguments) => self.arg(arguments, escape, globals, options)?,
+            Command::Env(pairs) => self.pairs("ENV", pairs, &expander, Self::set_env)?,
+            Command::Label { pairs, .. } => self.pairs("LABEL", pairs, &expander, Self::set_label)?,
+            Command::Maintainer(name) => {
+                self.image.author.clone_from(name);
+                format!("MAINTAINER {name}")
+            }
+            Command::Cmd(form) => {
+                let command = self.command_line(form);
+                (self.has_cmd, self.config.args_escaped) = (true, true);
+                format!("CMD {}", golang::quote_list(self.config.cmd.insert(command)))
+            }
+            Command::Entrypoint(form) => {
+                let command = self.command_line(form);
+                self.config.cmd.take_if(|_| !self.has_cmd);
+                format!("ENTRYPOINT {}", golang::quote_list(self.config.entrypoint.insert(command)))
+            }
+            Command::Shell(shell) => format!("SHELL [{}]", self.config.shell.insert(shell.clone()).join(" ")),
+            Command::User(user) => {
+                self.config.user = expander.word(user)?;
+                format!("USER {}", self.config.user)
+            }
+            Command::Volume(words) => self.volume(words, &expander)?,
+            Command::Expose(words) => self.expose(words, &expander)?,
+            Command::StopSignal(signal) => {
+                self.config.stop_signal = expander.word(signal)?;
+                if !signals::is_signal(&self.config.stop_signal) {
+                    return Err(format!("invalid signal: {}", self.config.stop_signal));
+                }
+                format!("STOPSIGNAL {}", self.config.stop_signal)
+            }
+            Command::Healthcheck(check) => healthcheck_history(self.config.healthcheck.insert(check.clone())),
+        };
+        self.record(history, false);
+        Ok(None)
+    }
+
+    pub(super) fn record(&mut self, created_by: String, has_layer: bool) {
+        let comment = "buildkit.dockerfile.v0".to_owned();
+        self.image.history.push(History {
+            created_by,
+            comment,
+            empty_layer: !has_layer,
+            ..History::default()
+        });
+    }
+
+    fn step(
+        &mut self,
+        statement: &Statement,
+        expander: Expander<'_>,
+        options: &BuildOptions,
+    ) -> Result<(Op, Vec<String>), String> {
+        let given = |name: &str| options.build_args.get(name).and_then(Option::as_deref);
+        // Either spelling sets both.
+        let proxy = |name: &&str| {
+            let value = given(&name.to_lowercase()).or_else(|| given(&name.to_uppercase()))?;
+            expander.value(name).is_none().then(|| format!("{name}={value}"))
+        };
+        let mut scope = Scope {
+            proxy_env: PROXY_VARIABLES.iter().filter_map(proxy).collect(),
+            expander,
+            directory: &self.config.working_dir,
+            user: &self.config.user,
+            shell: self.shell(),
+            hostname: given("BUILDKIT_SANDBOX_HOSTNAME").unwrap_or("buildkitsandbox"),
+            cache_namespace: given("BUILDKIT_CACHE_MOUNT_NS").unwrap_or_default(),
+            inputs: Vec::new(),
+        };
+        let op = scope.translate(statement)?;
+        let history = match &op {
+            Op::Run(run) => {
+                let value =
+                    |name: &String| format!("{name}={} ", scope.expander.value(name).unwrap_or_default());
+                let count = if self.arguments.is_empty() {
+                    String::new()
+                } else {
+                    format!("|{} ", self.arguments.len())
+                };
+                format!(
+                    "RUN {count}{}{}",
+                    self.arguments.iter().map(value).collect::<String>(),
+                    run.args.join(" ")
+                )
+            }
+            _ => copy_history(statement, &scope.expander)?,
+        };
+        let inputs = scope.inputs;
+        self.record(format!("{history} # buildkit"), true);
+        Ok((op, inputs))
+    }
+
+    fn workdir(&mut self, path: &str) -> Option<Op> {
+        let directory = op::absolute(&self.config.working_dir, path);
+        self.config.working_dir = if path.starts_with('/') { path.to_owned() } else { directory.clone() };
+        self.record(format!("WORKDIR {}", self.config.working_dir), directory != "/");
+        (directory != "/").then(|| Op::MakeDirectory { path: directory, user: self.config.user.clone() })
+    }
+
+    fn arg(
+        &mut self,
+        arguments: &[(String, Option<String>)],
+        escape: char,
+        globals: &[String],
+        options: &BuildOptions,
+    ) -> Result<String, String> {
+        let mut history = String::from("ARG");
+        for (name, default) in arguments {
+            let value = match (options.build_args.get(name).cloned().flatten(), default) {
+                (Some(given), _) => Some(given),
+                (None, Some(default)) => {
+                    Some(Expander { escape, environment: &self.variables }.word(default)?)
+                }
+                (None, None) => Expander { escape, environment: globals }.value(name).map(str::to_owned),
+            };
+            history.extend([" ", name]);
+            if let Some(value) = value {
+                history.extend(["=", &value]);
+                set_variable(&mut self.variables, name, &value);
+            }
+            if !self.arguments.contains(name) {
+                self.arguments.push(name.clone());
+            }
+        }
+        Ok(history)
+    }
+
+    fn pairs(
+        &mut self,
+        keyword: &str,
+        pairs: &[(String, String)],
+        expander: &Expander<'_>,
+        set: fn(&mut Self, &str, &str),
+    ) -> Result<String, String> {
+        let mut history = keyword.to_owned();
+        for (name, value) in pairs {
+            let (name, value) = (expander.word(name)?, expander.word(value)?);
+            history.extend([" ", &name, "=", &value]);
+            set(self, &name, &value);
+        }
+        Ok(history)
+    }
+
+    fn set_env(&mut self, name: &str, value: &str) {
+        set_variable(&mut self.variables, name, value);
+        let env = self.config.env.get_or_insert_default();
+        match env.iter_mut().find(|pair| pair.split('=').next() == Some(name)) {
+            Some(pair) => *pair = format!("{name}={value}"),
+            None => env.push(format!("{name}={value}")),
+        }
+    }
+
+    fn set_label(&mut self, name: &str, value: &str) {
+        self.config.labels.get_or_insert_default().insert(name.to_owned(), value.to_owned());
+    }
+
+    fn volume(&mut self, words: &[String], expander: &Expander<'_>) -> Result<String, String> {
+        let volumes: Vec<String> = words.iter().map(|word| expander.word(word)).collect::<Result<_, _>>()?;
+        if volumes.iter().any(String::is_empty) {
+            return Err("VOLUME specified can not be an empty string".into());
+        }
+        self.config
+            .volumes
+            .get_or_insert_default()
+            .extend(volumes.iter().map(|path| (path.clone(), Empty {})));
+        Ok(format!("VOLUME [{}]", volumes.join(" ")))
+    }
+
+    fn expose(&mut self, words: &[String], expander: &Expander<'_>) -> Result<String, String> {
+        let mut exposed = std::collections::BTreeSet::new();
+        for word in words {
+            for word in expander.words(word)? {
+                exposed.extend(ports::expand(&word)?);
+            }
+        }
+        let shown: Vec<String> = exposed.iter().map(|port| format!("{port}:{{}}")).collect();
+        self.config.exposed_ports.extend(exposed.into_iter().map(|port| (port, Empty {})));
+        Ok(format!("EXPOSE map[{}]", shown.join(" ")))
+    }
+
+    fn shell(&self) -> Vec<String> {
+        let own = self.config.shell.clone().filter(|shell| !shell.is_empty());
+        own.unwrap_or_else(|| vec!["/bin/sh".into(), "-c".into()])
+    }
+
+    fn command_line(&self, form: &RunForm) -> Vec<String> {
+        match form {
+            RunForm::Exec(args) => args.clone(),
+            RunForm::Shell(text) => self.shell().into_iter().chain([text.clone()]).collect(),
+        }
+    }
+}
+
+/// Replaces a variable of a list of `NAME=value`.
+pub(super) fn set_variable(variables: &mut Vec<String>, name: &str, value: &str) {
+    variables.retain(|pair| pair.split('=').next() != Some(name));
+    variables.push(format!("{name}={value}"));
+}
+
+fn copy_history(statement: &Statement, expander: &Expander<'_>) -> Result<String, String> {
+    let Command::Copy { add, sources, destination, .. } = &statement.command else {
+        return Ok(String::new());
+    };
+    let mut history = String::from(if *add { "ADD" } else { "COPY" });
+    if statement.switch("parents") == Some(true) {
+        history.push_str(" --parents");
+    }
+    for flag in ["chown", "chmod"] {
+        for value in statement.values(flag) {
+            history.push_str(&format!(" --{flag}={}", expander.word(&value)?));
+        }
+    }
+    for word in sources.iter().chain([destination]) {
+        history.extend([" ", &super::translate::without_credentials(&expander.word(word)?)]);
+    }
+    Ok(history)
+}
+
+fn healthcheck_history(check: &Healthcheck) -> String {
+    let times = [check.interval, check.timeout, check.start_period, check.start_interval];
+    let times = times.map(|nanos| golang::quote(&go_duration::format_nanos(nanos))).join(" ");
+    format!(
+        "HEALTHCHECK &{{{} {times} {}}}",
+        golang::quote_list(&check.test),
+        golang::quote_number(check.retries)
+    )
+}

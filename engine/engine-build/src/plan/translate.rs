@@ -1,0 +1,236 @@
+//! From a `RUN`, `COPY` or `ADD` to its [`Op`]. Both builders use it.
+
+use engine_image::{Digest, Reference};
+
+use super::mode::Chmod;
+use super::mount;
+use super::op::{self, Copy, CopySource, Mount, MountKind, Op, Run, Selection};
+use crate::dockerfile::document::Statement;
+use crate::dockerfile::expand::Expander;
+use crate::dockerfile::heredoc::{self, Heredoc};
+use crate::dockerfile::{Command, RunForm};
+
+/// The stage as an instruction finds it.
+pub(crate) struct Scope<'a> {
+    pub expander: Expander<'a>,
+    /// Variables that a command gets but that are no part of its cache key.
+    pub proxy_env: Vec<String>,
+    pub directory: &'a str,
+    pub user: &'a str,
+    pub shell: Vec<String>,
+    pub hostname: &'a str,
+    /// `BUILDKIT_CACHE_MOUNT_NS`.
+    pub cache_namespace: &'a str,
+    /// Filled with what the instruction reads from: names of stages, images or contexts; empty for the main context.
+    pub inputs: Vec<String>,
+}
+
+impl Scope<'_> {
+    /// The operation of an instruction that runs or copies.
+    pub(crate) fn translate(&mut self, statement: &Statement) -> Result<Op, String> {
+        match &statement.command {
+            Command::Run { form, .. } => self.run(statement, form).map(Op::Run),
+            Command::Copy { add, sources, destination, .. } => {
+                self.copy(statement, *add, sources, destination).map(Op::Copy)
+            }
+            _ => Err(format!("{} changes no files", statement.text)),
+        }
+    }
+
+    pub(super) fn input(&mut self, name: &str) -> usize {
+        self.inputs.iter().position(|known| known == name).unwrap_or_else(|| {
+            self.inputs.push(name.to_owned());
+            self.inputs.len() - 1
+        })
+    }
+
+    fn run(&mut self, statement: &Statement, form: &RunForm) -> Result<Run, String> {
+        let mut mounts: Vec<Mount> = Vec::new();
+        for text in statement.values("mount") {
+            let agents = mounts.iter().filter(|mount| matches!(mount.kind, MountKind::Ssh { .. })).count();
+            mounts.push(mount::parse(&text, self, agents)?);
+        }
+        let args = match form {
+            RunForm::Exec(args) => args.clone(),
+            RunForm::Shell(text) => {
+                let script = script(text, &statement.heredocs, &mut mounts)?;
+                self.shell.iter().cloned().chain([script]).collect()
+            }
+        };
+        if args.is_empty() {
+            return Err("RUN requires a command".into());
+        }
+        let network = match statement.value("network").to_lowercase().as_str() {
+            "" | "default" => String::new(),
+            mode @ ("none" | "host") => mode.to_owned(),
+            other => return Err(format!("invalid network mode {other:?}; use default, none or host")),
+        };
+        if !matches!(statement.value("security").as_str(), "" | "sandbox") {
+            return Err("RUN --security=insecure is not supported: build steps never run privileged".into());
+        }
+        Ok(Run {
+            args,
+            env: self.expander.environment.to_vec(),
+            proxy_env: self.proxy_env.clone(),
+            directory: self.directory.to_owned(),
+            user: self.user.to_owned(),
+            hostname: self.hostname.to_owned(),
+            network,
+            mounts,
+        })
+    }
+
+    fn copy(
+        &mut self,
+        statement: &Statement,
+        add: bool,
+        words: &[String],
+        destination: &str,
+    ) -> Result<Copy, String> {
+        let checksum = match self.flag(statement, "checksum")?.as_str() {
+            "" => None,
+            text => Some(
+                text.parse::<Digest>()
+                    .map_err(|error| format!("invalid --checksum {text}: {error}; use sha256:HEX"))?,
+            ),
+        };
+        let mut heredocs = statement.heredocs.iter();
+        let mut sources = Vec::new();
+        for word in heredoc::joined(words.to_vec()) {
+            let inline = Heredoc::of_word(&word).and_then(|_| heredocs.next());
+            sources.push(match inline {
+                Some(heredoc) => self.inline(heredoc)?,
+                None => self.source(statement, add, &self.expander.word(&word)?, checksum)?,
+            });
+        }
+        if heredocs.next().is_some() {
+            return Err("the destination cannot be a here-document".into());
+        }
+        if checksum.is_some() && !matches!(sources[..], [CopySource::Url { .. }]) {
+            return Err("checksum can only be specified for a single HTTP(S) source".into());
+        }
+        let written = self.expander.word(destination)?;
+        let mut destination = op::absolute(self.directory, &written);
+        if destination != "/" && matches!(written.rsplit('/').next(), Some("" | ".")) {
+            destination.push('/');
+        }
+        let chmod = Some(self.flag(statement, "chmod")?).filter(|text| !text.is_empty());
+        let chmod = chmod.as_deref().map(Chmod::parse).transpose()?;
+        Ok(Copy { sources, destination, chown: self.flag(statement, "chown")?, chmod })
+    }
+
+    fn inline(&self, heredoc: &Heredoc) -> Result<CopySource, String> {
+        let content = match heredoc.expands {
+            true => Expander { escape: '\\', ..self.expander }.document(&heredoc.content())?,
+            false => heredoc.content(),
+        };
+        Ok(CopySource::Inline { name: file_name(heredoc)?, content })
+    }
+
+    fn source(
+        &mut self,
+        statement: &Statement,
+        add: bool,
+        word: &str,
+        checksum: Option<Digest>,
+    ) -> Result<CopySource, String> {
+        let unpack = statement.switch("unpack");
+        match (add, is_git(word), is_http(word)) {
+            (true, true, _) => return Err(git_refusal(word)),
+            (true, false, true) => {
+                return Ok(CopySource::Url {
+                    url: word.to_owned(),
+                    checksum,
+                    unpack: unpack.unwrap_or(false),
+                });
+            }
+            (false, _, true) => return Err("source can't be a URL for COPY; use ADD".into()),
+            _ => {}
+        }
+        let (pivot, path) = match statement.switch("parents") {
+            Some(true) => {
+                word.split_once("/./").map_or((Some(""), word), |(pivot, path)| (Some(pivot), path))
+            }
+            _ => (None, word),
+        };
+        let exclude = statement.values("exclude").map(|pattern| self.expander.word(&pattern));
+        let exclude: Vec<String> = exclude.collect::<Result<_, _>>()?;
+        let selection = Selection {
+            input: self.input(&self.flag(statement, "from")?),
+            path: op::relative(path),
+            wildcards: true,
+            pivot: pivot.map(op::relative),
+            exclude,
+        };
+        Ok(CopySource::Files { selection, unpack: add && unpack.unwrap_or(true) })
+    }
+
+    fn flag(&self, statement: &Statement, name: &str) -> Result<String, String> {
+        self.expander.word(&statement.value(name))
+    }
+}
+
+/// What the shell gets. A here-document alone is the script itself, or a program if it begins with `#!`.
+fn script(text: &str, heredocs: &[Heredoc], mounts: &mut Vec<Mount>) -> Result<String, String> {
+    match heredocs {
+        [only] if Heredoc::of_word(text).is_some() => {
+            let content = only.content();
+            if !content.starts_with("#!") {
+                return Ok(content);
+            }
+            let target = format!("/dev/pipes/{}", file_name(only)?);
+            mounts.push(Mount { target: target.clone(), kind: MountKind::Script(content) });
+            Ok(target)
+        }
+        _ => Ok(heredoc::reassembled(text, heredocs)),
+    }
+}
+
+fn file_name(heredoc: &Heredoc) -> Result<String, String> {
+    match heredoc.name.rsplit('/').next() {
+        None | Some("" | "." | "..") => {
+            Err(format!("the here-document {:?} needs the name of a file", heredoc.name))
+        }
+        Some(name) => Ok(name.to_owned()),
+    }
+}
+
+pub(crate) fn is_http(text: &str) -> bool {
+    text.starts_with("http://") || text.starts_with("https://")
+}
+
+/// As Docker tells a repository from a file on a web server.
+pub(crate) fn is_git(text: &str) -> bool {
+    let address = text.split(['#', '?']).next().unwrap_or_default();
+    ["git://", "ssh://", "git@"].iter().any(|start| text.starts_with(start))
+        || (is_http(text) && address.ends_with(".git"))
+}
+
+pub(crate) fn git_refusal(url: &str) -> String {
+    format!(
+        "git repositories are not supported as build sources: clone {} and use the directory, or give the URL of an archive",
+        without_credentials(url)
+    )
+}
+
+/// A URL for messages.
+pub(crate) fn without_credentials(url: &str) -> String {
+    let Some((scheme, rest)) = url.split_once("://") else { return url.to_owned() };
+    let authority = rest.split('/').next().unwrap_or_default();
+    authority.rfind('@').map_or_else(|| url.to_owned(), |at| format!("{scheme}://{}", &rest[at + 1..]))
+}
+
+/// Accepts Docker's own Dockerfile frontend in any version, also by way of a mirror.
+pub(crate) fn check_frontend(image: &str) -> Result<(), String> {
+    let is_built_in = |reference: Reference| {
+        let path = format!("/{}", reference.path());
+        path.ends_with("/docker/dockerfile") || path.ends_with("/docker/dockerfile-upstream")
+    };
+    if Reference::parse(image).is_ok_and(is_built_in) {
+        return Ok(());
+    }
+    Err(format!(
+        "the frontend {image} is not supported: this engine builds Dockerfiles (docker/dockerfile) only; \
+         other frontends need a builder made with `docker buildx create`"
+    ))
+}

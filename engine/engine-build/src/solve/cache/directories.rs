@@ -1,0 +1,196 @@
+//! The directories of `RUN --mount=type=cache`, and who may use one at a time.
+
+use std::collections::{BTreeMap, HashMap};
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::fs::{PermissionsExt, chown};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use engine_image::{Digest, archive, overlay};
+use serde::{Deserialize, Serialize};
+use tokio::sync::OwnedMutexGuard;
+
+use super::{Cache, Lease, Usage, entries, now, read_record, write_record};
+use crate::files::{Copier, Scratch, Selected};
+use crate::plan::op::{Access, Mount, MountKind, Selection, Sharing, digest_of};
+use crate::solve::{CacheRecord, Tree, blocking};
+
+const RECORD: &str = "record.json";
+const DATA: &str = "data";
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct MountRecord {
+    description: String,
+    created: u64,
+    #[serde(skip)]
+    usage: Usage,
+    #[serde(skip)]
+    size: u64,
+    /// The usage count at which `size` was measured while no step had it mounted.
+    #[serde(skip)]
+    measured_at: Option<u64>,
+}
+
+impl MountRecord {
+    pub(super) fn describe(&self, key: &Digest) -> CacheRecord {
+        let record = self.usage.describe(key, &self.description, self.created);
+        CacheRecord { kind: "exec.cachemount", mutable: true, size: self.size, ..record }
+    }
+}
+
+/// A directory that a step may use while it has this value.
+#[derive(Clone)]
+pub(in crate::solve) struct CacheMount {
+    directory: PathBuf,
+    _lease: Lease,
+    _lock: Option<Arc<OwnedMutexGuard<()>>>,
+}
+
+impl CacheMount {
+    pub(in crate::solve) fn path(&self) -> PathBuf {
+        self.directory.join(DATA)
+    }
+}
+
+/// A cache mount as a step requests it.
+struct Wanted {
+    description: String,
+    sharing: Sharing,
+    access: Access,
+    seed: Option<(Tree, Selection)>,
+    /// The positions of the mounts that show it.
+    mounts: Vec<usize>,
+}
+
+impl Cache {
+    /// The directories for the cache mounts among `mounts`, by position. One last used before `not_before` is emptied.
+    pub(in crate::solve) async fn acquire_mounts(
+        self: &Arc<Self>,
+        mounts: &[Mount],
+        trees: &[Tree],
+        not_before: u64,
+    ) -> Result<Vec<(usize, CacheMount)>, String> {
+        // In the order of their keys, so that two steps never wait for each other.
+        let mut wanted: BTreeMap<Digest, Wanted> = BTreeMap::new();
+        for (position, mount) in mounts.iter().enumerate() {
+            let MountKind::Cache { id, sharing, access, seed, .. } = &mount.kind else { continue };
+            let seed = seed.clone().map(|selection| (trees[selection.input].clone(), selection));
+            let origin = seed.as_ref().map(|(tree, selection)| match tree {
+                Tree::Layers(snapshot) => (snapshot.diff_ids(), selection.path.clone()),
+                Tree::Directory(_) => (Vec::new(), selection.path.clone()),
+            });
+            let description = format!("cached mount {} with id {id:?}", mount.target);
+            let new = Wanted { description, sharing: *sharing, access: *access, seed, mounts: Vec::new() };
+            wanted.entry(digest_of(&("mount.v1", id, access, origin))).or_insert(new).mounts.push(position);
+        }
+        let mut acquired = Vec::new();
+        for (key, wanted) in wanted {
+            let lock =
+                if wanted.sharing == Sharing::Locked { Some(Arc::new(self.lock(key).await)) } else { None };
+            let (cache, positions) = (self.clone(), wanted.mounts.clone());
+            let open = move || {
+                cache
+                    .open_mount(key, &wanted, not_before)
+                    .map_err(|error| format!("could not create the {}: {error}", wanted.description))
+            };
+            let (directory, lease) = blocking(open).await?;
+            let mount = CacheMount { directory, _lease: lease, _lock: lock };
+            acquired.extend(positions.into_iter().map(|position| (position, mount.clone())));
+        }
+        Ok(acquired)
+    }
+
+    fn open_mount(&self, mut key: Digest, wanted: &Wanted, not_before: u64) -> io::Result<(PathBuf, Lease)> {
+        let mut made: Option<Scratch> = None;
+        loop {
+            let mut records = self.records();
+            let is_in_use =
+                |key: &Digest| records.mounts.get(key).is_some_and(|record| record.usage.is_in_use());
+            while wanted.sharing == Sharing::Private && is_in_use(&key) {
+                key = digest_of(&key);
+            }
+            let directory = self.mount_directory(&key);
+            if !is_in_use(&key)
+                && records.mounts.get(&key).is_some_and(|record| record.usage.last < not_before)
+            {
+                records.mounts.remove(&key);
+                self.store.discard(&directory);
+            }
+            if let Some(scratch) = made.as_ref().filter(|_| !records.mounts.contains_key(&key)) {
+                let description = wanted.description.clone();
+                let record = MountRecord {
+                    description,
+                    created: now(),
+                    usage: Usage::default(),
+                    size: 0,
+                    measured_at: None,
+                };
+                write_record(&scratch.path.join(RECORD), &record)?;
+                fs::create_dir_all(self.directory.join("mounts"))?;
+                fs::rename(&scratch.path, &directory)?;
+                records.mounts.insert(key, record);
+            }
+            if let Some(record) = records.mounts.get_mut(&key) {
+                let lease = record.usage.begin(&directory.join(RECORD), now());
+                return Ok((directory, lease));
+            }
+            // Filling it may take long; another step may be faster.
+            drop(records);
+            made = Some(self.new_mount(wanted)?);
+        }
+    }
+
+    fn new_mount(&self, wanted: &Wanted) -> io::Result<Scratch> {
+        let scratch = Scratch::new(&self.store)?;
+        let data = scratch.path.join(DATA);
+        fs::create_dir(&data)?;
+        if let Some((tree, selection)) = &wanted.seed {
+            let view = tree.open(&self.store).map_err(io::Error::other)?;
+            let selected = Selected::find(view.root.as_fd(), selection)?;
+            Copier::new(overlay::open_directory(&data)?.as_fd(), "/").copy(
+                view.root.as_fd(),
+                &selected,
+                false,
+            )?;
+        }
+        chown(&data, Some(wanted.access.uid), Some(wanted.access.gid))?;
+        fs::set_permissions(&data, Permissions::from_mode(wanted.access.mode))?;
+        Ok(scratch)
+    }
+
+    /// Measures those that were used since they were last measured.
+    pub(super) fn measure_mounts(&self) {
+        let changed = |(key, record): (&Digest, &MountRecord)| {
+            let count = Some(record.usage.count);
+            (record.measured_at != count).then(|| (*key, count.filter(|_| !record.usage.is_in_use())))
+        };
+        let changed: Vec<_> = self.records().mounts.iter().filter_map(changed).collect();
+        for (key, count) in changed {
+            let data = overlay::open_directory(&self.mount_directory(&key).join(DATA));
+            let size = data.and_then(|data| archive::tree_size(data.as_fd()));
+            if let (Ok(size), Some(record)) = (size, self.records().mounts.get_mut(&key)) {
+                (record.size, record.measured_at) = (size, count);
+            }
+        }
+    }
+
+    pub(super) fn read_mounts(&self) -> HashMap<Digest, MountRecord> {
+        let mut mounts = HashMap::new();
+        for (key, directory) in entries(&self.directory.join("mounts")) {
+            match key
+                .zip(read_record::<MountRecord>(&directory.join(RECORD)))
+                .filter(|_| directory.join(DATA).is_dir())
+            {
+                Some((key, (record, usage))) => drop(mounts.insert(key, MountRecord { usage, ..record })),
+                None => self.store.discard(&directory),
+            }
+        }
+        mounts
+    }
+
+    pub(super) fn mount_directory(&self, key: &Digest) -> PathBuf {
+        self.directory.join("mounts").join(key.hex())
+    }
+}

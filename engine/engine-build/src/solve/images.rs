@@ -1,0 +1,112 @@
+//! Images that a build names: its bases, and those of `--cache-from`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use engine_image::{DiffId, Digest, Image, ImageConfig, Platform, Reference};
+use serde::{Deserialize, Serialize};
+
+use super::report::Running;
+use super::{ProgressSink, Request, Runner, Snapshot, Source};
+use crate::plan::ImageName;
+
+/// What a stage starts from.
+#[derive(Clone)]
+pub(super) struct Base {
+    pub config: ImageConfig,
+    pub snapshot: Snapshot,
+    /// For the `FROM` line of the progress.
+    pub shown: String,
+}
+
+/// Finds an image or the context that replaces it.
+pub(super) async fn resolve(
+    runner: &Runner,
+    request: &Request,
+    image: &ImageName,
+    progress: &ProgressSink,
+) -> Result<Base, String> {
+    let (name, label) = match request.named_contexts.get(&image.name) {
+        Some(Source::Solved(solved)) => {
+            return Ok(Base {
+                config: solved.image.clone(),
+                snapshot: solved.snapshot.clone(),
+                shown: image.name.clone(),
+            });
+        }
+        Some(Source::Image(name)) => (name, format!("[context {}]", image.name)),
+        _ => (&image.name, "[internal]".to_owned()),
+    };
+    let shown = Reference::parse(name)
+        .map_or_else(|_| name.clone(), |reference| reference.with_default_tag().canonical());
+    let running = Running::start(progress, format!("{label} load metadata for {shown}"));
+    let found = find(runner, name, &image.platform, request.options.pull, &running).await;
+    let image = running
+        .finish(found)
+        .map_err(|reason| format!("{name}: failed to resolve source metadata for {shown}: {reason}"))?;
+    let snapshot = Snapshot::of(runner.store(), &image.config.rootfs.diff_ids)?;
+    Ok(Base { config: image.config.clone(), snapshot, shown })
+}
+
+/// The local image if it is for this platform; else, or with `pull`, the registry's.
+async fn find(
+    runner: &Runner,
+    name: &str,
+    platform: &str,
+    pull: bool,
+    running: &Running,
+) -> Result<Arc<Image>, String> {
+    let platform = Some(platform).filter(|text| !text.is_empty()).map(Platform::parse).transpose();
+    let platform = platform.map_err(|error| error.report())?;
+    let local = runner.store().lookup(name).ok();
+    let wanted = platform.clone().unwrap_or_else(Platform::best_here);
+    if let Some(image) = local.clone().filter(|image| !pull && wanted.runs(&image.platform())) {
+        return Ok(image);
+    }
+    let pulled = async {
+        let reference = Reference::parse(name).map_err(|error| error.to_string())?.with_default_tag();
+        let auth = runner.client.credentials(reference.domain()).await;
+        let id = runner.solver.engine.pull(&reference, &auth, platform.as_ref(), running.events()).await?;
+        runner.store().image(&id).ok_or_else(|| "the image has been removed".to_owned())
+    };
+    match (pulled.await, local) {
+        // An image that was built here for another platform is all there is by this name.
+        (Err(_), Some(image)) if !pull && platform.is_none() => Ok(image),
+        (pulled, _) => pulled,
+    }
+}
+
+/// What an image with inline cache carries in its configuration: its steps, by their definition keys.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct InlineCache {
+    #[serde(default, rename = "rmachine.build.cache.v1")]
+    pub steps: BTreeMap<Digest, InlineStep>,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) struct InlineStep {
+    /// The key of the snapshot that it ran on.
+    pub parent: Digest,
+    pub layer: DiffId,
+    /// Nanoseconds since 1970.
+    pub created: u64,
+}
+
+/// The steps of the `--cache-from` images. One that cannot be had is reported and left out.
+pub(super) async fn import(runner: &Runner, progress: &ProgressSink) -> Vec<(Digest, InlineStep)> {
+    let options = &runner.options;
+    let one = async |name: &String| {
+        let running = Running::start(progress, format!("importing cache manifest from {name}"));
+        let found = find(runner, name, &options.platform, options.pull, &running).await;
+        let image = running.finish(found).ok()?;
+        let cache: InlineCache = serde_json::from_slice(&image.raw).ok()?;
+        // An image may only offer its own layers.
+        let layers = image.config.rootfs.diff_ids.clone();
+        Some(cache.steps.into_iter().filter(|(_, step)| layers.contains(&step.layer)).collect::<Vec<_>>())
+    };
+    let mut steps = Vec::new();
+    for name in options.cache_from.iter().filter(|_| !options.no_cache) {
+        steps.extend(one(name).await.unwrap_or_default());
+    }
+    steps
+}

@@ -1,0 +1,136 @@
+//! The builder behind BuildKit's protocol: plans a Dockerfile, then runs the needed stages in parallel.
+//!
+//! A step's result is a layer, kept in the cache under a key of the step's parent, its operation and the content of
+//! the files it reads. No intermediate images are made, and a build from the cache gives the same image ID.
+
+mod cache;
+mod definition;
+mod images;
+mod interface;
+mod job;
+mod mounts;
+mod report;
+mod solved;
+mod step;
+mod tree;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+pub use cache::Cache;
+use engine_image::registry::Auth;
+use engine_image::{ImageId, Platform, Reference, RunConfig, Sink, Store};
+pub use interface::*;
+pub use solved::Solved;
+pub(crate) use step::{Runner, StepError};
+pub use tree::Directory;
+pub(crate) use tree::{Snapshot, Tree};
+
+pub use crate::files::Checksums;
+use crate::{BoxFuture, BuildOptions, Fetched, StepOutput};
+
+/// What the solver needs of the engine around it. Errors are sentences for the user.
+pub trait Engine: Send + Sync {
+    /// Runs a command in a container, and kills it when `stop` completes. Returns the exit code once the container
+    /// and its mounts are gone.
+    fn execute(
+        &self,
+        execution: Execution,
+        output: StepOutput,
+        stop: BoxFuture<'static, ()>,
+    ) -> BoxFuture<'_, Result<i64, String>>;
+
+    fn pull<'a>(
+        &'a self,
+        reference: &'a Reference,
+        auth: &'a Auth,
+        platform: Option<&'a Platform>,
+        sink: Arc<dyn Sink>,
+    ) -> BoxFuture<'a, Result<ImageId, String>>;
+
+    /// Fetches a file into `into`; never with the credentials of a registry.
+    fn download<'a>(
+        &'a self,
+        url: &'a str,
+        into: std::fs::File,
+        sink: Arc<dyn Sink>,
+    ) -> BoxFuture<'a, Result<Fetched, String>>;
+
+    fn image_event(&self, action: &str, image: &ImageId, name: &str);
+}
+
+/// One command to run.
+#[non_exhaustive]
+pub struct Execution {
+    /// 64 hex digits.
+    pub id: String,
+    pub rootfs: engine_types::spec::Rootfs,
+    /// Command, environment, user, working directory and host name.
+    pub config: RunConfig,
+    /// Further variables, which must not be stored.
+    pub secret_env: Vec<String>,
+    pub mounts: Vec<engine_types::spec::Mount>,
+    /// Network and limits.
+    pub limits: Arc<BuildOptions>,
+}
+
+/// Builds with one engine and its cache. Cheap to clone.
+#[derive(Clone)]
+pub struct Solver {
+    cache: Arc<Cache>,
+    engine: Arc<dyn Engine>,
+    run_directory: PathBuf,
+}
+
+impl Solver {
+    /// Each step with mounts gets a tmpfs below `run_directory`; see [`remove_leftover_mounts`].
+    pub fn new(cache: Arc<Cache>, engine: Arc<dyn Engine>, run_directory: PathBuf) -> Self {
+        Self { cache, engine, run_directory }
+    }
+
+    /// Builds the request's target. Dropping the future cancels the build: running steps are killed and cleaned up.
+    pub async fn solve(
+        &self,
+        request: Request,
+        client: Arc<dyn Client>,
+        progress: ProgressSink,
+    ) -> Result<Arc<Solved>, SolveError> {
+        let runner = Runner::new(self.clone(), client, Arc::new(request.options.clone()));
+        job::solve(&runner, &request, progress).await.map(Arc::new)
+    }
+
+    pub fn store(&self) -> &Store {
+        self.cache.store()
+    }
+
+    /// The cached layers and cache mounts. Blocks.
+    pub fn usage(&self) -> Vec<CacheRecord> {
+        self.cache.usage()
+    }
+
+    /// Removes records that no build uses, and returns them. Blocks.
+    pub fn prune(&self, prune: &Prune) -> Vec<CacheRecord> {
+        self.cache.prune(prune)
+    }
+}
+
+/// Accepts the images of Docker's own Dockerfile frontend, which stand for the built-in one.
+pub fn check_frontend(image: &str) -> Result<(), SolveError> {
+    Ok(crate::plan::translate::check_frontend(image)?)
+}
+
+/// Unmounts the secrets and other mounts of the steps that a killed engine was running.
+pub fn remove_leftover_mounts(run_directory: &Path) {
+    for entry in std::fs::read_dir(run_directory).into_iter().flatten().flatten() {
+        mounts::remove_tmpfs(&entry.path());
+    }
+}
+
+/// Runs disk work on a blocking thread. It goes on if the future is dropped.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, String> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .unwrap_or_else(|error| Err(format!("the builder failed: {error}")))
+}

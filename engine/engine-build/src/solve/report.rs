@@ -1,0 +1,122 @@
+//! Progress of one vertex, from its start to its end.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use engine_image::{Digest, Event, Sink};
+
+use super::{Progress, ProgressSink, Status, Vertex};
+use crate::StepOutput;
+
+/// How often a transfer is reported.
+const INTERVAL: Duration = Duration::from_millis(100);
+
+/// A vertex that has started. Dropped unfinished, it is reported as cancelled.
+pub(super) struct Running {
+    sink: ProgressSink,
+    vertex: Vertex,
+}
+
+impl Running {
+    pub(super) fn start(sink: &ProgressSink, name: impl Into<String>) -> Self {
+        let running = Self { sink: sink.clone(), vertex: vertex(name.into()) };
+        sink(Progress::Vertex(running.vertex.clone()));
+        running
+    }
+
+    /// Reports a step that was found in the cache.
+    pub(super) fn cached(sink: &ProgressSink, name: &str) {
+        let vertex = vertex(name.to_owned());
+        sink(Progress::Vertex(Vertex { cached: true, completed: vertex.started, ..vertex }));
+    }
+
+    pub(super) fn digest(&self) -> Digest {
+        self.vertex.digest
+    }
+
+    /// Ends the vertex with this outcome.
+    pub(super) fn finish<T, E: ToString>(mut self, outcome: Result<T, E>) -> Result<T, E> {
+        self.complete(outcome.as_ref().err().map(ToString::to_string));
+        outcome
+    }
+
+    fn complete(&mut self, error: Option<String>) {
+        (self.vertex.completed, self.vertex.error) = (Some(SystemTime::now()), error);
+        (self.sink)(Progress::Vertex(self.vertex.clone()));
+    }
+
+    pub(super) fn output(&self) -> StepOutput {
+        let (sink, vertex) = (self.sink.clone(), self.vertex.digest);
+        Arc::new(move |stream, bytes| sink(Progress::Log { vertex, stream, bytes: bytes.to_vec() }))
+    }
+
+    /// A line with a count of bytes below the vertex.
+    pub(super) fn transfer(&self, text: &str) -> Transfer {
+        Transfer::start(&self.sink, self.vertex.digest, text)
+    }
+
+    /// Shows the progress of a pull or a download, layer by layer.
+    pub(super) fn events(&self) -> Arc<dyn Sink> {
+        let (sink, vertex) = (self.sink.clone(), self.vertex.digest);
+        let transfers: Mutex<HashMap<String, Transfer>> = Mutex::default();
+        Arc::new(move |event: Event| {
+            let mut transfers = transfers.lock().unwrap_or_else(PoisonError::into_inner);
+            match event {
+                Event::Progress { id, current, total, .. } => {
+                    let id = id.unwrap_or_default();
+                    let start = || Transfer::start(&sink, vertex, format!("downloading {id}").trim_end());
+                    transfers.entry(id.clone()).or_insert_with(start).advance(current, total);
+                }
+                Event::Layer { id, status: "Pull complete" } => drop(transfers.remove(&id)),
+                _ => {}
+            }
+        })
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        if self.vertex.completed.is_none() {
+            // Clients show CANCELED for this text.
+            self.complete(Some("context canceled".into()));
+        }
+    }
+}
+
+fn vertex(name: String) -> Vertex {
+    let (digest, started) = (crate::builder::random_id(), Some(SystemTime::now()));
+    Vertex { digest, inputs: Vec::new(), name, cached: false, started, completed: None, error: None }
+}
+
+/// Complete when it is dropped.
+pub(super) struct Transfer {
+    sink: ProgressSink,
+    /// With the time of its last report.
+    status: Mutex<(Status, SystemTime)>,
+}
+
+impl Transfer {
+    fn start(sink: &ProgressSink, vertex: Digest, text: &str) -> Self {
+        let started = SystemTime::now();
+        let status = Status { vertex, id: text.to_owned(), current: 0, total: 0, started, completed: None };
+        sink(Progress::Status(status.clone()));
+        Self { sink: sink.clone(), status: Mutex::new((status, started)) }
+    }
+
+    pub(super) fn advance(&self, current: u64, total: u64) {
+        let (status, reported) = &mut *self.status.lock().unwrap_or_else(PoisonError::into_inner);
+        (status.current, status.total) = (current, total);
+        if reported.elapsed().is_ok_and(|time| time >= INTERVAL) {
+            *reported = SystemTime::now();
+            (self.sink)(Progress::Status(status.clone()));
+        }
+    }
+}
+
+impl Drop for Transfer {
+    fn drop(&mut self) {
+        let (status, _) = self.status.get_mut().unwrap_or_else(PoisonError::into_inner);
+        (self.sink)(Progress::Status(Status { completed: Some(SystemTime::now()), ..status.clone() }));
+    }
+}

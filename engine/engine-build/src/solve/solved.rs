@@ -1,0 +1,113 @@
+//! The result of a build: an image's configuration and its layers.
+
+use std::os::fd::OwnedFd;
+
+use engine_image::{ImageConfig, ImageId};
+use serde::Serialize;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use super::images::InlineCache;
+use super::tree::View;
+use super::{Runner, Snapshot, SolveError, Solver};
+
+/// A finished build. Its layers stay in the store while it lives.
+pub struct Solved {
+    solver: Solver,
+    pub(super) image: ImageConfig,
+    pub(super) snapshot: Snapshot,
+    raw: Vec<u8>,
+    inline: InlineCache,
+    /// `BUILDKIT_INLINE_CACHE`
+    wants_inline: bool,
+    /// Keeps the directory of a result without layers.
+    view: std::sync::OnceLock<Result<View, String>>,
+}
+
+impl Solved {
+    /// `times` has the creation of each new layer in nanoseconds. No clock is read, so equal builds get one ID.
+    pub(super) fn new(
+        runner: &Runner,
+        mut image: ImageConfig,
+        base: Option<&ImageConfig>,
+        times: &[u64],
+        snapshot: Snapshot,
+        inline: InlineCache,
+    ) -> Result<Self, SolveError> {
+        let argument =
+            |name: &str| runner.options.build_args.get(name).cloned().flatten().filter(|it| !it.is_empty());
+        let epoch = argument("SOURCE_DATE_EPOCH").map(|text| {
+            let nanos = text.parse::<u64>().ok().and_then(|seconds| seconds.checked_mul(1_000_000_000));
+            nanos.ok_or_else(|| format!("invalid SOURCE_DATE_EPOCH: {text}; give seconds since 1970"))
+        });
+        let epoch = epoch.transpose()?;
+        // An entry without a layer has the time of the layer before it, or else of the first.
+        let mut created =
+            epoch.or(times.first().copied()).map(timestamp).or(base.map(|base| base.created.clone()));
+        let mut times = times.iter();
+        for entry in image.history.iter_mut().skip(base.map_or(0, |base| base.history.len())) {
+            if !entry.empty_layer {
+                created = times.next().map(|time| timestamp(epoch.unwrap_or(*time)));
+            }
+            entry.created = created.clone().unwrap_or_else(|| timestamp(0));
+        }
+        image.created = created.unwrap_or_else(|| timestamp(0));
+        image.rootfs.diff_ids = snapshot.diff_ids();
+        Ok(Self {
+            solver: runner.solver.clone(),
+            raw: serde_json::to_vec(&image).expect("plain values"),
+            wants_inline: argument("BUILDKIT_INLINE_CACHE")
+                .is_some_and(|it| matches!(it.as_str(), "1" | "true" | "True")),
+            view: std::sync::OnceLock::new(),
+            image,
+            snapshot,
+            inline,
+        })
+    }
+
+    /// The image's configuration as JSON.
+    pub fn config(&self) -> &[u8] {
+        &self.raw
+    }
+
+    /// Stores the image under these names. With `inline_cache`, it can serve as `--cache-from`. Blocks.
+    pub fn store_image(&self, names: &[String], inline_cache: bool) -> Result<ImageId, SolveError> {
+        #[derive(Serialize)]
+        struct WithCache<'a> {
+            #[serde(flatten)]
+            image: &'a ImageConfig,
+            #[serde(flatten)]
+            cache: &'a InlineCache,
+        }
+        let tag =
+            |name: &String| crate::tag_of(name).map_err(|error| format!("invalid tag {name:?}: {error}"));
+        let tags = names.iter().map(tag).collect::<Result<Vec<_>, _>>()?;
+        let raw = match inline_cache || self.wants_inline {
+            true => serde_json::to_vec(&WithCache { image: &self.image, cache: &self.inline })
+                .expect("plain values"),
+            false => self.raw.clone(),
+        };
+        let store = self.solver.store();
+        let id = store.add_image(raw, None).map_err(|error| error.report())?.id;
+        for tag in &tags {
+            store.tag(&id, tag).map_err(|error| error.report())?;
+            self.solver.engine.image_event("tag", &id, &tag.to_string());
+        }
+        Ok(id)
+    }
+
+    /// The root directory of its files, read-only. Blocks.
+    pub fn files(&self) -> Result<OwnedFd, SolveError> {
+        let view = self
+            .view
+            .get_or_init(|| self.snapshot.open(self.solver.store()))
+            .as_ref()
+            .map_err(Clone::clone)?;
+        Ok(view.root.try_clone().map_err(|error| format!("could not open the result: {error}"))?)
+    }
+}
+
+fn timestamp(nanos: u64) -> String {
+    let time = OffsetDateTime::from_unix_timestamp_nanos(nanos.into()).ok();
+    time.and_then(|time| time.format(&Rfc3339).ok()).expect("64 bits of nanoseconds end in the year 2554")
+}

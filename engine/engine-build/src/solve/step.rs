@@ -1,0 +1,352 @@
+//! Performs one operation on a snapshot, and computes the digests of what it depends on. Both builders use it.
+
+use std::collections::HashMap;
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::fs::PermissionsExt;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use engine_image::digest::Hashing;
+use engine_image::{Digest, Event, LayerHold, RunConfig, Sink, Store, dirfd, overlay};
+use engine_types::spec::Rootfs;
+use tokio::sync::{OnceCell, watch};
+
+use super::cache::{self, Cached, Lease};
+use super::mounts::Mounts;
+use super::{Checksums, Client, Directory, Execution, Snapshot, Solver, Tree, blocking};
+use crate::files::{Copier, Scratch, Selected};
+use crate::plan::op::{self, Copy, CopySource, Dependency, Op, Run, Selection, digest_of};
+use crate::plan::translate::without_credentials;
+use crate::{BuildOptions, StepOutput, download, golang, users};
+
+/// A file of its own directory, and its name there.
+type SingleFile = (Directory, String);
+
+/// The steps of one build. When it is dropped, the cache is brought back under its limit.
+pub(crate) struct Runner {
+    pub(super) solver: Solver,
+    pub(super) client: Arc<dyn Client>,
+    pub(super) options: Arc<BuildOptions>,
+    /// Nanoseconds since 1970.
+    pub(super) started: u64,
+    downloads: Mutex<HashMap<String, Arc<OnceCell<Result<SingleFile, String>>>>>,
+    /// Marks the records that this build uses.
+    leases: Mutex<Vec<Lease>>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StepError {
+    #[error("process {} did not complete successfully: exit code: {code}", golang::quote(command))]
+    Exit { command: String, code: i64 },
+    #[error("{0}")]
+    Other(String),
+}
+
+impl From<String> for StepError {
+    fn from(message: String) -> Self {
+        Self::Other(message)
+    }
+}
+
+impl Runner {
+    pub(crate) fn new(solver: Solver, client: Arc<dyn Client>, options: Arc<BuildOptions>) -> Self {
+        Self {
+            solver,
+            client,
+            options,
+            started: cache::now(),
+            downloads: Mutex::default(),
+            leases: Mutex::default(),
+        }
+    }
+
+    pub(super) fn store(&self) -> &Store {
+        self.solver.store()
+    }
+
+    /// The result of a step, if the cache has one that is no older than `oldest`.
+    pub(super) fn cached(&self, key: &Digest, oldest: u64) -> Option<Cached> {
+        let (cached, lease) = self.solver.cache.get(key, oldest, self.started)?;
+        self.leases.lock().unwrap_or_else(PoisonError::into_inner).push(lease);
+        Some(cached)
+    }
+
+    pub(super) async fn remember(
+        &self,
+        key: Digest,
+        result: Cached,
+        description: &str,
+    ) -> Result<Cached, String> {
+        let (cache, description, used) = (self.solver.cache.clone(), description.to_owned(), self.started);
+        let (result, lease) =
+            blocking(move || cache.put(key, &result, &description, used).map(|lease| (result, lease)))
+                .await?;
+        self.leases.lock().unwrap_or_else(PoisonError::into_inner).push(lease);
+        Ok(result)
+    }
+
+    /// `tree` is the input that a selection of files names.
+    pub(crate) async fn digest(
+        &self,
+        dependency: &Dependency<'_>,
+        tree: Option<&Tree>,
+        events: &Arc<dyn Sink>,
+    ) -> Result<Digest, String> {
+        let (tree, selection) = match (dependency, tree) {
+            (Dependency::Files(selection), Some(tree)) => (tree.clone(), (*selection).clone()),
+            (Dependency::Files(selection), None) => return Err(format!("{} has no source", selection.path)),
+            (Dependency::Url(url), _) => {
+                let (directory, name) = self.download(url, events).await?;
+                (Tree::Directory(directory), Selection::of(0, &name))
+            }
+        };
+        let cache = self.solver.cache.clone();
+        blocking(move || {
+            let compute = |checksums: &Checksums| {
+                let view = tree.open(cache.store())?;
+                let selected = Selected::find(view.root.as_fd(), &selection);
+                selected
+                    .and_then(|it| checksums.digest(view.root.as_fd(), &it))
+                    .map_err(|error| error.to_string())
+            };
+            match &tree {
+                Tree::Directory(directory) => compute(directory.checksums()),
+                Tree::Layers(snapshot) => {
+                    let id = digest_of(&(snapshot.diff_ids(), &selection));
+                    // The layers' own digests cover a whole root.
+                    if selection.requested().is_empty() && selection.pivot.is_none() {
+                        return Ok(id);
+                    }
+                    cache.digest_of_layers(id, || compute(&Checksums::default()))
+                }
+            }
+        })
+        .await
+    }
+
+    pub(super) fn has_downloaded(&self, url: &str) -> bool {
+        self.downloads.lock().unwrap_or_else(PoisonError::into_inner).contains_key(url)
+    }
+
+    /// Fetches a URL, once in a build.
+    pub(super) async fn download(&self, url: &str, events: &Arc<dyn Sink>) -> Result<SingleFile, String> {
+        let cell = self
+            .downloads
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .entry(url.to_owned())
+            .or_default()
+            .clone();
+        let shown = without_credentials(url);
+        let failed = |error: io::Error| format!("could not store {shown}: {error}");
+        let fetch = async || {
+            let scratch = Scratch::new(self.store()).map_err(failed)?;
+            let partial = scratch.path.join("partial");
+            let file = download::new_file(&partial).map_err(failed)?;
+            let fetched =
+                self.solver.engine.download(url, file.try_clone().map_err(failed)?, events.clone()).await;
+            let fetched = fetched.map_err(|reason| reason.replace(url, &shown))?;
+            download::set_time(&file, fetched.modified).map_err(failed)?;
+            let name = if fetched.name.is_empty() { "__unnamed__".to_owned() } else { fetched.name };
+            fs::rename(&partial, scratch.path.join(&name)).map_err(failed)?;
+            Ok((Directory::of_scratch(scratch), name))
+        };
+        cell.get_or_init(fetch).await.clone()
+    }
+
+    /// Makes the layer of an operation. With `fresh`, cache mounts of earlier builds are emptied first.
+    /// Dropping the future stops the work; what it mounted or wrote is removed in the background.
+    pub(crate) async fn perform(
+        &self,
+        op: &Arc<Op>,
+        parent: &Snapshot,
+        trees: Vec<Tree>,
+        fresh: bool,
+        output: StepOutput,
+    ) -> Result<LayerHold, StepError> {
+        let (_alive, cancelled) = watch::channel(());
+        let cache = self.solver.cache.clone();
+        if cache.is_short_of_room() {
+            blocking(move || {
+                cache.collect();
+                Ok(())
+            })
+            .await?;
+        }
+        let (store, parent) = (self.store().clone(), parent.clone());
+        match &**op {
+            Op::Run(run) => self.run(run, parent, trees, fresh, output, cancelled).await,
+            Op::Copy(copy) => {
+                let (copy, downloads) = (copy.clone(), self.downloads_of(copy).await?);
+                let is_cancelled = move || cancelled.has_changed().is_err();
+                let work = move || {
+                    fill(&store, &parent, |root| {
+                        copy_into(root, &store, &copy, &trees, &downloads, &is_cancelled)
+                    })
+                };
+                Ok(blocking(work).await?)
+            }
+            Op::MakeDirectory { path, user } => {
+                let (path, user) = (path.clone(), user.clone());
+                let make = move |root: BorrowedFd<'_>| {
+                    let owner = users::chown(&user, root)?.unwrap_or((0, 0));
+                    let made = dirfd::make_directories_in(root, path.as_ref(), 0o755, Some(owner));
+                    made.map(drop).map_err(|error| format!("mkdir {path}: {error}"))
+                };
+                Ok(blocking(move || fill(&store, &parent, make)).await?)
+            }
+        }
+    }
+
+    async fn downloads_of(&self, copy: &Copy) -> Result<HashMap<String, SingleFile>, String> {
+        let silent: Arc<dyn Sink> = Arc::new(|_: Event| {});
+        let mut downloads = HashMap::new();
+        for source in &copy.sources {
+            if let CopySource::Url { url, .. } = source {
+                downloads.insert(url.clone(), self.download(url, &silent).await?);
+            }
+        }
+        Ok(downloads)
+    }
+
+    async fn run(
+        &self,
+        run: &Run,
+        parent: Snapshot,
+        trees: Vec<Tree>,
+        fresh: bool,
+        output: StepOutput,
+        mut cancelled: watch::Receiver<()>,
+    ) -> Result<LayerHold, StepError> {
+        let id = crate::builder::random_id().hex();
+        let mut mounts = Mounts::prepare(self, &id, run, &parent, trees, fresh).await?;
+        let mut env = run.env.clone();
+        env.extend(run.proxy_env.iter().cloned().chain(mounts.agent_variable(run)));
+        if !env.iter().any(|pair| pair.starts_with("HOSTNAME=")) {
+            // A name alone removes the engine's default.
+            env.push("HOSTNAME".into());
+        }
+        let config = RunConfig {
+            cmd: Some(run.args.clone()),
+            env: Some(env),
+            user: run.user.clone(),
+            working_dir: op::absolute("/", &run.directory),
+            hostname: run.hostname.clone(),
+            ..RunConfig::default()
+        };
+        let limits = match run.network.as_str() {
+            "" => self.options.clone(),
+            mode => {
+                Arc::new(BuildOptions { network_mode: mode.to_owned(), ..BuildOptions::clone(&self.options) })
+            }
+        };
+        let (solver, command) = (self.solver.clone(), run.args.join(" "));
+        // A task of its own, which outlives a cancelled build until the container is gone.
+        let task = tokio::spawn(async move {
+            let store = solver.store().clone();
+            let failed = |error: io::Error| format!("could not create the step's directories: {error}");
+            let (upper, work) =
+                (Scratch::new(&store).map_err(failed)?, Scratch::new(&store).map_err(failed)?);
+            let mut lower = parent.lowers(&store);
+            lower.push(solver.cache.mount_points().map_err(failed)?);
+            let rootfs =
+                Rootfs::Overlay { lower, upper: upper.path.clone(), work: work.path.clone(), volatile: true };
+            let (specs, secret_env) = mounts.take_specs();
+            let execution = Execution { id, rootfs, config, secret_env, mounts: specs, limits };
+            let stop = Box::pin(async move { drop(cancelled.changed().await) });
+            match solver.engine.execute(execution, output, stop).await {
+                Ok(0) => {}
+                Ok(code) => return Err(StepError::Exit { command, code }),
+                Err(reason) => {
+                    return Err(format!(
+                        "process {} could not be started: {reason}",
+                        golang::quote(&command)
+                    )
+                    .into());
+                }
+            }
+            let finish = move || {
+                let root = overlay::open_directory(&upper.path).map_err(|error| error.to_string())?;
+                mounts.finish(root.as_fd());
+                drop(work);
+                store.adopt_directory(&upper.path).map_err(|error| error.report())
+            };
+            Ok(blocking(finish).await?)
+        });
+        task.await.unwrap_or_else(|error| Err(format!("the step failed: {error}").into()))
+    }
+}
+
+impl Drop for Runner {
+    fn drop(&mut self) {
+        self.leases.get_mut().unwrap_or_else(PoisonError::into_inner).clear();
+        self.solver.cache.collect_later();
+    }
+}
+
+/// Makes a layer of what `change` does to a snapshot's files.
+fn fill(
+    store: &Store,
+    parent: &Snapshot,
+    change: impl FnOnce(BorrowedFd<'_>) -> Result<(), String>,
+) -> Result<LayerHold, String> {
+    store.layer_from(&parent.lowers(store), change).map_err(|error| error.report())?
+}
+
+fn copy_into(
+    root: BorrowedFd<'_>,
+    store: &Store,
+    copy: &Copy,
+    trees: &[Tree],
+    downloads: &HashMap<String, SingleFile>,
+    is_cancelled: &dyn Fn() -> bool,
+) -> Result<(), String> {
+    let mut copier = Copier::new(root, &copy.destination);
+    copier.owner = users::chown(&copy.chown, root)?;
+    (copier.chmod, copier.room, copier.is_cancelled) = (copy.chmod.as_ref(), store.room(), is_cancelled);
+    for source in &copy.sources {
+        let single = |(directory, name): SingleFile, unpack| {
+            (Tree::Directory(directory), Selection::of(0, &name), unpack)
+        };
+        let (tree, selection, unpack) = match source {
+            CopySource::Files { selection, unpack } => {
+                (trees[selection.input].clone(), selection.clone(), *unpack)
+            }
+            CopySource::Inline { name, content } => single(
+                inline_file(store, name, content)
+                    .map_err(|error| format!("could not write {name}: {error}"))?,
+                false,
+            ),
+            CopySource::Url { url, checksum, unpack } => {
+                checksum.map_or(Ok(()), |checksum| verify(&downloads[url], &checksum))?;
+                single(downloads[url].clone(), *unpack)
+            }
+        };
+        copier.drops_owners = matches!(tree, Tree::Directory(_));
+        let view = tree.open(store)?;
+        let selected = Selected::find(view.root.as_fd(), &selection);
+        selected
+            .and_then(|it| copier.copy(view.root.as_fd(), &it, unpack))
+            .map_err(|error| error.to_string())?;
+    }
+    Ok(())
+}
+
+fn inline_file(store: &Store, name: &str, content: &str) -> io::Result<SingleFile> {
+    let scratch = Scratch::new(store)?;
+    fs::write(scratch.path.join(name), content)?;
+    fs::set_permissions(scratch.path.join(name), Permissions::from_mode(0o644))?;
+    Ok((Directory::of_scratch(scratch), name.to_owned()))
+}
+
+fn verify((directory, name): &SingleFile, expected: &Digest) -> Result<(), String> {
+    let mut hashing = Hashing::new(io::sink());
+    let read =
+        fs::File::open(directory.path().join(name)).and_then(|mut file| io::copy(&mut file, &mut hashing));
+    read.map_err(|error| format!("could not read {name}: {error}"))?;
+    match hashing.finish().1 {
+        found if found == *expected => Ok(()),
+        found => Err(format!("digest mismatch {found}: {expected}")),
+    }
+}

@@ -1,0 +1,159 @@
+//! The file trees that steps read: directories from a client, and stacks of layers.
+
+use std::io::{self, BufRead};
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use engine_image::{DiffId, Digest, LayerHold, Store, overlay};
+
+use super::{Checksums, SolveError};
+use crate::context::Context;
+use crate::files::Scratch;
+use crate::plan::op::digest_of;
+
+#[derive(Clone)]
+pub(crate) enum Tree {
+    Directory(Directory),
+    Layers(Snapshot),
+}
+
+impl Tree {
+    /// Its root, read-only.
+    pub(super) fn open(&self, store: &Store) -> Result<View, String> {
+        match self {
+            Self::Directory(directory) => View::of_directory(&directory.0.path, None),
+            Self::Layers(snapshot) => snapshot.open(store),
+        }
+    }
+
+    /// As overlay's lower directories.
+    pub(super) fn lowers(&self, store: &Store) -> Vec<PathBuf> {
+        match self {
+            Self::Directory(directory) => vec![directory.0.path.clone()],
+            Self::Layers(snapshot) => snapshot.lowers(store),
+        }
+    }
+}
+
+/// An open tree.
+pub(super) struct View {
+    pub root: OwnedFd,
+    _empty: Option<Scratch>,
+}
+
+impl View {
+    fn of_directory(path: &std::path::Path, empty: Option<Scratch>) -> Result<Self, String> {
+        let root = overlay::open_directory(path)
+            .map_err(|error| format!("could not open {}: {error}", path.display()))?;
+        Ok(Self { root, _empty: empty })
+    }
+}
+
+/// Files on this disk that stay as they are while a clone of this value lives.
+#[derive(Clone)]
+pub struct Directory(Arc<Held>);
+
+struct Held {
+    path: PathBuf,
+    checksums: Arc<Checksums>,
+    /// A Dockerfile that came instead of an archive, under the name `Dockerfile`.
+    is_lone_dockerfile: bool,
+    _guard: Box<dyn Send + Sync>,
+}
+
+impl Directory {
+    /// `guard` is dropped with the last clone.
+    pub fn new(
+        path: PathBuf,
+        checksums: Arc<Checksums>,
+        guard: impl Send + Sync + 'static,
+    ) -> io::Result<Self> {
+        let path = path.canonicalize()?;
+        Ok(Self(Arc::new(Held { path, checksums, is_lone_dockerfile: false, _guard: Box::new(guard) })))
+    }
+
+    /// Unpacks a tar, compressed or not, or takes a lone Dockerfile. Blocks.
+    pub fn unpack(store: &Store, stream: impl BufRead + Send) -> Result<Self, SolveError> {
+        let context = Context::receive(store, stream).map_err(|error| error.to_string())?;
+        Ok(Self::of_context(Arc::new(context)))
+    }
+
+    pub(crate) fn of_context(context: Arc<Context>) -> Self {
+        let (path, is_lone_dockerfile) = (context.path().to_owned(), context.is_lone_dockerfile());
+        Self(Arc::new(Held {
+            path,
+            checksums: Arc::default(),
+            is_lone_dockerfile,
+            _guard: Box::new(context),
+        }))
+    }
+
+    pub(super) fn of_scratch(scratch: Scratch) -> Self {
+        let path = scratch.path.clone();
+        Self(Arc::new(Held {
+            path,
+            checksums: Arc::default(),
+            is_lone_dockerfile: false,
+            _guard: Box::new(scratch),
+        }))
+    }
+
+    pub(super) fn path(&self) -> &std::path::Path {
+        &self.0.path
+    }
+
+    pub(super) fn checksums(&self) -> &Checksums {
+        &self.0.checksums
+    }
+
+    pub(super) fn is_lone_dockerfile(&self) -> bool {
+        self.0.is_lone_dockerfile
+    }
+}
+
+/// A stack of layers, which stay in the store while a clone of this value lives.
+#[derive(Clone)]
+pub(crate) struct Snapshot {
+    /// Names the layers and the runs of the steps that made them: a step that runs again invalidates all after it,
+    /// even if it changed no file.
+    pub(super) key: Digest,
+    /// Bottom first.
+    layers: Vec<Arc<LayerHold>>,
+}
+
+impl Snapshot {
+    /// The layers of an image; none for `scratch`.
+    pub(crate) fn of(store: &Store, layers: &[DiffId]) -> Result<Self, String> {
+        let hold =
+            |id| store.hold_layer(id).map(Arc::new).ok_or_else(|| format!("the layer {id} has been removed"));
+        Ok(Self { key: digest_of(&layers), layers: layers.iter().map(hold).collect::<Result<_, _>>()? })
+    }
+
+    /// With a step's layer on top, made at this time in nanoseconds.
+    pub(super) fn with(&self, layer: LayerHold, created: u64) -> Self {
+        let key = digest_of(&(self.key, layer.diff_id(), created));
+        Self { key, layers: self.layers.iter().cloned().chain([Arc::new(layer)]).collect() }
+    }
+
+    pub(super) fn diff_ids(&self) -> Vec<DiffId> {
+        self.layers.iter().map(|layer| *layer.diff_id()).collect()
+    }
+
+    /// Topmost first. Overlay takes no directory twice, and a layer hides its own copy further down.
+    pub(super) fn lowers(&self, store: &Store) -> Vec<PathBuf> {
+        let mut seen = std::collections::HashSet::new();
+        let distinct = self.layers.iter().rev().filter(|layer| seen.insert(*layer.diff_id()));
+        distinct.map(|layer| store.layer_dir(layer.layer())).collect()
+    }
+
+    pub(super) fn open(&self, store: &Store) -> Result<View, String> {
+        if self.layers.is_empty() {
+            let empty =
+                Scratch::new(store).map_err(|error| format!("could not create a directory: {error}"))?;
+            return View::of_directory(&empty.path.clone(), Some(empty));
+        }
+        let root = store.view_image(&self.lowers(store)).map_err(|error| error.report())?;
+        Ok(View { root, _empty: None })
+    }
+}
