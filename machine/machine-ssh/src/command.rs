@@ -117,7 +117,10 @@ impl Session {
         input: &[u8],
     ) -> Result<(Exit, Vec<u8>, Vec<u8>), SshError> {
         let (mut output, mut errors) = (Vec::new(), Vec::new());
-        let exit = self.run(Some(command), None, input, &mut output, &mut errors).await?;
+        let elevated = self.sudo.then(|| format!("sudo -n sh -c '{}'", command.replace('\'', r"'\''")));
+        let exit = self
+            .run(Some(elevated.as_deref().unwrap_or(command)), None, input, &mut output, &mut errors)
+            .await?;
         Ok((exit, output, errors))
     }
 }

@@ -79,7 +79,11 @@ impl Session {
     /// Opens the file transfer.
     pub async fn files(&self) -> Result<Files, CopyError> {
         let channel = self.handle.channel_open_session().await.map_err(SshError::from)?;
-        channel.request_subsystem(true, "sftp").await.map_err(SshError::from)?;
+        let started = match self.sudo {
+            true => channel.exec(true, "sudo -n sftp-server").await,
+            false => channel.request_subsystem(true, "sftp").await,
+        };
+        started.map_err(SshError::from)?;
         let session = timeout(OPEN_LIMIT, SftpSession::new(channel.into_stream()));
         Ok(Files(session.await.map_err(|_| CopyError::Late)?.map_err(CopyError::Start)?))
     }

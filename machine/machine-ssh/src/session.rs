@@ -93,6 +93,8 @@ impl From<russh::Error> for SshError {
 pub struct Session {
     pub(crate) handle: Handle<HostKeyVerifier>,
     seen: Arc<Mutex<Option<HostKey>>>,
+    /// Commands and file transfers go through `sudo`.
+    pub(crate) sudo: bool,
 }
 
 impl Session {
@@ -102,7 +104,18 @@ impl Session {
         Self::connect_with(target, agent.as_deref()).await
     }
 
-    /// The same with the ssh-agent at this socket.
+    /// A session whose [`Self::output`] and [`Self::files`] work as root. Where root may not log in, as under
+    /// `PermitRootLogin no`, the target's user does and uses `sudo`.
+    pub async fn connect_as_root(target: &Target) -> Result<Self, SshError> {
+        match Self::connect(&Target { user: "root".into(), ..target.clone() }).await {
+            Err(SshError::Denied { .. }) if target.user != "root" => {
+                Ok(Self { sudo: true, ..Self::connect(target).await? })
+            }
+            result => result,
+        }
+    }
+
+    /// As [`Self::connect`], with the ssh-agent at this socket.
     pub(crate) async fn connect_with(target: &Target, agent: Option<&Path>) -> Result<Self, SshError> {
         let late = || SshError::TimedOut { address: target.address, limit: target.limit };
         timeout(target.limit, Self::log_in(target, agent)).await.map_err(|_| late())?
@@ -143,7 +156,7 @@ impl Session {
         if !key.log_in(&mut handle, &target.user, agent).await? {
             return Err(SshError::Denied { address, user: target.user.clone() });
         }
-        Ok(Self { handle, seen })
+        Ok(Self { handle, seen, sudo: false })
     }
 }
 

@@ -19,12 +19,35 @@ impl Handler for Server {
 
     async fn auth_publickey(
         &mut self,
-        _user: &str,
+        user: &str,
         offer: VerifiedPublicKey<'_>,
     ) -> Result<Auth, russh::Error> {
         let is_sha1 = *offer.algorithm == (Algorithm::Rsa { hash: None });
         let is_known = offer.public_key.key_data() == self.0.key_data();
-        Ok(if is_known && !is_sha1 { Auth::Accept } else { Auth::reject() })
+        Ok(if is_known && !is_sha1 && user != "root" { Auth::Accept } else { Auth::reject() })
+    }
+
+    async fn channel_open_session(
+        &mut self,
+        _channel: russh::Channel<russh::server::Msg>,
+        reply: russh::server::ChannelOpenHandle,
+        _session: &mut russh::server::Session,
+    ) -> Result<(), russh::Error> {
+        reply.accept().await;
+        Ok(())
+    }
+
+    /// Prints the command.
+    async fn exec_request(
+        &mut self,
+        id: russh::ChannelId,
+        command: &[u8],
+        session: &mut russh::server::Session,
+    ) -> Result<(), russh::Error> {
+        session.channel_success(id)?;
+        session.data(id, command.to_vec())?;
+        session.exit_status_request(id, 0)?;
+        session.close(id)
     }
 }
 
@@ -173,4 +196,19 @@ fn what_is_not_a_private_key_is_refused() {
     {
         assert!(LoginKey::parse(text).is_err(), "{text}");
     }
+}
+
+#[tokio::test]
+async fn where_root_may_not_log_in_the_user_does_and_uses_sudo() {
+    let key = PrivateKey::new(KeypairData::from(Ed25519Keypair::from_seed(&[8; 32])), "").expect("a key");
+    let target = Target {
+        address: serve(key.public_key().clone()).await,
+        user: "core".into(),
+        private_key: key.to_openssh(russh::keys::ssh_key::LineEnding::LF).expect("text").to_string(),
+        host_key: None,
+        limit: Duration::from_secs(20),
+    };
+    let session = Session::connect_as_root(&target).await.expect("a session");
+    let (_, command, _) = session.output("echo 'a' > b").await.expect("it runs");
+    assert_eq!(String::from_utf8_lossy(&command), r"sudo -n sh -c 'echo '\''a'\'' > b'");
 }

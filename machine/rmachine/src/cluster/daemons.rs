@@ -1,17 +1,28 @@
 //! Starts and stops the store and the scheduler on a running machine, over ssh.
 
+use machine_core::driver::DriverError;
 use machine_provision::{Shell, install_member_units, write_member_files};
+use machine_ssh::SshError;
 
 use super::MEMBER_CONFIG;
 use crate::commands::ssh::target;
 use crate::failure::Failure;
 use crate::machine::Machine;
 
-/// A session that can run commands as root: by `sudo` on other systems, by root's login on ours.
+/// A session that can run commands as root: by `sudo` on other systems, by root's login on ours if that is allowed.
 pub(crate) fn shell(machine: &Machine) -> Result<Shell, Failure> {
     let target = target(machine)?;
-    let user = if machine.driver.has_own_ssh() { &target.user } else { "root" };
-    Ok(Shell::connect(&machine.place, target.address, user)?)
+    let connect = |user| Shell::connect(&machine.place, target.address, user);
+    let is_denied = |error: &DriverError| {
+        matches!(
+            std::error::Error::source(error).and_then(|source| source.downcast_ref()),
+            Some(SshError::Denied { .. })
+        )
+    };
+    match (!machine.driver.has_own_ssh()).then(|| connect("root")) {
+        Some(result) if !result.as_ref().is_err_and(is_denied) => Ok(result?),
+        _ => Ok(connect(&target.user)?),
+    }
 }
 
 pub(crate) fn run_as_root(machine: &Machine, command: &str) -> Result<(), Failure> {

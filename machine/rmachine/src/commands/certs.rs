@@ -127,8 +127,7 @@ pub(crate) fn renew(context: &Context, machine: &mut Machine, renew: bool) -> Re
     if renew {
         files.extend(renewed_member(context, machine)?);
     }
-    let mut target = target(machine)?;
-    target.user = "root".into();
+    let target = target(machine)?;
     let runtime = runtime()?;
     let outcome = runtime.block_on(push(&target, &files));
     runtime.shutdown_background();
@@ -144,7 +143,7 @@ pub(crate) fn certificate_names(machine: &Machine) -> Vec<String> {
 }
 
 async fn push(target: &machine_ssh::Target, files: &[(&str, String, u32)]) -> Result<(), Failure> {
-    let session = Session::connect(target).await.map_err(|error| ssh_failure(&error))?;
+    let session = Session::connect_as_root(target).await.map_err(|error| ssh_failure(&error))?;
     let copy = |error: CopyError| Failure::because("could not bring the keys into the machine", &error);
     let remote = session.files().await.map_err(copy)?;
     for (path, contents, mode) in files {

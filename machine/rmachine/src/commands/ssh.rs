@@ -150,11 +150,10 @@ pub(crate) fn run_as_root(machine: &Machine, command: &str) -> Result<(), Failur
 /// The same within `limit`, and answers what the command printed.
 pub(crate) fn output_as_root(machine: &Machine, command: &str, limit: Duration) -> Result<String, Failure> {
     let mut target = target(machine)?;
-    target.user = "root".into();
     target.limit = limit.min(CONNECT);
     let runtime = runtime()?;
     let outcome = runtime.block_on(async {
-        let session = Session::connect(&target).await.map_err(|error| ssh_failure(&error))?;
+        let session = Session::connect_as_root(&target).await.map_err(|error| ssh_failure(&error))?;
         tokio::time::timeout(limit, session.output(command))
             .await
             .map_err(|_| Failure::new(format!("`{command}` did not end within {} s", limit.as_secs())))?

@@ -50,11 +50,10 @@ fn upload(job: &Job<'_>) -> Result<(), Failure> {
         .and_then(|release| release.check_bootable().map(|()| release))
         .map_err(|error| Failure::because("the image cannot be used", &error))?;
     run_as_root(&job.machine, &format!("rm -rf {UPLOAD} && mkdir -p {UPLOAD}"))?;
-    let mut target = target(&job.machine)?;
-    target.user = "root".into();
+    let target = target(&job.machine)?;
     let copy = async {
         let failed = |error| Failure::because("could not copy the image", &error);
-        let session = Session::connect(&target).await.map_err(|error| ssh_failure(&error))?;
+        let session = Session::connect_as_root(&target).await.map_err(|error| ssh_failure(&error))?;
         let files = session.files().await.map_err(failed)?;
         for name in release.slot_files().into_iter().chain([MANIFEST_FILE]) {
             job.context.cancel().check()?;
