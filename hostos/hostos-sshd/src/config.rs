@@ -1,6 +1,5 @@
 //! `sshd_config` in a running server: each connection gets what the files say when it arrives.
 
-use std::borrow::Cow;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +7,7 @@ use std::time::Duration;
 use etc_files::Disk;
 use etc_files::sshd::{Config, Settings};
 use russh::keys::PrivateKey;
-use russh::{MethodKind, Preferred};
+use russh::{MethodKind, Preferred, kex};
 use tracing::warn;
 
 /// `sshd -t`.
@@ -48,11 +47,14 @@ impl Watched {
 /// The settings of the protocol.
 pub(crate) fn transport(key: PrivateKey, settings: &Settings) -> russh::server::Config {
     let defaults = russh::server::Config::default();
-    let Preferred { kex, cipher, mac, .. } = &defaults.preferred;
+    // These are not algorithms: they announce extensions of the protocol.
+    let is_extension =
+        |name: &&kex::Name| ["ext-info-", "kex-strict-"].iter().any(|it| name.as_ref().starts_with(it));
+    let extensions = defaults.preferred.kex.iter().filter(is_extension).copied();
     let preferred = Preferred {
-        kex: allowed(kex, settings, "KexAlgorithms"),
-        cipher: allowed(cipher, settings, "Ciphers"),
-        mac: allowed(mac, settings, "MACs"),
+        kex: algorithms(settings, "KexAlgorithms").chain(extensions).collect(),
+        cipher: algorithms(settings, "Ciphers").collect(),
+        mac: algorithms(settings, "MACs").collect(),
         ..defaults.preferred.clone()
     };
     russh::server::Config {
@@ -73,10 +75,19 @@ pub(crate) fn transport(key: PrivateKey, settings: &Settings) -> russh::server::
     }
 }
 
-fn allowed<T: AsRef<str> + Clone>(names: &[T], settings: &Settings, keyword: &str) -> Cow<'static, [T]> {
-    // These are not algorithms: they announce extensions of the protocol.
-    let is_extension = |name: &str| name.starts_with("ext-info-") || name.starts_with("kex-strict-");
-    let is_allowed =
-        |name: &&T| is_extension(name.as_ref()) || settings.allows_algorithm(keyword, name.as_ref());
-    names.iter().filter(is_allowed).cloned().collect()
+fn algorithms<T: TryFrom<&'static str>>(settings: &Settings, keyword: &str) -> impl Iterator<Item = T> {
+    settings.algorithms(keyword).into_iter().filter_map(|name| T::try_from(name).ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_algorithms_are_those_of_russh() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let key = crate::host_key::load_or_make(&dir.path().join("key")).expect("a key");
+        let (ours, theirs) = (transport(key, &Settings::default()).preferred, Preferred::default());
+        assert_eq!((ours.kex, ours.cipher, ours.mac), (theirs.kex, theirs.cipher, theirs.mac));
+    }
 }

@@ -28,7 +28,19 @@ const HANDLES: usize = 256;
 
 /// Serves the client on stdin and stdout until it leaves.
 #[must_use]
-pub fn run(_args: Vec<OsString>) -> ExitCode {
+pub fn run(args: Vec<OsString>) -> ExitCode {
+    let mut words = args.iter().skip(1).map(|word| word.to_string_lossy());
+    while let Some(word) = words.next() {
+        // Options such as -R restrict the client, so they must not be skipped. Those of the log may.
+        if !["-e", "-f", "-l"].iter().any(|option| word.starts_with(option)) {
+            eprintln!("sftp-server: `{word}` is not supported");
+            return ExitCode::FAILURE;
+        }
+        eprintln!("sftp-server: {word} has no effect: there is no log");
+        if word == "-f" || word == "-l" {
+            words.next();
+        }
+    }
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
         return ExitCode::FAILURE;
     };

@@ -105,6 +105,23 @@ const KEYWORDS: &[(&str, Value, InMatch)] = &[
     ),
 ];
 
+/// The algorithms that the server offers by default, and those that it offers where they are named.
+pub(super) const ALGORITHMS: [(&str, &str, &str); 3] = [
+    (
+        "Ciphers",
+        "chacha20-poly1305@openssh.com aes256-gcm@openssh.com aes256-ctr aes192-ctr aes128-ctr",
+        "aes128-gcm@openssh.com",
+    ),
+    (
+        "KexAlgorithms",
+        "mlkem768x25519-sha256 curve25519-sha256 curve25519-sha256@libssh.org diffie-hellman-group-exchange-sha256 \
+         diffie-hellman-group18-sha512 diffie-hellman-group17-sha512 diffie-hellman-group16-sha512 \
+         diffie-hellman-group15-sha512 diffie-hellman-group14-sha256",
+        "ecdh-sha2-nistp256 ecdh-sha2-nistp384 ecdh-sha2-nistp521",
+    ),
+    ("MACs", "hmac-sha2-512-etm@openssh.com hmac-sha2-256-etm@openssh.com hmac-sha2-512 hmac-sha2-256", ""),
+];
+
 /// A keyword in any case, with its proper spelling.
 pub(super) fn find(word: &str) -> Option<(&'static str, Value, InMatch)> {
     let word = match word.to_lowercase().as_str() {

@@ -159,7 +159,20 @@ impl Settings {
         keywords::time(self.word(keyword)?)
     }
 
-    /// Whether a keyword such as `Ciphers` allows one of the algorithms that the server offers by default.
+    /// What the server offers for `Ciphers`, `KexAlgorithms` or `MACs`.
+    #[must_use]
+    pub fn algorithms(&self, keyword: &str) -> Vec<&'static str> {
+        let Some((_, usual, optional)) = keywords::ALGORITHMS.iter().find(|row| row.0 == keyword) else {
+            return Vec::new();
+        };
+        let list = self.word(keyword).filter(|list| !list.starts_with('-')).unwrap_or_default();
+        let named = optional
+            .split_whitespace()
+            .filter(|name| matches_list(list.trim_start_matches(['+', '^']), &[name]));
+        usual.split_whitespace().filter(|name| self.allows_algorithm(keyword, name)).chain(named).collect()
+    }
+
+    /// Whether a keyword such as `PubkeyAcceptedAlgorithms` allows an algorithm that is allowed by default.
     #[must_use]
     pub fn allows_algorithm(&self, keyword: &str, name: &str) -> bool {
         self.word(keyword).is_none_or(|list| match list.strip_prefix('-') {

@@ -4,7 +4,7 @@ use std::io;
 
 use super::keywords::{self, InMatch, Value};
 use super::patterns::{has_valid_networks, is_like};
-use super::{Config, Criterion, Directive};
+use super::{Config, Criterion, Directive, Settings};
 use crate::{Files, Problem};
 
 /// Of includes, as in OpenSSH.
@@ -132,7 +132,16 @@ impl Parser<'_> {
             "ChrootDirectory" | "PubkeyAuthOptions" => !rest.eq_ignore_ascii_case("none"),
             _ => false,
         };
-        self.config.directives.push(Directive { keyword, arguments, criteria: criteria.clone() });
+        let directive = Directive { keyword, arguments, criteria: criteria.clone() };
+        if let Some((_, usual, _)) = keywords::ALGORITHMS.iter().find(|row| row.0 == keyword)
+            && Settings(vec![directive.clone()]).algorithms(keyword).is_empty()
+        {
+            return Err(format!(
+                "{keyword} leaves none of the server's algorithms, such as {}",
+                usual.replace(' ', ",")
+            ));
+        }
+        self.config.directives.push(directive);
         Ok(refuses
             .then(|| format!("`{keyword} {rest}` is not supported, so the logins it applies to are refused")))
     }

@@ -79,6 +79,7 @@ fn what_openssh_does_not_start_with_is_not_valid() {
         "DenyUsers a@10.0.0.1/8",
         "AllowTcpForwarding nope",
         "Port 0",
+        "Ciphers arcfour",
         "Match User",
         "Match Colour red",
         "Match User a\nPort 2222",

@@ -59,6 +59,7 @@ fn forwarding_and_sessions_are_limited() {
         ("PermitTTY no", "-tt", "tty", None),
         ("", "-o SetEnv=A=1", "echo $A", Some("")),
         ("AcceptEnv A*\nSetEnv B=2", "-o SetEnv=A=1", "echo $A$B", Some("12")),
+        ("Ciphers aes128-gcm@openssh.com\nKexAlgorithms ecdh-sha2-nistp256", "", "true", Some("")),
         ("Ciphers aes256-ctr", "-c aes128-ctr", "true", None),
         ("Ciphers aes256-ctr\nKexAlgorithms curve25519-sha256\nMACs hmac-sha2-512", "", "true", Some("")),
     ] {
@@ -103,4 +104,10 @@ fn clients_that_do_not_log_in_are_limited_in_number_and_time() {
     let (mut idle, _) = connect();
     let _ = idle.get_mut().write_all(b"SSH-2.0-idle\r\n");
     idle.read_to_end(&mut Vec::new()).expect("the server closes the connection");
+}
+
+#[test]
+fn sftp_server_does_not_skip_a_restriction() {
+    let args = ["sftp-server", "-l", "INFO", "-R"].map(Into::into).to_vec();
+    assert_eq!(hostos_sshd::run_sftp_server(args), std::process::ExitCode::FAILURE);
 }
