@@ -16,10 +16,17 @@ use crate::types::{Config, File, Resource, Unit};
 /// Bytes of a file that are examined.
 const LARGEST: u64 = 1 << 20;
 
+/// Of configs within configs. The machine examines deeper ones.
+const MAX_DEPTH: usize = 2;
+
+const UNKNOWN_UNIT: &str = "neither the machine nor the config has a unit";
+
 /// [`ineffective_entries`], and the lines without effect in those of `sshd_config`, `sudoers` and `tmpfiles.d` that
-/// the config holds inline. `name` is what the warnings call the config.
+/// the config holds inline, also in the configs that it merges. `name` is what the warnings call the config.
 #[must_use]
 pub fn ineffective(config: &Config, name: &str) -> Vec<Diagnostic> {
+    let mut is_whole = true;
+    let config = &with_children(config, &mut is_whole, 0);
     let files = &config.storage.files;
     let wanted =
         files.iter().filter(|file| ["ssh", "sudo", "tmpfiles"].iter().any(|it| file.path.contains(it)));
@@ -29,7 +36,23 @@ pub fn ineffective(config: &Config, name: &str) -> Vec<Diagnostic> {
         let at = index.map(|index| format!("$.storage.files.{index}")).unwrap_or_default();
         Diagnostic::warning(at, problem.to_string()).in_file(name)
     });
-    ineffective_entries(config, name).into_iter().chain(lines).collect()
+    // A config that has to be fetched may bring any unit.
+    let is_certain = |warning: &Diagnostic| is_whole || !warning.message.contains(UNKNOWN_UNIT);
+    ineffective_entries(config, name).into_iter().filter(is_certain).chain(lines).collect()
+}
+
+fn with_children(config: &Config, is_whole: &mut bool, depth: usize) -> Config {
+    let mut child = |resource: &Resource| {
+        let parsed =
+            inline(resource).filter(|_| depth < MAX_DEPTH).and_then(|bytes| crate::parse(&bytes, "").ok());
+        *is_whole &= parsed.is_some();
+        parsed.map_or_else(Config::default, |(child, _)| with_children(&child, is_whole, depth + 1))
+    };
+    let children = &config.ignition.config;
+    if children.replace.source.as_ref().is_some_and(|source| !source.is_empty()) {
+        return child(&children.replace);
+    }
+    children.merge.iter().fold(config.clone(), |whole, resource| crate::merge(&whole, &child(resource)))
 }
 
 /// A warning for each file, unit and password that has no effect as a whole.
@@ -110,7 +133,7 @@ fn use_of(unit: &Unit) -> Option<&'static str> {
 
 fn missing(unit: &str) -> String {
     let known = table::MISSING_UNITS.iter().find(|(patterns, _)| is_listed(patterns, unit));
-    known.map_or(format!("neither the machine nor the config has a unit {unit}"), |(_, it)| (*it).to_owned())
+    known.map_or(format!("{UNKNOWN_UNIT} {unit}"), |(_, it)| (*it).to_owned())
 }
 
 fn exists(config: &Config, unit: &str) -> bool {

@@ -90,6 +90,22 @@ fn lines_are_checked_also_in_what_butane_has_compressed() {
 }
 
 #[test]
+fn merged_configs_count() {
+    let mut child = Config::default();
+    child.storage.files.push(File::inline("/etc/crontab", 0o644, ""));
+    child.storage.files.push(File::inline("/etc/systemd/system/a.service", 0o644, "[Service]"));
+    for (resource, count) in
+        [(Resource::inline(child.to_json()), 1), (Resource::url("https://example.com/a"), 0)]
+    {
+        let mut parent = Config::default();
+        parent.systemd.units.push(Unit { name: "a.service".into(), enabled: Some(true), ..Unit::default() });
+        parent.ignition.config.merge.push(resource);
+        let found = ineffective(&parent, "c");
+        assert!(found.len() == count && found.iter().all(|it| it.message.contains("crontab")), "{found:?}");
+    }
+}
+
+#[test]
 fn the_table_has_every_unit_of_the_image() {
     let directory = "../../images/rootfs/usr/lib/systemd/system";
     let entries = std::fs::read_dir(directory).unwrap().flatten().filter(|entry| entry.path().is_file());
