@@ -37,6 +37,7 @@ struct Call {
     reverse: bool,
     quiet: bool,
     utc: bool,
+    no_hostname: bool,
     list_boots: bool,
     disk_usage: bool,
     boot: Option<String>,
@@ -164,11 +165,12 @@ fn parse(args: &[OsString]) -> Result<Option<Call>, String> {
                 };
             }
             "-D" | "--directory" => call.dir = text.into(),
+            "--no-hostname" => call.no_hostname = true,
             "--utc" => call.utc = true,
             "--list-boots" => call.list_boots = true,
             "--disk-usage" => call.disk_usage = true,
-            "--no-pager" | "-a" | "--all" | "-x" | "--catalog" | "--no-hostname" | "-l" | "--full" | "-m"
-            | "--merge" | "--system" => {}
+            "--no-pager" | "-a" | "--all" | "-x" | "--catalog" | "-l" | "--full" | "-m" | "--merge"
+            | "--system" => {}
             other => return Err(format!("unrecognized option '{other}'")),
         }
     }
@@ -335,6 +337,7 @@ impl Call {
 
     fn render(&self, stored: &Stored, host: &str) -> String {
         let (entry, zone) = (&stored.entry, self.zone());
+        let host = if self.no_hostname && self.format != Format::Json { "" } else { host };
         match self.format {
             Format::Short => short(stored, host, &zone),
             Format::ShortFull => line(&timestamp_in(entry.realtime, &zone), stored, host),
@@ -359,7 +362,8 @@ pub(crate) fn short(stored: &Stored, host: &str, zone: &Zone) -> String {
 fn line(stamp: &str, stored: &Stored, host: &str) -> String {
     let entry = &stored.entry;
     let pid = if entry.pid == 0 { String::new() } else { format!("[{}]", entry.pid) };
-    format!("{stamp} {host} {}{pid}: {}\n", entry.identifier, entry.message)
+    let gap = if host.is_empty() { "" } else { " " };
+    format!("{stamp}{gap}{host} {}{pid}: {}\n", entry.identifier, entry.message)
 }
 
 fn json(stored: &Stored, host: &str) -> String {

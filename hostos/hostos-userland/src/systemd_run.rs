@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Parser;
-use units_api::{Client, Method, SOCKET, UnitState};
+use units_api::{Client, Method, SOCKET, TRANSIENT_KEY, UnitState};
 
 /// Run a command as a service of its own
 #[derive(Debug, Parser)]
@@ -129,7 +129,7 @@ fn start(mut call: Call) -> Result<u8> {
         return Ok(0);
     }
     if call.wait || call.pipe {
-        return run_to_the_end(&call, &mut client, &unit);
+        return run_to_the_end(&call, &mut client, &unit, &text);
     }
     start_unit(&mut client, &unit, !call.no_block)?;
     if call.scope {
@@ -203,7 +203,7 @@ fn start_unit(client: &mut Client, unit: &str, wait: bool) -> Result<()> {
     }
 }
 
-fn run_to_the_end(call: &Call, client: &mut Client, unit: &str) -> Result<u8> {
+fn run_to_the_end(call: &Call, client: &mut Client, unit: &str, text: &str) -> Result<u8> {
     let mut events = connect()?;
     events.subscribe().map_err(Error::other)?;
     let begun = std::time::Instant::now();
@@ -234,6 +234,9 @@ fn run_to_the_end(call: &Call, client: &mut Client, unit: &str) -> Result<u8> {
     }
     if call.collect || now.active == "inactive" {
         remove(client, unit);
+    } else {
+        // From now on `reset-failed` removes it.
+        let _ = client.submit(unit, &format!("{text}[Unit]\n{TRANSIENT_KEY}=inactive\n"));
     }
     Ok(match now.result.as_str() {
         "success" => 0,

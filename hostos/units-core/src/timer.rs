@@ -155,8 +155,8 @@ impl<H: Host> Units<H> {
             let zone = self.host.time_zone();
             let next = |after| u64::try_from(calendar.next_in(i64::try_from(after).ok()?, &zone)?).ok();
             // When daylight saving ends, the time at which it has just elapsed comes once more.
-            let after_last = Some(timer.last).filter(|last| (1..=wall).contains(last)).and_then(next);
-            if let Some(at) = next(base).map(|at| at.max(after_last.unwrap_or(0))) {
+            let after_last = Some(timer.last).filter(|last| (1..=wall).contains(last)).map_or(Some(0), next);
+            if let Some(at) = next(base).zip(after_last).map(|(at, earliest)| at.max(earliest)) {
                 candidates.push(now.after(Duration::from_micros(at.saturating_sub(wall))));
             }
         }

@@ -120,3 +120,15 @@ fn triggers_neither_fire_nor_fail_during_a_shutdown() {
         ["a.socket", "a.path", "a.timer", "a.service"].map(|unit| simulation.property(unit, "SubState"));
     assert_eq!(states, ["listening", "waiting", "waiting", "dead"]);
 }
+
+#[test]
+fn a_time_that_daylight_saving_repeats_elapses_once() {
+    // The simulation begins in November 2023. The run ends between the two times that clocks show 02:30.
+    let mut simulation = Simulation::new(&[
+        ("a.timer", "[Timer]\nOnCalendar=2024-10-27 02:30 Europe/Berlin"),
+        ("a.service", "[Service]\nType=oneshot\nExecStart=/say run\nExecStart=/bin/sleep 2400"),
+    ]);
+    simulation.systemctl(&["start", "a.timer"]);
+    simulation.sleep(400 * DAY);
+    assert_eq!(simulation.read(Path::new("/log")).lines().count(), 1);
+}
