@@ -13,10 +13,12 @@ use super::{Process, TIMEOUT, read_log, wait_for_line};
 
 const MAC: &str = "52:54:00:00:00:21";
 
-/// Its disk is SCSI, as in most clouds, so the driver has to be found too.
-fn start<'a>(store: &'a Path, more: &str) -> Result<Computer<'a>> {
+/// As in most clouds; its driver has to be found too.
+const SCSI: &str = "virtio-scsi-pci -device scsi-hd";
+
+fn start<'a>(store: &'a Path, disk: &str, more: &str) -> Result<Computer<'a>> {
     let hardware = format!(
-        "-no-reboot -device virtio-scsi-pci -device scsi-hd,drive=disk,bootindex=1 \
+        "-no-reboot -device {disk},drive=disk,bootindex=1 \
          -netdev stream,id=n,server=off,addr.type=unix,addr.path=clusters/lab/switch.sock \
          -device virtio-net-pci,netdev=n,mac={MAC},{more}"
     );
@@ -24,7 +26,7 @@ fn start<'a>(store: &'a Path, more: &str) -> Result<Computer<'a>> {
 }
 
 /// Boots from the network, with this metadata in the machine's group, until the machine restarts.
-fn install(here: &Workstation, metadata: &Value, network: &str) -> Result<()> {
+fn install(here: &Workstation, metadata: &Value, disk: &str, network: &str) -> Result<()> {
     let store = here.store();
     let group = json!({ "profile": "own", "selector": { "mac": MAC }, "metadata": metadata });
     for (dir, content) in [("groups", group), ("profiles", json!({ "id": "own" }))] {
@@ -36,9 +38,9 @@ fn install(here: &Workstation, metadata: &Value, network: &str) -> Result<()> {
     let _server = Process(serve.arg(store).stdout(log.try_clone()?).stderr(log).spawn()?);
     // Firmware tries the network only once.
     wait_for_line(&["serving machines"], || read_log(&store.join("server.log")))?;
-    let mut machine = start(store, network)?;
+    let mut machine = start(store, disk, network)?;
     machine.shows(&["rmachine: ", "installed"])?;
-    anyhow::ensure!(machine.console().contains("is installed on /dev/sda"), "{}", machine.console());
+    anyhow::ensure!(machine.console().contains("is installed on /dev/"), "{}", machine.console());
     system_tests::eventually("it restarts", TIMEOUT, || machine.is_off())
 }
 
@@ -48,12 +50,17 @@ fn a_machine_installed_by_pxe_boots_from_its_disk_as_the_same_member() -> Result
     let (here, store) = (&cluster.here, cluster.here.store());
     let disk = File::create(store.join(DISK))?;
     disk.set_len(2 << 30)?;
-    install(here, &json!({ "install_disk": "/dev/sda" }), "bootindex=2")?;
-    // This succeeds only if the network boot has left the state partition of the first installation alone.
-    install(here, &json!({ "install_disk": "/dev/sda", "install_again": 1 }), "bootindex=0")?;
+    install(here, &json!({ "install_disk": "/dev/sda" }), SCSI, "bootindex=2")?;
+    // A virtio disk is there when the boot looks for its state. It must leave that of the first installation alone.
+    install(
+        here,
+        &json!({ "install_disk": "/dev/vda", "install_again": 1 }),
+        "virtio-blk-pci",
+        "bootindex=0",
+    )?;
 
     disk.set_len(3 << 30)?;
-    let machine = start(store, "romfile= -bios /usr/share/ovmf/OVMF.fd")?;
+    let machine = start(store, SCSI, "romfile= -bios /usr/share/ovmf/OVMF.fd")?;
     machine.shows(&["rmachine: release", "in slot A"])?;
     let release = here.rmachine(&["inspect", "--format", "{{.Driver.Image}}", "head"])?;
     let status =
