@@ -308,11 +308,21 @@ pub(super) async fn exec_start(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -
     let options =
         StreamOptions { tty: start.tty, stdin: streams.stdin, silent, keys: config.tty.then_some(keys) };
     let upgraded = if !start.tty && call.at_least(42) { MULTIPLEXED } else { RAW };
-    let mut raw = hijack(call, upgraded).await?;
-    let stream = match d.start_exec(&container, &session, wanted).await {
+    // Compose starts an exec twice and reads the first connection, so that one must win.
+    let claimed = session.claim();
+    let mut raw = hijack(call, upgraded).await.inspect_err(|_| {
+        if claimed.is_ok() {
+            d.note_exec_end(&container, &session, 126);
+        }
+    })?;
+    let started = async {
+        claimed?;
+        d.start_claimed_exec(&container, &session, wanted).await
+    };
+    let stream = match started.await {
         Ok(stream) => stream,
         Err(error) => {
-            // Docker says it in the stream, as the program's output.
+            // Docker reports whatever it finds after the hijack in the stream, as the program's output.
             let text = format!("{}\r\n", error.message);
             raw.head.wait().await;
             send(&mut raw.writer, 1, text.as_bytes(), start.tty).await?;

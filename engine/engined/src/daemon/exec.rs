@@ -71,6 +71,19 @@ impl ExecSession {
         self.state().exit_code
     }
 
+    /// Reserves the session's only start for the caller.
+    pub(crate) fn claim(&self) -> Result<()> {
+        let mut state = self.state();
+        if state.exit_code.is_some() {
+            return Err(Error::conflict(format!("exec command {} has already run", self.id)));
+        }
+        if std::mem::replace(&mut state.started, true) {
+            return Err(Error::conflict(format!("exec command {} is already running", self.id)));
+        }
+        state.running = true;
+        Ok(())
+    }
+
     /// Rows and columns of the terminal.
     pub(crate) fn set_console_size(&self, size: [u16; 2]) {
         *self.console_size.lock().expect("no code panics holding it") = Some(size);
@@ -125,13 +138,6 @@ impl Daemon {
     pub(crate) fn check_exec_start(&self, session: &ExecSession) -> Result<Arc<Container>> {
         let container = self.containers.find(&session.container)?;
         check_can_exec(&container.record(), &session.container)?;
-        let state = session.state();
-        if state.exit_code.is_some() {
-            return Err(Error::conflict(format!("exec command {} has already run", session.id)));
-        }
-        if state.started {
-            return Err(Error::conflict(format!("exec command {} is already running", session.id)));
-        }
         Ok(container)
     }
 
@@ -142,17 +148,24 @@ impl Daemon {
         session: &ExecSession,
         streams: Streams,
     ) -> Result<SessionStream> {
-        {
-            let mut state = session.state();
-            if std::mem::replace(&mut state.started, true) {
-                return Err(Error::conflict(format!("exec command {} is already running", session.id)));
-            }
-            state.running = true;
-        }
-        let program = container.running_program()?;
+        session.claim()?;
+        self.start_claimed_exec(container, session, streams).await
+    }
+
+    /// The same after [`ExecSession::claim`].
+    pub(crate) async fn start_claimed_exec(
+        &self,
+        container: &Container,
+        session: &ExecSession,
+        streams: Streams,
+    ) -> Result<SessionStream> {
+        let not_started = |_: &Error| self.note_exec_end(container, session, 126);
+        let program = container.running_program().inspect_err(not_started)?;
         let size = *session.console_size.lock().expect("no code panics holding it");
         let record = container.record().clone();
-        let process = self.process(&record, |context| context.exec(&record, &session.config, size))?;
+        let process = self
+            .process(&record, |context| context.exec(&record, &session.config, size))
+            .inspect_err(not_started)?;
         let action = format!("exec_start: {}", action_text(session));
         self.emit_container_with(container, &action, &[("execID", &session.id)]);
         let exec = ExecSpec { id: session.id.clone(), process, stdin: streams.stdin };
