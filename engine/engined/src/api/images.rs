@@ -26,6 +26,8 @@ pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let (since, before) = (bound("since")?, bound("before")?);
     let until = filters.until(clock::now())?;
     let legacy = !call.at_least(43);
+    let old_filter = call.query.get("filter").filter(|name| !name.is_empty() && !call.at_least(41));
+    let patterns: Vec<&str> = filters.values("reference").chain(old_filter).collect();
     let mut images = d.store.images();
     images.sort_by_key(|i| std::cmp::Reverse(moment(i)));
     let mut lines = Vec::new();
@@ -46,10 +48,12 @@ pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
             continue;
         }
         let named = |list: &[String]| -> Vec<String> {
-            list.iter().filter(|t| filters.any("reference", |p| reference_matches(t, p))).cloned().collect()
+            let fits =
+                |name: &&String| patterns.is_empty() || patterns.iter().any(|p| reference_matches(name, p));
+            list.iter().filter(fits).cloned().collect()
         };
         let (mut tags, mut digests) = (named(&tags), named(&digests));
-        if filters.has("reference") && tags.is_empty() && digests.is_empty() {
+        if !patterns.is_empty() && tags.is_empty() && digests.is_empty() {
             continue;
         }
         if legacy && untagged {
