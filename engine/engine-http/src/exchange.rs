@@ -193,6 +193,7 @@ impl Exchange {
 
     /// Resolves when the client has closed its side. It is not an error to have sent more before.
     pub async fn closed(&mut self) {
+        self.take_body_back().await;
         let Some(body) = self.body.as_mut() else { return std::future::pending().await };
         let source = body.source_mut();
         while !source.eof && source.buf.len() < READ_AHEAD {
@@ -202,6 +203,19 @@ impl Exchange {
         }
         if !source.eof {
             std::future::pending::<()>().await;
+        }
+    }
+
+    /// Waits for the task that took the body to drop it. Only one that was read to its end is taken back.
+    async fn take_body_back(&mut self) {
+        let (None, Some(back)) = (&self.body, &mut self.back) else { return };
+        let returned = back.await;
+        let (home, back) = oneshot::channel();
+        self.back = Some(back);
+        match returned {
+            Ok((source, true)) => self.body = Some(Body::new(source, Framing::Sized(0), home)),
+            Ok(unfinished) => drop(home.send(unfinished)),
+            Err(_) => {}
         }
     }
 
