@@ -380,14 +380,11 @@ fn check_drivers(get: &Getter<'_>) -> Result<(), String> {
     }
 }
 
-/// A feature may always be switched off.
+/// A feature may always be switched off. Each client chooses its builder, whatever `buildkit` says.
 fn check_features(get: &Getter<'_>) -> Result<(), String> {
     for (name, value) in values::read_map(get.0.get("features")) {
         match (name.as_str(), value.as_str()) {
-            (_, "false") => {}
-            ("buildkit", _) => {
-                return Err("the feature buildkit is not supported: the classic builder builds images; set it to false".into());
-            }
+            (_, "false") | ("buildkit", "true") => {}
             (name, _) => {
                 return Err(format!("the feature {name} is not supported: set it to false, or drop it"));
             }

@@ -322,7 +322,10 @@ pub const OPTIONS: &[Opt] = &[
 /// Keys of daemon.json that are not flags.
 pub const FILE_ONLY: &[Opt] = &[
     opt("host-gateway-ips", "host-gateway-ips", List, ""),
-    is(opt("builder", "builder", Map, ""), Refused("BuildKit is not served; drop the key")),
+    is(
+        opt("builder", "builder", Map, ""),
+        Refused("the limits of the build cache follow the size of the disk; drop the key"),
+    ),
     opt("proxies", "proxies", Map, ""),
 ];
 

@@ -127,7 +127,9 @@ fn level_of(config: &Config) -> Targets {
     };
     let wanted = std::env::var("RUST_LOG").ok().and_then(|wanted| wanted.parse::<Targets>().ok());
     let level = level.parse().unwrap_or(LevelFilter::INFO);
-    wanted.unwrap_or_else(|| Targets::new().with_default(level))
+    // h2 logs every frame of a build.
+    wanted
+        .unwrap_or_else(|| Targets::new().with_default(level).with_target("h2", level.min(LevelFilter::INFO)))
 }
 
 fn start_logging(config: &Config) {

@@ -14,6 +14,7 @@ fn a_machine_is_made_used_stopped_started_and_removed() -> Result<()> {
     ensure!(version.contains("Server:"), "{version}");
     ensure!(here.try_rmachine(&["ssh", "worker1", "exit 7"])?.code == Some(7));
     ensure!(here.rmachine(&["ssh", "worker1", "echo $USER"])?.trim() == "core");
+    build_with_todays_client(&here, "worker1")?;
 
     here.rmachine(&["stop", "worker1"])?;
     ensure!(here.rmachine(&["status", "worker1"])?.trim() == "Stopped");
@@ -22,6 +23,26 @@ fn a_machine_is_made_used_stopped_started_and_removed() -> Result<()> {
     here.rmachine(&["rm", "-y", "worker1"])?;
     ensure!(here.rmachine(&["ls", "-q"])?.is_empty());
     ensure!(!here.machine_dir("worker1").exists());
+    Ok(())
+}
+
+/// Through `rmachine env`, with buildx as a plugin.
+fn build_with_todays_client(here: &Workstation, machine: &str) -> Result<()> {
+    const SCRIPT: &str = r#"
+        client=$(readlink -f "$(command -v docker-current)")
+        mkdir config c; ln -s "${client%/*}/cli-plugins" config; export DOCKER_CONFIG=$PWD/config
+        cp "$(command -v busybox)" c/sh; echo from the client >token
+        printf '%s\n' 'FROM scratch' 'COPY sh /bin/' \
+            'RUN --mount=type=secret,id=token --mount=type=cache,target=/cache read a </run/secrets/token; echo $a >/made' \
+            'CMD read a </made; echo $a' >c/Dockerfile
+        "$client" build -t app --secret id=token,src=token c
+        "$client" run --rm app"#;
+    let env = here.rmachine(&["env", "--shell", "sh", machine])?;
+    let project = tempfile::tempdir()?;
+    let mut shell = std::process::Command::new("sh");
+    shell.args(["-ec", &format!("{env}\n{SCRIPT}")]).current_dir(&project).env_remove("DOCKER_BUILDKIT");
+    let printed = system_tests::ran(&mut shell)?.stdout_if_ok("docker build")?;
+    ensure!(printed.trim() == "from the client", "{printed}");
     Ok(())
 }
 

@@ -8,7 +8,6 @@ use engine_core::Error;
 use engine_image::RunConfig;
 use http::StatusCode;
 use serde::de::IgnoredAny;
-use serde_json::json;
 
 use super::call::{ApiError, ApiResult, Call, Query};
 use super::{golang, progress};
@@ -43,6 +42,9 @@ fn check_json(query: &Query) -> Result<(), ApiError> {
 
 pub(super) async fn build(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     check_json(&call.query)?;
+    if call.query.text("version") == "2" {
+        return super::buildkit::build(d, call).await;
+    }
     let mut options =
         BuildOptions::from_query(call.query.pairs()).map_err(|e| ApiError::bad(e.to_string()))?;
     if options.squash && !d.config.experimental {
@@ -73,15 +75,11 @@ pub(super) async fn build(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     .await
 }
 
-/// The classic builder has no cache but its images.
-pub(super) async fn prune(_: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
-    call.ok_json(&json!({ "CachesDeleted": null, "SpaceReclaimed": 0 })).await
-}
-
-/// Only BuildKit's builds have ids; ours end with their client's connection.
-pub(super) async fn cancel(_: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
+/// Only builds of version 2 have IDs; any build ends with its client's connection.
+pub(super) async fn cancel(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     match call.query.text("id") {
-        "" => Err(ApiError::bad("build ID not provided")),
-        _ => call.empty(StatusCode::OK).await,
+        "" => return Err(ApiError::bad("build ID not provided")),
+        id => d.buildkit().cancel(id),
     }
+    call.empty(StatusCode::OK).await
 }

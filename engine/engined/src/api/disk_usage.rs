@@ -5,6 +5,7 @@ use std::sync::Arc;
 use engine_core::Error;
 use serde_json::{Value, json};
 
+use super::build_cache;
 use super::call::{ApiError, ApiResult, Call, blocking};
 use crate::daemon::Daemon;
 
@@ -71,12 +72,13 @@ fn disk_usage(d: &Arc<Daemon>, legacy: bool) -> Result<Value, Error> {
             line
         })
         .collect();
+    let cache = d.buildkit().usage();
     Ok(json!({
         "LayersSize": layers.values().sum::<u64>(),
         "Images": images,
         "Containers": containers,
         "Volumes": volumes,
-        "BuildCache": [],
-        "BuilderSize": 0,
+        "BuildCache": cache.iter().map(build_cache::record_json).collect::<Vec<_>>(),
+        "BuilderSize": build_cache::own_size(&cache),
     }))
 }

@@ -3,6 +3,8 @@
 //! Paths may start with `/vX.Y`. The endpoints are the rows of [`routes`].
 
 mod build;
+mod build_cache;
+mod buildkit;
 mod call;
 mod containers;
 mod detach;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use super::call::{ApiResult, Call};
 use super::{
-    build, containers, disk_usage, events, files, images, logs, metrics, networks, node, registry, stats,
-    streams, swarm, system, transfer, volumes, websocket,
+    build, build_cache, buildkit, containers, disk_usage, events, files, images, logs, metrics, networks,
+    node, registry, stats, streams, swarm, system, transfer, volumes, websocket,
 };
 use crate::daemon::Daemon;
 
@@ -82,8 +82,10 @@ static ROUTES: &[Route] = &[
     route!("DELETE", "/images/{path}", images::remove(path)),
     route!("POST", "/commit", files::commit).timed("commit"),
     route!("POST", "/build", build::build),
-    route!("POST", "/build/prune", build::prune),
+    route!("POST", "/build/prune", build_cache::prune),
     route!("POST", "/build/cancel", build::cancel),
+    route!("POST", "/grpc", buildkit::grpc),
+    route!("POST", "/session", buildkit::session),
     route!("POST", "/auth", registry::login),
     route!("GET", "/distribution/{name}/json", registry::distribution(name)),
     route!("GET", "/volumes", volumes::list),

@@ -9,12 +9,22 @@ use crate::daemon::Daemon;
 use crate::version;
 
 pub(super) async fn ping(daemon: &Daemon, call: &mut Call<'_>) -> ApiResult {
-    call.ex.set_header("builder-version", "1");
+    let builder = builder_version(call.ex.head.header("user-agent").unwrap_or_default());
+    call.ex.set_header("builder-version", builder);
     call.ex.set_header("swarm", &crate::swarm::state(daemon).await);
     call.ex.set_header("cache-control", "no-cache, no-store, must-revalidate");
     call.ex.set_header("pragma", "no-cache");
     let body: &[u8] = if call.ex.head.method == Method::HEAD { b"" } else { b"OK" };
     Ok(call.ex.reply(StatusCode::OK, "text/plain; charset=utf-8", body).await?)
+}
+
+/// The builder that a client should use unless its user chooses. Docker's client before 23 obeys this, and scripts
+/// written for it read the classic builder's output.
+fn builder_version(user_agent: &str) -> &'static str {
+    let major = user_agent
+        .strip_prefix("Docker-Client/")
+        .and_then(|rest| rest.split('.').next()?.parse::<u32>().ok());
+    if major.is_some_and(|major| major < 23) { "1" } else { "2" }
 }
 
 pub(super) async fn version(daemon: &Daemon, call: &mut Call<'_>) -> ApiResult {

@@ -4,6 +4,7 @@ mod addresses;
 pub(crate) mod archive;
 pub(crate) mod attach;
 pub(crate) mod build;
+mod buildkit;
 mod compat_delay;
 mod connect;
 pub(crate) mod container;
@@ -75,6 +76,7 @@ pub(crate) struct Daemon {
     build_cache: Arc<engine_build::solve::Cache>,
     pub(crate) runtime: Runtime,
     pub(crate) networks: networks::Networks,
+    buildkit: Arc<engine_buildkit::State>,
     live: RwLock<Arc<reload::Live>>,
     execs: Mutex<BTreeMap<String, Arc<ExecSession>>>,
     pub(crate) metrics: metrics::Metrics,
@@ -122,6 +124,7 @@ impl Daemon {
             store,
             runtime,
             networks,
+            buildkit: engine_buildkit::State::new(root.join("build-contexts")),
             live: RwLock::new(Arc::new(reload::Live::of(&config))),
             execs: Mutex::default(),
             metrics: metrics::Metrics::default(),

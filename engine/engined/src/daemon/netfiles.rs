@@ -132,11 +132,16 @@ impl Daemon {
         if address != "host-gateway" {
             return vec![(address.trim_matches(['[', ']']).to_owned(), name.to_owned())];
         }
+        self.host_gateways().iter().map(|gateway| (gateway.to_string(), name.to_owned())).collect()
+    }
+
+    /// What `host-gateway` stands for.
+    pub(super) fn host_gateways(&self) -> Vec<std::net::IpAddr> {
         let mut gateways = self.config.host_gateways.clone();
         if let (true, Ok(bridge)) = (gateways.is_empty(), self.networks.find("bridge")) {
             gateways.extend(bridge.net.pools().filter_map(|pool| pool.gateway));
         }
-        gateways.iter().map(|gateway| (gateway.to_string(), name.to_owned())).collect()
+        gateways
     }
 }
 

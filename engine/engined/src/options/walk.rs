@@ -101,7 +101,7 @@ const WALK: &[(&str, &str, Outcome)] = &[
     ("exec-root", "/e", Effect(|c| c.exec_root == Path::new("/e"))),
     ("experimental", "true", Effect(|c| c.experimental)),
     ("feature", "buildkit=false", Same),
-    ("feature", "buildkit=true", Refused("the classic builder builds images; set it to false")),
+    ("feature", "buildkit=true", Same),
     ("feature", "containerd-snapshotter=true", Refused("set it to false, or drop it")),
     ("firewall-backend", "nftables", Same),
     ("firewall-backend", "iptables", Refused("rules go to nftables; drop the option")),
@@ -262,7 +262,7 @@ fn keys_that_are_no_flags() {
         ),
         (
             json!({ "builder": { "gc": { "enabled": true } } }),
-            Refused("BuildKit is not served; drop the key"),
+            Refused("the limits of the build cache follow the size of the disk; drop the key"),
         ),
         (json!({ "builder": {}, "runtimes": {}, "containerd": "" }), Same),
         (

@@ -3,8 +3,10 @@
 //! Needs root, namespaces, busybox and docker's client; without one of them a test calls `must_run::skip`.
 
 mod activation;
+mod buildx;
 mod clients;
 mod compatibility;
+mod current_client;
 mod dial;
 mod engine;
 mod golden;

@@ -18,6 +18,19 @@ pub(crate) struct Registry {
 impl Registry {
     /// Starts one on a port of the engine's loopback, with TLS if there are a certificate and its key.
     pub(crate) fn start(engine: &Engine, port: u16, tls: Option<(&Path, &Path)>) -> Registry {
+        Registry::start_with(engine, port, tls, "")
+    }
+
+    /// Starts one that lets in `user` with the password `secret`.
+    pub(crate) fn start_with_password(engine: &Engine, port: u16) -> Registry {
+        let users = engine.dir.path().join("htpasswd");
+        fs::write(&users, "user:$2b$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW\n")
+            .expect("the directory is there");
+        let settings = format!("auth:\n  htpasswd: {{realm: test, path: {}}}\n", users.display());
+        Registry::start_with(engine, port, None, &settings)
+    }
+
+    fn start_with(engine: &Engine, port: u16, tls: Option<(&Path, &Path)>, settings: &str) -> Registry {
         let at = |name: &str| engine.dir.path().join(format!("registry-{port}{name}"));
         let (config, log, data) = (at(".yml"), at(".log"), at(""));
         let mut text = format!(
@@ -28,7 +41,7 @@ impl Registry {
             let (certificate, key) = (certificate.display(), key.display());
             text += &format!("  tls:\n    certificate: {certificate}\n    key: {key}\n");
         }
-        fs::write(&config, text).expect("the directory is there");
+        fs::write(&config, text + settings).expect("the directory is there");
         let written =
             fs::File::options().create(true).append(true).open(&log).expect("the directory is there");
         let process = Command::new("nsenter")

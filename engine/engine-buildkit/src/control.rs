@@ -1,0 +1,83 @@
+//! `moby.buildkit.v1.Control`: workers, jobs and their progress, tunnelled sessions, and the cache.
+
+use engine_image::Platform;
+
+use crate::grpc::{self, Call, Code, Status};
+use crate::messages::control::{
+    self, DiskUsageRequest, DiskUsageResponse, InfoResponse, ListWorkersResponse, PruneRequest, Version,
+    Worker,
+};
+use crate::messages::progress::StatusRequest;
+use crate::session::{self, SessionHead};
+use crate::usage::{PruneOptions, RecordFilter};
+use crate::{BuildKit, job};
+
+/// The release of BuildKit that the engine is compared with.
+const VERSION: &str = "v0.13.2+rmachine";
+/// Bytes of a tunnelled session that are on their way, in each direction.
+const TUNNEL_BUFFER: usize = 256 * 1024;
+
+pub(crate) async fn handle(buildkit: &BuildKit, method: &str, call: &mut Call) -> Result<(), Status> {
+    let Call { sender, receiver, metadata, .. } = call;
+    match method {
+        "ListWorkers" => sender.send(&ListWorkersResponse { workers: vec![worker(buildkit)] }).await,
+        "Info" => sender.send(&InfoResponse { version: Some(version()) }).await,
+        "Solve" => sender.send(&job::solve(buildkit, receiver.expect().await?).await?).await,
+        "Status" => {
+            let request: StatusRequest = receiver.expect().await?;
+            let feed = buildkit.state.feeds.wait(&request.id).await?;
+            let updates = feed.lock().expect("no code panics holding it").take();
+            let mut updates = updates.ok_or_else(|| Status::failed("another client follows this build"))?;
+            while let Some(update) = updates.next().await {
+                sender.send(&update).await?;
+            }
+            Ok(())
+        }
+        "Session" => {
+            let head =
+                SessionHead::from_headers(metadata).ok_or_else(|| Status::failed("the session has no ID"))?;
+            let (near, far) = tokio::io::duplex(TUNNEL_BUFFER);
+            tokio::select! {
+                result = session::serve(&buildkit.state, head, near) => result,
+                result = grpc::relay(far, sender, receiver, || false) => result,
+            }
+        }
+        "DiskUsage" => {
+            let filter = RecordFilter::parse(&receiver.expect::<DiskUsageRequest>().await?.filters)?;
+            let buildkit = buildkit.clone();
+            let records = tokio::task::spawn_blocking(move || buildkit.usage()).await?;
+            let records = records.iter().filter(|record| filter.matches(record)).map(Into::into).collect();
+            sender.send(&DiskUsageResponse { records }).await
+        }
+        "Prune" => {
+            let options = PruneOptions::try_from(receiver.expect::<PruneRequest>().await?)?;
+            let buildkit = buildkit.clone();
+            for record in tokio::task::spawn_blocking(move || buildkit.prune(&options)).await? {
+                sender.send(&control::UsageRecord::from(&record)).await?;
+            }
+            Ok(())
+        }
+        _ => Err(Status::new(Code::Unimplemented, format!("{method}: this engine keeps no build history"))),
+    }
+}
+
+/// It has no label for a snapshotter, so buildx itself refuses what Docker's classic image store cannot hold.
+pub(crate) fn worker(buildkit: &BuildKit) -> Worker {
+    let gateways: Vec<String> = buildkit.engine.host_gateways().iter().map(ToString::to_string).collect();
+    let label = ("org.mobyproject.buildkit.worker.moby.host-gateway-ip".to_owned(), gateways.join(","));
+    let mut platforms = vec![Platform::here(), Platform::best_here()];
+    platforms.dedup();
+    platforms.extend(Platform::parse("linux/386").ok().filter(|_| cfg!(target_arch = "x86_64")));
+    let platform =
+        |Platform { os, architecture, variant, .. }| control::Platform { architecture, os, variant };
+    Worker {
+        id: "engine".into(),
+        labels: (!gateways.is_empty()).then_some(label).into_iter().collect(),
+        platforms: platforms.into_iter().map(platform).collect(),
+        version: Some(version()),
+    }
+}
+
+fn version() -> Version {
+    Version { package: "rmachine".into(), version: VERSION.into() }
+}

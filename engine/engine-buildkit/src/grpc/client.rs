@@ -1,0 +1,66 @@
+//! Makes calls on a connection whose other end is the server.
+
+use bytes::Bytes;
+use h2::client::SendRequest;
+use prost::Message;
+
+use super::{CONNECTION_WINDOW, FRAME_BUDGET, Receiver, STREAM_WINDOW, Sender, Status, Transport, peer_lost};
+
+/// The calling end of a connection.
+#[derive(Clone)]
+pub(crate) struct Channel(SendRequest<Bytes>);
+
+/// The future drives the connection, and resolves at its end.
+pub(crate) async fn connect(
+    transport: impl Transport,
+) -> Result<(Channel, impl Future<Output = ()>), Status> {
+    let handshake = h2::client::Builder::new()
+        .initial_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .data_frame_budget(FRAME_BUDGET)
+        .enable_push(false)
+        .handshake(transport);
+    let (requests, mut connection) = handshake.await?;
+    let lost = peer_lost(connection.ping_pong());
+    let driver = async move {
+        tokio::select! {
+            result = connection => tracing::debug!(?result, "session ended"),
+            () = lost => tracing::debug!("session timed out"),
+        }
+    };
+    Ok((Channel(requests), driver))
+}
+
+impl Channel {
+    /// Begins a call. Dropping both halves cancels it.
+    pub(crate) async fn open(
+        &self,
+        method: &str,
+        metadata: &[(String, String)],
+    ) -> Result<(Sender, Receiver), Status> {
+        let mut request = http::Request::post(format!("http://localhost{method}"))
+            .header("content-type", "application/grpc")
+            .header("te", "trailers");
+        for (name, value) in metadata {
+            request = request.header(name, value);
+        }
+        let request = request.body(()).map_err(|error| format!("could not call {method}: {error}"))?;
+        let (response, stream) = self.0.clone().ready().await?.send_request(request, false)?;
+        Ok((Sender::new(stream), Receiver::of_response(response)))
+    }
+
+    /// A call with one message each way.
+    pub(crate) async fn unary<M: Message + Default>(
+        &self,
+        method: &str,
+        request: &impl Message,
+    ) -> Result<M, Status> {
+        let (sender, mut receiver) = self.open(method, &[]).await?;
+        // A server that does not know the method answers before it reads; the receiver has its status.
+        let _ = sender.send(request).await;
+        sender.close();
+        let response = receiver.expect().await?;
+        receiver.end().await?;
+        Ok(response)
+    }
+}

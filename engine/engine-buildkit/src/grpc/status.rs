@@ -1,0 +1,110 @@
+//! How a call ends: `google.rpc.Status`, and its form in trailers.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use http::{HeaderMap, HeaderValue};
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode, utf8_percent_encode};
+use prost::Message;
+
+const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b' ');
+
+/// The status codes that the engine sends or looks at.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Code {
+    Unknown = 2,
+    NotFound = 5,
+    Unimplemented = 12,
+}
+
+/// Why a call failed.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Status {
+    #[prost(int32, tag = "1")]
+    pub(crate) code: i32,
+    #[prost(string, tag = "2")]
+    pub(crate) message: String,
+    #[prost(message, repeated, tag = "3")]
+    pub(crate) details: Vec<Any>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Any {
+    #[prost(string, tag = "1")]
+    pub(crate) type_url: String,
+    #[prost(bytes = "vec", tag = "2")]
+    pub(crate) value: Vec<u8>,
+}
+
+impl Status {
+    pub(crate) fn new(code: Code, message: impl Into<String>) -> Status {
+        Status { code: code as i32, message: message.into(), details: Vec::new() }
+    }
+
+    /// An error that clients print as it is.
+    pub(crate) fn failed(message: impl Into<String>) -> Status {
+        Status::new(Code::Unknown, message)
+    }
+
+    pub(crate) fn disconnected() -> Status {
+        Status::failed("the client closed the connection")
+    }
+
+    pub(crate) fn is(&self, code: Code) -> bool {
+        self.code == code as i32
+    }
+
+    pub(super) fn to_trailers(result: &Result<(), Status>) -> HeaderMap {
+        let mut trailers = HeaderMap::new();
+        trailers.insert("grpc-status", result.as_ref().err().map_or(0, |status| status.code).into());
+        if let Err(status) = result {
+            let message = utf8_percent_encode(&status.message, ESCAPED).to_string();
+            let details = STANDARD_NO_PAD.encode(status.encode_to_vec());
+            for (name, text) in [("grpc-message", message), ("grpc-status-details-bin", details)] {
+                trailers.insert(name, HeaderValue::try_from(text).expect("it is printable ASCII"));
+            }
+        }
+        trailers
+    }
+
+    /// `None` if the headers have no status.
+    pub(super) fn from_trailers(trailers: &HeaderMap) -> Option<Result<(), Status>> {
+        let code = trailers.get("grpc-status")?.to_str().ok().and_then(|code| code.parse().ok());
+        let message = trailers.get("grpc-message").map(HeaderValue::as_bytes).unwrap_or_default();
+        let message = percent_decode(message).decode_utf8_lossy().into_owned();
+        Some(match code.unwrap_or(Code::Unknown as i32) {
+            0 => Ok(()),
+            code => Err(Status { code, message, details: Vec::new() }),
+        })
+    }
+}
+
+impl From<String> for Status {
+    fn from(message: String) -> Status {
+        Status::failed(message)
+    }
+}
+
+impl From<h2::Error> for Status {
+    fn from(error: h2::Error) -> Status {
+        Status::failed(format!("lost the connection to the client: {error}"))
+    }
+}
+
+impl From<tokio::task::JoinError> for Status {
+    fn from(error: tokio::task::JoinError) -> Status {
+        Status::failed(format!("internal error: {error}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_message_survives_the_trailers() {
+        for result in [Ok(()), Err(Status::new(Code::NotFound, " 100% \"größer\"\r\nline "))] {
+            assert_eq!(Status::from_trailers(&Status::to_trailers(&result)), Some(result));
+        }
+        assert_eq!(Status::from_trailers(&HeaderMap::new()), None);
+    }
+}

@@ -1,0 +1,190 @@
+//! One `Control/Solve`: it builds, or waits while the client builds through the gateway, and then exports.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+
+use engine_build::solve::{Client, Solved, Source};
+use tokio::sync::{mpsc, watch};
+
+use crate::export::Exports;
+use crate::frontend::{Invocation, NO_LLB};
+use crate::grpc::Status;
+use crate::messages::control::{SolveRequest, SolveResponse, Typed};
+use crate::messages::gateway::ReturnRequest;
+use crate::progress::{self, Reporter, Updates};
+use crate::rendezvous::{self, Registration};
+use crate::session::{SessionClient, UPLOAD_PREFIX};
+use crate::{BuildKit, State};
+
+const NO_POLICIES: &str = "build policies are not supported by this engine: pass --policy disabled=true, or build \
+    with `docker buildx create --use`";
+
+/// The progress of a job, until `Control/Status` takes it.
+pub(crate) type Feed = Mutex<Option<Updates>>;
+
+/// What the gateway's calls share with their `Control/Solve`.
+pub(crate) struct Job {
+    session: String,
+    allow_host_network: bool,
+    /// Clients offer to check a policy also when there is none.
+    may_have_policy: bool,
+    cache_imports: Vec<Typed>,
+    reporter: Reporter,
+    pub(crate) returned: mpsc::Sender<ReturnRequest>,
+    /// Other jobs may build on these for as long as this one runs.
+    pub(crate) results: Mutex<Vec<Registration<Solved>>>,
+    /// Its sender is dropped when `Control/Solve` ends.
+    running: watch::Receiver<()>,
+}
+
+pub(crate) async fn solve(buildkit: &BuildKit, request: SolveRequest) -> Result<SolveResponse, Status> {
+    let state = &buildkit.state;
+    let (reporter, updates) = progress::channel();
+    let feed = Arc::new(Mutex::new(Some(updates)));
+    let registration = Some(state.feeds.register(&request.id, feed.clone())?);
+    let _ending = Ending {
+        state: state.clone(),
+        reporter: reporter.clone(),
+        feed,
+        registration,
+        is_probe: request.internal,
+    };
+
+    let (returned, mut returns) = mpsc::channel(1);
+    let (_running, running) = watch::channel(());
+    let cache = request.cache.clone().unwrap_or_default();
+    let job = Arc::new(Job {
+        session: request.session.clone(),
+        allow_host_network: request.entitlements.iter().any(|name| name == "network.host"),
+        may_have_policy: !request.source_policy_session.is_empty(),
+        cache_imports: cache.imports,
+        reporter,
+        returned,
+        results: Mutex::default(),
+        running,
+    });
+    check_supported(&request)?;
+    let exports = Exports::new(exporters(&request), &cache.exports)?;
+    let _registration = state.jobs.register(&request.id, job.clone())?;
+
+    let solved = if request.frontend.is_empty() {
+        let returned = returns.recv().await.unwrap_or_default();
+        if let Some(error) = returned.error.filter(|error| error.code != 0) {
+            return Err(error);
+        }
+        match returned.result.and_then(|result| result.reference).filter(|result| !result.id.is_empty()) {
+            Some(reference) => state.results.get(&reference.id)?,
+            None => return Ok(SolveResponse::default()),
+        }
+    } else {
+        exports.refuse_push()?;
+        let invocation = Invocation {
+            frontend: request.frontend,
+            options: request.frontend_options,
+            ..Invocation::default()
+        };
+        job.build(buildkit, invocation).await?
+    };
+    let client = SessionClient::connect(state, &job.session).await?;
+    let stored = exports.run(&solved, &client, &job.reporter).await?;
+    Ok(SolveResponse { exporter_response: stored.map(|image| image.response()).unwrap_or_default() })
+}
+
+impl Job {
+    /// Runs the frontend, unless the job ends first.
+    pub(crate) async fn build(
+        &self,
+        buildkit: &BuildKit,
+        invocation: Invocation,
+    ) -> Result<Arc<Solved>, Status> {
+        let mut running = self.running.clone();
+        tokio::select! {
+            solved = self.run_frontend(buildkit, invocation) => solved,
+            _ = running.changed() => Err(Status::failed("the build was canceled")),
+        }
+    }
+
+    async fn run_frontend(
+        &self,
+        buildkit: &BuildKit,
+        mut invocation: Invocation,
+    ) -> Result<Arc<Solved>, Status> {
+        invocation.cache_imports.extend(self.cache_imports.iter().cloned());
+        let mut request = invocation.request()?;
+        request.allow_host_network = self.allow_host_network;
+        if request.options.network_mode == "host" && !self.allow_host_network {
+            return Err(Status::failed("network.host is not allowed: pass --allow network.host"));
+        }
+        let mut client = SessionClient::connect(&buildkit.state, &self.session).await?;
+        client.shared_sessions = invocation.shared_sessions();
+        if let (true, Some(directory)) = (self.may_have_policy, &request.dockerfile_directory) {
+            let policy = [format!("{}.rego", request.options.dockerfile)];
+            if client.read_files(directory, &policy).await?.iter().any(Option::is_some) {
+                return Err(Status::failed(NO_POLICIES));
+            }
+        }
+        for kind in invocation.unsupported_cache_imports().collect::<BTreeSet<_>>() {
+            let step = self.reporter.step(&format!("importing cache of type {kind}"));
+            step.warn(format!("--cache-from type={kind} is not supported, and the build goes without it"));
+            step.finish(Ok(()))?;
+        }
+        for source in std::iter::once(&mut request.context).chain(request.named_contexts.values_mut()) {
+            let Source::Url(url) = source else { continue };
+            let Some(id) = url.strip_prefix(UPLOAD_PREFIX) else { continue };
+            let step = self.reporter.step("[internal] load remote build context");
+            let store = buildkit.engine.solver().store().clone();
+            *source = Source::Directory(step.finish(client.pull_upload(store, id).await)?);
+        }
+        buildkit.solve(request, client, &self.reporter).await
+    }
+}
+
+fn check_supported(request: &SolveRequest) -> Result<(), String> {
+    if !request.definition.is_empty() {
+        return Err(NO_LLB.into());
+    }
+    if !request.source_policy.is_empty() {
+        return Err(NO_POLICIES.into());
+    }
+    match request.entitlements.iter().find(|name| *name != "network.host") {
+        Some(name) => Err(format!("the entitlement {name} is not supported by this engine")),
+        None => Ok(()),
+    }
+}
+
+fn exporters(request: &SolveRequest) -> Vec<Typed> {
+    if request.exporters.is_empty() && !request.exporter.is_empty() {
+        return vec![Typed {
+            kind: request.exporter.clone(),
+            attributes: request.exporter_attributes.clone(),
+        }];
+    }
+    request.exporters.clone()
+}
+
+/// Ends the progress of a job however the job ends.
+struct Ending {
+    state: Arc<State>,
+    reporter: Reporter,
+    feed: Arc<Feed>,
+    registration: Option<Registration<Feed>>,
+    is_probe: bool,
+}
+
+impl Drop for Ending {
+    fn drop(&mut self) {
+        self.reporter.end();
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        if self.feed.lock().is_ok_and(|feed| feed.is_some()) {
+            // A short job can be over before its `Control/Status` arrives.
+            let registration = self.registration.take();
+            runtime.spawn(async move {
+                tokio::time::sleep(rendezvous::WAIT).await;
+                drop(registration);
+            });
+        }
+        if !self.is_probe && self.state.jobs.is_empty() {
+            runtime.spawn_blocking(heap_trim::trim);
+        }
+    }
+}

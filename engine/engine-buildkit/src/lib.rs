@@ -1,0 +1,145 @@
+//! BuildKit's protocol, as buildx and compose speak it, in front of engine-build's solver.
+//!
+//! For a Dockerfile a client sends no LLB, only options, so there is no LLB solver here. One build takes:
+//!
+//! 1. a *session* (`POST /session`, or the stream `Control/Session`), on which the **client** is the gRPC server for
+//!    its files, secrets, ssh agents and credentials;
+//! 2. on a control connection (`POST /grpc`), `Control/Solve`, which names the outputs and lasts for the whole *job*,
+//!    and `Control/Status`, which streams its progress;
+//! 3. the gateway's `Solve` with the options of the Dockerfile frontend, and its `Return` with what to export.
+//!
+//! These begin at the same time and in any order. The crate listens on no socket: engined hands it connections.
+
+mod control;
+mod export;
+mod files;
+mod frontend;
+mod gateway;
+mod grpc;
+mod http_build;
+mod job;
+mod messages;
+mod progress;
+mod rendezvous;
+mod session;
+mod usage;
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use engine_build::solve::{Prune, Request, Solved, Solver};
+
+use grpc::{Call, Code, Status};
+use rendezvous::Rendezvous;
+
+pub use grpc::Transport;
+pub use http_build::{Archive, HttpBuild};
+pub use session::SessionHead;
+pub use usage::{PruneOptions, Record, RecordFilter};
+
+/// What the protocol needs of the engine around it.
+pub trait Engine: Send + Sync {
+    fn solver(&self) -> Solver;
+
+    /// What `host-gateway` stands for in `--add-host`.
+    fn host_gateways(&self) -> Vec<IpAddr>;
+
+    /// A build has ended: for the metrics.
+    fn count_build(&self, succeeded: bool);
+}
+
+/// What the connections of one engine share.
+pub struct State {
+    sessions: Rendezvous<session::Session>,
+    jobs: Rendezvous<job::Job>,
+    feeds: Rendezvous<job::Feed>,
+    results: Rendezvous<Solved>,
+    http_builds: Rendezvous<http_build::Handle>,
+    contexts: Arc<files::Contexts>,
+}
+
+impl State {
+    /// Contexts are kept in `directory`, which is created when needed. What it has now is deleted.
+    pub fn new(directory: PathBuf) -> Arc<State> {
+        Arc::new(State {
+            sessions: Rendezvous::new("session"),
+            jobs: Rendezvous::new("build"),
+            feeds: Rendezvous::new("build"),
+            results: Rendezvous::new("build result"),
+            http_builds: Rendezvous::new("build"),
+            contexts: files::Contexts::open(directory),
+        })
+    }
+}
+
+/// The builder of an engine, as BuildKit's clients see it. Cheap to clone.
+#[derive(Clone)]
+pub struct BuildKit {
+    state: Arc<State>,
+    engine: Arc<dyn Engine>,
+}
+
+impl BuildKit {
+    pub fn new(state: Arc<State>, engine: Arc<dyn Engine>) -> BuildKit {
+        BuildKit { state, engine }
+    }
+
+    /// Serves a control connection to its end, which cancels its builds.
+    pub async fn serve_control(&self, transport: impl Transport) {
+        grpc::serve(transport, |call| self.clone().route(call)).await;
+    }
+
+    /// Offers a session to builds until its connection ends.
+    pub async fn serve_session(&self, head: SessionHead, transport: impl Transport) {
+        if let Err(status) = session::serve(&self.state, head, transport).await {
+            tracing::debug!(error = status.message, "session refused");
+        }
+    }
+
+    /// All records of the build cache. Blocks.
+    pub fn usage(&self) -> Vec<Record> {
+        let solver = self.engine.solver().usage().into_iter().map(Record::from);
+        solver.chain(self.state.contexts.records()).collect()
+    }
+
+    /// Removes records and returns them. Blocks.
+    pub fn prune(&self, options: &PruneOptions) -> Vec<Record> {
+        let (free_space, _) = self.state.contexts.space();
+        let chosen = options.choose(self.usage(), free_space, SystemTime::now());
+        let mut removed = self.state.contexts.remove(|record| chosen.contains(&record.id));
+        let mut prune = Prune::default();
+        (prune.all, prune.only) = (options.all, Some(chosen));
+        removed.extend(self.engine.solver().prune(&prune).into_iter().map(Record::from));
+        removed
+    }
+
+    async fn route(self, mut call: Call) -> Result<(), Status> {
+        let path = std::mem::take(&mut call.method);
+        let result = match path.rsplit_once('/') {
+            Some(("/moby.buildkit.v1.Control", method)) => control::handle(&self, method, &mut call).await,
+            Some(("/moby.buildkit.v1.frontend.LLBBridge", method)) => {
+                gateway::handle(&self, method, &mut call).await
+            }
+            _ => Err(Status::new(Code::Unimplemented, format!("unknown method {path}"))),
+        };
+        tracing::debug!(
+            method = path,
+            error = result.as_ref().err().map(|status| &status.message),
+            "gRPC call"
+        );
+        result
+    }
+
+    async fn solve(
+        &self,
+        request: Request,
+        client: session::SessionClient,
+        reporter: &progress::Reporter,
+    ) -> Result<Arc<Solved>, Status> {
+        let solved = self.engine.solver().solve(request, Arc::new(client), reporter.sink()).await;
+        self.engine.count_build(solved.is_ok());
+        Ok(solved?)
+    }
+}

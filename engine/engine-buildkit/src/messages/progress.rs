@@ -1,0 +1,109 @@
+//! Messages of `Control/Status`.
+
+use prost::Message;
+
+use super::Timestamp;
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct StatusRequest {
+    #[prost(string, tag = "1")]
+    pub(crate) id: String,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct StatusResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) vertexes: Vec<Vertex>,
+    #[prost(message, repeated, tag = "2")]
+    pub(crate) statuses: Vec<VertexStatus>,
+    #[prost(message, repeated, tag = "3")]
+    pub(crate) logs: Vec<VertexLog>,
+    #[prost(message, repeated, tag = "4")]
+    pub(crate) warnings: Vec<VertexWarning>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Vertex {
+    #[prost(string, tag = "1")]
+    pub(crate) digest: String,
+    #[prost(string, repeated, tag = "2")]
+    pub(crate) inputs: Vec<String>,
+    #[prost(string, tag = "3")]
+    pub(crate) name: String,
+    #[prost(bool, tag = "4")]
+    pub(crate) cached: bool,
+    #[prost(message, optional, tag = "5")]
+    pub(crate) started: Option<Timestamp>,
+    #[prost(message, optional, tag = "6")]
+    pub(crate) completed: Option<Timestamp>,
+    #[prost(string, tag = "7")]
+    pub(crate) error: String,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct VertexStatus {
+    /// The text that is shown.
+    #[prost(string, tag = "1")]
+    pub(crate) id: String,
+    #[prost(string, tag = "2")]
+    pub(crate) vertex: String,
+    #[prost(int64, tag = "4")]
+    pub(crate) current: i64,
+    #[prost(int64, tag = "5")]
+    pub(crate) total: i64,
+    #[prost(message, optional, tag = "6")]
+    pub(crate) timestamp: Option<Timestamp>,
+    #[prost(message, optional, tag = "7")]
+    pub(crate) started: Option<Timestamp>,
+    #[prost(message, optional, tag = "8")]
+    pub(crate) completed: Option<Timestamp>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct VertexLog {
+    #[prost(string, tag = "1")]
+    pub(crate) vertex: String,
+    #[prost(message, optional, tag = "2")]
+    pub(crate) timestamp: Option<Timestamp>,
+    /// 1 for stdout, 2 for stderr.
+    #[prost(int64, tag = "3")]
+    pub(crate) stream: i64,
+    #[prost(bytes = "vec", tag = "4")]
+    pub(crate) bytes: Vec<u8>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct VertexWarning {
+    #[prost(string, tag = "1")]
+    pub(crate) vertex: String,
+    #[prost(int64, tag = "2")]
+    pub(crate) level: i64,
+    #[prost(bytes = "vec", tag = "3")]
+    pub(crate) short: Vec<u8>,
+    #[prost(message, optional, tag = "6")]
+    pub(crate) source: Option<SourceInfo>,
+    #[prost(message, repeated, tag = "7")]
+    pub(crate) ranges: Vec<Range>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct SourceInfo {
+    #[prost(string, tag = "1")]
+    pub(crate) filename: String,
+    #[prost(bytes = "vec", tag = "2")]
+    pub(crate) data: Vec<u8>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Range {
+    #[prost(message, optional, tag = "1")]
+    pub(crate) start: Option<Position>,
+    #[prost(message, optional, tag = "2")]
+    pub(crate) end: Option<Position>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Position {
+    #[prost(int32, tag = "1")]
+    pub(crate) line: i32,
+}

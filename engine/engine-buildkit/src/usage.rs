@@ -1,0 +1,252 @@
+//! The build cache as `buildx du` and `builder prune` see it: records, filters, and which to remove. No I/O.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, SystemTime};
+
+use engine_build::solve::CacheRecord;
+use regex::Regex;
+
+use crate::messages::control::{PruneRequest, UsageRecord};
+
+/// A layer, a cache mount or a kept context.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Record {
+    pub id: String,
+    /// `regular`, `exec.cachemount` or `source.local`.
+    pub kind: &'static str,
+    pub description: String,
+    pub mutable: bool,
+    pub in_use: bool,
+    /// An image has the same layer, so removing the record frees nothing.
+    pub shared: bool,
+    pub size: u64,
+    pub created: SystemTime,
+    pub last_used: SystemTime,
+    pub usage_count: u64,
+}
+
+impl From<CacheRecord> for Record {
+    fn from(record: CacheRecord) -> Record {
+        let CacheRecord {
+            id,
+            kind,
+            description,
+            mutable,
+            in_use,
+            shared,
+            size,
+            created,
+            last_used,
+            usage_count,
+            ..
+        } = record;
+        Record { id, kind, description, mutable, in_use, shared, size, created, last_used, usage_count }
+    }
+}
+
+impl From<&Record> for UsageRecord {
+    fn from(record: &Record) -> UsageRecord {
+        UsageRecord {
+            id: record.id.clone(),
+            mutable: record.mutable,
+            in_use: record.in_use,
+            size: record.size as i64,
+            created: Some(record.created.into()),
+            last_used: Some(record.last_used.into()),
+            usage_count: record.usage_count as i64,
+            description: record.description.clone(),
+            kind: record.kind.to_owned(),
+            shared: record.shared,
+        }
+    }
+}
+
+/// What to remove. The default is everything that is neither in use nor part of an image.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct PruneOptions {
+    pub filter: RecordFilter,
+    /// Records that images share too.
+    pub all: bool,
+    /// Keeps what was used within this time.
+    pub keep_duration: Duration,
+    /// Keeps this many bytes in any case.
+    pub reserved_space: u64,
+    /// If not 0, stops once the cache is no larger.
+    pub max_used_space: u64,
+    /// If not 0, stops once the disk has this much free.
+    pub min_free_space: u64,
+}
+
+impl TryFrom<PruneRequest> for PruneOptions {
+    type Error = String;
+
+    fn try_from(request: PruneRequest) -> Result<PruneOptions, String> {
+        let positive = |number: i64| u64::try_from(number).unwrap_or(0);
+        Ok(PruneOptions {
+            filter: RecordFilter::parse(&request.filters)?,
+            all: request.all,
+            keep_duration: Duration::from_nanos(positive(request.keep_nanoseconds)),
+            reserved_space: positive(request.reserved_space),
+            max_used_space: positive(request.max_used_space),
+            min_free_space: positive(request.min_free_space),
+        })
+    }
+}
+
+impl PruneOptions {
+    /// The IDs to remove, taking the least recently used first.
+    pub(crate) fn choose(
+        &self,
+        mut records: Vec<Record>,
+        free_space: u64,
+        now: SystemTime,
+    ) -> BTreeSet<String> {
+        let own_size = |record: &Record| if record.shared { 0 } else { record.size };
+        let mut used: u64 = records.iter().map(own_size).sum();
+        let by_use = (self.max_used_space > 0).then_some(self.max_used_space);
+        let by_free = (self.min_free_space > 0)
+            .then(|| used.saturating_sub(self.min_free_space.saturating_sub(free_space)));
+        let target = by_use.into_iter().chain(by_free).min().unwrap_or(0).max(self.reserved_space);
+        let has_target = self.reserved_space > 0 || by_use.is_some() || by_free.is_some();
+        records.sort_by_key(|record| record.last_used);
+        let mut chosen = BTreeSet::new();
+        for record in records {
+            if has_target && used <= target {
+                break;
+            }
+            let is_old = now.duration_since(record.last_used).unwrap_or_default() >= self.keep_duration;
+            if is_old && !record.in_use && (self.all || !record.shared) && self.filter.matches(&record) {
+                used -= own_size(&record);
+                chosen.insert(record.id);
+            }
+        }
+        chosen
+    }
+}
+
+/// Selects records. The default selects all.
+#[derive(Debug, Default)]
+pub struct RecordFilter {
+    /// A record matches if it meets all conditions of any one alternative.
+    alternatives: Vec<Vec<Condition>>,
+}
+
+#[derive(Debug)]
+struct Condition {
+    field: fn(&Record) -> String,
+    pattern: Regex,
+    negated: bool,
+}
+
+impl RecordFilter {
+    /// Each text is an alternative: conditions such as `type==regular`, `id!=x`, `description~=RUN` or `shared`,
+    /// separated by commas.
+    pub fn parse(texts: &[String]) -> Result<RecordFilter, String> {
+        let alternative = |text: &String| {
+            text.split(',').filter(|part| !part.is_empty()).map(condition).collect::<Result<Vec<_>, _>>()
+        };
+        Ok(RecordFilter { alternatives: texts.iter().map(alternative).collect::<Result<_, _>>()? })
+    }
+
+    pub(crate) fn matches(&self, record: &Record) -> bool {
+        let holds = |condition: &Condition| {
+            condition.pattern.is_match(&(condition.field)(record)) != condition.negated
+        };
+        self.alternatives.is_empty()
+            || self.alternatives.iter().any(|conditions| conditions.iter().all(holds))
+    }
+}
+
+fn condition(text: &str) -> Result<Condition, String> {
+    let (name, rest) = text.split_at(text.find(['=', '!', '~']).unwrap_or(text.len()));
+    let field: fn(&Record) -> String = match name {
+        "id" => |record| record.id.clone(),
+        "type" => |record| record.kind.to_owned(),
+        "description" => |record| record.description.clone(),
+        "inuse" => |record| record.in_use.to_string(),
+        "mutable" => |record| record.mutable.to_string(),
+        "immutable" => |record| (!record.mutable).to_string(),
+        "shared" => |record| record.shared.to_string(),
+        "private" => |record| (!record.shared).to_string(),
+        // `docker system prune --filter label=…` passes its filter on, and no record has a label.
+        "label" => |_| String::new(),
+        _ => {
+            return Err(format!(
+                "invalid filter {name:?}: use until, id, type, description, inuse, mutable, immutable, shared or private"
+            ));
+        }
+    };
+    let (operator, value) = rest.split_at_checked(2).unwrap_or((rest, ""));
+    let value = value.trim_matches('"');
+    let pattern = match operator {
+        "" | "==" if value.is_empty() => "^true$".to_owned(),
+        "==" | "!=" => format!("^{}$", regex::escape(value)),
+        "~=" => value.to_owned(),
+        _ => return Err(format!("invalid filter {text:?}: write NAME==VALUE, NAME!=VALUE or NAME~=PATTERN")),
+    };
+    let pattern = Regex::new(&pattern).map_err(|error| format!("invalid filter {text:?}: {error}"))?;
+    Ok(Condition { field, pattern, negated: operator == "!=" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: Duration = Duration::from_secs(3600);
+
+    /// Of 100 bytes each, on a disk with 1,000 free; `a` was used 5 hours ago and `e` one.
+    fn chosen(options: PruneOptions) -> String {
+        let now = SystemTime::UNIX_EPOCH + 100 * HOUR;
+        let record = |(id, hours): (&str, u32)| Record {
+            id: id.into(),
+            kind: if id == "d" { "exec.cachemount" } else { "regular" },
+            description: format!("RUN make {id}"),
+            mutable: id == "d",
+            in_use: id == "b",
+            shared: id == "c",
+            size: 100,
+            created: now - hours * HOUR,
+            last_used: now - hours * HOUR,
+            usage_count: 1,
+        };
+        let records = [("e", 1), ("a", 5), ("b", 4), ("c", 3), ("d", 2)].map(record);
+        options.choose(records.into(), 1000, now).into_iter().collect()
+    }
+
+    #[test]
+    fn the_least_recently_used_go_first() {
+        let default = PruneOptions::default;
+        assert_eq!(chosen(default()), "ade");
+        assert_eq!(chosen(PruneOptions { all: true, ..default() }), "acde");
+        assert_eq!(chosen(PruneOptions { keep_duration: 2 * HOUR, ..default() }), "ad");
+        assert_eq!(chosen(PruneOptions { reserved_space: 300, ..default() }), "a");
+        assert_eq!(chosen(PruneOptions { max_used_space: 250, ..default() }), "ad");
+        assert_eq!(chosen(PruneOptions { min_free_space: 1050, ..default() }), "a");
+        assert_eq!(chosen(PruneOptions { min_free_space: 900, ..default() }), "");
+        assert_eq!(chosen(PruneOptions { min_free_space: 5000, reserved_space: 200, ..default() }), "ad");
+    }
+
+    #[test]
+    fn filters_select_records() {
+        let parse = |texts: &[&str]| {
+            RecordFilter::parse(&texts.iter().map(|text| text.to_string()).collect::<Vec<_>>())
+        };
+        for (texts, expected) in [
+            (&[""][..], "acde"),
+            (&["type==exec.cachemount"], "d"),
+            (&["type!=exec.cachemount,private"], "ae"),
+            (&["shared==true", "description~=make [ab]"], "ac"),
+            (&["label==a=b"], ""),
+        ] {
+            assert_eq!(
+                chosen(PruneOptions { all: true, filter: parse(texts).unwrap(), ..PruneOptions::default() }),
+                expected
+            );
+        }
+        for text in ["colour==red", "id=x", "id~=("] {
+            assert!(parse(&[text]).unwrap_err().starts_with("invalid filter"), "{text}");
+        }
+    }
+}
