@@ -6,6 +6,7 @@ mod cargo;
 mod ci;
 mod demo;
 mod docs;
+mod fuzz;
 mod image;
 #[cfg(any(feature = "docs", test))]
 mod interface;
@@ -41,6 +42,8 @@ enum Task {
     Ci(ci::Args),
     /// Measure ours and the reference implementation, alternating
     Bench(bench::Args),
+    /// Fuzz the parsers
+    Fuzz(fuzz::Args),
     /// Write help pages, man pages and shell completions
     Docs(docs::Args),
     /// Check what no lint can: crate edges, names, file heads, licences
@@ -60,6 +63,7 @@ fn main() -> std::process::ExitCode {
         Task::Demo(args) => demo::run(&args),
         Task::Test(args) | Task::Ci(args) => ci::run(&args),
         Task::Bench(args) => bench::run(&args),
+        Task::Fuzz(args) => fuzz::run(&args),
         Task::Docs(args) => docs::run(&args),
         Task::PreviousRelease => previous_release::build(),
         Task::RemainingBuilds => ci::remaining_builds(),

@@ -1,0 +1,33 @@
+//! Archives, as layers, build contexts and `docker cp` bring them. Nothing beside the target may change.
+#![no_main]
+
+use std::os::fd::AsFd as _;
+use std::{fs, io};
+
+use engine_image::archive::{ExtractOptions, NoWatch, Reader, extract};
+
+/// Mutations would otherwise end at the checksum of the header that they changed.
+fn with_checksums(archive: &[u8]) -> Vec<u8> {
+    let mut archive = archive.to_vec();
+    for header in archive.chunks_exact_mut(512).filter(|block| block[257..262] == *b"ustar") {
+        header[148..156].fill(b' ');
+        let sum: u32 = header.iter().copied().map(u32::from).sum();
+        header[148..155].copy_from_slice(format!("{sum:06o}\0").as_bytes());
+    }
+    archive
+}
+
+fn run(archive: &[u8]) -> io::Result<()> {
+    let dir = tempfile::tempdir()?;
+    let (root, outside) = (dir.path().join("root"), dir.path().join("o"));
+    fs::create_dir(&root)?;
+    fs::write(&outside, "outside")?;
+    let (layer, rooted) = (archive.len() & 1 == 0, archive.len() & 2 == 0);
+    let options = ExtractOptions { layer, rooted, most_bytes: 1 << 20, ..ExtractOptions::default() };
+    let archive = with_checksums(archive);
+    let _ = extract(fs::File::open(root)?.as_fd(), &mut Reader::new(&archive[..], NoWatch), &options);
+    assert_eq!((fs::read_to_string(outside)?.as_str(), fs::read_dir(&dir)?.count()), ("outside", 2));
+    Ok(())
+}
+
+libfuzzer_sys::fuzz_target!(|archive: &[u8]| run(archive).expect("the directory is set up"));

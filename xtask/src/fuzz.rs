@@ -1,0 +1,57 @@
+//! `cargo xtask fuzz`: runs the targets of `tests/fuzz` with libFuzzer. CI does not.
+
+use std::fs;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+
+use crate::cargo;
+
+/// Targets create files: they get a small `/tmp` of their own, and no network.
+const SANDBOX: &str = r#"mount -t tmpfs -o size=256m tmpfs /tmp && exec "$@""#;
+
+/// Flags of `fuzz`.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// How long each target runs
+    #[arg(long, default_value_t = 180)]
+    seconds: u32,
+    /// Names of files in tests/fuzz/targets, without `.rs` [default: all]
+    targets: Vec<String>,
+}
+
+/// Runs every target even if one crashes. Corpora and crashing inputs stay in `target/fuzz`.
+pub(crate) fn run(args: &Args) -> Result<()> {
+    let (source, output) = (cargo::root().join("tests/fuzz"), cargo::target_dir().join("fuzz"));
+    if cargo::output(&mut cargo::cargo(["fuzz", "--version"])).is_err() {
+        cargo::run(&mut cargo::cargo(["install", "--locked", "--quiet", "cargo-fuzz"]))?;
+    }
+    // The versions that the product is built with.
+    fs::copy(cargo::root().join("Cargo.lock"), source.join("Cargo.lock"))
+        .context("could not copy Cargo.lock")?;
+    // Sanitizers need a nightly compiler, and the parsers have no unsafe code.
+    let mut build = cargo::cargo(["fuzz", "build", "--dev", "--sanitizer=none", "--fuzz-dir=tests/fuzz"]);
+    cargo::run(build.arg("--target-dir").arg(&output))?;
+
+    let mut targets = args.targets.clone();
+    if targets.is_empty() {
+        for file in fs::read_dir(source.join("targets"))? {
+            targets.extend(file?.path().file_stem().map(|name| name.display().to_string()));
+        }
+    }
+    let mut crashed = Vec::new();
+    for target in targets {
+        let (corpus, seeds) = (output.join("corpus").join(&target), source.join("seeds").join(&target));
+        fs::create_dir_all(&corpus).with_context(|| format!("could not create {}", corpus.display()))?;
+        let mut fuzzer = Command::new("unshare");
+        fuzzer.args(["--map-root-user", "--mount", "--net", "sh", "-c", SANDBOX, "sh"]).current_dir(&output);
+        fuzzer.arg(output.join(images::programs::TARGET).join("debug").join(&target));
+        fuzzer.args([format!("-max_total_time={}", args.seconds), format!("-artifact_prefix={target}-")]);
+        fuzzer.args(["-timeout=10", "-max_len=4096"]).arg(corpus).args(seeds.exists().then_some(seeds));
+        if cargo::run(&mut fuzzer).is_err() {
+            crashed.push(target);
+        }
+    }
+    ensure!(crashed.is_empty(), "{} failed; the inputs are in {}", crashed.join(", "), output.display());
+    Ok(())
+}
