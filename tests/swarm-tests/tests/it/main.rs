@@ -11,6 +11,7 @@ mod networks;
 mod released;
 mod scheduling;
 mod sdk;
+mod soak;
 mod tasks;
 mod transcript;
 mod workers;
