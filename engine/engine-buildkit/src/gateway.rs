@@ -21,7 +21,7 @@ use crate::messages::gateway::{
 const RESULT_SCHEME: &str = "result://";
 /// The ID of the result of [`solve_llb`].
 const DOWNLOAD: &str = "download";
-const FRONTEND_CAPABILITIES: [&str; 9] = [
+const FRONTEND_CAPABILITIES: [&str; 11] = [
     "solve.base",
     "return",
     "returnmap",
@@ -31,6 +31,8 @@ const FRONTEND_CAPABILITIES: [&str; 9] = [
     "frontend.inputs",
     "gateway.evaluate",
     "gateway.solve.evaluate",
+    "readfile",
+    "statfile",
 ];
 const LLB_CAPABILITIES: [&str; 15] = [
     "exporter.multiple",
