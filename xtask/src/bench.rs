@@ -48,6 +48,8 @@ enum Name {
     Fleet,
     /// The container engine beside Debian's Docker
     Engine,
+    /// Builds through buildx and compose, beside Debian 13's Docker with BuildKit
+    Buildx,
 }
 
 /// Runs one benchmark, or measures all targets.
@@ -70,11 +72,18 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         Name::Kv => pass_on(program("kv-bench")?, args),
         Name::Fleet => pass_on(program("fleet-sim")?, args),
         Name::Engine => pass_on(program("engine-bench")?, args),
+        Name::Buildx => pass_on(buildx()?, args),
     }
 }
 
 fn pass_on(mut bench: Command, args: &Args) -> Result<()> {
     cargo::run(bench.args(args.json.then_some("--json")).args(&args.rest))
+}
+
+fn buildx() -> Result<Command> {
+    let mut bench = program("engine-bench")?;
+    bench.args(["--only=buildx", "--reference"]).arg(crate::current_docker::dockerd()?);
+    Ok(bench)
 }
 
 /// Builds a benchmark and the daemons together with the image's programs, so that what is measured is what ships.

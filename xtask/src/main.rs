@@ -4,6 +4,7 @@ mod background;
 mod bench;
 mod cargo;
 mod ci;
+mod current_docker;
 mod demo;
 mod docs;
 mod fuzz;

@@ -31,6 +31,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     ensure_nextest()?;
     if args.references {
         unpack(&packages.unpack)?;
+        crate::current_docker::install_clients()?;
     }
     Ok(())
 }

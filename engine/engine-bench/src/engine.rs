@@ -36,7 +36,12 @@ impl Engine {
         let script = "ip link set lo up && mount -t tmpfs exec \"$1/exec\" && cd / && exec \"$2\" \
             --data-root \"$1/root\" --exec-root \"$1/exec\" -p \"$1/pid\" -H \"unix://$1/sock\" \
             --config-file \"$1/daemon.json\" --bip \"$3\"";
+        // An unpacked dockerd has its own containerd, in the bin beside its sbin.
+        let beside = program.parent().filter(|parent| parent.ends_with("sbin"));
+        let usual = std::env::var_os("PATH").unwrap_or_default();
+        let own = beside.into_iter().flat_map(|sbin| [sbin.with_file_name("bin"), sbin.to_owned()]);
         let child = Command::new("unshare")
+            .env("PATH", std::env::join_paths(own.chain(std::env::split_paths(&usual)))?)
             .args(["-n", "-m", "--propagation", "private", "sh", "-c", script, "sh"])
             .args([dir.as_os_str(), program.as_os_str(), subnet.as_ref()])
             .stdin(Stdio::null())

@@ -91,7 +91,7 @@ fn compare(args: &Args) -> Result<Report> {
     let plan = work::Plan::new(args.quick, scratch.path());
     let mut report = Report::default();
     let is_wanted =
-        |kind: &&work::Kind| args.only.contains(kind) || args.only.is_empty() && **kind != work::Kind::Growth;
+        |kind: &&work::Kind| args.only.contains(kind) || args.only.is_empty() && kind.is_default();
     for kind in work::Kind::ALL.iter().filter(is_wanted) {
         eprintln!("    {}", kind.title());
         kind.measure(&mut pair, &plan, &mut report)

@@ -7,7 +7,7 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
-use super::{create, footprint, program};
+use super::{buildx, create, footprint, program};
 use crate::progress::Progress;
 use crate::{cargo, image, setup};
 
@@ -15,6 +15,7 @@ use crate::{cargo, image, setup};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Deserialize)]
 pub(super) enum Part {
     Engine,
+    Buildx,
     Kv,
     Fleet,
     Machine,
@@ -28,6 +29,7 @@ impl Part {
         fs::write(self.file(), "null")?;
         let figures = match self {
             Self::Engine => by_name(&figures_of("engine-bench", "--only=life,many,image,logs,growth")?),
+            Self::Buildx => by_name(&serde_json::from_str(&cargo::output(buildx()?.arg("--json"))?)?),
             Self::Kv => figures_of("kv-bench", "--writes")?,
             Self::Fleet => figures_of("fleet-sim", "--machines=5000")?,
             Self::Machine => machine()?,

@@ -1,6 +1,7 @@
 //! What the engines are made to do: one file per kind.
 
 mod build;
+mod buildx;
 mod growth;
 mod image;
 mod life;
@@ -38,11 +39,13 @@ pub(crate) enum Kind {
     Rest,
     /// A start and a list beside a hundred and a thousand containers; only if named
     Growth,
+    /// Builds through today's buildx and compose, beside a dockerd of 23 or later; only if named
+    Buildx,
 }
 
 impl Kind {
     /// In the order in which they are measured: memory at rest comes first.
-    pub(crate) const ALL: [Kind; 9] = [
+    pub(crate) const ALL: [Kind; 10] = [
         Kind::Idle,
         Kind::Life,
         Kind::Many,
@@ -52,7 +55,12 @@ impl Kind {
         Kind::Network,
         Kind::Rest,
         Kind::Growth,
+        Kind::Buildx,
     ];
+
+    pub(crate) fn is_default(self) -> bool {
+        !matches!(self, Kind::Growth | Kind::Buildx)
+    }
 
     pub(crate) fn title(self) -> &'static str {
         match self {
@@ -60,6 +68,7 @@ impl Kind {
             Kind::Life => "one container",
             Kind::Many => "many containers",
             Kind::Build => "builds",
+            Kind::Buildx => "builds through buildx",
             Kind::Image => "a large image",
             Kind::Logs => "logs",
             Kind::Network => "a published port",
@@ -74,6 +83,7 @@ impl Kind {
             Kind::Life => life::measure(pair, plan, report),
             Kind::Many => many::measure(pair, plan, report),
             Kind::Build => build::measure(pair, plan, report),
+            Kind::Buildx => buildx::measure(pair, plan, report),
             Kind::Image => image::measure(pair, plan, report),
             Kind::Logs => logs::measure(pair, plan, report),
             Kind::Network => network::measure(pair, plan, report),

@@ -1,0 +1,166 @@
+//! Today's Docker for tests and benchmarks, below `target/references`: the client with buildx and compose, and
+//! Debian 13's dockerd, whose BuildKit the builder is measured against.
+//!
+//! The client is in PATH as `docker-current`, a link into a directory that has `cli-plugins` beside it.
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result, ensure};
+
+use crate::{cargo, setup};
+
+/// A program, by its package in conda-forge and by its makers' release.
+struct Program {
+    package: &'static str,
+    version: &'static str,
+    /// `{}` stands for the version.
+    url: &'static str,
+    sha256: &'static str,
+}
+
+const CLI: Program = Program {
+    package: "docker-cli",
+    version: "29.5.2",
+    url: "https://download.docker.com/linux/static/stable/x86_64/docker-{}.tgz",
+    sha256: "6d81a5be56232d9cc047e60b7110a087793536ae5a8b465719cd303f05fc56ec",
+};
+const BUILDX: Program = Program {
+    package: "docker-buildx",
+    version: "0.34.1",
+    url: "https://github.com/docker/buildx/releases/download/v{}/buildx-v{}.linux-amd64",
+    sha256: "f1332ddb9010bd0b72628266c3a906d9a6979848033df4c8d9bd2cd113bae12b",
+};
+const COMPOSE: Program = Program {
+    package: "docker-compose",
+    version: "5.5.1",
+    url: "https://github.com/docker/compose/releases/download/v{}/docker-compose-linux-x86_64",
+    sha256: "db1889184726840f75c4f9c001048430d4f25b3be3cb084d3ddd762bc0aed576",
+};
+
+/// Installs the client and its plugins, unless these versions are there.
+pub(crate) fn install_clients() -> Result<()> {
+    let references = setup::references_dir();
+    let name = format!("docker-{}-{}-{}", CLI.version, BUILDX.version, COMPOSE.version);
+    let (dir, link) = (references.join(&name), references.join("usr/bin/docker-current"));
+    let target = Path::new("../..").join(&name).join("docker");
+    if link.read_link().is_ok_and(|linked| linked == target) && link.exists() {
+        return Ok(());
+    }
+    eprintln!("installing Docker's client {} with buildx and compose", CLI.version);
+    let _ = fs::remove_dir_all(&dir);
+    for needed in [dir.join("cli-plugins"), references.join("usr/bin")] {
+        fs::create_dir_all(&needed).with_context(|| format!("could not create {}", needed.display()))?;
+    }
+    let has_micromamba = Command::new("micromamba").arg("--version").output().is_ok();
+    if has_micromamba { from_conda_forge(&dir) } else { from_releases(&dir) }?;
+    let _ = fs::remove_file(&link);
+    symlink(target, &link).with_context(|| format!("could not create {}", link.display()))
+}
+
+fn from_conda_forge(dir: &Path) -> Result<()> {
+    let prefix = dir.join("conda");
+    let mut create = Command::new("micromamba");
+    create.args([
+        "create",
+        "--yes",
+        "--quiet",
+        "--override-channels",
+        "--channel",
+        "conda-forge",
+        "--prefix",
+    ]);
+    create.arg(&prefix).args([CLI, BUILDX, COMPOSE].map(|it| format!("{}={}", it.package, it.version)));
+    cargo::run(create.stdout(Stdio::null()))?;
+    for (program, place) in [
+        ("docker", "docker"),
+        ("docker-compose", "cli-plugins/docker-compose"),
+        ("docker-buildx", "cli-plugins/buildx"),
+    ] {
+        fs::hard_link(prefix.join("bin").join(program), dir.join(place))
+            .with_context(|| format!("could not take {program} from its package"))?;
+    }
+    fs::remove_dir_all(&prefix).with_context(|| format!("could not remove {}", prefix.display()))?;
+    // This build of buildx reports version 0.0.0, which compose refuses.
+    let metadata = serde_json::json!({
+        "SchemaVersion": "0.1.0",
+        "Vendor": "Docker Inc.",
+        "Version": format!("v{}", BUILDX.version),
+        "ShortDescription": "Docker Buildx",
+    });
+    let script = format!(
+        "#!/bin/sh\nif [ \"$1\" = docker-cli-plugin-metadata ]; then echo '{metadata}'; exit; fi\n\
+         exec \"${{0%/*}}/buildx\" \"$@\"\n"
+    );
+    let wrapper = dir.join("cli-plugins/docker-buildx");
+    fs::write(&wrapper, script).with_context(|| format!("could not write {}", wrapper.display()))?;
+    make_executable(&wrapper)
+}
+
+fn from_releases(dir: &Path) -> Result<()> {
+    for plugin in [BUILDX, COMPOSE] {
+        let path = dir.join("cli-plugins").join(plugin.package);
+        download(&plugin, &path)?;
+        make_executable(&path)?;
+    }
+    let archive = dir.join("docker.tgz");
+    download(&CLI, &archive)?;
+    let mut tar = Command::new("tar");
+    cargo::run(tar.args(["-xzf", "docker.tgz", "--strip-components=1", "docker/docker"]).current_dir(dir))?;
+    fs::remove_file(&archive).with_context(|| format!("could not remove {}", archive.display()))
+}
+
+fn download(program: &Program, path: &Path) -> Result<()> {
+    let url = program.url.replace("{}", program.version);
+    cargo::run(Command::new("curl").args(["-fsSL", "--retry", "3", &url, "-o"]).arg(path))
+        .context("could not download it; with micromamba in PATH it comes from conda-forge instead")?;
+    let found = cargo::output(Command::new("sha256sum").arg(path))?;
+    ensure!(found.starts_with(program.sha256), "{url} has the SHA-256 {found:.64}, not {}", program.sha256);
+    Ok(())
+}
+
+fn make_executable(path: &Path) -> Result<()> {
+    fs::set_permissions(path, fs::Permissions::from_mode(0o755))
+        .with_context(|| format!("could not make {} executable", path.display()))
+}
+
+/// Unpacks Debian 13's dockerd and containerd, unless they are there, and returns the path of dockerd. It uses the
+/// runc of the other references, because that of Debian 13 needs a newer C library.
+pub(crate) fn dockerd() -> Result<PathBuf> {
+    let dir = setup::references_dir().join("debian13");
+    let (dockerd, apt) = (dir.join("usr/sbin/dockerd"), dir.join("apt"));
+    if dockerd.exists() && !apt.exists() {
+        return Ok(dockerd);
+    }
+    eprintln!("unpacking Debian 13's dockerd");
+    let mut mirrors = Command::new("apt-get");
+    let mirrors = cargo::output(mirrors.args(["indextargets", "--format", "$(REPO_URI)", "Label: Debian"]))?;
+    let mirror = mirrors.lines().next().context("apt knows no mirror of Debian; run `apt-get update`")?;
+    let _ = fs::remove_dir_all(&dir);
+    for needed in ["lists/partial", "cache", "empty", "debs"] {
+        fs::create_dir_all(apt.join(needed))
+            .with_context(|| format!("could not create {}", apt.display()))?;
+    }
+    let keyring = "/usr/share/keyrings/debian-archive-keyring.gpg";
+    fs::write(apt.join("sources.list"), format!("deb [signed-by={keyring}] {mirror} trixie main\n"))?;
+    // A state of its own leaves the lists of this system alone.
+    let places = [
+        ("Dir::Etc::sourcelist", "sources.list"),
+        ("Dir::Etc::sourceparts", "empty"),
+        ("Dir::State::lists", "lists"),
+        ("Dir::Cache", "cache"),
+    ];
+    for words in [&["update"][..], &["download", "docker.io/trixie", "containerd/trixie"]] {
+        let mut command = Command::new("apt-get");
+        command.args(places.map(|(option, name)| format!("-o{option}={}", apt.join(name).display())));
+        command.args(["-oAPT::Sandbox::User=root", "-q"]).args(words);
+        cargo::run(command.current_dir(apt.join("debs")).stdout(Stdio::null()))?;
+    }
+    for deb in fs::read_dir(apt.join("debs"))? {
+        cargo::run(Command::new("dpkg-deb").arg("-x").arg(deb?.path()).arg(&dir))?;
+    }
+    fs::remove_dir_all(&apt).with_context(|| format!("could not remove {}", apt.display()))?;
+    Ok(dockerd)
+}
