@@ -10,7 +10,10 @@ mod stats;
 mod tokens;
 mod tree;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use http::{HeaderMap, Method, Response, StatusCode};
 use http_body_util::{BodyExt as _, StreamBody};
@@ -239,6 +242,7 @@ async fn get(core: &Arc<Core>, tree: Tree, path: &str, form: &Form) -> Result<Ke
     let stream = form.flag("stream")?.unwrap_or(false);
     let from = form.number("waitIndex", 203)?;
     if wait {
+        core.v2.watches.fetch_add(1, Ordering::Relaxed);
         return watch(core, tree, path, recursive, from, stream);
     }
     let view = core.view(!quorum).await.map_err(|kind| refused(core, kind))?;

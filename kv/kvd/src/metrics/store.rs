@@ -77,7 +77,7 @@ fn counters(core: &Core, page: &mut Page) {
         ("lease_revoked", "The total number of revoked leases.", load(&statistics.ended_leases)),
         ("server_lease_expired", "Leases that expired while this member led.", load(&core.lessor.expired)),
         ("store_expires", "Total number of expired keys of the first API.", load(&core.v2.expired)),
-        ("store_watch_requests", "Watches begun on the first API.", load(&core.v2.watches)),
+        ("store_watch_requests", "Watches requested of the first API.", load(&core.v2.watches)),
     ] {
         page.one(&format!("etcd_debugging_{name}_total"), "counter", help, count);
     }

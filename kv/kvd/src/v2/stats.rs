@@ -41,7 +41,7 @@ pub(crate) struct Stats {
     /// Done and refused.
     done: [[AtomicU64; 2]; NAMES.len()],
     pub(crate) expired: AtomicU64,
-    /// Watches that wait now, and all that began.
+    /// Watches that wait now, and all that were requested.
     pub(crate) watchers: AtomicU64,
     pub(crate) watches: AtomicU64,
     /// Who leads, and since when this member knows.
@@ -84,7 +84,6 @@ impl Stats {
 
     pub(super) fn waits(&self) -> Waits<'_> {
         self.watchers.fetch_add(1, Ordering::Relaxed);
-        self.watches.fetch_add(1, Ordering::Relaxed);
         Waits(&self.watchers)
     }
 
