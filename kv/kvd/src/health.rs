@@ -12,13 +12,20 @@ use crate::{
     serve::Body,
     server::Core,
     space::has_stored_alarm,
+    tls::certificate_problem,
     v2::form::fields,
 };
 
 const PLAIN: &str = "text/plain; charset=utf-8";
 const LIVE: &[&str] = &["serializable_read"];
-const READY: &[&str] =
-    &["data_corruption", "serializable_read", "linearizable_read", "non_learner", "storage_space"];
+const READY: &[&str] = &[
+    "data_corruption",
+    "serializable_read",
+    "linearizable_read",
+    "non_learner",
+    "storage_space",
+    "certificates",
+];
 
 /// Answers what is about health; none when the path is not.
 pub(crate) async fn answer(core: &Core, method: &Method, path: &str, query: &str) -> Option<Response<Body>> {
@@ -73,6 +80,7 @@ async fn check(core: &Core, name: &str) -> Result<(), String> {
         },
         "non_learner" if core.is_learner() => Err("not supported for learner".to_owned()),
         "non_learner" => Ok(()),
+        "certificates" => certificate_problem(&core.config).map_or(Ok(()), Err),
         "storage_space" => {
             let view = core.node.view();
             match core.disk_problem().or_else(|| core.quota_problem(&view)) {
@@ -108,6 +116,9 @@ async fn health(core: &Core, method: &Method, query: &str) -> Response<Body> {
         Some(format!("ALARM {}", kind(raised)))
     } else if let Some(problem) = core.disk_problem().filter(|_| !has("exclude", "NOSPACE")) {
         Some(format!("ALARM NOSPACE: {problem}"))
+    } else if let Some(problem) = certificate_problem(&core.config).filter(|_| !has("exclude", "CERTIFICATE"))
+    {
+        Some(format!("CERTIFICATE: {problem}"))
     } else if !serializable && !core.node.has_leader() {
         Some("RAFT NO LEADER".to_owned())
     } else {

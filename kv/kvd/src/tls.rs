@@ -1,11 +1,12 @@
 //! TLS for listeners. Files are read again when they change, so that a renewed certificate needs no restart.
 //!
 //! `options` is what flags say about it; `verifier` and `version1` check clients' certificates; `self_signed` makes a
-//! certificate where none is given.
+//! certificate where none is given; `validity` finds those that have expired.
 
 mod options;
 mod peer_address;
 mod self_signed;
+mod validity;
 mod verifier;
 mod version1;
 
@@ -27,6 +28,7 @@ pub(crate) use options::{AllowedNames, Protocol};
 pub use options::{ProtocolError, TlsFiles};
 pub(crate) use peer_address::PeerAddressCheck;
 pub(crate) use self_signed::SelfSigned;
+pub(crate) use validity::certificate_problem;
 use verifier::Verifier;
 
 /// Why TLS cannot be offered.

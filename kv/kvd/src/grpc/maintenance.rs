@@ -62,6 +62,7 @@ impl maintenance_server::Maintenance for Maintenance {
             errors.push(format!("memberID:{} alarm:{kind} ", alarm.member_id));
         }
         errors.extend(self.0.disk_problem().into_iter().chain(self.0.quota_problem(&view)));
+        errors.extend(crate::tls::certificate_problem(&self.0.config));
         let learner = view.member(status.id).map_err(storage)?.is_some_and(|member| member.is_learner);
         Ok(Response::new(StatusResponse {
             header: Some(self.0.header(view.revision())),

@@ -75,6 +75,21 @@ impl Files {
 }
 
 #[test]
+fn an_expired_certificate_is_unhealthy_until_it_is_replaced() {
+    let Some(files) = Files::new() else { return };
+    let script = "openssl req -new -key server.key -subj /CN=server -addext subjectAltName=IP:127.0.0.1 |
+        openssl x509 -req -CA ca.crt -CAkey ca.key -copy_extensions copy -days -1 -out own.crt";
+    assert!(Command::new("sh").args(["-c", script]).current_dir(&files.0).status().expect("sh").success());
+    let member = files.member("own.crt", "server.key");
+    let flags = ["-k", "--cert", &files.path("good.crt"), "--key", &files.path("good.key")];
+    for path in ["/health", "/readyz"] {
+        eventually(path, TIMEOUT, || curl(&member.client, path, &flags).contains("own.crt` expired on"));
+    }
+    std::fs::copy(files.path("server.crt"), files.path("own.crt")).expect("copied");
+    eventually("it is healthy", TIMEOUT, || curl(&member.client, "/health", &flags).ends_with("200"));
+}
+
+#[test]
 fn client_certificates_of_version_1_are_checked_like_others() {
     let Some(files) = Files::new() else { return };
     let member = files.member("server.crt", "server.key");
