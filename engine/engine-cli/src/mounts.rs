@@ -30,6 +30,7 @@ pub(crate) fn mount(spec: &str, options: &Options<'_>) -> Result<Value, CliError
             "bind-propagation" => sub("BindOptions", "Propagation", value.into(), &mut mount),
             "bind-nonrecursive" => sub("BindOptions", "NonRecursive", boolean()?.into(), &mut mount),
             "volume-nocopy" => sub("VolumeOptions", "NoCopy", boolean()?.into(), &mut mount),
+            "image-subpath" => sub("ImageOptions", "Subpath", value.into(), &mut mount),
             "volume-label" => {
                 let (name, value) = value.split_once('=').unwrap_or((value, ""));
                 mount["VolumeOptions"]["Labels"][name] = value.into();

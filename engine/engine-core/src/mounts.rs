@@ -245,6 +245,16 @@ fn from_mount(mount: &Mount, system: &dyn System) -> Result<Planned, String> {
             out.flags =
                 tmpfs_words(options.options.as_deref().unwrap_or_default()).map_err(|what| wrong(&what))?;
         }
+        "image" => {
+            if mount.source.is_empty() {
+                return Err(wrong("field Source must not be empty"));
+            }
+            out.subpath = mount.volume_options.clone().unwrap_or_default().subpath;
+            if !is_local(&out.subpath) {
+                return Err(wrong("subpath must be a relative path within the image"));
+            }
+            (out.name, out.rw, out.propagation) = (mount.source.clone(), false, "rprivate".into());
+        }
         _ => return Err(wrong("mount type unknown")),
     }
     planned.mount = out;

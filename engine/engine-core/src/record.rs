@@ -77,9 +77,9 @@ impl Record {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Mounted {
-    /// `bind`, `volume` or `tmpfs`.
+    /// `bind`, `volume`, `tmpfs` or `image`.
     pub kind: String,
-    /// The volume's name.
+    /// The volume's or the image's name.
     pub name: String,
     pub source: PathBuf,
     pub target: String,
@@ -89,7 +89,7 @@ pub struct Mounted {
     pub non_recursive: bool,
     /// Leave an empty volume empty.
     pub no_copy: bool,
-    /// Options of a tmpfs, for mount(2).
+    /// Options of a tmpfs, for mount(2); an image's ID.
     pub data: String,
     /// Options of a tmpfs that are flags of the mount and not the default: `exec`, `suid`, `dev`, `ro`.
     pub flags: Vec<String>,

@@ -330,11 +330,17 @@ pub fn check_log(driver: &str, options: &BTreeMap<String, String>) -> Result<(),
     Ok(())
 }
 
-/// What a `--security-opt` says of `no-new-privileges`, in any spelling of Go's booleans.
+/// What a `--security-opt` says of `no-new-privileges`.
 pub(crate) fn no_new_privileges(option: &str) -> Option<bool> {
+    security_switch(option, "no-new-privileges")
+}
+
+/// What a `--security-opt` says of a switch, in any spelling of Go's booleans.
+pub(crate) fn security_switch(option: &str, name: &str) -> Option<bool> {
     match option.split_once(['=', ':']).unwrap_or((option, "")) {
-        ("no-new-privileges", "" | "1" | "t" | "T" | "true" | "True" | "TRUE") => Some(true),
-        ("no-new-privileges", "0" | "f" | "F" | "false" | "False" | "FALSE") => Some(false),
+        (key, _) if key != name => None,
+        (_, "" | "1" | "t" | "T" | "true" | "True" | "TRUE") => Some(true),
+        (_, "0" | "f" | "F" | "false" | "False" | "FALSE") => Some(false),
         _ => None,
     }
 }
@@ -342,7 +348,7 @@ pub(crate) fn no_new_privileges(option: &str) -> Option<bool> {
 fn check_security(opt: &str) -> Result<(), String> {
     let (key, value) = opt.split_once(['=', ':']).unwrap_or((opt, ""));
     match (key, value) {
-        ("no-new-privileges", _) if no_new_privileges(opt).is_some() => Ok(()),
+        ("no-new-privileges" | "writable-cgroups", _) if security_switch(opt, key).is_some() => Ok(()),
         ("seccomp", profile) if !profile.is_empty() => Ok(()),
         ("apparmor" | "label" | "systempaths", _) => Ok(()),
         _ if opt.contains(['=', ':']) => Err(format!("invalid --security-opt 2: {opt:?}")),

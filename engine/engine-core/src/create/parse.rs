@@ -28,8 +28,22 @@ impl CreateRequest {
         if host.memory_swappiness == Some(-1) {
             host.memory_swappiness = None;
         }
+        read_image_options(body, &mut host)?;
         Ok(CreateRequest { name, config, host, networking, flat_readonly: false })
     }
+}
+
+/// An image mount's `ImageOptions` are kept as its volume options, whose `Subpath` means the same.
+fn read_image_options(body: &Value, host: &mut HostConfig) -> Result<()> {
+    for (index, mount) in host.mounts.iter_mut().flatten().enumerate().filter(|(_, it)| it.kind == "image") {
+        if mount.volume_options.is_some() || mount.bind_options.is_some() || mount.tmpfs_options.is_some() {
+            return Err(Error::bad("a mount of type \"image\" takes only ImageOptions"));
+        }
+        let options = &body["HostConfig"]["Mounts"][index]["ImageOptions"];
+        mount.volume_options =
+            (!options.is_null()).then(|| lenient::from_value(options)).transpose().map_err(invalid)?;
+    }
+    Ok(())
 }
 
 /// Before there was a `HostConfig`, its settings stood in the request itself, and there they still count.

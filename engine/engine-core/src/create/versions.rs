@@ -66,7 +66,11 @@ pub fn adapt_to_version(
 fn adapt_mounts(host: &mut HostConfig, version: ApiVersion) -> Result<()> {
     let before = |minor| version < ApiVersion::v1(minor);
     for mount in host.mounts.iter_mut().flatten() {
-        if !before(42) {
+        if mount.kind == "image" {
+            if before(48) {
+                return Err(Error::bad("Mount type \"Image\" needs API v1.48 or newer"));
+            }
+        } else if !before(42) {
             check_options(mount)?;
         }
         if let Some(options) = &mut mount.bind_options {

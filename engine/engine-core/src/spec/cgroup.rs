@@ -2,10 +2,43 @@
 
 use engine_api::host_config::HostConfig;
 use engine_types::limits::Resources;
+use engine_types::spec::{Mount, Spec};
 use engine_types::{Error, Result};
 
 use crate::mounts;
 use crate::system::System;
+
+/// `--security-opt writable-cgroups`: mounts the container's own cgroups again, over those that every container sees.
+pub fn apply_writable_cgroups(host: &HostConfig, spec: &mut Spec) {
+    let mut options = host.security_opt.iter().flatten().rev();
+    let Some(writable) =
+        options.find_map(|option| crate::settings::security_switch(option, "writable-cgroups"))
+    else {
+        return;
+    };
+    let depth = spec.cgroup.path.split('/').filter(|part| !part.is_empty()).count();
+    let mount = |source: &std::path::PathBuf| {
+        let hierarchy = source.ancestors().nth(depth)?.file_name()?.to_string_lossy();
+        let target = if spec.cgroup.v1.is_empty() {
+            "/sys/fs/cgroup".into()
+        } else {
+            format!("/sys/fs/cgroup/{hierarchy}")
+        };
+        Some(Mount {
+            source: source.clone(),
+            target,
+            readonly: !writable,
+            noexec: true,
+            nosuid: true,
+            nodev: true,
+            ..Mount::default()
+        })
+    };
+    if spec.standard_mounts.cgroup {
+        let own: Vec<Mount> = spec.cgroup.v1.iter().chain(&spec.cgroup.v2).filter_map(mount).collect();
+        spec.mounts.splice(..0, own);
+    }
+}
 
 /// The parent that `--cgroup-parent` gives a container's cgroup, from the root of the hierarchies.
 pub fn cgroup_parent(host: &HostConfig) -> Option<String> {

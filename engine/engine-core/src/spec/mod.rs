@@ -15,7 +15,7 @@ use engine_types::spec::{Device, Mount, Mounts, Namespace, Namespaces, Process, 
 use crate::record::Record;
 use crate::system::System;
 
-pub use cgroup::{cgroup_parent, resources};
+pub use cgroup::{apply_writable_cgroups, cgroup_parent, resources};
 pub use mount::{file_mount, mount};
 pub use process::{ProcessContext, Seccomp};
 

@@ -221,7 +221,11 @@ pub(super) async fn tag(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> Api
 /// Which containers use an image.
 pub(super) fn users(d: &Daemon, id: &ImageId) -> Vec<Usage> {
     let text = id.to_string();
-    let all = d.containers.all().into_iter().filter(|c| c.record().image_id == text);
+    let all = d
+        .containers
+        .all()
+        .into_iter()
+        .filter(|c| crate::daemon::image_mounts::uses_image(&c.record(), &text));
     all.map(|c| Usage { container: c.id.clone(), running: c.record().state.is_running() }).collect()
 }
 

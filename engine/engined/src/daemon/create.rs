@@ -145,6 +145,7 @@ impl Daemon {
         };
         let Plan { mut record, mounts: mut planned, warnings } =
             request.plan(assigned, &self.config, &LocalSystem)?;
+        self.resolve_image_mounts(id, &mut planned)?;
         // Synced below, together with the container's own record.
         self.store.create_writable(id, image.map(|i| &i.id), false)?;
         layout::note(&self.config.data_root, id)?;

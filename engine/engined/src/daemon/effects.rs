@@ -164,6 +164,7 @@ impl Daemon {
         if let Err(error) = self.runtime.remove_below(parent.as_deref(), &container.id).await {
             tracing::warn!(container = %container.id, error = %chain(&error), "could not clean up after the container");
         }
+        self.unmount_images(&container.id);
     }
 }
 

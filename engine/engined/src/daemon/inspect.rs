@@ -79,6 +79,13 @@ impl Daemon {
             "Config": config,
             "NetworkSettings": self.network_settings(&record, version),
         });
+        let mounts = body["HostConfig"].get_mut("Mounts").and_then(Value::as_array_mut).into_iter().flatten();
+        for mount in mounts.filter(|mount| mount["Type"] == "image").filter_map(Value::as_object_mut) {
+            // They are stored as volume options.
+            if let Some(options) = mount.remove("VolumeOptions") {
+                mount.insert("ImageOptions".into(), options);
+            }
+        }
         if version < ApiVersion::v1(42) {
             body["HostConfig"]["KernelMemory"] = 0.into();
             body["HostConfig"]["KernelMemoryTCP"] = 0.into();

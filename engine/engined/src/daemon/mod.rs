@@ -17,6 +17,7 @@ pub(crate) mod events;
 pub(crate) mod exec;
 mod firewall;
 mod health;
+pub(crate) mod image_mounts;
 mod info;
 mod inspect;
 mod links;

@@ -89,13 +89,16 @@ impl Daemon {
             return Err(failure::no_device_driver(request));
         }
 
+        self.mount_images(record)?;
         let parent = spec::cgroup_parent(&record.host);
         let limits = engine_host::devices::resources(&record.host)?;
         // The network is made on another thread meanwhile.
         let cgroup = async { self.runtime.make_cgroup_below(parent.as_deref(), &container.id, &limits) };
         let (sandbox, cgroup) = tokio::join!(self.build_sandbox(container, record), cgroup);
         let ((net, files), cgroup) = (sandbox?, cgroup?.spec());
-        Ok(Spec { cgroup, ..self.spec(record, container.log_path(), net, files)? })
+        let mut spec = Spec { cgroup, ..self.spec(record, container.log_path(), net, files)? };
+        spec::apply_writable_cgroups(&record.host, &mut spec);
+        Ok(spec)
     }
 }
 

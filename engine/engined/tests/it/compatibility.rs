@@ -34,6 +34,46 @@ fn recent_dockerfile_flags_take_effect() {
 }
 
 #[test]
+fn an_image_is_mounted_read_only_and_stays_while_it_is_used() {
+    let Some(engine) = set_up(&["busybox"]) else { return };
+    build(&engine, "tools", "COPY file /opt/\nRUN rm /bin/vi");
+    let mounts =
+        "--mount type=image,src=tools,dst=/all --mount type=image,src=busybox,dst=/part,image-subpath=etc";
+    let script = "cat /all/opt/file; ls /part; ls /all/bin/vi || touch /all/x || echo read-only";
+    run(&engine, &format!("docker create --name user {mounts} busybox sh -c '{script}'"));
+    for _ in 0..2 {
+        assert_eq!(run(&engine, "docker start -a user"), "data\ngroup\npasswd\nread-only");
+    }
+    let options =
+        run(&engine, "docker inspect -f '{{(index .HostConfig.Mounts 1).ImageOptions.Subpath}}' user");
+    assert_eq!(options, "etc");
+    assert!(run(&engine, "! docker rmi tools 2>&1").contains("is using its referenced image"));
+    assert!(
+        run(&engine, "! docker create --mount type=image,src=nosuch,dst=/i busybox 2>&1")
+            .contains("No such image: nosuch")
+    );
+    run(&engine, "docker rm user; docker rmi tools");
+    assert!(!std::fs::read_to_string(engine.mount_table()).unwrap().contains("image-mounts"));
+}
+
+#[test]
+fn cgroups_are_writable_on_request() {
+    let Some(engine) = set_up(&["busybox"]) else { return };
+    let script = "cd /sys/fs/cgroup; cd pids; mkdir child && rmdir child && echo writable || echo read-only";
+    for (flag, expected) in [
+        ("", "read-only"),
+        ("--security-opt writable-cgroups=true", "writable"),
+        ("--security-opt writable-cgroups=false", "read-only"),
+    ] {
+        assert_eq!(
+            run(&engine, &format!("docker run --rm {flag} busybox sh -c '{script}'")),
+            expected,
+            "{flag}"
+        );
+    }
+}
+
+#[test]
 fn monitoring_programs_find_layers_and_their_sizes() {
     let Some(engine) = set_up(&["busybox"]) else { return };
     build(&engine, "app", "COPY file /");

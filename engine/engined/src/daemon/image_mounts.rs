@@ -1,0 +1,71 @@
+//! `--mount type=image`: another image's files, read-only, mounted for as long as the container runs.
+//!
+//! Such a mount keeps the image's name in `name` and its ID in `data`; `source` is where the engine mounts it.
+
+use std::path::PathBuf;
+
+use engine_core::mounts::Planned;
+use engine_core::record::{Mounted, Record};
+use engine_core::{Error, Result};
+use engine_image::overlay;
+use rustix::mount::{UnmountFlags, unmount};
+
+use super::Daemon;
+
+fn is_image(mount: &Mounted) -> bool {
+    mount.kind == "image"
+}
+
+/// Whether the container is of this image or mounts it.
+pub(crate) fn uses_image(record: &Record, id: &str) -> bool {
+    record.image_id == id || record.mounts.iter().any(|mount| is_image(mount) && mount.data == id)
+}
+
+impl Daemon {
+    /// Decides for good which image each name means.
+    pub(super) fn resolve_image_mounts(&self, container: &str, planned: &mut [Planned]) -> Result<()> {
+        let mounts = planned.iter_mut().map(|planned| &mut planned.mount).filter(|mount| is_image(mount));
+        for (number, mount) in mounts.enumerate() {
+            // One of `--volumes-from` has its image already.
+            if mount.data.is_empty() {
+                // Not "not found": for that, clients would pull the container's own image.
+                let image = self.store.lookup(&mount.name).map_err(|error| Error::bad(error.report()))?;
+                mount.data = image.id.to_string();
+            }
+            mount.source = self.image_mounts_dir(container).join(number.to_string());
+        }
+        Ok(())
+    }
+
+    pub(super) fn mount_images(&self, record: &Record) -> Result<()> {
+        for mount in record.mounts.iter().filter(|mount| is_image(mount) && !mount.source.exists()) {
+            let mut lowers = self.store.lower_dirs(&*self.store.lookup(&mount.data)?)?;
+            // An overlay without an upper directory needs two lower ones.
+            while lowers.len() < 2 {
+                lowers.push(self.image_mounts_dir(&record.id).join(format!("empty{}", lowers.len())));
+                std::fs::create_dir_all(&lowers[lowers.len() - 1])?;
+            }
+            std::fs::create_dir_all(self.image_mounts_dir(&record.id))?;
+            overlay::mount_at(&lowers, None, &mount.source).map_err(|error| {
+                Error::internal(format!("could not mount the image {}: {error}", mount.name))
+            })?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn unmount_images(&self, container: &str) {
+        let dir = self.image_mounts_dir(container);
+        let Ok(entries) = std::fs::read_dir(&dir) else { return };
+        for path in entries.flatten().map(|entry| entry.path()).chain([dir]) {
+            // Not each is a mount point.
+            let _ = unmount(&path, UnmountFlags::DETACH);
+            if let Err(error) = std::fs::remove_dir(&path) {
+                tracing::warn!(%container, %error, "could not unmount an image");
+            }
+        }
+    }
+
+    fn image_mounts_dir(&self, container: &str) -> PathBuf {
+        self.config.exec_root.join("image-mounts").join(container)
+    }
+}
