@@ -43,6 +43,8 @@ pub(crate) struct Builder {
     /// The images of finished stages, by index.
     pub finished: BTreeMap<usize, ImageId>,
     pub steps: Steps,
+    /// For the steps that the solver performs; made for the first of them.
+    pub runner: Option<Arc<crate::solve::Runner>>,
     pub stage: Current,
 }
 

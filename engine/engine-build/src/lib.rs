@@ -104,6 +104,7 @@ fn build_blocking(
         cache_missed: false,
         finished: std::collections::BTreeMap::new(),
         steps: builder::Steps::default(),
+        runner: None,
         stage: builder::Current::default(),
         options: options.clone(),
     };

@@ -19,15 +19,21 @@ impl Builder {
         let unable = || {
             BuildError::failed(format!("{} requires BuildKit, which this host does not have", statement.text))
         };
-        let runner =
-            Runner::new(self.host.solver().ok_or_else(unable)?, Arc::new(NoSession), self.options.clone());
+        let solver = self.host.solver().ok_or_else(unable)?;
+        let new = || Arc::new(Runner::new(solver, Arc::new(NoSession), self.options.clone()));
+        let runner = self.runner.get_or_insert_with(new).clone();
         let (op, inputs) = self.translate(statement)?;
         let mut trees = Vec::new();
         for name in inputs {
-            trees.push(match name.as_str() {
-                "" => Tree::Directory(Directory::of_context(self.context.clone())),
-                name => Tree::Layers(self.copy_from(name).and_then(|image| self.snapshot(Some(image)))?),
-            });
+            let image = match self.earlier_stage(&name, self.stage.index) {
+                _ if name.is_empty() => {
+                    trees.push(Tree::Directory(Directory::of_context(self.context.clone())));
+                    continue;
+                }
+                Some(index) => self.stage_image(index)?,
+                None => Some(self.copy_from(&name)?),
+            };
+            trees.push(Tree::Layers(self.snapshot(image)?));
         }
         let mut digests = Vec::new();
         for dependency in op.dependencies() {

@@ -22,22 +22,27 @@ pub(crate) fn owner(spec: &str, root: BorrowedFd<'_>) -> Result<(u32, u32), Stri
     Ok((uid, gid))
 }
 
-/// The same by BuildKit's rule: a name alone means that user's own group. `None` if `spec` is empty.
+/// The same by BuildKit's rules: a name alone means that user's own group, and a name that the image does not list
+/// means root, which many Dockerfiles depend on. `None` if `spec` is empty.
 pub(crate) fn chown(spec: &str, root: BorrowedFd<'_>) -> Result<Option<(u32, u32)>, String> {
+    let table = |file: &str, name: &str| {
+        read(root, file)
+            .ok_or_else(|| format!("cannot look up {name}: the image has no /{file}; use a number"))
+    };
     let (user, group) = spec.split_once(':').unwrap_or((spec, ""));
     let (uid, own_group) = match (user, user.parse::<u32>()) {
         ("", _) if group.is_empty() => return Ok(None),
         ("" | "root", _) => (0, 0),
         (_, Ok(uid)) => (uid, uid),
-        (name, Err(_)) => passwd_file::user(&read(root, "etc/passwd").unwrap_or_default(), name)
-            .map(|user| (user.uid, user.gid))
-            .ok_or_else(|| format!("unable to find user {name}: no such user in /etc/passwd"))?,
+        (name, Err(_)) => {
+            passwd_file::user(&table("etc/passwd", name)?, name).map_or((0, 0), |it| (it.uid, it.gid))
+        }
     };
-    let gid = match group {
-        "" => own_group,
-        "root" => 0,
-        name => passwd_file::gid(&read(root, "etc/group").unwrap_or_default(), name)
-            .ok_or_else(|| format!("unable to find group {name}: no such group in /etc/group"))?,
+    let gid = match (group, group.parse::<u32>()) {
+        ("", _) => own_group,
+        ("root", _) => 0,
+        (_, Ok(gid)) => gid,
+        (name, Err(_)) => passwd_file::gid(&table("etc/group", name)?, name).unwrap_or(own_group),
     };
     // The kernel takes it for "no change".
     if uid == u32::MAX || gid == u32::MAX {

@@ -120,8 +120,17 @@ fn mount_by_options(lowers: &[PathBuf], upper: Option<&Upper<'_>>, place: &Path)
         ));
         flags = MountFlags::empty();
     }
-    let options = std::ffi::CString::new(options)?;
-    Ok(mount("overlay", place, "overlay", flags, options.as_c_str())?)
+    let with = |more: &str| {
+        Ok(mount(
+            "overlay",
+            place,
+            "overlay",
+            flags,
+            std::ffi::CString::new(options.clone() + more)?.as_c_str(),
+        )?)
+    };
+    // Without it (before Linux 5.10), unmounting syncs the whole file system of the upper directory.
+    if upper.is_some() { with(",volatile").or_else(|_: io::Error| with("")) } else { with("") }
 }
 
 /// The name of earlier releases.

@@ -142,14 +142,12 @@ impl<'a> Copier<'a> {
                 kind => io::Error::new(kind, format!("cannot copy to /{}: {error}", target.display())),
             });
         }
-        let created = make_directory(into, name)?;
-        // A directory may be copied onto a link to one, such as /bin in current distributions.
-        let directory = match created {
-            true => Entry::of(into, name)?.open(),
-            false => dirfd::open_in(self.root, target, OFlags::RDONLY | OFlags::DIRECTORY),
-        };
-        let directory = directory
-            .map_err(|_| io::Error::other(format!("cannot copy to non-directory: /{}", target.display())))?;
+        make_directory(into, name)?;
+        let there = Entry::of(into, name)?;
+        if there.kind() != FileType::Directory {
+            return Err(io::Error::other(format!("cannot copy to non-directory: /{}", target.display())));
+        }
+        let directory = there.open()?;
         self.contents(source, directory.as_fd(), target, selected, filtered)?;
         self.set_metadata(directory.as_fd(), &source.stat)
     }
@@ -201,8 +199,9 @@ impl<'a> Copier<'a> {
             self.links.insert((stat.st_dev, stat.st_ino), target.to_owned());
         }
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+        let mode = self.mode_of(stat) & (Mode::RWXU | Mode::RWXG | Mode::RWXO);
         let mut from = File::from(source.open()?);
-        let mut to = File::from(replacing(into, name, || rustix::fs::openat(into, name, flags, Mode::RUSR))?);
+        let mut to = File::from(replacing(into, name, || rustix::fs::openat(into, name, flags, mode))?);
         match usize::try_from(stat.st_size).ok().and_then(|size| self.buffer.get_mut(..size)) {
             Some(content) => from.read_exact(content).and_then(|()| to.write_all(content))?,
             None => drop(io::copy(&mut from, &mut to)?),
@@ -217,8 +216,15 @@ impl<'a> Copier<'a> {
     /// The owner comes first, since changing it clears the setuid bit.
     fn set_metadata(&self, file: BorrowedFd<'_>, source: &Stat) -> io::Result<()> {
         let (uid, gid) = self.owner_of(source);
-        rustix::fs::fchown(file, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))?;
-        rustix::fs::fchmod(file, self.mode_of(source))?;
+        // Each change goes through the file system's journal, which costs more than this look.
+        let now = rustix::fs::fstat(file)?;
+        let changes_owner = (now.st_uid, now.st_gid) != (uid, gid);
+        if changes_owner {
+            rustix::fs::fchown(file, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))?;
+        }
+        if changes_owner || now.st_mode & 0o7777 != self.mode_of(source).as_raw_mode() {
+            rustix::fs::fchmod(file, self.mode_of(source))?;
+        }
         Ok(rustix::fs::futimens(file, &times(source))?)
     }
 

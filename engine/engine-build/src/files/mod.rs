@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 pub use checksum::Checksums;
 pub(crate) use copier::Copier;
-use engine_image::{Store, dirfd};
+use engine_image::{LayerHold, Store, dirfd};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat};
 pub(crate) use select::Selected;
 
@@ -106,12 +106,17 @@ impl Scratch {
         rustix::fs::chmod(&scratch.path, Mode::from_raw_mode(0o755))?;
         Ok(scratch)
     }
+
+    /// Makes it a layer.
+    pub(crate) fn into_layer(mut self) -> Result<LayerHold, String> {
+        self.store.adopt_directory(&std::mem::take(&mut self.path)).map_err(|error| error.report())
+    }
 }
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        // Most are empty or have been renamed, and need no thread.
-        if std::fs::remove_dir(&self.path).is_err() {
+        // An empty one needs no thread.
+        if std::fs::remove_dir(&self.path).is_err_and(|error| error.kind() != io::ErrorKind::NotFound) {
             self.store.discard(&self.path);
         }
     }

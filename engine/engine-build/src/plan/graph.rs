@@ -14,8 +14,7 @@ use crate::dockerfile::Command;
 use crate::dockerfile::document::{Document, Stage, Statement};
 use crate::dockerfile::expand::Expander;
 
-/// How many stages may depend on each other in a row.
-const DEEPEST: usize = 32;
+const MOST_STAGES: usize = 1000;
 
 /// Plans the target of a Dockerfile.
 pub(crate) fn plan(document: &Document, settings: &Settings<'_>) -> Result<Plan, Unplanned> {
@@ -26,7 +25,6 @@ pub(crate) fn plan(document: &Document, settings: &Settings<'_>) -> Result<Plan,
         stages: Vec::new(),
         states: Vec::new(),
         planned: BTreeMap::new(),
-        path: Vec::new(),
         missing: BTreeMap::new(),
     };
     let done = planner.plan_target();
@@ -47,15 +45,29 @@ struct Planner<'a> {
     states: Vec<State>,
     /// From a stage's index in the Dockerfile to that in `stages`.
     planned: BTreeMap<usize, usize>,
-    /// The stages that are being planned, outermost first.
-    path: Vec<usize>,
     missing: BTreeMap<ImageName, RangeInclusive<usize>>,
+}
+
+/// Why a stage is not planned yet.
+enum Blocked {
+    /// This stage of the Dockerfile comes first.
+    Needs(usize),
+    Invalid(PlanError),
+}
+
+impl From<PlanError> for Blocked {
+    fn from(error: PlanError) -> Self {
+        Self::Invalid(error)
+    }
 }
 
 impl Planner<'_> {
     fn plan_target(&mut self) -> Result<(), PlanError> {
         let (document, options) = (self.document, self.settings.options);
         let whole = |message: String| PlanError { message, lines: None };
+        if document.stages.len() > MOST_STAGES {
+            return Err(whole(format!("the Dockerfile has more than {MOST_STAGES} stages")));
+        }
         let target = match options.target.as_str() {
             "" => document
                 .stages
@@ -83,8 +95,8 @@ impl Planner<'_> {
                 set_variable(&mut self.globals, name, &value);
             }
         }
-        let index = self.stage(target)?;
-        let image = &mut self.stages[index].image;
+        self.plan_with_dependencies(target)?;
+        let image = &mut self.stages[self.planned[&target]].image;
         if !options.labels.is_empty() {
             image
                 .config
@@ -102,21 +114,32 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Plans a stage after those that it needs, once.
-    fn stage(&mut self, index: usize) -> Result<usize, PlanError> {
-        if let Some(planned) = self.planned.get(&index) {
-            return Ok(*planned);
+    /// Without recursion, since a chain of stages may be long.
+    fn plan_with_dependencies(&mut self, target: usize) -> Result<(), PlanError> {
+        let mut path = vec![target];
+        while let Some(index) = path.last() {
+            match self.stage(*index) {
+                Ok(()) => drop(path.pop()),
+                Err(Blocked::Needs(other)) if path.contains(&other) => {
+                    let message = format!("circular dependency detected on stage: {}", self.name(other));
+                    return Err(PlanError::at(&self.document.stages[other].lines)(message));
+                }
+                Err(Blocked::Needs(other)) => path.push(other),
+                Err(Blocked::Invalid(error)) => return Err(error),
+            }
         }
-        let stage = &self.document.stages[index];
-        let name = if stage.name.is_empty() { format!("stage-{index}") } else { stage.name.clone() };
+        Ok(())
+    }
+
+    fn name(&self, index: usize) -> String {
+        Some(self.document.stages[index].name.clone())
+            .filter(|name| !name.is_empty())
+            .unwrap_or(format!("stage-{index}"))
+    }
+
+    fn stage(&mut self, index: usize) -> Result<(), Blocked> {
+        let (stage, name) = (&self.document.stages[index], self.name(index));
         let at = PlanError::at(&stage.lines);
-        if self.path.contains(&index) {
-            return Err(at(format!("circular dependency detected on stage: {name}")));
-        }
-        if self.path.len() == DEEPEST {
-            return Err(at(format!("more than {DEEPEST} stages depend on each other in a row")));
-        }
-        self.path.push(index);
         let (mut base, mut state) = self.begin(index, stage)?;
         let mut steps = Vec::new();
         if let Root::Context(_) = base {
@@ -132,7 +155,6 @@ impl Planner<'_> {
         for statement in &stage.statements {
             steps.extend(self.step(statement, &mut state)?);
         }
-        self.path.pop();
 
         let shown = if self.document.stages.len() == 1 && stage.name.is_empty() {
             String::new()
@@ -156,15 +178,15 @@ impl Planner<'_> {
         });
         self.states.push(state);
         self.planned.insert(index, self.stages.len() - 1);
-        Ok(self.stages.len() - 1)
+        Ok(())
     }
 
     /// What a stage's `FROM` means.
-    fn begin(&mut self, index: usize, stage: &Stage) -> Result<(Root, State), PlanError> {
+    fn begin(&mut self, index: usize, stage: &Stage) -> Result<(Root, State), Blocked> {
         let at = PlanError::at(&stage.lines);
         let name = self.expand(&stage.from).map_err(&at)?;
         if name.is_empty() {
-            return Err(at(format!("base name ({}) should not be blank", stage.from)));
+            return Err(at(format!("base name ({}) should not be blank", stage.from)).into());
         }
         let written = Some(self.expand(&stage.platform).map_err(&at)?).filter(|text| !text.is_empty());
         let written = written.unwrap_or_else(|| self.settings.options.platform.clone());
@@ -187,26 +209,26 @@ impl Planner<'_> {
         Ok((base, state))
     }
 
-    fn step(&mut self, statement: &Statement, state: &mut State) -> Result<Option<Step>, PlanError> {
+    fn step(&mut self, statement: &Statement, state: &mut State) -> Result<Option<Step>, Blocked> {
         let at = PlanError::at(&statement.lines);
         let name = state.shown(statement, self.document.escape);
         let applied = state.apply(statement, self.document.escape, &self.globals, self.settings.options);
         let Some((op, names)) = applied.map_err(&at)? else { return Ok(None) };
         if matches!(&op, Op::Run(run) if run.network == "host") && !self.settings.allow_host_network {
-            return Err(at("network.host is not allowed; build with --allow network.host".into()));
+            return Err(at("network.host is not allowed; build with --allow network.host".into()).into());
         }
         let inputs = names.iter().map(|name| self.input(name, &statement.lines)).collect::<Result<_, _>>()?;
         Ok(Some(Step { op: op.into(), inputs, name, lines: statement.lines.clone() }))
     }
 
     /// What `--from` or `from=` means.
-    fn input(&mut self, name: &str, lines: &RangeInclusive<usize>) -> Result<Root, PlanError> {
+    fn input(&mut self, name: &str, lines: &RangeInclusive<usize>) -> Result<Root, Blocked> {
         let platform = self.settings.options.platform.clone();
         match self.document.stage(name) {
             Some(index) => self.stage_root(index, &platform, lines),
             None if name.is_empty() => Ok(Root::Context(String::new())),
             None if name.parse::<i64>().is_ok() => {
-                Err(PlanError::at(lines)(format!("invalid stage index {name}")))
+                Err(PlanError::at(lines)(format!("invalid stage index {name}")).into())
             }
             None => Ok(self.external(name, &platform, lines)),
         }
@@ -218,11 +240,13 @@ impl Planner<'_> {
         index: usize,
         platform: &str,
         lines: &RangeInclusive<usize>,
-    ) -> Result<Root, PlanError> {
+    ) -> Result<Root, Blocked> {
         let name = &self.document.stages[index].name;
         match self.context(name) {
             Some(_) => Ok(self.external(name, platform, lines)),
-            None => self.stage(index).map(Root::Stage),
+            None => {
+                self.planned.get(&index).map(|planned| Root::Stage(*planned)).ok_or(Blocked::Needs(index))
+            }
         }
     }
 

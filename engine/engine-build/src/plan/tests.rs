@@ -99,8 +99,11 @@ fn errors_have_their_lines() {
         assert!(error.message.starts_with(message), "{text}: {}", error.message);
         assert_eq!(error.lines, Some(lines), "{text}");
     }
-    let chain: String = (0..500).map(|number| format!("FROM s{number} AS s{}\n", number + 1)).collect();
-    assert!(planned(&chain, &BuildOptions::default()).0.err().unwrap().message.starts_with("more than 32"));
+    let chain =
+        |length| (0..length).map(|number| format!("FROM s{number} AS s{}\n", number + 1)).collect::<String>();
+    assert_eq!(plan_of(&chain(1000)).stages.len(), 1000);
+    let error = planned(&chain(1001), &BuildOptions::default()).0.err().unwrap();
+    assert_eq!(error.message, "the Dockerfile has more than 1000 stages");
 }
 
 #[test]

@@ -4,19 +4,20 @@
 //! local cache. Its *definition key* covers other stages by their own definition keys instead, so it is known before
 //! they are built; it finds the step in an image of `--cache-from`, which does not have those stages' layers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use engine_image::{Digest, Event, Platform, Sink};
+use futures_util::TryStreamExt;
 use futures_util::future::{try_join, try_join_all};
-use tokio::sync::OnceCell;
+use futures_util::stream::FuturesUnordered;
+use tokio::sync::{Notify, OnceCell, watch};
 
 use super::cache::Cached;
 use super::definition::{self, Definition};
 use super::images::{self, Base, InlineCache, InlineStep};
 use super::report::Running;
 use super::{ProgressSink, Request, Runner, Snapshot, SolveError, Solved, Source, Tree, blocking};
-use crate::BoxFuture;
 use crate::plan::op::{Dependency, digest_of};
 use crate::plan::{self, ContextKind, ImageName, Plan, Root, Settings, Step, Unplanned};
 
@@ -37,7 +38,7 @@ pub(super) async fn solve(
         runner,
         request,
         contexts: plan.contexts().into_iter().map(|(name, paths)| (name, (paths, OnceCell::new()))).collect(),
-        stages: plan.stages.iter().map(|_| OnceCell::new()).collect(),
+        stages: plan.stages.iter().map(|_| Slot::default()).collect(),
         definition_keys: OnceCell::new(),
         imported: images::import(runner, &progress).await,
         definition,
@@ -94,10 +95,17 @@ struct Job<'a> {
     bases: BTreeMap<ImageName, Base>,
     /// With the paths to request.
     contexts: BTreeMap<String, (Vec<String>, OnceCell<Result<Tree, String>>)>,
-    stages: Vec<OnceCell<Result<Built, SolveError>>>,
+    stages: Vec<Slot>,
     /// Of each step of each stage.
     definition_keys: OnceCell<Result<Vec<Vec<Digest>>, SolveError>>,
     imported: Vec<(Digest, InlineStep)>,
+}
+
+/// Each stage has a future of its own, which waits until another needs it.
+#[derive(Default)]
+struct Slot {
+    needed: Notify,
+    built: watch::Sender<Option<Built>>,
 }
 
 /// A finished stage.
@@ -113,7 +121,11 @@ impl Job<'_> {
         let target = self.plan.stages.len() - 1;
         // Contexts are transferred while the first steps run.
         let transfers = try_join_all(self.contexts.keys().map(|name| self.context(name)));
-        let (_, built) = try_join(async { Ok(transfers.await?) }, self.stage(target)).await?;
+        let stages: FuturesUnordered<_> = (0..=target).map(|index| self.build_when_needed(index)).collect();
+        let (_, built) = tokio::select! {
+            done = try_join(transfers, self.stage(target)) => done?,
+            Err(error) = stages.try_collect::<Vec<()>>() => return Err(error),
+        };
         let keys = self.definition_keys().await?;
         let inline = built.steps.iter().map(|((stage, step), result)| (keys[*stage][*step], *result));
         let inline = InlineCache { steps: inline.collect() };
@@ -129,21 +141,24 @@ impl Job<'_> {
         Solved::new(self.runner, self.plan.stages[target].image.clone(), base, &times, built.snapshot, inline)
     }
 
-    fn stage(&self, index: usize) -> BoxFuture<'_, Result<Built, SolveError>> {
-        Box::pin(async move {
-            let build = async || {
-                // The stages that it reads from are built meanwhile, unless an imported step may spare that.
-                let mut needed = BTreeSet::new();
-                for (number, step) in self.plan.stages[index].steps.iter().enumerate() {
-                    if reads_stages(step).next().is_some() && self.imports(index, number).await?.is_empty() {
-                        needed.extend(reads_stages(step));
-                    }
-                }
-                let others = try_join_all(needed.into_iter().map(|stage| self.stage(stage)));
-                Ok(try_join(others, self.build_stage(index)).await?.1)
-            };
-            self.stages[index].get_or_init(build).await.clone()
-        })
+    async fn stage(&self, index: usize) -> Result<Built, String> {
+        self.stages[index].needed.notify_one();
+        let mut built = self.stages[index].built.subscribe();
+        let built = built.wait_for(Option::is_some).await.ok().and_then(|built| built.clone());
+        built.ok_or_else(|| "a stage was abandoned".to_owned())
+    }
+
+    async fn build_when_needed(&self, index: usize) -> Result<(), SolveError> {
+        self.stages[index].needed.notified().await;
+        // The stages that it reads from are built meanwhile, unless an imported step may spare that.
+        for (number, step) in self.plan.stages[index].steps.iter().enumerate() {
+            if reads_stages(step).next().is_some() && self.imports(index, number).await?.is_empty() {
+                reads_stages(step).for_each(|other| self.stages[other].needed.notify_one());
+            }
+        }
+        let built = self.build_stage(index).await?;
+        self.stages[index].built.send_replace(Some(built));
+        Ok(())
     }
 
     async fn build_stage(&self, index: usize) -> Result<Built, SolveError> {

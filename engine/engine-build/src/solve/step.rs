@@ -270,7 +270,7 @@ impl Runner {
                 let root = overlay::open_directory(&upper.path).map_err(|error| error.to_string())?;
                 mounts.finish(root.as_fd());
                 drop(work);
-                store.adopt_directory(&upper.path).map_err(|error| error.report())
+                upper.into_layer()
             };
             Ok(blocking(finish).await?)
         });

@@ -117,11 +117,7 @@ impl Daemon {
             swarm: engine_swarm::Swarm::new(&config.data_root, &config.exec_root),
             containers: containers::Containers::default(),
             volumes,
-            build_cache: Arc::new(engine_build::solve::Cache::new(
-                store.clone(),
-                root.join("build-cache"),
-                None,
-            )),
+            build_cache: Arc::new(engine_build::solve::Cache::new(store.clone(), root.join("build-cache"))),
             store,
             runtime,
             networks,

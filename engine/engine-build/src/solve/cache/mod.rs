@@ -36,8 +36,6 @@ const COLLECTION_DELAY: Duration = Duration::from_secs(1);
 pub struct Cache {
     store: Store,
     directory: PathBuf,
-    /// In bytes; `None` is a share of the disk.
-    limit: Option<u64>,
     records: OnceLock<Mutex<Records>>,
     locks: Mutex<HashMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
     digests: Mutex<HashMap<Digest, Digest>>,
@@ -80,11 +78,10 @@ pub(super) struct Cached {
 
 impl Cache {
     /// `directory` must be on the store's file system.
-    pub fn new(store: Store, directory: PathBuf, limit: Option<u64>) -> Self {
+    pub fn new(store: Store, directory: PathBuf) -> Self {
         Self {
             store,
             directory,
-            limit,
             records: OnceLock::new(),
             locks: Mutex::default(),
             digests: Mutex::default(),
@@ -200,7 +197,7 @@ impl Cache {
     /// Removes the least recently used records until the cache is within its limits. Blocks.
     pub(super) fn collect(&self) {
         let Some(disk) = self.disk() else { return };
-        let removed = self.remove(|records| policy::collected(records, self.limit, &disk, SystemTime::now()));
+        let removed = self.remove(|records| policy::collected(records, &disk, SystemTime::now()));
         if !removed.is_empty() {
             let bytes: u64 = removed.iter().map(|record| record.size).sum();
             tracing::info!(records = removed.len(), bytes, "build cache collected");

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use crate::solve::{CacheRecord, Prune};
 
-/// Without a configured limit, the cache may take the disk's size divided by this.
+/// The cache may take the disk's size divided by this.
 const DISK_SHARE: u64 = 5;
 /// Builds try to leave a tenth of the disk free, but no more than this.
 const MOST_RESERVE: u64 = 2 << 30;
@@ -39,15 +39,10 @@ pub(super) fn pruned(mut records: Vec<CacheRecord>, prune: &Prune, now: SystemTi
 }
 
 /// What goes by itself. A layer that an image has too takes no room of the cache's.
-pub(super) fn collected(
-    records: Vec<CacheRecord>,
-    limit: Option<u64>,
-    disk: &Disk,
-    now: SystemTime,
-) -> Vec<CacheRecord> {
+pub(super) fn collected(records: Vec<CacheRecord>, disk: &Disk, now: SystemTime) -> Vec<CacheRecord> {
     let own_size = |record: &CacheRecord| if record.shared { 0 } else { record.size };
     let size: u64 = records.iter().map(own_size).sum();
-    let mut excess = size.saturating_sub(limit.unwrap_or(disk.size / DISK_SHARE)).max(disk.shortage());
+    let mut excess = size.saturating_sub(disk.size / DISK_SHARE).max(disk.shortage());
     let mut surplus = records.len().saturating_sub(MOST_RECORDS);
     let mut goes = |record: &CacheRecord| {
         let goes =
@@ -118,12 +113,11 @@ mod tests {
 
     #[test]
     fn the_cache_stays_within_its_limit_and_leaves_room() {
-        let collected =
-            |limit, size, free, today| ids(collected(records(), limit, &Disk { size, free }, day(today)));
-        assert_eq!(collected(None, 2000, 1000, 10), "");
-        assert_eq!(collected(None, 1500, 1000, 10), "child");
-        assert_eq!(collected(Some(200), 2000, 1000, 10), "child parent");
-        assert_eq!(collected(None, 2000, 50, 10), "child parent");
-        assert_eq!(collected(None, 2000, 1000, 61), "shared");
+        let collected = |size, free, today| ids(collected(records(), &Disk { size, free }, day(today)));
+        assert_eq!(collected(2000, 1000, 10), "");
+        assert_eq!(collected(1500, 1000, 10), "child");
+        assert_eq!(collected(1000, 1000, 10), "child parent");
+        assert_eq!(collected(2000, 50, 10), "child parent");
+        assert_eq!(collected(2000, 1000, 61), "shared");
     }
 }
