@@ -3,11 +3,13 @@
 //! Needs root, namespaces, busybox and docker's client; without one of them a test calls `must_run::skip`.
 
 mod activation;
+mod build_cache;
 mod buildx;
 mod clients;
 mod compatibility;
 mod current_client;
 mod dial;
+mod dialect;
 mod engine;
 mod golden;
 mod killed;
