@@ -1,0 +1,182 @@
+//! POSIX regular expressions with GNU's extensions, for `sed`, `awk` and the shell's `=~`.
+//!
+//! Engines of Perl's family read brackets differently and stop at the first alternative that fits. Here a match is
+//! the leftmost and then the longest one; among equally long ones, groups are filled greedily from the left, as by
+//! glibc. Patterns and texts are bytes, which need not be valid UTF-8.
+//!
+//! A pattern is parsed (`parse`), compiled to instructions (`compile`) and run (`search`). Without back-references a
+//! search takes time proportional to the text times the pattern. Escapes such as `\n` are the caller's to replace.
+
+mod compile;
+mod encoding;
+mod parse;
+mod search;
+mod set;
+#[cfg(test)]
+mod tests;
+
+use std::cell::RefCell;
+use std::ops::Range;
+
+pub use encoding::Encoding;
+
+/// The dialect of a pattern.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Syntax {
+    /// `\(a\|b\)\{2\}`, as in `sed`.
+    Basic,
+    /// `(a|b){2}`, as in `sed -E`.
+    Extended,
+    /// Extended, with these differences: a backslash also escapes in brackets, `\y` is a word boundary, there are no
+    /// back-references, and an operator that cannot be one stands for itself.
+    Awk,
+}
+
+/// How to read a pattern.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct Options {
+    /// The dialect.
+    pub syntax: Syntax,
+    /// Of the pattern and of the texts.
+    pub encoding: Encoding,
+    /// Whether letters also match in the other case.
+    pub ignore_case: bool,
+    /// A byte around which `^` and `$` also match, and which `.` and `[^a]` do not match.
+    pub line_separator: Option<u8>,
+}
+
+impl Options {
+    /// Case matters, and the text is one line.
+    pub fn new(syntax: Syntax, encoding: Encoding) -> Self {
+        Self { syntax, encoding, ignore_case: false, line_separator: None }
+    }
+}
+
+/// Why a pattern is not valid.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum PatternError {
+    #[error("unmatched `{0}`")]
+    Unmatched(char),
+    #[error("trailing backslash")]
+    TrailingBackslash,
+    #[error("a repetition has nothing to repeat")]
+    NothingToRepeat,
+    #[error("invalid count in braces; write MIN,MAX, both up to {}", parse::MAX_COUNT)]
+    Count,
+    #[error("invalid range in brackets")]
+    Range,
+    #[error("unknown character class or collating element `{0}`")]
+    Class(String),
+    #[error("character class syntax is [[:space:]], not [:space:]")]
+    BareClass,
+    #[error("back-reference \\{0} has no group")]
+    BackReference(usize),
+    #[error("nested more than {} levels deep", parse::MAX_DEPTH)]
+    TooDeep,
+    #[error("too large: more than {} steps with its repetitions written out", compile::MAX_STEPS)]
+    TooLarge,
+}
+
+/// A search was given up, because it would have used more memory than its limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the regular expression needs too much memory for this text; simplify its repeated groups")]
+#[non_exhaustive]
+pub struct SearchError;
+
+/// A compiled pattern.
+#[derive(Debug)]
+pub struct Regex {
+    program: compile::Program,
+    scratch: RefCell<search::Scratch>,
+}
+
+impl Regex {
+    /// Compiles `pattern`.
+    pub fn new(pattern: &[u8], options: Options) -> Result<Self, PatternError> {
+        let (node, groups) = parse::parse(pattern, options)?;
+        Ok(Self { program: compile::compile(&node, groups, options)?, scratch: RefCell::default() })
+    }
+
+    /// The number of groups in parentheses.
+    pub fn groups(&self) -> usize {
+        self.program.groups
+    }
+
+    /// Faster than a search for the match, since any match ends it.
+    pub fn is_match(&self, text: &[u8]) -> Result<bool, SearchError> {
+        search::search(&self.program, &mut self.scratch.borrow_mut(), text, 0, search::Goal::Any)
+    }
+
+    /// The first match that starts at or after `from`. Anchors see the whole text.
+    pub fn find_at(&self, text: &[u8], from: usize) -> Result<Option<Range<usize>>, SearchError> {
+        let mut scratch = self.scratch.borrow_mut();
+        let found = search::search(&self.program, &mut scratch, text, from, search::Goal::Longest)?;
+        Ok(found.then(|| scratch.best[0]..scratch.best[1]))
+    }
+
+    /// As [`Self::find_at`], with the groups.
+    pub fn captures_at(&self, text: &[u8], from: usize) -> Result<Option<Captures>, SearchError> {
+        Ok(self.find_at(text, from)?.map(|_| Captures(self.scratch.borrow().best.clone())))
+    }
+
+    /// The matches that a global substitution replaces: they do not overlap, and no empty one directly follows another
+    /// match.
+    pub fn captures_iter(&self, text: &[u8]) -> impl Iterator<Item = Result<Captures, SearchError>> {
+        let (mut from, mut last_end) = (0, None);
+        std::iter::from_fn(move || {
+            while from <= text.len() {
+                let start = std::mem::replace(&mut from, usize::MAX);
+                let captures = match self.captures_at(text, start) {
+                    Ok(found) => found?,
+                    Err(error) => return Some(Err(error)),
+                };
+                let whole = captures.whole();
+                from = whole.end;
+                if whole.is_empty() {
+                    from +=
+                        self.program.options.encoding.first(&text[from..]).map_or(1, |(_, length)| length);
+                }
+                if last_end.replace(whole.end) != Some(whole.end) {
+                    return Some(Ok(captures));
+                }
+            }
+            None
+        })
+    }
+}
+
+/// Where a match and its groups are in the text.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Captures(Vec<usize>);
+
+impl Captures {
+    /// The match itself, which is also group 0.
+    pub fn whole(&self) -> Range<usize> {
+        self.0[0]..self.0[1]
+    }
+
+    /// None for a group that took no part in the match.
+    pub fn get(&self, group: usize) -> Option<Range<usize>> {
+        search::group(&self.0, group)
+    }
+}
+
+/// How much of the text behind a `[` belongs to its brackets, with the `]`; none if they are not closed. For callers
+/// that must find the end of a pattern, or quote parts of it.
+pub fn brackets_length(text: &[u8]) -> Option<usize> {
+    let mut at = usize::from(text.starts_with(b"^"));
+    at += usize::from(text[at..].starts_with(b"]"));
+    loop {
+        at += match &text[at..] {
+            [] => return None,
+            [b']', ..] => return Some(at + 1),
+            [b'[', kind @ (b':' | b'.' | b'='), inner @ ..] => {
+                4 + inner.windows(2).position(|pair| pair == [*kind, b']'])?
+            }
+            _ => 1,
+        };
+    }
+}
