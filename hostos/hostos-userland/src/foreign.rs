@@ -42,15 +42,15 @@ pub(crate) const PROGRAMS: &[Program] = &[
     gnu!("dirname", "dirname", uu_dirname::uumain),
     gnu!("du", "du", uu_du::uumain),
     gnu!("echo", "echo", uu_echo::uumain),
-    gnu!("egrep", "grep", uu_grep::uumain),
+    Program { name: "egrep", run: |args| grep(args, Some("-E")) },
     gnu!("env", "env", uu_env::uumain),
     gnu!("expand", "expand", uu_expand::uumain),
     gnu!("expr", "expr", uu_expr::uumain),
     gnu!("false", "false", uu_false::uumain),
-    gnu!("fgrep", "grep", uu_grep::uumain),
+    Program { name: "fgrep", run: |args| grep(args, Some("-F")) },
     Program { name: "find", run: find },
     gnu!("fold", "fold", uu_fold::uumain),
-    gnu!("grep", "grep", uu_grep::uumain),
+    Program { name: "grep", run: |args| grep(args, None) },
     gnu!("groups", "groups", uu_groups::uumain),
     gnu!("head", "head", uu_head::uumain),
     gnu!("hostname", "hostname", uu_hostname::uumain),
@@ -80,7 +80,6 @@ pub(crate) const PROGRAMS: &[Program] = &[
     gnu!("realpath", "realpath", uu_realpath::uumain),
     gnu!("rm", "rm", uu_rm::uumain),
     gnu!("rmdir", "rmdir", uu_rmdir::uumain),
-    Program { name: "sed", run: sed },
     gnu!("seq", "seq", uu_seq::uumain),
     gnu!("sha1sum", "sha1sum", uu_sha1sum::uumain),
     gnu!("sha256sum", "sha256sum", uu_sha256sum::uumain),
@@ -128,12 +127,14 @@ fn finish(code: i32) -> ExitCode {
     ExitCode::from(u8::try_from(code).unwrap_or(1))
 }
 
-fn sed(args: Vec<OsString>) -> ExitCode {
-    prepare("sed");
-    if let Some(what) = crate::sed::unsupported(&args) {
-        return crate::failed("sed", &format!("{what} is not supported"));
+/// The crate does not look at its name, and takes its messages from an earlier release of `uucore`.
+fn grep(mut args: Vec<OsString>, syntax: Option<&str>) -> ExitCode {
+    prepare("grep");
+    let _ = uucore_of_grep::locale::setup_localization("grep");
+    if let Some(option) = syntax {
+        args.insert(args.len().min(1), option.into());
     }
-    finish(::sed::sed::uumain(crate::sed::with_closed_blocks(args).into_iter()))
+    finish(uu_grep::uumain(args.into_iter()))
 }
 
 fn find(args: Vec<OsString>) -> ExitCode {

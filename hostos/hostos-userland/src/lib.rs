@@ -1,10 +1,9 @@
 //! The small programs that units and people expect on a machine.
 //!
-//! coreutils, findutils, diffutils, sed and grep come from uutils, awk from a crate of its own; here they only get
+//! coreutils, findutils, diffutils and grep come from uutils, sed and awk from crates of their own; here they only get
 //! their names. There is no editor, no pager, no jq and no package manager.
 
 mod accounts;
-mod awk;
 mod compare;
 mod disks;
 mod flock;
@@ -19,7 +18,6 @@ mod nologin;
 mod notices;
 mod nsenter;
 mod processes;
-mod sed;
 mod su;
 mod sudo;
 mod system;
@@ -60,7 +58,7 @@ macro_rules! own {
 
 /// Programs of our own, sorted by name.
 pub const OWN: &[Program] = &[
-    own!("awk", awk::run),
+    own!("awk", awk),
     own!("blkid", disks::blkid),
     own!("cmp", compare::cmp),
     own!("diff", compare::diff),
@@ -86,6 +84,7 @@ pub const OWN: &[Program] = &[
     own!("pkill", processes::pkill),
     own!("ps", processes::ps),
     own!("runuser", su::run),
+    own!("sed", hostos_sed::run),
     own!("ss", network::ss),
     own!("su", su::run),
     own!("sudo", sudo::run),
@@ -101,6 +100,11 @@ pub const OWN: &[Program] = &[
     own!("zcat", gzip::zcat),
 ];
 
+fn awk(args: Vec<OsString>) -> ExitCode {
+    system::complete_time_zone();
+    hostos_awk::run(args)
+}
+
 /// Says what went wrong, as `program: problem`.
 fn failed(program: &str, problem: &str) -> ExitCode {
     eprintln!("{program}: {problem}");
@@ -115,6 +119,12 @@ fn named(path: &std::path::Path, error: &std::io::Error) -> std::io::Error {
 /// Why a program does not run, in a shell's words and with its code.
 fn not_started(by: &str, program: &str, error: &std::io::Error) -> ExitCode {
     if error.kind() == std::io::ErrorKind::NotFound {
+        if program.contains('/') && std::path::Path::new(program).is_file() {
+            eprintln!(
+                "{by}: {program}: its interpreter or dynamic loader is missing; programs must be static"
+            );
+            return ExitCode::from(127);
+        }
         eprintln!("{by}: {program}: command not found");
         return ExitCode::from(127);
     }

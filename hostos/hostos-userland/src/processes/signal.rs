@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::Parser;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use regex::Regex;
+use posix_regex::{Encoding, Options, Regex, Syntax};
 
 use super::table::{self, Process};
 
@@ -115,14 +115,18 @@ pub(crate) fn killall(args: Vec<OsString>) -> ExitCode {
     while let Some(word) = words.next() {
         match word.as_str() {
             "-q" | "--quiet" => quiet = true,
-            "-s" | "--signal" => signal = words.next().and_then(|name| parse_signal(&name)).unwrap_or(None),
+            "-s" | "--signal" => match words.next().and_then(|name| parse_signal(&name)) {
+                Some(given) => signal = given,
+                None => {
+                    return crate::failed("killall", &format!("`{word}` needs a signal, such as TERM or 9"));
+                }
+            },
             "-w" | "--wait" => waits = true,
             "-e" | "--exact" => {}
             word if word.starts_with('-') && word.len() > 1 => match parse_signal(&word[1..]) {
                 Some(given) => signal = given,
                 None => {
-                    eprintln!("Usage: killall [-q] [-SIGNAL] NAME...");
-                    return ExitCode::FAILURE;
+                    return crate::failed("killall", &format!("`{word}` is not a known option or signal"));
                 }
             },
             name => names.push(name.to_owned()),
@@ -207,16 +211,17 @@ fn look(program: &str, mut args: Vec<OsString>) -> Result<(Call, Vec<Process>), 
         return Err(misused("no such user"));
     }
     let text = call.pattern.clone().unwrap_or_default();
-    let text = if call.exact { format!("^(?:{text})$") } else { text };
-    let text = if call.ignore_case { format!("(?i){text}") } else { text };
-    let pattern =
-        Regex::new(&text).map_err(|_| misused(&format!("`{text}` is not a valid regular expression")))?;
+    let mut options = Options::new(Syntax::Extended, Encoding::Utf8);
+    options.ignore_case = call.ignore_case;
+    let pattern = Regex::new(text.as_bytes(), options)
+        .map_err(|error| misused(&format!("`{text}` is not a valid regular expression: {error}")))?;
     let own = nix::unistd::getpid().as_raw();
     let mut found = table::all();
     found.retain(|process| {
         let command = process.command();
         let subject = if call.full { command.as_str() } else { process.name.as_str() };
-        let matches = pattern.is_match(subject)
+        let found = pattern.find_at(subject.as_bytes(), 0).ok().flatten();
+        let matches = found.is_some_and(|found| !call.exact || found.len() == subject.len())
             && (uids.is_empty() || uids.contains(&process.uid))
             && (call.parent.is_empty() || call.parent.contains(&process.parent));
         process.pid != own && matches != call.inverse

@@ -61,6 +61,8 @@ const CALLS: &[(&str, &[&str])] = &[
     ("grep", &["-n", "^10"]),
     ("grep", &["-F", "a:b"]),
     ("grep", &["no-such-thing"]),
+    ("egrep", &["^(key|abc)[0-9]+"]),
+    ("fgrep", &["-c", "1."]),
     ("xargs", &["-n", "2", "echo", "->"]),
     ("xargs", &["-I", "{}", "echo", "[{}]"]),
     ("cut", &["-d=", "-f2"]),

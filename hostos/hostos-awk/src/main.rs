@@ -1,0 +1,5 @@
+//! `awk` as a program of its own, for tests. In the image it is part of `hostbox`.
+
+fn main() -> std::process::ExitCode {
+    hostos_awk::run(std::env::args_os().collect())
+}

@@ -1,0 +1,124 @@
+//! The command `s`: its replacement text, and applying it.
+
+use posix_regex::{Captures, Encoding, Regex, SearchError};
+
+use crate::escapes;
+use crate::script::Pattern;
+
+#[derive(Default)]
+pub(crate) struct Substitution {
+    pub(crate) pattern: Pattern,
+    pub(crate) replacement: Vec<Piece>,
+    /// How many matches stay as they are before the first is replaced.
+    pub(crate) skipped: usize,
+    pub(crate) is_global: bool,
+    pub(crate) executes: bool,
+    pub(crate) prints_before_executing: bool,
+    pub(crate) prints: bool,
+    pub(crate) file: Option<usize>,
+}
+
+type Case = fn(Encoding, &[u8]) -> Vec<u8>;
+
+pub(crate) enum Piece {
+    Text(Vec<u8>),
+    Group(usize),
+    /// `\U`, `\L` and `\E`
+    Case(Option<Case>),
+    /// `\u` and `\l`
+    NextCase(Case),
+}
+
+pub(crate) fn parse_replacement(mut rest: &[u8]) -> Vec<Piece> {
+    let mut pieces = Vec::new();
+    while let Some(&byte) = rest.split_off_first() {
+        let piece = match byte {
+            b'&' => Piece::Group(0),
+            b'\\' => match escapes::take(&mut rest) {
+                Some(byte) => Piece::Text(vec![byte]),
+                None => match rest.split_off_first().copied().unwrap_or(b'\\') {
+                    digit @ b'0'..=b'9' => Piece::Group(usize::from(digit - b'0')),
+                    b'U' => Piece::Case(Some(Encoding::to_upper)),
+                    b'L' => Piece::Case(Some(Encoding::to_lower)),
+                    b'E' => Piece::Case(None),
+                    b'u' => Piece::NextCase(Encoding::to_upper),
+                    b'l' => Piece::NextCase(Encoding::to_lower),
+                    other => Piece::Text(vec![other]),
+                },
+            },
+            _ => Piece::Text(vec![byte]),
+        };
+        match (pieces.last_mut(), piece) {
+            (Some(Piece::Text(text)), Piece::Text(more)) => text.extend(more),
+            (_, piece) => pieces.push(piece),
+        }
+    }
+    pieces
+}
+
+impl Substitution {
+    /// Says so if the replacement names a group that `regex` does not have.
+    pub(crate) fn check_groups(&self, regex: &Regex) -> Result<(), String> {
+        self.replacement.iter().try_for_each(|piece| match piece {
+            Piece::Group(number) if *number > regex.groups() => {
+                Err(format!("invalid reference \\{number} on `s' command's RHS"))
+            }
+            _ => Ok(()),
+        })
+    }
+
+    /// The new text; none if nothing was replaced.
+    pub(crate) fn apply(
+        &self,
+        regex: &Regex,
+        text: &[u8],
+        encoding: Encoding,
+    ) -> Result<Option<Vec<u8>>, SearchError> {
+        let (mut out, mut copied) = (Vec::new(), None);
+        for (index, captures) in regex.captures_iter(text).enumerate() {
+            let captures = captures?;
+            if index < self.skipped {
+                continue;
+            }
+            out.reserve(if copied.is_none() { text.len() } else { 0 });
+            out.extend_from_slice(&text[copied.unwrap_or(0)..captures.whole().start]);
+            self.expand(&captures, text, encoding, &mut out);
+            copied = Some(captures.whole().end);
+            if !self.is_global {
+                break;
+            }
+        }
+        Ok(copied.map(|end| {
+            out.extend_from_slice(&text[end..]);
+            out
+        }))
+    }
+
+    fn expand(&self, captures: &Captures, text: &[u8], encoding: Encoding, out: &mut Vec<u8>) {
+        let (mut case, mut next_case) = (None, None::<Case>);
+        for piece in &self.replacement {
+            let mut part = match piece {
+                Piece::Text(text) => &text[..],
+                Piece::Group(number) => &text[captures.get(*number).unwrap_or(0..0)],
+                Piece::Case(new) => {
+                    (case, next_case) = (*new, None);
+                    continue;
+                }
+                Piece::NextCase(new) => {
+                    next_case = Some(*new);
+                    continue;
+                }
+            };
+            if let Some((_, length)) = encoding.first(part)
+                && let Some(convert) = next_case.take()
+            {
+                out.extend(convert(encoding, &part[..length]));
+                part = &part[length..];
+            }
+            match case {
+                Some(convert) => out.extend(convert(encoding, part)),
+                None => out.extend_from_slice(part),
+            }
+        }
+    }
+}
