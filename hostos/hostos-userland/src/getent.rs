@@ -15,6 +15,9 @@ const LOOKUP_LIMIT: Duration = Duration::from_secs(15);
 
 pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
     let words: Vec<String> = args.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect();
+    if let Some(option) = words.iter().find(|word| word.starts_with('-')) {
+        return crate::failed("getent", &format!("option `{option}` is not supported\n{USAGE}"));
+    }
     let Some((database, keys)) = words.split_first() else { return crate::failed("getent", USAGE) };
     let find: &dyn Fn(&str) -> Option<String> = match database.as_str() {
         "passwd" => &|key| accounts::line(PASSWD, key),

@@ -4,15 +4,41 @@ use std::ffi::OsString;
 use std::fs;
 use std::process::ExitCode;
 
-const HOSTNAME: &str = "/etc/hostname";
+use clap::Parser;
 
-/// `hostnamectl`, `hostnamectl hostname [NAME]`, `hostnamectl set-hostname NAME`.
+const HOSTNAME: &str = "/etc/hostname";
+const USAGE: &str = "hostnamectl [OPTIONS] [status | hostname [NAME] | set-hostname NAME]";
+
+/// Show or set the machine's name
+#[derive(Debug, Parser)]
+#[command(name = "hostnamectl", override_usage = USAGE)]
+struct Call {
+    /// Only the name in /etc/hostname, which the kernel's follows
+    #[arg(long = "static")]
+    is_static: bool,
+    /// Only the kernel's name, which lasts until the next boot
+    #[arg(long)]
+    transient: bool,
+    /// Nothing is ever asked
+    #[arg(long = "no-ask-password")]
+    _no_ask_password: bool,
+    #[arg(hide = true)]
+    words: Vec<String>,
+}
+
 pub(crate) fn hostnamectl(args: Vec<OsString>) -> ExitCode {
-    let words: Vec<String> = args.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect();
-    let words: Vec<&str> = words.iter().map(String::as_str).filter(|word| !word.starts_with("--")).collect();
+    let call = match Call::try_parse_from(args) {
+        Ok(call) => call,
+        Err(usage) => return crate::misused(&usage),
+    };
+    let words: Vec<&str> = call.words.iter().map(String::as_str).collect();
     let now = nix::unistd::gethostname().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     match words.as_slice() {
-        [] | ["status"] => {
+        [] | ["status" | "hostname"] if call.is_static => {
+            println!("{}", fs::read_to_string(HOSTNAME).unwrap_or_default().trim());
+            ExitCode::SUCCESS
+        }
+        [] | ["status"] if !call.transient => {
             println!(" Static hostname: {}", fs::read_to_string(HOSTNAME).unwrap_or_default().trim());
             println!(
                 "      Machine ID: {}",
@@ -24,19 +50,19 @@ pub(crate) fn hostnamectl(args: Vec<OsString>) -> ExitCode {
             println!("    Architecture: x86-64");
             ExitCode::SUCCESS
         }
-        ["hostname"] => {
+        [] | ["status" | "hostname"] => {
             println!("{now}");
             ExitCode::SUCCESS
         }
-        ["hostname" | "set-hostname", name] => set(name),
+        ["hostname" | "set-hostname", name] => set(name, call.is_static || !call.transient),
         _ => {
-            eprintln!("Usage: hostnamectl [status | hostname [NAME] | set-hostname NAME]");
+            eprintln!("Usage: {USAGE}");
             ExitCode::FAILURE
         }
     }
 }
 
-fn set(name: &str) -> ExitCode {
+fn set(name: &str, lasts: bool) -> ExitCode {
     let labels = name.split('.').all(|label| {
         (1..=63).contains(&label.len())
             && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
@@ -46,7 +72,7 @@ fn set(name: &str) -> ExitCode {
     if !labels || name.len() > 64 {
         return crate::failed("hostnamectl", &format!("`{name}` cannot be a hostname"));
     }
-    let kept = fs::write(HOSTNAME, format!("{name}\n"));
+    let kept = if lasts { fs::write(HOSTNAME, format!("{name}\n")) } else { Ok(()) };
     let done = kept.and_then(|()| Ok(nix::unistd::sethostname(name)?));
     match done {
         Ok(()) => ExitCode::SUCCESS,

@@ -257,7 +257,13 @@ fn running() -> Option<String> {
     Some(system.release().to_string_lossy().into_owned())
 }
 
-pub(crate) fn lsmod(_: Vec<OsString>) -> ExitCode {
+pub(crate) fn lsmod(args: Vec<OsString>) -> ExitCode {
+    if let Some(argument) = args.get(1) {
+        return crate::failed(
+            "lsmod",
+            &format!("unexpected argument `{}`; it takes none", argument.display()),
+        );
+    }
     match fs::read_to_string("/proc/modules") {
         Ok(modules) => {
             print!("{}", listing(&modules));

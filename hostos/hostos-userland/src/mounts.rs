@@ -13,10 +13,10 @@ use nix::mount::{MntFlags, MsFlags, umount2};
 #[command(name = "mount")]
 struct Mount {
     /// Kind of filesystem; found out if not given
-    #[arg(short = 't')]
+    #[arg(short = 't', long = "types")]
     kind: Option<String>,
     /// Options, separated by commas
-    #[arg(short = 'o')]
+    #[arg(short = 'o', long)]
     options: Vec<String>,
     /// Show a directory at another place too
     #[arg(long, short = 'B')]
@@ -25,8 +25,11 @@ struct Mount {
     #[arg(long, short = 'R')]
     rbind: bool,
     /// Forbid writing
-    #[arg(short = 'r')]
+    #[arg(short = 'r', long)]
     read_only: bool,
+    /// Pass the paths to the kernel as written, which is always done
+    #[arg(short = 'c', long = "no-canonicalize")]
+    _no_canonicalize: bool,
     /// Device, directory or nothing in particular
     what: Option<String>,
     /// Where
@@ -38,11 +41,14 @@ struct Mount {
 #[command(name = "umount")]
 struct Unmount {
     /// Detach now, clean up when nothing uses it any more
-    #[arg(short = 'l')]
+    #[arg(short = 'l', long)]
     lazy: bool,
     /// Even if the server does not answer
-    #[arg(short = 'f')]
+    #[arg(short = 'f', long)]
     force: bool,
+    /// Pass the paths to the kernel as written, which is always done
+    #[arg(short = 'c', long = "no-canonicalize")]
+    _no_canonicalize: bool,
     /// Mount points
     #[arg(required = true)]
     at: Vec<PathBuf>,

@@ -124,26 +124,30 @@ pub(crate) fn logger(args: Vec<OsString>) -> ExitCode {
     }
 }
 
+/// Write the output of a command to the journal
+#[derive(Debug, Parser)]
+#[command(name = "systemd-cat", args_override_self = true)]
+struct Cat {
+    /// The name in the journal; by default the command's
+    #[arg(short = 't', long, value_name = "NAME")]
+    identifier: Option<String>,
+    /// A level such as `err` or `3`
+    #[arg(short, long, default_value = "info")]
+    priority: String,
+    /// The program and its arguments; without one, the standard input is copied
+    #[arg(trailing_var_arg = true)]
+    command: Vec<OsString>,
+}
+
 /// `systemd-cat COMMAND`: what the command says goes to the journal, line by line.
 pub(crate) fn cat(args: Vec<OsString>) -> ExitCode {
-    let mut words = args.into_iter().skip(1).peekable();
-    let (mut tag, mut level) = (None, "info".to_owned());
-    while let Some(word) = words.peek().and_then(|word| word.to_str()).map(ToOwned::to_owned) {
-        let (flag, stuck) =
-            word.split_once('=').map_or((word.as_str(), None), |(f, v)| (f, Some(v.to_owned())));
-        if !["-t", "--identifier", "-p", "--priority"].contains(&flag) {
-            break;
-        }
-        words.next();
-        let value = stuck.or_else(|| words.next().map(|value| value.to_string_lossy().into_owned()));
-        match (flag, value) {
-            ("-t" | "--identifier", value) => tag = value,
-            (_, Some(value)) => level = value,
-            (_, None) => {}
-        }
-    }
-    let command: Vec<OsString> = words.collect();
-    let number = priority(&level).unwrap_or(14);
+    let Cat { identifier: tag, priority: level, command } = match Cat::try_parse_from(args) {
+        Ok(call) => call,
+        Err(usage) => return crate::misused(&usage),
+    };
+    let Some(number) = priority(&level) else {
+        return crate::failed("systemd-cat", &format!("there is no priority `{level}`"));
+    };
     let tag =
         tag.unwrap_or_else(|| command.first().map_or("cat".into(), |word| word.to_string_lossy().into()));
     let log = |line: &str| {

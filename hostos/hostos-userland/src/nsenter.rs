@@ -47,7 +47,7 @@ struct Call {
     #[arg(short = 'F', long, hide = true)]
     no_fork: bool,
     /// The program and its arguments; else a shell
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    #[arg(trailing_var_arg = true)]
     command: Vec<OsString>,
 }
 

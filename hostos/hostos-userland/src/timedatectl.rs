@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::fs;
 use std::process::ExitCode;
 
+use clap::Parser;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
@@ -12,12 +13,34 @@ use crate::zone;
 /// Where the time client notes that it follows a server.
 const SYNCHRONIZED: &str = "/run/systemd/timesync/synchronized";
 
-const USAGE: &str = "Usage: timedatectl [status | show | set-timezone ZONE | list-timezones]";
+const USAGE: &str = "timedatectl [OPTIONS] [status | show | set-timezone ZONE | list-timezones]";
+
+/// Show the time, or set its zone
+#[derive(Debug, Parser)]
+#[command(name = "timedatectl", override_usage = USAGE, args_override_self = true)]
+struct Call {
+    /// With `show`: only these properties
+    #[arg(short, long, value_name = "NAME", value_delimiter = ',')]
+    property: Vec<String>,
+    /// With `show`: only the values
+    #[arg(long)]
+    value: bool,
+    /// There is no pager, and nothing is ever asked
+    #[arg(long = "no-pager", alias = "no-ask-password")]
+    _no_pager: bool,
+    /// With `show`: empty properties too, of which there are none
+    #[arg(short = 'a', long = "all")]
+    _all: bool,
+    #[arg(hide = true)]
+    words: Vec<String>,
+}
 
 pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
-    let words: Vec<String> = args.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect();
-    let words: Vec<&str> =
-        words.iter().map(String::as_str).filter(|word| !word.starts_with("--no-")).collect();
+    let call = match Call::try_parse_from(args) {
+        Ok(call) => call,
+        Err(usage) => return crate::misused(&usage),
+    };
+    let words: Vec<&str> = call.words.iter().map(String::as_str).collect();
     let synchronized = if fs::metadata(SYNCHRONIZED).is_ok() { "yes" } else { "no" };
     match words.as_slice() {
         [] | ["status"] => {
@@ -33,12 +56,7 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
             println!("          RTC in local TZ: no");
             ExitCode::SUCCESS
         }
-        ["show"] => {
-            let name = zone::local_name();
-            println!("Timezone={name}\nLocalRTC=no\nCanNTP=yes\nNTP=yes\nNTPSynchronized={synchronized}");
-            ExitCode::SUCCESS
-        }
-        ["show", options @ ..] => show(options, synchronized),
+        ["show"] => show(&call, synchronized),
         ["list-timezones"] => {
             zone::names().iter().for_each(|name| println!("{name}"));
             ExitCode::SUCCESS
@@ -51,15 +69,15 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
         },
         ["set-ntp", "true" | "yes" | "1" | "on"] => ExitCode::SUCCESS,
         [other, ..] => {
-            let problem = format!("`{other}` is not here: the clock follows its time servers\n{USAGE}");
+            let problem =
+                format!("`{other}` is not here: the clock follows its time servers\nUsage: {USAGE}");
             crate::failed("timedatectl", &problem)
         }
     }
 }
 
 /// `show -p Timezone --value`.
-fn show(options: &[&str], synchronized: &str) -> ExitCode {
-    let value_only = options.contains(&"--value");
+fn show(call: &Call, synchronized: &str) -> ExitCode {
     let all = [
         ("Timezone", zone::local_name()),
         ("LocalRTC", "no".to_owned()),
@@ -67,18 +85,10 @@ fn show(options: &[&str], synchronized: &str) -> ExitCode {
         ("NTP", "yes".to_owned()),
         ("NTPSynchronized", synchronized.to_owned()),
     ];
-    let wanted: Vec<&str> = options
-        .iter()
-        .enumerate()
-        .filter_map(|(at, option)| match *option {
-            "-p" | "--property" => options.get(at + 1).copied(),
-            joined => joined.strip_prefix("--property=").or_else(|| joined.strip_prefix("-p")),
-        })
-        .flat_map(|names| names.split(','))
-        .filter(|name| !name.is_empty())
-        .collect();
-    for (name, value) in all.iter().filter(|(name, _)| wanted.is_empty() || wanted.contains(name)) {
-        if value_only { println!("{value}") } else { println!("{name}={value}") }
+    for (name, value) in
+        all.iter().filter(|(name, _)| call.property.is_empty() || call.property.iter().any(|it| it == name))
+    {
+        if call.value { println!("{value}") } else { println!("{name}={value}") }
     }
     ExitCode::SUCCESS
 }

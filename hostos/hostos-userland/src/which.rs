@@ -5,20 +5,34 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use clap::Parser;
+
+/// Show where programs are found
+#[derive(Debug, Parser)]
+#[command(name = "which", args_override_self = true)]
+struct Call {
+    /// All matches, not only the first
+    #[arg(short, long)]
+    all: bool,
+    /// Only set the exit code
+    #[arg(short)]
+    silent: bool,
+    names: Vec<OsString>,
+}
+
 pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
+    let Call { all, silent, names } = match Call::try_parse_from(args) {
+        Ok(call) => call,
+        Err(usage) => return crate::misused(&usage),
+    };
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let all = args.iter().skip(1).any(|word| word == "-a");
-    let mut code = ExitCode::SUCCESS;
-    let names: Vec<_> = args.iter().skip(1).filter(|word| *word != "-a" && *word != "-s").collect();
-    if names.is_empty() {
-        return ExitCode::FAILURE;
-    }
-    for name in names {
+    let mut code = ExitCode::from(u8::from(names.is_empty()));
+    for name in &names {
         let found = find(Path::new(name), &path);
         if found.is_empty() {
             code = ExitCode::FAILURE;
         }
-        for place in found.iter().take(if all { usize::MAX } else { 1 }) {
+        for place in found.iter().filter(|_| !silent).take(if all { usize::MAX } else { 1 }) {
             println!("{}", place.display());
         }
     }

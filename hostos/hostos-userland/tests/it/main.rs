@@ -1,4 +1,5 @@
 //! The text tools that units use, given the same lines as the reference programs and compared.
 
+mod options;
 mod text;
 mod tmpfiles;
