@@ -207,7 +207,8 @@ pub(super) fn resume(words: &[String]) -> Option<ExitCode> {
 async fn restore_computed_variables(shell: &mut Shell) {
     let is_computed = |variable: &ShellVariable| matches!(variable.value(), ShellValue::Dynamic { .. });
     let new = Shell::builder().profile(ProfileLoadBehavior::Skip).rc(RcLoadBehavior::Skip).build().await;
-    let Ok(new) = new else { return };
+    let Ok(mut new) = new else { return };
+    super::assignments::install(&mut new);
     for (name, variable) in new.env().iter() {
         if name == "BASHPID" || is_computed(variable) && shell.env_var(name).is_some_and(is_computed) {
             let _ = shell.set_env_global(name, variable.clone());

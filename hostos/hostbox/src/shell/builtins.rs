@@ -15,6 +15,7 @@ use brush_core::{
 use brush_parser::SourceSpan;
 use brush_parser::ast::{Assignment, AssignmentName, AssignmentValue};
 
+use super::assignments;
 use super::script::MISUSED;
 use super::session::INTERRUPTED;
 
@@ -52,9 +53,9 @@ fn wrapped(context: ExecutionContext<'_>, args: Vec<CommandArg>) -> Outcome<'_> 
     builtin.expect("a wrapper runs under the name that it replaced")(context, args)
 }
 
-/// The crate takes `export "A=1"` and `export $(cat .env)` for names, forgets `export A` before `A=1`, and accepts
-/// `-n` without making a reference.
-fn declare(context: ExecutionContext<'_>, mut args: Vec<CommandArg>) -> Outcome<'_> {
+/// The crate takes `export "A=1"` and `export $(cat .env)` for names, forgets `export A` before `A=1`, accepts `-n`
+/// without making a reference, and `-i` without evaluating.
+fn declare(mut context: ExecutionContext<'_>, mut args: Vec<CommandArg>) -> Outcome<'_> {
     Box::pin(async move {
         let options: String =
             args.iter().map(ToString::to_string).filter(|word| word.starts_with('-')).collect();
@@ -70,6 +71,11 @@ fn declare(context: ExecutionContext<'_>, mut args: Vec<CommandArg>) -> Outcome<
             } else if is_export && is_name(word) && context.shell.env_var(word).is_none() {
                 let unset = ShellVariable::new(ShellValue::Unset(ShellValueUnsetType::Untyped));
                 context.shell.set_env_global(word, unset)?;
+            }
+        }
+        for arg in args.iter_mut().filter(|_| options.contains('i')) {
+            if let CommandArg::Assignment(assignment) = arg {
+                assignments::evaluate(&mut context, assignment)?;
             }
         }
         wrapped(context, args).await

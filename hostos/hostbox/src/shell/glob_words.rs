@@ -7,6 +7,7 @@ use brush_parser::word::{self, WordPiece, WordPieceWithSource};
 use serde_json::Value;
 
 use super::glob::{self, Position};
+use super::words;
 
 const WILDCARDS: [char; 4] = ['*', '?', '[', '('];
 
@@ -129,13 +130,9 @@ fn replace_word(shell: &Shell, text: &str, position: Option<Position>) -> Option
         |inner: &str| Some(format!("set +f; {}", replace(shell, inner).as_deref().unwrap_or(inner)));
     let nested = apply(text, in_substitutions(&pieces, &matching));
     let text = nested.as_deref().unwrap_or(text);
-    let marked = |piece: &WordPieceWithSource| match piece.piece {
-        WordPiece::SingleQuotedText(_)
-        | WordPiece::AnsiCQuotedText(_)
-        | WordPiece::DoubleQuotedSequence(_)
-        | WordPiece::GettextDoubleQuotedSequence(_)
-        | WordPiece::EscapeSequence(_) => format!("{0}{1}{0}", glob::QUOTE, source(text, piece)),
-        _ => source(text, piece).to_owned(),
+    let marked = |piece: &WordPieceWithSource| match words::is_quoted(&piece.piece) {
+        true => format!("{0}{1}{0}", glob::QUOTE, source(text, piece)),
+        false => source(text, piece).to_owned(),
     };
     Some(glob::call(&parse(text)?.iter().map(marked).collect::<String>(), position))
 }

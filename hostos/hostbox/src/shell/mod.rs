@@ -7,7 +7,9 @@
 //! Where the crate differs from bash, the text is changed before it runs ([`rewrite`]), or the command is wrapped
 //! ([`builtins`]). docs/host.md lists the differences that remain.
 
+mod assignments;
 mod background;
+mod brackets;
 mod builtins;
 mod call;
 mod editor;
@@ -17,6 +19,7 @@ mod jobs;
 mod line;
 mod printf;
 mod read;
+mod regex_test;
 mod rewrite;
 mod script;
 mod session;

@@ -17,7 +17,9 @@ use brush_core::{
 use tokio::runtime::Builder;
 
 use super::call::{Call, Work};
-use super::{background, builtins, glob, jobs, printf, read, rewrite, signals, source, wait};
+use super::{
+    assignments, background, builtins, glob, jobs, printf, read, regex_test, rewrite, signals, source, wait,
+};
 
 /// The crate's own.
 static EVAL: OnceLock<CommandExecuteFunc<DefaultShellExtensions>> = OnceLock::new();
@@ -116,9 +118,10 @@ pub(super) fn equip(shell: &mut Shell) {
     if let Some(kill) = shell.builtin_mut("kill") {
         kill.disabled = true;
     }
-    let own: [(&str, CommandExecuteFunc<DefaultShellExtensions>); 5] = [
+    let own: [(&str, CommandExecuteFunc<DefaultShellExtensions>); 6] = [
         (builtins::INTERRUPT, builtins::end_if_interrupted),
         (glob::COMMAND, glob::run),
+        (regex_test::COMMAND, regex_test::run),
         (background::START, background::start),
         (background::SUBSHELL, background::subshell),
         (signals::DELIVER, signals::run_traps),
@@ -133,6 +136,7 @@ pub(super) fn equip(shell: &mut Shell) {
     }
     signals::watch_traps(shell);
     glob::install(shell);
+    assignments::install(shell);
     source::replace(shell);
     wait::replace(shell);
     read::replace(shell);

@@ -7,6 +7,9 @@
 //! | the same behind the last `\|` | lets its `exit` end the shell | a subshell |
 //! | `( … )` with `trap`, `umask` or `ulimit` | applies them to the whole process | [`background::SUBSHELL`] |
 //! | `> /dev/stderr` | opens the process's own, whatever was redirected | `/dev/fd/2` |
+//! | `[[ … =~ … ]]` | reads a regular expression as Perl does | [`regex_test::COMMAND`] |
+//! | `[][]` in a pattern | ends the brackets at the first `]` | see [`brackets`] |
+//! | `SECONDS=0`, `n=n+1` after `declare -i n` | ignores it, assigns 0 | see [`assignments`] |
 //! | a loop at a terminal | goes on after Control-C has ended a program in it | [`builtins::INTERRUPT`] |
 //!
 //! The tree is changed in the form that serde gives it: lists are arrays of `[pipelines, "Async" or "Sequence"]`,
@@ -16,7 +19,7 @@ use brush_core::Shell;
 use brush_parser::ast::Command;
 use serde_json::{Value, json};
 
-use super::{background, builtins, jobs, words};
+use super::{assignments, background, brackets, builtins, jobs, regex_test, words};
 
 /// The tree of `text` with these changes; none if it needs none, or does not parse.
 pub(super) fn adapted(shell: &Shell, text: &str) -> Option<Value> {
@@ -26,14 +29,15 @@ pub(super) fn adapted(shell: &Shell, text: &str) -> Option<Value> {
         && text.contains("done")
         && !text.contains("PIPESTATUS")
         && !shell.options().exit_on_nonzero_command_exit;
-    if separators.is_empty() && !has_typed_loop && !may_need_changes(text) {
+    let computed = assignments::names(shell, text);
+    if separators.is_empty() && computed.is_empty() && !has_typed_loop && !may_need_changes(text) {
         return None;
     }
     let original = parse(shell, text)?;
     let mut functions = Vec::new();
     find_functions(&original, &mut functions);
     let mut tree = original.clone();
-    Adapter { shell, text, functions, separators, has_typed_loop }.visit(&mut tree, false);
+    Adapter { shell, text, functions, computed, separators, has_typed_loop }.visit(&mut tree, false);
     (tree != original).then_some(tree)
 }
 
@@ -41,10 +45,18 @@ pub(super) fn parse(shell: &Shell, text: &str) -> Option<Value> {
     serde_json::to_value(shell.parse_string(text).ok()?).ok()
 }
 
+/// The first command of `text`.
+pub(super) fn command(shell: &Shell, text: &str) -> Option<Value> {
+    parse(shell, text)?.pointer_mut("/complete_commands/0/0/0/first/seq/0").map(Value::take)
+}
+
 /// Spares simple commands the second parse.
 fn may_need_changes(text: &str) -> bool {
+    if brackets::may_need_changes(text) {
+        return true;
+    }
     let text = ["&&", "||", ">&", "<&"].iter().fold(text.to_owned(), |text, other| text.replace(other, " "));
-    ["&", "|", "$!", "${!}", "/dev/std", "{0", " %"].iter().any(|sign| text.contains(sign))
+    ["&", "|", "$!", "${!}", "/dev/std", "{0", " %", "=~"].iter().any(|sign| text.contains(sign))
         || changes_the_process(&text)
 }
 
@@ -67,6 +79,8 @@ struct Adapter<'a> {
     text: &'a str,
     /// Those that the text defines.
     functions: Vec<String>,
+    /// See [`assignments::names`].
+    computed: Vec<String>,
     separators: String,
     has_typed_loop: bool,
 }
@@ -85,9 +99,22 @@ impl Adapter<'_> {
                 for (key, field) in fields {
                     self.visit_field(key, field, is_argument);
                 }
+                if let Some(command) = self.replacement(node) {
+                    *node = command;
+                }
             }
             _ => {}
         }
+    }
+
+    /// A command of ours that takes the place of this one.
+    fn replacement(&self, node: &Value) -> Option<Value> {
+        if let Some(simple) = node.get("Simple") {
+            return self.command(&assignments::call(simple, &self.computed)?);
+        }
+        let test = node.get("ExtendedTest")?;
+        let mut call = self.command(&regex_test::call(test)?)?;
+        add_redirects(&mut call, &test[1]).map(|()| call)
     }
 
     fn visit_field(&self, key: &str, field: &mut Value, is_argument: bool) {
@@ -98,13 +125,18 @@ impl Adapter<'_> {
             ("HereDocument", document) => {
                 let expands = document[1]["requires_expansion"] == true;
                 if let Some(Value::String(text)) = document.pointer_mut("/1/doc/value").filter(|_| expands) {
-                    *text = words::with_last_process(text);
+                    let adapted = brackets::adapted_document(self.shell, text);
+                    *text = words::with_last_process(adapted.as_ref().unwrap_or(text));
                 }
                 return;
             }
             ("seq", Value::Array(stages)) => self.separate_stages(stages),
             ("Subshell", subshell) => drop(self.run_as_process(subshell)),
             ("Simple", command) => name_jobs(self.shell, command),
+            ("patterns", Value::Array(patterns)) => patterns.iter_mut().for_each(|it| self.adapt_pattern(it)),
+            ("BinaryTest", test) if test[0].as_str().is_some_and(|kind| kind.ends_with("Pattern")) => {
+                self.adapt_pattern(&mut test[2]);
+            }
             ("Filename", word) => name_descriptor(word),
             ("OutputAndError", redirect) => name_descriptor(&mut redirect[0]),
             _ => {}
@@ -119,6 +151,14 @@ impl Adapter<'_> {
             && let Some(check) = self.command(builtins::INTERRUPT).map(|check| list_of(check)[0].take())
         {
             *commands = commands.drain(..).flat_map(|command| [command, check.clone()]).collect();
+        }
+    }
+
+    fn adapt_pattern(&self, word: &mut Value) {
+        if let Some(adapted) =
+            word["value"].as_str().and_then(|text| brackets::adapted(self.shell, text, true))
+        {
+            word["value"] = adapted.into();
         }
     }
 
@@ -192,9 +232,7 @@ impl Adapter<'_> {
         let is_same = |source: &String| self.means(source, &bare);
         let source = written.filter(is_same).or_else(|| printed().filter(is_same))?;
         let mut call = self.command(&format!("eval {}", words::quoted(&source)))?;
-        let redirects = redirects.as_array().into_iter().flatten().map(|it| json!({ "IoRedirect": it }));
-        call["Simple"]["suffix"].as_array_mut()?.extend(redirects);
-        Some(call)
+        add_redirects(&mut call, &redirects).map(|()| call)
     }
 
     /// Whether `source` is this command, wherever it stands.
@@ -203,7 +241,7 @@ impl Adapter<'_> {
     }
 
     fn command(&self, text: &str) -> Option<Value> {
-        parse(self.shell, text)?.pointer_mut("/complete_commands/0/0/0/first/seq/0").map(Value::take)
+        command(self.shell, text)
     }
 
     /// The parser counts characters.
@@ -218,6 +256,11 @@ impl Adapter<'_> {
 
 fn name_of(command: &Value) -> Option<&str> {
     command["Simple"]["word_or_name"]["value"].as_str()
+}
+
+fn add_redirects(command: &mut Value, redirects: &Value) -> Option<()> {
+    let redirects = redirects.as_array().into_iter().flatten().map(|it| json!({ "IoRedirect": it }));
+    command["Simple"]["suffix"].as_array_mut().map(|suffix| suffix.extend(redirects))
 }
 
 fn list_of(command: Value) -> Value {

@@ -3,14 +3,14 @@
 use brush_core::Shell;
 use brush_parser::word::{self, WordPiece};
 
-use super::{background, glob_words, tree};
+use super::{background, brackets, glob_words, tree};
 
 /// More numbers than this are left to the crate.
 const LONGEST_RANGE: u64 = 100_000;
 
 /// A word as the crate must see it. `is_argument`: it is split into fields.
 pub(super) fn adapted(shell: &Shell, word: &str, separators: &str, is_argument: bool) -> String {
-    let mut word = word.to_owned();
+    let mut word = brackets::adapted(shell, word, is_argument).unwrap_or_else(|| word.to_owned());
     let parse = |word: &str| word::parse(word, &shell.parser_options()).unwrap_or_default();
     if word.contains("$(") || word.contains('`') {
         let edits =
@@ -91,6 +91,17 @@ pub(super) fn descriptor_path(path: &str) -> Option<&'static str> {
         "/dev/stderr" => Some("/dev/fd/2"),
         _ => None,
     }
+}
+
+pub(super) fn is_quoted(piece: &WordPiece) -> bool {
+    matches!(
+        piece,
+        WordPiece::SingleQuotedText(_)
+            | WordPiece::AnsiCQuotedText(_)
+            | WordPiece::DoubleQuotedSequence(_)
+            | WordPiece::GettextDoubleQuotedSequence(_)
+            | WordPiece::EscapeSequence(_)
+    )
 }
 
 /// One word that stands for `text`.
