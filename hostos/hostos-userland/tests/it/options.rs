@@ -9,6 +9,7 @@ const WITHOUT_OPTIONS: &[&str] = &["[", "echo", "expr", "false", "nologin", "pri
 
 fn run(command: &mut Command) -> Output {
     let directory = tempfile::tempdir().expect("a directory");
+    command.env("UNITS_SOCKET", directory.path().join("units.sock"));
     command.current_dir(directory.path()).stdin(Stdio::null()).output().expect("it runs")
 }
 
