@@ -86,6 +86,8 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
          rmachine status --cluster demo
          rmachine cluster stop demo",
     ),
+    ("cluster backup", "rmachine cluster backup demo demo.db"),
+    ("cluster restore", "rmachine cluster restore demo demo.db"),
     ("cluster join", "rmachine cluster join demo web"),
     (
         "status",

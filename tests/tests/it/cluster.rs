@@ -275,7 +275,22 @@ fn one_machine_is_enough_to_recover(cluster: &Cluster) -> Result<()> {
     cluster.here.rmachine(&[&create[..], &["worker2"]].concat())?;
     eventually("the cluster is whole", TIMEOUT, || cluster.is_healthy())?;
     ensure!(cluster.kvctl(&["member", "list"])?.lines().count() == 2);
+    a_backup_is_restored(cluster)?;
     cluster.here.rmachine(&["cluster", "rm", "-f", "demo"])?;
     ensure!(cluster.here.rmachine(&["ls", "-q"])?.is_empty(), "the detached worker3 is left");
     Ok(())
+}
+
+fn a_backup_is_restored(cluster: &Cluster) -> Result<()> {
+    let file = cluster.here.store().join("demo.db").display().to_string();
+    cluster.here.rmachine(&["cluster", "backup", "demo", &file])?;
+    cluster.kvctl(&["put", "greeting", "later"])?;
+    cluster.fleetctl(&["destroy", "hello.service"])?;
+    let token = cluster.here.rmachine(&["cluster", "token", "demo", "--rotate"])?;
+    cluster.here.rmachine(&["cluster", "restore", "demo", &file, "-f"])?;
+    ensure!(cluster.kvctl(&["get", "greeting", "--print-value-only"])?.trim() == "hello");
+    ensure!(cluster.kvctl(&["member", "list"])?.lines().count() == 2);
+    ensure!(cluster.here.rmachine(&["cluster", "token", "demo"])? == token, "the old token is back");
+    eventually("hello runs again", TIMEOUT, || cluster.machine_of("hello.service").is_some())?;
+    eventually("the cluster is whole", TIMEOUT, || cluster.is_healthy())
 }

@@ -1,6 +1,6 @@
 //! Saves what one member of a store holds. It needs no majority for that, and neither does its machine need a client.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use kv_api::etcdserverpb::SnapshotRequest;
@@ -17,6 +17,7 @@ use crate::machine::Machine;
 
 /// For a whole store, through an emulated network.
 const LIMIT: Duration = Duration::from_secs(600);
+const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// As large as any piece is.
 const PIECE: usize = 64 << 20;
 
@@ -28,18 +29,14 @@ pub(crate) fn save(
     file: &Path,
 ) -> Result<(), Failure> {
     let name = &machine.record.name;
-    let at = endpoint(machine, KV_PORT)
-        .ok_or_else(|| Failure::new(format!("machine `{name}` has no kv that is reached")))?;
     let failed = |error: &dyn std::error::Error| {
         Failure::because(format!("the kv of `{name}` does not give its data"), error)
     };
-    let tls = kv::tls(&context.store.cluster(cluster))?;
-    let config = Config::new([format!("https://{at}")]).with_tls(tls);
-    let part = file.with_extension("part");
+    let part = PathBuf::from(format!("{}.part", file.display()));
     let write =
         |error: std::io::Error| Failure::because(format!("could not write {}", part.display()), &error);
     let copy = async {
-        let client = Client::new(config).map_err(|error| failed(&error))?;
+        let client = client(context, cluster, machine)?;
         // Not by a call of the client's own: those want a member that has a leader.
         let mut member = MaintenanceClient::new(client.channel()).max_decoding_message_size(PIECE);
         let answer = member.snapshot(SnapshotRequest {}).await.map_err(|status| failed(&status))?;
@@ -62,10 +59,21 @@ pub(crate) fn save(
         out.sync_all().await.map_err(write)
     };
     let runtime = crate::commands::ssh::runtime()?;
-    runtime.block_on(async {
+    let copied = runtime.block_on(async {
         tokio::time::timeout(LIMIT, copy).await.map_err(|_| {
             Failure::new(format!("the kv of `{name}` did not give its data within {} s", LIMIT.as_secs()))
         })?
-    })?;
-    std::fs::rename(&part, file).map_err(write)
+    });
+    copied
+        .and_then(|()| std::fs::rename(&part, file).map_err(write))
+        .inspect_err(|_| drop(std::fs::remove_file(&part)))
+}
+
+/// A client of the member on `machine`. Call it inside a runtime.
+pub(crate) fn client(context: &Context, cluster: &MachineName, machine: &Machine) -> Result<Client, Failure> {
+    let unreached = format!("machine `{}` has no kv that is reached", machine.record.name);
+    let at = endpoint(machine, KV_PORT).ok_or_else(|| Failure::new(unreached.clone()))?;
+    let config = Config::new([format!("https://{at}")]).with_tls(kv::tls(&context.store.cluster(cluster))?);
+    let config = Config { connect_timeout: CALL_TIMEOUT, request_timeout: CALL_TIMEOUT, ..config };
+    Client::new(config).map_err(|error| Failure::because(unreached, &error))
 }

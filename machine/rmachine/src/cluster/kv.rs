@@ -50,6 +50,8 @@ pub(crate) struct KvStatus {
     pub(crate) id: u64,
     pub(crate) leader: u64,
     pub(crate) revision: u64,
+    /// Why it refuses writes, for example.
+    pub(crate) errors: Vec<String>,
 }
 
 impl KvStatus {
@@ -58,6 +60,7 @@ impl KvStatus {
             id: id(&answer["header"]["member_id"]),
             leader: id(&answer["leader"]),
             revision: id(&answer["header"]["revision"]),
+            errors: serde_json::from_value(answer["errors"].clone()).unwrap_or_default(),
         }
     }
 }
@@ -133,28 +136,36 @@ impl Kv {
 
     /// What the kv of each machine says that answers, asked all at once.
     pub(crate) fn statuses(&self) -> BTreeMap<MachineName, KvStatus> {
-        let mut pending = JoinSet::new();
-        let questions = self.endpoints().map(|(name, at)| {
-            (name.clone(), format!("https://{at}/v3/maintenance/status"), self.tls.clone())
+        let urls = self.endpoints().map(|(name, at)| (name, format!("https://{at}/v3/maintenance/status")));
+        let answers = self.call_each(urls, Some("{}")).into_iter();
+        answers.filter_map(|(name, answer)| Some((name, KvStatus::read(&answer.ok()?)))).collect()
+    }
+
+    /// The health that each machine's fleetd reports, or why it does not answer.
+    pub(crate) fn healths(&self) -> Vec<(MachineName, Result<Value, String>)> {
+        let urls = self.machines.iter();
+        let urls = urls
+            .filter_map(|(name, _, at)| Some((name, format!("https://{}/fleet/v1/health", at.as_ref()?))));
+        self.call_each(urls, None)
+    }
+
+    /// Calls all at once: a POST with a body, else a GET.
+    fn call_each<'a>(
+        &self,
+        urls: impl Iterator<Item = (&'a MachineName, String)>,
+        body: Option<&str>,
+    ) -> Vec<(MachineName, Result<Value, String>)> {
+        let calls = urls.map(|(name, url)| async move {
+            let method = if body.is_some() { Method::POST } else { Method::GET };
+            let answer =
+                match fetch(method, &url, body.map(str::to_owned), Some(&self.tls), READ_TIMEOUT).await {
+                    Ok((200, _, text)) => serde_json::from_str(&text).map_err(|error| error.to_string()),
+                    Ok((status, ..)) => Err(format!("it answers {status}")),
+                    Err(error) => Err(chain(&error)),
+                };
+            (name.clone(), answer)
         });
-        let questions: Vec<_> = questions.collect();
-        self.runtime.block_on(async {
-            for (name, url, tls) in questions {
-                pending.spawn(async move {
-                    let body = Some("{}".to_owned());
-                    (name, fetch(Method::POST, &url, body, Some(&tls), READ_TIMEOUT).await)
-                });
-            }
-            let mut answers = BTreeMap::new();
-            while let Some(joined) = pending.join_next().await {
-                if let Ok((name, Ok((200, _, text)))) = joined
-                    && let Ok(answer) = serde_json::from_str(&text)
-                {
-                    answers.insert(name, KvStatus::read(&answer));
-                }
-            }
-            answers
-        })
+        self.runtime.block_on(futures_util::future::join_all(calls))
     }
 
     /// Alarms that are raised, as words.
@@ -243,13 +254,15 @@ impl Kv {
         })
     }
 
-    /// Tries one member after the other. What a member refuses, no other would grant.
+    /// Tries one member after the other. What a voter refuses, no other would grant.
     fn any(&self, path: &str, request: &Value) -> Result<Value, RequestError> {
         let mut last = RequestError::NoneRuns { cluster: self.name.clone() };
         for (_, at) in self.endpoints() {
             match self.call(at, path, request) {
                 Ok(answer) => return Ok(answer),
-                Err(refused @ RequestError::Refused(_)) => return Err(refused),
+                Err(RequestError::Refused(reason)) if !reason.contains("not supported for learner") => {
+                    return Err(RequestError::Refused(reason));
+                }
                 Err(error) => last = error,
             }
         }

@@ -1,10 +1,12 @@
 //! What the store keeps of a cluster, and how to ask its members. Which machine gets what is decided
 //! by `machine_core::cluster`.
 
+pub(crate) mod admissions;
 pub(crate) mod authority;
 pub(crate) mod backup;
 pub(crate) mod daemons;
 pub(crate) mod detached;
+pub(crate) mod health;
 pub(crate) mod keys;
 pub(crate) mod kv;
 pub(crate) mod liveness;

@@ -28,6 +28,13 @@ pub(crate) struct Observation {
 }
 
 impl Observation {
+    /// The machine whose member has the highest revision, and that revision.
+    pub(crate) fn newest(&self) -> Option<(&MachineName, u64)> {
+        let is_learner = |id| self.members.iter().any(|member| member.id == id && member.is_learner);
+        let voters = self.statuses.iter().filter(|(_, status)| !is_learner(status.id));
+        voters.map(|(name, status)| (name, status.revision)).max_by_key(|(_, revision)| *revision)
+    }
+
     /// The id of the member that leads by its own report and by that of a majority. Followers go on naming a dead leader
     /// until the next election, and a leader that is cut off goes on naming itself.
     pub(crate) fn leader(&self) -> Option<u64> {
@@ -53,8 +60,18 @@ pub(crate) fn observe(context: &Context, kept: &Cluster) -> Result<Observation, 
 /// As [`observe`], with the machines of this client only.
 pub(crate) fn observe_through(kv: &Kv, kept: &Cluster) -> Result<Observation, Failure> {
     let statuses = kv.statuses();
-    let newest = statuses.iter().max_by_key(|(_, status)| status.revision).map(|(name, _)| name);
-    let members = newest.map(|name| kv.members_seen_by(name)).transpose()?.unwrap_or_default();
+    let mut newest_first = Vec::from_iter(&statuses);
+    newest_first.sort_by_key(|(_, status)| std::cmp::Reverse(status.revision));
+    // A learner gives no list.
+    let lists = newest_first.into_iter().map(|(name, _)| kv.members_seen_by(name));
+    let mut members = Ok(Vec::new());
+    for list in lists {
+        members = list;
+        if members.is_ok() {
+            break;
+        }
+    }
+    let members = members?;
     let has_leader = statuses.values().any(|status| status.leader != 0);
     let unobserved: Vec<u64> = members.iter().filter(|it| is_unobserved(kept, it)).map(|it| it.id).collect();
     let serves =

@@ -1,9 +1,11 @@
 //! `rmachine cluster`: clusters as wholes.
 
+mod backup;
 pub(crate) mod join;
 mod leave;
 mod power;
 mod recover;
+mod restore;
 
 use std::process::ExitCode;
 
@@ -47,6 +49,10 @@ enum Action {
     /// Make a working cluster from what one machine still has, when most are
     /// lost
     Recover(recover::Recover),
+    /// Save the keys, units and services of a cluster to a file
+    Backup(backup::Backup),
+    /// Set a cluster back to a backup
+    Restore(restore::Restore),
     /// Remove a cluster whose machines are gone, or with -f its machines too
     Rm(Remove),
 }
@@ -127,6 +133,8 @@ pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Fai
         Action::Start(args) => power::start(context, args),
         Action::Stop(args) => power::stop(context, &args.name),
         Action::Recover(args) => recover::recover(context, args),
+        Action::Backup(args) => backup::backup(context, args),
+        Action::Restore(args) => restore::restore(context, args),
         Action::Rm(args) => remove(context, args),
     }
 }

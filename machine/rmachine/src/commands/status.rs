@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use time::OffsetDateTime;
 
 use crate::cluster;
+use crate::cluster::health::{self, Reports};
 use crate::cluster::keys::MEMBER;
 use crate::cluster::kv::{Kv, KvMember};
 use crate::cluster::liveness;
@@ -44,9 +45,11 @@ pub(crate) fn run(context: &Context, args: &Status) -> Result<ExitCode, Failure>
         let machine = Machine::load(context, &name)?;
         let state = machine.state(LIMIT)?;
         say!("{state}");
-        if let Some(problem) = diagnosis::problem(&machine, state) {
-            eprintln!("warning: {problem}");
+        let mut problems = Vec::from_iter(diagnosis::problem(&machine, state));
+        if problems.is_empty() && state == State::Running {
+            problems = health::of_machine(context, &machine);
         }
+        problems.iter().for_each(|problem| eprintln!("warning: {problem}"));
         ports::warnings(&machine).iter().for_each(|warning| eprintln!("warning: {warning}"));
         return Ok(ExitCode::SUCCESS);
     };
@@ -75,6 +78,7 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
     }
     let leader = observation.leader();
     let Observation { quorum, members, statuses, unobserved } = observation;
+    let mut reports = Reports::fetch(&kv);
     // All other machines would hold a request until they have a leader.
     kv.retain(|machine| statuses.get(machine).is_some_and(|status| Some(status.leader) == leader));
     let mut problems = Vec::new();
@@ -87,7 +91,13 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
             Value::Null
         }
     };
-    if !quorum.has_majority() {
+    if !fleet.is_null() {
+        reports.add_indirect(context, &kv, &kept, &probed);
+    }
+    if !quorum.has_majority() && reports.has_expired_certificate {
+        // Recovering would be the wrong advice.
+        problems.push(quorum.to_string());
+    } else if !quorum.has_majority() {
         problems.push(format!("{quorum}: {}", quorum.advice()));
     } else if leader.is_none() {
         problems.push(
@@ -109,7 +119,10 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
         let is_there = member.worker || is_there(context, machine);
         let diagnosis = own.zip(state).and_then(|(own, state)| diagnosis::problem(own, state));
         let diagnosis = diagnosis.map(|problem| format!("`{machine}`: {problem}"));
-        if let Some(problem) = diagnosis.or_else(|| absence(name, machine, is_there, state)) {
+        let reported = reports.problems.remove(machine).unwrap_or_default();
+        if !reported.is_empty() {
+            problems.extend(reported.iter().map(|problem| format!("`{machine}`: {problem}")));
+        } else if let Some(problem) = diagnosis.or_else(|| absence(name, machine, is_there, state)) {
             // Without a majority `rm` is no way out, and what to start is said above.
             if quorum.has_majority() {
                 problems.push(problem);
@@ -121,6 +134,8 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
         } else if !in_fleet && !fleet.is_null() {
             problems.push(format!("the fleet does not see `{machine}`"));
         }
+        let errors = status.iter().flat_map(|status| &status.errors).filter(|it| !it.contains("no leader"));
+        problems.extend(errors.map(|error| format!("the kv of `{machine}` reports: {}", error.trim())));
         machines.push(json!({
             "Name": machine,
             "Id": id,

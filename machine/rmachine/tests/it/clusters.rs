@@ -28,19 +28,29 @@ struct Member {
     held_requests: u32,
     /// Its fleet responds only after another member got a request.
     is_slow: bool,
+    /// What its fleetd and its kv report as wrong.
+    problems: Vec<Value>,
+    errors: Vec<&'static str>,
+    is_learner: bool,
 }
 
 struct Demo {
     here: Workstation,
     members: Members,
+    /// When the members' certificates were issued.
+    issued: time::OffsetDateTime,
 }
 
 impl Demo {
     /// A cluster `demo`; `b!` is a member that does not serve.
     fn new(machines: &[&str]) -> Self {
+        Self::with_certificates_of(machines, time::OffsetDateTime::now_utc())
+    }
+
+    fn with_certificates_of(machines: &[&str], issued: time::OffsetDateTime) -> Self {
         let here = Workstation::new();
         here.ok(&["cluster", "create", "demo"]);
-        let demo = Self { here, members: Members::default() };
+        let demo = Self { here, members: Members::default(), issued };
         let mut cluster = demo.record();
         for machine in machines {
             demo.add(&mut cluster, machine);
@@ -77,6 +87,9 @@ impl Demo {
             stale_leader: None,
             held_requests: 0,
             is_slow: false,
+            problems: Vec::new(),
+            errors: Vec::new(),
+            is_learner: false,
         };
         self.members.lock().expect("whole").insert(number, member);
         // Where no member serves, nothing listens.
@@ -104,8 +117,8 @@ impl Demo {
             cert: read(&self.dir().join("ca.pem")),
             key: read(&self.dir().join("ca-key.pem")),
         };
-        let now = time::OffsetDateTime::now_utc();
-        let pair = machine_pki::server(&ca, "demo", &["127.0.0.1".to_owned()], now).expect("a certificate");
+        let pair =
+            machine_pki::server(&ca, "demo", &["127.0.0.1".to_owned()], self.issued).expect("a certificate");
         let members = Arc::clone(&self.members);
         let identity = move || Some((pair.cert.clone(), pair.key.clone()));
         serve(identity, move |request| answer(&members, own, request)).port()
@@ -129,6 +142,10 @@ impl Demo {
 }
 
 fn answer(members: &Members, own: u64, request: &Request) -> (u16, String) {
+    if request.path == "/fleet/v1/health" {
+        let problems = members.lock().unwrap().get(&own).map(|member| member.problems.clone());
+        return (200, json!({ "problems": problems }).to_string());
+    }
     let must_wait = |_: &u32| {
         let members = members.lock().unwrap();
         let is_slow = request.path.starts_with("/fleet/") && members.get(&own).is_some_and(|it| it.is_slow);
@@ -146,8 +163,12 @@ fn answer(members: &Members, own: u64, request: &Request) -> (u16, String) {
             let leader = if majority { leader } else { stale_leader.unwrap_or(0) };
             let status = json!({
                 "header": { "member_id": own.to_string(), "revision": "7" }, "leader": leader.to_string(),
+                "errors": members.get(&own).map(|member| &member.errors),
             });
             (200, status.to_string())
+        }
+        path if path.starts_with("/v3/") && members.get(&own).is_some_and(|member| member.is_learner) => {
+            (400, json!({ "message": "etcdserver: rpc not supported for learner" }).to_string())
         }
         "/v3/cluster/member/list" if majority || requested["linearizable"] == false => {
             let list: Vec<Value> = members
@@ -313,4 +334,52 @@ fn a_read_goes_to_the_next_fleet_while_the_first_is_still_pending() {
     demo.members.lock().unwrap().get_mut(&11).unwrap().stale_leader = Some(10);
     let status = demo.here.run(&["status", "--cluster", "demo"]).out;
     assert!(status.contains("leader a") && !status.contains("the fleet does not answer"), "{status}");
+}
+
+#[test]
+fn a_request_that_a_learner_refuses_goes_to_the_next_member() {
+    let demo = Demo::new(&["a", "b", "c"]);
+    demo.members.lock().unwrap().get_mut(&10).unwrap().is_learner = true;
+    demo.here.ok(&["rm", "-y", "c"]);
+    assert_eq!(demo.voters(), ["a", "b"]);
+}
+
+#[test]
+fn status_shows_what_machines_and_members_report_until_it_ends() {
+    let demo = Demo::new(&["a", "b"]);
+    let set = |problems, errors| {
+        let mut members = demo.members.lock().unwrap();
+        let member = members.get_mut(&11).unwrap();
+        (member.problems, member.errors) = (problems, errors);
+    };
+    set(vec![json!({ "kind": "lag", "cause": "it lags", "remedy": "`mend`" })], vec!["alarm:NOSPACE "]);
+    let status = || demo.here.run(&["status", "--cluster", "demo"]).out;
+    let lines = ["problem: `b`: it lags; `mend`\n", "problem: the kv of `b` reports: alarm:NOSPACE\n"];
+    assert!(lines.iter().all(|line| status().contains(line)), "{}", status());
+    set(Vec::new(), Vec::new());
+    assert!(!lines.iter().any(|line| status().contains(line)), "{}", status());
+}
+
+#[test]
+fn status_blames_an_expired_certificate_and_not_the_quorum() {
+    let demo =
+        Demo::with_certificates_of(&["a"], time::OffsetDateTime::now_utc() - time::Duration::days(3650));
+    let status = demo.here.run(&["status", "--cluster", "demo"]).out;
+    assert!(status.contains("`a`: its certificate for the cluster has expired"), "{status}");
+    assert!(status.contains("`rmachine regenerate-certs a`") && !status.contains("recover"), "{status}");
+}
+
+#[test]
+fn a_restore_is_refused_for_a_damaged_file_or_a_machine_that_is_off() {
+    use sha2::Digest as _;
+    let demo = Demo::new(&["a", "b!"]);
+    let file = demo.dir().join("backup.db");
+    let restore = ["cluster", "restore", "demo", file.to_str().unwrap(), "-f"];
+    let whole = [&[7; 512][..], &sha2::Sha256::digest([7; 512])[..]].concat();
+    for damaged in [&whole[..500], &whole[1..], &[]] {
+        std::fs::write(&file, damaged).unwrap();
+        demo.refused(&restore, &["is not a backup of a store, or is damaged"]);
+    }
+    std::fs::write(&file, whole).unwrap();
+    demo.refused(&restore, &["does not run", "`rmachine start a`"]);
 }

@@ -28,13 +28,15 @@ use crate::progress::Printer;
 const ANSWER: Duration = Duration::from_secs(30);
 /// What the store had when it was last recovered, in the cluster's directory here.
 const COPY: &str = "recovery.db";
+/// More than any client can be ahead of the data.
+pub(super) const REVISION_BUMP: u64 = 1_000_000_000;
 /// Whether an earlier try was interrupted after it had stopped the store.
 const IS_SET_ASIDE: &str = "test -d /var/lib/kv-recovery/old";
 /// The old store stays until the new one serves; what an earlier try began is no loss.
-const SET_ASIDE: &str = "systemctl stop kv.service && if test -d /var/lib/kv-recovery/old; then rm -rf /var/lib/kv; \
+pub(super) const SET_ASIDE: &str = "systemctl stop kv.service && mkdir -p /var/lib/kv && if test -d /var/lib/kv-recovery/old; then rm -rf /var/lib/kv; \
     else mv /var/lib/kv /var/lib/kv-recovery/old; fi";
-const BEGIN_WITH_IT: &str = "echo ETCD_INITIAL_SNAPSHOT=/var/lib/kv-recovery/snapshot.db >> /etc/kv.env";
-const CLEAN_UP: &str = "rm -rf /var/lib/kv-recovery && sed -i /^ETCD_INITIAL_SNAPSHOT=/d /etc/kv.env";
+pub(super) const SNAPSHOT: &str = "/var/lib/kv-recovery/snapshot.db";
+pub(super) const CLEAN_UP: &str = "sed -i -e /^ETCD_INITIAL_SNAPSHOT=/d -e /^ETCD_BUMP_REVISION=/d /etc/kv.env && rm -rf /var/lib/kv-recovery";
 
 /// Flags of `cluster recover`.
 #[derive(Debug, Args)]
@@ -121,11 +123,7 @@ fn restart(context: &Context, name: &MachineName, from: &MachineName) -> Result<
             return Err(failure);
         }
     }
-    daemons::shell(&machine)?.write(
-        "/var/lib/kv-recovery/snapshot.db",
-        0o600,
-        &machine_store::read(&copy)?,
-    )?;
+    daemons::shell(&machine)?.write(SNAPSHOT, 0o600, &machine_store::read(&copy)?)?;
     printer.step("its data is saved");
     let (left, ids) = reset_membership(context, name, from)?;
     for other in &left {
@@ -140,7 +138,7 @@ fn restart(context: &Context, name: &MachineName, from: &MachineName) -> Result<
     }
     let plan = Plan::of_one(name, from, Entry::Found);
     register(context, &plan, &machine, &printer)?;
-    daemons::start(&machine, SET_ASIDE, BEGIN_WITH_IT)?;
+    daemons::start(&machine, SET_ASIDE, &begin_with_snapshot(REVISION_BUMP))?;
     wait_until_voting(context, &plan, &machine, &printer)?;
     printer.step("serves the cluster's kv alone");
     let kv = Kv::of(context, name)?;
@@ -153,6 +151,15 @@ fn restart(context: &Context, name: &MachineName, from: &MachineName) -> Result<
         eprintln!("warning: `/var/lib/kv-recovery` stays on `{from}`: {}", failure.message);
     }
     Ok(())
+}
+
+/// The command that makes kvd start from [`SNAPSHOT`]. Clients may have seen later revisions: raising the revision ends
+/// their watches, so that they read again.
+pub(super) fn begin_with_snapshot(bump: u64) -> String {
+    format!(
+        "sed -i -e /^ETCD_INITIAL_SNAPSHOT=/d -e /^ETCD_BUMP_REVISION=/d /etc/kv.env && \
+         echo ETCD_INITIAL_SNAPSHOT={SNAPSHOT} >> /etc/kv.env && echo ETCD_BUMP_REVISION={bump} >> /etc/kv.env"
+    )
 }
 
 /// Notes that the cluster consists of one machine; answers who left it, and their identities.

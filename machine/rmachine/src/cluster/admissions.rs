@@ -1,0 +1,166 @@
+//! Who belongs to a cluster. A restore must not set that back: a machine that was removed since the backup would be
+//! admitted again, and a token that was replaced would be valid again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kv_client::pb::{RangeRequest, RequestOp};
+use kv_client::{Client, Txn, op, prefix_end};
+use serde::{Deserialize, Serialize};
+
+const JOIN: &str = "/_coreos.com/fleet/join/";
+const MEMBERS: &str = "/_coreos.com/fleet/join/member/";
+const INVITATIONS: &str = "/_coreos.com/fleet/join/invitation/";
+const SETTINGS: &str = "/_coreos.com/fleet/setting/";
+const RECORD: &str = "/_rmachine/cluster/record";
+const PUBLIC: &str = "/_rmachine/cluster/public/";
+const ROOTS: &str = "/_rmachine/cluster/public/roots";
+const MANAGERS: &str = "/_rmachine/cluster/public/manager/";
+const ROLES: &str = "/_rmachine/cluster/public/role/";
+/// etcd allows 128.
+const OPS_PER_TXN: usize = 100;
+
+/// The keys about membership, with their values.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Admissions(BTreeMap<String, String>);
+
+/// What a restored store needs to fit the present machines.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct Corrections {
+    /// `None` deletes the key.
+    writes: BTreeMap<String, Option<String>>,
+    /// The ids of the backup's managers that are no longer in the cluster.
+    pub(crate) former_managers: Vec<String>,
+    /// The backup was taken under another CA.
+    pub(crate) has_other_ca: bool,
+}
+
+impl Admissions {
+    /// As one member has them; it needs no quorum.
+    pub(crate) async fn read(client: &Client) -> kv_client::Result<Self> {
+        let mut keys = BTreeMap::new();
+        for prefix in [JOIN, SETTINGS, RECORD, PUBLIC] {
+            let range_end = prefix_end(prefix.as_bytes());
+            let request =
+                RangeRequest { key: prefix.into(), range_end, serializable: true, ..Default::default() };
+            let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+            keys.extend(client.range(request).await?.kvs.iter().map(|it| (text(&it.key), text(&it.value))));
+        }
+        keys.retain(|key, _| !key.starts_with(SETTINGS) || removed_id(key).is_some());
+        Ok(Self(keys))
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// `self` is the state before the restore, `machines` the ids in rmachine's record, `ca` the cluster's in PEM.
+    pub(crate) fn corrections(&self, restored: &Self, machines: &[String], ca: &str) -> Corrections {
+        let present: BTreeSet<&str> =
+            self.below(MEMBERS).chain(machines.iter().map(String::as_str)).collect();
+        let mut writes = BTreeMap::new();
+        for key in restored.0.keys() {
+            let is_readmitted = removed_id(key).is_some_and(|id| present.contains(id));
+            let is_removed = key
+                .strip_prefix(MEMBERS)
+                .is_some_and(|id| self.0.keys().any(|it| removed_id(it) == Some(id)));
+            if is_readmitted || is_removed || key.starts_with(INVITATIONS) {
+                writes.insert(key.clone(), None);
+            }
+        }
+        // The first line of a certificate has its serial number.
+        let has_ca = |roots: &String| ca.lines().nth(1).is_some_and(|line| roots.contains(line));
+        let has_same_ca = restored.0.get(ROOTS).map(has_ca);
+        if has_same_ca != Some(true) {
+            // Without a record, the managers write a new one.
+            writes.extend([RECORD, ROOTS].map(|key| (key.to_owned(), self.0.get(key).cloned())));
+        }
+        let kept = self.0.iter().filter(|(key, _)| key.starts_with(JOIN) || key.starts_with(SETTINGS));
+        writes.extend(kept.map(|(key, value)| (key.clone(), Some(value.clone()))));
+        let former_managers: Vec<String> =
+            restored.below(MANAGERS).filter(|id| !present.contains(id)).map(str::to_owned).collect();
+        for id in &former_managers {
+            // A new machine may have its address, and would lose its vote in its place.
+            writes.extend([MANAGERS, ROLES].map(|prefix| (format!("{prefix}{id}"), None)));
+        }
+        writes.retain(|key, value| restored.0.get(key) != value.as_ref());
+        Corrections { writes, former_managers, has_other_ca: has_same_ca == Some(false) }
+    }
+
+    fn below(&self, prefix: &'static str) -> impl Iterator<Item = &str> {
+        self.0.keys().filter_map(move |key| key.strip_prefix(prefix))
+    }
+}
+
+fn removed_id(key: &str) -> Option<&str> {
+    key.strip_prefix(SETTINGS)?.strip_suffix("/removed").filter(|id| !id.contains('/'))
+}
+
+impl Corrections {
+    pub(crate) async fn write(&self, client: &Client) -> kv_client::Result<()> {
+        let op = |(key, value): (&String, &Option<String>)| match value {
+            Some(value) => op::put(key.clone(), value.clone()),
+            None => op::delete(key.clone()),
+        };
+        let ops: Vec<RequestOp> = self.writes.iter().map(op).collect();
+        for chunk in ops.chunks(OPS_PER_TXN) {
+            client.txn(Txn::new().then(chunk.to_vec())).await?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CA: &str = "-----BEGIN CERTIFICATE-----\nOURS\n";
+
+    fn keys(pairs: &[(&str, &str, &str)]) -> Admissions {
+        Admissions(
+            pairs
+                .iter()
+                .map(|(prefix, rest, value)| (format!("{prefix}{rest}"), (*value).to_owned()))
+                .collect(),
+        )
+    }
+
+    #[test]
+    fn removals_tokens_and_readmissions_since_the_backup_stay() {
+        let restored = keys(&[
+            (ROOTS, "", "OURS"),
+            (JOIN, "token/worker", "leaked"),
+            (INVITATIONS, "used", "x"),
+            (MEMBERS, "stolen", "x"),
+            (MANAGERS, "stolen", "10.0.0.2"),
+            (MANAGERS, "a", "10.0.0.1"),
+            (SETTINGS, "back/removed", "removed"),
+        ]);
+        let before = keys(&[
+            (JOIN, "token/worker", "new"),
+            (JOIN, "revoked/0a", "x"),
+            (MEMBERS, "back", "x"),
+            (SETTINGS, "stolen/removed", "removed"),
+        ]);
+        let corrections = before.corrections(&restored, &["a".into()], CA);
+        assert_eq!(
+            (corrections.former_managers, corrections.has_other_ca),
+            (vec!["stolen".to_owned()], false)
+        );
+        let mut after = restored.0;
+        for (key, value) in corrections.writes {
+            after.remove(&key);
+            after.extend(value.map(|value| (key, value)));
+        }
+        let mut expected = before.0;
+        expected.extend(keys(&[(ROOTS, "", "OURS"), (MANAGERS, "a", "10.0.0.1")]).0);
+        assert_eq!(after, expected);
+    }
+
+    #[test]
+    fn a_backup_of_another_ca_gets_the_present_roots() {
+        let restored = keys(&[(ROOTS, "", "THEIRS"), (RECORD, "", "theirs")]);
+        let corrections = keys(&[(ROOTS, "", "OURS"), (RECORD, "", "ours")]).corrections(&restored, &[], CA);
+        assert!(corrections.has_other_ca && corrections.writes[RECORD] == Some("ours".into()));
+        assert_eq!(Admissions::default().corrections(&restored, &[], CA).writes[RECORD], None);
+    }
+}
