@@ -9,6 +9,7 @@ mod machines;
 mod membership;
 mod networks;
 mod released;
+mod restore;
 mod scheduling;
 mod sdk;
 mod soak;
