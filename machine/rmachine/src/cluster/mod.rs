@@ -123,7 +123,9 @@ pub(crate) fn machines(context: &Context, name: &MachineName) -> Result<Vec<Mach
 pub(crate) fn endpoint(machine: &Machine, port: u16) -> Option<String> {
     let forwards = machine.driver.forwards();
     if forwards.is_empty() {
-        return machine.driver.address().map(|address| format!("{address}:{port}"));
+        let address = machine.driver.address()?;
+        let is_ipv6 = address.parse::<std::net::Ipv6Addr>().is_ok();
+        return Some(if is_ipv6 { format!("[{address}]:{port}") } else { format!("{address}:{port}") });
     }
     let found = forwards.iter().find(|forward| forward.guest_port == port && forward.host_port != 0)?;
     Some(format!("{}:{}", found.host_address, found.host_port))
