@@ -49,10 +49,6 @@ impl Admissions {
         Ok(Self(keys))
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     /// `self` is the state before the restore, `machines` the ids in rmachine's record, `ca` the cluster's in PEM.
     pub(crate) fn corrections(&self, restored: &Self, machines: &[String], ca: &str) -> Corrections {
         let present: BTreeSet<&str> =

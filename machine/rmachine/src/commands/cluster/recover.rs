@@ -29,7 +29,7 @@ const ANSWER: Duration = Duration::from_secs(30);
 /// What the store had when it was last recovered, in the cluster's directory here.
 const COPY: &str = "recovery.db";
 /// More than any client can be ahead of the data.
-pub(super) const REVISION_BUMP: u64 = 1_000_000_000;
+pub(super) const REVISION_BUMP: u64 = kv_api::restored::REVISION_BUMP.unsigned_abs();
 /// Whether an earlier try was interrupted after it had stopped the store.
 const IS_SET_ASIDE: &str = "test -d /var/lib/kv-recovery/old";
 /// The old store stays until the new one serves; what an earlier try began is no loss.

@@ -32,6 +32,10 @@ const SERVE_TIMEOUT: Duration = Duration::from_secs(600);
 const FLEET_TIMEOUT: Duration = Duration::from_secs(60);
 /// The data that the last restore replaced, in the cluster's directory.
 const COPY: &str = "before-restore.db";
+/// The same until the restore has ended: it may be restoring [`COPY`], and have to be repeated.
+const NEW_COPY: &str = "restoring.db";
+/// The data that a repeated restore replaced. The cluster may have been used since the first attempt.
+const RETRY_COPY: &str = "before-retry.db";
 /// The [`Admissions`] before the restore. It exists while a restore is unfinished.
 const PENDING: &str = "restoring.json";
 /// For a store of which no copy could be made.
@@ -153,13 +157,17 @@ fn replace(
     })?;
     printer.step("the backup is in the store");
     correct(context, kept, machines, &before)?;
-    let has_copy = !before.is_empty();
+    let has_copy = machine_store::is_there(&dir.join(NEW_COPY))?;
     for machine in machines {
         let keep = if has_copy { "true" } else { KEEP_OLD };
         run_as_root(machine, &format!("{keep}; {CLEAN_UP}"))?;
     }
-    std::fs::remove_file(dir.join(PENDING))
-        .map_err(|error| Failure::because(format!("could not remove {PENDING}"), &error))?;
+    let failed =
+        |error: std::io::Error| Failure::because(format!("could not tidy {}", dir.display()), &error);
+    if has_copy {
+        std::fs::rename(dir.join(NEW_COPY), dir.join(COPY)).map_err(failed)?;
+    }
+    std::fs::remove_file(dir.join(PENDING)).map_err(failed)?;
     wait_for_fleet(context, name, &Vec::from_iter(machines.iter().map(|it| it.record.name.clone())))?;
     if has_copy {
         eprintln!("hint: the replaced data is kept in {}", dir.join(COPY).display());
@@ -172,7 +180,7 @@ fn replace(
     Ok(())
 }
 
-/// Copies what is about to be replaced, unless an unfinished restore did.
+/// Copies what is about to be replaced. The admissions are those before the first attempt.
 fn save_present(
     context: &Context,
     name: &MachineName,
@@ -181,13 +189,16 @@ fn save_present(
     let dir = context.store.cluster(name);
     let pending = dir.join(PENDING);
     if machine_store::is_there(&pending)? {
+        if let Some((source, _)) = observation.newest() {
+            backup::save(context, name, &Machine::load(context, source)?, &dir.join(RETRY_COPY))?;
+        }
         return serde_json::from_slice(&machine_store::read(&pending)?)
             .map_err(|error| Failure::because(format!("{} is damaged", pending.display()), &error));
     }
     let mut admissions = Admissions::default();
     if let Some((source, _)) = observation.newest() {
         let machine = Machine::load(context, source)?;
-        backup::save(context, name, &machine, &dir.join(COPY))?;
+        backup::save(context, name, &machine, &dir.join(NEW_COPY))?;
         admissions = with_client(context, name, &machine, async |client| Admissions::read(client).await)?;
     }
     let text = serde_json::to_vec(&admissions).expect("a map of texts is plain JSON");
