@@ -1,17 +1,43 @@
 //! Installs the engine: inspects the host, copies the programs, keys and settings, and starts the unit.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use machine_core::driver::{DriverError, Event, MachineDir, Session};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-use crate::Shell;
 use crate::login::is_from_docker_machine;
+use crate::shell::quote;
+use crate::{Shell, cloud_init, host, settings};
 
 pub(crate) const BIN: &str = "/opt/rmachine/bin";
 const UNIT: &str = "rmachine-engine.service";
 const DROP_INS: &str = "/etc/systemd/system/docker.service.d/";
+/// A host that shuts down may admit several logins before it is gone.
+const ATTEMPTS: u32 = 20;
+const RETRY_DELAY: Duration = Duration::from_secs(3);
+
+/// As [`provision`], and begins again with a new `login` when the host reboots or drops the session.
+pub fn provision_host(
+    login: &dyn Fn() -> Result<Shell, DriverError>,
+    hostbox: Option<&Path>,
+    ignition: &[u8],
+    session: &Session<'_>,
+) -> Result<(), DriverError> {
+    for _ in 1..ATTEMPTS {
+        let shell = login()?;
+        let result = provision(&shell, hostbox, ignition, session);
+        let is_up =
+            || shell.run("systemctl is-system-running || true").is_ok_and(|state| state != "stopping");
+        if result.is_ok() || session.cancel.is_cancelled() || is_up() {
+            return result;
+        }
+        session.observer.notice(Event::Step("the host went away during the installation; retrying".into()));
+        std::thread::sleep(RETRY_DELAY);
+    }
+    provision(&login()?, hostbox, ignition, session)
+}
 
 /// Installs the engine with the keys and settings in `ignition`, and starts it. Without `hostbox`, the programs that the
 /// host has are kept. A machine that docker-machine created keeps Docker's engine and only gets new certificates.
@@ -24,7 +50,7 @@ pub fn provision(
     if is_from_docker_machine(session.place) {
         return replace_docker_certificates(shell, ignition);
     }
-    session.observer.notice(Event::Step(format!("found {}", inspect(shell)?)));
+    session.observer.notice(Event::Step(format!("found {}", inspect(shell, session)?)));
     session.cancel.check()?;
     install(shell, hostbox, ignition, session)
 }
@@ -62,7 +88,7 @@ fn replace_docker_certificates(shell: &Shell, ignition: &[u8]) -> Result<(), Dri
 }
 
 /// Checks that the daemons can run there, and returns the name of the operating system.
-fn inspect(shell: &Shell) -> Result<String, DriverError> {
+fn inspect(shell: &Shell, session: &Session<'_>) -> Result<String, DriverError> {
     let system = shell.run("uname -sm")?;
     if system != "Linux x86_64" {
         return Err(DriverError::failed(format!("the host is {system}, our daemons need Linux x86_64")));
@@ -75,6 +101,7 @@ fn inspect(shell: &Shell) -> Result<String, DriverError> {
     shell
         .run("test -d /run/systemd/system")
         .map_err(|_| DriverError::failed("the host does not run systemd, which starts our engine there"))?;
+    cloud_init::wait(shell, session)?;
     let other = shell.run("systemctl is-active docker.service || true")?;
     if other == "active" {
         return Err(DriverError::failed("the host runs another Docker engine already")
@@ -92,7 +119,11 @@ fn install(
     session: &Session<'_>,
 ) -> Result<(), DriverError> {
     match program {
-        Some(program) => copy_program(shell, program, session)?,
+        Some(program) => {
+            copy_program(shell, program, session)?;
+            // Only at the first installation: a swarm's constraints may rely on the name later.
+            host::set_name(shell, session);
+        }
         None if shell.root(&format!("test -x {BIN}/hostbox")).is_ok() => {}
         None => require_hostbox(None)?,
     }
@@ -100,13 +131,35 @@ fn install(
         "cd {BIN} && for name in $(./hostbox --list | grep -E '^(engine|kv|fleet)'); do ln -sf hostbox $name; done && test -e engined"
     );
     shell.root(&link)?;
+    host::add_clients(shell, session);
     session.cancel.check()?;
-    for file in engine_files(ignition)? {
-        shell.write(&file.path, file.mode, &file.contents)?;
-    }
+    write_engine_files(shell, ignition, session)?;
     shell.write(&format!("/etc/systemd/system/{UNIT}"), 0o644, unit().as_bytes())?;
     shell.root(&format!("systemctl daemon-reload && systemctl enable {UNIT} && systemctl restart {UNIT}"))?;
     session.observer.notice(Event::Step("the engine is installed".into()));
+    Ok(())
+}
+
+/// Nothing of a Docker that the host had before is lost.
+fn write_engine_files(shell: &Shell, ignition: &[u8], session: &Session<'_>) -> Result<(), DriverError> {
+    let warn = |text| session.observer.notice(Event::Warning(text));
+    let is_first = shell.root(&format!("test -e /etc/systemd/system/{UNIT} || echo first"))? == "first";
+    for mut file in engine_files(ignition)? {
+        let (path, copy) = (quote(&file.path), quote(&format!("{}.before-rmachine", file.path)));
+        if file.path == settings::HOST_FILE {
+            let of_host = shell.root(&format!("test ! -e {path} || cat {path}"))?;
+            let (merged, warnings) = settings::merge(&file.contents, &of_host);
+            warnings.into_iter().for_each(warn);
+            (file.path, file.contents) = (settings::OWN_FILE.into(), merged);
+        } else if is_first
+            && shell.root(&format!(
+                "test ! -e {path} || test -e {copy} || {{ cp -p {path} {copy} && echo kept; }}"
+            ))? == "kept"
+        {
+            warn(format!("the host's {0} is replaced, and kept as {0}.before-rmachine", file.path));
+        }
+        shell.write(&file.path, file.mode, &file.contents)?;
+    }
     Ok(())
 }
 
@@ -167,11 +220,12 @@ pub(crate) fn files(ignition: &[u8], select: fn(&str) -> bool) -> Result<Vec<Fil
 }
 
 fn unit() -> String {
+    let config = settings::OWN_FILE;
     format!(
         "[Unit]\nDescription=Engine of rmachine\nAfter=network-online.target\nWants=network-online.target\n\
          Conflicts=docker.service\n\n[Service]\n\
          Type=notify\nTimeoutStartSec=0\n\
-         ExecStart={BIN}/engined --config-file /etc/docker/daemon.json\n\
+         ExecStart={BIN}/engined --config-file {config}\n\
          Environment=PATH={BIN}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin\n\
          Restart=always\nRestartSec=1\nDelegate=yes\nKillMode=process\nLimitNOFILE=1048576\n\n\
          [Install]\nWantedBy=multi-user.target\n"

@@ -26,7 +26,9 @@ pub fn install_member_units(shell: &Shell, machine: &MachineDir) -> Result<(), D
         DriverError::failed(format!("machine `{}` does not have rmachine's daemons", machine.name))
             .hint("only machines that rmachine created can join a cluster")
     })?;
-    let kv = "Environment=ETCD_DATA_DIR=/var/lib/kv\nLimitNOFILE=65536";
+    let kv = &format!(
+        "Environment=ETCD_DATA_DIR=/var/lib/kv\nLimitNOFILE=65536\nExecStartPre=-{BIN}/fleetd --upgrade-store-rules /etc"
+    );
     // The host keeps its own /etc/machine-id; the cluster knows it by the id in its certificate.
     let fleet = format!("Environment=FLEET_MACHINE_ID={}\nKillMode=process", machine.id.simple());
     for (name, description, settings) in [("kv", "Key-value store", kv), ("fleet", "Unit scheduler", &fleet)]

@@ -115,7 +115,7 @@ fn pin(path: &std::path::Path, key: &HostKey, address: SocketAddr) -> Result<(),
 }
 
 /// One word for a POSIX shell.
-fn quote(text: &str) -> String {
+pub(crate) fn quote(text: &str) -> String {
     format!("'{}'", text.replace('\'', "'\\''"))
 }
 
