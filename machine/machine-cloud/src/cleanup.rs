@@ -14,6 +14,8 @@ use machine_store::write_atomic;
 use crate::{ApiError, ApiResult, Call, Cloud};
 
 const FILE: &str = "cleanup.json";
+/// What drivers create before a server.
+const FREE_KINDS: [&str; 4] = ["key-pair", "security-group", "ssh_key", "upload"];
 
 /// Returns what `find` finds, and otherwise calls `create`, which sends one request.
 pub fn create_once<T>(
@@ -50,6 +52,23 @@ pub fn remove_all(call: &Call<'_>, machine: &MachineDir, cloud: &impl Cloud) -> 
     remove_listed(call, machine, || cloud.resources(call, Some(machine.id)), |it| cloud.delete(call, it))
 }
 
+/// Whether the account lists a resource of the machine, or the machine has none left.
+pub fn is_known(call: &Call<'_>, machine: &MachineDir, cloud: &impl Cloud) -> ApiResult<bool> {
+    Ok(!machine.dir.join(FILE).exists()
+        || cloud.resources(call, Some(machine.id))?.iter().any(|resource| resource.machine == machine.id))
+}
+
+/// Whether a request for something that costs money may have had an effect.
+pub(crate) fn may_have_server(machine: &MachineDir) -> bool {
+    CleanupList::load(machine).requested.keys().any(|kind| !FREE_KINDS.contains(&kind.as_str()))
+}
+
+/// For how much longer all of the machine's resources may be missing from lists.
+pub(crate) fn may_appear_within(call: &Call<'_>, machine: &MachineDir) -> Duration {
+    let list = CleanupList::load(machine);
+    list.requested.keys().map(|kind| list.may_appear_within(call, kind)).min().unwrap_or_default()
+}
+
 /// Deletes the machine's resources until `find` returns none, even if it has no cleanup list.
 pub fn remove_listed(
     call: &Call<'_>,
@@ -78,9 +97,6 @@ pub fn remove_listed(
         }
         Ok(resources.is_empty().then_some(()))
     })?;
-    if deleted.is_empty() && !list.requested.is_empty() {
-        call.warn("the account has nothing of this machine; if it is in another account, run `rmachine gc -d` there");
-    }
     // Nothing is written during a removal, so that it works on a full disk.
     let removed = if list.path.exists() { std::fs::remove_file(&list.path) } else { Ok(()) };
     Ok(removed.map_err(|error| DriverError::failed("could not delete the cleanup list").source(error))?)

@@ -1,6 +1,8 @@
 //! Secrets that later commands need. They are stored beside `config.json`, for the owner only, so `inspect` never prints
 //! them. A secret that came from a variable is not stored: later commands read the variable again.
 
+use std::path::PathBuf;
+
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use machine_core::driver::{DriverError, MachineDir};
@@ -47,4 +49,24 @@ pub fn or_from_env(given: Option<&String>, what: &str, variables: &[&str]) -> Re
     secret.ok_or_else(|| {
         DriverError::check(format!("there is no {what}")).hint(format!("set {}", variables.join(" or ")))
     })
+}
+
+/// A variable that is set and not empty.
+#[must_use]
+pub fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// The text of the configuration file of a provider's own tool: the one that `named_by` names, or else `default` in the
+/// home directory. A missing file is empty.
+pub fn tool_config(named_by: &str, default: &str) -> Result<String, DriverError> {
+    let in_home = |path: &str| Some(PathBuf::from(variable("HOME")?).join(path));
+    let path = match (variable(named_by), default.strip_prefix(".config/").zip(variable("XDG_CONFIG_HOME"))) {
+        (Some(path), _) => path.strip_prefix("~/").map_or_else(|| Some(PathBuf::from(&path)), in_home),
+        (None, Some((path, dir))) => Some(PathBuf::from(dir).join(path)),
+        (None, None) => in_home(default),
+    };
+    let Some(path) = path.filter(|path| path.exists()) else { return Ok(String::new()) };
+    text_input::read(&path)
+        .map_err(|error| DriverError::check(format!("could not read {}", path.display())).source(error))
 }

@@ -1,6 +1,7 @@
 //! The life cycle of a machine on any [`Provider`].
 
-use std::net::TcpStream;
+use std::cell::RefCell;
+use std::net::{IpAddr, TcpStream};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -8,14 +9,14 @@ use machine_core::driver::{Cancel, Driver, DriverError, ErrorKind, MachineDir, S
 use machine_core::ports::CLUSTER_PORTS;
 use machine_driver::CreateRequest;
 use machine_provision::{
-    Shell, check_engine, generate_login_key, provision, require_hostbox, wait_for_login,
+    Shell, check_engine, generate_login_key, provision_host, require_hostbox, wait_for_login,
 };
 use machine_types::State;
 use serde_json::Value;
 
 use crate::credentials::{self, Secrets};
 use crate::record::ServerRecord;
-use crate::{ApiResult, Call, Launch, Owner, Power, Provider, Server, System, Timing};
+use crate::{ApiResult, Call, Launch, Owner, Power, Provider, Server, System, Timing, account, cleanup};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -23,7 +24,12 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct ServerDriver {
     name: &'static str,
     provider: Box<dyn Provider>,
-    record: ServerRecord,
+    /// Reading the state updates its addresses.
+    record: RefCell<ServerRecord>,
+    /// A copy of the record's, which can be lent.
+    server_id: Option<String>,
+    /// Whether this process began the create, and so has the credentials of the machine's account.
+    is_creator: bool,
     timing: Timing,
     /// To be stored before the first resource is created.
     secrets: Secrets,
@@ -40,8 +46,9 @@ impl ServerDriver {
         settings: Value,
         secrets: Secrets,
     ) -> Self {
-        let (record, hostbox) = (ServerRecord::new(request.machine, settings), request.workstation.hostbox());
-        Self { name, provider: Box::new(provider), record, timing: Timing::DEFAULT, secrets, hostbox }
+        let driver =
+            Self::with_record(name, Box::new(provider), ServerRecord::new(request.machine, settings));
+        Self { secrets, hostbox: request.workstation.hostbox(), ..driver }
     }
 
     /// For a stored machine.
@@ -50,8 +57,20 @@ impl ServerDriver {
         provider: impl Provider + 'static,
         data: Value,
     ) -> Result<Self, DriverError> {
-        let (provider, record) = (Box::new(provider), ServerRecord::load(data)?);
-        Ok(Self { name, provider, record, timing: Timing::DEFAULT, secrets: Secrets::new(), hostbox: None })
+        Ok(Self::with_record(name, Box::new(provider), ServerRecord::load(data)?))
+    }
+
+    fn with_record(name: &'static str, provider: Box<dyn Provider>, record: ServerRecord) -> Self {
+        Self {
+            name,
+            provider,
+            server_id: record.provider_id.clone(),
+            record: record.into(),
+            is_creator: false,
+            timing: Timing::DEFAULT,
+            secrets: Secrets::new(),
+            hostbox: None,
+        }
     }
 
     /// Changes its timeouts.
@@ -63,30 +82,39 @@ impl ServerDriver {
     /// The provider's id of the server, once that has run.
     #[must_use]
     pub fn server_id(&self) -> Option<&str> {
-        self.record.provider_id.as_deref()
+        self.server_id.as_deref()
     }
 
     fn launch(&mut self, session: &Session<'_>, ignition: Option<&str>) -> Result<(), DriverError> {
-        if self.record.has_server() {
+        if self.record.borrow().has_server() {
             return Ok(());
         }
         let (call, machine) = (Call::of(session, self.timing), session.place);
+        if self.is_creator || !cleanup::may_have_server(machine) {
+            self.is_creator = true;
+            account::record(&call, machine, self.provider.as_ref())?;
+        } else {
+            // In another account, an interrupted create would begin again and lose its first server.
+            account::verify(&call, machine, self.provider.as_ref())?;
+        }
         credentials::save(machine, &self.secrets)?;
         let public_key = &generate_login_key(machine)?;
         call.step("creating the server");
         self.provider.create(&call, &Launch { machine, owner: Owner::of(machine)?, public_key, ignition })?;
         call.wait_for("the new server to be listed", || self.provider.server(&call, machine))?;
         self.start(session)?;
-        call.step(format!("the server runs at {}", self.record.address));
+        call.step(format!("the server runs at {}", self.record.borrow().address));
         Ok(())
     }
 
     fn server(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<Server> {
         self.provider.server(call, machine)?.ok_or_else(|| {
-            DriverError::failed(format!("the provider has no server of machine `{}`", machine.name))
+            let name = &machine.name;
+            let account =
+                account::recorded(machine).map_or("its account".into(), |id| format!("account {id}"));
+            DriverError::failed(format!("the provider has no server of machine `{name}`"))
                 .hint(format!(
-                    "check that the credentials are of its account, or run `rmachine rm {}`",
-                    machine.name
+                    "check that the credentials are those of {account}, or run `rmachine rm {name}`"
                 ))
                 .into()
         })
@@ -110,13 +138,26 @@ impl ServerDriver {
     }
 
     fn login(&self, session: &Session<'_>) -> Result<Shell, DriverError> {
-        let address = self.record.ssh().ok_or_else(|| DriverError::failed("the server has no address"))?;
-        wait_for_login(session, address, &self.record.ssh_user)
+        let address =
+            self.record.borrow().ssh().ok_or_else(|| DriverError::failed("the server has no address"))?;
+        wait_for_login(session, address, &self.record.borrow().ssh_user)
+    }
+
+    fn run(&self, machine: &MachineDir, command: &str) -> Option<String> {
+        let record = self.record.borrow();
+        Shell::connect(machine, record.ssh()?, &record.ssh_user).ok()?.run(command).ok()
+    }
+
+    /// The address from which the server sees this workstation's connections come.
+    fn workstation_address(&self, machine: &MachineDir) -> Option<IpAddr> {
+        self.state(machine, self.timing.call).ok().filter(|state| *state == State::Running)?;
+        let connection = self.run(machine, "echo $SSH_CONNECTION")?;
+        // Login scripts may have written before.
+        Some(connection.lines().last()?.split(' ').next()?.parse::<IpAddr>().ok()?.to_canonical())
     }
 
     fn boot_id(&self, machine: &MachineDir) -> Option<String> {
-        let shell = Shell::connect(machine, self.record.ssh()?, &self.record.ssh_user).ok()?;
-        shell.run("cat /proc/sys/kernel/random/boot_id").ok().filter(|id| !id.is_empty())
+        self.run(machine, "cat /proc/sys/kernel/random/boot_id").filter(|id| !id.is_empty())
     }
 
     fn probe_engine(&self, shell: &Shell, machine: &MachineDir) -> Result<(), DriverError> {
@@ -124,7 +165,8 @@ impl ServerDriver {
             System::Linux => check_engine(shell, machine)?,
             System::Hostos => drop(shell.run("systemctl is-active docker.service")?),
         }
-        let address = self.record.engine().ok_or_else(|| DriverError::failed("the server has no address"))?;
+        let address =
+            self.record.borrow().engine().ok_or_else(|| DriverError::failed("the server has no address"))?;
         TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).map(drop).map_err(|error| {
             DriverError::new(ErrorKind::TimedOut, format!("the engine is not reachable at {address}"))
                 .source(error)
@@ -161,7 +203,7 @@ impl Driver for ServerDriver {
             return self.launch(session, Some(&String::from_utf8_lossy(ignition)));
         }
         self.launch(session, None)?;
-        provision(&self.login(session)?, self.hostbox.as_deref(), ignition, session)
+        provision_host(&|| self.login(session), self.hostbox.as_deref(), ignition, session)
     }
 
     fn start(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
@@ -178,7 +220,8 @@ impl Driver for ServerDriver {
         if !self.has_own_ssh() {
             server.ssh_user = self.login_user().to_owned();
         }
-        self.record.update(server);
+        self.server_id = Some(server.id.clone());
+        self.record.get_mut().update(server);
         Ok(())
     }
 
@@ -221,9 +264,29 @@ impl Driver for ServerDriver {
         Ok(())
     }
 
+    fn check_removal(&self, session: &Session<'_>) -> Result<(), DriverError> {
+        if !self.is_creator && (self.record.borrow().has_server() || cleanup::may_have_server(session.place))
+        {
+            account::verify(&Call::of(session, self.timing), session.place, self.provider.as_ref())?;
+        }
+        Ok(())
+    }
+
     fn remove(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
-        self.provider.remove(&Call::of(session, self.timing), session.place)?;
-        self.record.provider_id = None;
+        self.check_removal(session)?;
+        let (call, machine) = (Call::of(session, self.timing), session.place);
+        self.provider.remove(&call, machine)?;
+        if let Some(id) = &self.server_id
+            && call
+                .poll(self.timing.settle, || Ok((!self.provider.has_server(&call, id)?).then_some(())))?
+                .is_none()
+        {
+            return Err(DriverError::failed(format!(
+                "the server {id} still exists: it has lost rmachine's tags"
+            ))
+            .hint("delete it at the provider, then run this command again"));
+        }
+        (self.server_id, self.record.get_mut().provider_id) = (None, None);
         Ok(())
     }
 
@@ -232,30 +295,45 @@ impl Driver for ServerDriver {
         let limit = limit.max(self.timing.request / 6);
         let timing = Timing { request: self.timing.request.min(limit), call: limit, ..self.timing };
         let call = Call { cancel: &Cancel::default(), observer: None, timing };
-        if self.record.has_server() {
-            return Ok(self.server(&call, machine)?.state);
+        if self.record.borrow().has_server() {
+            let server = self.server(&call, machine)?;
+            if server.state == State::Running {
+                self.record.borrow_mut().follow(&server);
+            }
+            return Ok(server.state);
         }
         Ok(self.provider.server(&call, machine)?.map_or(State::Stopped, |server| server.state))
     }
 
     fn address(&self) -> Option<String> {
-        Some(self.record.address.clone()).filter(|address| !address.is_empty())
+        Some(self.record.borrow().address.clone()).filter(|address| !address.is_empty())
     }
 
     fn private_address(&self) -> Option<String> {
-        Some(self.record.private_address.clone()).filter(|address| !address.is_empty())
+        Some(self.record.borrow().private_address.clone()).filter(|address| !address.is_empty())
     }
 
     fn open_cluster_ports(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
         Ok(self.provider.open_ports(&Call::of(session, self.timing), session.place, &CLUSTER_PORTS)?)
     }
 
+    fn manages_firewall(&self) -> bool {
+        self.provider.manages_firewall()
+    }
+
+    fn set_cluster_peers(&self, session: &Session<'_>, members: &[IpAddr]) -> Result<(), DriverError> {
+        let needs_workstation = self.manages_firewall() && !members.is_empty();
+        let workstation = needs_workstation.then(|| self.workstation_address(session.place)).flatten();
+        let call = Call::of(session, self.timing);
+        Ok(self.provider.set_cluster_peers(&call, session.place, members, workstation)?)
+    }
+
     fn engine_url(&self) -> Option<String> {
-        self.record.engine().map(|address| format!("tcp://{address}"))
+        self.record.borrow().engine().map(|address| format!("tcp://{address}"))
     }
 
     fn ssh(&self) -> Option<SshEndpoint> {
-        let (address, user) = (self.record.ssh()?, self.record.ssh_user.clone());
+        let (address, user) = (self.record.borrow().ssh()?, self.record.borrow().ssh_user.clone());
         Some(SshEndpoint { host: address.ip().to_string(), port: address.port(), user })
     }
 

@@ -1,6 +1,7 @@
 //! One blocking, cancellable HTTP request with a deadline. Retries are in [`crate::Call`].
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -12,7 +13,8 @@ use url::{Host, Url};
 
 use crate::call::CANCEL_INTERVAL;
 use crate::retry::requested_delay;
-use crate::{ApiError, ApiResult, Call, Fingerprint, tls};
+use crate::tls::{self, Trust};
+use crate::{ApiError, ApiResult, Call, Fingerprint};
 
 const MAX_RESPONSE: usize = 64 << 20;
 
@@ -22,6 +24,7 @@ pub struct Http {
     endpoint: String,
     client: reqwest::Client,
     runtime: Runtime,
+    obeys_reset: bool,
 }
 
 /// An HTTP request.
@@ -57,11 +60,27 @@ impl Http {
         endpoint: &str,
         fingerprint: Option<Fingerprint>,
     ) -> Result<Self, DriverError> {
+        Self::trusting(provider, endpoint, Trust::of(endpoint, fingerprint))
+    }
+
+    /// Trusts the CAs in this PEM file and no others.
+    pub fn with_ca(provider: &'static str, endpoint: &str, bundle: &Path) -> Result<Self, DriverError> {
+        Self::trusting(provider, endpoint, Trust::read(bundle)?)
+    }
+
+    /// For a provider whose `RateLimit-Reset` is the time when all requests are back, not the next one.
+    #[must_use]
+    pub fn ignoring_rate_limit_reset(self) -> Self {
+        Self { obeys_reset: false, ..self }
+    }
+
+    fn trusting(provider: &'static str, endpoint: &str, trust: Trust) -> Result<Self, DriverError> {
         let failed = || DriverError::failed(format!("could not set up the client for {provider}"));
         Ok(Self {
             provider,
             endpoint: endpoint.trim_end_matches('/').to_owned(),
-            client: http_client(endpoint, fingerprint).map_err(|error| failed().source(error))?,
+            obeys_reset: true,
+            client: client(endpoint, trust).map_err(|error| failed().source(error))?,
             runtime: Builder::new_current_thread()
                 .enable_all()
                 .build()
@@ -98,8 +117,15 @@ impl Http {
         }
         let failed = |error| self.transport_error(&context, &error);
         let mut response = builder.timeout(timeout).send().await.map_err(failed)?;
-        let retry_after =
-            requested_delay(|name| response.headers().get(name)?.to_str().ok(), SystemTime::now());
+        let header = |name: &str| {
+            response
+                .headers()
+                .get(name)
+                .filter(|_| self.obeys_reset || name != "ratelimit-reset")?
+                .to_str()
+                .ok()
+        };
+        let retry_after = requested_delay(header, SystemTime::now());
         let reason = match response.extensions().get::<hyper::ext::ReasonPhrase>() {
             Some(reason) => String::from_utf8_lossy(reason.as_bytes()).into_owned(),
             None => response.status().canonical_reason().unwrap_or_default().to_owned(),
@@ -126,7 +152,15 @@ impl Http {
                 .hint("check the endpoint and the credentials")
                 .into()
         } else if cause.to_string().contains("certificate") {
-            let hint = "check the endpoint; a self-signed certificate needs the driver's fingerprint flag";
+            let hint = match self.provider {
+                "Proxmox" => {
+                    "name its CA with SSL_CERT_FILE, or pin its certificate with `--proxmox-fingerprint`"
+                }
+                "EC2" | "STS" => {
+                    "check the endpoint, and name a private CA with AWS_CA_BUNDLE or SSL_CERT_FILE"
+                }
+                _ => "check the endpoint, and name a private CA with SSL_CERT_FILE",
+            };
             DriverError::failed(format!("{} is not trusted: {cause}", self.endpoint)).hint(hint).into()
         } else if error.is_connect() {
             ApiError::Busy { message, retry_after: None }
@@ -182,8 +216,12 @@ impl Response {
 
 /// The asynchronous client below [`Http`].
 pub fn http_client(endpoint: &str, fingerprint: Option<Fingerprint>) -> reqwest::Result<reqwest::Client> {
+    client(endpoint, Trust::of(endpoint, fingerprint))
+}
+
+fn client(endpoint: &str, trust: Trust) -> reqwest::Result<reqwest::Client> {
     let builder = reqwest::Client::builder()
-        .tls_backend_preconfigured(tls::config(fingerprint))
+        .tls_backend_preconfigured(tls::config(trust))
         .dns_resolver(Arc::new(Resolver))
         .user_agent(concat!("rmachine/", env!("CARGO_PKG_VERSION")))
         .redirect(reqwest::redirect::Policy::none())

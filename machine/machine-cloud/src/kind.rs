@@ -21,6 +21,11 @@ pub trait Cloud: Provider + Args + Serialize + DeserializeOwned + 'static {
     /// The flag id and the field name of each secret. These fields must not be serialized.
     const SECRETS: &'static [(&'static str, &'static str)];
 
+    /// Fills in what the provider's own tools take from their variables and files. Called on parsed flags.
+    fn complete(&mut self, _flags: &ArgMatches) -> Result<(), DriverError> {
+        Ok(())
+    }
+
     /// Validates and completes the flags of a new machine, without network access.
     fn configure(&mut self, request: &CreateRequest<'_>) -> Result<(), DriverError>;
 
@@ -49,6 +54,12 @@ impl<C: Cloud> CloudKind<C> {
     #[must_use]
     pub const fn new(timing: Timing) -> Self {
         Self(timing, PhantomData)
+    }
+
+    fn completed(flags: &ArgMatches) -> Result<C, DriverError> {
+        let mut cloud: C = parse(flags)?;
+        cloud.complete(flags)?;
+        Ok(cloud)
     }
 
     fn driver(
@@ -84,7 +95,7 @@ impl<C: Cloud> DriverKind for CloudKind<C> {
     }
 
     fn configure(&self, request: &CreateRequest<'_>) -> Result<Box<dyn Driver>, DriverError> {
-        let mut cloud: C = parse(request.flags)?;
+        let mut cloud = Self::completed(request.flags)?;
         cloud.configure(request)?;
         self.driver(cloud, request, credentials::from_command_line(request.flags, C::SECRETS))
     }
@@ -106,7 +117,7 @@ impl<C: Cloud> DriverKind for CloudKind<C> {
     }
 
     fn inventory(&self, flags: &ArgMatches) -> Result<Box<dyn Inventory>, DriverError> {
-        Ok(Box::new(Account(parse::<C>(flags)?, self.0)))
+        Ok(Box::new(Account(Self::completed(flags)?, self.0)))
     }
 }
 

@@ -4,6 +4,7 @@
 //! Responses get lost and processes get killed. So every resource is tagged with its [`Owner`], is looked up before it is
 //! created, and is entered in the machine's cleanup list before the request is sent.
 
+mod account;
 mod call;
 pub mod cleanup;
 pub mod credentials;
@@ -27,4 +28,4 @@ pub use owner::Owner;
 pub use provider::{Launch, Power, Provider, Server, System};
 pub use record::stored_settings;
 pub use tls::Fingerprint;
-pub use user_data::user_data;
+pub use user_data::{binary_user_data, user_data};

@@ -36,9 +36,41 @@ pub trait Provider: Send {
         Ok(false)
     }
 
-    /// Allows these TCP ports in a firewall that the provider manages.
+    /// Opens these TCP ports to every address, in a firewall that the provider manages.
     fn open_ports(&self, _call: &Call<'_>, _machine: &MachineDir, _ports: &[u16]) -> ApiResult<()> {
         Ok(())
+    }
+
+    /// Whether [`Self::set_cluster_peers`] has an effect.
+    fn manages_firewall(&self) -> bool {
+        false
+    }
+
+    /// See [`machine_core::driver::Driver::set_cluster_peers`]. Without `workstation`, its rules stay as they are.
+    fn set_cluster_peers(
+        &self,
+        _call: &Call<'_>,
+        _machine: &MachineDir,
+        _members: &[IpAddr],
+        _workstation: Option<IpAddr>,
+    ) -> ApiResult<()> {
+        Ok(())
+    }
+
+    /// The account that the credentials belong to, if the provider names it.
+    fn account(&self, _call: &Call<'_>) -> ApiResult<Option<String>> {
+        Ok(None)
+    }
+
+    /// Whether the account lists anything of the machine. A provider whose credentials are stored with the machine
+    /// cannot be in another account, and need not look.
+    fn knows(&self, _call: &Call<'_>, _machine: &MachineDir) -> ApiResult<bool> {
+        Ok(true)
+    }
+
+    /// Whether the server with this id exists, whatever its tags are.
+    fn has_server(&self, _call: &Call<'_>, _id: &str) -> ApiResult<bool> {
+        Ok(false)
     }
 
     /// Removes all that `create` made, even if that failed or was killed.

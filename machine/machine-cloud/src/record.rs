@@ -62,10 +62,24 @@ impl ServerRecord {
         self.provider_id.is_some() || self.is_from_docker_machine()
     }
 
-    pub(crate) fn update(&mut self, server: Server) {
+    /// Takes the addresses of a running server, which may have been stopped and started at its provider.
+    pub(crate) fn follow(&mut self, server: &Server) {
+        let is_reported = server.address.or(server.private_address).is_some();
+        // docker-machine's records stay untouched for as long as they are right.
+        let has_moved = self.address.parse().ok() != server.address;
+        if is_reported && (has_moved || !self.is_from_docker_machine()) {
+            self.set_addresses(server);
+        }
+    }
+
+    fn set_addresses(&mut self, server: &Server) {
         [self.address, self.private_address, self.ssh_address] =
             [server.address, server.private_address, server.ssh_address]
                 .map(|address| address.map(|it| it.to_string()).unwrap_or_default());
+    }
+
+    pub(crate) fn update(&mut self, server: Server) {
+        self.set_addresses(&server);
         (self.ssh_user, self.ssh_port) = (server.ssh_user, server.ssh_port);
         (self.engine_port, self.provider_id) = (Some(server.engine_port), Some(server.id));
     }

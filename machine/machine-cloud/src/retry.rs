@@ -20,8 +20,9 @@ impl Backoff {
     }
 }
 
-/// How long a refused client is to wait. The limit on bursts sends `Retry-After`. The hourly limit sends the number of
-/// requests that are left, which is 0, and the time in seconds since 1970 when there is one again.
+/// How long a refused client is to wait, in DigitalOcean's terms. The limit on bursts sends `Retry-After`. The hourly
+/// limit sends the number of requests that are left, which is 0, and the time in seconds since 1970 when there is one
+/// again.
 pub fn requested_delay<'a>(header: impl Fn(&str) -> Option<&'a str>, now: SystemTime) -> Option<Duration> {
     if let Some(pause) = header("retry-after").and_then(|value| retry_after(value, now)) {
         return Some(pause);

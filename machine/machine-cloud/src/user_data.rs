@@ -15,16 +15,35 @@ pub fn user_data(text: Option<&str>, file: Option<&Path>, limit: usize) -> Resul
             .hint("give user data once; rmachine's own image takes `--ignition FILE` instead"));
         }
         (None, Some(file)) => text_input::read(file).map_err(|error| {
-            DriverError::check(format!("could not read {}", file.display())).source(error)
+            let is_binary = error.kind() == std::io::ErrorKind::InvalidData;
+            let hint =
+                if is_binary { "this provider takes user data only as text, uncompressed" } else { "" };
+            DriverError::check(format!("could not read {}", file.display())).source(error).hint(hint)
         })?,
         (text, None) => text.unwrap_or_default().to_owned(),
     };
-    if data.len() > limit {
-        return Err(DriverError::check(format!(
-            "the user data has {} bytes; the provider accepts {limit}",
-            data.len()
-        ))
-        .hint("refer to large files by URL"));
-    }
+    check_size(data.len(), limit)?;
     Ok(data)
+}
+
+/// As [`user_data`], for a provider that takes any bytes: a file that is not text, such as gzip, is sent as it is.
+pub fn binary_user_data(
+    text: Option<&str>,
+    file: Option<&Path>,
+    limit: usize,
+) -> Result<Vec<u8>, DriverError> {
+    let bytes = file.filter(|_| text.is_none()).and_then(|file| std::fs::read(file).ok());
+    let Some(bytes) = bytes else { return user_data(text, file, limit).map(String::into_bytes) };
+    let text = text_input::decode(&bytes).ok().map(|text| text.into_owned().into_bytes());
+    let data = text.unwrap_or(bytes);
+    check_size(data.len(), limit)?;
+    Ok(data)
+}
+
+fn check_size(size: usize, limit: usize) -> Result<(), DriverError> {
+    if size <= limit {
+        return Ok(());
+    }
+    Err(DriverError::check(format!("the user data has {size} bytes; the provider accepts {limit}"))
+        .hint("refer to large files by URL"))
 }

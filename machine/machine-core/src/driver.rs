@@ -6,6 +6,7 @@
 mod error;
 
 use std::fmt;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -60,10 +61,16 @@ pub trait Driver: Send {
         self.start(session)
     }
 
+    /// Fails if [`Self::remove`] is known to, as with the credentials of another account. Changes nothing.
+    fn check_removal(&self, _session: &Session<'_>) -> Result<(), DriverError> {
+        Ok(())
+    }
+
     /// Removes everything outside the machine's directory that `create` and `start` made.
     fn remove(&mut self, session: &Session<'_>) -> Result<(), DriverError>;
 
-    /// What it is doing now. Answers within `limit`.
+    /// What it is doing now. Answers within `limit`. If the provider reports other addresses than the stored ones,
+    /// [`Self::address`] and [`Self::data`] have the new ones from then on.
     fn state(&self, place: &MachineDir, limit: Duration) -> Result<State, DriverError>;
 
     /// What is known of it now beyond its record, for `inspect`: an object to be merged in.
@@ -79,8 +86,20 @@ pub trait Driver: Send {
         None
     }
 
-    /// Allows [`crate::ports::CLUSTER_PORTS`] in the firewall, if the driver manages one.
+    /// Opens [`crate::ports::CLUSTER_PORTS`] to every address, if the driver manages a firewall. rmachine itself uses
+    /// [`Self::set_cluster_peers`].
     fn open_cluster_ports(&mut self, _session: &Session<'_>) -> Result<(), DriverError> {
+        Ok(())
+    }
+
+    /// Whether [`Self::set_cluster_peers`] has an effect.
+    fn manages_firewall(&self) -> bool {
+        false
+    }
+
+    /// Opens the ports of a cluster to these members and to this workstation, and closes them to all others. Without
+    /// members they are closed to the workstation too.
+    fn set_cluster_peers(&self, _session: &Session<'_>, _members: &[IpAddr]) -> Result<(), DriverError> {
         Ok(())
     }
 
@@ -318,7 +337,7 @@ pub struct Forward {
     /// Transport.
     pub protocol: Protocol,
     /// Address on this workstation.
-    pub host_address: std::net::IpAddr,
+    pub host_address: IpAddr,
     /// Port on this workstation.
     pub host_port: u16,
     /// Port in the machine.

@@ -1,4 +1,4 @@
-//! The TCP ports that every machine listens on, whatever its driver.
+//! The ports that every machine listens on, whatever its driver.
 
 /// The ssh server.
 pub const SSH_PORT: u16 = 22;
@@ -10,5 +10,9 @@ pub const KV_PORT: u16 = 2379;
 pub const KV_PEER_PORT: u16 = 2380;
 /// fleetd's API, on cluster members.
 pub const FLEET_PORT: u16 = 49153;
-/// What a firewall must allow between the members of a cluster. All require a client certificate.
+/// Where nodes join a swarm, on cluster members.
+pub const SWARM_PORT: u16 = 2377;
+/// Overlay networks, over UDP. VXLAN has no authentication, so only members may reach it.
+pub const OVERLAY_PORT: u16 = 4789;
+/// The TCP ports of a cluster's store and scheduler. All require a client certificate.
 pub const CLUSTER_PORTS: [u16; 3] = [KV_PORT, KV_PEER_PORT, FLEET_PORT];

@@ -1,4 +1,4 @@
-//! Signed requests to EC2's query API: parameters, errors and pages.
+//! Signed requests to the query APIs of EC2 and STS: parameters, errors and pages.
 
 use machine_cloud::{ApiError, ApiResult, Call, Http, Owner, Request, Response, check_endpoint, form};
 use machine_core::driver::DriverError;
@@ -10,6 +10,7 @@ use time::macros::format_description;
 use url::{Position, Url};
 use uuid::Uuid;
 
+use crate::config::Config;
 use crate::credentials::{self, Credentials};
 use crate::signature::{Signed, authorization};
 use crate::{AmazonEc2, xml};
@@ -24,9 +25,15 @@ pub(crate) struct Query {
 
 impl Query {
     pub(crate) fn new(action: &'static str) -> Self {
-        Self { action, parameters: Vec::new(), filters: 0 }
-            .with("Action", action)
-            .with("Version", "2016-11-15")
+        Self::versioned(action, "2016-11-15")
+    }
+
+    pub(crate) fn of_sts(action: &'static str) -> Self {
+        Self::versioned(action, "2011-06-15")
+    }
+
+    fn versioned(action: &'static str, version: &str) -> Self {
+        Self { action, parameters: Vec::new(), filters: 0 }.with("Action", action).with("Version", version)
     }
 
     pub(crate) fn with(self, name: &str, value: impl ToString) -> Self {
@@ -88,28 +95,41 @@ impl Tags {
     }
 }
 
-pub(crate) struct Api<'a> {
-    pub(crate) call: &'a Call<'a>,
-    pub(crate) settings: &'a AmazonEc2,
+/// One service in one region.
+pub(crate) struct Service {
+    name: &'static str,
+    region: String,
     http: Http,
     url: Url,
-    credentials: Credentials,
 }
 
-impl<'a> Api<'a> {
-    pub(crate) fn new(settings: &'a AmazonEc2, call: &'a Call<'a>) -> Result<Self, DriverError> {
-        let endpoint = settings.endpoint_url();
+impl Service {
+    pub(crate) fn new(
+        name: &'static str,
+        endpoint: &str,
+        settings: &AmazonEc2,
+        config: &Config,
+    ) -> Result<Self, DriverError> {
         if !settings.insecure_transport {
-            check_endpoint(&endpoint)?;
+            check_endpoint(endpoint)?;
         }
-        let url = Url::parse(&endpoint)
+        let url = Url::parse(endpoint)
             .map_err(|error| DriverError::check(format!("`{endpoint}` is not a valid URL")).source(error))?;
-        let http = Http::new("EC2", &url[..Position::BeforePath], None)?;
-        Ok(Self { call, settings, http, url, credentials: credentials::resolve(settings, call)? })
+        let origin = &url[..Position::BeforePath];
+        let http = match config.get("AWS_CA_BUNDLE", "ca_bundle") {
+            Some(bundle) => Http::with_ca(name, origin, bundle.as_ref()),
+            None => Http::new(name, origin, None),
+        }?;
+        Ok(Self { name, region: settings.region.clone(), http, url })
     }
 
-    /// Sends one request.
-    pub(crate) fn send(&self, query: &Query) -> ApiResult<Value> {
+    /// Sends one request, signed if there are credentials.
+    pub(crate) fn send(
+        &self,
+        call: &Call<'_>,
+        query: &Query,
+        credentials: Option<&Credentials>,
+    ) -> ApiResult<Value> {
         let format = format_description!("[year][month][day]T[hour][minute][second]Z");
         let time = OffsetDateTime::now_utc().format(format).expect("the present has a date");
         let mut headers = vec![
@@ -117,19 +137,43 @@ impl<'a> Api<'a> {
             ("host", self.url[Position::BeforeHost..Position::AfterPort].to_owned()),
             ("x-amz-date", time.clone()),
         ];
-        headers.extend(self.credentials.token.clone().map(|token| ("x-amz-security-token", token)));
         let body = form(&query.parameters);
-        let (method, path, body, region) = ("POST", self.url.path(), body.as_bytes(), &self.settings.region);
-        let signed = Signed { method, path, headers: &headers, body, time: &time, region, service: "ec2" };
-        headers.push(("authorization", authorization(&signed, &self.credentials)));
+        let (method, path, body, region) = ("POST", self.url.path(), body.as_bytes(), &self.region);
+        if let Some(credentials) = credentials {
+            headers.extend(credentials.token.clone().map(|token| ("x-amz-security-token", token)));
+            let service = &self.name.to_lowercase();
+            let signed = Signed { method, path, headers: &headers, body, time: &time, region, service };
+            headers.push(("authorization", authorization(&signed, credentials)));
+        }
         let response = self
             .http
-            .send(self.call, &Request { operation: query.action, method, path, headers: &headers, body })?;
+            .send(call, &Request { operation: query.action, method, path, headers: &headers, body })?;
         if !response.is_success() {
             return Err(error(&response));
         }
         xml::parse(&response.body, &format!("{}Response", query.action))
             .ok_or_else(|| ApiError::Lost(response.describe("invalid response")))
+    }
+}
+
+pub(crate) struct Api<'a> {
+    pub(crate) call: &'a Call<'a>,
+    pub(crate) settings: &'a AmazonEc2,
+    config: Config,
+    service: Service,
+}
+
+impl<'a> Api<'a> {
+    pub(crate) fn new(settings: &'a AmazonEc2, call: &'a Call<'a>) -> Result<Self, DriverError> {
+        let config = Config::load(settings.profile.as_deref())?;
+        let service = Service::new("EC2", &settings.endpoint_url(), settings, &config)?;
+        Ok(Self { call, settings, config, service })
+    }
+
+    /// Sends one request.
+    pub(crate) fn send(&self, query: &Query) -> ApiResult<Value> {
+        let credentials = credentials::resolve(self.settings, &self.config, self.call)?;
+        self.service.send(self.call, query, Some(&credentials))
     }
 
     /// Sends a request that refers to new resources, which EC2 may not know at first.
@@ -157,8 +201,9 @@ impl<'a> Api<'a> {
 }
 
 fn error(response: &Response) -> ApiError {
-    let body = xml::parse(&response.body, "Response").unwrap_or_default();
-    let error = &body["Errors"]["Error"];
+    let of_ec2 = xml::parse(&response.body, "Response").map(|body| body["Errors"].clone());
+    let errors = of_ec2.or_else(|| xml::parse(&response.body, "ErrorResponse")).unwrap_or_default();
+    let error = &errors["Error"];
     let Some(code) = error["Code"].as_str() else { return response.error("", "") };
     let reason = format!("{code}: {}", error["Message"].as_str().unwrap_or_default());
     let fatal = |hint: &str| DriverError::failed(response.describe(&reason)).hint(hint).into();
@@ -172,6 +217,10 @@ fn error(response: &Response) -> ApiError {
         }
         "UnauthorizedOperation" => fatal("docs/cloud-drivers.md lists the IAM actions that the driver needs"),
         "InsufficientInstanceCapacity" | "Unsupported" => fatal("try another zone or instance type"),
+        "AccessDenied" => fatal("check the role's trust policy"),
+        "RulesPerSecurityGroupLimitExceeded" => {
+            fatal("raise the account's quota of rules per security group")
+        }
         "SpotMaxPriceTooLow" => fatal("raise `--amazonec2-spot-price`"),
         _ => response.error(&reason, ""),
     }

@@ -1,128 +1,182 @@
-//! The credential chain: flags, variables, the shared credentials file, the role of the instance that rmachine runs on.
+//! Finds credentials in the order of the AWS CLI: flags, variables, the profile, a web identity, the container's role,
+//! the instance's role. What had to be fetched is kept until shortly before it expires.
 
-use std::path::PathBuf;
-use std::time::Duration;
+mod metadata;
+mod process;
+mod sts;
 
-use machine_cloud::{Call, Http, Request, Timing};
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+
+use machine_cloud::Call;
+use machine_cloud::credentials::variable;
 use machine_core::driver::DriverError;
 use serde::Deserialize;
+use time::format_description::well_known::Rfc3339;
+use time::{Duration, OffsetDateTime};
 
 use crate::AmazonEc2;
+use crate::config::{Config, Section};
 
-const METADATA_SERVICE: &str = "http://169.254.169.254";
-const METADATA_TIMEOUT: Duration = Duration::from_secs(2);
+/// Longer than one call with its retries.
+const RENEW_BEFORE: Duration = Duration::minutes(4);
+/// Of profiles that name each other as `source_profile`.
+const MAX_CHAIN: usize = 16;
 
-#[derive(Deserialize)]
+/// By profile. It stays locked during a lookup, so that parallel creates make one.
+static CACHE: Mutex<BTreeMap<String, Credentials>> = Mutex::new(BTreeMap::new());
+
+#[derive(Clone, Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Credentials {
     pub(crate) access_key_id: String,
     pub(crate) secret_access_key: String,
+    #[serde(alias = "SessionToken")]
     pub(crate) token: Option<String>,
+    pub(crate) expiration: Option<String>,
 }
 
-pub(crate) fn resolve(settings: &AmazonEc2, call: &Call<'_>) -> Result<Credentials, DriverError> {
-    let given =
-        |flag: &Option<String>, name| flag.clone().filter(|it| !it.is_empty()).or_else(|| variable(name));
-    if let Some(access_key_id) = given(&settings.access_key, "AWS_ACCESS_KEY_ID") {
-        let secret_access_key = given(&settings.secret_key, "AWS_SECRET_ACCESS_KEY").ok_or_else(|| {
-            DriverError::check("the AWS access key has no secret key").hint("set AWS_SECRET_ACCESS_KEY")
-        })?;
-        // The environment's token is valid only with the environment's key.
-        let is_another_key = variable("AWS_ACCESS_KEY_ID").is_some_and(|id| id != access_key_id);
-        let token = given(&settings.session_token, "AWS_SESSION_TOKEN");
-        let token =
-            token.filter(|token| !is_another_key || variable("AWS_SESSION_TOKEN").as_ref() != Some(token));
-        return Ok(Credentials { access_key_id, secret_access_key, token });
+impl Credentials {
+    fn lasts(&self, duration: Duration) -> bool {
+        self.expiration.as_ref().is_none_or(|text| {
+            OffsetDateTime::parse(text, &Rfc3339).is_ok_and(|end| end > OffsetDateTime::now_utc() + duration)
+        })
     }
-    let file = shared_file()?;
-    if let Some(profile) = given(&settings.profile, "AWS_PROFILE") {
-        return from_profile(&file, &profile).ok_or_else(|| {
-            DriverError::check(format!("the AWS credentials file has no keys for the profile `{profile}`"))
-                .hint("for SSO and roles: `eval $(aws configure export-credentials --format env)`")
-        });
+}
+
+struct Chain<'a> {
+    settings: &'a AmazonEc2,
+    config: &'a Config,
+    call: &'a Call<'a>,
+}
+
+pub(crate) fn resolve(
+    settings: &AmazonEc2,
+    config: &Config,
+    call: &Call<'_>,
+) -> Result<Credentials, DriverError> {
+    if let Some(keys) = from_flags_and_variables(settings)? {
+        return Ok(keys);
     }
-    let role = || from_role(&metadata_service(settings, variable)?, call);
-    from_profile(&file, "default").or_else(role).ok_or_else(|| {
-        DriverError::check("there are no credentials for AWS")
-            .hint("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or write ~/.aws/credentials")
-    })
+    let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    let lasting = |duration| cache.get(&config.profile).filter(|it| it.lasts(duration)).cloned();
+    if let Some(fresh) = lasting(RENEW_BEFORE) {
+        return Ok(fresh);
+    }
+    let found =
+        Chain { settings, config, call }.find().or_else(|error| lasting(Duration::ZERO).ok_or(error))?;
+    cache.insert(config.profile.clone(), found.clone());
+    Ok(found)
 }
 
-fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
-}
-
-fn shared_file() -> Result<String, DriverError> {
-    let in_home = || Some(PathBuf::from(variable("HOME")?).join(".aws/credentials"));
-    let path = variable("AWS_SHARED_CREDENTIALS_FILE").map(PathBuf::from).or_else(in_home);
-    let Some(path) = path.filter(|path| path.exists()) else { return Ok(String::new()) };
-    text_input::read(&path)
-        .map_err(|error| DriverError::check(format!("could not read {}", path.display())).source(error))
-}
-
-fn from_profile(file: &str, profile: &str) -> Option<Credentials> {
-    let heading = format!("[{profile}]");
-    let value = |key: &str| {
-        let section = file.lines().map(str::trim).skip_while(|line| *line != heading).skip(1);
-        let mut pairs =
-            section.take_while(|line| !line.starts_with('[')).filter_map(|line| line.split_once('='));
-        pairs
-            .find(|(name, _)| name.trim().eq_ignore_ascii_case(key))
-            .map(|(_, value)| value.trim().to_owned())
+fn from_flags_and_variables(settings: &AmazonEc2) -> Result<Option<Credentials>, DriverError> {
+    let flag = |flag: &Option<String>| flag.clone().filter(|it| !it.is_empty());
+    let Some(access_key_id) = flag(&settings.access_key) else {
+        return if settings.prefers_profile { Ok(None) } else { from_variables() };
     };
-    Some(Credentials {
-        access_key_id: value("aws_access_key_id")?,
-        secret_access_key: value("aws_secret_access_key")?,
-        token: value("aws_session_token"),
-    })
+    // The environment's token is valid only with the environment's key.
+    let is_another_key = variable("AWS_ACCESS_KEY_ID").is_some_and(|id| id != access_key_id);
+    let token =
+        flag(&settings.session_token).or_else(|| variable("AWS_SESSION_TOKEN").filter(|_| !is_another_key));
+    let secret = flag(&settings.secret_key).or_else(|| variable("AWS_SECRET_ACCESS_KEY"));
+    keys(Some(access_key_id), secret, token)
 }
 
-/// The instance's role is used with a custom endpoint only if the user names the metadata service too.
-fn metadata_service(settings: &AmazonEc2, variable: fn(&str) -> Option<String>) -> Option<String> {
-    if variable("AWS_EC2_METADATA_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true")) {
-        return None;
+fn from_variables() -> Result<Option<Credentials>, DriverError> {
+    let token = variable("AWS_SESSION_TOKEN").or_else(|| variable("AWS_SECURITY_TOKEN"));
+    keys(variable("AWS_ACCESS_KEY_ID"), variable("AWS_SECRET_ACCESS_KEY"), token)
+}
+
+fn keys(
+    id: Option<String>,
+    secret: Option<String>,
+    token: Option<String>,
+) -> Result<Option<Credentials>, DriverError> {
+    let Some(access_key_id) = id else { return Ok(None) };
+    let secret_access_key = secret.ok_or_else(|| {
+        DriverError::check("the AWS access key has no secret key")
+            .hint("set AWS_SECRET_ACCESS_KEY, or `aws_secret_access_key` in the profile")
+    })?;
+    Ok(Some(Credentials { access_key_id, secret_access_key, token, expiration: None }))
+}
+
+fn keys_in(section: &Section) -> Result<Option<Credentials>, DriverError> {
+    let get = |key: &str| section.get(key).cloned();
+    keys(get("aws_access_key_id"), get("aws_secret_access_key"), get("aws_session_token"))
+}
+
+fn no_keys(profile: &str) -> DriverError {
+    DriverError::check(format!("there are no keys for the profile `{profile}`"))
+        .hint("`aws configure list-profiles` shows the profiles in ~/.aws")
+}
+
+impl Chain<'_> {
+    fn find(&self) -> Result<Credentials, DriverError> {
+        let name = &self.config.profile;
+        let mut section = match self.config.section_of(name) {
+            Some(section) => section.clone(),
+            None if name == "default" => Section::new(),
+            None => return Err(no_keys(name)),
+        };
+        let assumes_role =
+            section.contains_key("role_arn") && !section.contains_key("web_identity_token_file");
+        if !self.settings.prefers_profile
+            && !assumes_role
+            && variable("AWS_WEB_IDENTITY_TOKEN_FILE").is_some()
+        {
+            for key in ["web_identity_token_file", "role_arn", "role_session_name"] {
+                section
+                    .extend(variable(&format!("AWS_{}", key.to_uppercase())).map(|it| (key.to_owned(), it)));
+            }
+        }
+        let of_host = || self.of_container()?.map_or_else(|| self.of_instance(), |found| Ok(Some(found)));
+        self.of_profile(name, &section, 0)?.map_or_else(of_host, |found| Ok(Some(found)))?.ok_or_else(|| {
+            DriverError::check("there are no credentials for AWS")
+                .hint("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or write ~/.aws/credentials")
+        })
     }
-    variable("AWS_EC2_METADATA_SERVICE_ENDPOINT")
-        .or_else(|| settings.endpoint.is_none().then(|| METADATA_SERVICE.into()))
-}
 
-/// IMDSv2.
-fn from_role(service: &str, call: &Call<'_>) -> Option<Credentials> {
-    let http = Http::new("instance metadata", service, None).ok()?;
-    let call = Call { timing: Timing { request: METADATA_TIMEOUT, ..call.timing }, ..*call };
-    let send = |method, path: &str, header| {
-        let response =
-            http.send(&call, &Request { operation: path, method, path, headers: &[header], body: &[] });
-        response.ok().filter(|response| response.is_success())
-    };
-    let token = send("PUT", "/latest/api/token", ("x-aws-ec2-metadata-token-ttl-seconds", "60".into()))?.body;
-    let get = |role: &str| {
-        let path = format!("/latest/meta-data/iam/security-credentials/{role}");
-        send("GET", &path, ("x-aws-ec2-metadata-token", token.clone()))
-    };
-    get(get("")?.body.lines().next()?)?.json().ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_profile_ends_at_the_next_heading() {
-        let file =
-            "[default]\naws_access_key_id=A\n[ci]\naws_access_key_id = B\naws_secret_access_key = s=\n";
-        assert!(from_profile(file, "default").is_none());
-        assert_eq!(from_profile(file, "ci").unwrap().secret_access_key, "s=");
+    fn of_profile(
+        &self,
+        name: &str,
+        section: &Section,
+        depth: usize,
+    ) -> Result<Option<Credentials>, DriverError> {
+        let has = |key: &str| section.contains_key(key);
+        if let Some(file) = section.get("web_identity_token_file") {
+            return self.assume_with_web_identity(section, file).map(Some);
+        }
+        // These need a browser or a prompt, and the AWS CLI's cache of sessions.
+        if has("sso_account_id") || has("login_session") || has("mfa_serial") && has("role_arn") {
+            return process::from_cli(name, self.call).map(Some);
+        }
+        if has("role_arn") {
+            return self.assume(section, &self.source(name, section, depth)?).map(Some);
+        }
+        match (keys_in(section)?, section.get("credential_process")) {
+            (None, Some(command)) => process::from_command(command, self.call).map(Some),
+            (found, _) => Ok(found),
+        }
     }
 
-    #[test]
-    fn a_custom_endpoint_or_the_variable_turns_the_metadata_service_off() {
-        let mut settings = AmazonEc2::default();
-        assert_eq!(
-            metadata_service(&settings, |name| name.ends_with("DISABLED").then(|| "true".into())),
-            None
-        );
-        settings.endpoint = Some("http://127.0.0.1:1".into());
-        assert_eq!(metadata_service(&settings, |_| None), None);
+    /// The credentials with which a profile's role is assumed.
+    fn source(&self, name: &str, section: &Section, depth: usize) -> Result<Credentials, DriverError> {
+        let invalid = |problem: &str| DriverError::check(format!("the AWS profile `{name}` {problem}"));
+        let found =
+            match (section.get("source_profile"), section.get("credential_source").map(String::as_str)) {
+                (Some(_), None) if depth == MAX_CHAIN => {
+                    return Err(invalid("is in a loop of `source_profile`"));
+                }
+                (Some(source), None) => {
+                    let section = self.config.section_of(source).ok_or_else(|| no_keys(source))?;
+                    keys_in(section)?
+                        .map_or_else(|| self.of_profile(source, section, depth + 1), |it| Ok(Some(it)))?
+                }
+                (None, Some("Environment")) => from_variables()?,
+                (None, Some("EcsContainer")) => self.of_container()?,
+                (None, Some("Ec2InstanceMetadata")) => self.of_instance()?,
+                _ => return Err(invalid("needs either `source_profile` or a valid `credential_source`")),
+            };
+        found.ok_or_else(|| invalid("has a role, and its source has no credentials"))
     }
 }

@@ -3,13 +3,13 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use machine_cloud::cleanup::create_once;
-use machine_cloud::{ApiResult, Launch, user_data};
+use machine_cloud::{ApiResult, Launch, binary_user_data};
 use machine_core::driver::DriverError;
 use serde::Deserialize;
 
 use crate::api::{Api, Query};
 use crate::provider::{INSTANCE, KEY_PAIR, instances, key_pairs};
-use crate::{AmazonEc2, network};
+use crate::{AmazonEc2, firewall, network};
 
 pub(crate) const MAX_USER_DATA: usize = 16 * 1024;
 /// Canonical's account. Anyone can publish an image of the same name.
@@ -38,9 +38,19 @@ pub(crate) fn image(api: &Api<'_>) -> ApiResult<Image> {
     })
 }
 
+/// By the name, which needs no permission: Graviton's families have a `g` after the generation, as `t4g` and `c7gn`.
+pub(crate) fn is_arm(instance_type: &str) -> bool {
+    let family = instance_type.split('.').next().unwrap_or_default();
+    let generation = family.trim_start_matches(|c: char| !c.is_ascii_digit());
+    generation.trim_start_matches(|c: char| c.is_ascii_digit()).starts_with('g')
+        || family == "a1"
+        || family.contains("-gb")
+        || family.starts_with("mac") && family != "mac1"
+}
+
 pub(crate) fn create(api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<()> {
     let (settings, machine) = (api.settings, launch.machine);
-    let user_data = user_data(launch.ignition, settings.userdata.as_deref(), MAX_USER_DATA)?;
+    let user_data = binary_user_data(launch.ignition, settings.userdata.as_deref(), MAX_USER_DATA)?;
     let (image, subnet) = (image(api)?, network::subnet(api)?);
     let mut query = run_instances(settings, &image)
         // EC2 itself then answers a repeated request with the first instance.
@@ -49,8 +59,8 @@ pub(crate) fn create(api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<()> {
         .with("UserData", STANDARD.encode(user_data))
         .with("NetworkInterface.1.SubnetId", &subnet.subnet_id)
         .tagged(&[INSTANCE, "volume", "network-interface"], &tags(settings, launch));
-    for (number, group) in (1..).zip(network::security_groups(api, launch, &subnet.vpc_id)?) {
-        query = query.with(&format!("NetworkInterface.1.SecurityGroupId.{number}"), group.group_id);
+    for (number, group) in (1..).zip(firewall::prepare(api, machine, &subnet.vpc_id)?) {
+        query = query.with(&format!("NetworkInterface.1.SecurityGroupId.{number}"), group);
     }
     let find =
         || Ok(instances(api, Query::new("DescribeInstances").owned_by(Some(machine.id)))?.pop().map(drop));
@@ -115,4 +125,16 @@ fn run_instances(settings: &AmazonEc2, image: &Image) -> Query {
         .with("InstanceMarketOptions.SpotOptions.SpotInstanceType", "one-time")
         .with("InstanceMarketOptions.SpotOptions.MaxPrice", &settings.spot_price)
         .with_some("InstanceMarketOptions.SpotOptions.BlockDurationMinutes", block)
+}
+
+#[test]
+fn arm_types_are_known_by_their_names() {
+    assert!(
+        ["t4g.small", "a1.large", "g5g.xlarge", "im4gn.large", "hpc7g.4xlarge", "mac2.metal"]
+            .into_iter()
+            .all(is_arm)
+    );
+    assert!(
+        !["t3.micro", "g4dn.xlarge", "gr6.4xlarge", "c7i-flex.large", "u-6tb1.metal"].into_iter().any(is_arm)
+    );
 }

@@ -3,10 +3,13 @@
 //! By default the daemons are installed on Canonical's newest Ubuntu 24.04. Importing images is not done here.
 
 mod api;
+mod config;
 mod credentials;
+mod firewall;
 mod launch;
 mod network;
 mod provider;
+mod rules;
 mod settings;
 mod signature;
 mod xml;

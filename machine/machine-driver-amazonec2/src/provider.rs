@@ -1,9 +1,11 @@
 //! EC2 as a provider of servers and of tagged resources. Volumes and interfaces are deleted with their instance.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use clap::ArgMatches;
 use machine_cloud::{
-    ApiResult, Call, Cloud, Launch, Power, Provider, Server, System, cleanup, optional, user_data,
+    ApiResult, Call, Cloud, Launch, Power, Provider, Server, System, binary_user_data, cleanup, optional,
 };
 use machine_core::driver::{DriverError, MachineDir};
 use machine_driver::flags::invalid;
@@ -14,8 +16,8 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use crate::api::{Api, Query, Tags};
-use crate::network::{self, Group};
-use crate::{AmazonEc2, launch};
+use crate::firewall::{self, Group};
+use crate::{AmazonEc2, launch, network};
 
 pub(crate) const INSTANCE: &str = "instance";
 pub(crate) const KEY_PAIR: &str = "key-pair";
@@ -30,14 +32,32 @@ struct Reservation {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Instance {
-    instance_id: String,
+    pub(crate) instance_id: String,
+    #[serde(default)]
+    pub(crate) vpc_id: String,
     instance_state: InstanceState,
     ip_address: Option<IpAddr>,
     private_ip_address: Option<IpAddr>,
     #[serde(default)]
     group_set: Vec<Group>,
     #[serde(default)]
+    network_interface_set: Vec<Interface>,
+    #[serde(default)]
     tag_set: Tags,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Interface {
+    #[serde(default)]
+    group_set: Vec<Group>,
+}
+
+impl Instance {
+    pub(crate) fn group_ids(&self) -> BTreeSet<&str> {
+        let of_interface = self.network_interface_set.iter().take(1).flat_map(|it| &it.group_set);
+        self.group_set.iter().chain(of_interface).map(|group| group.group_id.as_str()).collect()
+    }
 }
 
 #[derive(Deserialize)]
@@ -63,12 +83,15 @@ pub(crate) fn key_pairs(api: &Api<'_>, machine: Option<Uuid>) -> ApiResult<Vec<K
     api.list(&Query::new("DescribeKeyPairs").owned_by(machine), "keySet")
 }
 
-fn instance_of(api: &Api<'_>, machine: &MachineDir) -> ApiResult<Option<Instance>> {
-    let query = match api.settings.adopted.as_ref().map(|adopted| &adopted.instance) {
+fn query_of(settings: &AmazonEc2, machine: &MachineDir) -> Query {
+    match settings.adopted.as_ref().map(|adopted| &adopted.instance) {
         Some(Some(id)) => Query::new("DescribeInstances").filter("instance-id", id),
         _ => Query::new("DescribeInstances").owned_by(Some(machine.id)),
-    };
-    Ok(instances(api, query)?.pop())
+    }
+}
+
+fn instance_of(api: &Api<'_>, machine: &MachineDir) -> ApiResult<Option<Instance>> {
+    Ok(instances(api, query_of(api.settings, machine))?.pop())
 }
 
 fn delete(api: &Api<'_>, kind: &str, id: &str) -> ApiResult<()> {
@@ -93,6 +116,14 @@ impl Provider for AmazonEc2 {
     }
 
     fn check(&self, call: &Call<'_>, _machine: &MachineDir) -> ApiResult<()> {
+        if launch::is_arm(&self.instance_type) {
+            let message = format!("`{}` is an Arm instance type; the daemons need x86", self.instance_type);
+            return Err(DriverError::check(message)
+                .hint("choose a type such as t3.small or m7i.large")
+                .into());
+        }
+        let at = self.endpoint.as_ref().map(|url| format!(" at {url}")).unwrap_or_default();
+        call.step(format!("using the region {}{at}", self.region));
         let api = Api::new(self, call)?;
         network::subnet(&api)?;
         launch::image(&api).map(drop)
@@ -138,12 +169,52 @@ impl Provider for AmazonEc2 {
     }
 
     fn open_ports(&self, call: &Call<'_>, machine: &MachineDir, ports: &[u16]) -> ApiResult<()> {
-        let (api, mut groups) = (Api::new(self, call)?, Vec::new());
-        for group in instance_of(&api, machine)?.into_iter().flat_map(|instance| instance.group_set) {
-            let query = Query::new("DescribeSecurityGroups").filter("group-id", &group.group_id);
-            groups.extend(api.list::<Group>(&query, "securityGroupInfo")?);
+        let api = Api::new(self, call)?;
+        instance_of(&api, machine)?.map_or(Ok(()), |instance| firewall::open(&api, machine, &instance, ports))
+    }
+
+    fn manages_firewall(&self) -> bool {
+        !self.security_group_readonly && self.adopted.is_none()
+    }
+
+    fn set_cluster_peers(
+        &self,
+        call: &Call<'_>,
+        machine: &MachineDir,
+        members: &[IpAddr],
+        workstation: Option<IpAddr>,
+    ) -> ApiResult<()> {
+        if !self.manages_firewall() {
+            return Ok(());
         }
-        network::allow(&api, &groups, &ports.iter().map(|port| ("tcp", *port)).collect::<Vec<_>>())
+        let api = Api::new(self, call)?;
+        let instance = instance_of(&api, machine)?.ok_or_else(|| {
+            DriverError::failed(format!("the account has no instance of `{}`", machine.name))
+        })?;
+        firewall::set_cluster_peers(&api, machine, &instance, members, workstation)
+    }
+
+    /// The owner of the VPCs' default groups: unlike STS, that needs no further endpoint.
+    fn account(&self, call: &Call<'_>) -> ApiResult<Option<String>> {
+        let groups = firewall::groups(&Api::new(self, call)?, |query| query.filter("group-name", "default"))?;
+        let mut owners: BTreeSet<String> = groups.into_iter().map(|group| group.owner_id).collect();
+        Ok(owners.pop_first().filter(|owner| !owner.is_empty() && owners.is_empty()))
+    }
+
+    fn knows(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<bool> {
+        let api = Api::new(self, call)?;
+        // A terminated instance counts here.
+        let is_listed = !api.list::<Reservation>(&query_of(self, machine), "reservationSet")?.is_empty();
+        match &self.adopted {
+            _ if is_listed => Ok(true),
+            Some(adopted) => Ok(adopted.instance.is_none() || self.access_key.is_some()),
+            None => cleanup::is_known(call, machine, self),
+        }
+    }
+
+    fn has_server(&self, call: &Call<'_>, id: &str) -> ApiResult<bool> {
+        let query = Query::new("DescribeInstances").filter("instance-id", id);
+        Ok(!instances(&Api::new(self, call)?, query)?.is_empty())
     }
 
     fn remove(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<()> {
@@ -172,7 +243,12 @@ impl Cloud for AmazonEc2 {
         ("amazonec2-session-token", "SessionToken"),
     ];
 
-    fn configure(&mut self, _request: &CreateRequest<'_>) -> Result<(), DriverError> {
+    fn complete(&mut self, flags: &ArgMatches) -> Result<(), DriverError> {
+        self.apply_shared(flags)
+    }
+
+    fn configure(&mut self, request: &CreateRequest<'_>) -> Result<(), DriverError> {
+        self.for_cluster = request.switch.is_some();
         // Templates for docker-machine write `flag=` for a flag that is not set.
         for value in [
             &mut self.ami,
@@ -180,13 +256,13 @@ impl Cloud for AmazonEc2 {
             &mut self.subnet_id,
             &mut self.keypair_name,
             &mut self.kms_key,
-            &mut self.endpoint,
+            &mut self.device_name,
         ] {
             value.take_if(|value| value.is_empty());
         }
         self.security_group.retain(|name| !name.is_empty());
-        if self.tags == [""] {
-            self.tags.clear();
+        if !self.tags.len().is_multiple_of(2) {
+            self.tags.pop_if(|last| last.is_empty());
         }
         if self.security_group_readonly && self.security_group.is_empty() {
             self.security_group.push("docker-machine".into());
@@ -201,8 +277,8 @@ impl Cloud for AmazonEc2 {
         if self.hostos && self.ami.is_none() {
             return Err(invalid("--amazonec2-hostos requires --amazonec2-ami"));
         }
-        user_data(None, self.userdata.as_deref(), launch::MAX_USER_DATA)?;
-        network::rules(self).map(drop)
+        binary_user_data(None, self.userdata.as_deref(), launch::MAX_USER_DATA)?;
+        firewall::public_rules(self).map(drop)
     }
 
     fn from_docker_machine(data: &Value) -> Option<Self> {
@@ -220,9 +296,7 @@ impl Cloud for AmazonEc2 {
         for it in key_pairs(&api, machine)? {
             add(&it.tag_set, KEY_PAIR, &it.key_name, &it.key_name);
         }
-        for it in
-            api.list::<Group>(&Query::new("DescribeSecurityGroups").owned_by(machine), "securityGroupInfo")?
-        {
+        for it in firewall::groups(&api, |query| query.owned_by(machine))? {
             add(&it.tag_set, GROUP, &it.group_id, &it.group_name);
         }
         Ok(resources)

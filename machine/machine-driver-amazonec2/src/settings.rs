@@ -2,16 +2,22 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args};
+use machine_core::driver::DriverError;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+
+use crate::config::{Config, default_endpoint};
+
+const REGION: &str = "us-east-1";
 
 /// The flags of `create`, which are also the stored settings.
 #[derive(Args, Default, Serialize, Deserialize)]
 #[command(next_help_heading = "Driver amazonec2")]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AmazonEc2 {
-    /// Access key [default: ~/.aws/credentials, then this instance's role]
+    /// Access key [default: what the AWS CLI would use]
     #[arg(id = "amazonec2-access-key", long, env = "AWS_ACCESS_KEY_ID", value_name = "ID")]
     #[serde(skip_serializing)]
     pub(crate) access_key: Option<String>,
@@ -23,12 +29,18 @@ pub struct AmazonEc2 {
     #[arg(id = "amazonec2-session-token", long, env = "AWS_SESSION_TOKEN", value_name = "TOKEN")]
     #[serde(skip_serializing)]
     pub(crate) session_token: Option<String>,
-    /// Profile in ~/.aws/credentials
+    /// Profile in ~/.aws
     #[arg(id = "amazonec2-profile", long, env = "AWS_PROFILE", value_name = "NAME")]
     pub(crate) profile: Option<String>,
-    /// Region
+    /// The profile was a flag, and so counts more than keys in variables.
+    #[arg(skip)]
+    pub(crate) prefers_profile: bool,
+    /// The machine is created for a cluster.
+    #[arg(skip)]
+    pub(crate) for_cluster: bool,
+    /// Region [default: as for the AWS CLI, else us-east-1]
     #[arg(id = "amazonec2-region", long, env = "AWS_DEFAULT_REGION")]
-    #[arg(default_value = "us-east-1", value_name = "REGION")]
+    #[arg(default_value = REGION, hide_default_value = true, value_name = "REGION")]
     pub(crate) region: String,
     /// Availability zone
     #[arg(id = "amazonec2-zone", long, env = "AWS_ZONE", default_value = "a", value_name = "LETTER")]
@@ -53,7 +65,7 @@ pub struct AmazonEc2 {
     #[arg(id = "amazonec2-security-group", long, env = "AWS_SECURITY_GROUP")]
     #[arg(value_name = "NAME", value_delimiter = ',')]
     pub(crate) security_group: Vec<String>,
-    /// Add no rules to the shared security groups
+    /// Use only the shared security groups, and open no port
     #[arg(id = "amazonec2-security-group-readonly", long, env = "AWS_SECURITY_GROUP_READONLY")]
     pub(crate) security_group_readonly: bool,
     /// Further port to open to the internet
@@ -135,7 +147,7 @@ pub struct AmazonEc2 {
     #[arg(id = "amazonec2-retries", long, value_name = "COUNT", hide = true)]
     #[arg(allow_negative_numbers = true)]
     retries: Option<i32>,
-    /// URL or host of the API [default: the region's]
+    /// URL or host of the API [default: AWS_ENDPOINT_URL, else the region's]
     #[arg(id = "amazonec2-endpoint", long, env = "AWS_ENDPOINT", value_name = "URL")]
     pub(crate) endpoint: Option<String>,
     /// Allow plain HTTP to that endpoint
@@ -171,12 +183,32 @@ impl AmazonEc2 {
         })
     }
 
+    /// Takes from the shared settings what the flags leave open. Region and endpoint are then stored with the machine.
+    pub(crate) fn apply_shared(&mut self, flags: &ArgMatches) -> Result<(), DriverError> {
+        let is_typed =
+            |name| flags.value_source(&format!("amazonec2-{name}")) == Some(ValueSource::CommandLine);
+        // Each command reads the variables again, in their place in the chain.
+        if !is_typed("access-key") && !is_typed("secret-key") {
+            (self.access_key, self.secret_key) = (None, None);
+        }
+        self.session_token.take_if(|_| !is_typed("session-token"));
+        self.prefers_profile = is_typed("profile") && self.profile.as_ref().is_some_and(|it| !it.is_empty());
+        let config = Config::load(self.profile.as_deref())?;
+        if !is_typed("region") || self.region.is_empty() {
+            self.region = config.region().unwrap_or_else(|| REGION.into());
+        }
+        if !self.region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
+            return Err(DriverError::check(format!("`{}` is not a valid region of AWS", self.region)));
+        }
+        self.endpoint = self.endpoint.take().filter(|url| !url.is_empty()).or_else(|| config.endpoint("ec2"));
+        Ok(())
+    }
+
     pub(crate) fn endpoint_url(&self) -> String {
         match &self.endpoint {
             Some(url) if url.contains("://") => url.clone(),
             Some(host) => format!("{}://{host}", if self.insecure_transport { "http" } else { "https" }),
-            None if self.region.starts_with("cn-") => format!("https://ec2.{}.amazonaws.com.cn", self.region),
-            None => format!("https://ec2.{}.amazonaws.com", self.region),
+            None => default_endpoint("ec2", &self.region),
         }
     }
 }

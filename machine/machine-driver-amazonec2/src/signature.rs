@@ -45,7 +45,7 @@ mod tests {
         let credentials = Credentials {
             access_key_id: "AKIDEXAMPLE".into(),
             secret_access_key: "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY".into(),
-            token: None,
+            ..Credentials::default()
         };
         let time = "20150830T123600Z";
         let headers = [

@@ -119,6 +119,10 @@ impl Driver for DigitalOceanDriver {
         self.server.kill(session)
     }
 
+    fn check_removal(&self, session: &Session<'_>) -> Result<(), DriverError> {
+        self.server.check_removal(session)
+    }
+
     fn remove(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
         self.server.remove(session)
     }

@@ -24,6 +24,7 @@ pub struct Droplet {
     pub locked: bool,
     #[serde(default)]
     networks: Networks,
+    tags: Option<Vec<String>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -62,6 +63,28 @@ struct Action {
 impl Client<'_> {
     pub(crate) fn droplets(&self, tag: &str) -> ApiResult<Vec<Droplet>> {
         self.list(&format!("{DROPLETS}?tag_name={tag}&"), "droplets")
+    }
+
+    /// The droplets of one machine. Those with GPUs are listed only on request, and then not by tag.
+    pub(crate) fn droplets_of(&self, config: &DropletConfig) -> ApiResult<Vec<Droplet>> {
+        let tag = config.tag();
+        if !config.size.starts_with("gpu-") {
+            return self.droplets(&tag);
+        }
+        let mut all: Vec<Droplet> = self.list(&format!("{DROPLETS}?type=gpus&"), "droplets")?;
+        all.retain(|droplet| droplet.tags.as_ref().is_some_and(|tags| tags.contains(&tag)));
+        Ok(all)
+    }
+
+    /// Tags outlive their droplets. They cost nothing, so a token that may not delete them is no error.
+    pub(crate) fn delete_tag(&self, tag: &str) -> ApiResult<()> {
+        self.delete(&format!("/v2/tags/{tag}")).or_else(|error| match Rejection::of(&error) {
+            Some(cause) => {
+                self.call.warn(format!("the tag {tag} stays in the account: {cause}"));
+                Ok(())
+            }
+            None => Err(error),
+        })
     }
 
     pub(crate) fn droplet(&self, id: u64) -> ApiResult<Droplet> {

@@ -50,6 +50,12 @@ pub(crate) struct DigitalOcean {
     /// Port of the ssh server
     #[arg(long, env = "DIGITALOCEAN_SSH_PORT", default_value_t = 22, value_name = "PORT")]
     digitalocean_ssh_port: u16,
+    /// Key of the account to log in with, instead of a new one; `rm` keeps it
+    #[arg(long, env = "DIGITALOCEAN_SSH_KEY_FINGERPRINT", value_name = "MD5")]
+    digitalocean_ssh_key_fingerprint: Option<String>,
+    /// Private half of that key [default: the one in ~/.ssh, or ssh-agent's]
+    #[arg(long, env = "DIGITALOCEAN_SSH_KEY_PATH", value_name = "FILE")]
+    digitalocean_ssh_key_path: Option<PathBuf>,
     /// File with user data for a distribution's cloud-init
     #[arg(long, env = "DIGITALOCEAN_USERDATA", value_name = "FILE")]
     digitalocean_userdata: Option<PathBuf>,
@@ -70,13 +76,14 @@ impl DigitalOcean {
             if workstation.is_docker_machine() { Some(UBUNTU.into()) } else { workstation.disk_image_url() }
         };
         let image = self.digitalocean_image.clone().or_else(default).unwrap_or_default();
+        let tags = self.digitalocean_tags.iter().map(|tag| tag.trim().to_owned());
         let mut config = DropletConfig {
             region: self.digitalocean_region.clone(),
             size: self.digitalocean_size.clone(),
             ipv6: self.digitalocean_ipv6,
             backups: self.digitalocean_backups,
             monitoring: self.digitalocean_monitoring,
-            tags: self.digitalocean_tags.clone(),
+            tags: tags.filter(|tag| !tag.is_empty()).collect(),
             ssh_port: self.digitalocean_ssh_port,
             ..DropletConfig::new(machine.name.as_str(), machine.id, &image)
         };
@@ -84,14 +91,49 @@ impl DigitalOcean {
             config.ssh_user = "root".into();
         } else if self.digitalocean_userdata.is_some() {
             return Err(invalid("rmachine's image takes --ignition instead of --digitalocean-userdata"));
+        } else if self.digitalocean_ssh_key_fingerprint.is_some() {
+            return Err(invalid(
+                "rmachine's image takes --ignition instead of --digitalocean-ssh-key-fingerprint",
+            ));
+        } else if config.ipv6 || config.monitoring {
+            let flag = if config.ipv6 { "ipv6" } else { "monitoring" };
+            return Err(invalid(&format!("DigitalOcean has no --digitalocean-{flag} for custom images"))
+                .hint(format!("leave it out, or use a distribution: `--digitalocean-image {UBUNTU}`")));
         }
         config.ssh_user = self.digitalocean_ssh_user.clone().unwrap_or(config.ssh_user);
         let mut provider = self.in_account(config)?;
         provider.user_data = user_data(None, self.digitalocean_userdata.as_deref(), MAX_USER_DATA)?;
+        provider.existing_key = self.fingerprint().map(str::to_owned);
         // Callers of docker-machine pass the token to `create` only.
         let stored = workstation.is_docker_machine().then_some(("digitalocean_access_token", TOKEN));
         let secrets = credentials::from_command_line(request.flags, stored.as_slice());
         Ok(DigitalOceanDriver::for_create(provider, request, secrets))
+    }
+
+    /// As `ssh-keygen -E md5` prints it, or without the prefix.
+    fn fingerprint(&self) -> Option<&str> {
+        Some(self.digitalocean_ssh_key_fingerprint.as_ref()?.trim_start_matches("MD5:"))
+    }
+
+    /// The private half of the account's key; empty for the keys of ssh-agent.
+    pub(crate) fn login_key(&self) -> Result<Option<Vec<u8>>, DriverError> {
+        let path = match (self.fingerprint(), &self.digitalocean_ssh_key_path) {
+            (None, None) => return Ok(None),
+            (None, Some(_)) => {
+                return Err(invalid(
+                    "--digitalocean-ssh-key-path requires --digitalocean-ssh-key-fingerprint",
+                ));
+            }
+            (Some(fingerprint), path) => path.clone().or_else(|| key_in_home(fingerprint)),
+        };
+        match path {
+            Some(path) => machine_provision::read_private_key(&path).map(Some),
+            None if credentials::variable("SSH_AUTH_SOCK").is_some() => Ok(Some(Vec::new())),
+            None => {
+                Err(DriverError::check("~/.ssh has no key with that fingerprint, and there is no ssh-agent")
+                    .hint("name the private key with `--digitalocean-ssh-key-path`"))
+            }
+        }
     }
 
     /// A provider with the endpoint and the token of these flags.
@@ -100,4 +142,13 @@ impl DigitalOcean {
         check_endpoint(config.endpoint())?;
         Ok(DropletProvider::new(config, self.digitalocean_access_token.clone()))
     }
+}
+
+/// The default key whose public half has this fingerprint, or else one that has no public half beside it.
+fn key_in_home(fingerprint: &str) -> Option<PathBuf> {
+    let dir = PathBuf::from(credentials::variable("HOME")?).join(".ssh");
+    let keys = ["id_rsa", "id_ecdsa", "id_ed25519"].map(|name| dir.join(name));
+    let own = |key: &PathBuf| crate::fingerprint(&std::fs::read_to_string(key.with_extension("pub")).ok()?);
+    let with = |wanted| keys.iter().find(|key| key.exists() && own(key).as_deref() == wanted);
+    with(Some(fingerprint)).or_else(|| with(None)).cloned()
 }

@@ -23,8 +23,10 @@ impl Inventory for Account {
     fn list(&self, cancel: &Cancel) -> Result<Vec<Resource>, DriverError> {
         let call = Call { cancel, observer: None, timing: self.1 };
         let (client, mut resources) = (self.0.client(&call)?, Vec::new());
-        for (kind, path) in [(DROPLET, DROPLETS), (KEY, KEYS)] {
-            for Object { id, name, tags } in client.list(&format!("{path}?"), &format!("{kind}s"))? {
+        for (kind, path, query) in
+            [(DROPLET, DROPLETS, ""), (DROPLET, DROPLETS, "type=gpus&"), (KEY, KEYS, "")]
+        {
+            for Object { id, name, tags } in client.list(&format!("{path}?{query}"), &format!("{kind}s"))? {
                 let owner = Owner::from_tags(&tags.map_or_else(|| name.clone(), |tags| tags.join(" ")));
                 resources.extend(owner.map(|owner| owner.resource(kind, &id, &name)));
             }
@@ -32,9 +34,17 @@ impl Inventory for Account {
         Ok(resources)
     }
 
-    fn delete(&self, cancel: &Cancel, Resource { kind, id, .. }: &Resource) -> Result<(), DriverError> {
+    fn delete(
+        &self,
+        cancel: &Cancel,
+        Resource { kind, id, machine, .. }: &Resource,
+    ) -> Result<(), DriverError> {
         let call = Call { cancel, observer: None, timing: self.1 };
         let client = self.0.client(&call)?;
-        Ok(if kind == DROPLET { client.delete_droplet(id) } else { client.delete_key(id) }?)
+        if kind != DROPLET {
+            return Ok(client.delete_key(id)?);
+        }
+        client.delete_droplet(id)?;
+        Ok(client.delete_tag(&Owner { machine: *machine, store: None }.unique_name())?)
     }
 }

@@ -6,6 +6,7 @@ use std::fmt::Display;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use machine_cloud::{ApiResult, optional};
+use machine_core::driver::DriverError;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -39,6 +40,23 @@ impl Client<'_> {
             None => self.list(&format!("{KEYS}?"), "ssh_keys")?.into_iter().find(has_name),
         };
         Ok(key.map(|key: Key| key.id))
+    }
+
+    /// As [`Self::find_key`], unless that is a key which the account had before, under a name of the user's.
+    pub(crate) fn find_own_key(&self, tag: &str, public: &str) -> ApiResult<Option<u64>> {
+        let Some(fingerprint) = fingerprint(public) else { return self.find_key(tag, public) };
+        let key: Option<Key> = optional(self.get(&format!("{KEYS}/{fingerprint}"), "ssh_key"))?;
+        Ok(key.filter(|key| key.name.starts_with(tag)).map(|key| key.id))
+    }
+
+    /// The id of a key that the account has.
+    pub(crate) fn existing_key(&self, fingerprint: &str) -> ApiResult<u64> {
+        let key: Option<Key> = optional(self.get(&format!("{KEYS}/{fingerprint}"), "ssh_key"))?;
+        key.map(|key| key.id).ok_or_else(|| {
+            DriverError::check(format!("the account has no ssh key with the fingerprint {fingerprint}"))
+                .hint("`doctl compute ssh-key list` shows the fingerprints")
+                .into()
+        })
     }
 
     /// Sends the request once.

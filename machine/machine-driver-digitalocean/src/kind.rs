@@ -40,6 +40,10 @@ impl DriverKind for DigitalOceanKind {
         Ok(Box::new(DigitalOceanDriver::load_with_token(data, token)?.with_timing(self.0)))
     }
 
+    fn login_key(&self, flags: &ArgMatches) -> Result<Option<Vec<u8>>, DriverError> {
+        parse::<DigitalOcean>(flags)?.login_key()
+    }
+
     fn inventory(&self, flags: &ArgMatches) -> Result<Box<dyn Inventory>, DriverError> {
         let no_machine = DropletConfig::new("", uuid::Uuid::nil(), "");
         Ok(Box::new(Account(parse::<DigitalOcean>(flags)?.in_account(no_machine)?, self.0)))

@@ -14,6 +14,7 @@ mod inventory;
 mod keys;
 mod kind;
 mod provider;
+mod token;
 
 pub use api::{Api, ApiError};
 pub use config::{DEFAULT_ENDPOINT, DropletConfig, TOKEN_VARIABLE};

@@ -4,9 +4,7 @@ use std::cell::Cell;
 use std::fs;
 
 use machine_cloud::cleanup::{create_once, remove_listed};
-use machine_cloud::{
-    ApiResult, Call, Launch, Owner, Power, Provider, Server, System, credentials, optional, user_data,
-};
+use machine_cloud::{ApiResult, Call, Launch, Owner, Power, Provider, Server, System, optional, user_data};
 use machine_core::driver::{DriverError, MachineDir};
 use machine_driver::Resource;
 use machine_types::State;
@@ -14,7 +12,7 @@ use serde_json::json;
 
 use crate::client::{Client, Rejection};
 use crate::config::Adopted;
-use crate::{DropletConfig, TOKEN_VARIABLE, files};
+use crate::{DropletConfig, files};
 
 pub(crate) const DROPLET: &str = "droplet";
 pub(crate) const KEY: &str = "ssh_key";
@@ -26,6 +24,8 @@ pub(crate) struct DropletProvider {
     pub(crate) adopted: Option<Adopted>,
     /// For a distribution's cloud-init.
     pub(crate) user_data: String,
+    /// The fingerprint of a key of the account, which is used instead of a new one.
+    pub(crate) existing_key: Option<String>,
     token: Option<String>,
     /// While it is unknown, the droplet is found by its tag.
     droplet: Cell<Option<u64>>,
@@ -34,21 +34,17 @@ pub(crate) struct DropletProvider {
 impl DropletProvider {
     pub(crate) fn new(config: DropletConfig, token: Option<String>) -> Self {
         let droplet = Cell::new(Some(config.droplet_id).filter(|id| *id != 0));
-        Self { config, adopted: None, user_data: String::new(), token, droplet }
+        Self { config, adopted: None, user_data: String::new(), existing_key: None, token, droplet }
     }
 
     pub(crate) fn client<'a>(&self, call: &'a Call<'a>) -> ApiResult<Client<'a>> {
         let stored = self.adopted.as_ref().map(|adopted| &adopted.token);
-        let token = credentials::or_from_env(
-            self.token.as_ref().or(stored),
-            "token for DigitalOcean",
-            &[TOKEN_VARIABLE],
-        )?;
+        let token = crate::token::find(self.token.as_ref().or(stored))?;
         Client::new(self.config.endpoint(), &token, call)
     }
 
     fn find_droplet(&self, client: &Client<'_>) -> ApiResult<Option<u64>> {
-        Ok(client.droplets(&self.config.tag())?.iter().map(|droplet| droplet.id).min())
+        Ok(client.droplets_of(&self.config)?.iter().map(|droplet| droplet.id).min())
     }
 
     /// Every release removes a machine's resources only if this file exists.
@@ -58,18 +54,26 @@ impl DropletProvider {
             .map_err(|error| DriverError::failed("could not write the cleanup list").source(error))
     }
 
-    fn remove_tagged(&self, client: &Client<'_>, machine: &MachineDir) -> ApiResult<()> {
+    fn resources(&self, client: &Client<'_>, machine: &MachineDir) -> ApiResult<Vec<Resource>> {
         let (owner, tag) = (Owner { machine: machine.id, store: None }, &self.config.tag());
         let public_key = fs::read_to_string(machine.dir.join(files::PUBLIC_KEY)).unwrap_or_default();
-        let list = || {
-            let droplets = client.droplets(tag)?.into_iter().map(|droplet| (DROPLET, droplet.id));
-            let key = client.find_key(tag, &public_key)?.map(|id| (KEY, id));
-            Ok(droplets.chain(key).map(|(kind, id)| owner.resource(kind, &id, tag)).collect())
-        };
-        remove_listed(client.call, machine, list, |resource: &Resource| match resource.kind.as_str() {
-            DROPLET => client.delete_droplets(tag),
+        let mut droplets = client.droplets_of(&self.config)?;
+        if let (true, Some(id)) = (droplets.is_empty(), self.droplet.get()) {
+            // It may have lost its tags.
+            droplets.extend(optional(client.droplet(id))?);
+        }
+        let droplets = droplets.into_iter().map(|droplet| (DROPLET, droplet.id));
+        let key = client.find_own_key(tag, &public_key)?.map(|id| (KEY, id));
+        Ok(droplets.chain(key).map(|(kind, id)| owner.resource(kind, &id, tag)).collect())
+    }
+
+    fn remove_tagged(&self, client: &Client<'_>, machine: &MachineDir) -> ApiResult<()> {
+        let delete = |resource: &Resource| match resource.kind.as_str() {
+            DROPLET => client.delete_droplet(&resource.id),
             _ => client.delete_key(&resource.id),
-        })
+        };
+        remove_listed(client.call, machine, || self.resources(client, machine), delete)?;
+        client.delete_tag(&self.config.tag())
     }
 }
 
@@ -94,7 +98,9 @@ impl Provider for DropletProvider {
                 .hint(hint)
                 .into());
         }
-        self.find_droplet(&self.client(call)?).map(drop)
+        let client = self.client(call)?;
+        self.existing_key.as_deref().map(|fingerprint| client.existing_key(fingerprint)).transpose()?;
+        self.find_droplet(&client).map(drop)
     }
 
     fn create(&self, call: &Call<'_>, launch: &Launch<'_>) -> ApiResult<()> {
@@ -110,13 +116,21 @@ impl Provider for DropletProvider {
         let key_name = launch.owner.tags().join(" ");
         self.mark_for_cleanup(machine, &key_name)?;
         let find_key = || client.find_key(&key_name, launch.public_key);
-        let key =
-            create_once(call, machine, KEY, find_key, || client.create_key(&key_name, launch.public_key))?;
+        let key = match &self.existing_key {
+            Some(fingerprint) => client.existing_key(fingerprint)?,
+            None => {
+                create_once(call, machine, KEY, find_key, || client.create_key(&key_name, launch.public_key))?
+            }
+        };
         let create = || Ok(client.create_droplet(&config, key, &user_data)?.id);
         let id = create_once(call, machine, DROPLET, || self.find_droplet(&client), create)?;
         self.droplet.set(Some(id));
         // Names are not unique here, so a request that took effect very late leaves a second droplet.
-        client.droplets(&tag)?.iter().filter(|it| it.id != id).try_for_each(|it| client.delete_droplet(it.id))
+        client
+            .droplets_of(&config)?
+            .iter()
+            .filter(|it| it.id != id)
+            .try_for_each(|it| client.delete_droplet(it.id))
     }
 
     fn server(&self, call: &Call<'_>, _machine: &MachineDir) -> ApiResult<Option<Server>> {
@@ -154,6 +168,12 @@ impl Provider for DropletProvider {
             }
             _ => Err(error),
         })
+    }
+
+    fn knows(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<bool> {
+        Ok(self.adopted.is_some()
+            || !machine.dir.join(files::CLEANUP).exists()
+            || !self.resources(&self.client(call)?, machine)?.is_empty())
     }
 
     fn remove(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<()> {

@@ -1,21 +1,20 @@
 //! The flags of the driver generic, and what they bring along: the user's key and our programs.
 
-use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::Args;
-use machine_core::driver::DriverError;
+use machine_core::driver::{Driver, DriverError};
 use machine_driver::flags::invalid;
 use machine_ssh::LoginKey;
 use machine_types::MachineName;
 
-use crate::GenericDriver;
+use crate::{GenericDriver, named};
 
 /// Flags of the driver generic.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Driver generic")]
 pub(crate) struct Generic {
-    /// Address of the host
+    /// Address or name of the host
     #[arg(long, value_name = "ADDRESS", env = "GENERIC_IP_ADDRESS", hide_env_values = true)]
     generic_ip_address: Option<String>,
     /// User to log in as: root, or one who may sudo
@@ -36,24 +35,21 @@ pub(crate) struct Generic {
 }
 
 impl Generic {
-    pub(crate) fn driver(&self, name: &MachineName) -> Result<GenericDriver, DriverError> {
-        let text = self
+    pub(crate) fn driver(&self, name: &MachineName) -> Result<Box<dyn Driver>, DriverError> {
+        let address = self
             .generic_ip_address
             .as_deref()
             .ok_or_else(|| invalid("generic driver requires the --generic-ip-address option"))?;
-        let ip_address: IpAddr = text.parse().map_err(|_| {
-            DriverError::failed(format!("`{text}` is not a valid IP address"))
-                .hint("names are not resolved: give a number")
-        })?;
-        Ok(GenericDriver {
-            ip_address,
+        let driver = GenericDriver {
+            ip_address: named::UNRESOLVED,
             machine_name: name.to_string(),
             ssh_user: self.generic_ssh_user.clone(),
             ssh_port: self.generic_ssh_port,
             ssh_key_path: format!("machines/{name}/id_ed25519"),
             engine_port: self.generic_engine_port,
             program: machine_provision::find_hostbox(),
-        })
+        };
+        named::at(address, driver)
     }
 
     /// The text of the user's private key; empty for the keys of ssh-agent.

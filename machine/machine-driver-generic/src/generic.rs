@@ -1,13 +1,14 @@
 //! `generic`: a Linux host that exists already, reached over ssh. It is checked, gets our engine as a
 //! systemd unit, and is secured; turning it on and off is its owner's business.
 
+use std::cell::Cell;
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use machine_core::driver::{Driver, DriverError, ErrorKind, MachineDir, Session, SshEndpoint};
-use machine_provision::{Shell, check_engine, provision};
+use machine_provision::{Shell, check_engine, provision_host, wait_for_login};
 use machine_types::State;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -86,7 +87,10 @@ impl Driver for GenericDriver {
     }
 
     fn create(&mut self, session: &Session<'_>, ignition: &[u8]) -> Result<(), DriverError> {
-        provision(&self.shell(session.place)?, self.program.as_deref(), ignition, session)
+        // A wrong key is reported at once; a host that reboots later is waited for.
+        let first = Cell::new(Some(self.shell(session.place)?));
+        let again = || wait_for_login(session, self.address_of_ssh(), &self.ssh_user);
+        provision_host(&|| first.take().map_or_else(again, Ok), self.program.as_deref(), ignition, session)
     }
 
     fn start(&mut self, session: &Session<'_>) -> Result<(), DriverError> {

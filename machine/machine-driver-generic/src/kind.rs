@@ -7,7 +7,7 @@ use machine_driver::{CreateRequest, DriverInfo, DriverKind, Scope, Sizing};
 use serde_json::Value;
 
 use crate::flags::Generic;
-use crate::{GenericDriver, NoneDriver};
+use crate::{GenericDriver, NoneDriver, named};
 
 /// The driver `generic`.
 pub const GENERIC: &dyn DriverKind = &GenericKind;
@@ -29,11 +29,11 @@ impl DriverKind for GenericKind {
     }
 
     fn configure(&self, request: &CreateRequest<'_>) -> Result<Box<dyn Driver>, DriverError> {
-        Ok(Box::new(parse::<Generic>(request.flags)?.driver(&request.machine.name)?))
+        parse::<Generic>(request.flags)?.driver(&request.machine.name)
     }
 
     fn load(&self, _machine: &MachineDir, data: Value) -> Result<Box<dyn Driver>, DriverError> {
-        Ok(Box::new(GenericDriver::load(data)?))
+        named::load(data)
     }
 
     fn login_key(&self, flags: &ArgMatches) -> Result<Option<Vec<u8>>, DriverError> {

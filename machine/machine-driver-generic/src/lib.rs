@@ -5,6 +5,7 @@
 mod flags;
 mod generic;
 mod kind;
+mod named;
 mod none;
 
 pub use generic::GenericDriver;

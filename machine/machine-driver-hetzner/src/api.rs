@@ -1,11 +1,9 @@
 //! Requests to the Hetzner Cloud API: errors, pages and actions.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
-use machine_cloud::{
-    ApiError, ApiResult, Call, Http, Owner, Request, Response, check_endpoint, credentials, form,
-};
+use machine_cloud::{ApiError, ApiResult, Call, Http, Owner, Request, Response, check_endpoint, form};
 use machine_core::driver::DriverError;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -37,6 +35,20 @@ pub(crate) struct Object {
 #[derive(Deserialize)]
 pub(crate) struct PublicNet {
     pub(crate) ipv4: Option<Address>,
+    ipv6: Option<Network>,
+}
+
+#[derive(Deserialize)]
+struct Network {
+    ip: String,
+}
+
+impl PublicNet {
+    /// A server gets a /64, and its images take the first address of that.
+    pub(crate) fn ipv6_address(&self) -> Option<IpAddr> {
+        let network: Ipv6Addr = self.ipv6.as_ref()?.ip.split('/').next()?.parse().ok()?;
+        Some(Ipv6Addr::from_bits(network.to_bits() | 1).into())
+    }
 }
 
 #[derive(Deserialize)]
@@ -47,6 +59,8 @@ pub(crate) struct Address {
 #[derive(Deserialize)]
 pub(crate) struct Action {
     id: u64,
+    #[serde(default)]
+    command: String,
     status: String,
     error: Option<ErrorBody>,
 }
@@ -66,12 +80,12 @@ impl Object {
 impl<'a> Api<'a> {
     pub(crate) fn new(settings: &Hetzner, call: &'a Call<'a>) -> Result<Self, DriverError> {
         check_endpoint(&settings.endpoint)?;
-        let variables = ["HETZNER_API_TOKEN", "HCLOUD_TOKEN"];
-        let token =
-            credentials::or_from_env(settings.api_token.as_ref(), "API token for Hetzner", &variables)?;
+        let token = crate::token::find(settings.api_token.as_ref())?;
         let headers =
             [("authorization", format!("Bearer {token}")), ("content-type", "application/json".into())];
-        Ok(Self { call, http: Http::new("Hetzner", &settings.endpoint, None)?, headers })
+        // One request comes back every second, so backing off is enough.
+        let http = Http::new("Hetzner", &settings.endpoint, None)?.ignoring_rate_limit_reset();
+        Ok(Self { call, http, headers })
     }
 
     /// Sends one request. `body` is ignored unless the method has one.
@@ -124,7 +138,8 @@ impl<'a> Api<'a> {
             let action: Action = self.get(&format!("/actions/{}", action.id), "action")?;
             match action.error {
                 Some(ErrorBody { code, message }) => {
-                    Err(DriverError::failed(format!("Hetzner: {message} ({code})")).into())
+                    Err(DriverError::failed(format!("Hetzner: {}: {message} ({code})", action.command))
+                        .into())
                 }
                 None => Ok((action.status != "running").then_some(())),
             }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use machine_cloud::cleanup::create_once;
-use machine_cloud::{ApiResult, Launch, user_data};
+use machine_cloud::{ApiResult, Launch, optional, user_data};
 use machine_core::driver::DriverError;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -75,9 +75,20 @@ pub(crate) fn create(settings: &Hetzner, api: &Api<'_>, launch: &Launch<'_>) -> 
     if server.ssh_keys.is_empty() {
         server.ssh_keys.push(create_key(settings, api, launch)?.id);
     }
-    let find = || Ok(api.owned("servers", Some(machine.id))?.pop().map(|_| None));
-    let create = || api.send("POST", "/servers", &json!(server))?.field::<Action>("action").map(Some);
-    create_once(api.call, machine, SERVER, find, create)?.map_or(Ok(()), |action| api.finish(&action))
+    // Starting the server, attaching networks and applying firewalls are actions of their own, and each may fail.
+    let find = || {
+        let Some(Object { id, .. }) = api.owned("servers", Some(machine.id))?.pop() else { return Ok(None) };
+        Ok(Some(
+            optional(api.get(&format!("/servers/{id}/actions?per_page=50"), "actions"))?.unwrap_or_default(),
+        ))
+    };
+    let create = || {
+        let response = api.send("POST", "/servers", &json!(server))?;
+        let mut actions: Vec<Action> = vec![response.field("action")?];
+        actions.extend(response.field::<Option<Vec<Action>>>("next_actions")?.into_iter().flatten());
+        Ok(actions)
+    };
+    create_once(api.call, machine, SERVER, find, create)?.iter().try_for_each(|action| api.finish(action))
 }
 
 fn create_key(settings: &Hetzner, api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<Object> {

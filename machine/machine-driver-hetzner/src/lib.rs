@@ -6,6 +6,7 @@ mod api;
 mod create;
 mod provider;
 mod settings;
+mod token;
 
 use machine_cloud::{CloudKind, Timing};
 use machine_driver::DriverKind;

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::api::{Api, Object};
+use crate::settings::IMAGE;
 use crate::{Hetzner, create};
 
 pub(crate) const SERVER: &str = "server";
@@ -46,7 +47,9 @@ impl Provider for Hetzner {
         };
         let Some(server) = found else { return Ok(None) };
         let private_address = server.private_net.first().map(|network| network.ip);
-        let public_address = server.public_net.and_then(|network| Some(network.ipv4?.ip));
+        let public_address = server
+            .public_net
+            .and_then(|network| network.ipv4.as_ref().map(|it| it.ip).or_else(|| network.ipv6_address()));
         // Networks are attached after the server has started.
         let is_attached = self.networks.is_empty() || private_address.is_some();
         Ok(Some(Server {
@@ -81,6 +84,14 @@ impl Provider for Hetzner {
         api.finish(&response.field("action")?)
     }
 
+    fn knows(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<bool> {
+        Ok(self.adopted.is_some() || cleanup::is_known(call, machine, self)?)
+    }
+
+    fn has_server(&self, call: &Call<'_>, id: &str) -> ApiResult<bool> {
+        Ok(optional(Api::new(self, call)?.get::<Object>(&format!("/servers/{id}"), "server"))?.is_some())
+    }
+
     fn remove(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<()> {
         let Some(adopted) = self.adopted else { return cleanup::remove_all(call, machine, self) };
         let api = Api::new(self, call)?;
@@ -100,7 +111,15 @@ impl Cloud for Hetzner {
         &[("hetzner-api-token", "ApiToken"), ("hetzner-user-data", "UserData")];
 
     fn configure(&mut self, _request: &CreateRequest<'_>) -> Result<(), DriverError> {
-        self.use_private_network |= self.disable_public || self.disable_public_ipv4;
+        // To the plugin, 0 means that there is no id.
+        for id in [&mut self.existing_key_id, &mut self.image_id] {
+            id.take_if(|id| *id == 0);
+        }
+        if self.image.is_empty() {
+            self.image = IMAGE.into();
+        }
+        let prefers_private = self.disable_public_ipv6 || !self.networks.is_empty();
+        self.use_private_network |= self.disable_public || self.disable_public_ipv4 && prefers_private;
         if self.use_private_network && self.networks.is_empty() {
             return Err(invalid("a private address requires --hetzner-networks"));
         }

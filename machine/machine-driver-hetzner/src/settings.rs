@@ -6,6 +6,7 @@ use clap::Args;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+pub(crate) const IMAGE: &str = "ubuntu-24.04";
 const ENDPOINT: &str = "https://api.hetzner.cloud/v1";
 
 /// The flags of `create`, which are also the stored settings.
@@ -13,13 +14,13 @@ const ENDPOINT: &str = "https://api.hetzner.cloud/v1";
 #[command(next_help_heading = "Driver hetzner")]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Hetzner {
-    /// API token of the project; HCLOUD_TOKEN works too
+    /// API token of the project [default: HCLOUD_TOKEN, then hcloud's context]
     #[arg(id = "hetzner-api-token", long, env = "HETZNER_API_TOKEN", value_name = "TOKEN")]
     #[serde(skip_serializing)]
     pub(crate) api_token: Option<String>,
     /// System image
     #[arg(id = "hetzner-image", long, env = "HETZNER_IMAGE")]
-    #[arg(default_value = "ubuntu-24.04", value_name = "NAME")]
+    #[arg(default_value = IMAGE, value_name = "NAME")]
     pub(crate) image: String,
     /// Image or snapshot, by id
     #[arg(id = "hetzner-image-id", long, env = "HETZNER_IMAGE_ID", value_name = "ID")]
@@ -68,11 +69,13 @@ pub struct Hetzner {
     /// No public addresses; implies the private network
     #[arg(id = "hetzner-disable-public", long, env = "HETZNER_DISABLE_PUBLIC")]
     pub(crate) disable_public: bool,
-    /// No public IPv4 address; implies the private network
+    /// No public IPv4 address; reach it in its network, or else over IPv6
     #[arg(id = "hetzner-disable-public-ipv4", long, env = "HETZNER_DISABLE_PUBLIC_IPV4")]
+    #[arg(alias = "hetzner-disable-public-4")]
     pub(crate) disable_public_ipv4: bool,
     /// No public IPv6 address
     #[arg(id = "hetzner-disable-public-ipv6", long, env = "HETZNER_DISABLE_PUBLIC_IPV6")]
+    #[arg(alias = "hetzner-disable-public-6")]
     pub(crate) disable_public_ipv6: bool,
     /// Label of the server
     #[arg(id = "hetzner-server-label", long, env = "HETZNER_SERVER_LABELS")]

@@ -4,6 +4,7 @@ use machine_cloud::cleanup::{create_once, forget};
 use machine_cloud::{ApiResult, Launch};
 use machine_core::cluster::mac;
 use machine_core::driver::{DriverError, MachineDir};
+use serde::de::IgnoredAny;
 use uuid::Uuid;
 
 use crate::api::Api;
@@ -24,7 +25,7 @@ pub(crate) fn create(api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<()> {
     let mut fields = vec![
         ("vmid", vm_id(machine.id).to_string()),
         ("name", machine.name.host_name()),
-        ("tags", launch.owner.tags().join(";")),
+        ("onboot", u8::from(!settings.no_onboot).to_string()),
         ("memory", settings.memory.to_string()),
         ("cores", settings.cpus.to_string()),
         ("cpu", "x86-64-v2-AES".into()),
@@ -44,6 +45,9 @@ pub(crate) fn create(api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<()> {
         || Ok(vm_of(api, machine)?.map(drop)),
         || api.run("POST", &path, &fields),
     )?;
+    // Proxmox checks the right to set tags before it adds a new machine to its pool, where a token may have its rights.
+    let (config_path, tags) = (format!("{path}/{}/config", vm_id(machine.id)), launch.owner.tags().join(";"));
+    api.call.retry(|| api.send::<IgnoredAny>("PUT", &config_path, &[("tags", tags.clone())]))?;
     let size = [("disk", "virtio0".into()), ("size", format!("{}G", settings.disk.div_ceil(1000)))];
     api.call.retry(|| api.run("PUT", &format!("{path}/{}/resize", vm_id(machine.id)), &size))?;
     // It holds the machine's keys, and the virtual machine has its own copy now.

@@ -47,7 +47,7 @@ impl Vm {
     }
 }
 
-/// A virtual machine gets its tags at the end of its creation, so that of `machine` is waited for.
+/// Waits while the virtual machine of `machine` is being created.
 fn vms(api: &Api<'_>, machine: Option<Uuid>) -> ApiResult<Vec<Vm>> {
     api.call.wait_for("Proxmox to finish creating the virtual machine", || {
         let all: Vec<Vm> = api.get("/cluster/resources?type=vm")?;
@@ -58,7 +58,12 @@ fn vms(api: &Api<'_>, machine: Option<Uuid>) -> ApiResult<Vec<Vm>> {
 }
 
 pub(crate) fn vm_of(api: &Api<'_>, machine: &MachineDir) -> ApiResult<Option<Vm>> {
-    Ok(vms(api, None)?.into_iter().find(|vm| vm.owner().is_some_and(|owner| owner.machine == machine.id)))
+    let is_it = |vm: &Vm| match vm.owner() {
+        Some(owner) => owner.machine == machine.id,
+        // A new one has no tags yet.
+        None => vm.vmid == create::vm_id(machine.id) && vm.name == Some(machine.name.host_name()),
+    };
+    Ok(vms(api, None)?.into_iter().find(is_it))
 }
 
 /// The list of all machines lags some seconds behind this.
@@ -132,6 +137,10 @@ impl Provider for Proxmox {
         }
     }
 
+    fn knows(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<bool> {
+        cleanup::is_known(call, machine, self)
+    }
+
     fn remove(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<()> {
         cleanup::remove_all(call, machine, self)
     }
@@ -160,7 +169,10 @@ impl Cloud for Proxmox {
         let api = Api::new(self, call)?;
         let (vms, uploads) = (vms(&api, machine)?, api.uploads()?);
         let vms = vms.iter().filter_map(|vm| {
-            Some(vm.owner()?.resource(VM, &vm.id(), vm.name.as_deref().unwrap_or_default()))
+            // Until it has its tags, its config drive is still there and has them.
+            let mut owners = uploads.iter().filter_map(|id| Owner::from_tags(id));
+            let owner = vm.owner().or_else(|| owners.find(|it| create::vm_id(it.machine) == vm.vmid))?;
+            Some(owner.resource(VM, &vm.id(), vm.name.as_deref().unwrap_or_default()))
         });
         let uploads =
             uploads.iter().filter_map(|id| Some(Owner::from_tags(id)?.resource(UPLOAD, id, "config drive")));

@@ -43,6 +43,9 @@ pub struct Proxmox {
     /// Resource pool
     #[arg(id = "proxmox-pool", long, env = "PROXMOX_POOL", value_name = "NAME")]
     pub(crate) pool: Option<String>,
+    /// Leave the machine off when its node boots
+    #[arg(id = "proxmox-no-onboot", long, env = "PROXMOX_NO_ONBOOT")]
+    pub(crate) no_onboot: bool,
     /// Network bridge
     #[arg(id = "proxmox-bridge", long, env = "PROXMOX_BRIDGE")]
     #[arg(default_value = "vmbr0", value_name = "NAME")]

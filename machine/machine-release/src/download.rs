@@ -73,7 +73,8 @@ pub async fn fetch(
 }
 
 fn client() -> Result<Client, ReleaseError> {
-    let roots = rustls::RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() };
+    let mut roots = rustls::RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() };
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     client_builder(roots).build().map_err(ReleaseError::Setup)
 }
 

@@ -151,6 +151,16 @@ impl Store {
         self.lock("disk-images", "the import of a disk image", limit, give_up)
     }
 
+    /// Waits until no other command changes the firewalls of this cluster's members.
+    pub fn lock_firewalls(
+        &self,
+        cluster: &MachineName,
+        limit: Duration,
+        give_up: &dyn Fn() -> bool,
+    ) -> Result<Lock, StoreError> {
+        self.lock(&format!("firewall-{cluster}"), &format!("the firewall of `{cluster}`"), limit, give_up)
+    }
+
     /// Waits until no other machine is joining this cluster.
     pub fn lock_joins(
         &self,

@@ -1,7 +1,7 @@
 //! DigitalOcean: a new droplet that is invisible at first, one action at a time, a shutdown that is completed before the
 //! droplet is off, unique keys, custom images that are imported from a URL, and pages.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -23,6 +23,8 @@ pub struct DigitalOceanMock {
     pub key_lists: u32,
     /// The custom images.
     pub images: BTreeMap<u64, Value>,
+    /// The tags, which outlive their droplets.
+    pub tags: BTreeSet<String>,
     droplets: BTreeMap<u64, Droplet>,
     keys: BTreeMap<u64, Value>,
     last_id: u64,
@@ -76,7 +78,13 @@ impl DigitalOceanMock {
         let mut selected = self.droplets.values().filter(|droplet| is_selected(&droplet.object));
         let body: Value = serde_json::from_slice(&request.body).unwrap_or_default();
         Some(match (request.method.as_str(), path.as_slice()) {
-            ("GET", ["droplets"]) => page(request, "droplets", selected.map(|droplet| &droplet.object)),
+            ("GET", ["droplets"]) => {
+                let has_gpu =
+                    |object: &Value| object["size"].as_str().is_some_and(|it| it.starts_with("gpu-"));
+                let all = selected.map(|droplet| &droplet.object);
+                page(request, "droplets", all.filter(|it| has_gpu(it) == (request.field("type") == "gpus")))
+            }
+            ("DELETE", ["tags", name]) => self.tags.remove(*name).then(no_content)?,
             ("GET", ["droplets", _]) => Response::ok(json!({ "droplet": selected.next()?.object })),
             ("GET", ["droplets", _, "actions", _]) => selected.next()?.action(),
             ("POST", ["droplets"]) => self.create(body)?,
@@ -144,6 +152,7 @@ impl DigitalOceanMock {
             None if body["image"] == "ubuntu-24-04-x64" => Host::start("root", key.as_str()?),
             _ => return Some(error(422, "You specified an invalid image")),
         };
+        self.tags.extend(body["tags"].as_array()?.iter().filter_map(|tag| Some(tag.as_str()?.to_owned())));
         let mut object = self.new_object(body, "new");
         let response = Response::ok(json!({ "droplet": object }));
         if object["region"] != "offline" {

@@ -31,6 +31,10 @@ type Outcome = Result<String, &'static str>;
 pub struct Ec2Mock {
     /// The parameters of the last `RunInstances`.
     pub last_launch: BTreeMap<String, String>,
+    /// How many requests the metadata service rejects with 429 from now on.
+    pub throttled_lookups: u32,
+    /// How many requests the metadata service has answered.
+    pub lookups: u32,
     objects: Vec<Object>,
     clock: u64,
 }
@@ -53,6 +57,7 @@ impl Service for Ec2Mock {
         [
             format!("endpoint={url}"),
             format!("ssh-port={}", Host::SSH_PORT),
+            "region=us-east-1".into(),
             "access-key=AKID".into(),
             format!("secret-key={SECRET}"),
         ]
@@ -62,6 +67,11 @@ impl Service for Ec2Mock {
 
     fn handle(&mut self, request: &Request) -> Response {
         if request.path.starts_with("/latest/") {
+            if let Some(left) = self.throttled_lookups.checked_sub(1) {
+                self.throttled_lookups = left;
+                return Response("429 Too Many Requests".into(), String::new());
+            }
+            self.lookups += 1;
             return role(request);
         }
         self.clock += 1;
@@ -137,13 +147,16 @@ impl Ec2Mock {
             }
             "AuthorizeSecurityGroupIngress" => {
                 let group = self.find(GROUP, "groupId", field("GroupId")).ok_or("InvalidGroup.NotFound")?;
-                let rule =
-                    (field("IpPermissions.1.IpProtocol").into(), field("IpPermissions.1.FromPort").into());
-                (!group.ports.contains(&rule))
-                    .then(|| group.ports.push(rule))
-                    .ok_or("InvalidPermission.Duplicate")?;
+                let part =
+                    |index: u32, part| request.fields.get(&format!("IpPermissions.{index}.{part}")).cloned();
+                for rule in (1..).map_while(|index| part(index, "IpProtocol").zip(part(index, "FromPort"))) {
+                    (!group.ports.contains(&rule))
+                        .then(|| group.ports.push(rule))
+                        .ok_or("InvalidPermission.Duplicate")?;
+                }
                 Ok(String::new())
             }
+            "ModifyInstanceAttribute" => Ok(xml("return", "true")),
             "DeleteKeyPair" => Ok(self.delete(KEY, "keyName", field("KeyName"))),
             "DeleteSecurityGroup" => match self.find(INSTANCE, "groupId", field("GroupId")) {
                 Some(user) if user.states != ["terminated"] => Err("DependencyViolation"),
@@ -178,6 +191,7 @@ impl Ec2Mock {
         instance.attributes.extend([
             ("instanceId", id),
             ("groupId", group.into()),
+            ("vpcId", "vpc-1".into()),
             ("privateIpAddress", "172.31.0.5".into()),
         ]);
         (instance.public_key, instance.states) = (key, vec!["stopped"]);
@@ -269,7 +283,14 @@ impl Object {
         let rules: String = self
             .ports
             .iter()
-            .map(|(protocol, port)| pair(["ipProtocol", "fromPort"], protocol, port))
+            .map(|(protocol, port)| {
+                let source = xml("ipRanges/item/cidrIp", "0.0.0.0/0");
+                xml(
+                    "item",
+                    &[xml("ipProtocol", protocol), xml("fromPort", port), xml("toPort", port), source]
+                        .concat(),
+                )
+            })
             .collect();
         let mut parts = vec![xml("tagSet", &tags), xml("ipPermissions", &rules)];
         parts.extend(self.attributes.iter().map(|(name, value)| match (self.kind, *name) {
@@ -321,7 +342,9 @@ fn verify(request: &Request) -> Option<()> {
 fn role(request: &Request) -> Response {
     match request.path.rsplit('/').next() {
         Some("token") if request.method == "PUT" => Response::ok("session"),
-        _ if request.header("x-aws-ec2-metadata-token") != "session" => {
+        _ if request.header("x-aws-ec2-metadata-token") != "session"
+            && request.header("authorization") != "pod" =>
+        {
             Response("401 Unauthorized".into(), String::new())
         }
         Some("runner") => Response::ok(

@@ -9,12 +9,16 @@ use crate::{Host, Request, Response, SECRET, Service};
 
 /// Small, so that clients must follow pages.
 const PAGE: usize = 2;
+/// Added to the id of a server, this is the id of the action that applies its firewall. The firewall 13 fails.
+const APPLY_FIREWALL: u64 = 1000;
 
 /// One project.
 #[derive(Default)]
 pub struct HetznerMock {
     /// Servers ignore the power button.
     pub ignores_shutdown: bool,
+    /// How many requests are rejected from now on, because those of this hour are used up.
+    pub over_limit: u32,
     servers: BTreeMap<u64, Server>,
     keys: BTreeMap<u64, Value>,
     last_id: u64,
@@ -38,6 +42,12 @@ impl Service for HetznerMock {
         if request.header("authorization") != format!("Bearer {SECRET}") {
             return error(401, "unauthorized");
         }
+        if let Some(left) = self.over_limit.checked_sub(1) {
+            self.over_limit = left;
+            let reset = time::OffsetDateTime::now_utc().unix_timestamp() + 3600;
+            let Response(status, body) = error(429, "rate_limit_exceeded");
+            return Response(format!("{status}\r\nRateLimit-Remaining: 0\r\nRateLimit-Reset: {reset}"), body);
+        }
         for server in self.servers.values_mut() {
             if let Some(status) = server.upcoming.pop() {
                 server.object["status"] = status.into();
@@ -50,6 +60,9 @@ impl Service for HetznerMock {
         match (request.method.as_str(), path.as_slice()) {
             ("GET", [collection]) => self.list(collection, request),
             ("GET", ["actions", _]) => self.action(id),
+            ("GET", ["servers", _, "actions"]) => {
+                Response::ok(json!({ "actions": [self.describe(id), self.describe(id + APPLY_FIREWALL)] }))
+            }
             ("POST", ["ssh_keys"]) if self.keys.values().any(|key| key["name"] == body["name"]) => {
                 error(409, "uniqueness_error")
             }
@@ -72,6 +85,11 @@ impl Service for HetznerMock {
 }
 
 impl HetznerMock {
+    /// As a user may in the console.
+    pub fn remove_labels_of_servers(&mut self) {
+        self.servers.values_mut().for_each(|server| server.object["labels"] = json!({}));
+    }
+
     fn with_id(&mut self, mut object: Value) -> Value {
         self.last_id += 1;
         object["id"] = self.last_id.into();
@@ -114,12 +132,14 @@ impl HetznerMock {
         };
         let host = Host::start("root", &key["public_key"].to_string());
         let mut object = self.with_id(body);
-        object["public_net"] = json!({ "ipv4": { "ip": host.address }, "ipv6": { "ip": "2001:db8::/64" } });
+        let ipv4 = (object["public_net"]["enable_ipv4"] == true).then(|| json!({ "ip": host.address }));
+        object["public_net"] = json!({ "ipv4": ipv4, "ipv6": { "ip": "2001:db8::/64" } });
         object["private_net"] =
             if object["networks"] == json!([7]) { json!([{ "ip": "10.0.0.2" }]) } else { json!([]) };
         let upcoming = vec!["running", "starting", "off", "off", "off", "off", "initializing"];
         self.servers.insert(self.last_id, Server { object, upcoming, _host: host });
-        self.action(self.last_id)
+        let (action, next) = (self.describe(self.last_id), self.describe(self.last_id + APPLY_FIREWALL));
+        Response::ok(json!({ "action": action, "next_actions": [next] }))
     }
 
     fn change(&mut self, id: u64, verb: &str) -> Response {
@@ -137,16 +157,24 @@ impl HetznerMock {
         self.action(if verb == "shutdown" { 0 } else { id })
     }
 
-    /// An action has the id of its server.
     fn action(&self, id: u64) -> Response {
-        let (status, error) = match self.servers.get(&id) {
+        Response::ok(json!({ "action": self.describe(id) }))
+    }
+
+    /// An action has the id of its server.
+    fn describe(&self, id: u64) -> Value {
+        let command = if id > APPLY_FIREWALL { "apply_firewall" } else { "change_server" };
+        let has_failed = |server: &Value| {
+            server["location"] == "broken" || id > APPLY_FIREWALL && server["firewalls"][0]["firewall"] == 13
+        };
+        let (status, error) = match self.servers.get(&(id % APPLY_FIREWALL)) {
             Some(server) if !server.upcoming.is_empty() => ("running", Value::Null),
-            Some(server) if server.object["location"] == "broken" => {
+            Some(server) if has_failed(&server.object) => {
                 ("error", json!({ "code": "action_failed", "message": "Action failed" }))
             }
             _ => ("success", Value::Null),
         };
-        Response::ok(json!({ "action": { "id": id, "status": status, "error": error } }))
+        json!({ "id": id, "command": command, "status": status, "error": error })
     }
 }
 

@@ -83,12 +83,24 @@ impl<S: Service> Mock<S> {
     /// Serves HTTPS with a private authority, and returns the certificate's fingerprint too.
     #[must_use]
     pub fn start_with_tls() -> (Self, String) {
-        let now = time::OffsetDateTime::now_utc();
-        let pair = machine_pki::authority("mock", now)
-            .and_then(|ca| machine_pki::server(&ca, "mock", &["127.0.0.1".into()], now));
-        let pair = pair.expect("a certificate");
+        let (_, pair) = certificates();
         let der = CertificateDer::from_pem_slice(pair.cert.as_bytes()).expect("PEM");
-        (Self::listen(acceptor(pair.cert.as_bytes(), pair.key.as_bytes(), None)), sha256(&der))
+        (Self::start_with_certificate(&pair.cert, &pair.key), sha256(&der))
+    }
+
+    /// Serves HTTPS with a private CA, and returns that CA's certificate too.
+    #[must_use]
+    pub fn start_with_ca() -> (Self, String) {
+        let (ca, pair) = certificates();
+        (Self::start_with_certificate(&pair.cert, &pair.key), ca.cert)
+    }
+
+    /// Serves HTTPS with this certificate and key, in PEM.
+    #[must_use]
+    pub fn start_with_certificate(cert: &str, key: &str) -> Self {
+        Self::listen(Some(
+            acceptor(cert.as_bytes(), key.as_bytes(), None).expect("a certificate with its key"),
+        ))
     }
 
     /// The flags that point the driver to it.
@@ -124,6 +136,14 @@ impl<S: Service> Mock<S> {
         let listener = listener.expect("a port");
         Self { url: format!("{scheme}://{}", listener.address), world, _listener: listener }
     }
+}
+
+/// A CA, and its certificate for loopback.
+fn certificates() -> (machine_pki::Pair, machine_pki::Pair) {
+    let now = time::OffsetDateTime::now_utc();
+    let ca = machine_pki::authority("mock", now).expect("a CA");
+    let server = machine_pki::server(&ca, "mock", &["127.0.0.1".into()], now).expect("a certificate");
+    (ca, server)
 }
 
 impl<S: Service> World<S> {

@@ -1,5 +1,5 @@
 //! Proxmox VE with one node: errors in the status line, tasks, uploads with checksums, and a virtual machine that is
-//! locked and has no tags until it is created.
+//! locked until it is created. The token has its rights on a pool, so it cannot tag a machine that is not in it yet.
 
 use std::collections::BTreeMap;
 
@@ -48,6 +48,9 @@ impl Service for ProxmoxMock {
             return Response("401 invalid token value!".into(), String::new());
         }
         self.clock += 1;
+        if request.path.ends_with("/qemu") && request.fields.contains_key("tags") {
+            return Response("403 Permission check failed (VM.Config.Options)".into(), String::new());
+        }
         match self.route(request) {
             Ok(data) => Response::ok(json!({ "data": data })),
             Err(reason) => Response(format!("500 {reason}"), r#"{"data":null}"#.into()),
@@ -61,6 +64,12 @@ impl Service for ProxmoxMock {
 }
 
 impl ProxmoxMock {
+    /// One setting of each virtual machine.
+    #[must_use]
+    pub fn settings(&self, name: &str) -> Vec<String> {
+        self.vms.values().filter_map(|vm| vm.config.get(name).cloned()).collect()
+    }
+
     fn route(&mut self, request: &Request) -> Outcome {
         let path = request.path.trim_start_matches("/api2/json/").trim_start_matches("nodes/pve/");
         match (request.method.as_str(), path.split('/').collect::<Vec<_>>().as_slice()) {
@@ -92,7 +101,9 @@ impl ProxmoxMock {
                 })
             }
             ("POST", ["qemu"]) => self.create(request),
-            (method, ["qemu", id, rest @ ..]) => self.change(id.parse().expect("an id"), method, rest),
+            (method, ["qemu", id, rest @ ..]) => {
+                self.change(id.parse().expect("an id"), method, rest, request)
+            }
             _ => Err(format!("hostname lookup for '{path}' failed")),
         }
     }
@@ -101,7 +112,7 @@ impl ProxmoxMock {
         if self.clock < vm.created {
             return json!({ "vmid": id, "node": "pve", "lock": "create" });
         }
-        json!({ "vmid": id, "node": "pve", "name": vm.config["name"], "tags": vm.config["tags"] })
+        json!({ "vmid": id, "node": "pve", "name": vm.config["name"], "tags": vm.config.get("tags") })
     }
 
     fn task(&mut self, exit: &'static str) -> Value {
@@ -147,7 +158,7 @@ impl ProxmoxMock {
         Ok(self.task("WARNINGS: 1"))
     }
 
-    fn change(&mut self, id: u32, method: &str, path: &[&str]) -> Outcome {
+    fn change(&mut self, id: u32, method: &str, path: &[&str], request: &Request) -> Outcome {
         let vm = self
             .vms
             .get_mut(&id)
@@ -162,6 +173,10 @@ impl ProxmoxMock {
             }
             ("POST", ["status", action @ ("start" | "stop" | "shutdown")]) => {
                 vm.is_running = *action == "start"
+            }
+            ("PUT", ["config"]) => {
+                vm.config.extend(request.fields.clone());
+                return Ok(Value::Null);
             }
             ("PUT", ["resize"]) => {}
             ("DELETE", []) if vm.is_running => return Err(format!("VM {id} is running - destroy failed")),

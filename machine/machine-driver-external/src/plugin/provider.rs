@@ -109,12 +109,14 @@ impl Provider for Plugin {
         let Some(mut session) = self.stored(call, machine)? else { return Ok(None) };
         let state = server_state(&mut session.connection)?;
         let mut server = Server { id: machine.name.to_string(), state, ..Server::default() };
-        // Commands that only read the state have no observer. They hold no lock, and must not write.
-        if state == State::Running && call.observer.is_some() {
+        if state == State::Running {
             add_endpoints(&mut session.connection, &mut server)?;
-            let private = session.state.config.get("PrivateIPAddress");
+            let private = session.state.config.get("PrivateIPAddress").filter(|_| server.address.is_some());
             server.private_address = private.and_then(|address| address.as_str()?.parse().ok());
-            session.save_state()?;
+            // Commands that only read the state have no observer. They hold no lock, and must not write.
+            if call.observer.is_some() {
+                session.save_state()?;
+            }
         }
         Ok(Some(server))
     }

@@ -95,6 +95,28 @@ fn aborted_creates<K: DriverKind, S: Service>(kind: fn(Timing) -> K) {
     }
 }
 
+/// A second mock stands for another account, in which a finished or an interrupted create is neither removed nor resumed.
+fn another_account<K: DriverKind, S: Service>(kind: fn(Timing) -> K) {
+    let (kind, mock, other, fixture) =
+        (kind(QUICK), Mock::<S>::start(), Mock::<S>::start(), Fixture::default());
+    let mut driver = fixture.configure(&kind, &mock.flags()).unwrap();
+    let interrupted = driver.data();
+    launch(&fixture, driver.as_mut()).unwrap();
+    let in_other = |record: &serde_json::Value| {
+        let record = serde_json::from_str(&record.to_string().replace(&mock.url, &other.url)).unwrap();
+        kind.load(&fixture.machine, record).unwrap()
+    };
+    for result in [
+        in_other(&driver.data()).remove(&fixture.session()),
+        in_other(&interrupted).remove(&fixture.session()),
+        launch(&fixture, in_other(&interrupted).as_mut()),
+    ] {
+        assert!(result.unwrap_err().message.contains("another account"));
+    }
+    kind.load(&fixture.machine, driver.data()).unwrap().remove(&fixture.session()).unwrap();
+    assert_eq!([mock.resources(), other.resources()].concat(), [""; 0]);
+}
+
 fn collect_garbage(kind: &dyn DriverKind, flags: &[String]) {
     let (inventory, cancel) = (kind.inventory(&Fixture::parse(kind, flags)).unwrap(), Cancel::default());
     // Lets the mock's time pass.
@@ -115,6 +137,11 @@ macro_rules! suite {
                 let mock = Mock::<$mock>::start();
                 Fixture::default().check_conformance(&$kind(QUICK), &mock.flags());
                 assert_eq!(mock.resources(), [""; 0]);
+            }
+
+            #[test]
+            fn a_server_is_not_forgotten_in_another_account() {
+                another_account::<_, $mock>($kind);
             }
 
             #[test]

@@ -40,6 +40,7 @@ fn final_errors_are_explained_and_leave_nothing() {
         ("secret-key=wrong", "clock"),
         ("zone=z", "no default subnet in us-east-1z"),
         ("instance-type=none.large", "another zone"),
+        ("instance-type=t4g.small", "need x86"),
         ("tags=odd", "requires pairs"),
         ("open-port=80/icmp", "PORT/udp"),
     ];
@@ -50,6 +51,7 @@ fn final_errors_are_explained_and_leave_nothing() {
         ("server-type=cax11", "need x86"),
         ("networks=other", "no network `other`"),
         ("server-location=full", "another server type or location"),
+        ("firewalls=13", "apply_firewall: Action failed"),
         ("server-location=broken", "Action failed"),
     ];
     assert_rejected::<Hetzner>(&Mock::<HetznerMock>::start(), &hetzner);
@@ -75,6 +77,24 @@ fn a_long_rate_limit_is_reported_at_once() {
     let mock = Mock::<HetznerMock>::start();
     mock.world().fault = Some((Fault::RateLimit(2400), 0));
     assert_rejected::<Hetzner>(&mock, &[("", "try again in 2400 s")]);
+}
+
+#[test]
+fn hetzners_hourly_limit_is_waited_out_request_by_request() {
+    let (mock, fixture) = (Mock::<HetznerMock>::start(), Fixture::default());
+    mock.world().service.over_limit = 4;
+    let driver = create::<Hetzner>(&fixture, &mock, "disable-public-ipv4 existing-key-id=0").unwrap();
+    assert_eq!(driver.engine_url().as_deref(), Some("tcp://[2001:db8::1]:2376"));
+}
+
+#[test]
+fn a_server_that_lost_its_labels_is_not_forgotten() {
+    let (mock, fixture) = (Mock::<HetznerMock>::start(), Fixture::default());
+    let mut driver = create::<Hetzner>(&fixture, &mock, "").unwrap();
+    mock.world().service.remove_labels_of_servers();
+    for _ in 0..2 {
+        assert!(driver.remove(&fixture.session()).unwrap_err().message.contains("still exists"));
+    }
 }
 
 #[test]
@@ -129,4 +149,6 @@ fn proxmox_is_trusted_by_its_fingerprint_and_gets_the_image_once() {
     }
     assert_eq!(mock.resources(), ["vm", "vm"]);
     assert_eq!(mock.world().service.image_uploads, 1);
+    assert_eq!(mock.world().service.settings("onboot"), ["1", "1"]);
+    assert_eq!(mock.world().service.settings("tags").len(), 2);
 }

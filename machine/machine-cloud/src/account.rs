@@ -1,0 +1,42 @@
+//! Guards against acting in another account than the machine's. Secrets from variables are read again by each command,
+//! and another account lists nothing of a machine, exactly as if it had been deleted.
+
+use machine_core::driver::{DriverError, MachineDir};
+
+use crate::{ApiResult, Call, Provider};
+
+const FILE: &str = "account";
+
+/// Stores the id of the account, if the provider names one.
+pub(crate) fn record(call: &Call<'_>, machine: &MachineDir, provider: &dyn Provider) -> ApiResult<()> {
+    let Some(account) = provider.account(call)? else { return Ok(()) };
+    Ok(machine_store::write_atomic(&machine.dir.join(FILE), account.as_bytes(), 0o600)
+        .map_err(|error| DriverError::failed("could not store the machine's account").source(error))?)
+}
+
+/// The id that [`record`] stored.
+pub(crate) fn recorded(machine: &MachineDir) -> Option<String> {
+    let text = std::fs::read_to_string(machine.dir.join(FILE)).ok()?;
+    Some(text.trim().to_owned()).filter(|account| !account.is_empty())
+}
+
+/// Fails unless the account lists something of the machine, or is the recorded one.
+pub(crate) fn verify(call: &Call<'_>, machine: &MachineDir, provider: &dyn Provider) -> ApiResult<()> {
+    let patience = crate::cleanup::may_appear_within(call, machine);
+    if call.poll(patience, || Ok(provider.knows(call, machine)?.then_some(())))?.is_some() {
+        return Ok(());
+    }
+    let name = &machine.name;
+    let error = match recorded(machine).zip(provider.account(call)?) {
+        Some((own, current)) if own == current => return Ok(()),
+        Some((own, current)) => DriverError::failed(format!(
+            "machine `{name}` is in account {own}, but the credentials are those of account {current}"
+        ))
+        .hint("use the credentials of its account"),
+        None => DriverError::failed(format!(
+            "the provider lists nothing of machine `{name}`: it is in another account, or was deleted there"
+        ))
+        .hint("check that the credentials are those of its account or project"),
+    };
+    Err(error.into())
+}

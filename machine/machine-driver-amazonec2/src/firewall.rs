@@ -1,0 +1,243 @@
+//! The security groups of an instance. A group of the user's is never changed: ports that it has no rule for are opened
+//! in a second group, which belongs to the machine alone.
+
+use std::net::IpAddr;
+
+use machine_cloud::cleanup::create_once;
+use machine_cloud::{ApiError, ApiResult, Owner, optional};
+use machine_core::driver::{DriverError, ErrorKind, MachineDir};
+use machine_core::ports::ENGINE_PORT;
+use machine_driver::flags::invalid;
+use serde::Deserialize;
+
+use crate::AmazonEc2;
+use crate::api::{Api, Query, Tags};
+use crate::provider::{GROUP, Instance};
+use crate::rules::{self, Rule};
+
+/// Of the groups that rmachine creates, shared ones included.
+const DESCRIPTION: &str = "rmachine";
+const AUTHORIZE: &str = "AuthorizeSecurityGroupIngress";
+const REVOKE: &str = "RevokeSecurityGroupIngress";
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct Group {
+    pub(crate) group_id: String,
+    pub(crate) group_name: String,
+    pub(crate) owner_id: String,
+    pub(crate) tag_set: Tags,
+    group_description: String,
+    ip_permissions: Vec<Permission>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Permission {
+    ip_protocol: String,
+    from_port: String,
+    to_port: String,
+    ip_ranges: Vec<IpRange>,
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct IpRange {
+    cidr_ip: String,
+    description: String,
+}
+
+impl Group {
+    fn rules(&self) -> Vec<Rule> {
+        let mut rules = Vec::new();
+        for Permission { ip_protocol, from_port, to_port, ip_ranges } in &self.ip_permissions {
+            let other = ip_ranges.is_empty().then(IpRange::default);
+            rules.extend(ip_ranges.iter().cloned().chain(other).map(|range| Rule {
+                protocol: ip_protocol.clone(),
+                ports: from_port.parse().unwrap_or(0)..=to_port.parse().unwrap_or(0),
+                source: range.cidr_ip,
+                description: range.description,
+            }));
+        }
+        rules
+    }
+}
+
+pub(crate) fn groups(api: &Api<'_>, filter: impl FnOnce(Query) -> Query) -> ApiResult<Vec<Group>> {
+    api.list(&filter(Query::new("DescribeSecurityGroups")), "securityGroupInfo")
+}
+
+/// What every machine needs, and `--amazonec2-open-port`.
+pub(crate) fn public_rules(settings: &AmazonEc2) -> Result<Vec<Rule>, DriverError> {
+    let mut rules = vec![Rule::public("tcp", settings.ssh_port), Rule::public("tcp", ENGINE_PORT)];
+    for text in settings.open_port.iter().filter(|text| !text.is_empty()) {
+        let (port, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
+        let ("tcp" | "udp", Ok(port)) = (protocol, port.parse()) else {
+            return Err(invalid(&format!("--amazonec2-open-port {text}: use PORT, PORT/tcp or PORT/udp")));
+        };
+        let rule = Rule::public(protocol, port);
+        if !rules.contains(&rule) {
+            rules.push(rule);
+        }
+    }
+    Ok(rules)
+}
+
+/// Finds or creates the groups of a new instance, opens its ports, and returns the groups' ids.
+pub(crate) fn prepare(api: &Api<'_>, machine: &MachineDir, vpc: &str) -> ApiResult<Vec<String>> {
+    let named = api.settings.security_group.iter().map(|name| shared_group(api, name, vpc));
+    let named = named.collect::<ApiResult<Vec<Group>>>()?;
+    let mut ids: Vec<String> = named.iter().map(|group| group.group_id.clone()).collect();
+    if api.settings.security_group_readonly {
+        return Ok(ids);
+    }
+    let mut missing = uncovered(&named, public_rules(api.settings)?);
+    if let Some(shared) = named.iter().find(|group| group.group_description == DESCRIPTION) {
+        authorize(api, &shared.group_id, &std::mem::take(&mut missing))?;
+    }
+    if !missing.is_empty() || api.settings.for_cluster {
+        let own = own_group(api, machine, vpc)?;
+        authorize(api, &own, &missing)?;
+        ids.push(own);
+    }
+    Ok(ids)
+}
+
+/// Opens ports of a running instance to the internet.
+pub(crate) fn open(api: &Api<'_>, machine: &MachineDir, instance: &Instance, ports: &[u16]) -> ApiResult<()> {
+    let mut attached = Vec::new();
+    for id in instance.group_ids() {
+        attached.extend(groups(api, |query| query.filter("group-id", id))?);
+    }
+    let missing = uncovered(&attached, ports.iter().map(|port| Rule::public("tcp", *port)).collect());
+    if missing.is_empty() || api.settings.security_group_readonly {
+        return Ok(());
+    }
+    authorize(api, &attach_own_group(api, machine, instance)?, &missing)
+}
+
+/// Makes the machine's own group admit exactly these members.
+pub(crate) fn set_cluster_peers(
+    api: &Api<'_>,
+    machine: &MachineDir,
+    instance: &Instance,
+    members: &[IpAddr],
+    workstation: Option<IpAddr>,
+) -> ApiResult<()> {
+    let id = if members.is_empty() {
+        let Some(own) = groups(api, |query| query.owned_by(Some(machine.id)))?.pop() else { return Ok(()) };
+        own.group_id
+    } else {
+        attach_own_group(api, machine, instance)?
+    };
+    let (wanted, asked_for) = (rules::of_cluster(members, workstation), public_rules(api.settings)?);
+    authorize(api, &id, &wanted)?;
+    let revoked = change(api, REVOKE, &id, |existing| {
+        let mut outdated = rules::outdated(existing, &wanted, workstation.is_none() && !members.is_empty());
+        outdated.retain(|rule| !asked_for.contains(rule));
+        outdated
+    });
+    match revoked.map_err(DriverError::from) {
+        Err(error) if error.kind != ErrorKind::Cancelled => {
+            api.call.warn(format!("{id} still admits addresses that have left the cluster: {error}"));
+            Ok(())
+        }
+        result => Ok(result?),
+    }
+}
+
+/// A port that has a rule already is left alone: the user may have restricted its sources.
+fn uncovered(groups: &[Group], mut rules: Vec<Rule>) -> Vec<Rule> {
+    let existing: Vec<Rule> = groups.iter().flat_map(Group::rules).collect();
+    rules.retain(|rule| !existing.iter().any(|it| it.covers(rule)));
+    rules
+}
+
+fn find(api: &Api<'_>, name: &str, vpc: &str) -> ApiResult<Option<Group>> {
+    Ok(groups(api, |query| query.filter("group-name", name).filter("vpc-id", vpc))?.pop())
+}
+
+fn create(api: &Api<'_>, name: &str, vpc: &str, owner: Option<Owner>) -> ApiResult<Group> {
+    let mut query = Query::new("CreateSecurityGroup")
+        .with("GroupName", name)
+        .with("GroupDescription", DESCRIPTION)
+        .with("VpcId", vpc);
+    if let Some(owner) = owner {
+        query = query.tagged(&[GROUP], &owner.labels());
+    }
+    let id = api.send(&query)?["groupId"].as_str().map(str::to_owned);
+    let group_id = id.ok_or_else(|| ApiError::Lost("EC2: CreateSecurityGroup: invalid response".into()))?;
+    Ok(Group { group_id, group_description: DESCRIPTION.into(), ..Group::default() })
+}
+
+fn shared_group(api: &Api<'_>, name: &str, vpc: &str) -> ApiResult<Group> {
+    api.call.retry(|| match find(api, name, vpc)?.map_or_else(|| create(api, name, vpc, None), Ok) {
+        // Another create was faster.
+        Err(ApiError::Exists(message)) => Err(ApiError::Lost(message)),
+        result => result,
+    })
+}
+
+fn own_group(api: &Api<'_>, machine: &MachineDir, vpc: &str) -> ApiResult<String> {
+    let owner = Owner::of(machine)?;
+    let name = &owner.unique_name();
+    Ok(create_once(
+        api.call,
+        machine,
+        GROUP,
+        || find(api, name, vpc),
+        || create(api, name, vpc, Some(owner)),
+    )?
+    .group_id)
+}
+
+fn attach_own_group(api: &Api<'_>, machine: &MachineDir, instance: &Instance) -> ApiResult<String> {
+    let (own, mut ids) = (own_group(api, machine, &instance.vpc_id)?, instance.group_ids());
+    if ids.insert(&own) {
+        let query = Query::new("ModifyInstanceAttribute").with("InstanceId", &instance.instance_id);
+        let query =
+            (1..).zip(ids).fold(query, |query, (number, id)| query.with(&format!("GroupId.{number}"), id));
+        api.call.retry(|| api.send_when_known(&query))?;
+    }
+    Ok(own)
+}
+
+fn authorize(api: &Api<'_>, group: &str, rules: &[Rule]) -> ApiResult<()> {
+    if rules.is_empty() {
+        return Ok(());
+    }
+    change(api, AUTHORIZE, group, |existing| {
+        rules.iter().filter(|rule| !existing.iter().any(|it| it.duplicates(rule))).cloned().collect()
+    })
+}
+
+/// Adds or revokes the rules that `select` chooses. EC2 rejects a whole request for one rule that is there already or
+/// is gone, so each attempt reads the group again.
+fn change(
+    api: &Api<'_>,
+    action: &'static str,
+    id: &str,
+    select: impl Fn(&[Rule]) -> Vec<Rule>,
+) -> ApiResult<()> {
+    api.call.retry(|| {
+        let group = groups(api, |query| query.filter("group-id", id))?.pop().unwrap_or_default();
+        let (rules, mut query) = (select(&group.rules()), Query::new(action).with("GroupId", id));
+        for (number, rule) in (1..).zip(&rules) {
+            let name = |field| format!("IpPermissions.{number}.{field}");
+            query = query
+                .with(&name("IpProtocol"), &rule.protocol)
+                .with(&name("FromPort"), rule.ports.start())
+                .with(&name("ToPort"), rule.ports.end())
+                .with(&name("IpRanges.1.CidrIp"), &rule.source)
+                .with(&name("IpRanges.1.Description"), &rule.description);
+        }
+        let sent = match (rules.is_empty(), action) {
+            (true, _) => return Ok(()),
+            (_, REVOKE) => optional(api.send(&query)).map(drop),
+            _ => api.send_when_known(&query).map(drop),
+        };
+        sent.map_err(
+            |error| if let ApiError::Exists(message) = error { ApiError::Lost(message) } else { error },
+        )
+    })
+}

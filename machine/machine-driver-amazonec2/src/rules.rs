@@ -1,0 +1,105 @@
+//! The inbound rules of security groups as values: which a machine needs, and what must change to get there.
+
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+
+use machine_core::ports::{FLEET_PORT, KV_PEER_PORT, KV_PORT, OVERLAY_PORT, SWARM_PORT};
+
+const INTERNET: &str = "0.0.0.0/0";
+/// The descriptions of the rules that follow a cluster. Rules with others are the user's.
+const MEMBER: &str = "rmachine: cluster member";
+const WORKSTATION: &str = "rmachine: workstation";
+
+/// One rule with one source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Rule {
+    /// `tcp`, `udp`, or `-1` for all.
+    pub(crate) protocol: String,
+    pub(crate) ports: RangeInclusive<u16>,
+    /// An IPv4 network; empty for any other kind of source.
+    pub(crate) source: String,
+    pub(crate) description: String,
+}
+
+impl Rule {
+    /// A port that is open to the internet.
+    pub(crate) fn public(protocol: &str, port: u16) -> Self {
+        Self {
+            protocol: protocol.into(),
+            ports: port..=port,
+            source: INTERNET.into(),
+            description: String::new(),
+        }
+    }
+
+    /// Whether this rule decides who reaches the other's ports, whatever the sources are.
+    pub(crate) fn covers(&self, other: &Self) -> bool {
+        let has_ports = self.ports.contains(other.ports.start()) && self.ports.contains(other.ports.end());
+        self.protocol == "-1" || self.protocol == other.protocol && has_ports
+    }
+
+    /// EC2 does not count the description.
+    pub(crate) fn duplicates(&self, other: &Self) -> bool {
+        (&self.protocol, &self.ports, &self.source) == (&other.protocol, &other.ports, &other.source)
+    }
+}
+
+/// What a member allows. A group takes 60 rules by default, so neighbouring ports share one.
+pub(crate) fn of_cluster(members: &[IpAddr], workstation: Option<IpAddr>) -> Vec<Rule> {
+    let rule = |protocol: &str, ports, source: &IpAddr, description: &str| Rule {
+        protocol: protocol.into(),
+        ports,
+        source: format!("{source}/32"),
+        description: description.into(),
+    };
+    let mut rules = Vec::new();
+    for member in members.iter().filter(|member| member.is_ipv4()) {
+        rules.push(rule("tcp", SWARM_PORT..=KV_PEER_PORT, member, MEMBER));
+        rules.push(rule("tcp", FLEET_PORT..=FLEET_PORT, member, MEMBER));
+        rules.push(rule("udp", OVERLAY_PORT..=OVERLAY_PORT, member, MEMBER));
+    }
+    if let Some(workstation) = workstation.filter(|it| it.is_ipv4() && !members.contains(it)) {
+        rules.extend([KV_PORT, FLEET_PORT].map(|port| rule("tcp", port..=port, &workstation, WORKSTATION)));
+    }
+    rules
+}
+
+/// The rules of a machine's own group that its cluster no longer needs.
+pub(crate) fn outdated(existing: &[Rule], wanted: &[Rule], keeps_workstation: bool) -> Vec<Rule> {
+    // Earlier releases opened these to the internet.
+    let public = [KV_PORT, KV_PEER_PORT, FLEET_PORT].map(|port| Rule::public("tcp", port));
+    let is_managed = |rule: &&Rule| {
+        rule.description == MEMBER
+            || !keeps_workstation && (rule.description == WORKSTATION || public.contains(rule))
+    };
+    existing
+        .iter()
+        .filter(is_managed)
+        .filter(|rule| !wanted.iter().any(|it| it.duplicates(rule)))
+        .cloned()
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_range_or_all_protocols_cover_a_port() {
+        let ssh = Rule::public("tcp", 22);
+        assert!(Rule { ports: 0..=65535, ..ssh.clone() }.covers(&ssh) && Rule::public("-1", 0).covers(&ssh));
+        assert!(
+            !Rule::public("udp", 22).covers(&ssh) && !Rule { ports: 23..=80, ..ssh.clone() }.covers(&ssh)
+        );
+    }
+
+    #[test]
+    fn only_the_clusters_own_rules_are_revoked() {
+        let [a, b, desk] = [1, 2, 3].map(|host| IpAddr::from([192, 0, 2, host]));
+        let (old, users) = (Rule::public("tcp", KV_PORT), Rule::public("udp", OVERLAY_PORT));
+        let existing = [of_cluster(&[a, b], Some(desk)), vec![old.clone(), users]].concat();
+        assert_eq!(outdated(&existing, &of_cluster(&[a], None), true), of_cluster(&[b], None));
+        assert_eq!(outdated(&existing, &of_cluster(&[a, b], Some(desk)), false), [old]);
+        assert_eq!(outdated(&existing, &[], false), existing[..existing.len() - 1]);
+    }
+}
