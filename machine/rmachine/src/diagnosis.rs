@@ -18,6 +18,10 @@ const FULL_KIB: u64 = 256 << 10;
 /// The problem and the way out, if there is a problem.
 pub(crate) fn problem(machine: &Machine, state: State) -> Option<String> {
     match state {
+        State::Running if crate::moved::has_moved(machine) => Some(format!(
+            "its address has changed: `rmachine env {}` gives it a certificate for the new one",
+            machine.record.name
+        )),
         State::Running => full_disk(machine),
         State::Stopped => lost_disk(machine).or_else(|| orphan(machine)),
         _ => None,

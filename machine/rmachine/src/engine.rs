@@ -14,6 +14,7 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use crate::failure::Failure;
 
 const MAX_RESPONSE: u64 = 4 << 20;
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Asks the engine at `tcp://HOST:PORT` for `path` and returns the body of its answer.
 pub(crate) fn get(url: &str, keys: &Path, path: &str, limit: Duration) -> Result<Vec<u8>, Failure> {
@@ -34,18 +35,19 @@ pub(crate) fn get(url: &str, keys: &Path, path: &str, limit: Duration) -> Result
     request(address, client_config(keys)?, path, Instant::now() + limit).map_err(|error| failed(&error))
 }
 
-fn host_and_port(url: &str) -> Option<(&str, u16)> {
+/// An IPv6 address keeps its brackets.
+pub(crate) fn host_and_port(url: &str) -> Option<(&str, u16)> {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     let (host, port) = rest.trim_end_matches('/').rsplit_once(':').filter(|(host, _)| !host.is_empty())?;
     Some((host, port.parse().ok()?))
 }
 
-/// The address in a URL. Names are not resolved here.
-pub(crate) fn socket_address(url: &str) -> Result<SocketAddr, Failure> {
-    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
-    rest.trim_end_matches('/')
-        .parse()
-        .map_err(|_| Failure::new(format!("`{url}` has no numeric address and port")))
+/// Resolves a name or an address.
+pub(crate) fn socket_address(host: &str, port: u16) -> Result<SocketAddr, Failure> {
+    let failed = || format!("could not resolve `{host}`");
+    let found = hostos_names::lookup(host, Instant::now() + LOOKUP_TIMEOUT);
+    let found = found.map_err(|error| Failure::because(failed(), &error))?;
+    Ok(SocketAddr::new(*found.first().ok_or_else(|| Failure::new(failed()))?, port))
 }
 
 /// TLS towards an engine, with the keys in this directory.
@@ -91,7 +93,7 @@ mod tests {
 
     #[test]
     fn urls_are_taken_apart() {
-        assert!(socket_address("tcp://127.0.0.1:2376").is_ok() && socket_address("tcp://host:1").is_err());
+        assert_eq!(socket_address("2001:db8::1", 22).unwrap().to_string(), "[2001:db8::1]:22");
         assert_eq!(host_and_port("tcp://host:2376/"), Some(("host", 2376)));
         for bad in ["none", "tcp://host", "tcp://:1", "tcp://host:x"] {
             assert_eq!(host_and_port(bad), None, "{bad}");

@@ -17,6 +17,7 @@ mod discovery;
 mod drivers;
 mod engine;
 mod failure;
+mod firewall;
 mod guide;
 mod identity;
 mod image;
@@ -24,6 +25,7 @@ mod interrupt;
 mod keys;
 mod machine;
 mod misuse;
+mod moved;
 mod ports;
 mod progress;
 mod swarm;
@@ -43,8 +45,8 @@ pub fn command() -> clap::Command {
 
 /// Runs `rmachine` with these arguments, the first being the program's name.
 #[must_use]
-pub fn run(args: Vec<OsString>) -> ExitCode {
-    let mut command = match drivers::flags::adapt(command(), &args) {
+pub fn run(mut args: Vec<OsString>) -> ExitCode {
+    let mut command = match drivers::flags::adapt(command(), &mut args) {
         Ok(command) => command,
         Err(failure) => return failure.print(),
     };

@@ -63,6 +63,17 @@ impl Machine {
         self.kind.hypervisor().is_some_and(|it| it.forwards_published_ports(&self.record.driver))
     }
 
+    /// Fails if its resources could not be removed.
+    pub(crate) fn check_removal(&self) -> Result<(), Failure> {
+        let (observer, cancel) = (&Printer::new(&self.record.name), &Cancel::default());
+        Ok(self.driver.check_removal(&Session {
+            place: &self.place,
+            observer,
+            cancel,
+            ready_limit: READY_LIMIT,
+        })?)
+    }
+
     /// Removes everything of the machine outside its directory.
     pub(crate) fn remove_resources(&mut self, cancel: &Cancel) -> Result<(), Failure> {
         let observer = &Printer::new(&self.record.name);
@@ -88,7 +99,12 @@ impl Machine {
     }
 
     pub(crate) fn state(&self, limit: Duration) -> Result<State, Failure> {
+        let addresses = || (self.driver.address(), self.driver.private_address());
+        let before = addresses();
         let state = self.driver.state(&self.place, limit)?;
+        if addresses() != before {
+            crate::moved::remember(self);
+        }
         // Off and never finished: nothing of it is any use until create or rm has been here again.
         if !self.record.is_complete() && state == State::Stopped {
             return Ok(State::Error);

@@ -74,6 +74,7 @@ pub(crate) fn plan_departures(
             departures.push(Departure { cluster: kept.name, machines: leaving, silently: true });
             continue;
         }
+        crate::moved::follow_cluster(context, &kept.name);
         let quorum = match observe(context, &kept) {
             Ok(seen) => seen.quorum,
             // What is left of a broken cluster must not keep its machines.

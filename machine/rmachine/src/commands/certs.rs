@@ -64,7 +64,9 @@ pub(crate) fn provision(context: &Context, args: &Many) -> Result<ExitCode, Fail
     each(&all_known(context, &args.names)?, |name| {
         let (mut machine, _lock) = locked(context, name)?;
         must_run(&machine)?;
-        renew(context, &mut machine, false)?;
+        let has_moved = crate::moved::has_moved(&machine);
+        renew(context, &mut machine, has_moved)?;
+        crate::firewall::update_around(context, &machine);
         Printer::new(name).step("is provisioned");
         Ok(())
     })
@@ -110,6 +112,11 @@ pub(crate) fn renew(context: &Context, machine: &mut Machine, renew: bool) -> Re
         machine.drive(context, &Silent, RESTART_LIMIT, |driver, session| {
             driver.create(session, config.as_bytes())
         })?;
+        let of_member = if renew { renewed_member(context, machine)? } else { Vec::new() };
+        if !of_member.is_empty() {
+            let shell = crate::cluster::daemons::shell(machine)?;
+            of_member.iter().try_for_each(|(path, text, mode)| shell.write(path, *mode, text.as_bytes()))?;
+        }
         return answers(context, machine);
     }
     machine_store::write_atomic(

@@ -51,6 +51,7 @@ pub(crate) fn reach(context: &Context, name: &MachineName) -> Result<Reach, Fail
 
 /// The same for any URL that takes the machine's client certificate.
 pub(crate) fn reach_at(context: &Context, machine: &Machine, url: String) -> Result<Reach, Failure> {
+    crate::moved::follow(context, machine)?;
     renew_client_copy(context, &machine.place.dir);
     // Also of an engine that is not ours: what is printed next goes into `eval`.
     engine::get(&url, &machine.place.dir, "/_ping", LIMIT)
@@ -73,6 +74,11 @@ fn unusable(machine: &Machine, url: &str, why: &Failure) -> Failure {
         why.hint.clone()
     } else if machine.driver.has_own_engine() {
         format!("is its engine on, and are its keys in {}?", machine.place.dir.display())
+    } else if machine.kind.hypervisor().is_none() {
+        format!(
+            "check that its firewall admits {host}; `rmachine provision {name}` restarts its engine, and \
+             `rmachine regenerate-certs {name}` replaces its certificate"
+        )
     } else {
         format!(
             "see `rmachine logs {name}`; if its certificate is the reason: `rmachine regenerate-certs {name}`"

@@ -44,6 +44,9 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
     prepare::left_to_create(context, args, &names)?;
     let extra = args.ignition.as_deref().map(ignition::read).transpose()?;
     engine::check(kind, args, extra.as_ref())?;
+    if let Some(cluster) = args.cluster_name() {
+        crate::moved::follow_cluster(context, &cluster);
+    }
     // In one order, so that two creates never wait for each other.
     let mut sorted = names.clone();
     sorted.sort();

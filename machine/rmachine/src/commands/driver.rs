@@ -58,8 +58,8 @@ fn list() {
 
 fn create_args(driver: &str, flags: &[OsString]) -> Result<Create, Failure> {
     let name = format!("check-{:08x}", Uuid::new_v4().as_fields().0);
-    let args = [&["rmachine", "create", "-d", driver, &name].map(OsString::from), flags].concat();
-    let matches = drivers::flags::adapt(crate::command(), &args)?.try_get_matches_from(args);
+    let mut args = [&["rmachine", "create", "-d", driver, &name].map(OsString::from), flags].concat();
+    let matches = drivers::flags::adapt(crate::command(), &mut args)?.try_get_matches_from(args);
     matches
         .and_then(|all| {
             Create::from_arg_matches(all.subcommand_matches("create").expect("it was named above"))

@@ -49,8 +49,12 @@ pub(crate) fn run(context: &Context, args: &Logs) -> Result<ExitCode, Failure> {
     };
     let path = machine.place.dir.join(file);
     let mut log = File::open(&path).map_err(|error| {
-        Failure::because(format!("machine `{name}` has no such log"), &error)
-            .hint("a machine has logs once it was started")
+        let hint = if machine.kind.hypervisor().is_none() && machine.driver.ssh().is_some() {
+            format!("only local machines have logs here: try `rmachine ssh {name} sudo journalctl`")
+        } else {
+            "a machine has logs once it was started".to_owned()
+        };
+        Failure::because(format!("machine `{name}` has no such log"), &error).hint(hint)
     })?;
     let printed = if args.follow { follow(context, &mut log) } else { print(&mut log) };
     match printed {

@@ -18,7 +18,7 @@ use crate::failure::Failure;
 use crate::keys::renew_client_copy;
 use crate::machine::{Machine, READY_LIMIT, all_known};
 use crate::progress::{Printer, Silent};
-use crate::{ports, switch};
+use crate::{moved, ports, switch};
 
 const STATE_LIMIT: Duration = Duration::from_secs(10);
 /// A machine that does not answer is what kill is for.
@@ -74,6 +74,11 @@ pub(crate) fn start_all(
         let printer = Printer::new(name);
         let url = machine.driver.engine_url();
         if machine.state(STATE_LIMIT)? == State::Running {
+            if moved::has_moved(&machine) {
+                moved::certify(context, &mut machine)?;
+                note_new_url(&machine, url.as_deref());
+                return Ok(());
+            }
             if !cut_off.contains(&name) {
                 return Err(already(name, "running"));
             }
@@ -185,6 +190,9 @@ pub(crate) fn bring_up(
         // Its address was not known when its first certificate was made.
         printer_step(observer, "giving it a certificate for its address");
         certs::renew(context, machine, true)?;
+        if machine.record.is_complete() {
+            crate::firewall::update_around(context, machine);
+        }
     }
     answers(context, machine)?;
     if certs::is_due(machine) {

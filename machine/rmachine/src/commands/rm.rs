@@ -86,6 +86,7 @@ impl Removal {
                 self.errors.push(Failure::new(still).hint(hint));
             }
         }
+        self.departures.iter().for_each(|departure| crate::firewall::update(context, departure.cluster()));
         let removed = each(&self.machines, |name| remove(context, name, self.force));
         self.errors.extend(removed.err());
         Failure::join(self.errors).map_or(Ok(ExitCode::SUCCESS), Err)
@@ -119,6 +120,12 @@ fn removable(
             let hint = format!("`rmachine rm -f {name}` removes what is here, and nothing elsewhere");
             return Err(failure.within(&format!("machine `{name}` is not removed")).hint(hint));
         }
+        // A member must not leave its cluster and then stay.
+        if let (false, Ok(machine)) = (force, Machine::load(context, &name))
+            && machine.record.host_options.cluster.is_some()
+        {
+            machine.check_removal().map_err(|failure| with_force_hint(failure, &name))?;
+        }
         return Ok(Some(name));
     }
     // Its directory was deleted by hand: its cluster may still count on it, and its process may still run.
@@ -140,14 +147,17 @@ fn clusters(context: &Context, force: bool) -> Result<Vec<Cluster>, Failure> {
     })
 }
 
+fn with_force_hint(failure: Failure, name: &MachineName) -> Failure {
+    let anyway = format!("`rmachine rm -f {name}` removes what is here anyway");
+    let hint = if failure.hint.is_empty() { anyway } else { format!("{}\nhint: {anyway}", failure.hint) };
+    failure.hint(hint)
+}
+
 fn remove(context: &Context, name: &MachineName, force: bool) -> Result<(), Failure> {
     let _lock = context.lock(name)?;
     if let Err(failure) = remove_resources(context, name) {
         if !force {
-            let anyway = format!("`rmachine rm -f {name}` removes what is here anyway");
-            let hint =
-                if failure.hint.is_empty() { anyway } else { format!("{}\nhint: {anyway}", failure.hint) };
-            return Err(failure.hint(hint));
+            return Err(with_force_hint(failure, name));
         }
         eprintln!("warning: {}", failure.message);
         let is_local = Machine::load(context, name).is_ok_and(|machine| machine.kind.hypervisor().is_some());

@@ -71,7 +71,9 @@ pub(crate) fn version(context: &Context, args: &Optional) -> Result<ExitCode, Fa
         return Ok(ExitCode::SUCCESS);
     };
     let machine = Machine::load(context, &known(name)?)?;
-    say!("{}", engine_version(&machine.url()?, &machine.place.dir, LIMIT)?);
+    let url = machine.url()?;
+    crate::moved::follow(context, &machine)?;
+    say!("{}", engine_version(&url, &machine.place.dir, LIMIT)?);
     Ok(ExitCode::SUCCESS)
 }
 

@@ -101,7 +101,7 @@ pub(crate) fn target(machine: &Machine) -> Result<Target, Failure> {
     };
     let (foreign, known_hosts) = (foreign_key(machine)?, dir.join("known_hosts"));
     let mut target = Target {
-        address: socket_address(&format!("{}:{}", endpoint.host, endpoint.port))?,
+        address: socket_address(&endpoint.host, endpoint.port)?,
         user: endpoint.user,
         private_key: text(foreign.as_deref().unwrap_or(&dir.join("id_ed25519")))?,
         host_key: None,

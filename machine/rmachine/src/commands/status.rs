@@ -53,6 +53,7 @@ pub(crate) fn run(context: &Context, args: &Status) -> Result<ExitCode, Failure>
         ports::warnings(&machine).iter().for_each(|warning| eprintln!("warning: {warning}"));
         return Ok(ExitCode::SUCCESS);
     };
+    crate::moved::follow_cluster(context, name);
     let seen = look(context, name)?;
     match args.format.as_deref() {
         None => print(&seen),

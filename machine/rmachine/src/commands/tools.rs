@@ -39,6 +39,7 @@ pub(crate) fn run(context: &Context, program: &str, args: &Tool) -> Result<ExitC
         return help(program, words);
     }
     let name = only_cluster(context, args.cluster.as_ref())?;
+    crate::moved::follow_cluster(context, &name);
     if program == "fleetctl"
         && let Some(words) = fleet_ssh::parse(words)
     {

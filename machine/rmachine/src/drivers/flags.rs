@@ -38,9 +38,10 @@ impl<const ALL: bool> Args for DriverFlags<ALL> {
     }
 }
 
-/// Adapts the command to these arguments: the flags of the selected driver, and Go's `--flag=true`.
-pub(crate) fn adapt(command: Command, args: &[OsString]) -> Result<Command, Failure> {
-    let args: Vec<&str> = args.iter().skip(1).map(|arg| arg.to_str().unwrap_or_default()).collect();
+/// Adapts the command to these arguments: the flags of the selected driver, and Go's `--flag=true` and `--flag=`.
+pub(crate) fn adapt(command: Command, line: &mut Vec<OsString>) -> Result<Command, Failure> {
+    let words: Vec<String> = line.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect();
+    let args: Vec<&str> = words.iter().map(String::as_str).collect();
     let (global, rest) = args.split_at(subcommand_position(&command, &args));
     let command = accept_boolean_values(command, global);
     let Some(mut subcommand) = rest.first().and_then(|name| command.find_subcommand(name)).cloned() else {
@@ -48,6 +49,7 @@ pub(crate) fn adapt(command: Command, args: &[OsString]) -> Result<Command, Fail
     };
     if let Some(driver) = selected_driver(&subcommand, rest) {
         subcommand = select(subcommand, super::find(&driver)?)?;
+        subcommand = drop_empty_values(subcommand, line);
     }
     let name = subcommand.get_name().to_owned();
     Ok(command.mut_subcommand(name, |_| accept_boolean_values(subcommand, rest)))
@@ -85,7 +87,6 @@ fn selected_driver(command: &Command, args: &[&str]) -> Option<String> {
 /// Adds this driver's flags. Those of other drivers stay valid, but are hidden and ignore their variables.
 fn select(command: Command, kind: &dyn DriverKind) -> Result<Command, Failure> {
     let own = kind.add_flags(Command::new("driver"))?;
-    let is_of_a_driver = |flag: &Arg| flag.get_help_heading().is_some_and(|it| it.starts_with("Driver "));
     let mut command =
         command.mut_args(|flag| if is_of_a_driver(&flag) { flag.hide(true).env(None) } else { flag });
     for flag in own.get_arguments() {
@@ -102,6 +103,27 @@ fn select(command: Command, kind: &dyn DriverKind) -> Result<Command, Failure> {
         };
     }
     Ok(command)
+}
+
+fn is_of_a_driver(flag: &Arg) -> bool {
+    flag.get_help_heading().is_some_and(|it| it.starts_with("Driver "))
+}
+
+/// To docker-machine's drivers an empty value is no value, and templates write one for every flag that they do not set.
+/// A flag with a default keeps it, since there it turns the default off.
+fn drop_empty_values(command: Command, line: &mut Vec<OsString>) -> Command {
+    command.mut_args(|flag| {
+        let Some(long) = flag.get_long().filter(|_| is_of_a_driver(&flag)) else { return flag };
+        let (long, length) = (format!("--{long}"), line.len());
+        if flag.get_action().takes_values() && flag.get_default_values().is_empty() {
+            line.retain(|word| *word != *format!("{long}="));
+            while let Some(at) = line.windows(2).position(|pair| pair[0] == *long && pair[1].is_empty()) {
+                line.drain(at..at + 2);
+            }
+        }
+        let is_empty = flag.get_env().and_then(std::env::var_os).is_some_and(|value| value.is_empty());
+        if is_empty || line.len() < length { flag.env(None) } else { flag }
+    })
 }
 
 /// Only flags that are written with a value change, so that help pages stay as they are.

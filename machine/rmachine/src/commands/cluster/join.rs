@@ -33,6 +33,7 @@ pub(super) fn join(
     name: &MachineName,
     address: PeerAddress,
 ) -> Result<(), Failure> {
+    crate::moved::follow_cluster(context, cluster);
     let (mut machine, _lock) = locked(context, name)?;
     if let Some(other) = machine.record.host_options.cluster.as_ref().filter(|other| *other != cluster) {
         return Err(Failure::new(format!("machine `{name}` is in cluster `{other}`"))
@@ -134,7 +135,7 @@ fn become_member(
 ) -> Result<(), Failure> {
     machine.record.host_options.cluster = Some(cluster.clone());
     let needs_restart = attach(context, machine, attachment)? || machine.switch().is_some();
-    machine.drive(context, printer, READY_LIMIT, |driver, session| driver.open_cluster_ports(session))?;
+    crate::firewall::join(context, machine, printer)?;
     let plan = Plan::of_one(cluster, &machine.record.name, entry);
     register(context, &plan, machine, printer)?;
     if entry == Entry::Found {

@@ -61,6 +61,7 @@ pub(super) fn detach(context: &Context, name: &MachineName) -> Result<Machine, F
     let mut machine = Machine::load(context, name)?;
     // Its certificate was revoked: should the machine join again, it needs another.
     MEMBER.iter().try_for_each(|file| remove_file(machine.place.dir.join(file)))?;
+    crate::firewall::leave(context, &machine);
     machine.record.host_options.cluster = None;
     super::join::attach(context, &mut machine, Attachment::Detached)?;
     Ok(machine)

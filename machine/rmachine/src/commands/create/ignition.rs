@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::daemon_json;
 use crate::cluster::MEMBER_CONFIG;
-use crate::engine::socket_address;
+use crate::engine::host_and_port;
 use crate::failure::Failure;
 use crate::keys::MachineKeys;
 use crate::machine::Machine;
@@ -46,6 +46,10 @@ pub(crate) fn engine_settings(machine: &Machine, extra: Option<&Config>) -> Resu
         &record.host_options.engine_options,
         engine_port(machine),
     );
+    if machine.driver.engine_url().is_some_and(|url| url.contains('[')) {
+        // This listens on IPv4 too.
+        own["hosts"][1] = format!("tcp://[::]:{}", engine_port(machine)).into();
+    }
     if let Some(extra) = extra {
         merge_settings(&mut own, &daemon_json::take_out(extra)?.1);
     }
@@ -98,7 +102,7 @@ pub(crate) fn whole(
 /// Where the engine listens in the machine: forwards may show it elsewhere.
 pub(crate) fn engine_port(machine: &Machine) -> u16 {
     let direct = machine.driver.has_own_ssh().then(|| machine.driver.engine_url()).flatten();
-    direct.and_then(|url| socket_address(&url).ok()).map_or(ENGINE_PORT, |address| address.port())
+    direct.as_deref().and_then(host_and_port).map_or(ENGINE_PORT, |(_, port)| port)
 }
 
 fn parse(name: &str, bytes: &[u8]) -> Result<Config, Failure> {
