@@ -11,6 +11,7 @@ mod fuzz;
 mod image;
 #[cfg(any(feature = "docs", test))]
 mod interface;
+mod moto;
 mod previous_release;
 mod progress;
 mod release;

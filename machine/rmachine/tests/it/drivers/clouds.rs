@@ -74,20 +74,27 @@ fn a_proxmox_machine_boots_our_disk_image() {
 }
 
 #[test]
-fn aws_credentials_come_from_a_profile_or_a_role() {
-    let (mut home, mock) = (Home::new(), Mock::<Ec2Mock>::start());
-    let list = format!("gc -d amazonec2 --amazonec2-endpoint {}", mock.url);
-    home.fails(&list, 3, "there are no credentials for AWS");
-    std::fs::create_dir(home.path(".aws")).unwrap();
-    let file = format!("\u{feff}[ci]\r\naws_access_key_id = AKID\r\naws_secret_access_key = {SECRET}\r\n");
-    std::fs::write(home.path(".aws/credentials"), file).unwrap();
-    home.ok(&format!("{list} --amazonec2-profile ci"));
-    home.variables = vec![
-        ("AWS_EC2_METADATA_SERVICE_ENDPOINT", mock.url.clone()),
-        ("AWS_EC2_METADATA_DISABLED", "false".into()),
-    ];
-    home.ok(&list);
-    home.fails(&format!("{list} --amazonec2-profile other"), 3, "no keys for the profile `other`");
+fn droplets_with_gpus_are_found_and_the_users_key_stays() {
+    let (home, mock) = (Home::new(), Mock::<DigitalOceanMock>::start());
+    let driver = format!("-d digitalocean {} --digitalocean-size gpu-h100x1-80gb", mock.flags().join(" "));
+    home.fails(
+        &format!("create {driver} --digitalocean-image 4711 --digitalocean-ipv6 a"),
+        1,
+        "for custom images",
+    );
+    home.ok(&format!("create {driver} --digitalocean-userdata= lost"));
+    let public = crate::read(&home.machine("lost/id_ed25519.pub"));
+    std::fs::rename(home.machine("lost/id_ed25519"), home.path("key")).unwrap();
+    let fingerprint = machine_driver_digitalocean::fingerprint(&public).unwrap();
+    let key = "--digitalocean-ssh-key-path key --digitalocean-ssh-key-fingerprint";
+    home.fails(&format!("create {driver} {key} 00:11 web"), 3, "no ssh key with the fingerprint");
+    home.ok(&format!("create {driver} {key} {fingerprint} web"));
+    home.ok("rm -y web");
+    assert_eq!(mock.resources(), ["droplet", "key"]);
+    std::fs::remove_dir_all(home.machine("lost")).unwrap();
+    assert!(home.ok(&format!("gc {driver} -y")).starts_with("droplet lost ("));
+    assert_eq!(mock.resources(), [""; 0]);
+    assert!(mock.world().service.tags.iter().all(|tag| tag.starts_with("rmachine-store-")));
 }
 
 #[test]
@@ -132,4 +139,7 @@ fn the_generic_driver_passes_the_conformance_suite() {
         format!("--generic-ip-address {} --generic-ssh-port {port} --generic-ssh-key key", host.address);
     assert_eq!(home.ok(&format!("driver check generic {flags}")), "driver generic passed");
     home.ok(&format!("create -d generic {flags} web"));
+    assert!(
+        host.file("/etc/docker/rmachine.json").is_some() && host.file("/etc/docker/daemon.json").is_none()
+    );
 }

@@ -2,9 +2,11 @@
 //! can find no real account.
 
 mod clouds;
+mod credentials;
 mod formats;
 mod gitlab;
 mod jsonrpc;
+mod moto;
 mod plugins;
 
 use std::os::unix::fs::PermissionsExt;

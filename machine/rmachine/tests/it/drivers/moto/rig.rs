@@ -1,0 +1,155 @@
+//! Starts `cloud.py`, and runs commands on its workstation.
+
+use std::io::{BufRead as _, BufReader};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+const ENDPOINT: &str = "http://127.0.0.1:5000";
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// The checkout may be closed to other users, so its programs are mounted. The program to install is a script that runs
+/// the real one, which saves copying a debug build.
+const START: &str = r#"chmod 755 .; mkdir -p bin home/.aws; mount --bind "$PROGRAMS" bin
+printf '#!/bin/bash\nexec -a "${0##*/}" %s/bin/hostbox "$@"\n' "$PWD" > hostbox
+printf '[default]\naws_access_key_id = a\naws_secret_access_key = s\n' > home/.aws/credentials
+chown -R 65534 home; exec /usr/bin/python3 -S "$0""#;
+
+pub(super) struct Cloud {
+    holder: Child,
+    dir: tempfile::TempDir,
+}
+
+impl Cloud {
+    pub(super) fn start() -> Option<Self> {
+        let programs = Path::new(env!("CARGO_BIN_EXE_rmachine")).parent().unwrap();
+        let references = programs.with_file_name("references");
+        let needed =
+            [references.join("moto/moto"), references.join("usr/sbin/sshd"), programs.join("hostbox")];
+        if let Some(missing) = needed.iter().find(|path| !path.exists()) {
+            must_run::skip(format!("{} is missing: run `cargo xtask test`", missing.display()));
+            return None;
+        }
+        if !Command::new("unshare").args(["--net", "true"]).status().is_ok_and(|status| status.success()) {
+            must_run::skip("namespaces need root");
+            return None;
+        }
+        let dir = tempfile::Builder::new().prefix("moto-").tempdir_in("/tmp").unwrap();
+        let mut holder = Command::new("unshare")
+            .args(["--net", "--mount", "--pid", "--fork", "--mount-proc", "sh", "-ec", START])
+            .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/drivers/moto/cloud.py"))
+            .current_dir(dir.path())
+            .env_clear()
+            .env("PATH", "/usr/sbin:/usr/bin")
+            .envs([
+                ("PROGRAMS", programs),
+                ("REFERENCES", &references),
+                ("PYTHONPATH", &references.join("moto")),
+            ])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut line = String::new();
+        BufReader::new(holder.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
+        let cloud = Self { holder, dir };
+        assert_eq!(line, "ready\n", "moto did not start");
+        Some(cloud)
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    /// For the hosts' containers.
+    pub(super) fn cgroup(&self) -> String {
+        format!("rmtest-{}", self.dir.path().file_name().unwrap().display())
+    }
+
+    fn enter(&self) -> Command {
+        let (mut command, pid) = (Command::new("/usr/bin/nsenter"), self.holder.id());
+        command.args([format!("--target={pid}"), format!("--pid=/proc/{pid}/ns/pid_for_children")]);
+        command.args(["--net", "--mount"]).stdin(Stdio::null()).env_clear();
+        command.env("PATH", format!("{}:/usr/sbin:/usr/bin", self.path("bin").display()));
+        command
+    }
+
+    /// Changes the workstation's network.
+    pub(super) fn configure(&self, script: &str) {
+        assert!(self.enter().args(["sh", "-ec", script]).status().unwrap().success(), "{script}");
+    }
+
+    /// Runs a script as the workstation's user.
+    fn run(&self, script: &str) -> crate::RunOutput {
+        let (mut command, start) = (self.enter(), Instant::now());
+        command.args(["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", "sh", "-ec"]);
+        command
+            .arg(format!("cd; {script}"))
+            .env("HOME", self.path("home"))
+            .env("RMACHINE_HOSTBOX", self.path("hostbox"));
+        command.envs([
+            ("AWS_ENDPOINT_URL", ENDPOINT),
+            ("AWS_REGION", "eu-central-1"),
+            ("AWS_EC2_METADATA_DISABLED", "true"),
+        ]);
+        let output = crate::decode_output(command.output().unwrap());
+        println!("$ {script:.200} ({:.1?})\n{:.2000}{}", start.elapsed(), output.out, output.err);
+        output
+    }
+
+    #[track_caller]
+    pub(super) fn ok(&self, script: &str) -> String {
+        let output = self.run(script);
+        assert_eq!(output.code, 0, "{script}: {}", output.err);
+        output.out.trim().to_owned()
+    }
+
+    #[track_caller]
+    pub(super) fn eventually(&self, script: &str) {
+        let start = Instant::now();
+        while self.run(script).code != 0 {
+            assert!(start.elapsed() < TIMEOUT, "{script}");
+            std::thread::sleep(Duration::from_millis(500));
+        }
+    }
+
+    fn request(&self, action: &str) -> String {
+        // moto reads the region and the service from the signature, and does not check it.
+        let header = "Authorization: AWS4-HMAC-SHA256 Credential=a/20260101/eu-central-1/ec2/aws4_request";
+        self.ok(&format!("curl -sSf -H '{header}' -d 'Version=2016-11-15&Action={action}' {ENDPOINT}"))
+    }
+
+    /// Calls EC2 without rmachine, and returns the texts of the response's elements of one name.
+    pub(super) fn ec2(&self, action: &str, element: &str) -> Vec<String> {
+        texts(&self.request(action), element)
+    }
+
+    /// The sorted sources from which the security groups that match a filter admit a port.
+    pub(super) fn sources(&self, filter: &str, value: &str, port: u16) -> Vec<String> {
+        let groups =
+            self.request(&format!("DescribeSecurityGroups&Filter.1.Name={filter}&Filter.1.Value.1={value}"));
+        let inbound =
+            groups.split("<ipPermissions>").skip(1).filter_map(|it| it.split("</ipPermissions>").next());
+        let bound = |rule, name| texts(rule, name)[0].parse::<u16>().unwrap();
+        let rules = inbound.flat_map(|rules| rules.split("<ipProtocol>").skip(1));
+        let matching = rules.filter(|rule| (bound(rule, "fromPort")..=bound(rule, "toPort")).contains(&port));
+        let mut sources: Vec<String> = matching.flat_map(|rule| texts(rule, "cidrIp")).collect();
+        sources.sort();
+        sources
+    }
+}
+
+fn texts(xml: &str, element: &str) -> Vec<String> {
+    xml.split(&format!("<{element}>"))
+        .skip(1)
+        .filter_map(|rest| Some(rest.split_once('<')?.0.into()))
+        .collect()
+}
+
+impl Drop for Cloud {
+    fn drop(&mut self) {
+        // Waiting closes its input, which ends every process in the namespaces.
+        let _ = self.holder.wait();
+        let (pattern, mut find) = (format!("*/{}*", self.cgroup()), Command::new("find"));
+        let _ = find.args(["/sys/fs/cgroup", "-depth", "-type", "d", "-path", &pattern, "-delete"]).status();
+    }
+}
