@@ -22,6 +22,7 @@ pub(super) struct Backup {
 }
 
 pub(super) fn backup(context: &Context, Backup { name, file }: &Backup) -> Result<ExitCode, Failure> {
+    crate::moved::follow_cluster(context, name);
     let observation = observe(context, &cluster::load(context, name)?)?;
     let (source, revision) = observation.newest().ok_or_else(|| no_majority(&observation.quorum))?;
     if !observation.quorum.has_majority() {

@@ -54,6 +54,7 @@ pub(super) fn recover(context: &Context, args: &Recover) -> Result<ExitCode, Fai
     let (name, from) = (&args.name, &args.from);
     let kept = cluster::load(context, name)?;
     check_member(&kept, from)?;
+    crate::moved::follow_cluster(context, name);
     let quorum = observe(context, &kept)?.quorum;
     if quorum.has_majority() {
         return Err(Failure::new(format!(

@@ -57,6 +57,7 @@ pub(super) fn restore(context: &Context, args: &Restore) -> Result<ExitCode, Fai
     let (name, file) = (&args.name, args.file.display());
     let kept = cluster::load(context, name)?;
     let snapshot = read_snapshot(&args.file)?;
+    crate::moved::follow_cluster(context, name);
     let observation = observe(context, &kept)?;
     let (mut machines, mut locks) = (Vec::new(), Vec::new());
     for member in members(&kept, &observation)? {
