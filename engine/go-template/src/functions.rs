@@ -132,10 +132,12 @@ pub(crate) fn truth(value: &Value) -> bool {
     }
 }
 
-/// One element, by key or number.
+/// One element, by key or number. An absent key yields the zero value of the map's elements.
 pub(crate) fn index(value: &Value, key: &Value) -> Result<Value, TemplateError> {
     match (value, key) {
-        (Value::Object(map), Value::String(key)) => Ok(map.get(key).cloned().unwrap_or(Value::Null)),
+        (Value::Object(map), Value::String(key)) => Ok(map.get(key).cloned().unwrap_or_else(|| zero(map))),
+        // Go encodes a map of labels that was never filled as null.
+        (Value::Null, Value::String(_)) => Ok("".into()),
         (Value::Array(items), Value::Number(number)) => {
             number.as_u64().and_then(|at| items.get(usize::try_from(at).ok()?)).cloned().ok_or_else(|| {
                 TemplateError::Fill(format!("error calling index: index out of range: {number}"))
@@ -147,6 +149,17 @@ pub(crate) fn index(value: &Value, key: &Value) -> Result<Value, TemplateError> 
             kind(value),
             kind(key)
         ))),
+    }
+}
+
+/// JSON has no types, so the elements that are there decide. An empty map is taken for one of strings.
+fn zero(map: &serde_json::Map<String, Value>) -> Value {
+    if map.values().all(Value::is_string) {
+        "".into()
+    } else if map.values().any(Value::is_array) && map.values().all(|it| it.is_array() || it.is_null()) {
+        Value::Array(Vec::new())
+    } else {
+        Value::Null
     }
 }
 

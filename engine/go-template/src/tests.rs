@@ -90,3 +90,17 @@ fn methods_are_maps_of_their_own() {
     let filled = template.fill_with(&json!({"N": 1}), Missing::Error, &json!({"Label": {"a.b": "c"}}));
     assert_eq!(filled.as_deref(), Ok("c||{\"N\":1}"));
 }
+
+#[test]
+fn an_absent_key_is_the_zero_value_of_the_maps_elements() {
+    let value =
+        serde_json::json!({ "Some": { "a": "b" }, "Empty": {}, "Unset": null, "Ports": { "80": [1] } });
+    for map in ["Some", "Empty", "Unset"] {
+        let absent = format!(r#"(index .{map} "x")"#);
+        let template = format!(
+            r#"<{{{{{absent}}}}}> {{{{eq {absent} ""}}}} {{{{len {absent}}}}} {{{{json {absent}}}}}"#
+        );
+        assert_eq!(fill(&template, &value), r#"<> true 0 """#, "{map}");
+    }
+    assert_eq!(fill(r#"{{index .Ports "81"}}"#, &value), "[]");
+}
