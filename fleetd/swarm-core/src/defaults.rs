@@ -6,7 +6,7 @@ use swarm_api::{Nanos, RestartPolicy, SECOND, ServiceSpec, TaskSpec, UpdateConfi
 use crate::{Mode, networks_of};
 
 pub(crate) const STOP_GRACE_PERIOD: Nanos = 10 * SECOND;
-pub(crate) const RESTART_DELAY: Nanos = 5 * SECOND;
+const RESTART_DELAY: Nanos = 5 * SECOND;
 pub(crate) const HISTORY_LIMIT: i64 = 5;
 const MONITOR: Nanos = 5 * SECOND;
 
@@ -26,6 +26,10 @@ fn insert_in_template(template: &mut TaskSpec) {
     template.resources.get_or_insert_default();
     template.placement.get_or_insert_default();
     template.restart_policy.get_or_insert_with(RestartPolicy::default).delay.get_or_insert(RESTART_DELAY);
+}
+
+pub(crate) fn restart_delay(template: &TaskSpec) -> Nanos {
+    template.restart_policy.as_ref().and_then(|policy| policy.delay).unwrap_or(RESTART_DELAY).max(0)
 }
 
 pub(crate) fn update_config(given: Option<&UpdateConfig>) -> UpdateConfig {

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use swarm_api::{SECOND, TaskState, Timestamp};
 
 use crate::admit::{Result, find};
+use crate::leftovers::Leftovers;
 use crate::placement::{Candidates, Constraint, Request, Reservations, candidates};
-use crate::{Mode, ServiceRecord, State, TaskRecord, render};
+use crate::{Mode, ServiceRecord, State, TaskRecord, defaults, render};
 
 /// The explanation of a service or of one of its tasks.
 #[derive(Debug, PartialEq, Eq)]
@@ -34,7 +35,8 @@ pub fn explain(state: &State, term: &str, units: &Reservations, now: Timestamp) 
         return Err(swarm_api::ApiError::not_found("task", term));
     }
     let candidates = candidates(state, state.tasks.values().map(Box::as_ref), units);
-    let mut report = Report { state, candidates, now, lines: vec![summary(state, service)], detailed: None };
+    let (leftovers, lines) = (Leftovers::of(state), vec![summary(state, service)]);
+    let mut report = Report { state, service, leftovers, candidates, now, lines, detailed: None };
     slots.into_values().for_each(|tasks| report.add_slot(tasks));
     if slot.is_none() && matches!(service.mode(), Mode::Global | Mode::GlobalJob) {
         let request =
@@ -54,6 +56,8 @@ fn summary(state: &State, service: &ServiceRecord) -> String {
 
 struct Report<'a> {
     state: &'a State,
+    service: &'a ServiceRecord,
+    leftovers: Leftovers<'a>,
     candidates: Candidates<'a>,
     now: Timestamp,
     lines: Vec<String>,
@@ -111,15 +115,14 @@ impl<'a> Report<'a> {
 
     fn hold_up(&self, task: &TaskRecord, earlier: &[&TaskRecord]) -> Option<String> {
         match task.desired {
-            TaskState::Ready if task.not_before > self.now => Some(format!(
-                "the restart delay ends in {} s",
-                (task.not_before.0 - self.now.0 - 1) / SECOND + 1
-            )),
-            TaskState::Ready => {
-                let stopping =
-                    earlier.iter().find(|task| !task.is_live() && self.state.occupies_machine(task))?;
-                Some(format!("waits for task {:.12} to stop", stopping.id))
-            }
+            TaskState::Ready => Some(match self.predecessor(earlier) {
+                Some(stopping) => format!("waits for task {:.12} to stop", stopping.id),
+                None => {
+                    // The leader's clock may differ from this one.
+                    let left = (task.not_before.0 - self.now.0).clamp(0, defaults::restart_delay(&task.spec));
+                    format!("the restart delay ends in {} s", (left - 1) / SECOND + 1)
+                }
+            }),
             TaskState::Shutdown if task.evicted => {
                 Some("its machine was lost, drained or no longer fits".to_owned())
             }
@@ -127,6 +130,12 @@ impl<'a> Report<'a> {
             TaskState::Remove => Some("is being removed".to_owned()),
             _ => None,
         }
+    }
+
+    fn predecessor<'t>(&'t self, earlier: &[&'t TaskRecord]) -> Option<&'t TaskRecord> {
+        let own = earlier.iter().copied().find(|task| !task.is_live() && self.state.occupies_machine(task));
+        let is_new_slot = earlier.iter().all(|task| task.desired == TaskState::Remove);
+        own.or_else(|| self.leftovers.ahead_of(self.service, is_new_slot))
     }
 
     fn lacks_engine(&self, machine: &str) -> bool {

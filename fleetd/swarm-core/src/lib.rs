@@ -8,6 +8,7 @@ pub mod admit;
 mod assignment;
 pub mod defaults;
 pub mod explain;
+mod leftovers;
 mod orchestrator;
 pub mod placement;
 mod records;

@@ -155,7 +155,7 @@ pub struct TaskRecord {
     /// By network id; emptied when the task has stopped.
     pub addresses: BTreeMap<String, Ipv4Addr>,
     pub generic_resources: Vec<GenericResource>,
-    /// The end of the restart delay.
+    /// The end of the restart delay, on the steady clock of the leader that wrote it.
     pub not_before: Timestamp,
     /// The restarts of this slot that count towards `MaxAttempts`.
     pub restarts: Vec<Timestamp>,

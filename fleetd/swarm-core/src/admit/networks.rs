@@ -120,7 +120,7 @@ fn check_support(spec: &NetworkSpec) -> Result<()> {
         (spec.ingress && !is_overlay, "only overlay driver is currently supported for ingress network"),
         (is_overlay && spec.enable_ipv6, "overlay networks carry IPv4 only: leave out --ipv6"),
         (
-            is_overlay && spec.options.contains_key("encrypted"),
+            is_overlay && spec.options.get("encrypted").is_some_and(|value| !is_false(value)),
             "encrypted overlay networks are not supported: use TLS between the services",
         ),
     ];
@@ -128,6 +128,11 @@ fn check_support(spec: &NetworkSpec) -> Result<()> {
         .into_iter()
         .find(|(applies, _)| *applies)
         .map_or(Ok(()), |(_, message)| Err(ApiError::unsupported(message)))
+}
+
+/// As Go's `ParseBool`. An option without a value is on.
+fn is_false(value: &str) -> bool {
+    ["0", "f", "F", "false", "False", "FALSE"].contains(&value)
 }
 
 fn vni(state: &State, requested: Option<&String>) -> Result<u32> {

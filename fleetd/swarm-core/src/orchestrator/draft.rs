@@ -101,7 +101,7 @@ pub(super) fn create<'t>(
     let index = tasks.len();
     tasks.push(Cow::Owned(TaskRecord {
         id: (pass.new_id)(),
-        created_at: tasks.last().map_or(pass.now, |last| pass.now.max(last.created_at + 1)),
+        created_at: tasks.last().map_or(pass.date, |last| pass.date.max(last.created_at + 1)),
         service_id: service.id.clone(),
         service_name: service.spec.name.clone(),
         service_labels: service.spec.labels.clone(),
@@ -112,7 +112,8 @@ pub(super) fn create<'t>(
         networks: ingress.into_iter().chain(networks_of(&service.spec).iter().cloned()).collect(),
         host_ports,
         desired: TaskState::Ready,
-        status: status(pass.now, TaskState::Pending, "pending task scheduling"),
+        not_before: pass.now,
+        status: status(pass.date, TaskState::Pending, "pending task scheduling"),
         ..TaskRecord::default()
     }));
     tasks[index].to_mut()

@@ -50,9 +50,9 @@ fn release(pass: &Pass<'_>, task: &mut Task<'_>) {
         return;
     }
     match &task.machine {
-        None => task.to_mut().status = status(pass.now, TaskState::Shutdown, "shutdown"),
+        None => task.to_mut().status = status(pass.date, TaskState::Shutdown, "shutdown"),
         Some(machine) if !state.nodes.contains_key(machine) => {
-            task.to_mut().status = status(pass.now, TaskState::Orphaned, "node removed");
+            task.to_mut().status = status(pass.date, TaskState::Orphaned, "node removed");
         }
         Some(_) => {}
     }

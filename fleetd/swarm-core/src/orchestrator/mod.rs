@@ -3,6 +3,7 @@
 //! A pass works from the stored state alone, and every prefix of a [`Plan`] leaves a state that the next pass can
 //! continue from. So a leader may die between any two steps.
 
+mod clock;
 mod draft;
 mod history;
 mod mesh;
@@ -17,6 +18,7 @@ use std::collections::BTreeSet;
 use draft::{Draft, Slots};
 use swarm_api::{TaskState, Timestamp};
 
+use crate::leftovers::Leftovers;
 use crate::placement::{Constraint, Reservation, Reservations};
 use crate::{Change, ServiceRecord, State};
 
@@ -60,8 +62,22 @@ impl Orchestrator {
 
     /// Plans from a state that contains all earlier writes of all leaders.
     pub fn plan<'a>(&mut self, state: &'a State, inputs: Inputs<'a>) -> Plan {
-        let mut pass =
-            Pass { state, now: inputs.now, new_id: inputs.new_id, plan: Plan::default(), rollback: None };
+        let date = inputs.now;
+        self.plan_dated(state, inputs, date)
+    }
+
+    /// The same with two clocks. Waits are measured by `inputs.now`, which should be steady; `date` is the wall
+    /// clock, and only goes into the times that users see.
+    pub fn plan_dated<'a>(&mut self, state: &'a State, inputs: Inputs<'a>, date: Timestamp) -> Plan {
+        let mut pass = Pass {
+            state,
+            now: inputs.now,
+            date,
+            leftovers: Leftovers::of(state),
+            new_id: inputs.new_id,
+            plan: Plan::default(),
+            rollback: None,
+        };
         self.liveness.check(&mut pass, &inputs.fleet.draining);
         let mut draft = Draft::of(state);
         for (id, slots) in &mut draft.services {
@@ -90,6 +106,7 @@ fn reconcile<'a>(pass: &mut Pass<'a>, service: &ServiceRecord, slots: &mut Slots
     let constraints = Constraint::all_of(&service.spec.task_template);
     scale::end_earlier_iterations(service, slots);
     for tasks in slots.values_mut() {
+        tasks.iter_mut().for_each(|task| clock::limit_waits(pass, task));
         rollout::observe(pass, service, tasks);
         restart::replace_ended(pass, service, &constraints, tasks);
     }
@@ -97,13 +114,17 @@ fn reconcile<'a>(pass: &mut Pass<'a>, service: &ServiceRecord, slots: &mut Slots
     if !service.mode().is_job() {
         rollout::advance(pass, service, slots);
     }
-    slots.values_mut().for_each(|tasks| restart::start_when_due(pass, tasks));
+    slots.values_mut().for_each(|tasks| restart::start_when_due(pass, service, tasks));
 }
 
 /// A pass under way.
 struct Pass<'a> {
     state: &'a State,
+    /// For waits.
     now: Timestamp,
+    /// For users.
+    date: Timestamp,
+    leftovers: Leftovers<'a>,
     new_id: &'a mut dyn FnMut() -> String,
     plan: Plan,
     /// A service whose update failed, with its previous spec restored.

@@ -5,10 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_api::{Nanos, SECOND, Timestamp};
 
 use super::Pass;
-use crate::{Change, NodeHealth, NodeRecord};
+use crate::{Change, NodeHealth, NodeRecord, State};
 
-/// How long a machine may be without a lease before its tasks are replaced.
-const GRACE: Nanos = 2 * SECOND;
+const DEFAULT_HEARTBEAT: Nanos = 5 * SECOND;
+/// With the default heartbeat.
+const DEFAULT_GRACE: Nanos = 2 * SECOND;
+/// As in Docker, each further second of the heartbeat buys three.
+const MISSED_HEARTBEATS: Nanos = 3;
 
 /// Not stored: a new leader starts the grace period again.
 #[derive(Debug)]
@@ -24,13 +27,22 @@ impl Liveness {
 
     pub(super) fn check(&mut self, pass: &mut Pass<'_>, draining: &BTreeSet<String>) {
         let state = pass.state;
+        if pass.now >= self.patient_until {
+            // For good, should the clock go back.
+            self.patient_until = Timestamp::default();
+        }
         self.missing_since
             .retain(|machine, _| state.nodes.contains_key(machine) && !state.presences.contains_key(machine));
-        for machine in state.presences.keys() {
-            if !state.nodes.contains_key(machine) && !state.removed.contains(machine) {
+        for (machine, presence) in &state.presences {
+            if state.removed.contains(machine) {
+                // That of an agent which meant to restart has no lease to end it.
+                if presence.engine_down {
+                    pass.write(Change::Presence(machine.clone(), None));
+                }
+            } else if !state.nodes.contains_key(machine) {
                 let node = NodeRecord {
-                    created_at: pass.now,
-                    updated_at: pass.now,
+                    created_at: pass.date,
+                    updated_at: pass.date,
                     provisional: true,
                     ..NodeRecord::default()
                 };
@@ -60,8 +72,16 @@ impl Liveness {
             });
         }
         let known = known.filter(|known| !known.down)?;
-        let since = *self.missing_since.entry(machine.to_owned()).or_insert(pass.now);
-        pass.has_reached(self.patient_until.max(since + GRACE))
+        let since = self.missing_since.entry(machine.to_owned()).or_insert(pass.now);
+        *since = pass.now.min(*since);
+        pass.has_reached(self.patient_until.max(*since + grace(pass.state)))
             .then(|| NodeHealth { down: true, ..known.clone() })
     }
+}
+
+/// How long a machine may be without its lease of five seconds before its tasks are replaced.
+fn grace(state: &State) -> Nanos {
+    let heartbeat = state.cluster.as_ref().map(|cluster| cluster.spec.dispatcher.heartbeat_period);
+    let excess = heartbeat.filter(|period| *period > 0).map_or(0, |period| period - DEFAULT_HEARTBEAT);
+    excess.saturating_mul(MISSED_HEARTBEATS).saturating_add(DEFAULT_GRACE).max(0)
 }

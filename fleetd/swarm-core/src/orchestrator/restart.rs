@@ -24,15 +24,18 @@ pub(super) fn replace_ended(
         }
         // During a start-first update the older task has its successor already.
         let is_newest = !tasks[index + 1..].iter().any(|task| task.is_live());
-        if state.is_terminal() {
+        // A node that is stopped shuts its tasks down unasked.
+        let went_with_node = state == TaskState::Shutdown;
+        if state.is_terminal() && !went_with_node {
             // One that is rejected while it waits still sits out its delay.
-            if pass.has_reached(task.not_before.max(task.created_at + SHORTEST_LIFE)) {
+            let rest_of_life = (SHORTEST_LIFE - defaults::restart_delay(&task.spec)).max(0);
+            if pass.has_reached(task.not_before + rest_of_life) {
                 desire(&mut tasks[index], TaskState::Shutdown);
                 if is_newest {
                     restart(pass, service, tasks, index);
                 }
             }
-        } else if must_leave(pass.state, task, constraints) {
+        } else if went_with_node || must_leave(pass.state, task, constraints) {
             desire(&mut tasks[index], TaskState::Shutdown);
             tasks[index].to_mut().evicted = true;
             if is_newest {
@@ -67,8 +70,11 @@ fn restart(pass: &mut Pass<'_>, service: &ServiceRecord, tasks: &mut Vec<Task<'_
     if applies && restarts.len() as u64 <= policy.max_attempts {
         // The delay slows a failing spec down; another spec, such as that of a rollback, need not wait.
         let is_same_spec = ended.fingerprint == service.fingerprint;
-        let delay = if is_same_spec { policy.delay.unwrap_or(defaults::RESTART_DELAY) } else { 0 };
-        let task = create(pass, service, ended.slot.clone(), tasks);
+        let delay = if is_same_spec { defaults::restart_delay(&ended.spec) } else { 0 };
+        let slot = ended.slot.clone();
+        // Or a long history would hold the list as often as it is long.
+        tasks[index].to_mut().restarts.clear();
+        let task = create(pass, service, slot, tasks);
         task.not_before = pass.now + delay;
         task.restarts = restarts;
         task.trial = (!is_same_spec).then(Trial::default);
@@ -94,9 +100,11 @@ fn inherited_restarts(task: &TaskRecord, service: &ServiceRecord) -> Vec<Timesta
 }
 
 /// There is no time limit on the wait for a predecessor: it ends when that one stops or its machine is down.
-pub(super) fn start_when_due(pass: &mut Pass<'_>, tasks: &mut [Task<'_>]) {
+pub(super) fn start_when_due(pass: &mut Pass<'_>, service: &ServiceRecord, tasks: &mut [Task<'_>]) {
     let Some(index) = tasks.iter().rposition(|task| task.desired == TaskState::Ready) else { return };
-    let is_blocked = tasks.iter().any(|task| !task.is_live() && pass.state.occupies_machine(task));
+    let is_new_slot = tasks[..index].iter().all(|task| task.desired == TaskState::Remove);
+    let is_blocked = tasks.iter().any(|task| !task.is_live() && pass.state.occupies_machine(task))
+        || pass.leftovers.ahead_of(service, is_new_slot).is_some();
     if !is_blocked && pass.has_reached(tasks[index].not_before) {
         desire(&mut tasks[index], TaskState::Running);
     }

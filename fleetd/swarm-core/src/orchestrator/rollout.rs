@@ -15,7 +15,9 @@ pub(super) fn observe(pass: &Pass<'_>, service: &ServiceRecord, tasks: &mut [Tas
         let Some(trial) = task.trial.filter(|trial| !trial.failed) else { continue };
         let reached = state.status(task).state;
         let settled_at = trial.settled_at.or((reached >= TaskState::Running).then_some(pass.now));
+        // One that was shut down went with its node.
         let failed = reached.is_terminal()
+            && reached != TaskState::Shutdown
             && settled_at.is_some_and(|time| pass.now <= time + config(service).monitor);
         if trial != (Trial { settled_at, failed }) {
             task.to_mut().trial = Some(Trial { settled_at, failed });
@@ -41,7 +43,7 @@ pub(super) fn advance(pass: &mut Pass<'_>, service: &ServiceRecord, slots: &mut 
         None if outdated.is_empty() && service.rollback.is_none() => return,
         _ => Progress {
             generation: service.generation,
-            status: render::initial_status(service, pass.now),
+            status: render::initial_status(service, pass.date),
             slots: outdated.len(),
         },
     };
@@ -62,7 +64,7 @@ pub(super) fn advance(pass: &mut Pass<'_>, service: &ServiceRecord, slots: &mut 
         progress.status = UpdateStatus {
             state,
             message: message.to_owned(),
-            completed_at: Some(pass.now),
+            completed_at: Some(pass.date),
             ..progress.status
         };
     }
@@ -141,8 +143,12 @@ fn give_up(
 ) {
     let mut cause = format!("due to failure or early termination of task {task}");
     if config.failure_action == FailureAction::Rollback && service.rollback.is_none() {
-        match admit::services::roll_back(pass.state, service, format!("update rolled back {cause}"), pass.now)
-        {
+        match admit::services::roll_back(
+            pass.state,
+            service,
+            format!("update rolled back {cause}"),
+            pass.date,
+        ) {
             Ok(restored) => {
                 let restored =
                     ServiceRecord { previous_spec: None, previous_registry_auth: String::new(), ..restored };

@@ -67,13 +67,13 @@ fn assign_one(
         Ok(container) => container.hostname,
         Err(err) => {
             task.machine = None;
-            task.status = TaskStatus { err, ..status(pass.now, TaskState::Rejected, "preparing") };
+            task.status = TaskStatus { err, ..status(pass.date, TaskState::Rejected, "preparing") };
             return Ok(());
         }
     };
     task.addresses = addresses;
     task.generic_resources = placed.generic_resources;
-    task.status = status(pass.now, TaskState::Assigned, "scheduler assigned task to node");
+    task.status = status(pass.date, TaskState::Assigned, "scheduler assigned task to node");
     Ok(())
 }
 
@@ -82,7 +82,7 @@ fn failing_machines(pass: &Pass<'_>, service: &str, slots: &Slots<'_>) -> BTreeS
     let failed = slots.values().flatten().filter(|task| {
         !task.is_live()
             && Some(&task.fingerprint) == fingerprint
-            && task.created_at + FAILURE_WINDOW > pass.now
+            && task.not_before.0.abs_diff(pass.now.0) < FAILURE_WINDOW.unsigned_abs()
             && matches!(pass.state.status(task).state, TaskState::Failed | TaskState::Rejected)
     });
     let mut counts = BTreeMap::<_, usize>::new();

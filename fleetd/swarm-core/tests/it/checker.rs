@@ -8,7 +8,8 @@ use swarm_core::{Change, State, TaskRecord};
 
 use crate::world::{MEMORY, World};
 
-/// No task is started beside another of its slot on a machine in contact, except one in a start-first update.
+/// No task is started beside another of its slot on a machine in contact, except one in a start-first update,
+/// nor beside one of a removed service of the same name.
 pub(crate) fn check_step(before: &State, step: &[Change]) {
     for change in step {
         let Change::Task(id, Some(task)) = change else { continue };
@@ -21,6 +22,12 @@ pub(crate) fn check_step(before: &State, step: &[Change]) {
             };
             let rivals =
                 before.tasks.values().filter(|other| is_rival(other) && before.occupies_machine(other));
+            let namesake = before.tasks.values().find(|other| {
+                other.service_name == task.service_name
+                    && other.service_id != task.service_id
+                    && before.occupies_machine(other)
+            });
+            assert!(namesake.is_none(), "{} starts beside a task of the removed service", task.name());
             let config = &before.services[&task.service_id].spec.update_config;
             let allowed = config.iter().filter(|config| config.order == UpdateOrder::StartFirst).count();
             assert!(rivals.count() <= allowed, "{} is a duplicate", task.name());

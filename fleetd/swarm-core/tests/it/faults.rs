@@ -64,7 +64,13 @@ fn inject_fault(world: &mut World, random: &mut StdRng) {
         8..10 => containers.choose(random).into_iter().for_each(|(_, state)| *state = TaskState::Failed),
         10 => drop(world.stalled.insert(machine.to_owned())),
         11..14 => world.stalled.clear(),
-        14 => world.now = world.now + random.random_range(-3..3) * SECOND,
+        14 => world.clock_step += random.random_range(-3..3) * SECOND,
+        15 => world.clock_step += random.random_range(-3..3) * 3600 * SECOND,
+        16 => {
+            containers.for_each(|(_, state)| *state = TaskState::Shutdown);
+            world.disconnect(machine);
+        }
+        17 => world.set_heartbeat(random.random_range(1..8) * SECOND),
         _ => {}
     }
 }
@@ -84,6 +90,7 @@ fn make_request(world: &mut World, random: &mut StdRng) {
         7 => services::roll_back(&world.state, world.service(name), String::new(), world.now)
             .into_iter()
             .for_each(|service| world.store(service)),
+        8 => world.create_again(name),
         _ => {}
     }
 }

@@ -1,8 +1,10 @@
 //! The orchestrator in a simulated swarm with a virtual clock. The checker runs after every write of every test.
 
 mod checker;
+mod clocks;
 mod faults;
 mod lifecycle;
 mod placement;
+mod successors;
 mod updates;
 mod world;

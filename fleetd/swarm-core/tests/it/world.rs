@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use swarm_api::agent::{Assignment, Presence};
-use swarm_api::{NodeSpec, SECOND, Swarm, TaskState, TaskStatus, Timestamp, UpdateState, format_id};
+use swarm_api::{Nanos, NodeSpec, SECOND, Swarm, TaskState, TaskStatus, Timestamp, UpdateState, format_id};
 use swarm_core::admit::{find, networks, services};
 use swarm_core::{Change, Fleet, Inputs, Orchestrator, ServiceRecord, State, TaskRecord, render};
 
@@ -18,7 +18,10 @@ pub(crate) const MEMORY: i64 = 4 * GIB;
 
 pub(crate) struct World {
     pub(crate) state: State,
+    /// The leader's steady clock.
     pub(crate) now: Timestamp,
+    /// How far its wall clock has been stepped since it began to lead.
+    pub(crate) clock_step: Nanos,
     pub(crate) fleet: Fleet,
     /// By machine and task, as are `containers`.
     pub(crate) assignments: BTreeMap<(String, String), Box<Assignment>>,
@@ -62,6 +65,7 @@ impl World {
         let mut world = Self {
             state: State::default(),
             now,
+            clock_step: 0,
             fleet: Fleet::default(),
             assignments: BTreeMap::new(),
             containers: BTreeMap::new(),
@@ -137,6 +141,14 @@ impl World {
         self.write([Change::Service(self.service(name).id.clone(), None)]);
     }
 
+    /// `docker service rm`, then `create` with the same spec.
+    pub(crate) fn create_again(&mut self, name: &str) {
+        let spec = self.service(name).spec.clone();
+        self.remove(name);
+        let service = services::create(&self.state, next_id(&mut self.ids), spec, String::new(), self.now);
+        self.store(service.unwrap());
+    }
+
     pub(crate) fn service(&self, name: &str) -> &ServiceRecord {
         find::service(&self.state, name).unwrap()
     }
@@ -185,21 +197,40 @@ impl World {
         }
     }
 
+    /// A new leader's steady clock starts at the wall clock.
+    pub(crate) fn elect(&mut self) {
+        self.now = self.now + std::mem::take(&mut self.clock_step);
+        (self.leader, self.wake_at) = (Orchestrator::new(self.now), Some(self.now));
+    }
+
+    pub(crate) fn set_heartbeat(&mut self, period: Nanos) {
+        let mut swarm = Swarm::default();
+        swarm.spec.dispatcher.heartbeat_period = period;
+        self.write([Change::Cluster(Some(Box::new(swarm)))]);
+    }
+
+    /// Ends the containers that run.
+    pub(crate) fn end_containers(&mut self, end: TaskState) {
+        self.containers
+            .values_mut()
+            .filter(|state| **state == TaskState::Running)
+            .for_each(|state| *state = end);
+    }
+
     fn lead(&mut self) {
         for _ in 0..20 {
             if self.wake_at.is_none_or(|time| time > self.now) {
                 return;
             }
             let inputs = Inputs { now: self.now, fleet: &self.fleet, new_id: &mut || next_id(&mut self.ids) };
-            let plan = self.leader.plan(&self.state, inputs);
+            let plan = self.leader.plan_dated(&self.state, inputs, self.now + self.clock_step);
             self.wake_at = plan.wake_at;
             for step in plan.steps {
                 checker::check_step(&self.state, &step);
                 self.write(step);
                 checker::check_state(self);
                 if self.leader_dies_after.take_if(|steps| *steps == 0).is_some() {
-                    self.leader = Orchestrator::new(self.now);
-                    return;
+                    return self.elect();
                 }
                 self.leader_dies_after = self.leader_dies_after.map(|steps| steps - 1);
             }
