@@ -25,6 +25,10 @@ impl Write {
         self.key.len() + self.value.as_ref().map_or(0, Vec::len)
     }
 
+    pub(crate) fn is_deletion(&self) -> bool {
+        self.value.is_none()
+    }
+
     pub(crate) fn into_op(self) -> RequestOp {
         match self.value {
             Some(value) => op::put(self.key, value),
@@ -107,7 +111,7 @@ pub(crate) fn change(entry: &Entry) -> Option<Change> {
 }
 
 /// The leader copies parts of what a worker writes; no worker may make those writes too large to succeed.
-fn is_oversized(entry: &Entry) -> bool {
+pub(crate) fn is_oversized(entry: &Entry) -> bool {
     entry.key.len() > 1024 || entry.value.as_ref().is_some_and(|value| value.len() > 256 << 10)
 }
 

@@ -7,7 +7,7 @@ use swarm_core::template::Context;
 use swarm_core::{FileKind, State, TaskRecord};
 use swarm_store::keys;
 
-use crate::transaction::unavailable;
+use crate::transaction::store_error;
 use crate::{Control, Result};
 
 impl Control {
@@ -25,7 +25,7 @@ impl Control {
 
     /// None when it has been removed.
     pub(crate) async fn content(&self, id: &str) -> Result<Option<Vec<u8>>> {
-        let pair = self.client.get(keys::data(id)).await.map_err(unavailable)?;
+        let pair = self.client.get(keys::data(id)).await.map_err(store_error)?;
         pair.map(|pair| self.host.open(id, &pair.value)).transpose()
     }
 

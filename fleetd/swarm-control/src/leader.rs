@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use kv_client::{Ownership, Txn, compare, op};
+use swarm_api::{Nanos, Timestamp};
 use swarm_core::{Change, Fleet, Inputs, Orchestrator, State};
 use swarm_store::{OPS_PER_TXN, keys};
 use tokio::sync::watch;
@@ -18,7 +19,7 @@ use crate::{Control, Reservations, new_id, now};
 const BYTES_PER_TXN: usize = 512 << 10;
 const CATCH_UP: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(500);
-/// Bounds the effect of a step of the wall clock on timers.
+/// A pass runs at least this often.
 const LONGEST_SLEEP: Duration = Duration::from_secs(60);
 
 /// One term of leading. Call [`Leader::pass`] and [`Leader::wait`] in turn.
@@ -26,6 +27,10 @@ pub struct Leader {
     control: Control,
     ownership: Ownership,
     orchestrator: Orchestrator,
+    /// When the term began. Waits count from there, so a step of the wall clock does not affect them.
+    epoch: (Timestamp, Instant),
+    /// Why the last pass failed.
+    last_error: String,
     mirror: watch::Receiver<Mirror>,
     /// The revision of the last transaction; none when its outcome is unknown.
     written: Option<i64>,
@@ -59,11 +64,14 @@ struct Batch {
 impl Leader {
     /// For the winner of an election. No machine is given up during `patience`.
     pub fn new(control: Control, ownership: Ownership, patience: Duration) -> Self {
+        let epoch = (now(), Instant::now());
         Self {
             mirror: control.mirror.subscribe(),
             control,
             ownership,
-            orchestrator: Orchestrator::new((std::time::SystemTime::now() + patience).into()),
+            orchestrator: Orchestrator::new(epoch.0 + nanos(patience)),
+            epoch,
+            last_error: String::new(),
             written: None,
             fleet: Fleet::default(),
             reserved: Reservations::new(),
@@ -82,9 +90,13 @@ impl Leader {
             (self.written, self.wake_at) = (None, Instant::now());
             self.rest_until = Instant::now() + RETRY / 25;
             if !matches!(error, PassError::Conflict) {
-                tracing::warn!(%error, "tasks are not reconciled");
+                if std::mem::replace(&mut self.last_error, error.to_string()) != self.last_error {
+                    tracing::warn!(%error, "tasks are not reconciled");
+                }
                 self.rest_until += RETRY;
             }
+        } else if is_due {
+            self.last_error.clear();
         }
         &self.reserved
     }
@@ -113,10 +125,11 @@ impl Leader {
     }
 
     fn plan(&mut self) -> (Vec<Batch>, i64) {
-        let (began, now) = (Instant::now(), now());
+        let (began, date) = (Instant::now(), now());
+        let now = self.epoch.0 + nanos(began - self.epoch.1);
         let mirror = self.mirror.borrow_and_update();
-        let plan =
-            self.orchestrator.plan(&mirror.state, Inputs { now, fleet: &self.fleet, new_id: &mut new_id });
+        let inputs = Inputs { now, fleet: &self.fleet, new_id: &mut new_id };
+        let plan = self.orchestrator.plan_dated(&mirror.state, inputs, date);
         let sleep = plan.wake_at.map_or(LONGEST_SLEEP, |time| Duration::from_nanos(time.0.abs_diff(now.0)));
         self.wake_at = began + sleep.min(LONGEST_SLEEP);
         // Reports that arrive meanwhile share a pass, and planning takes at most a third of a processor.
@@ -145,6 +158,10 @@ impl Leader {
         }
         Ok(*self.written.insert(revision))
     }
+}
+
+fn nanos(duration: Duration) -> Nanos {
+    duration.as_nanos().try_into().unwrap_or(Nanos::MAX)
 }
 
 fn batches(state: &State, steps: Vec<Vec<Change>>) -> Vec<Batch> {

@@ -27,6 +27,7 @@ pub use swarm_core::admit::Result;
 pub use swarm_core::explain::Explanation;
 pub use swarm_core::placement::{Reservation, Reservations};
 use tokio::sync::{Mutex, watch};
+pub use transaction::NO_SPACE;
 
 /// The body of a response.
 pub type Body = http_body_util::combinators::BoxBody<Bytes, Infallible>;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use swarm_api::{Availability, Node, NodeRole, NodeSpec, Swarm};
+use swarm_api::{Availability, Node, NodeRole, NodeSpec, NodeState, Swarm};
 use swarm_core::{Change, NodeRecord, admit, render};
 use tokio::sync::watch;
 
@@ -65,14 +65,34 @@ impl Control {
 
     /// The nodes by machine id, without their `ManagerStatus`.
     pub async fn nodes(&self) -> Result<BTreeMap<String, Node>> {
-        self.read(|state| {
-            Ok(state
-                .nodes
-                .iter()
-                .map(|(machine, node)| (machine.clone(), render::node(state, machine, node)))
-                .collect())
-        })
-        .await
+        let nodes = self.read(|state| {
+            let nodes = state.nodes.iter();
+            Ok(Vec::from_iter(
+                nodes.map(|(machine, node)| (machine.clone(), render::node(state, machine, node))),
+            ))
+        });
+        Ok(nodes
+            .await?
+            .into_iter()
+            .map(|(machine, node)| (machine.clone(), self.with_problem(&machine, node)))
+            .collect())
+    }
+
+    /// What a machine in contact reports as wrong with itself, as last seen: the cause, and what helps.
+    pub fn problem(&self, machine: &str) -> Option<String> {
+        self.mirror.borrow().problems.get(machine).cloned()
+    }
+
+    pub(crate) fn with_problem(&self, machine: &str, mut node: Node) -> Node {
+        if let Some(problem) = self.problem(machine).filter(|_| node.status.state == NodeState::Ready) {
+            node.status.message = problem;
+        }
+        node
+    }
+
+    /// Marks a node that has left as down, without waiting for its heartbeat.
+    pub async fn mark_down(&self, machine: &str) -> Result<()> {
+        self.write(&mut |state| Ok(admit::nodes::departure(state, machine))).await
     }
 
     /// Signals that [`Control::nodes`] may have changed.

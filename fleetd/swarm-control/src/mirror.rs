@@ -1,5 +1,7 @@
 //! The manager's copy of the swarm's state, kept up to date by a watch.
 
+use std::collections::BTreeMap;
+
 use swarm_core::{Change, State};
 use swarm_store::{Batch, Feed, keys};
 
@@ -12,6 +14,8 @@ pub(crate) struct Mirror {
     pub(crate) revision: i64,
     /// The revision of [`keys::SERIAL`] in this state.
     pub(crate) serial: i64,
+    /// What machines report as wrong with themselves.
+    pub(crate) problems: BTreeMap<String, String>,
 }
 
 impl Control {
@@ -31,6 +35,14 @@ impl Control {
         for entry in &batch.entries {
             if keys::SERIAL.strip_prefix(keys::STATE) == Some(&entry.key) {
                 mirror.serial = if entry.value.is_some() { entry.revision } else { 0 };
+            }
+            if let Some(machine) =
+                entry.key.strip_prefix("machine/").and_then(|it| it.strip_suffix("/problem"))
+                && !machine.contains('/')
+                && !codec::is_oversized(entry)
+            {
+                entry.apply_to(&mut mirror.problems, machine);
+                self.nodes_changed.send_replace(());
             }
             let Some(change) = codec::change(entry) else { continue };
             if !batch.is_snapshot

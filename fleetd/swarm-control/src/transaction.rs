@@ -3,20 +3,27 @@
 //! Each write touches one key, the serial, and succeeds only if that key is as the writer's copy has it. So a check
 //! made in memory (the name is free, the secret is unused) still holds when the write happens. A read fetches the
 //! serial from a quorum and waits until its copy has caught up.
+//!
+//! A store that is full takes deletions only. A removal then deletes the serial instead of writing it.
 
 use std::fmt::Display;
 use std::time::Duration;
 
 use kv_client::pb::Compare;
-use kv_client::{Txn, compare, op};
+use kv_client::{ErrorKind, Txn, compare, op};
 use swarm_api::ApiError;
 use swarm_core::{Change, State};
-use swarm_store::keys;
+use swarm_store::{OPS_PER_TXN, keys};
 
 use crate::codec::{self, Write};
 use crate::{Control, Result};
 
 const DEADLINE: Duration = Duration::from_secs(20);
+
+/// Why a store refuses writes, and what helps.
+pub const NO_SPACE: &str = "The swarm cannot store changes: a manager's disk is full, or the store is over its quota. \
+    \"docker info\" on the managers shows which. Free space there: \"docker service rm\", \"docker volume rm\" and \
+    \"docker system prune\" still work.";
 
 impl Control {
     /// Looks at a state that contains every acknowledged request, whichever manager served it.
@@ -35,7 +42,11 @@ impl Control {
                 let turn = self.writing.lock().await;
                 self.synchronise(keys::SERIAL).await?;
                 let Some(txn) = self.prepare(decide)? else { return Ok(()) };
-                if self.client.txn(txn).await.map_err(unavailable)?.succeeded {
+                let succeeded = match self.client.txn(txn).await {
+                    Err(error) if error.kind() == Some(ErrorKind::NoSpace) => self.delete(decide).await?,
+                    response => response.map_err(store_error)?.succeeded,
+                };
+                if succeeded {
                     return Ok(());
                 }
                 drop(turn);
@@ -45,10 +56,44 @@ impl Control {
         .await
     }
 
+    /// Makes a change in a full store, if it consists of deletions. The leader cannot write either, so the tasks of a
+    /// removed service lose their assignments here: their machines then remove the containers.
+    async fn delete(&self, decide: &mut (dyn FnMut(&State) -> Result<Vec<Change>> + Send)) -> Result<bool> {
+        let (changes, serial, assignments) = {
+            let mirror = self.mirror.borrow();
+            let changes = decide(&mirror.state)?;
+            let tasks = mirror.state.tasks.values();
+            let tasks =
+                tasks.filter(|task| changes.contains(&Change::Service(task.service_id.clone(), None)));
+            let assignments: Vec<_> = tasks
+                .filter_map(|task| Some(op::delete(keys::assignment(task.machine.as_ref()?, &task.id))))
+                .collect();
+            (changes, mirror.serial, assignments)
+        };
+        let writes: Vec<_> = changes.iter().flat_map(codec::writes).collect();
+        if !writes.iter().all(Write::is_deletion) {
+            return Err(no_space());
+        }
+        let txn = Txn::new()
+            .when([compare::modified_at(keys::SERIAL, serial)])
+            .then(writes.into_iter().map(Write::into_op))
+            .then([op::delete(keys::SERIAL)]);
+        let response = self.client.txn(txn).await.map_err(store_error)?;
+        if response.succeeded {
+            for chunk in assignments.chunks(OPS_PER_TXN) {
+                self.client.txn(Txn::new().then(chunk.to_vec())).await.map_err(store_error)?;
+            }
+            // No serial makes the next read wait for it.
+            let revision = response.header.unwrap_or_default().revision;
+            let _ = tokio::time::timeout(DEADLINE / 10, self.catch_up(revision)).await;
+        }
+        Ok(response.succeeded)
+    }
+
     /// Waits until the copy contains the latest write of a key.
     pub(crate) async fn synchronise(&self, key: &'static str) -> Result<()> {
         with_deadline(async {
-            let pair = self.client.get(key).await.map_err(unavailable)?;
+            let pair = self.client.get(key).await.map_err(store_error)?;
             self.catch_up(pair.map_or(0, |pair| pair.mod_revision)).await;
             Ok(())
         })
@@ -84,7 +129,21 @@ async fn with_deadline(work: impl Future<Output = Result<()>>) -> Result<()> {
     tokio::time::timeout(DEADLINE, work).await.map_err(unavailable)?
 }
 
-pub(crate) fn unavailable(cause: impl Display) -> ApiError {
+pub(crate) fn store_error(error: kv_client::Error) -> ApiError {
+    match error.kind() {
+        Some(ErrorKind::NoSpace) => no_space(),
+        Some(ErrorKind::RequestTooLarge | ErrorKind::PermissionDenied) => {
+            ApiError::rpc(500, "Internal", format!("the swarm's store refused the request: {error}"))
+        }
+        _ => unavailable(error),
+    }
+}
+
+fn no_space() -> ApiError {
+    ApiError::rpc(503, "ResourceExhausted", NO_SPACE)
+}
+
+fn unavailable(cause: impl Display) -> ApiError {
     let advice = "It's possible that too few managers are online. Make sure more than half of the managers are online.";
     ApiError::rpc(503, "Unavailable", format!("The swarm does not have a leader. {advice} (store: {cause})"))
 }

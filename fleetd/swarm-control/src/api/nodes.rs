@@ -31,6 +31,7 @@ pub(super) async fn inspect(control: &Control, term: &str) -> Result<Response> {
         find::node(state, term).map(|(machine, node)| (machine.clone(), render::node(state, machine, node)))
     };
     let (machine, node) = control.read(look).await?;
+    let node = control.with_problem(&machine, node);
     ok(&Node { manager_status: control.host.managers().await.remove(&machine), ..node })
 }
 
