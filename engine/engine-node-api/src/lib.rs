@@ -19,6 +19,13 @@ use serde::{Deserialize, Serialize};
 /// The label that holds the id of a container's task.
 pub const TASK_LABEL: &str = "com.docker.swarm.task.id";
 
+/// In [`NetworkErrors`]: the network is set up as soon as a removed one has released its name or VNI.
+pub const NETWORK_PENDING: &str =
+    "the tasks in a removed network of the same name or VXLAN id are still stopping";
+
+/// What the warning of `GET /info` about a full data root begins with.
+pub const DISK_FULL: &str = "WARNING: The disk of ";
+
 /// The swarm networks that a machine takes part in.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

@@ -17,6 +17,7 @@ mod supervise;
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -68,6 +69,8 @@ pub struct Swarm {
     lifecycle: Mutex<()>,
     /// Wakes the supervisor when a fleetd has answered.
     found: Notify,
+    /// The engine is stopping: fleetd is not started again.
+    closed: AtomicBool,
 }
 
 impl Swarm {
@@ -75,7 +78,7 @@ impl Swarm {
     #[must_use]
     pub fn new(data_root: &Path, exec_root: &Path) -> Self {
         let (state_dir, run_dir) = (data_root.join("swarm"), exec_root.join("swarm"));
-        Self { state_dir, run_dir, lifecycle: Mutex::default(), found: Notify::new() }
+        Self { state_dir, run_dir, lifecycle: Mutex::default(), found: Notify::new(), closed: false.into() }
     }
 
     /// Prepares the path at which the engine must serve its API to the agent.
@@ -107,6 +110,7 @@ impl Swarm {
     /// # Errors
     /// fleetd cannot be started or does not answer.
     pub async fn change_membership(&self, request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
+        self.check_open()?;
         let _lifecycle = self.lifecycle.lock().await;
         let stream = match self.connect().await {
             Some(stream) => stream,
@@ -123,12 +127,25 @@ impl Swarm {
         if self.is_member() {
             self.found.notify_one();
         } else {
-            self.stop().await;
+            self.stop(Duration::ZERO).await;
         }
         response
     }
 
+    /// Whether the host's own fleetd runs this engine's tasks now.
+    pub async fn is_hosted(&self) -> bool {
+        !self.is_member() && UnixStream::connect(self.run_dir.join("cluster.sock")).await.is_ok()
+    }
+
+    fn check_open(&self) -> Result<(), Error> {
+        match self.closed.load(Ordering::Relaxed) {
+            true => Err(Error::Start(io::Error::other("the engine is stopping"))),
+            false => Ok(()),
+        }
+    }
+
     async fn restart(&self) -> Result<UnixStream, Error> {
+        self.check_open()?;
         let _lifecycle = self.lifecycle.lock().await;
         match self.connect().await {
             Some(stream) => Ok(stream),

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
@@ -41,23 +42,30 @@ impl Swarm {
         Err(Error::Start(io::ErrorKind::TimedOut.into()))
     }
 
-    /// Stops the fleetd that this engine or its predecessor started, and kvd with it. Tasks keep running.
+    /// Stops the fleetd that this engine or its predecessor started, and kvd with it.
     pub async fn shut_down(&self) {
-        // Never released: a request that is still in flight must not start fleetd again.
-        std::mem::forget(timeout(STOP_TIMEOUT, self.lifecycle.lock()).await);
-        self.stop().await;
+        self.shut_down_within(Duration::ZERO).await;
     }
 
-    pub(crate) async fn stop(&self) {
+    /// The same where the node's tasks may take this long to stop. fleetd stops them through the engine's API, unless
+    /// no other node would replace them.
+    pub async fn shut_down_within(&self, for_tasks: Duration) {
+        self.closed.store(true, Ordering::Relaxed);
+        // Never released: a request that is still in flight must not start fleetd again.
+        std::mem::forget(timeout(STOP_TIMEOUT, self.lifecycle.lock()).await);
+        self.stop(for_tasks).await;
+    }
+
+    pub(crate) async fn stop(&self, for_tasks: Duration) {
         let Ok(mut stream) = UnixStream::connect(self.node_socket()).await else { return };
         // The kernel reports 0 for a process of another namespace.
         let Some(pid) = stream.peer_cred().ok().and_then(|peer| peer.pid()).filter(|pid| *pid > 0) else {
             return;
         };
-        for signal in [Signal::SIGTERM, Signal::SIGKILL] {
+        for (signal, extra) in [(Signal::SIGTERM, for_tasks), (Signal::SIGKILL, Duration::ZERO)] {
             let _ = kill(Pid::from_raw(pid), signal);
             // The connection closes when the process ends.
-            if timeout(STOP_TIMEOUT, stream.read_u8()).await.is_ok() {
+            if timeout(STOP_TIMEOUT.saturating_add(extra), stream.read_u8()).await.is_ok() {
                 break;
             }
         }

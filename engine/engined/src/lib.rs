@@ -2,7 +2,7 @@
 //!
 //! [`run`] is the whole program: it reads flags and daemon.json, takes the data root for itself, opens the
 //! sockets, takes over the containers that ran on without it, and serves until SIGTERM. Containers are not
-//! stopped when it ends, unless `--live-restore=false` says so: each has a shim of its own.
+//! stopped when it ends, unless the machine goes down or `--live-restore=false` says so: each has a shim of its own.
 
 mod api;
 mod daemon;
@@ -75,7 +75,7 @@ fn serve(config: Config, args: Vec<OsString>) -> anyhow::Result<()> {
         .enable_all()
         .build()?;
     runtime.block_on(async {
-        let stop = signals::Stop::install()?;
+        let mut stop = signals::Stop::install()?;
         let hangups = signals::hangups()?;
         let listeners = listen::open(&config)?;
         let daemon = daemon::Daemon::open(config).await?;
@@ -87,13 +87,16 @@ fn serve(config: Config, args: Vec<OsString>) -> anyhow::Result<()> {
         let swarm = tokio::spawn(swarm::supervise(daemon.clone()));
         // Units that need the engine start now.
         supervisor::notify(sd_notify::NotifyState::Ready);
-        listen::serve(listeners, api, metrics, stop).await;
-        reloading.abort();
+        let until = async {
+            stop.wait().await;
+            tracing::info!("stopping");
+            reloading.abort();
+            swarm.abort();
+            daemon.wind_down().await
+        };
+        let ending = listen::serve(listeners, api, metrics, until).await;
         recording.abort();
-        swarm.abort();
-        daemon.swarm.shut_down().await;
-        daemon.stop_serving();
-        daemon.stop_containers().await;
+        daemon.stop_containers(ending).await;
         anyhow::Ok(())
     })?;
     // Requests that still block (a hung file system) are not waited for longer than this.

@@ -20,8 +20,7 @@ use tokio_rustls::TlsAcceptor;
 use crate::api::{Api, MetricsPage};
 use crate::in_flight::InFlight;
 use crate::options::{Config, Host, Tls};
-use crate::signals::Stop;
-use crate::supervisor::{self, Socket, Sockets};
+use crate::supervisor::{Socket, Sockets};
 
 /// Connections served at once on unix sockets, and as many on TCP: remote clients cannot lock out local ones.
 pub(crate) const CONNECTIONS: usize = 4096;
@@ -216,12 +215,12 @@ fn read_certs(path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
 }
 
 /// Serves until signalled to stop, then lets requests in flight end for a moment.
-pub(crate) async fn serve(
+pub(crate) async fn serve<T>(
     listeners: Vec<Listener>,
     api: Arc<Api>,
     metrics: Arc<MetricsPage>,
-    mut stop: Stop,
-) {
+    until: impl Future<Output = T>,
+) -> T {
     let api = Arc::new(InFlight::new(api));
     let local = Limit::new("unix", CONNECTIONS).privileged();
     let remote = Limit::new("tcp", CONNECTIONS);
@@ -253,9 +252,7 @@ pub(crate) async fn serve(
             }
         }
     }
-    stop.wait().await;
-    supervisor::notify(sd_notify::NotifyState::Stopping);
-    tracing::info!("stopping");
+    let outcome = until.await;
     loops.shutdown().await;
     for path in sockets {
         // A newer engine may have replaced it, or an admin removed it.
@@ -264,6 +261,7 @@ pub(crate) async fn serve(
     if tokio::time::timeout(DRAIN, api.drained()).await.is_err() {
         tracing::info!("requests that are still open are cut off");
     }
+    outcome
 }
 
 async fn accept_unix(listener: UnixListener, api: Arc<InFlight>, limit: Limit) {

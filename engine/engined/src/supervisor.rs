@@ -5,6 +5,7 @@ use std::net::TcpListener;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixListener;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 use nix::sys::socket::sockopt::AcceptConn;
@@ -15,6 +16,19 @@ pub(crate) fn notify(state: NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
         tracing::warn!(%error, "could not notify the service manager");
     }
+}
+
+/// Requests this much time to stop, if that is more than the unit has.
+pub(crate) fn extend_timeout(time: Duration) {
+    notify(NotifyState::ExtendTimeoutUsec(time.as_micros().try_into().unwrap_or(u32::MAX)));
+}
+
+/// Whether the service manager is shutting the machine down.
+pub(crate) async fn is_shutting_down() -> bool {
+    let output =
+        tokio::process::Command::new("systemctl").arg("is-system-running").kill_on_drop(true).output();
+    let output = tokio::time::timeout(Duration::from_secs(5), output).await;
+    matches!(output, Ok(Ok(output)) if output.stdout.trim_ascii() == b"stopping")
 }
 
 /// A socket that the service manager listens on for the engine.

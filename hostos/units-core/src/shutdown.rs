@@ -1,5 +1,7 @@
 //! Going down: stop every unit in reverse order. A unit that states `TimeoutStopSec=` gets that time, also here; the
 //! others have [`Options::shutdown_deadline`](crate::Options) together. What is left is killed.
+//!
+//! The engine stops its own containers. Those that are signalled here have outlived an engine that was not running.
 
 use std::time::Duration;
 
@@ -138,6 +140,14 @@ impl<H: Host> Units<H> {
     pub(crate) fn check_shutdown(&mut self) {
         let Some(shutdown) = &self.shutdown else { return };
         let action = shutdown.action;
+        // A unit that did not need its time, as the engine without containers, earns the others none.
+        let is_early = self.host.now() < shutdown.began.after(self.options.shutdown_deadline / 2);
+        if is_early
+            && !self.running_units().into_iter().any(|id| self.has_stop_timeout(id))
+            && let Some(shutdown) = &mut self.shutdown
+        {
+            shutdown.has_explicit_timeout = false;
+        }
         if self.finished.is_none() && self.awaited_units().is_empty() && !self.containers_are_stopping() {
             self.finish(action);
         }

@@ -106,6 +106,11 @@ impl State {
         matches!(self.phase, Phase::Restarting | Phase::Preparing { restarting: true })
     }
 
+    /// It has been sent its stop signal, and has not ended yet.
+    pub fn is_stopping(&self) -> bool {
+        self.is_running() && self.stopping.is_some()
+    }
+
     /// It neither runs nor is about to, so its files may be deleted.
     pub fn is_stopped(&self) -> bool {
         matches!(self.phase, Phase::Stopped | Phase::Removed)

@@ -66,6 +66,10 @@ pub(super) async fn version(daemon: &Daemon, call: &mut Call<'_>) -> ApiResult {
 pub(super) async fn info(daemon: &Daemon, call: &mut Call<'_>) -> ApiResult {
     let mut body = daemon.info(call.version);
     if let Some(swarm) = crate::swarm::info(daemon).await {
+        // Clients print only the engine's own warnings.
+        if let (Some(all), Some(more)) = (body["Warnings"].as_array_mut(), swarm["Warnings"].as_array()) {
+            all.extend(more.iter().cloned());
+        }
         extend(&mut body["Swarm"], swarm);
     }
     if !call.at_least(42) {

@@ -195,8 +195,25 @@ fn security_options(config: &Config, cgroup2: bool) -> Vec<String> {
 }
 
 /// What an admin should know; the client prints it below everything else.
+fn full_disk(root: &std::path::Path) -> Option<String> {
+    /// Or a twentieth of a small disk.
+    const LEAST_FREE: u64 = 16 << 20;
+    let disk = rustix::fs::statvfs(root).ok()?;
+    let [free, total] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
+    let lack = if disk.f_files > 0 && disk.f_favail == 0 {
+        "no inodes".to_owned()
+    } else {
+        (free < LEAST_FREE.min(total / 20)).then(|| format!("{} MiB", free >> 20))?
+    };
+    Some(format!(
+        "{}{} is full ({lack} left). \"docker system df -v\" shows what uses it, \"docker system prune\" frees space.",
+        engine_node_api::DISK_FULL,
+        root.display()
+    ))
+}
+
 fn warnings(config: &Config, cgroup2: bool) -> Vec<String> {
-    let mut warnings = Vec::new();
+    let mut warnings = Vec::from_iter(full_disk(&config.data_root));
     for host in &config.hosts {
         if let (Host::Tcp(address), None) = (host, &config.tls) {
             warnings.push(format!(

@@ -20,6 +20,17 @@ fn a_shutdown_waits_as_long_as_a_unit_requests_up_to_half_an_hour() {
 }
 
 #[test]
+fn a_unit_that_does_not_need_its_time_does_not_prolong_a_shutdown() {
+    let mut simulation = Simulation::new(&[
+        ("engine.service", "[Service]\nExecStart=/bin/sleep 9000\nTimeoutStopSec=90".to_owned()),
+        ("a.service", format!("{STUBBORN}ExecStop=/bin/sleep 9000")),
+    ]);
+    simulation.systemctl(&["start", "engine.service", "a.service"]);
+    simulation.sleep(Duration::from_secs(1));
+    assert_eq!(simulation.shut_down().as_secs(), 9);
+}
+
+#[test]
 fn a_persistent_timer_makes_up_once_for_what_it_missed() {
     let mut simulation = Simulation::new(&[
         ("a.timer", "[Timer]\nOnCalendar=*-*-* 00:00 UTC\nPersistent=yes"),

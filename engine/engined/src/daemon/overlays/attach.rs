@@ -31,7 +31,7 @@ pub(super) struct Startup {
     deferred: BTreeSet<String>,
 }
 
-fn task_of(record: &Record) -> Option<Owner> {
+pub(crate) fn task_of(record: &Record) -> Option<Owner> {
     record.config.labels.as_ref()?.get(TASK_LABEL).cloned().map(Owner::Task)
 }
 

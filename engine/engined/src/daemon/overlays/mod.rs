@@ -16,13 +16,15 @@ use engine_data::durable::{self, Survive};
 use engine_net::dual_stack::Netns;
 use engine_net::dual_stack::model::Endpoint;
 use engine_net::dual_stack::overlay::Overlay;
-use engine_node_api::{Attachments, Network, NetworkErrors, Networks};
+use engine_node_api::{Attachments, NETWORK_PENDING, Network, NetworkErrors, Networks};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use super::Daemon;
+use super::container::Container;
 use super::networks::Role;
+pub(crate) use attach::task_of;
 pub(crate) use ingress::GATEWAY_BRIDGE;
 
 const NETWORKS_FILE: &str = "networks.json";
@@ -115,7 +117,8 @@ impl Daemon {
                 errors.insert(id.clone(), error.message);
             }
         }
-        let failures = errors.iter().filter(|(_, error)| *error != STILL_IN_USE);
+        let failures =
+            errors.iter().filter(|(_, error)| ![STILL_IN_USE, NETWORK_PENDING].contains(&error.as_str()));
         for (id, error) in failures.filter(|(id, error)| previous.errors.get(*id) != Some(error)) {
             tracing::warn!(%id, %error, "could not set up a swarm network or port");
         }
@@ -148,7 +151,7 @@ impl Daemon {
     }
 
     /// `docker stack rm` deletes networks while their tasks are still stopping. Such a network is added to `desired`
-    /// and reported, so that the agent calls again, unless a new network needs its name or VNI.
+    /// and reported, so that the agent calls again. A new one that needs its name or VNI is left out until then.
     fn remove_obsolete(
         &self,
         kernel: &mut Kernel,
@@ -160,18 +163,24 @@ impl Daemon {
             if desired.networks.contains_key(&id) {
                 continue;
             }
-            let is_replaced = |old: &Network| {
+            if let Some(old) = previous.networks.get(&id).filter(|old| !old.spec.ingress) {
                 let collides = |new: &Network| {
                     new.spec.name == old.spec.name || (old.is_overlay() && new.vni == old.vni)
                 };
-                old.spec.ingress || desired.networks.values().any(collides)
-            };
-            if let Some(old) =
-                previous.networks.get(&id).filter(|old| !is_replaced(old) && !self.members(&id).is_empty())
-            {
-                desired.networks.insert(id.clone(), old.clone());
-                errors.insert(id, STILL_IN_USE.into());
-            } else if let Err(error) = self.remove_swarm_network(kernel, &id) {
+                let successors = desired.networks.iter().filter(|(_, new)| collides(new));
+                let successors: Vec<_> = successors.map(|(id, _)| id.clone()).collect();
+                // Nothing says that a plain container will ever stop.
+                let holds =
+                    |member: &Arc<Container>| successors.is_empty() || task_of(&member.record()).is_some();
+                if self.members(&id).iter().any(holds) {
+                    desired.networks.retain(|id, _| !successors.contains(id));
+                    errors.extend(successors.into_iter().map(|id| (id, NETWORK_PENDING.into())));
+                    desired.networks.insert(id.clone(), old.clone());
+                    errors.insert(id, STILL_IN_USE.into());
+                    continue;
+                }
+            }
+            if let Err(error) = self.remove_swarm_network(kernel, &id) {
                 errors.insert(id, error.message);
             }
         }
