@@ -89,7 +89,7 @@ async fn serve_session(
     };
     session.agents.shutdown().await;
     if matches!(ended, Ended::Signalled) {
-        sign_off::if_stopped_for_good(&config, &session).await;
+        tokio::join!(sign_off::if_stopped_for_good(&config, &session), hosted::depart(&config, &session));
     }
     engine.suspend();
     session.tasks.shutdown().await;
@@ -119,7 +119,7 @@ async fn start_session(
     let api = session.api.clone();
     if let Some((follower, node)) = follower.zip(session.node.clone()) {
         // Stops with the agents: a machine that leaves must not follow its own removal.
-        session.agents.spawn(api.format.clone().guard(follower.run(node, role_changed)));
+        session.agents.spawn(follower.run(node, role_changed));
     } else if let Some(identity) = renewal::identity_of(config) {
         session.spawn(renewal::keep(api.clone(), identity, renewed));
     }

@@ -75,6 +75,7 @@ impl Session {
         ));
         if let Some(node) = self.node.clone() {
             self.agents.spawn(self.api.format.clone().guard(Arc::clone(&node).run_agent(lease.clone())));
+            self.tasks.spawn(Arc::clone(&node).watch_health());
             self.spawn(node.run());
         }
         let units_changed = Arc::new(Notify::new());

@@ -18,8 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Stops this machine's units and takes it off the list, if this process is a service that is being stopped and
 /// not to start again. The machine's lease must live until then: as long as it does, no other machine starts them.
 pub(crate) async fn if_stopped_for_good(config: &Config, session: &Session) {
-    let mut units = Units::of(config);
-    if !is_for_good(&mut units).await {
+    if own_job(config).await.as_deref() != Some("stop") {
         return;
     }
     tracing::info!("stopped for good: the units of this machine stop too");
@@ -47,10 +46,14 @@ pub(crate) async fn stop_units(config: &Config) -> bool {
     false
 }
 
-async fn is_for_good(units: &mut Units) -> bool {
-    let cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let Some(service) = service_in(&cgroups) else { return false };
-    units.states(&[service]).await.is_ok_and(|states| states.iter().any(|it| it.job == "stop"))
+/// What the service manager is doing to the service that this process belongs to, such as `stop` or `restart`.
+pub(crate) async fn own_job(config: &Config) -> Option<String> {
+    let service = service_in(&std::fs::read_to_string("/proc/self/cgroup").ok()?)?;
+    job_of(config, service).await
+}
+
+pub(crate) async fn job_of(config: &Config, service: UnitName) -> Option<String> {
+    Some(Units::of(config).states(&[service]).await.ok()?.pop()?.job)
 }
 
 /// The service that a process belongs to, by its control groups.

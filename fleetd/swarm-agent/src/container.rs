@@ -79,12 +79,24 @@ pub(crate) fn task_filter(task: Option<&str>) -> String {
 impl Engine {
     /// Container ids by task id, of one task or of all.
     pub(crate) async fn task_containers(&self, task: Option<&str>) -> Result<BTreeMap<String, String>> {
-        let listed: Vec<Listed> =
-            self.get(&format!("/containers/json?all=1&filters={}", task_filter(task))).await?;
+        self.list_tasks(&format!("all=1&filters={}", task_filter(task)), "").await
+    }
+
+    /// The same of those that run and whose names begin with this.
+    pub(crate) async fn running_tasks(&self, prefix: &str) -> Result<BTreeMap<String, String>> {
+        let filters = serde_json::json!({ "label": [TASK_LABEL], "name": [format!("^/{prefix}")] });
+        self.list_tasks(&format!("filters={}", escape(&filters.to_string())), prefix).await
+    }
+
+    async fn list_tasks(&self, query: &str, prefix: &str) -> Result<BTreeMap<String, String>> {
+        let listed: Vec<Listed> = self.get(&format!("/containers/json?{query}")).await?;
         let by_task = |mut row: Listed| {
             let task = row.labels.remove(TASK_LABEL)?;
             // A user's container has the label too if its image was committed from a task.
-            row.names.iter().any(|name| name.ends_with(&format!(".{task}"))).then_some((task, row.id))
+            let is_its = |name: &String| {
+                name.trim_start_matches('/').starts_with(prefix) && name.ends_with(&format!(".{task}"))
+            };
+            row.names.iter().any(is_its).then_some((task, row.id))
         };
         Ok(listed.into_iter().filter_map(by_task).collect())
     }

@@ -106,7 +106,8 @@ impl Engine {
         tokio::time::timeout(TIMEOUT, self.open(request, Vec::new())).await.map_err(unavailable)?
     }
 
-    async fn open(&self, request: request::Builder, body: Vec<u8>) -> Result<Incoming> {
+    /// Without a deadline.
+    pub(crate) async fn open(&self, request: request::Builder, body: Vec<u8>) -> Result<Incoming> {
         let request = request.header(header::HOST, "engine").header(header::CONTENT_TYPE, "application/json");
         let request = request.body(Full::new(Bytes::from(body))).map_err(invalid)?;
         let stream = TokioIo::new(UnixStream::connect(&self.socket).await.map_err(unavailable)?);

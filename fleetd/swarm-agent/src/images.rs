@@ -6,27 +6,36 @@ use std::time::Duration;
 
 use http::{Method, Request};
 use serde::Deserialize;
-use tokio::sync::OnceCell;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::engine::{Engine, EngineError, JsonLines, Result, escape, found, invalid};
 
-/// How long a registry may take to answer when the machine has an image of that name already.
-const REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a pull may go without progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
+/// A pull that began longer before a task needed it may have missed a push to the tag.
+const SAME_TIME: Duration = Duration::from_millis(250);
+
+/// With success: why the pull failed, if the image is one that the machine had before.
+type Outcome = Result<Option<String>>;
+/// When the last pull began, and how it ended. Locked during a pull.
+type LastPull = tokio::sync::Mutex<Option<(Instant, Outcome)>>;
 
 /// The pulls in progress, by image and credentials.
 #[derive(Default)]
-pub(crate) struct Images(Mutex<BTreeMap<(String, String), Weak<OnceCell<Result<()>>>>>);
+pub(crate) struct Images(Mutex<BTreeMap<(String, String), Weak<LastPull>>>);
 
 impl Images {
     /// Succeeds if the image is there afterwards, even when the pull failed: it may have been built locally.
-    pub(crate) async fn ensure(&self, engine: &Engine, image: &str, auth: &str) -> Result<()> {
-        self.shared(image, auth).get_or_init(|| ensure(engine, image, auth)).await.clone()
+    pub(crate) async fn ensure(&self, engine: &Engine, image: &str, auth: &str) -> Outcome {
+        let (needed_at, shared) = (Instant::now(), self.shared(image, auth));
+        let mut last = shared.lock().await;
+        match &*last {
+            Some((began, outcome)) if *began + SAME_TIME >= needed_at => outcome.clone(),
+            _ => last.insert((Instant::now(), ensure(engine, image, auth).await)).1.clone(),
+        }
     }
 
-    fn shared(&self, image: &str, auth: &str) -> Arc<OnceCell<Result<()>>> {
+    fn shared(&self, image: &str, auth: &str) -> Arc<LastPull> {
         let mut pulls = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         pulls.retain(|_, pull| pull.strong_count() > 0);
         let slot = pulls.entry((image.to_owned(), auth.to_owned())).or_default();
@@ -36,25 +45,25 @@ impl Images {
     }
 }
 
-async fn ensure(engine: &Engine, image: &str, auth: &str) -> Result<()> {
+async fn ensure(engine: &Engine, image: &str, auth: &str) -> Outcome {
     if std::env::var_os("DOCKER_SERVICE_PREFER_OFFLINE_IMAGE").is_some_and(|value| value == "1") {
-        return Ok(());
+        return Ok(None);
     }
     let present = found(engine.call(Method::GET, &format!("/images/{image}/json")).await)?.is_some();
     if present && (image.contains('@') || image.starts_with("sha256:")) {
-        return Ok(());
+        return Ok(None);
     }
-    match pull(engine, image, auth, if present { REFRESH_TIMEOUT } else { STALL_TIMEOUT }).await {
+    match pull(engine, image, auth).await {
         Err(EngineError::Status(_, error)) if present => {
-            tracing::info!(%image, %error, "pull failed, using the local image");
-            Ok(())
+            tracing::warn!(%image, %error, "pull failed, using the local image");
+            Ok(Some(error))
         }
         Err(EngineError::Status(_, error)) => Err(invalid(format!("No such image: {image} ({error})"))),
-        other => other,
+        other => other.map(|()| None),
     }
 }
 
-async fn pull(engine: &Engine, image: &str, auth: &str, first_response: Duration) -> Result<()> {
+async fn pull(engine: &Engine, image: &str, auth: &str) -> Result<()> {
     #[derive(Deserialize)]
     struct Progress {
         error: Option<String>,
@@ -64,7 +73,7 @@ async fn pull(engine: &Engine, image: &str, auth: &str, first_response: Duration
     let tag =
         if image.rsplit('/').next().is_some_and(|name| name.contains(':')) { "" } else { "&tag=latest" };
     let request = Request::post(format!("/images/create?fromImage={}{tag}", escape(image)));
-    let response = timeout(first_response, engine.stream(request.header("X-Registry-Auth", auth)));
+    let response = timeout(STALL_TIMEOUT, engine.open(request.header("X-Registry-Auth", auth), Vec::new()));
     let mut lines = JsonLines::new(response.await.map_err(stalled)??);
     while let Some(progress) = timeout(STALL_TIMEOUT, lines.next::<Progress>()).await.map_err(stalled)?? {
         if let Some(error) = progress.error {

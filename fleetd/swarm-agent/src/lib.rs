@@ -10,6 +10,7 @@
 //! either, or its own restart, stops no container and starts none twice.
 
 mod container;
+pub mod departure;
 mod engine;
 mod images;
 pub mod logs;
@@ -35,6 +36,8 @@ pub use engine::EngineError;
 
 /// The pause before a call to the engine or the store is repeated.
 const RETRY: Duration = Duration::from_millis(250);
+/// Time for all machines to take a task out of their load balancers before it is stopped.
+const DRAIN: Duration = Duration::from_secs(2);
 /// How many containers are created or started at a time.
 const PARALLEL_STARTS: usize = 8;
 
@@ -103,10 +106,15 @@ async fn follow_assignments(agent: &Agent) {
     }
 }
 
+/// Whether the store knows that a machine has an agent.
+pub async fn is_registered(machine: &str, client: &kv_client::Client) -> kv_client::Result<bool> {
+    Ok(presence::stored(machine, client).await?.is_some())
+}
+
 /// Removes the containers of all tasks and all swarm networks from the engine. Call it after [`run`] was dropped.
 /// It goes on past a failure and returns the first.
 pub async fn leave(engine_socket: &Path) -> Result<(), EngineError> {
-    /// Time for tasks to exit by themselves; a user is waiting.
+    /// Tasks that still run by now have been replaced.
     const GRACE_SECONDS: u64 = 2;
     let engine = Engine::new(engine_socket);
     let mut removals = JoinSet::new();

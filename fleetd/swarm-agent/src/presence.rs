@@ -1,14 +1,17 @@
 //! Describes the node to the cluster, on the lease that makes it count as ready.
 //!
-//! The lease does not depend on the engine: containers run on without it and must not be replaced.
+//! The lease does not depend on the engine: containers run on without it and must not be replaced. What `docker info`
+//! reports as wrong with the node is published beside the description, for `docker node inspect`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kv_client::Client;
+use engine_node_api::DISK_FULL;
+use kv_client::{Client, Txn, op};
 use serde::Deserialize;
 use swarm_api::agent::Presence;
 use swarm_api::{EngineDescription, NodeDescription, Platform, Plugin, Resources};
+use swarm_store::{encode, keys};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -16,7 +19,9 @@ use crate::{Agent, RETRY, retry};
 
 const LEASE: Duration = Duration::from_secs(5);
 /// How often the description is read again: labels and the host name can change.
-const REFRESH: Duration = Duration::from_secs(20);
+const REFRESH: Duration = Duration::from_secs(10);
+/// The same while something is wrong.
+const RECHECK: Duration = Duration::from_secs(2);
 
 /// The part of `docker info` that describes a node.
 #[derive(Default, Deserialize)]
@@ -33,22 +38,37 @@ struct Info {
     labels: Option<Vec<String>>,
     plugins: BTreeMap<String, Option<Vec<String>>>,
     generic_resources: Option<Vec<swarm_api::GenericResource>>,
+    swarm: SwarmInfo,
+    warnings: Option<Vec<String>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct SwarmInfo {
+    error: String,
 }
 
 /// Never returns.
 pub(crate) async fn keep(agent: &Agent, client: &Client) {
     // What the previous agent announced serves until the engine answers.
-    let stored = retry(|| client.get(swarm_store::keys::presence(&agent.config.machine))).await;
-    let (latest, changes) = watch::channel(stored.and_then(|pair| serde_json::from_slice(&pair.value).ok()));
-    tokio::join!(describe(agent, latest), announce(agent, client, changes));
+    let (latest, changes) = watch::channel(retry(|| stored(&agent.config.machine, client)).await);
+    let problem = watch::Sender::default();
+    tokio::join!(describe(agent, latest, &problem), announce(agent, client, changes, problem.subscribe()));
 }
 
-async fn describe(agent: &Agent, latest: watch::Sender<Option<Presence>>) {
+pub(crate) async fn stored(machine: &str, client: &Client) -> kv_client::Result<Option<Presence>> {
+    Ok(client.get(keys::presence(machine)).await?.and_then(|pair| serde_json::from_slice(&pair.value).ok()))
+}
+
+async fn describe(agent: &Agent, latest: watch::Sender<Option<Presence>>, problem: &watch::Sender<String>) {
     loop {
         let Ok(info) = agent.engine.get::<Info>("/info").await else {
             sleep(RETRY).await;
             continue;
         };
+        let found = info.problem();
+        let pause = if found.is_empty() { REFRESH } else { RECHECK };
+        problem.send_if_modified(|known| std::mem::replace(known, found) != *known);
         let presence = Presence {
             description: info.into_description(),
             addr: agent.config.address.to_string(),
@@ -56,19 +76,25 @@ async fn describe(agent: &Agent, latest: watch::Sender<Option<Presence>>) {
             ..Presence::default()
         };
         latest.send_if_modified(|latest| latest.replace(presence) != *latest);
-        sleep(REFRESH).await;
+        sleep(pause).await;
     }
 }
 
-async fn announce(agent: &Agent, client: &Client, mut changes: watch::Receiver<Option<Presence>>) {
-    let mut engine = agent.engine_down.subscribe();
+async fn announce(
+    agent: &Agent,
+    client: &Client,
+    mut changes: watch::Receiver<Option<Presence>>,
+    mut problems: watch::Receiver<String>,
+) {
+    let (mut engine, mut resumed) = (agent.engine_down.subscribe(), client.resumed());
     loop {
         let lease = retry(|| client.lease(LEASE)).await;
         while !lease.is_lost() {
             let engine_down = *engine.borrow_and_update();
             let presence = changes.borrow_and_update().clone().map(|it| Presence { engine_down, ..it });
+            let problem = problems.borrow_and_update().clone();
             if let Some(presence) = presence
-                && let Err(error) = agent.store.announce(&presence, lease.id()).await
+                && let Err(error) = publish(agent, client, &presence, problem, lease.id()).await
             {
                 tracing::debug!(%error, "could not announce the node");
                 sleep(RETRY).await;
@@ -78,12 +104,37 @@ async fn announce(agent: &Agent, client: &Client, mut changes: watch::Receiver<O
                 _ = lease.lost() => {}
                 _ = changes.changed() => {}
                 _ = engine.changed() => {}
+                _ = problems.changed() => {}
+                // The store may have been restored.
+                _ = resumed.changed() => {}
             }
         }
     }
 }
 
+async fn publish(
+    agent: &Agent,
+    client: &Client,
+    presence: &Presence,
+    problem: String,
+    lease: i64,
+) -> kv_client::Result<()> {
+    let machine = &agent.config.machine;
+    let key = format!("{}problem", keys::written_by(machine));
+    let problem =
+        if problem.is_empty() { op::delete(key) } else { op::put_leased(key, encode(&problem), lease) };
+    let presence = op::put_leased(keys::presence(machine), encode(presence), lease);
+    client.txn(Txn::new().then([presence, problem])).await.map(drop)
+}
+
 impl Info {
+    /// Empty if there is none.
+    fn problem(&self) -> String {
+        let full = self.warnings.iter().flatten().filter(|warning| warning.starts_with(DISK_FULL));
+        let full = full.map(|warning| warning.trim_start_matches("WARNING: "));
+        Vec::from_iter(full.chain([self.swarm.error.as_str()])).join(" ").trim().to_owned()
+    }
+
     fn into_description(self) -> NodeDescription {
         let mut plugins = vec![Plugin { kind: "Network".into(), name: "overlay".into() }];
         for (kind, names) in self.plugins {

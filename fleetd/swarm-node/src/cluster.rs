@@ -65,6 +65,10 @@ impl Cluster {
 
     /// Lists a manager.
     pub async fn add_manager(&self, machine: &str, address: SocketAddr) -> Result<()> {
+        // A full store refuses even a write that changes nothing.
+        if self.managers().await?.get(machine) == Some(&address) {
+            return Ok(());
+        }
         self.put(MANAGERS, machine, &address).await
     }
 

@@ -90,7 +90,10 @@ impl Launcher {
     async fn spawn(&self, force_new_cluster: bool) -> Result<Child> {
         let ports = free_ports().context("the loopback interface has no free port")?;
         let mut command = self.command(ports);
-        command.args(force_new_cluster.then_some("--force-new-cluster"));
+        if force_new_cluster {
+            // The store may be a backup. Watchers that are ahead of it then find their revision compacted.
+            command.args(["--force-new-cluster", "--bump-revision=1000000000"]);
+        }
         let mut child =
             command.spawn().with_context(|| format!("could not start {}", self.program.display()))?;
         self.ports.send_replace(Some(ports));
@@ -113,6 +116,8 @@ impl Launcher {
         command.arg0("kvd").env_clear().stdin(Stdio::null()).kill_on_drop(true);
         command.args(["--name", &self.name, "--log-level", "warn", "--data-dir"]).arg(files.store());
         command.args(["--initial-cluster", &self.initial_cluster, "--initial-cluster-state", state]);
+        // A watcher that falls further behind reads everything again.
+        command.args(["--auto-compaction-retention", "2m"]);
         command.args(["--initial-cluster-token", &self.name]);
         command.args(["--advertise-client-urls", &url, "--initial-advertise-peer-urls", &url]);
         command.args(["--listen-client-urls", &crate::voters::url(ports.clients)]);

@@ -13,6 +13,7 @@ mod key;
 pub mod kvd;
 pub mod port;
 pub mod record;
+pub mod relocation;
 pub mod rules;
 pub mod shared_network;
 pub mod spec;

@@ -1,16 +1,17 @@
-//! What a standalone node keeps on its disk: `node.json`, and on managers `store/` and `crl.pem`.
+//! What a standalone node keeps on its disk: `node.json`, two notes on its addresses, and on managers `store/` and
+//! `crl.pem`.
 //!
 //! `node.json` is replaced as a whole, and its presence makes the host a node. The daemons read their keys from
 //! copies in the run directory, which is in memory, so that a locked manager has none on its disk.
 
 use std::fs::{self, DirBuilder};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
-use fleet_join::{Joined, MemberRole};
+use fleet_join::{Authority, Joined, MemberRole};
 use serde::{Deserialize, Serialize};
 
 use crate::address::Addresses;
@@ -51,6 +52,26 @@ impl Credentials {
     pub fn new(joined: Joined, roots: Vec<String>) -> Self {
         let Joined { authority: issuer, certificate, key, role, authority_key: issuer_key } = joined;
         Self { role, roots, issuer, certificate, key, issuer_key }
+    }
+
+    /// For a manager whose certificate is not valid now, or lacks its address: another one, which it signs itself.
+    /// No store would let it in to renew it in the usual way.
+    pub fn revived(&self, id: &str, address: Option<IpAddr>) -> Result<Option<Self>> {
+        let Some(key) = self.issuer_key.as_ref().filter(|_| self.role == MemberRole::Manager) else {
+            return Ok(None);
+        };
+        let (_, pem) = x509_parser::pem::parse_x509_pem(self.certificate.as_bytes())?;
+        let (certificate, mut names) = (pem.parse_x509()?, fleet_join::names_of(&pem.contents));
+        let validity = certificate.validity();
+        match address.filter(|address| !names.iter().any(|name| name.parse() == Ok(*address))) {
+            Some(address) => names = vec![address.to_string(), "127.0.0.1".to_owned()],
+            None if validity.is_valid() => return Ok(None),
+            None => {}
+        }
+        let life = validity.not_after.to_datetime() - validity.not_before.to_datetime();
+        let joined =
+            crate::certify(&Authority::load(&self.issuer, key)?, id, &names, life.max(time::Duration::HOUR))?;
+        Ok(Some(Self::new(joined, self.roots.clone())))
     }
 
     /// All roots as one file, the issuer first.
@@ -147,6 +168,16 @@ impl Directories {
         self.state.join("crl.pem")
     }
 
+    pub(crate) fn address_choice(&self) -> PathBuf {
+        self.state.join(".address-choice.json")
+    }
+
+    /// The record of [`note_local`](crate::relocation::note_local).
+    #[must_use]
+    pub fn local_addresses(&self) -> PathBuf {
+        self.state.join(".local-addresses")
+    }
+
     /// kvd's data directory.
     #[must_use]
     pub fn store(&self) -> PathBuf {
@@ -178,7 +209,9 @@ impl Directories {
     pub fn erase(&self) -> Result<()> {
         remove(&self.state.join("node.json"))?;
         self.erase_store().and(self.conceal()).and(remove(&self.run.join("units")))?;
-        remove(&self.run.join("fleet.sock"))?;
+        remove(&self.run.join("fleet.sock"))
+            .and(remove(&self.address_choice()))
+            .and(remove(&self.local_addresses()))?;
         let _ = fs::remove_dir(&self.state);
         Ok(())
     }

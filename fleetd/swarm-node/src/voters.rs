@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use kv_client::pb::cluster_client::ClusterClient;
-use kv_client::pb::{Member, MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest};
+use kv_client::pb::{
+    Member, MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest,
+};
 use kv_client::{Client, Error};
 
 use crate::kvd::Ports;
@@ -65,6 +67,16 @@ pub async fn promote(client: &Client, id: &str, address: SocketAddr) -> Result<b
         bounded(ClusterClient::new(client.channel()).member_promote(request)).await?;
     }
     Ok(true)
+}
+
+/// Tells the other members where a standalone node's member is now, if it has moved.
+pub async fn relocate(client: &Client, id: &str, address: SocketAddr) -> Result<()> {
+    let Some(member) = find(client, id, address).await?.filter(|it| !it.peer_ur_ls.contains(&url(address)))
+    else {
+        return Ok(());
+    };
+    let request = MemberUpdateRequest { id: member.id, peer_ur_ls: vec![url(address)] };
+    bounded(ClusterClient::new(client.reach().await?).member_update(request)).await
 }
 
 /// Removes a node's member, if it has one.

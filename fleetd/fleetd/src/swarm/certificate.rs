@@ -1,4 +1,4 @@
-//! A node's next certificate, after a change of its role or the root, or before the present one expires.
+//! A node's next certificate, after a change of its role, its address or the root, or before the present one expires.
 
 use anyhow::ensure;
 use fleet_join::{
@@ -15,10 +15,12 @@ impl Node {
     pub(super) async fn renew(&self, own: &Credentials, identity: &Identity) -> Result<Option<Credentials>> {
         let role = self.membership.cluster.role(self.machine()).await?.unwrap_or(own.role);
         let is_old = identity.validity()?.is_old(OffsetDateTime::now_utc());
-        if role == own.role && own.roots.first() == Some(&own.issuer) && !is_old {
+        let (setup, names) = (&self.membership.setup, names_of(&identity.load()?.0[0]));
+        let has_moved = setup.standalone && !names.iter().any(|name| name.parse() == Ok(setup.address.ip()));
+        if role == own.role && own.roots.first() == Some(&own.issuer) && !is_old && !has_moved {
             return Ok(None);
         }
-        let names = names_of(&identity.load()?.0[0]);
+        let names = if has_moved { vec![setup.address.ip().to_string()] } else { names };
         let joined = if role == MemberRole::Manager && self.is_manager() {
             let life =
                 self.certificate_terms(self.machine()).await?.1.unwrap_or(self.membership.api.member_life);

@@ -28,6 +28,10 @@ pub(super) fn classify(error: Error) -> ApiError {
     {
         return ApiError::new(503, NO_QUORUM);
     }
+    let is_full = |it: &kv_client::Error| it.kind() == Some(kv_client::ErrorKind::NoSpace);
+    if error.chain().any(|it| it.downcast_ref().is_some_and(is_full)) {
+        return ApiError::new(503, swarm_control::NO_SPACE);
+    }
     error.downcast().unwrap_or_else(|error| ApiError::new(500, format!("{error:#}")))
 }
 

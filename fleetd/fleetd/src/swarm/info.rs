@@ -12,6 +12,8 @@ use super::{Node, Result};
 const TIMEOUT: Duration = Duration::from_secs(2);
 const TWO_MANAGERS: &str = "WARNING: Running Swarm in a two-manager configuration. Both must run for the swarm to be \
                             managed: add a third manager, or demote one.";
+const PORT_TAKEN: &str = "WARNING: This manager cannot listen on port 2377; \"journalctl -u fleet\" says why. Until it \
+                          can, nodes join at the address that \"docker swarm join-token\" prints.";
 
 impl Node {
     pub(super) async fn info(&self) -> Info {
@@ -26,12 +28,18 @@ impl Node {
             info.local_node_state = "error";
             info.error =
                 "This node was removed from the swarm. Use \"docker swarm leave\", then join again.".into();
-        } else if self.is_manager() {
-            match tokio::time::timeout(TIMEOUT, self.manager_info()).await {
-                Ok(Ok(manager)) => info.manager = Some(manager),
-                Ok(Err(error)) => info.error = classify(error).message,
-                Err(_) => info.error = NO_QUORUM.into(),
+        } else {
+            let (mut problems, agent, manager) =
+                tokio::join!(self.problems(), self.agent_problem(), self.manager_info());
+            // With such a certificate nothing can reach the store.
+            if self.certificate_problem().is_some() {
+                info.local_node_state = "error";
+            } else if let Err(error) = &manager {
+                problems.extend((!problems.iter().any(|it| it.starts_with(error))).then(|| error.clone()));
+            } else {
+                problems.extend(agent);
             }
+            (info.manager, info.error) = (manager.unwrap_or_default(), problems.join(" "));
         }
         let managers = self.membership.managers.borrow();
         let managers = managers
@@ -40,14 +48,29 @@ impl Node {
         Info { remote_managers: Some(managers.collect()), ..info }
     }
 
-    async fn manager_info(&self) -> Result<ManagerInfo> {
+    /// `None` on a worker.
+    async fn manager_info(&self) -> Result<Option<ManagerInfo>, String> {
+        if !self.is_manager() {
+            return Ok(None);
+        }
+        let info = tokio::time::timeout(TIMEOUT, self.read_manager_info()).await.map_err(|_| NO_QUORUM)?;
+        info.map(Some).map_err(|error| classify(error).message)
+    }
+
+    async fn read_manager_info(&self) -> Result<ManagerInfo> {
         self.prepare().await?;
         let managers = self.membership.read_managers().await?.len();
         Ok(ManagerInfo {
             nodes: self.control.nodes().await?.len(),
             managers,
             cluster: self.record().await?.swarm,
-            warnings: (managers == 2).then_some(TWO_MANAGERS).into_iter().collect(),
+            warnings: [
+                (managers == 2, TWO_MANAGERS),
+                (self.lacks_default_port.load(Ordering::Relaxed), PORT_TAKEN),
+            ]
+            .into_iter()
+            .filter_map(|(applies, warning)| applies.then_some(warning))
+            .collect(),
         })
     }
 }

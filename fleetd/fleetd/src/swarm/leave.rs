@@ -34,6 +34,9 @@ pub(super) async fn withdraw(
         crate::sign_off::stop_units(config).await;
     }
     // Before the managers hear of it and start replacements.
+    if let Some(node) = &node {
+        node.stop_tasks().await;
+    }
     tasks::remove_tasks(&directory.join("engine.sock")).await;
     if let Some(node) = node {
         // After a timeout the removal may be under way.

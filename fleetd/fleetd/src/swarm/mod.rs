@@ -6,16 +6,18 @@
 //! | `standalone`, `hosted` | the two ways to be a node |
 //! | `certificate`, `leave` | what both do alike |
 //! | `socket`, `info`, `settings` | what the engine passes on |
+//! | `health` | what is wrong with the node |
 //! | `peers` | calls between nodes |
 //! | `membership` | what the control API needs of the cluster |
 //! | `duties` | what managers keep in step |
 //! | `endpoint` | one Docker API for all nodes |
-//! | `tasks` | runs the agent |
+//! | `tasks` | runs the agent, and sees to its tasks when it ends |
 
 mod certificate;
 mod duties;
 pub(crate) mod endpoint;
 mod error;
+mod health;
 pub(crate) mod hosted;
 mod info;
 mod leave;
@@ -30,6 +32,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Instant;
 
 use swarm_api::{Availability, Swarm};
 use swarm_control::Control;
@@ -51,6 +54,12 @@ pub(crate) struct Setup {
     address: SocketAddr,
     data_address: IpAddr,
     standalone: bool,
+    /// The node's certificate.
+    identity: fleet_join::Identity,
+    /// Records which of the two addresses the host has had.
+    local_addresses: PathBuf,
+    /// The members of the store, as known at the start.
+    stores: Vec<SocketAddr>,
     /// Whether workers may submit units through this manager while there are no secrets.
     worker_units: bool,
     /// What `docker swarm init` asked for.
@@ -73,15 +82,27 @@ pub(crate) struct Node {
     /// Signals changes of the record, the managers and the roles.
     pub(crate) changed: watch::Sender<()>,
     removed: AtomicBool,
+    /// A hosted node could not listen on port 2377.
+    lacks_default_port: AtomicBool,
+    started: Instant,
 }
 
 impl Node {
     pub(crate) fn new(setup: Setup, api: &Api, client: kv_client::Client) -> Arc<Self> {
         let membership = Membership::new(setup, api.clone(), client.clone());
         let control = Control::new(client, Arc::<Membership>::clone(&membership));
-        let (prepared, changed, removed) = Default::default();
-        let endpoint = endpoint::new(&membership, &control);
-        let node = Arc::new(Self { membership, control, endpoint, prepared, changed, removed });
+        let (prepared, changed, removed, lacks_default_port) = Default::default();
+        let (endpoint, started) = (endpoint::new(&membership, &control), Instant::now());
+        let node = Arc::new(Self {
+            membership,
+            control,
+            endpoint,
+            prepared,
+            changed,
+            removed,
+            lacks_default_port,
+            started,
+        });
         api.attach(&node);
         node
     }

@@ -97,7 +97,8 @@ impl Node {
         self.membership.retire_manager(machine).await?;
         self.control.set_role(machine, NodeRole::Worker).await?;
         self.membership.cluster.set_role(machine, MemberRole::Worker).await?;
-        Ok(self.membership.api.registry.remove_machine(machine).await?)
+        self.membership.api.registry.remove_machine(machine).await?;
+        Ok(self.control.mark_down(machine).await?)
     }
 
     /// Whether a worker may submit a unit through this manager.

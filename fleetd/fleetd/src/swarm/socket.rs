@@ -142,7 +142,9 @@ async fn events(mut phases: watch::Receiver<Phase>, request: Request<Bytes>) -> 
 
 impl Node {
     async fn manage(&self, request: Request<Bytes>) -> Result<Reply> {
-        self.prepare().await?;
+        self.prepare()
+            .await
+            .map_err(|error| self.certificate_problem().map_or(error, |it| status(503, it)))?;
         match (request.method().as_str(), request.uri().path()) {
             ("GET", "/swarm") => return Ok(json(&self.inspect().await?)),
             ("GET", "/swarm/unlockkey") => return Ok(json(&self.unlock_key().await?)),

@@ -1,4 +1,4 @@
-//! Runs the agent that turns tasks into containers, until the node is removed from the swarm.
+//! Runs the agent that turns tasks into containers, until the node is removed from the swarm or fleetd ends.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::Method;
+use swarm_agent::departure;
+use swarm_node::hosted::services;
 
 use super::{Node, PEER_PATH, Result};
 use crate::api::NO_MEMBER;
@@ -15,9 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Node {
     pub(crate) async fn run_agent(self: Arc<Self>, mut lease: LeaseView) {
-        let setup = &self.membership.setup;
-        // An engine that is in a swarm of its own runs that one's tasks.
-        while !setup.standalone && setup.directory.join("node.sock").exists() {
+        while self.lacks_engine() {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         // A machine whose id another one has gets no lease, and must not run that one's tasks.
@@ -31,6 +31,33 @@ impl Node {
             self.removed.store(true, Ordering::Relaxed);
             remove_tasks(&self.membership.engine_socket()).await;
         }
+    }
+
+    /// An engine that is in a swarm of its own runs that one's tasks.
+    pub(super) fn lacks_engine(&self) -> bool {
+        let setup = &self.membership.setup;
+        !setup.standalone && setup.directory.join("node.sock").exists()
+    }
+
+    /// For a fleetd that is signalled to end, once its agent has. Other nodes must not start what still runs here:
+    /// either the tasks stop, or the node keeps its place. It never does when its machine goes down.
+    pub(super) async fn depart(&self, tasks_stay: bool) {
+        if self.lacks_engine() {
+            return;
+        }
+        let (socket, client) = (self.membership.engine_socket(), &self.membership.cluster.0);
+        if services::is_shutting_down().await {
+            self.stop_tasks().await;
+        } else if tasks_stay || !self.stop_tasks().await {
+            departure::hold_tasks(&socket, self.machine(), client).await;
+        }
+    }
+
+    /// Returns whether none runs any more.
+    pub(super) async fn stop_tasks(&self) -> bool {
+        let socket = self.membership.engine_socket();
+        let stopped = departure::stop_tasks(&socket, self.machine(), &self.membership.cluster.0).await;
+        stopped.inspect_err(|error| tracing::info!(%error, "could not stop this node's tasks")).is_ok()
     }
 
     fn agent_config(self: &Arc<Self>) -> swarm_agent::Config {
@@ -70,7 +97,7 @@ impl Node {
         answer.is_err_and(|error| error.to_string().contains(NO_MEMBER))
     }
 
-    /// For a daemon that is stopped: tasks run on without it, unless its machine has left the cluster.
+    /// For a daemon that is stopped: nothing of the swarm stays on a machine that has left the cluster.
     pub(crate) async fn remove_tasks_if_removed(&self) {
         if tokio::time::timeout(POLL_INTERVAL, self.was_removed()).await == Ok(true) {
             remove_tasks(&self.membership.engine_socket()).await;

@@ -5,7 +5,7 @@ mod view;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use engine_node_api::{Attachments, NetworkErrors, Networks, Owner};
+use engine_node_api::{Attachments, NETWORK_PENDING, NetworkErrors, Networks, Owner};
 use http::{Method, Request};
 use swarm_api::agent::{Assignment, AttachRequest, Interface};
 use swarm_store::{MachineStore, Mesh, Replica};
@@ -19,7 +19,7 @@ use crate::{Agent, RETRY, retry};
 const BATCH: Duration = Duration::from_millis(20);
 /// How often the engine tries again what it could not set up, such as a port that another program holds.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a task waits for its networks.
+/// How long a task waits for its networks, unless they wait for others to stop.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// By the keys of their attachments.
@@ -36,6 +36,10 @@ pub(crate) struct Applied {
 }
 
 impl Applied {
+    fn is_pending(&self, interface: &Interface) -> bool {
+        self.errors.get(&interface.network_id).is_some_and(|error| error == NETWORK_PENDING)
+    }
+
     /// The name of a network, once the task can join it.
     fn name(&self, task: &str, interface: &Interface) -> Option<Result<String>> {
         let id = &interface.network_id;
@@ -44,6 +48,9 @@ impl Applied {
         }
         let network = self.networks.as_ref()?.networks.get(id)?;
         let name = &network.spec.name;
+        if self.is_pending(interface) {
+            return None;
+        }
         if let Some(error) = self.errors.get(id) {
             return Some(Err(invalid(format!("could not set up network {name}: {error}"))));
         }
@@ -57,7 +64,9 @@ pub(crate) async fn wait_for(agent: &Agent, assignment: &Assignment) -> Result<V
     let mut names = Vec::new();
     for interface in &assignment.networks {
         let name = |applied: &Applied| applied.name(&assignment.task_id, interface);
-        let _ = timeout(TIMEOUT, applied.wait_for(|applied| name(applied).is_some())).await;
+        while timeout(TIMEOUT, applied.wait_for(|applied| name(applied).is_some())).await.is_err()
+            && agent.networks.borrow().is_pending(interface)
+        {}
         let applied = applied.borrow();
         names.push(name(&applied).ok_or_else(|| match applied.networks {
             Some(_) => invalid(format!("the task has no address in network {}", interface.network_id)),

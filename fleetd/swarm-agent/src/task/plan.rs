@@ -71,13 +71,23 @@ pub(super) fn exit_error(code: i64) -> String {
 }
 
 /// Docker's message for a state. A failure keeps the message of the state before it.
-pub(super) fn message(state: TaskState) -> Option<&'static str> {
+fn message(state: TaskState) -> Option<&'static str> {
     match state {
         TaskState::Ready => Some("prepared"),
         TaskState::Running => Some("started"),
         TaskState::Complete => Some("finished"),
         TaskState::Failed | TaskState::Rejected => None,
         other => Some(other.as_str()),
+    }
+}
+
+/// What follows the state's own message for the rest of a task's life, once its pull has failed.
+pub(super) const LOCAL_IMAGE: &str = "; the node's own copy of the image is used, because the pull failed: ";
+
+/// Replaces the part of a message that names the state.
+pub(super) fn set_message(message: &mut String, state: TaskState) {
+    if let Some(text) = self::message(state) {
+        message.replace_range(..message.find(LOCAL_IMAGE).unwrap_or(message.len()), text);
     }
 }
 

@@ -15,10 +15,8 @@ use super::create;
 use super::plan::{self, Phase, Step};
 use crate::container::Container;
 use crate::engine::{EngineError, Result, escape, invalid};
-use crate::{Agent, RETRY, network, retry};
+use crate::{Agent, DRAIN, RETRY, network, retry};
 
-/// Time for all machines to take a task out of their load balancers before it is stopped.
-const DRAIN: Duration = Duration::from_secs(2);
 /// How long managers may fail to send a secret before the task fails.
 const SECRET_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -112,16 +110,17 @@ impl Runner {
         Ok(container)
     }
 
-    async fn create(&self, assignment: &Assignment) -> Result<()> {
+    async fn create(&mut self, assignment: &Assignment) -> Result<()> {
         let agent = &self.agent;
         let prepare = async {
-            agent
-                .images
-                .ensure(&agent.engine, &assignment.container.image, &assignment.registry_auth)
-                .await?;
-            network::wait_for(agent, assignment).await
+            let (image, auth) = (&assignment.container.image, &assignment.registry_auth);
+            let pull_error = agent.images.ensure(&agent.engine, image, auth).await?;
+            Ok((pull_error, network::wait_for(agent, assignment).await?))
         };
-        let Some(networks) = self.unless_cancelled(prepare).await? else { return Ok(()) };
+        let Some((pull_error, networks)) = self.unless_cancelled(prepare).await? else { return Ok(()) };
+        let message = &mut self.status.message;
+        message.truncate(message.find(plan::LOCAL_IMAGE).unwrap_or(message.len()));
+        message.extend(pull_error.map(|error| format!("{}{error}", plan::LOCAL_IMAGE)));
         let path = format!("/containers/create?name={}", escape(&assignment.name));
         let _permit = agent.starts.acquire().await;
         match agent.engine.send(Method::POST, &path, &create::request(assignment, &networks)?).await {
@@ -136,6 +135,9 @@ impl Runner {
     async fn start(&self, assignment: &Assignment, container: &str) -> Result<()> {
         let agent = &self.agent;
         let prepare = async {
+            while self.has_stopping_predecessor(assignment).await? {
+                sleep(RETRY).await;
+            }
             network::wait_for(agent, assignment).await?;
             let mut files = Vec::new();
             for file in &assignment.files {
@@ -157,6 +159,18 @@ impl Runner {
             Err(EngineError::Status(_, error)) => Err(invalid(format!("starting container failed: {error}"))),
             other => other.map(drop),
         }
+    }
+
+    /// The leader does not wait for a task that it has forgotten, or whose machine was down when it was replaced.
+    async fn has_stopping_predecessor(&self, assignment: &Assignment) -> Result<bool> {
+        let slot = assignment.name.strip_suffix(&self.task).unwrap_or(&assignment.name);
+        let running = self.agent.engine.running_tasks(slot).await?;
+        let assignments = self.agent.assignments.borrow();
+        let is_stopping = |task: &String| {
+            let assignment = assignments.as_ref().and_then(|all| all.tasks.get(task));
+            *task != self.task && assignment.is_none_or(|it| it.desired == TaskState::Shutdown)
+        };
+        Ok(running.keys().any(is_stopping))
     }
 
     async fn fetch(&self, file: &File) -> Result<engine_node_api::File> {
@@ -215,7 +229,7 @@ impl Runner {
 
     /// The container has started, even if it exited too soon to be seen running.
     fn note_exit(&mut self, code: i64) {
-        self.status.message = plan::message(TaskState::Running).unwrap_or_default().into();
+        plan::set_message(&mut self.status.message, TaskState::Running);
         if let Some(container) = &mut self.status.container_status {
             (container.pid, container.exit_code) = (0, code);
         }
@@ -240,9 +254,7 @@ impl Runner {
             return;
         }
         (self.status.state, self.status.timestamp) = (state, SystemTime::now().into());
-        if let Some(message) = plan::message(state) {
-            self.status.message = message.into();
-        }
+        plan::set_message(&mut self.status.message, state);
         self.agent.reports.add(&self.task, self.status.clone());
     }
 }

@@ -89,7 +89,7 @@ impl Keys {
                 self.unseal(key).as_ref() == Some(credentials)
                     && PRIVATE.iter().all(|it| self.path(it).is_symlink())
             }
-            None => !self.path(SEALED).exists(),
+            None => !self.is_sealed(),
         };
         lock_matches && self.load().is_ok_and(|stored| stored == *credentials)
     }
@@ -132,10 +132,16 @@ impl Keys {
         Ok(write_durably(&self.path("cert.pem"), files.certificate.as_bytes(), 0o644)?)
     }
 
+    /// Whether [`Keys::save`] needs the unlock key.
+    #[must_use]
+    pub fn is_sealed(&self) -> bool {
+        self.path(SEALED).exists()
+    }
+
     /// Whether the keys exist only in sealed form, as after a boot with autolock.
     #[must_use]
     pub fn is_locked(&self) -> bool {
-        self.path(SEALED).exists() && !PRIVATE.iter().all(|name| self.path(name).exists())
+        self.is_sealed() && !PRIVATE.iter().all(|name| self.path(name).exists())
     }
 
     /// Opens the sealed copy; `None` with the wrong key.

@@ -40,6 +40,13 @@ pub async fn disable_fleet() -> Result<()> {
     systemctl("stop --no-block fleet.service").await
 }
 
+/// Whether the machine is going down.
+pub async fn is_shutting_down() -> bool {
+    let output = Command::new("systemctl").arg("is-system-running").kill_on_drop(true).output();
+    let output = tokio::time::timeout(Duration::from_secs(5), output).await;
+    matches!(output, Ok(Ok(output)) if output.stdout.trim_ascii() == b"stopping")
+}
+
 async fn systemctl(arguments: &str) -> Result<()> {
     let failed = || format!("`systemctl {arguments}` failed");
     let output = Command::new("systemctl").args(arguments.split(' ')).kill_on_drop(true).output();

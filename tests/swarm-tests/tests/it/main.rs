@@ -3,6 +3,7 @@
 mod authority;
 mod endpoint;
 mod failures;
+mod health;
 mod hosted;
 mod limits;
 mod machines;
@@ -13,6 +14,7 @@ mod restore;
 mod scheduling;
 mod sdk;
 mod soak;
+mod stopping;
 mod tasks;
 mod transcript;
 mod workers;

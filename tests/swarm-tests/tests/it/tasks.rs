@@ -120,4 +120,18 @@ fn a_private_image_is_pulled_with_the_services_credentials() {
     node.wait_for("docker service logs --raw pulled", "ran");
     node.must(&format!("{CREATE} --name cached {image} echo ran"));
     node.wait_for("docker service logs --raw cached", "ran");
+    let message = "docker inspect -f '{{.Status.Message}}' $(docker service ps -q cached)";
+    node.wait_for(&format!("{message} | grep -c '^finished; .* the pull failed: .*auth'"), "1");
+
+    // The tag moves while the node has the old image, and the registry is slow.
+    node.must(&format!(
+        "docker tag {image} old && docker commit -c 'ENV V=new' $(docker ps -lq) {image} && docker push {image} && \
+         docker tag old {image}"
+    ));
+    let registry = node.pids("docker-registry").concat();
+    node.must(&format!(
+        "kill -STOP {registry}; docker service update -d --no-resolve-image --args \"sh -c 'echo \\$V'\" pulled; sleep 4; \
+         kill -CONT {registry}"
+    ));
+    node.wait_for("docker service logs --raw pulled | sort", "new\nran");
 }

@@ -112,7 +112,7 @@ impl EngineSocket {
     ) -> bool {
         let Pending { request, outcome } = pending;
         if request.uri().path() != LEAVE {
-            let _ = outcome.send(self.unlock(&request).await);
+            let _ = outcome.send(self.unlock(&request, &config.machine_id).await);
             return false;
         }
         if let Err(error) = self.withdraw(&request, config, session.as_deref_mut()).await {
@@ -132,11 +132,11 @@ impl EngineSocket {
         true
     }
 
-    async fn unlock(&self, request: &Request<Bytes>) -> Result<()> {
+    async fn unlock(&self, request: &Request<Bytes>, machine: &str) -> Result<()> {
         ensure!(matches!(*self.phase.borrow(), Phase::Locked), status(409, "swarm is not locked"));
         let keys = Keys::default();
         let (credentials, key) = socket::unlock(&swarm_api::decode(request.body())?, |key| keys.unseal(key))?;
-        keys.save(&credentials, Some(&key))?;
+        keys.save(&credentials.revived(machine, None)?.unwrap_or(credentials), Some(&key))?;
         self.suspend();
         services::start_store().await
     }

@@ -31,6 +31,8 @@ pub(crate) struct Follower {
     stores: watch::Sender<Vec<SocketAddr>>,
     /// What the store knows of.
     reported: Option<Credentials>,
+    /// As last read.
+    unlock_key: Option<Key>,
 }
 
 impl Follower {
@@ -39,7 +41,13 @@ impl Follower {
         let mut others = super::stores(config);
         others.retain(|address| *address != OWN_PORTS.clients);
         let (keys, stores) = (Keys::default(), watch::Sender::new(others));
-        super::is_managed(config).then(|| Self { config: config.clone(), keys, stores, reported: None })
+        super::is_managed(config).then(|| Self {
+            config: config.clone(),
+            keys,
+            stores,
+            reported: None,
+            unlock_key: None,
+        })
     }
 
     /// A client of the store that follows its members.
@@ -50,7 +58,21 @@ impl Follower {
 
     /// Runs until the machine has the certificate of another role. The store authorizes a connection by the
     /// certificate that opened it, so the session must then start anew.
-    pub(crate) async fn run(mut self, node: Arc<Node>, role_changed: mpsc::Sender<()>) {
+    pub(crate) async fn run(self, node: Arc<Node>, role_changed: mpsc::Sender<()>) {
+        let format = node.membership.api.format.clone();
+        // The store admits no expired certificate, not even to read its format.
+        loop {
+            if let Err(error) = self.revive_certificate(&node) {
+                tracing::warn!(error = %format!("{error:#}"), "could not check the certificate");
+            }
+            if format.check().await.is_ok() {
+                return format.guard(self.follow(node, role_changed)).await;
+            }
+            tokio::time::sleep(DEBOUNCE).await;
+        }
+    }
+
+    async fn follow(mut self, node: Arc<Node>, role_changed: mpsc::Sender<()>) {
         let (mut changed, mut last_error) = (node.changed.subscribe(), String::new());
         loop {
             changed.mark_unchanged();
@@ -71,13 +93,13 @@ impl Follower {
     }
 
     async fn pass(&mut self, node: &Node) -> Result<ControlFlow<()>> {
-        let mut unlock_key = None;
+        self.revive_certificate(node)?;
         if node.is_manager() {
             node.prepare().await?;
-            unlock_key = node.record().await?.unlock_key(node.membership.data_key()?)?;
+            self.unlock_key = node.record().await?.unlock_key(node.membership.data_key()?)?;
         }
+        let unlock_key = self.unlock_key.clone();
         self.follow_stores(node).await?;
-        self.keys.replay()?;
         let mut own = self.follow_roots(node, unlock_key.as_ref()).await?;
         if let Some(next) = node.renew(&own, &self.keys.identity()).await? {
             if next.role != own.role {
@@ -93,6 +115,17 @@ impl Follower {
         }
         self.report(node, own).await?;
         self.follow_vote(node).await.map(ControlFlow::Continue)
+    }
+
+    fn revive_certificate(&self, node: &Node) -> Result<()> {
+        self.keys.replay()?;
+        if (self.unlock_key.is_some() || !self.keys.is_sealed())
+            && let Some(next) = self.keys.load()?.revived(node.machine(), None)?
+        {
+            self.save(node, &next, self.unlock_key.as_ref())?;
+            tracing::warn!("this manager's certificate was not valid; it has signed a new one");
+        }
+        Ok(())
     }
 
     async fn follow_stores(&mut self, node: &Node) -> Result<()> {

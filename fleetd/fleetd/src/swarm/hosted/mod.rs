@@ -6,9 +6,10 @@
 mod engine;
 mod follow;
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use fleet_registry::MachineRecord;
@@ -18,8 +19,9 @@ use swarm_node::hosted::settings;
 use tokio::net::TcpListener;
 
 use super::{Node, Setup};
-use crate::api;
 use crate::config::{Cli, Config};
+use crate::session::Session;
+use crate::{api, sign_off};
 pub(crate) use engine::EngineSocket;
 pub(crate) use follow::Follower;
 
@@ -30,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// `None` unless the machine has a member's certificate and a port, and this is its one main fleetd.
 pub(crate) fn setup(config: &Config, cli: &Cli, record: &MachineRecord) -> Option<Setup> {
-    crate::renewal::identity_of(config)?;
+    let identity = crate::renewal::identity_of(config)?;
     let directory = directory(config, cli)?;
     let address: SocketAddr = record.api.strip_prefix("https://")?.parse().ok()?;
     let worker_units = !cli.no_worker_units;
@@ -39,6 +41,9 @@ pub(crate) fn setup(config: &Config, cli: &Cli, record: &MachineRecord) -> Optio
         address,
         data_address: address.ip(),
         standalone: false,
+        local_addresses: identity.path(".local-addresses"),
+        identity,
+        stores: stores(config),
         worker_units,
         initial: None,
     })
@@ -76,14 +81,35 @@ pub(crate) fn complete(mut config: Config) -> Config {
     config
 }
 
-/// People join at port 2377 from habit. It is left alone on a host whose engine is not ours.
+/// For a fleetd that is signalled to end. Like its units, its tasks stop only if its service is stopped for good.
+pub(crate) async fn depart(config: &Config, session: &Session) {
+    let Some(node) = &session.node else { return };
+    // Where rmachine named the service, no control group is needed to find it.
+    let job = match "fleet.service".parse() {
+        Ok(service) if is_managed(config) => sign_off::job_of(config, service).await,
+        _ => sign_off::own_job(config).await,
+    };
+    node.depart(job.as_deref() != Some("stop")).await;
+}
+
+/// People join at port 2377 from habit. It is left alone on a host whose engine is not ours, or has its own swarm.
 pub(crate) async fn serve_default_port(node: Arc<Node>, on_all_addresses: bool) {
-    while !node.membership.engine_socket().exists() {
-        tokio::time::sleep(POLL_INTERVAL).await;
+    if !on_all_addresses || node.membership.setup.address.port() == DEFAULT_PORT {
+        return;
     }
-    if on_all_addresses
-        && let Ok(listener) = TcpListener::bind((node.membership.setup.address.ip(), DEFAULT_PORT)).await
-    {
-        api::serve_tls(listener, node.membership.api.clone()).await;
+    loop {
+        if node.membership.engine_socket().exists() && !node.lacks_engine() {
+            // Behind NAT the host does not have the address that it advertises.
+            let bound = TcpListener::bind((Ipv4Addr::UNSPECIFIED, DEFAULT_PORT)).await;
+            let failed_before = node.lacks_default_port.swap(bound.is_err(), Ordering::Relaxed);
+            match bound {
+                Ok(listener) => return api::serve_tls(listener, node.membership.api.clone()).await,
+                Err(_) if failed_before => {}
+                Err(error) => {
+                    tracing::warn!(%error, port = DEFAULT_PORT, "could not listen for joins; trying again")
+                }
+            }
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

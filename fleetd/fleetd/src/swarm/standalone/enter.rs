@@ -10,7 +10,7 @@ use swarm_api::{ApiError, NodeRole};
 use swarm_node::address::{Addresses, with_port};
 use swarm_node::state::{self, Credentials, NodeState, Stored};
 use swarm_node::wire::{EntryRequest, Registration};
-use swarm_node::{certify, shared_network, spec, voters};
+use swarm_node::{certify, relocation, shared_network, spec, voters};
 use time::OffsetDateTime;
 use tokio::time::Instant;
 
@@ -47,6 +47,7 @@ impl Daemon {
         };
         let created = async {
             self.directories.erase()?;
+            relocation::save_choice(&self.directories, &request, addresses)?;
             state::write(
                 &self.directories.revocations(),
                 &authority.revocation_list(&[], 0, OffsetDateTime::now_utc())?,
@@ -84,6 +85,7 @@ impl Daemon {
         let (id, authority) = (state.id.clone(), Authority::load(&state.credentials.issuer, key)?);
         if !request.advertise_addr.is_empty() {
             state.addresses = Addresses::resolve(request).await.map_err(bad_request)?;
+            relocation::save_choice(&self.directories, request, state.addresses)?;
         }
         state.credentials = Credentials::new(
             certify(&authority, &id, &state.addresses.names(), MEMBER_LIFE)?,
@@ -139,6 +141,7 @@ impl Daemon {
             initial_cluster: None,
             credentials: Credentials::new(joined, roots),
         };
+        relocation::save_choice(&self.directories, &request, addresses)?;
         self.directories.save(&state, None)?;
         self.start(slot, state, None, Start::Resume).await?;
         self.settle(slot).await.map_err(|error| {

@@ -1,11 +1,11 @@
-//! One pass that brings a standalone node in step with its swarm: roots, certificate, role, lock, revocations and
-//! vote. Every step can be repeated, so a pass that fails half way is simply run again.
+//! One pass that brings a standalone node in step with its swarm: address, roots, certificate, role, lock, revocations
+//! and vote. Every step can be repeated, so a pass that fails half way is simply run again.
 
 use anyhow::Context as _;
 use fleet_join::Identity;
 use swarm_node::record::TrustReport;
 use swarm_node::state::{self, Credentials, NodeState};
-use swarm_node::{dial, voters};
+use swarm_node::{dial, relocation, voters};
 use time::OffsetDateTime;
 
 use super::{Daemon, Running, Start};
@@ -22,6 +22,10 @@ pub(super) struct Written {
 impl Daemon {
     pub(super) async fn follow(&self, slot: &mut Option<Running>) -> Result<()> {
         let mut running = slot.as_mut().context("the node does not run")?;
+        if self.adapted(&running.state).await?.is_some() {
+            let (state, unlock_key) = (running.state.clone(), running.unlock_key.clone());
+            running = self.start(slot, state, unlock_key, Start::Resume).await?;
+        }
         running.session.api.format.check().await?;
         running.follow_stores().await?;
         if let Some(credentials) = running.follow_certificate().await? {
@@ -44,6 +48,22 @@ impl Daemon {
         running.report().await
     }
 
+    /// The state with the host's present address and, on a manager, a certificate that is valid; `None` if it has both.
+    /// This needs no store, which could not be reached without them.
+    pub(super) async fn adapted(&self, state: &NodeState) -> Result<Option<NodeState>> {
+        let (mut next, old) = (state.clone(), state.addresses);
+        next.addresses = relocation::choose_again(&self.directories, old, &state.stores).await.unwrap_or(old);
+        let [from, to] =
+            [old, next.addresses].map(|it| format!("{}={}", state.id, voters::url(it.advertise)));
+        next.initial_cluster = state.initial_cluster.as_ref().map(|members| members.replace(&from, &to));
+        if let Some(credentials) =
+            state.credentials.revived(&state.id, Some(next.addresses.advertise.ip()))?
+        {
+            next.credentials = credentials;
+        }
+        Ok((next != *state).then_some(next))
+    }
+
     async fn follow_vote(&self, running: &mut Running) -> Result<()> {
         let (id, address) = (running.state.id.clone(), running.state.addresses.advertise);
         let cluster = running.node.membership.cluster.clone();
@@ -55,6 +75,7 @@ impl Daemon {
         if running.kvd.is_none() {
             running.kvd = self.start_store(&running.state, &running.ports, false).await?;
         }
+        voters::relocate(&cluster.0, &id, address).await?;
         if voters::promote(&cluster.0, &id, address).await? {
             dial::prefer_own(&cluster.0).await;
             return Ok(());

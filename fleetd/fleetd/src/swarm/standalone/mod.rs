@@ -37,7 +37,7 @@ struct Daemon {
     running: Mutex<Option<Running>>,
 }
 
-/// Runs until SIGTERM or SIGINT. Tasks keep running.
+/// Runs until SIGTERM or SIGINT.
 pub(crate) async fn serve(directories: Directories, kvd: PathBuf) -> Result<()> {
     let mut signals = Signals::listen()?;
     let listener = crate::api::bind_unix(&directories.run.join("node.sock")).await?;
@@ -56,7 +56,11 @@ pub(crate) async fn serve(directories: Directories, kvd: PathBuf) -> Result<()> 
         () = daemon.maintain() => {}
         () = signals.end() => {}
     }
-    daemon.stop(&mut *daemon.running.lock().await).await;
+    let slot = &mut *daemon.running.lock().await;
+    if let Some(running) = slot {
+        running.depart().await;
+    }
+    daemon.stop(slot).await;
     daemon.directories.conceal()
 }
 
@@ -151,11 +155,20 @@ impl Daemon {
     async fn start<'a>(
         &self,
         slot: &'a mut Option<Running>,
-        state: NodeState,
+        mut state: NodeState,
         unlock_key: Option<Key>,
         how: Start,
     ) -> Result<&'a mut Running> {
         self.stop(slot).await;
+        if matches!(how, Start::Resume)
+            && let Some(next) = self.adapted(&state).await?
+        {
+            if let Err(error) = self.directories.save(&next, unlock_key.as_ref()) {
+                tracing::warn!(error = %format!("{error:#}"), "the node's new address or certificate is not stored");
+            }
+            tracing::warn!(address = %next.addresses.advertise, "node has another address or a new certificate");
+            state = next;
+        }
         let running =
             Running::start(self, state, unlock_key, how).await.inspect_err(|error| self.fail(error))?;
         self.phase.send_replace(Phase::Active(Arc::clone(&running.node)));

@@ -18,6 +18,7 @@ use super::Daemon;
 use crate::api::{self, Api};
 use crate::config::{Config, own_hostname};
 use crate::session::Session;
+use crate::sign_off::own_job;
 use crate::swarm::{Node, Result, Setup};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -69,6 +70,9 @@ impl Running {
             address: addresses.advertise,
             data_address: addresses.data_path,
             standalone: true,
+            identity: fleet_join::Identity::at(directories.tls("")),
+            local_addresses: directories.local_addresses(),
+            stores: state.stores.clone(),
             worker_units: false,
             initial: if let Start::Init(swarm, availability) = how {
                 Some((*swarm, availability))
@@ -103,6 +107,15 @@ impl Running {
         self.stores.send_replace(next.stores.clone());
         self.state = next;
         Ok(())
+    }
+
+    /// For an engine that is stopped. Tasks run on if it is being restarted, or if it takes the whole store with it,
+    /// so that nothing could replace them.
+    pub(super) async fn depart(&mut self) {
+        self.session.agents.shutdown().await;
+        let is_only_manager = self.kvd.is_some() && self.state.stores.is_empty();
+        let tasks_stay = is_only_manager || own_job(&self.config).await.as_deref() == Some("restart");
+        self.node.depart(tasks_stay).await;
     }
 
     /// kvd needs the port while it hands over.

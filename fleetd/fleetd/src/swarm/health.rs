@@ -1,0 +1,155 @@
+//! What is wrong with this node, each as sentences that name the cause and what helps. Nothing is remembered, so a
+//! problem is gone as soon as its cause is.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kv_client::Lag;
+use swarm_agent::departure;
+use swarm_node::relocation;
+use time::OffsetDateTime;
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+use super::Node;
+
+const INTERVAL: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// For the agent to register after a start.
+const STARTUP: Duration = Duration::from_secs(20);
+const CORRUPT: &str = "The swarm's store is halted: the managers' copies differ. Replace the member that \
+                       \"kvctl alarm list\" names, then run \"kvctl alarm disarm\".";
+const JOIN_AGAIN: &str = "\"docker swarm leave --force\" here and join again";
+
+impl Node {
+    /// Logs each new problem, until it is cancelled.
+    pub(crate) async fn watch_health(self: Arc<Self>) {
+        let mut known = Vec::new();
+        loop {
+            if let Err(error) =
+                relocation::note_local(&self.membership.setup.local_addresses, &self.addresses())
+            {
+                tracing::debug!(error = %format!("{error:#}"), "could not record the node's addresses");
+            }
+            let problems = self.problems().await;
+            for problem in problems.iter().filter(|it| !known.contains(*it)) {
+                tracing::error!(%problem, "node is unhealthy");
+            }
+            if problems.is_empty() && !known.is_empty() {
+                tracing::info!("node is healthy again");
+            }
+            known = problems;
+            if self.is_locked_out().await {
+                let (socket, client) = (self.membership.engine_socket(), &self.membership.cluster.0);
+                // Repeated in the next round.
+                let _ = departure::stop_tasks(&socket, self.machine(), client).await;
+            }
+            sleep(INTERVAL).await;
+        }
+    }
+
+    /// Those of the node itself, which may be why it does not follow its swarm.
+    pub(super) async fn problems(&self) -> Vec<String> {
+        let full = self.store_problem().await;
+        [self.certificate_problem(), self.address_problem(), full].into_iter().flatten().collect()
+    }
+
+    pub(super) fn certificate_problem(&self) -> Option<String> {
+        let (validity, now) = (self.membership.setup.identity.validity().ok()?, OffsetDateTime::now_utc());
+        let when =
+            |time: OffsetDateTime| format!("{} {:02}:{:02} UTC", time.date(), time.hour(), time.minute());
+        if now > validity.until {
+            let remedy = match self.is_manager() {
+                true => "A manager signs itself a new one, unless its daemons were configured by hand: then replace it".into(),
+                false => format!("If the clock is right, run {JOIN_AGAIN}"),
+            };
+            Some(format!("This node's certificate expired on {}. {remedy}.", when(validity.until)))
+        } else {
+            let from = when(validity.from);
+            (now < validity.from)
+                .then(|| format!("This node's certificate is not valid before {from}. Set the clock."))
+        }
+    }
+
+    fn address_problem(&self) -> Option<String> {
+        let setup = &self.membership.setup;
+        let address = relocation::lost(&setup.local_addresses, &self.addresses())?;
+        // A manager that leaves must not take the swarm with it.
+        let otherwise = if !self.is_manager() || self.membership.managers.borrow().len() > 2 {
+            format!(", or run {JOIN_AGAIN}")
+        } else if setup.standalone && setup.stores.len() < 2 {
+            ", or run \"docker swarm init --force-new-cluster --advertise-addr ADDRESS\"".to_owned()
+        } else {
+            String::new()
+        };
+        Some(format!(
+            "This host no longer has the address {address}, so other nodes cannot reach it. Restore the address{otherwise}."
+        ))
+    }
+
+    async fn store_problem(&self) -> Option<String> {
+        if !self.is_manager() {
+            return None;
+        }
+        let status = timeout(TIMEOUT, self.membership.cluster.0.status()).await.ok()?.ok()?;
+        let (raised, causes): (Vec<_>, Vec<_>) =
+            status.errors.iter().map(String::as_str).partition(|it| it.contains("alarm:"));
+        let cause = if causes.is_empty() {
+            String::new()
+        } else {
+            format!(" The store reports: {}", causes.join("; "))
+        };
+        let alarms = [("NOSPACE", swarm_control::NO_SPACE), ("CORRUPT", CORRUPT)];
+        let (_, problem) = alarms.iter().find(|(name, _)| raised.iter().any(|it| it.contains(name)))?;
+        Some(format!("{problem}{cause}"))
+    }
+
+    /// Why the agent does not act on what the managers decide.
+    pub(super) async fn agent_problem(&self) -> Option<String> {
+        const LOG: &str = "See the log of fleetd, which is in the engine's unless it is a service.";
+        match timeout(TIMEOUT, self.is_registered()).await {
+            Ok(Ok(false)) if self.started.elapsed() > STARTUP => {
+                Some(format!("This node's agent has not registered, so the node gets no tasks. {LOG}"))
+            }
+            Ok(Ok(_)) => {
+                let lag = self.membership.cluster.0.lag().filter(|lag| lag.duration >= Lag::NOTABLE)?;
+                Some(format!("This node {lag}. It misses changes until it has caught up. {LOG}"))
+            }
+            Ok(Err(error)) => Some(cut_off(&error)),
+            Err(_) => Some(cut_off(&kv_client::Error::Timeout(TIMEOUT))),
+        }
+    }
+
+    async fn is_registered(&self) -> kv_client::Result<bool> {
+        swarm_agent::is_registered(self.machine(), &self.membership.cluster.0).await
+    }
+
+    /// A worker with an expired certificate will never hear that its tasks were replaced. They have been if a manager
+    /// is there; while none is, they are all that serves.
+    async fn is_locked_out(&self) -> bool {
+        let validity = self.membership.setup.identity.validity();
+        let has_expired = validity.is_ok_and(|it| it.until < OffsetDateTime::now_utc());
+        if !has_expired || self.is_manager() || self.lacks_engine() || self.is_registered().await.is_ok() {
+            return false;
+        }
+        let managers = Vec::from_iter(self.membership.managers.borrow().values().copied());
+        for address in managers.iter().chain(&self.membership.setup.stores) {
+            if let Ok(Ok(_)) = timeout(TIMEOUT, TcpStream::connect(address)).await {
+                return true;
+            }
+        }
+        false
+    }
+
+    fn addresses(&self) -> [IpAddr; 2] {
+        [self.membership.setup.address.ip(), self.membership.setup.data_address]
+    }
+}
+
+fn cut_off(error: &kv_client::Error) -> String {
+    format!(
+        "This node does not reach the swarm's store ({error}). Its tasks run on, and may be replaced elsewhere. Check \
+         with \"docker node ls\" on a manager that more than half of the managers run, and that this node reaches them."
+    )
+}

@@ -1,0 +1,104 @@
+//! What keeps a task from running twice when its agent ends in an orderly way. Call either function after
+//! [`run`](crate::run) was dropped. Both do what they can without the store.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use kv_client::Client;
+use swarm_api::agent::Presence;
+use swarm_api::{TaskState, TaskStatus};
+use swarm_store::MachineStore;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::engine::{Engine, Result, unavailable};
+use crate::{DRAIN, presence};
+
+const NO_LEASE: i64 = 0;
+const STORE_TIMEOUT: Duration = Duration::from_secs(3);
+const ENGINE_TIMEOUT: Duration = Duration::from_secs(10);
+/// For the drain, and the killing after the grace period.
+const LEASE_MARGIN: Duration = Duration::from_secs(30);
+
+/// Stops the machine's tasks, each with its own signal and grace period, and reports each as it ends, so that its
+/// replacement starts then and no sooner. The node does not count as lost meanwhile, even if this process is killed.
+///
+/// # Errors
+/// Tasks may still run.
+pub async fn stop_tasks(engine_socket: &Path, machine: &str, client: &Client) -> Result<()> {
+    let engine = Engine::new(engine_socket);
+    let mut containers = BTreeMap::new();
+    for (task, id) in running(&engine).await? {
+        containers.extend(engine.inspect(&id).await?.map(|container| (task, container)));
+    }
+    let Some(longest) = containers.values().map(|it| it.grace_seconds()).max() else { return Ok(()) };
+    tracing::info!(tasks = containers.len(), "stopping this node's tasks");
+    let store = MachineStore::new(client.clone(), machine);
+    let announced = attempt(async {
+        let Some(presence) = presence::stored(machine, client).await? else { return Ok(None) };
+        let lease = client.lease_grant(LEASE_MARGIN + Duration::from_secs(longest), 0).await?.id;
+        store.announce(&Presence { engine_down: true, ..presence }, lease).await?;
+        let mut reports = store.reports().await?;
+        reports.retain(|task, _| containers.contains_key(task));
+        // An error takes a task out of the load balancers.
+        reports.values_mut().for_each(|status| status.err = "its node is being stopped".into());
+        store.report(&Vec::from_iter(reports.clone())).await.map(|()| Some((lease, reports)))
+    });
+    let (lease, reports) = announced.await.flatten().unzip();
+    let mut reports = reports.unwrap_or_default();
+    if !reports.is_empty() {
+        sleep(DRAIN).await;
+    }
+    let mut stops = JoinSet::new();
+    for (task, container) in containers {
+        let (engine, store, status) = (engine.clone(), store.clone(), reports.remove(&task));
+        stops.spawn(async move {
+            engine.stop(&container.id, container.grace_seconds()).await?;
+            attempt(store.report(&[(task, shut_down(status.unwrap_or_default()))])).await;
+            Ok(())
+        });
+    }
+    stops.join_all().await.into_iter().collect::<Result<()>>()?;
+    if let Some(lease) = lease {
+        attempt(client.lease_revoke(lease)).await;
+    }
+    Ok(())
+}
+
+/// Leaves the machine's tasks running, and keeps the node from counting as lost until an agent is back.
+pub async fn hold_tasks(engine_socket: &Path, machine: &str, client: &Client) {
+    let running = running(&Engine::new(engine_socket)).await.ok();
+    if running.as_ref().is_some_and(BTreeMap::is_empty) {
+        return;
+    }
+    let store = MachineStore::new(client.clone(), machine);
+    attempt(async {
+        let Some(presence) = presence::stored(machine, client).await? else { return Ok(()) };
+        let may_run = |status: &TaskStatus| !status.state.is_terminal();
+        if running.is_some() || store.reports().await?.values().any(may_run) {
+            store.announce(&Presence { engine_down: true, ..presence }, NO_LEASE).await?;
+        }
+        Ok(())
+    })
+    .await;
+}
+
+fn shut_down(mut status: TaskStatus) -> TaskStatus {
+    if let Some(container) = &mut status.container_status {
+        container.pid = 0;
+    }
+    let (timestamp, message) = (SystemTime::now().into(), "its node was stopped".into());
+    TaskStatus { state: TaskState::Shutdown, timestamp, message, err: String::new(), ..status }
+}
+
+async fn running(engine: &Engine) -> Result<BTreeMap<String, String>> {
+    timeout(ENGINE_TIMEOUT, engine.running_tasks("")).await.map_err(unavailable)?
+}
+
+async fn attempt<T>(call: impl Future<Output = kv_client::Result<T>>) -> Option<T> {
+    let outcome = timeout(STORE_TIMEOUT, call).await.unwrap_or(Err(kv_client::Error::Timeout(STORE_TIMEOUT)));
+    outcome
+        .inspect_err(|error| tracing::warn!(%error, "could not notify the swarm that this node stops"))
+        .ok()
+}
