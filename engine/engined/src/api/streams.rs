@@ -4,6 +4,7 @@
 //! attach is answered with a line of text.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use engine_api::container::{ExecConfig, ExecStart};
 use engine_http::{BoxRead, HeadRead};
@@ -20,6 +21,8 @@ use crate::daemon::container::Container;
 
 const RAW: &str = "application/vnd.docker.raw-stream";
 const MULTIPLEXED: &str = "application/vnd.docker.multiplexed-stream";
+/// How long the end of a terminal's stream waits for the container's exit to be recorded.
+const EXIT_RECORD: Duration = Duration::from_secs(2);
 
 /// How the two ends of a connection are joined.
 pub(super) struct StreamOptions {
@@ -177,15 +180,27 @@ async fn pump_with(
     if !early.is_empty() && options.stdin {
         session.input.write(&early).await?;
     }
-    if let End::Detached = pump(session, raw, options, |_| ()).await {
+    // At a terminal, a client whose stream ends while the container is said to run takes that for a detach.
+    let interactive = options.tty && options.stdin;
+    let recorded = async {
+        if interactive {
+            container.wait_at_most(EXIT_RECORD, |state| !state.is_running() || state.is_restarting()).await;
+        }
+    };
+    if let End::Detached = pump(session, raw, options, |_| recorded).await {
         d.emit_container(container, "detach");
     }
     Ok(())
 }
 
 /// Carries bytes both ways until the program ends, the client detaches, or it is gone.
-/// `exited` is called before the client sees the end.
-async fn pump(session: SessionStream, raw: Raw, options: StreamOptions, exited: impl FnOnce(&Exit)) -> End {
+/// `exited` is called and awaited before the client sees the end.
+async fn pump<F: Future<Output = ()>>(
+    session: SessionStream,
+    raw: Raw,
+    options: StreamOptions,
+    exited: impl FnOnce(&Exit) -> F,
+) -> End {
     let SessionStream { mut output, mut input } = session;
     let Raw { mut reader, mut writer, mut head } = raw;
     let (tty, silent) = (options.tty, options.silent);
@@ -243,7 +258,7 @@ async fn pump(session: SessionStream, raw: Raw, options: StreamOptions, exited: 
         end = inward => end,
     };
     if let End::Exited(exit) = &end {
-        exited(exit);
+        exited(exit).await;
     }
     // The client may have closed first.
     let _ = writer.shutdown().await;
@@ -342,7 +357,11 @@ async fn run_exec(
 ) -> ApiResult {
     // The exit code must be known when the client sees the end of the stream: it is noted first.
     let reporter = ExecExit { d: d.clone(), container: container.clone(), session: session.clone() };
-    if !matches!(pump(stream, raw, options, |exit| reporter.exited(exit)).await, End::Exited(_)) {
+    let exited = |exit: &Exit| {
+        reporter.exited(exit);
+        std::future::ready(())
+    };
+    if !matches!(pump(stream, raw, options, exited).await, End::Exited(_)) {
         reporter.follow_up();
     }
     Ok(())
