@@ -234,7 +234,7 @@ impl Soak {
 
     /// Of all daemons, and of all disks without the logs of this test, in KiB.
     fn usage(&self) -> [u64; 2] {
-        let memory = "awk '/^Name/ {ours = $2 ~ /^(engined|fleetd|kvd)$/} ours && /^RssAnon/ {sum += $2} END {print sum}'";
+        let memory = "busybox awk '/^Name/ {ours = $2 ~ /^(engined|fleetd|kvd)$/} ours && /^RssAnon/ {sum += $2} END {print sum}'";
         let memory = format!("cat /proc/[0-9]*/status 2>/dev/null | {memory}");
         [memory.as_str(), "du -sk --exclude=log . | cut -f1"]
             .map(|line| self.nodes.iter().map(|node| node.must(line).parse::<u64>().unwrap()).sum())
