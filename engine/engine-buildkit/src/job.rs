@@ -25,6 +25,9 @@ pub(crate) type Feed = Mutex<Option<Updates>>;
 /// What the gateway's calls share with their `Control/Solve`.
 pub(crate) struct Job {
     session: String,
+    /// Why nothing will be built. It is reported through the gateway: if `Control/Solve` failed at once, the
+    /// client would wait 15 s for the gateway of a job that is gone.
+    refusal: Option<String>,
     allow_host_network: bool,
     /// Clients offer to check a policy also when there is none.
     may_have_policy: bool,
@@ -53,8 +56,13 @@ pub(crate) async fn solve(buildkit: &BuildKit, request: SolveRequest) -> Result<
     let (returned, mut returns) = mpsc::channel(1);
     let (_running, running) = watch::channel(());
     let cache = request.cache.clone().unwrap_or_default();
+    if !request.definition.is_empty() {
+        return Err(Status::failed(NO_LLB));
+    }
+    let exports = check_supported(&request).and_then(|()| Exports::new(exporters(&request), &cache.exports));
     let job = Arc::new(Job {
         session: request.session.clone(),
+        refusal: exports.as_ref().err().cloned(),
         allow_host_network: request.entitlements.iter().any(|name| name == "network.host"),
         may_have_policy: !request.source_policy_session.is_empty(),
         cache_imports: cache.imports,
@@ -63,8 +71,6 @@ pub(crate) async fn solve(buildkit: &BuildKit, request: SolveRequest) -> Result<
         results: Mutex::default(),
         running,
     });
-    check_supported(&request)?;
-    let exports = Exports::new(exporters(&request), &cache.exports)?;
     let _registration = state.jobs.register(&request.id, job.clone())?;
 
     let solved = if request.frontend.is_empty() {
@@ -77,7 +83,7 @@ pub(crate) async fn solve(buildkit: &BuildKit, request: SolveRequest) -> Result<
             None => return Ok(SolveResponse::default()),
         }
     } else {
-        exports.refuse_push()?;
+        exports.as_ref().map_err(String::clone)?.refuse_push()?;
         let invocation = Invocation {
             frontend: request.frontend,
             options: request.frontend_options,
@@ -85,6 +91,7 @@ pub(crate) async fn solve(buildkit: &BuildKit, request: SolveRequest) -> Result<
         };
         job.build(buildkit, invocation).await?
     };
+    let exports = exports?;
     let client = SessionClient::connect(state, &job.session).await?;
     let stored = exports.run(&solved, &client, &job.reporter).await?;
     Ok(SolveResponse { exporter_response: stored.map(|image| image.response()).unwrap_or_default() })
@@ -109,6 +116,9 @@ impl Job {
         buildkit: &BuildKit,
         mut invocation: Invocation,
     ) -> Result<Arc<Solved>, Status> {
+        if let Some(refusal) = &self.refusal {
+            return Err(Status::failed(refusal.clone()));
+        }
         invocation.cache_imports.extend(self.cache_imports.iter().cloned());
         let mut request = invocation.request()?;
         request.allow_host_network = self.allow_host_network;
@@ -140,9 +150,6 @@ impl Job {
 }
 
 fn check_supported(request: &SolveRequest) -> Result<(), String> {
-    if !request.definition.is_empty() {
-        return Err(NO_LLB.into());
-    }
     if !request.source_policy.is_empty() {
         return Err(NO_POLICIES.into());
     }
