@@ -1,12 +1,13 @@
-//! What is wrong with this node, each as sentences that name the cause and what helps. Nothing is remembered, so a
-//! problem is gone as soon as its cause is.
+//! What is wrong with this node, each as sentences that name the cause and what helps. A problem is gone as soon as
+//! its cause is.
 
 use std::net::IpAddr;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, Instant};
 
 use kv_client::Lag;
 use swarm_agent::departure;
+use swarm_control::NO_SPACE;
 use swarm_node::relocation;
 use time::OffsetDateTime;
 use tokio::net::TcpStream;
@@ -16,10 +17,12 @@ use super::Node;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// For the agent to register after a start.
+/// For the agent to register once the store answers.
 const STARTUP: Duration = Duration::from_secs(20);
 const CORRUPT: &str = "The swarm's store is halted: the managers' copies differ. Replace the member that \
                        \"kvctl alarm list\" names, then run \"kvctl alarm disarm\".";
+const ANOTHER_IS_FULL: &str = "Another manager's disk is full; \"docker info\" there names it. Free space on it: the \
+                               swarm stores changes only while more than half of the managers have room.";
 const JOIN_AGAIN: &str = "\"docker swarm leave --force\" here and join again";
 
 impl Node {
@@ -40,6 +43,8 @@ impl Node {
                 tracing::info!("node is healthy again");
             }
             known = problems;
+            // Only to time it: a cluster's machine may run without our engine, and so without an agent.
+            self.agent_problem().await;
             if self.is_locked_out().await {
                 let (socket, client) = (self.membership.engine_socket(), &self.membership.cluster.0);
                 // Repeated in the next round.
@@ -100,7 +105,9 @@ impl Node {
         } else {
             format!(" The store reports: {}", causes.join("; "))
         };
-        let alarms = [("NOSPACE", swarm_control::NO_SPACE), ("CORRUPT", CORRUPT)];
+        // Every member lists every alarm, but only one that refuses writes adds a cause.
+        let alarms =
+            [("NOSPACE", if causes.is_empty() { ANOTHER_IS_FULL } else { NO_SPACE }), ("CORRUPT", CORRUPT)];
         let (_, problem) = alarms.iter().find(|(name, _)| raised.iter().any(|it| it.contains(name)))?;
         Some(format!("{problem}{cause}"))
     }
@@ -108,8 +115,10 @@ impl Node {
     /// Why the agent does not act on what the managers decide.
     pub(super) async fn agent_problem(&self) -> Option<String> {
         const LOG: &str = "See the log of fleetd, which is in the engine's unless it is a service.";
-        match timeout(TIMEOUT, self.is_registered()).await {
-            Ok(Ok(false)) if self.started.elapsed() > STARTUP => {
+        let registered = timeout(TIMEOUT, self.is_registered()).await;
+        let is_overdue = self.is_overdue(matches!(registered, Ok(Ok(false))));
+        match registered {
+            Ok(Ok(_)) if is_overdue => {
                 Some(format!("This node's agent has not registered, so the node gets no tasks. {LOG}"))
             }
             Ok(Ok(_)) => {
@@ -119,6 +128,13 @@ impl Node {
             Ok(Err(error)) => Some(cut_off(&error)),
             Err(_) => Some(cut_off(&kv_client::Error::Timeout(TIMEOUT))),
         }
+    }
+
+    /// An agent cannot register before the store answers, which may be long after the start.
+    fn is_overdue(&self, is_unregistered: bool) -> bool {
+        let mut since = self.unregistered_since.lock().unwrap_or_else(PoisonError::into_inner);
+        *since = is_unregistered.then(|| since.unwrap_or_else(Instant::now));
+        since.is_some_and(|since| since.elapsed() > STARTUP)
     }
 
     async fn is_registered(&self) -> kv_client::Result<bool> {

@@ -30,8 +30,8 @@ mod tasks;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use swarm_api::{Availability, Swarm};
@@ -84,15 +84,16 @@ pub(crate) struct Node {
     removed: AtomicBool,
     /// A hosted node could not listen on port 2377.
     lacks_default_port: AtomicBool,
-    started: Instant,
+    /// Since when the store answers and does not list the agent.
+    unregistered_since: Mutex<Option<Instant>>,
 }
 
 impl Node {
     pub(crate) fn new(setup: Setup, api: &Api, client: kv_client::Client) -> Arc<Self> {
         let membership = Membership::new(setup, api.clone(), client.clone());
         let control = Control::new(client, Arc::<Membership>::clone(&membership));
-        let (prepared, changed, removed, lacks_default_port) = Default::default();
-        let (endpoint, started) = (endpoint::new(&membership, &control), Instant::now());
+        let (prepared, changed, removed, lacks_default_port, unregistered_since) = Default::default();
+        let endpoint = endpoint::new(&membership, &control);
         let node = Arc::new(Self {
             membership,
             control,
@@ -101,7 +102,7 @@ impl Node {
             changed,
             removed,
             lacks_default_port,
-            started,
+            unregistered_since,
         });
         api.attach(&node);
         node
