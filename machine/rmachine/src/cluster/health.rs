@@ -54,8 +54,9 @@ impl Reports {
     ) {
         let query = &|name: &MachineName| {
             let mut problems = of_engine(&Machine::load(context, name).ok()?);
-            // An engine that was slow to find out.
+            // One slow request: the store has a leader, and this machine's fleetd reports no lag.
             problems.retain(|it| !it.contains("does not have a leader"));
+            problems.retain(|it| !it.starts_with("This node does not reach the swarm's store (no answer"));
             Some((name.clone(), problems))
         };
         let running = probed.iter().filter(|(_, it)| it.state == Some(State::Running)).map(|(name, _)| name);

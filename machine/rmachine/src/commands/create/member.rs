@@ -22,6 +22,8 @@ use crate::progress::Printer;
 const HEARTBEAT_MS: u32 = 150;
 /// From a machine's engine to its vote.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(180);
+/// From a machine's registration until it reports no problem.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// For another machine of the cluster to say whether it runs.
 const STATE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -177,6 +179,20 @@ pub(crate) fn wait_for_fleet(
             None => Ok(machines.len()),
         }
     })?;
+    // A machine registers a moment before its agents have caught up with the store.
+    let settled = eventually(context, SETTLE_TIMEOUT, || {
+        for (name, _) in &own {
+            let machine = Machine::load(context, name)?;
+            if let Some(problem) = cluster::health::of_machine(context, &machine).pop() {
+                return Err(Failure::new(format!("`{name}`: {problem}")));
+            }
+        }
+        Ok(())
+    });
+    if let Err(failure) = settled {
+        context.cancel().check()?;
+        eprintln!("warning: {}", failure.message);
+    }
     let members = Kv::of(context, cluster)?.members()?;
     let voting = members.iter().filter(|member| !member.is_learner).count();
     printer.notice(machine_core::driver::Event::Step(format!(
