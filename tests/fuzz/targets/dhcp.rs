@@ -14,7 +14,7 @@ libfuzzer_sys::fuzz_target!(|datagram: &[u8]| {
     }
     if let Some(request) = Question::parse(datagram) {
         let (server, loader) = (Ipv4Addr::LOCALHOST, request.loader("http://127.0.0.1"));
-        request.foreign_firmware();
+        let _ = request.foreign_firmware();
         assert!(Packet::decode(&request.lease(server, server, &loader)).is_some());
         assert!(Packet::decode(&request.proxy(server, &loader)).is_some());
     }
