@@ -283,7 +283,11 @@ impl Cluster {
     /// Whether `rmachine status` finds nothing wrong with it.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
-        self.here.rmachine(&["status", "--cluster", self.name]).is_ok()
+        // A failing test shows why not.
+        self.here
+            .rmachine(&["status", "--cluster", self.name])
+            .inspect_err(|error| eprintln!("{error:#}"))
+            .is_ok()
     }
 
     /// The name of the machine that a unit is active on.

@@ -37,8 +37,9 @@ fn opens_whole_and_upgrades(release: &str) -> Result<()> {
     ran(tar.arg(released.join("machine-store.tar.zst")).current_dir(here.store()))?.stdout_if_ok("tar")?;
 
     for name in ["keeper", "a", "b", "c"] {
+        let store = here.store().display().to_string();
         let inspected =
-            here.rmachine(&["inspect", name])?.replace(&format!("{}/", here.store().display()), "");
+            here.rmachine(&["inspect", name])?.replace(&format!("{store}/"), "").replace(&store, "");
         contains(&serde_json::from_str(&inspected)?, &expected["seen"]["machines"][name]["inspect"], name)?;
     }
 
