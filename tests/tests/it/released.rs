@@ -85,7 +85,8 @@ fn swarm_is_whole(here: &Workstation, expected: &Value) -> Result<()> {
             ensure!(listed.lines().any(|it| line == it), "no {kind} {line} in {listed}");
         }
     }
-    let read = "for task in $(docker ps -q -f name=kept); do docker exec $task cat /run/secrets/word; done";
+    let read =
+        "for task in $(docker ps -q -f name=kept); do docker exec $task cat /run/secrets/word /setting; done";
     prints(&expected["task reads"], || {
         ["a", "b", "c"].iter().map(|it| here.rmachine(&["ssh", it, read])).collect()
     })
