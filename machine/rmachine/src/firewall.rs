@@ -1,7 +1,7 @@
 //! Keeps the ports of a routed cluster open between its members only, where drivers manage a firewall.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use machine_core::cluster::Cluster;
@@ -23,13 +23,29 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
 pub(crate) fn join(context: &Context, machine: &Machine, printer: &Printer) -> Result<(), Failure> {
     let Some(name) = &machine.record.host_options.cluster else { return Ok(()) };
     let kept = cluster::load(context, name)?;
-    let is_public = kept.members.get(&machine.record.name).is_some_and(|it| !it.address.is_private());
-    if kept.is_routed() && is_public && !machine.driver.manages_firewall() {
-        printer.notice(Event::Warning(format!(
-            "rmachine manages no firewall here: allow {OVERLAY_PORT}/udp from the cluster's members only"
-        )));
+    if let Some(own) = kept.members.get(&machine.record.name).filter(|_| kept.is_routed()) {
+        let all: Vec<_> = kept.members.values().map(|member| member.address).collect();
+        for warning in overlay_warnings(own.address, &all, machine.driver.manages_firewall()) {
+            printer.notice(Event::Warning(warning));
+        }
     }
     update_all(context, name, Some(&machine.record.name))
+}
+
+/// What the engines' own filter of overlay traffic cannot do for a member at the address `own`.
+fn overlay_warnings(own: Ipv4Addr, members: &[Ipv4Addr], has_firewall: bool) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if !own.is_private() && !has_firewall {
+        warnings.push(format!(
+            "overlay traffic ({OVERLAY_PORT}/udp) at a public address is not encrypted, and only its source address is checked: prefer `--cluster-address private`"
+        ));
+    }
+    if members.iter().any(|other| other.is_private() != own.is_private()) {
+        warnings.push(
+            "the cluster mixes private and public addresses, so engines may drop each other's overlay traffic: `docker info` on each member names the addresses to trust".to_owned(),
+        );
+    }
+    warnings
 }
 
 /// Closes the ports of a machine that the cluster's record has just lost, and the others' ports to it. Only warns.
@@ -106,4 +122,18 @@ fn set_peers(context: &Context, machine: &Machine, peers: &[IpAddr]) -> Result<(
 fn warn(name: &MachineName, failure: &Failure) {
     eprintln!("warning: the firewall of `{name}` is not updated: {}", failure.message);
     eprintln!("hint: `rmachine provision MEMBER` updates the firewalls of a member's cluster");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn public_and_mixed_addresses_get_a_warning() {
+        let (private, public) = (Ipv4Addr::new(10, 0, 0, 2), Ipv4Addr::new(192, 0, 2, 1));
+        assert!(overlay_warnings(private, &[private], false).is_empty());
+        assert!(overlay_warnings(public, &[public], true).is_empty());
+        assert!(overlay_warnings(public, &[public], false).concat().contains("not encrypted"));
+        assert!(overlay_warnings(private, &[public, private], true).concat().contains("mixes"));
+    }
 }
