@@ -14,6 +14,7 @@
 //! Ports::new().reserve(protocol, ips, range)            holds the host port against other programs
 //! ports.relay(protocol, ip, port, target)               serves clients that the firewall cannot redirect
 //! Overlay::create(path, settings)?.update(&topology)    a network across machines, with its load balancer
+//! SenderFilter::install()                               which hosts may send into overlays
 //! DnsServer::start(&ns, Arc<dyn Names>)                 127.0.0.11:53 inside the namespace
 //! files::{hosts, hostname, Resolver}                    contents of the three files
 //! ```

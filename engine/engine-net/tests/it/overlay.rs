@@ -1,15 +1,18 @@
 //! An overlay between two machines: the test's own namespace and the rig's world.
 
 use std::io::Write;
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, UdpSocket};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use engine_net::dual_stack::model::{Endpoint, Protocol, PublishedPort};
-use engine_net::dual_stack::overlay::{Overlay, Service, ServicePort, Settings, Topology, UPLINK};
-use engine_net::dual_stack::{Netns, mac_of};
+use engine_net::dual_stack::overlay::{
+    Overlay, SenderFilter, Service, ServicePort, Settings, Topology, UPLINK,
+};
+use engine_net::dual_stack::{Netns, Subnet, mac_of};
 
-use crate::rig::{self, HOST, Host, OUT, Rig, WORLD, rig};
+use crate::rig::{self, HOST, HOST6, Host, OUT, Rig, WORLD, WORLD6, rig};
 
 const SETTINGS: Settings = Settings { vni: 4097, port: 4789, mtu: 1450, prefix: 24 };
 const VIP: Ipv4Addr = address(100);
@@ -18,9 +21,9 @@ const fn address(last: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 0, 1, last)
 }
 
-/// A container that answers with its number on TCP and UDP port 80.
-fn container(rig: &Rig, overlay: &Overlay, number: u8) -> Host {
-    let namespace = Netns::create(&rig.dir.path().join(number.to_string())).unwrap();
+/// A new namespace with an address in the overlay.
+fn connect(path: &Path, overlay: &Overlay, number: u8) -> Netns {
+    let namespace = Netns::create(path).unwrap();
     let endpoint = Endpoint {
         address: Some(address(number)),
         prefix: SETTINGS.prefix,
@@ -30,6 +33,12 @@ fn container(rig: &Rig, overlay: &Overlay, number: u8) -> Host {
         ..Endpoint::default()
     };
     overlay.connect(&namespace, &endpoint).unwrap();
+    namespace
+}
+
+/// A container that answers with its number on TCP and UDP port 80.
+fn container(rig: &Rig, overlay: &Overlay, number: u8) -> Host {
+    let namespace = connect(&rig.dir.path().join(number.to_string()), overlay, number);
     let (tcp, udp) =
         namespace.run(|| Ok((TcpListener::bind("0.0.0.0:80")?, UdpSocket::bind("0.0.0.0:80")?))).unwrap();
     std::thread::spawn(move || {
@@ -133,4 +142,74 @@ fn the_mesh_serves_published_ports_and_keeps_its_containers_apart() {
     rig::request(Ipv4Addr::LOCALHOST, 8080).expect("from the machine itself");
     assert_eq!(spread(&three, VIP, 80), "112233", "through the other machine's balancer");
     assert!(one.request(two.address, 80).is_err() && three.request(one.address, 80).is_err());
+}
+
+/// A VXLAN packet with a UDP datagram of one byte for port 9 of container 1.
+fn vxlan_packet(vni: u32, byte: u8) -> Vec<u8> {
+    let mut ip = [0x45, 0, 0, 29, 0, 0, 0, 0, 64, 17, 0, 0, 10, 0, 1, 3, 10, 0, 1, 1];
+    let sum: u16 = ip.chunks(2).map(|pair| u16::from_be_bytes([pair[0], pair[1]])).sum();
+    ip[10..12].copy_from_slice(&(!sum).to_be_bytes());
+    let mac = |last| {
+        mac_of(address(last)).split(':').map(|it| u8::from_str_radix(it, 16).unwrap()).collect::<Vec<_>>()
+    };
+    let udp = [0, 9, 0, 9, 0, 9, 0, 0, byte];
+    [&[8, 0, 0, 0][..], &(vni << 8).to_be_bytes(), &mac(1), &mac(3), &[8, 0], &ip, &udp].concat()
+}
+
+#[test]
+fn only_nodes_and_trusted_hosts_are_heard() {
+    let stranger6 = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0x66);
+    let families: [[IpAddr; 3]; 2] =
+        [[HOST.into(), WORLD.into(), [192, 0, 2, 66].into()], [HOST6, WORLD6, stranger6].map(IpAddr::V6)];
+    let Some(rig) = rig() else { return };
+    let world = format!("--net={}", rig.world.namespace.path().display());
+    rig::run("nsenter", &[&world, "ip", "addr", "add", "192.0.2.66/24", "dev", "eth0"]);
+    rig::run("nsenter", &[&world, "ip", "addr", "add", "2001:db8::66/64", "dev", "eth0", "nodad"]);
+    for [host, node, stranger] in families {
+        // Ours, and that of another program on the same port.
+        let [ours, foreign] = [SETTINGS.vni, 42].map(|vni| {
+            let path = |name| rig.dir.path().join(format!("{name}-{host}-{vni}"));
+            let mut overlay = Overlay::create(&path("overlay"), Settings { vni, ..SETTINGS }).unwrap();
+            overlay.update(&Topology { peers: [(address(3), node)].into(), ..Topology::default() }).unwrap();
+            let socket =
+                connect(&path("container"), &overlay, 1).run(|| UdpSocket::bind("0.0.0.0:9")).unwrap();
+            (vni, socket, overlay)
+        });
+        let send = |from: IpAddr, packet: &[u8]| {
+            let socket = rig.world.namespace.run(|| UdpSocket::bind((from, 0))).unwrap();
+            socket.send_to(packet, (host, SETTINGS.port)).unwrap();
+        };
+        // The node's packet follows the stranger's, and is always heard.
+        let hears_stranger = |(vni, socket, _): &(u32, UdpSocket, Overlay)| {
+            send(stranger, &vxlan_packet(*vni, b's'));
+            send(node, &vxlan_packet(*vni, b'n'));
+            let (mut heard, mut byte) = (Vec::new(), [0]);
+            socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+            while socket.recv(&mut byte).is_ok() {
+                heard.push(byte[0]);
+                if byte == *b"n" {
+                    socket.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
+                }
+            }
+            assert!(heard.contains(&b'n'), "{node} is heard in {vni}");
+            heard.contains(&b's')
+        };
+        assert!(hears_stranger(&ours), "without a filter");
+
+        let mut filter = SenderFilter::default();
+        (filter.tunnels, filter.nodes, filter.ipv6) =
+            ([(SETTINGS.port, SETTINGS.vni)].into(), [node].into(), true);
+        filter.install().unwrap();
+        assert!(hears_stranger(&foreign) && filter.dropped_senders().unwrap().is_empty());
+        assert!(!hears_stranger(&ours) && filter.is_installed().unwrap());
+        assert_eq!(filter.dropped_senders().unwrap(), [stranger].into());
+
+        for prefix in [0, 128] {
+            filter.trusted = vec![Subnet::new(stranger, prefix)];
+            filter.install().unwrap();
+            assert!(hears_stranger(&ours) && filter.dropped_senders().unwrap().is_empty());
+        }
+        SenderFilter::remove().unwrap();
+        assert!(!filter.is_installed().unwrap());
+    }
 }

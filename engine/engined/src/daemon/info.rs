@@ -16,6 +16,8 @@ impl Daemon {
         let os = host::os_release();
         let cgroup2 = host::is_pure_cgroup2();
         let has = |controller: &str| host::has_controller(controller);
+        let mut warnings = warnings(config, cgroup2);
+        warnings.extend(self.networks.overlays.filter.warning());
         let counts = self.count_containers();
         let mut body = json!({
             "ID": self.id,
@@ -93,7 +95,7 @@ impl Daemon {
             "InitCommit": { "ID": "", "Expected": "" },
             "SecurityOptions": security_options(config, cgroup2),
             "CDISpecDirs": [],
-            "Warnings": warnings(config, cgroup2),
+            "Warnings": warnings,
         });
         for part in [host, engine] {
             merge(&mut body, part);

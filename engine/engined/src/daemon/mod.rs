@@ -198,6 +198,7 @@ impl Daemon {
             self.networks.once_up().await;
             let Ok(monitor) = engine_net::dual_stack::Monitor::new() else { return };
             while monitor.changed().await.is_ok() {
+                self.networks.overlays.filter.heal();
                 match self.networks.firewall.heal() {
                     Ok(true) => tracing::warn!("the firewall table was changed from outside and is put back"),
                     Ok(false) => {}

@@ -163,7 +163,7 @@ impl Networks {
             ports: Ports::new(),
             moved: Moved::default(),
             names: engine_dns::Resolver::new(config.exec_root.clone()),
-            overlays: Overlays::new(config.exec_root.join("overlays")),
+            overlays: Overlays::new(config)?,
             stage: watch::Sender::new(Stage::Idle),
         };
         networks.make_predefined(config)?;

@@ -148,6 +148,42 @@ fn published_ports_answer_on_every_node_until_it_leaves() {
     worker.must("docker swarm leave");
     assert_eq!(worker.must("docker ps -aq; docker network ls -qf type=custom; ss -Hlun; ss -Hltn"), "");
     worker.fails("grep overlays /proc/mounts");
+    worker.fails("nft list tables | grep engine-overlay");
+}
+
+#[test]
+fn a_node_that_sends_from_another_address_is_dropped_and_named_until_it_is_trusted() {
+    let Some(lab) = Lab::new() else { return };
+    let [manager, worker] = lab.swarm();
+    web(&manager, "web", "--constraint node.role==worker -p 8080:80");
+    let (request, warnings) = (answers("127.0.0.1:8080"), "docker info --format '{{.Warnings}}'");
+    let warns = |text: &str| format!("{warnings} | grep -c '{text}'");
+    manager.wait_for(&request, "web-1");
+
+    // The filter returns after a flush.
+    manager.must("nft flush ruleset");
+    manager.wait_for("nft list ruleset | grep -c 'table ip engine-overlay'", "1");
+    manager.wait_for(&request, "web-1");
+    worker.must(
+        "ip address add 192.168.77.99/24 dev eth0; ip route add 192.168.77.1 dev eth0 src 192.168.77.99",
+    );
+    let failing = "! timeout 1 busybox wget -qO- 127.0.0.1:8080";
+    manager.wait_for(&format!("{failing} && {}", warns("packets from 192.168.77.99 were dropped")), "1");
+
+    let settings = r#"{"default-network-opts": {"overlay": {"trusted-sources": "192.168.77.96/28"}}}"#;
+    std::fs::write(manager.dir().join("daemon.json"), settings).unwrap();
+    manager.kill_daemons();
+    manager.start_engine();
+    manager.wait_for(&request, "web-1");
+    manager.fails(&format!("{warnings} | grep Overlay"));
+
+    // Another program owns the table, so no filter can be installed.
+    manager.must(
+        "echo 'delete table ip engine-overlay; add table ip engine-overlay { flags owner; }' >take; \
+         setsid -f sh -c '(cat take; sleep 600) | nft -i' >/dev/null 2>&1",
+    );
+    manager.wait_for(&warns("Overlay networks accept packets from any host"), "1");
+    assert_eq!(manager.must(&request), "web-1");
 }
 
 #[test]

@@ -67,7 +67,13 @@ fn write_set(
     elements: impl Iterator<Item = Element>,
 ) -> Vec<Message> {
     let mut batch = transaction::empty_set(family, name, shape).to_vec();
-    batch.extend(transaction::change_set(NEW_ELEMENTS, family, name, &elements.collect::<Vec<_>>()));
+    batch.extend(transaction::change_set(
+        super::TABLE,
+        NEW_ELEMENTS,
+        family,
+        name,
+        &elements.collect::<Vec<_>>(),
+    ));
     batch
 }
 

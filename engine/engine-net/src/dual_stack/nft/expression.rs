@@ -35,6 +35,12 @@ pub(super) enum Expression {
     /// The address is a member of the named set.
     SourceInSet(&'static str),
     DestinationInSet(&'static str),
+    /// Adds the source address to the named set, or renews it there.
+    AddSourceTo(&'static str),
+    /// The UDP datagram is VXLAN with this network identifier.
+    VniIs(u32),
+    /// It is long enough to have one.
+    HasVni,
     /// To each address of a map with the keys `0..count` in turn, and to another port if one is given.
     RoundRobin {
         map: String,
@@ -75,6 +81,9 @@ const CONNTRACK_STATUS: u32 = 2;
 const STATE_ESTABLISHED_OR_RELATED: u32 = 2 | 4;
 const STATUS_DESTINATION_NAT: u32 = 1 << 5;
 const LOCAL_ADDRESS: u32 = 2;
+const EQUAL: u32 = 0;
+const NOT_EQUAL: u32 = 1;
+const AT_LEAST: u32 = 5;
 
 impl Expression {
     /// Appends the kernel's expressions for this one.
@@ -112,6 +121,15 @@ impl Expression {
             }
             SourceInSet(set) => address_in_set(list, family, End::Source, set),
             DestinationInSet(set) => address_in_set(list, family, End::Destination, set),
+            AddSourceTo(set) => {
+                load_end(list, family, End::Source, WORDS);
+                // Set; operation: update; register of the key.
+                expression(list, "dynset", |data| {
+                    data.text(1, set).big(3, 1).big(4, WORDS);
+                });
+            }
+            VniIs(number) => vni(list, EQUAL, *number),
+            HasVni => vni(list, AT_LEAST, 0),
             RoundRobin { map, count, port } => {
                 // Register, modulus, kind: incremental.
                 expression(list, "numgen", |data| {
@@ -161,8 +179,12 @@ fn meta(list: &mut Message, key: u32, register: u32) {
 
 /// Register 1 equals, or does not equal, these bytes.
 fn compare(list: &mut Message, value: &[u8], equal: bool) {
+    compare_by(list, if equal { EQUAL } else { NOT_EQUAL }, value);
+}
+
+fn compare_by(list: &mut Message, operator: u32, value: &[u8]) {
     expression(list, "cmp", |data| {
-        data.big(1, FIRST).big(2, u32::from(!equal)).nest(3, |inner| {
+        data.big(1, FIRST).big(2, operator).nest(3, |inner| {
             inner.attribute(VALUE, value);
         });
     });
@@ -222,6 +244,12 @@ fn address(list: &mut Message, end: End, subnet: Subnet, yes: bool) {
 fn transport(list: &mut Message, offset: u32, port: u16) {
     load(list, FIRST, TRANSPORT_HEADER, offset, 2);
     compare(list, &port.to_be_bytes(), true);
+}
+
+/// The VNI has 3 bytes, after 8 of UDP and 4 of VXLAN's flags.
+fn vni(list: &mut Message, operator: u32, number: u32) {
+    load(list, FIRST, TRANSPORT_HEADER, 12, 3);
+    compare_by(list, operator, &number.to_be_bytes()[1..]);
 }
 
 /// Any of these bits of the connection's state or status is set.

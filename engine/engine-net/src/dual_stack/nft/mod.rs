@@ -12,6 +12,7 @@ mod monitor;
 mod published;
 pub(crate) mod resolver;
 mod rules;
+pub(crate) mod senders;
 mod transaction;
 
 use std::collections::BTreeSet;
@@ -135,7 +136,7 @@ impl Firewall {
         let wanted = self.lock();
         let Some(chains) = wanted.applied.as_ref() else { return Ok(true) };
         let expected = chains.iter().map(|chain| chain.rules.len()).sum::<usize>();
-        Ok(transaction::count_rules()? == expected)
+        Ok(transaction::count_rules(TABLE)? == expected)
     }
 
     /// Puts the tables back if they are not what was applied last. True if they were not.
@@ -153,7 +154,7 @@ impl Firewall {
     /// Removes the tables, users' chains included.
     pub fn remove(&self) -> Result<(), NetError> {
         *self.lock() = Wanted::default();
-        transaction::remove()
+        transaction::remove(TABLE, &transaction::FAMILIES)
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Wanted> {

@@ -4,6 +4,7 @@
 //! to every packet the change is one moment, and the users' chain stays.
 
 use std::borrow::Borrow;
+use std::time::Duration;
 
 use super::published::{Element, Published, SETS, Set};
 use super::rules::{Chain, Family};
@@ -22,6 +23,7 @@ const NEW_SET: u16 = SUBSYSTEM | 9;
 const GET_SET: u16 = SUBSYSTEM | 10;
 const DELETE_SET: u16 = SUBSYSTEM | 11;
 pub(super) const NEW_ELEMENTS: u16 = SUBSYSTEM | 12;
+const GET_ELEMENTS: u16 = SUBSYSTEM | 13;
 const DELETE_ELEMENTS: u16 = SUBSYSTEM | 14;
 const BEGIN: u16 = 0x10;
 const END: u16 = 0x11;
@@ -36,7 +38,7 @@ impl Family {
     }
 }
 
-const FAMILIES: [Family; 3] = [Family::Ip, Family::Ip6, Family::Bridge];
+pub(super) const FAMILIES: [Family; 3] = [Family::Ip, Family::Ip6, Family::Bridge];
 
 fn header(family: u8) -> [u8; 4] {
     [family, 0, 0, 0]
@@ -123,6 +125,12 @@ pub(super) fn new_table_named(name: &str, family: Family) -> Message {
     table
 }
 
+pub(super) fn delete_table(name: &str, family: Family) -> Message {
+    let mut table = Message::new(DELETE_TABLE, 0, &header(family.number()), "delete the firewall table");
+    table.text(1, name);
+    table
+}
+
 /// A message about one chain or set of our table.
 fn about(kind: u16, flags: u16, family: Family, name: &str, action: &str) -> Message {
     about_in(TABLE, kind, flags, family, name, action)
@@ -171,8 +179,12 @@ pub(super) struct Shape {
     pub(super) value: Option<(u32, u32)>,
 }
 
+fn address_type(family: Family) -> (u32, u32) {
+    if family == Family::Ip6 { (ADDRESS6, 16) } else { (ADDRESS, 4) }
+}
+
 fn shape(family: Family, set: Set) -> Shape {
-    let (address, length) = if family == Family::Ip6 { (ADDRESS6, 16) } else { (ADDRESS, 4) };
+    let (address, length) = address_type(family);
     let joined = |parts: &[u32]| parts.iter().fold(0, |all, part| all << 6 | part);
     let key = match set {
         Set::OnAddress => (joined(&[address, PROTOCOL, PORT]), length + 8),
@@ -195,6 +207,40 @@ pub(super) fn empty_set(family: Family, name: &str, shape: Shape) -> [Message; 2
     [create, about(DELETE_ELEMENTS, 0, family, name, "empty the firewall's set")]
 }
 
+/// Creates a set of addresses. With a size and a timeout, it is one that rules add to.
+pub(super) fn new_address_set(
+    table: &str,
+    family: Family,
+    name: &str,
+    limits: Option<(u32, Duration)>,
+) -> Message {
+    const EXPIRES_AND_DYNAMIC: u32 = 0x10 | 0x20;
+    let (kind, length) = address_type(family);
+    let mut create = about_in(table, NEW_SET, CREATE, family, name, "create the firewall's set");
+    create.big(4, kind).big(5, length).big(10, 1);
+    if let Some((size, timeout)) = limits {
+        create.big(3, EXPIRES_AND_DYNAMIC).attribute(11, &(timeout.as_millis() as u64).to_be_bytes());
+        create.nest(9, |description| {
+            description.big(1, size);
+        });
+    }
+    create
+}
+
+/// The keys of a set's elements.
+pub(super) fn set_keys(table: &str, family: Family, name: &str) -> Result<Vec<Vec<u8>>, NetError> {
+    fn inner(body: &[u8], wanted: u16) -> Option<&[u8]> {
+        attributes(body).find_map(|(kind, value)| (kind == wanted).then_some(value))
+    }
+    let mut keys = Vec::new();
+    let mut message = about_in(table, GET_ELEMENTS, DUMP, family, name, "list the firewall's set");
+    open()?.dump(&mut message, |_, body| {
+        let elements = attributes(body.get(4..).and_then(|rest| inner(rest, 3)).unwrap_or_default());
+        keys.extend(elements.filter_map(|(_, element)| Some(inner(inner(element, 1)?, 1)?.to_vec())));
+    })?;
+    Ok(keys)
+}
+
 pub(super) fn delete_set(family: Family, name: &str) -> Message {
     about(DELETE_SET, 0, family, name, "delete the firewall's set")
 }
@@ -214,12 +260,13 @@ pub(super) fn set_names(family: Family) -> Result<Vec<String>, NetError> {
 
 fn elements(kind: u16, family: Family, published: &Published) -> Vec<Message> {
     SETS.into_iter()
-        .flat_map(|set| change_set(kind, family, set.name(), &published.of(family, set)))
+        .flat_map(|set| change_set(TABLE, kind, family, set.name(), &published.of(family, set)))
         .collect()
 }
 
 /// Messages that add or delete elements. A list of them has a length of 16 bits.
 pub(super) fn change_set(
+    table: &str,
     kind: u16,
     family: Family,
     name: &str,
@@ -229,7 +276,7 @@ pub(super) fn change_set(
     let flags = if kind == NEW_ELEMENTS { CREATE } else { 0 };
     let mut messages = Vec::new();
     for part in elements.chunks(MOST) {
-        let mut message = about(kind, flags, family, name, "change the firewall's set");
+        let mut message = about_in(table, kind, flags, family, name, "change the firewall's set");
         message.nest(3, |list| {
             for element in part {
                 list.nest(1, |inner| encode(element.borrow(), inner));
@@ -283,16 +330,16 @@ fn text_of(body: &[u8], wanted: u16) -> Option<&[u8]> {
     Some(value.strip_suffix(&[0]).unwrap_or(value))
 }
 
-/// How many rules our chains hold, the users' chain left out.
-pub(super) fn count_rules() -> Result<usize, NetError> {
+/// How many rules a table holds, the users' chain left out.
+pub(super) fn count_rules(table: &str) -> Result<usize, NetError> {
     let mut socket = open()?;
     let mut count = 0;
     for family in FAMILIES {
         let mut message = Message::new(GET_RULE, DUMP, &header(family.number()), "list the firewall rules");
-        message.text(1, TABLE);
+        message.text(1, table);
         let listed = socket.dump(&mut message, |_, body| {
             let Some(rest) = body.get(4..) else { return };
-            let is_ours = text_of(rest, 1) == Some(TABLE.as_bytes())
+            let is_ours = text_of(rest, 1) == Some(table.as_bytes())
                 && text_of(rest, 2).is_some_and(|chain| chain != USER_CHAIN.as_bytes());
             count += usize::from(is_ours);
         });
@@ -305,16 +352,13 @@ pub(super) fn count_rules() -> Result<usize, NetError> {
     Ok(count)
 }
 
-pub(super) fn remove() -> Result<(), NetError> {
+/// Deletes a table from each family that has it, and reports the first failure.
+pub(super) fn remove(table: &str, families: &[Family]) -> Result<(), NetError> {
     let mut socket = open()?;
-    for family in FAMILIES {
-        let mut table = Message::new(DELETE_TABLE, 0, &header(family.number()), "delete the firewall table");
-        table.text(1, TABLE);
-        if let Err(error) = socket.transaction(&mut [mark(BEGIN), table, mark(END)])
-            && !lacks(&error)
-        {
-            return Err(error.into());
-        }
-    }
-    Ok(())
+    let delete = |family: &Family| {
+        let deleted = socket.transaction(&mut [mark(BEGIN), delete_table(table, *family), mark(END)]);
+        deleted.err().filter(|error| !lacks(error))
+    };
+    let errors: Vec<_> = families.iter().filter_map(delete).collect();
+    errors.into_iter().next().map_or(Ok(()), |error| Err(error.into()))
 }

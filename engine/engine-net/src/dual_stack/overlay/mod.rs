@@ -24,6 +24,8 @@ use crate::dual_stack::nft::balancer;
 use crate::dual_stack::{NetError, Netns, conntrack, route};
 use tunnel::Tunnel;
 
+pub use crate::dual_stack::nft::senders::SenderFilter;
+
 const BRIDGE: &str = "br0";
 /// The interface on which clients of published ports arrive.
 pub const UPLINK: &str = "uplink";

@@ -4,6 +4,7 @@
 //! Outside a swarm none of this exists.
 
 mod attach;
+mod filter;
 mod ingress;
 mod translate;
 
@@ -17,6 +18,7 @@ use engine_net::dual_stack::Netns;
 use engine_net::dual_stack::model::Endpoint;
 use engine_net::dual_stack::overlay::Overlay;
 use engine_node_api::{Attachments, NETWORK_PENDING, Network, NetworkErrors, Networks};
+use engine_options::Config;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -40,6 +42,7 @@ pub(crate) struct Overlays {
     applied: watch::Sender<Option<Arc<Applied>>>,
     pub(crate) attachments: watch::Sender<Attachments>,
     startup: Mutex<attach::Startup>,
+    pub(super) filter: filter::Filter,
 }
 
 #[derive(Default)]
@@ -60,8 +63,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Overlays {
-    pub(super) fn new(dir: PathBuf) -> Self {
-        Self { dir, ..Self::default() }
+    pub(super) fn new(config: &Config) -> Result<Self> {
+        Ok(Self {
+            dir: config.exec_root.join("overlays"),
+            filter: filter::Filter::new(config)?,
+            ..Self::default()
+        })
     }
 
     /// A network as the agent last described it.
@@ -112,6 +119,7 @@ impl Daemon {
         let previous = overlays.applied().unwrap_or_default();
         let mut errors = self.remove_obsolete(kernel, &previous.networks, &mut desired);
         overlays.store(NETWORKS_FILE, &desired);
+        overlays.filter.update(&desired);
         for (id, network) in &desired.networks {
             if let Err(error) = self.set_up_swarm_network(kernel, id, network, &mut errors) {
                 errors.insert(id.clone(), error.message);
@@ -134,6 +142,7 @@ impl Daemon {
         overlays.attachments.send_replace(Attachments::new());
         let mut results: Vec<_> =
             self.swarm_network_ids().iter().map(|id| self.remove_swarm_network(kernel, id)).collect();
+        overlays.filter.update(&Networks::default());
         results.push(self.remove_gateway_bridge());
         if overlays.dir.exists() {
             results.push(std::fs::remove_dir_all(&overlays.dir).map_err(Error::from));
