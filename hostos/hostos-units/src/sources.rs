@@ -104,6 +104,13 @@ impl Supervisor {
         }
     }
 
+    /// An instance that never starts, because of a condition or a dependency, has no clean-up that would do so.
+    pub(crate) fn close_unserved_connections(&mut self) {
+        let mut connections = std::mem::take(&mut self.units.host.sockets.connections);
+        connections.retain(|instance, _| self.units.needs_connection(instance));
+        self.units.host.sockets.connections = connections;
+    }
+
     fn read_kernel_log(&mut self) {
         let Some(mut log) = self.kernel_log.take() else { return };
         // So many at a time; the rest makes the descriptor ready again.

@@ -215,6 +215,7 @@ impl Supervisor {
     pub(crate) fn dispatch(&mut self) {
         self.units.dispatch();
         self.remove_transient_units();
+        self.close_unserved_connections();
         if self.finished.is_none()
             && let Some(action) = self.units.finished()
         {

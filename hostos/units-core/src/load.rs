@@ -235,28 +235,40 @@ impl<H: Host> Units<H> {
             if unit.load != LoadState::NotFound {
                 continue;
             }
-            let busy = unit.job.is_some()
-                || unit.active == ActiveState::Activating
-                || !(unit.active.is_down())
-                || unit.cgroup.is_some()
-                || self.pids.values().any(|owner| *owner == id);
-            if busy || !unit.relations.is_empty() {
+            if self.has_ended(id) && unit.relations.is_empty() {
+                self.forget(id);
+            } else {
                 self.removed.push(id);
-                continue;
             }
-            for timeout in [
-                Timeout::Service(id),
-                Timeout::Watchdog(id),
-                Timeout::Timer(id),
-                Timeout::PidFile(id),
-                Timeout::Work(id),
-            ] {
-                self.deadlines.clear(timeout);
-            }
-            self.names.retain(|_, known| *known != id);
-            self.bound_queue.retain(|known| *known != id);
-            self.free.push(id);
         }
+    }
+
+    /// Whether a unit is down, with no job, process or cgroup left.
+    pub(crate) fn has_ended(&self, id: UnitId) -> bool {
+        let unit = self.unit(id);
+        unit.job.is_none()
+            && unit.active.is_down()
+            && unit.cgroup.is_none()
+            && !self.pids.values().any(|owner| *owner == id)
+    }
+
+    /// Frees the id of a unit that has ended, and that no other unit names.
+    pub(crate) fn forget(&mut self, id: UnitId) {
+        for timeout in [
+            Timeout::Service(id),
+            Timeout::Watchdog(id),
+            Timeout::Timer(id),
+            Timeout::PidFile(id),
+            Timeout::Work(id),
+        ] {
+            self.deadlines.clear(timeout);
+        }
+        self.forget_relations(id);
+        self.names.retain(|_, known| *known != id);
+        self.bound_queue.retain(|known| *known != id);
+        self.connection_instances.retain(|known| *known != id);
+        *self.unit_mut(id) = Unit::new(self.unit(id).name.clone());
+        self.free.push(id);
     }
 
     /// Reads one unit again, as its file has changed.

@@ -13,10 +13,13 @@ use crate::states::{ActiveState, JobKind, JobResult, StartError};
 use crate::unit::Detail;
 use crate::units::Units;
 
+/// Of the failed instances of all sockets with `Accept=yes`, so many stay listed. Any client can cause one.
+const FAILED_INSTANCES_KEPT: usize = 32;
+
 #[derive(Debug)]
 pub(crate) struct SocketUnit {
     pub(crate) config: SocketConfig,
-    accepted: u32,
+    accepted: u64,
 }
 
 impl SocketUnit {
@@ -92,11 +95,35 @@ impl<H: Host> Units<H> {
         self.socket_mut(id).accepted += 1;
         let name = format!("{}@{}.service", self.unit(id).name.stem(), self.socket(id).accepted);
         let service = self.load(&name.parse().ok()?);
+        if !self.connection_instances.contains(&service) {
+            self.connection_instances.push(service);
+        }
         if let Err(error) = self.enqueue(service, JobKind::Start, JobMode::Replace) {
             self.log_unit(id, 4, &format!("could not start {name}: {error}"));
             return None;
         }
         Some(self.unit(service).name.clone())
+    }
+
+    /// Whether the instance for a connection runs or is yet to start. Otherwise the connection can be closed.
+    pub fn needs_connection(&self, instance: &UnitName) -> bool {
+        let unit = self.names.get(instance).map(|id| self.unit(*id));
+        unit.is_some_and(|unit| unit.job.is_some() || !unit.active.is_down())
+    }
+
+    /// Forgets the instances that have ended and that no other unit names, except the latest that failed.
+    pub(crate) fn forget_connection_instances(&mut self) {
+        let mut failed = 0;
+        let is_obsolete = |id: &UnitId| {
+            let unit = self.unit(*id);
+            let has_failed = unit.active == ActiveState::Failed;
+            failed += usize::from(has_failed);
+            (!has_failed || failed > FAILED_INSTANCES_KEPT)
+                && self.has_ended(*id)
+                && unit.relations.iter().all(|relation| unit.own_relations.contains(relation))
+        };
+        let obsolete: Vec<_> = self.connection_instances.iter().rev().copied().filter(is_obsolete).collect();
+        obsolete.into_iter().for_each(|id| self.forget(id));
     }
 
     pub(crate) fn socket_triggered_changed(&mut self, id: UnitId, triggered: UnitId) {

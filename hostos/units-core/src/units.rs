@@ -27,6 +27,8 @@ pub struct Units<H> {
     pub(crate) load_queue: VecDeque<UnitId>,
     /// Units whose file was removed, to be forgotten.
     pub(crate) removed: Vec<UnitId>,
+    /// The services that sockets with `Accept=yes` have started, oldest first.
+    pub(crate) connection_instances: Vec<UnitId>,
     /// Ids of units that were forgotten.
     pub(crate) free: Vec<UnitId>,
     pub(crate) jobs: BTreeMap<JobId, Job>,
@@ -57,6 +59,7 @@ impl<H: Host> Units<H> {
             names: BTreeMap::new(),
             load_queue: VecDeque::new(),
             removed: Vec::new(),
+            connection_instances: Vec::new(),
             free: Vec::new(),
             jobs: BTreeMap::new(),
             last_job: 0,
@@ -84,6 +87,7 @@ impl<H: Host> Units<H> {
             self.stop_if_unbound(id);
         }
         self.triggered.clear();
+        self.forget_connection_instances();
         if !self.removed.is_empty() {
             self.collect_garbage();
         }

@@ -24,6 +24,13 @@ fn a_socket_may_have_an_abstract_name() {
     stream.set_read_timeout(Some(Duration::from_secs(10))).expect("a deadline");
     stream.read_to_string(&mut text).expect("it answers");
     assert_eq!(text, "hello\n");
+
+    // The client of an instance that does not start is not left waiting.
+    world.write_unit("greeter@.service", &format!("[Unit]\nConditionPathExists=/none\n{GREETER}"));
+    assert_eq!(world.systemctl(&["daemon-reload"]).0, 0);
+    let mut stream = UnixStream::connect_addr(&address).expect("it listens");
+    stream.set_read_timeout(Some(Duration::from_secs(10))).expect("a deadline");
+    assert_eq!(stream.read_to_string(&mut text).expect("it is closed"), 0);
 }
 
 /// A supervisor whose processes get no socket of IPv6 has one inside it: as on a kernel without IPv6.

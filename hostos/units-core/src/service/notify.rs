@@ -12,6 +12,10 @@ use crate::units::Units;
 impl<H: Host> Units<H> {
     /// A program of type exec has been executed.
     pub fn service_executed(&mut self, id: UnitId) {
+        // The report may arrive after the unit has ended and was forgotten.
+        if !self.is_service(id) {
+            return;
+        }
         let service = self.service(id);
         if service.state == ServiceState::Start
             && service.config.kind == ServiceType::Exec

@@ -143,3 +143,31 @@ fn a_time_that_daylight_saving_repeats_elapses_once() {
     simulation.sleep(400 * DAY);
     assert_eq!(simulation.read(Path::new("/log")).lines().count(), 1);
 }
+
+#[test]
+fn connections_leave_only_the_latest_failed_instances_behind() {
+    for (service, kept) in [
+        ("[Service]\nExecStart=/bin/sleep 1", 0),
+        ("[Service]\nType=exec\nExecStart=/bin/sleep 1", 0),
+        ("[Unit]\nConditionPathExists=/none\n[Service]\nExecStart=/bin/sleep 1", 0),
+        ("[Service]\nType=no ExecStart", 0),
+        ("[Service]\nExecStart=/bin/sh -c 'exit 1'", 32),
+    ] {
+        let mut simulation =
+            Simulation::new(&[("a.socket", "[Socket]\nListenStream=7\nAccept=yes"), ("a@.service", service)]);
+        assert_eq!(simulation.systemctl(&["start", "a.socket"]), 0);
+        let socket = simulation.id("a.socket");
+        let mut ids = std::collections::BTreeSet::new();
+        for _ in 0..100 {
+            simulation.units.connection_accepted(socket);
+            ids.extend(simulation.units.matching("a@*"));
+            simulation.units.dispatch();
+            simulation.sleep(Duration::from_millis(400));
+        }
+        simulation.units.daemon_reload();
+        simulation.sleep(Duration::from_secs(2));
+        assert_eq!(simulation.units.matching("a@*").len(), kept, "{service}");
+        assert_eq!(simulation.units.matching("a@100.service").len(), kept.min(1), "{service}");
+        assert!(ids.len() <= kept + 5, "{service}: {} ids were used", ids.len());
+    }
+}
