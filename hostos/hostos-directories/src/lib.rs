@@ -22,6 +22,8 @@ use hostos_api::directories::{KERNEL_ARGUMENT, PORT_PREFIX};
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
 use sd_notify::NotifyState;
 
+const USAGE: &str = "Usage: hostos-directories\n\nMounts the directories that the workstation shares. directories.service runs it.";
+
 /// For the directories that belong to the machine from its start on: the engine waits for them, but not for ever.
 const START_LIMIT: Duration = Duration::from_secs(10);
 
@@ -31,7 +33,15 @@ const NAME_PAUSE: Duration = Duration::from_millis(50);
 
 /// Runs until the machine goes down.
 #[must_use]
-pub fn run(_args: Vec<OsString>) -> ExitCode {
+pub fn run(args: Vec<OsString>) -> ExitCode {
+    if let Some(argument) = args.get(1) {
+        if argument == "--help" || argument == "-h" {
+            println!("{USAGE}");
+            return ExitCode::SUCCESS;
+        }
+        eprintln!("hostos-directories: unexpected argument `{}`\n{USAGE}", argument.display());
+        return ExitCode::from(2);
+    }
     match watch() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -110,6 +120,13 @@ mod tests {
         }
         assert_eq!(ports(dir.path()), BTreeSet::from([PathBuf::from("/dev/vport1p2")]));
         assert_eq!(ports(&dir.path().join("none")), BTreeSet::new());
+    }
+
+    #[test]
+    fn an_argument_is_an_error() {
+        let with = |argument: &str| run(vec!["hostos-directories".into(), argument.into()]);
+        assert_eq!([with("--no-such-option"), with("/mnt")], [ExitCode::from(2); 2]);
+        assert_eq!(with("--help"), ExitCode::SUCCESS);
     }
 
     #[test]
