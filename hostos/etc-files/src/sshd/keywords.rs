@@ -122,6 +122,11 @@ pub(super) const ALGORITHMS: [(&str, &str, &str); 3] = [
     ("MACs", "hmac-sha2-512-etm@openssh.com hmac-sha2-256-etm@openssh.com hmac-sha2-512 hmac-sha2-256", ""),
 ];
 
+/// Every keyword, with what it takes.
+pub(super) fn all() -> impl Iterator<Item = (&'static str, Value)> {
+    KEYWORDS.iter().flat_map(|(names, value, _)| names.split_whitespace().map(|name| (name, *value)))
+}
+
 /// A keyword in any case, with its proper spelling.
 pub(super) fn find(word: &str) -> Option<(&'static str, Value, InMatch)> {
     let word = match word.to_lowercase().as_str() {

@@ -1,9 +1,11 @@
 //! `sshd_config`, with the semantics of sshd_config(5).
 //!
 //! The first value of a keyword counts, except that lists such as `AllowUsers` add up. What the `Match` blocks that
-//! apply to a client say of a keyword replaces its global value. A file that OpenSSH would not start with is not valid,
-//! and a restriction that this server cannot enforce refuses the logins that it applies to.
+//! apply to a client say of a keyword replaces its global value. An error in a line that may be an access rule
+//! makes the file invalid; other invalid lines are skipped. A restriction that this server cannot enforce refuses the
+//! logins that it applies to.
 
+mod harmless;
 mod keywords;
 mod parse;
 mod patterns;

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use super::harmless::is_harmless;
 use super::keywords::{self, InMatch, Value};
 use super::patterns::{has_valid_networks, is_like};
 use super::{Config, Criterion, Directive, Settings};
@@ -72,6 +73,13 @@ impl Parser<'_> {
             });
             match result {
                 Ok(warning) => self.config.problems.extend(warning.map(|it| Problem::new(path, number, it))),
+                Err(message) if is_harmless(keyword) => {
+                    self.config.problems.push(Problem::new(
+                        path,
+                        number,
+                        format!("{message}; the line is ignored"),
+                    ));
+                }
                 Err(message) => self.fail(path, number, &message),
             }
         }

@@ -71,9 +71,19 @@ fn the_first_value_counts_and_a_block_ends_with_its_file() {
 }
 
 #[test]
-fn what_openssh_does_not_start_with_is_not_valid() {
+fn an_error_in_what_may_be_an_access_rule_is_not_valid() {
     for text in [
         "AllowUser core",
+        "AlowUsres core",
+        "UsersAllowed core",
+        "DenyHosts 10.0.0.1",
+        "DisableRootLogin yes",
+        "PubkeyAuthentification no",
+        "RSAMinSize big",
+        "Macth User bob",
+        "Host 10.0.0.1",
+        "Inlcude rules",
+        "DenyUsers ann\n  bob carl",
         "AllowUsers",
         "AllowUsers \"core",
         "DenyUsers a@10.0.0.1/8",
@@ -87,6 +97,29 @@ fn what_openssh_does_not_start_with_is_not_valid() {
     ] {
         let error = config(text).error.expect(text);
         assert_eq!((error.path.as_str(), error.line), (PATH, text.lines().count()), "{text}");
+    }
+}
+
+#[test]
+fn other_invalid_lines_are_named_and_the_rules_around_them_hold() {
+    for line in [
+        "UseRoaming no",
+        "ServerAliveInterval 60",
+        "SendEnv LANG",
+        "UseBlacklist yes",
+        "PasswordAuthentification no",
+        "PermitEmptyPassword no",
+        "ClientAliveInterval often",
+        "printmotd",
+    ] {
+        for (user, refusal) in [("ann", None), ("bob", Some("AllowUsers"))] {
+            let config = config(&format!("{line}\nAllowUsers {user}"));
+            assert!(
+                matches!(&config.problems[..], [it] if it.line == 1 && it.message.ends_with("ignored")),
+                "{line}"
+            );
+            assert_eq!(for_ann(&config).1, refusal, "{line}");
+        }
     }
 }
 

@@ -1,0 +1,54 @@
+//! Which invalid lines can be skipped. Skipping must never admit more than the author meant to, so a line that may be
+//! an access rule, even a misspelt one, is not among them.
+
+use super::keywords::{self, Value};
+
+/// Keywords that are obeyed, and have no say in who logs in or what they may do.
+const NOT_ABOUT_ACCESS: &str = "AcceptEnv Banner ClientAliveCountMax ClientAliveInterval LoginGraceTime MaxStartups PerSourceMaxStartups SetEnv";
+
+/// Words that decide, or seem to decide, whom other lines apply to.
+const STRUCTURE: [&str; 6] = ["Match", "Include", "Host", "User", "Group", "Address"];
+
+/// Parts of words that suggest an access rule.
+const STEMS: &str = "access allow auth block chroot deny disable force forwarding groups include limit listen login match \
+                     only permit refuse require restrict revoke root users";
+
+/// Whether an invalid line that begins with this word can be skipped.
+pub(super) fn is_harmless(word: &str) -> bool {
+    let lower = word.to_lowercase();
+    let known = keywords::all().map(|(name, value)| {
+        (name, matches!(value, Value::Fixed(_)) || NOT_ABOUT_ACCESS.split(' ').any(|it| it == name))
+    });
+    let similar = known.chain(STRUCTURE.map(|name| (name, false))).filter_map(|(name, harmless)| {
+        let most = (name.len() / 4).min(3);
+        let is_near = name.len().abs_diff(lower.len()) <= most;
+        let edits = is_near.then(|| distance(lower.as_bytes(), name.to_lowercase().as_bytes()))?;
+        (edits <= most).then_some((edits, harmless))
+    });
+    if let Some((_, harmless)) = similar.min() {
+        return harmless;
+    }
+    // Anything else may be the rest of a list of users or addresses, on a line of its own.
+    let looks_like_keyword =
+        word.starts_with(|c: char| c.is_ascii_uppercase()) && word.chars().all(|c| c.is_ascii_alphanumeric());
+    looks_like_keyword
+        && keywords::find(word).is_none()
+        && !STEMS.split_whitespace().any(|stem| lower.contains(stem))
+}
+
+/// How many letters must be added, removed, replaced or swapped with a neighbour.
+fn distance(a: &[u8], b: &[u8]) -> usize {
+    let mut rows: Vec<Vec<usize>> = vec![(0..=b.len()).collect()];
+    for (i, x) in a.iter().enumerate() {
+        let mut row = vec![i + 1];
+        for (j, y) in b.iter().enumerate() {
+            let mut edits = (rows[i][j] + usize::from(x != y)).min(rows[i][j + 1] + 1).min(row[j] + 1);
+            if i > 0 && j > 0 && (*x, *y) == (b[j - 1], a[i - 1]) {
+                edits = edits.min(rows[i - 1][j - 1] + 1);
+            }
+            row.push(edits);
+        }
+        rows.push(row);
+    }
+    rows[a.len()][b.len()]
+}
