@@ -29,15 +29,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use engine_build::solve::{Prune, Request, Solved, Solver};
+use engine_build::solve::{Request, Solved, Solver};
 
 use grpc::{Call, Code, Paced, Status};
 use rendezvous::Rendezvous;
 
+pub use engine_build::solve::CacheRecord as Record;
 pub use grpc::Transport;
 pub use http_build::{Archive, HttpBuild};
 pub use session::SessionHead;
-pub use usage::{PruneOptions, Record, RecordFilter};
+pub use usage::{PruneOptions, RecordFilter};
 
 /// What the protocol needs of the engine around it.
 pub trait Engine: Send + Sync {
@@ -100,8 +101,7 @@ impl BuildKit {
 
     /// All records of the build cache. Blocks.
     pub fn usage(&self) -> Vec<Record> {
-        let solver = self.engine.solver().usage().into_iter().map(Record::from);
-        solver.chain(self.state.contexts.records()).collect()
+        [self.engine.solver().usage(), self.state.contexts.records()].concat()
     }
 
     /// Removes records and returns them. Blocks.
@@ -109,9 +109,7 @@ impl BuildKit {
         let (free_space, _) = self.state.contexts.space();
         let chosen = options.choose(self.usage(), free_space, SystemTime::now());
         let mut removed = self.state.contexts.remove(|record| chosen.contains(&record.id));
-        let mut prune = Prune::default();
-        (prune.all, prune.only) = (options.all, Some(chosen));
-        removed.extend(self.engine.solver().prune(&prune).into_iter().map(Record::from));
+        removed.extend(self.engine.solver().prune(&chosen));
         removed
     }
 

@@ -3,47 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-use engine_build::solve::CacheRecord;
+use engine_build::solve::{CacheRecord as Record, Space};
 use regex::Regex;
 
 use crate::messages::control::{PruneRequest, UsageRecord};
-
-/// A layer, a cache mount or a kept context.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Record {
-    pub id: String,
-    /// `regular`, `exec.cachemount` or `source.local`.
-    pub kind: &'static str,
-    pub description: String,
-    pub mutable: bool,
-    pub in_use: bool,
-    /// An image has the same layer, so removing the record frees nothing.
-    pub shared: bool,
-    pub size: u64,
-    pub created: SystemTime,
-    pub last_used: SystemTime,
-    pub usage_count: u64,
-}
-
-impl From<CacheRecord> for Record {
-    fn from(record: CacheRecord) -> Record {
-        let CacheRecord {
-            id,
-            kind,
-            description,
-            mutable,
-            in_use,
-            shared,
-            size,
-            created,
-            last_used,
-            usage_count,
-            ..
-        } = record;
-        Record { id, kind, description, mutable, in_use, shared, size, created, last_used, usage_count }
-    }
-}
 
 impl From<&Record> for UsageRecord {
     fn from(record: &Record) -> UsageRecord {
@@ -71,12 +34,8 @@ pub struct PruneOptions {
     pub all: bool,
     /// Keeps what was used within this time.
     pub keep_duration: Duration,
-    /// Keeps this many bytes in any case.
-    pub reserved_space: u64,
-    /// If not 0, stops once the cache is no larger.
-    pub max_used_space: u64,
-    /// If not 0, stops once the disk has this much free.
-    pub min_free_space: u64,
+    /// Stops once the cache is within it.
+    pub space: Space,
 }
 
 impl TryFrom<PruneRequest> for PruneOptions {
@@ -88,37 +47,27 @@ impl TryFrom<PruneRequest> for PruneOptions {
             filter: RecordFilter::parse(&request.filters)?,
             all: request.all,
             keep_duration: Duration::from_nanos(positive(request.keep_nanoseconds)),
-            reserved_space: positive(request.reserved_space),
-            max_used_space: positive(request.max_used_space),
-            min_free_space: positive(request.min_free_space),
+            space: Space::new(
+                positive(request.reserved_space),
+                positive(request.max_used_space),
+                positive(request.min_free_space),
+            ),
         })
     }
 }
 
 impl PruneOptions {
     /// The IDs to remove, taking the least recently used first.
-    pub(crate) fn choose(
-        &self,
-        mut records: Vec<Record>,
-        free_space: u64,
-        now: SystemTime,
-    ) -> BTreeSet<String> {
-        let own_size = |record: &Record| if record.shared { 0 } else { record.size };
-        let mut used: u64 = records.iter().map(own_size).sum();
-        let by_use = (self.max_used_space > 0).then_some(self.max_used_space);
-        let by_free = (self.min_free_space > 0)
-            .then(|| used.saturating_sub(self.min_free_space.saturating_sub(free_space)));
-        let target = by_use.into_iter().chain(by_free).min().unwrap_or(0).max(self.reserved_space);
-        let has_target = self.reserved_space > 0 || by_use.is_some() || by_free.is_some();
-        records.sort_by_key(|record| record.last_used);
+    pub(crate) fn choose(&self, records: Vec<Record>, free_space: u64, now: SystemTime) -> BTreeSet<String> {
+        let mut excess = self.space.excess(records.iter().map(Record::own_size).sum(), free_space);
         let mut chosen = BTreeSet::new();
-        for record in records {
-            if has_target && used <= target {
+        for record in Record::in_order_of_removal(records) {
+            if excess == Some(0) {
                 break;
             }
-            let is_old = now.duration_since(record.last_used).unwrap_or_default() >= self.keep_duration;
-            if is_old && !record.in_use && (self.all || !record.shared) && self.filter.matches(&record) {
-                used -= own_size(&record);
+            let is_old = record.unused_for(now) >= self.keep_duration;
+            if is_old && (self.all || !record.shared) && self.filter.matches(&record) {
+                excess = excess.map(|excess| excess.saturating_sub(record.own_size()));
                 chosen.insert(record.id);
             }
         }
@@ -199,17 +148,11 @@ mod tests {
     /// Of 100 bytes each, on a disk with 1,000 free; `a` was used 5 hours ago and `e` one.
     fn chosen(options: PruneOptions) -> String {
         let now = SystemTime::UNIX_EPOCH + 100 * HOUR;
-        let record = |(id, hours): (&str, u32)| Record {
-            id: id.into(),
-            kind: if id == "d" { "exec.cachemount" } else { "regular" },
-            description: format!("RUN make {id}"),
-            mutable: id == "d",
-            in_use: id == "b",
-            shared: id == "c",
-            size: 100,
-            created: now - hours * HOUR,
-            last_used: now - hours * HOUR,
-            usage_count: 1,
+        let record = |(id, hours): (&str, u32)| {
+            let kind = if id == "d" { "exec.cachemount" } else { "regular" };
+            let mut record = Record::new(id.into(), kind, format!("RUN make {id}"), now - hours * HOUR);
+            (record.in_use, record.shared, record.size) = (id == "b", id == "c", 100);
+            record
         };
         let records = [("e", 1), ("a", 5), ("b", 4), ("c", 3), ("d", 2)].map(record);
         options.choose(records.into(), 1000, now).into_iter().collect()
@@ -221,11 +164,15 @@ mod tests {
         assert_eq!(chosen(default()), "ade");
         assert_eq!(chosen(PruneOptions { all: true, ..default() }), "acde");
         assert_eq!(chosen(PruneOptions { keep_duration: 2 * HOUR, ..default() }), "ad");
-        assert_eq!(chosen(PruneOptions { reserved_space: 300, ..default() }), "a");
-        assert_eq!(chosen(PruneOptions { max_used_space: 250, ..default() }), "ad");
-        assert_eq!(chosen(PruneOptions { min_free_space: 1050, ..default() }), "a");
-        assert_eq!(chosen(PruneOptions { min_free_space: 900, ..default() }), "");
-        assert_eq!(chosen(PruneOptions { min_free_space: 5000, reserved_space: 200, ..default() }), "ad");
+        for (space, expected) in [
+            (Space::new(300, 0, 0), "a"),
+            (Space::new(0, 250, 0), "ad"),
+            (Space::new(0, 0, 1050), "a"),
+            (Space::new(0, 0, 900), ""),
+            (Space::new(200, 0, 5000), "ad"),
+        ] {
+            assert_eq!(chosen(PruneOptions { space, ..default() }), expected, "{space:?}");
+        }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use engine_image::Digest;
 use engine_image::registry::Auth;
@@ -175,36 +175,4 @@ impl From<String> for SolveError {
     fn from(message: String) -> Self {
         Self { message, location: None }
     }
-}
-
-/// One entry of the build cache.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct CacheRecord {
-    pub id: String,
-    /// `regular` or `exec.cachemount`.
-    pub kind: &'static str,
-    pub description: String,
-    pub mutable: bool,
-    pub in_use: bool,
-    /// An image has the same layer, so removing the record frees nothing.
-    pub shared: bool,
-    pub size: u64,
-    pub created: SystemTime,
-    pub last_used: SystemTime,
-    pub usage_count: u64,
-}
-
-/// What to remove from the cache, the least recently used first. The default removes all that is not in use or shared.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Prune {
-    /// Shared records too.
-    pub all: bool,
-    /// Keeps what was used within this time.
-    pub keep_duration: Duration,
-    /// Stops when the cache is no larger than this.
-    pub keep_bytes: u64,
-    /// Only the records with these IDs.
-    pub only: Option<BTreeSet<String>>,
 }

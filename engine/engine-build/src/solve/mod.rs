@@ -14,10 +14,11 @@ mod solved;
 mod step;
 mod tree;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-pub use cache::Cache;
+pub use cache::{Cache, CacheRecord, Space};
 use engine_image::registry::Auth;
 use engine_image::{ImageId, Platform, Reference, RunConfig, Sink, Store};
 pub use interface::*;
@@ -108,9 +109,9 @@ impl Solver {
         self.cache.usage()
     }
 
-    /// Removes records that no build uses, and returns them. Blocks.
-    pub fn prune(&self, prune: &Prune) -> Vec<CacheRecord> {
-        self.cache.prune(prune)
+    /// Removes those of these records that no build uses, and returns them. Blocks.
+    pub fn prune(&self, ids: &BTreeSet<String>) -> Vec<CacheRecord> {
+        self.cache.prune(ids)
     }
 }
 

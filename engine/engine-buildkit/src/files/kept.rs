@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::{Duration, SystemTime};
 
-use engine_build::solve::{Directory, Filter};
+use engine_build::solve::{CacheRecord as Record, Directory, Filter};
 use tokio::sync::mpsc;
 
 use super::listing;
@@ -16,7 +16,6 @@ use super::receive::{QUEUE, Transfer};
 use super::tree::Tree;
 use crate::grpc::{Channel, Status};
 use crate::messages::session::Stat;
-use crate::usage::Record;
 
 /// Limits of all unused trees together, beside a tenth of the disk.
 const MAX_TREES: usize = 256;
@@ -54,18 +53,12 @@ impl Kept {
     }
 
     fn record(&self) -> Record {
-        Record {
-            id: self.tree.path.file_name().unwrap_or_default().to_string_lossy().into_owned(),
-            kind: "source.local",
-            description: format!("local source for {}", self.key.1),
-            mutable: true,
-            in_use: self.in_use(),
-            shared: false,
-            size: self.tree.size,
-            created: self.created,
-            last_used: self.last_used,
-            usage_count: self.uses,
-        }
+        let id = self.tree.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let mut record =
+            Record::new(id, "source.local", format!("local source for {}", self.key.1), self.created);
+        (record.mutable, record.in_use, record.size) = (true, self.in_use(), self.tree.size);
+        (record.last_used, record.usage_count) = (self.last_used, self.uses);
+        record
     }
 }
 

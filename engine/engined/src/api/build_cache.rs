@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use engine_build::solve::Space;
 use engine_buildkit::{PruneOptions, Record, RecordFilter};
 use engine_core::filters::Filters;
 use engine_core::timestamp;
@@ -22,9 +23,8 @@ pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
         |name: &str| Ok::<_, ApiError>(u64::try_from(call.query.number(name)?.unwrap_or(0)).unwrap_or(0));
     let mut options = PruneOptions::default();
     options.all = call.query.flag("all");
-    options.reserved_space = bytes("reserved-space")?.max(bytes("keep-storage")?);
-    options.max_used_space = bytes("max-used-space")?;
-    options.min_free_space = bytes("min-free-space")?;
+    let reserved = bytes("reserved-space")?.max(bytes("keep-storage")?);
+    options.space = Space::new(reserved, bytes("max-used-space")?, bytes("min-free-space")?);
     options.keep_duration = keep_duration(&filters)?;
     options.filter = record_filter(&filters)?;
     let buildkit = d.buildkit();
@@ -60,7 +60,7 @@ fn record_filter(filters: &Filters) -> Result<RecordFilter, ApiError> {
 
 /// The bytes that no image shares.
 pub(super) fn own_size(records: &[Record]) -> u64 {
-    records.iter().filter(|record| !record.shared).map(|record| record.size).sum()
+    records.iter().map(Record::own_size).sum()
 }
 
 pub(super) fn record_json(record: &Record) -> Value {

@@ -11,7 +11,7 @@
 mod directories;
 mod policy;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,10 +22,9 @@ use std::time::{Duration, SystemTime};
 pub(super) use directories::CacheMount;
 use directories::MountRecord;
 use engine_image::{DiffId, Digest, LayerHold, Store};
+pub use policy::{CacheRecord, Space};
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedMutexGuard;
-
-use super::{CacheRecord, Prune};
 
 /// How many digests of files in layers are kept in memory.
 const MOST_DIGESTS: usize = 4096;
@@ -186,8 +185,10 @@ impl Cache {
         self.list(&self.records())
     }
 
-    pub(super) fn prune(&self, prune: &Prune) -> Vec<CacheRecord> {
-        self.remove(|records| policy::pruned(records, prune, SystemTime::now()))
+    pub(super) fn prune(&self, ids: &BTreeSet<String>) -> Vec<CacheRecord> {
+        self.remove(|records| {
+            CacheRecord::in_order_of_removal(records).filter(|it| ids.contains(&it.id)).collect()
+        })
     }
 
     pub(super) fn is_short_of_room(&self) -> bool {
@@ -197,7 +198,8 @@ impl Cache {
     /// Removes the least recently used records until the cache is within its limits. Blocks.
     pub(super) fn collect(&self) {
         let Some(disk) = self.disk() else { return };
-        let removed = self.remove(|records| policy::collected(records, &disk, SystemTime::now()));
+        let removed =
+            self.remove(|records| policy::collected(records, Space::default(), &disk, SystemTime::now()));
         if !removed.is_empty() {
             let bytes: u64 = removed.iter().map(|record| record.size).sum();
             tracing::info!(records = removed.len(), bytes, "build cache collected");
@@ -303,16 +305,10 @@ impl Usage {
 
     fn describe(&self, key: &Digest, description: &str, created: u64) -> CacheRecord {
         CacheRecord {
-            id: short_id(key),
-            kind: "regular",
-            description: description.to_owned(),
-            mutable: false,
             in_use: self.is_in_use(),
-            shared: false,
-            size: 0,
-            created: system_time(created),
             last_used: system_time(self.last),
             usage_count: self.count.max(1),
+            ..CacheRecord::new(short_id(key), "regular", description.to_owned(), system_time(created))
         }
     }
 }

@@ -1,9 +1,7 @@
-//! Which records leave the cache. Pure.
+//! The records of the cache as users see them, and which of them leave it. Pure.
 
 use std::cmp::Reverse;
 use std::time::{Duration, SystemTime};
-
-use crate::solve::{CacheRecord, Prune};
 
 /// The cache may take the disk's size divided by this.
 const DISK_SHARE: u64 = 5;
@@ -11,6 +9,83 @@ const DISK_SHARE: u64 = 5;
 const MOST_RESERVE: u64 = 2 << 30;
 const MOST_RECORDS: usize = 20_000;
 const LONGEST_UNUSED: Duration = Duration::from_secs(60 * 24 * 3600);
+
+/// A layer, a cache mount or a kept context.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CacheRecord {
+    pub id: String,
+    /// `regular`, `exec.cachemount` or `source.local`.
+    pub kind: &'static str,
+    pub description: String,
+    pub mutable: bool,
+    pub in_use: bool,
+    /// An image has the same layer, so removing the record frees nothing.
+    pub shared: bool,
+    pub size: u64,
+    pub created: SystemTime,
+    pub last_used: SystemTime,
+    pub usage_count: u64,
+}
+
+impl CacheRecord {
+    /// Empty, and used once, when it was created.
+    pub fn new(id: String, kind: &'static str, description: String, created: SystemTime) -> Self {
+        let (mutable, in_use, shared) = (false, false, false);
+        Self {
+            id,
+            kind,
+            description,
+            mutable,
+            in_use,
+            shared,
+            size: 0,
+            created,
+            last_used: created,
+            usage_count: 1,
+        }
+    }
+
+    /// The bytes that its removal frees.
+    pub fn own_size(&self) -> u64 {
+        if self.shared { 0 } else { self.size }
+    }
+
+    pub fn unused_for(&self, now: SystemTime) -> Duration {
+        now.duration_since(self.last_used).unwrap_or_default()
+    }
+
+    /// Those not in use, the least recently used first. Of one build's steps the later go first, since they are
+    /// useless without the earlier.
+    pub fn in_order_of_removal(mut records: Vec<Self>) -> impl Iterator<Item = Self> {
+        records.sort_by_key(|record| (record.last_used, Reverse(record.created)));
+        records.into_iter().filter(|record| !record.in_use)
+    }
+}
+
+/// How large the cache may be. The default sets no limit.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Space {
+    reserved: u64,
+    max_used: u64,
+    min_free: u64,
+}
+
+impl Space {
+    /// In bytes; 0 is not set. The cache shrinks until it takes at most `max_used` and the disk has `min_free`, but
+    /// not below `reserved`. Alone, `reserved` is the limit.
+    pub fn new(reserved: u64, max_used: u64, min_free: u64) -> Self {
+        Self { reserved, max_used, min_free }
+    }
+
+    /// The bytes that have to go, or `None` without a limit.
+    pub fn excess(self, used: u64, free: u64) -> Option<u64> {
+        let by_use = (self.max_used > 0).then(|| used.saturating_sub(self.max_used));
+        let by_free = (self.min_free > 0).then(|| self.min_free.saturating_sub(free));
+        let excess = by_use.max(by_free).or((self.reserved > 0).then_some(used))?;
+        Some(excess.min(used.saturating_sub(self.reserved)))
+    }
+}
 
 /// In bytes.
 pub(super) struct Disk {
@@ -24,45 +99,26 @@ impl Disk {
     }
 }
 
-/// What a user's prune removes.
-pub(super) fn pruned(mut records: Vec<CacheRecord>, prune: &Prune, now: SystemTime) -> Vec<CacheRecord> {
-    records.retain(|record| prune.all || !record.shared);
-    let mut size: u64 = records.iter().map(|record| record.size).sum();
-    let mut goes = |record: &CacheRecord| {
-        let goes = (prune.keep_bytes == 0 || size > prune.keep_bytes)
-            && unused_for(record, now) >= prune.keep_duration
-            && prune.only.as_ref().is_none_or(|ids| ids.contains(&record.id));
-        size -= if goes { record.size } else { 0 };
-        goes
-    };
-    candidates(records).filter(|record| goes(record)).collect()
-}
-
-/// What goes by itself. A layer that an image has too takes no room of the cache's.
-pub(super) fn collected(records: Vec<CacheRecord>, disk: &Disk, now: SystemTime) -> Vec<CacheRecord> {
-    let own_size = |record: &CacheRecord| if record.shared { 0 } else { record.size };
-    let size: u64 = records.iter().map(own_size).sum();
-    let mut excess = size.saturating_sub(disk.size / DISK_SHARE).max(disk.shortage());
+/// What goes by itself. Without a configured limit, the cache may take a share of the disk.
+pub(super) fn collected(
+    records: Vec<CacheRecord>,
+    limit: Space,
+    disk: &Disk,
+    now: SystemTime,
+) -> Vec<CacheRecord> {
+    let size: u64 = records.iter().map(CacheRecord::own_size).sum();
+    let over_limit = limit.excess(size, disk.free).unwrap_or(size.saturating_sub(disk.size / DISK_SHARE));
+    let mut excess = over_limit.max(disk.shortage());
     let mut surplus = records.len().saturating_sub(MOST_RECORDS);
     let mut goes = |record: &CacheRecord| {
         let goes =
-            (excess > 0 && own_size(record) > 0) || surplus > 0 || unused_for(record, now) > LONGEST_UNUSED;
+            (excess > 0 && record.own_size() > 0) || surplus > 0 || record.unused_for(now) > LONGEST_UNUSED;
         if goes {
-            (excess, surplus) = (excess.saturating_sub(own_size(record)), surplus.saturating_sub(1));
+            (excess, surplus) = (excess.saturating_sub(record.own_size()), surplus.saturating_sub(1));
         }
         goes
     };
-    candidates(records).filter(|record| goes(record)).collect()
-}
-
-/// The least recently used first. Of one build's steps the later go first, since they are useless without the earlier.
-fn candidates(mut records: Vec<CacheRecord>) -> impl Iterator<Item = CacheRecord> {
-    records.sort_by_key(|record| (record.last_used, Reverse(record.created)));
-    records.into_iter().filter(|record| !record.in_use)
-}
-
-fn unused_for(record: &CacheRecord, now: SystemTime) -> Duration {
-    now.duration_since(record.last_used).unwrap_or_default()
+    CacheRecord::in_order_of_removal(records).filter(|record| goes(record)).collect()
 }
 
 #[cfg(test)]
@@ -78,16 +134,11 @@ mod tests {
     /// 100 bytes each.
     fn records() -> Vec<CacheRecord> {
         let record = |(id, created, used): (&str, u32, u32)| CacheRecord {
-            id: id.into(),
-            kind: "regular",
-            description: String::new(),
-            mutable: false,
             in_use: id == "busy",
             shared: id == "shared",
             size: 100,
-            created: day(created),
             last_used: day(used),
-            usage_count: 1,
+            ..CacheRecord::new(id.into(), "regular", String::new(), day(created))
         };
         [("new", 9, 9), ("parent", 1, 5), ("child", 2, 5), ("busy", 0, 0), ("shared", 0, 0)]
             .map(record)
@@ -99,21 +150,20 @@ mod tests {
     }
 
     #[test]
-    fn a_prune_keeps_what_it_is_told_to() {
-        let pruned = |prune: Prune| ids(pruned(records(), &prune, day(10)));
-        assert_eq!(pruned(Prune::default()), "child parent new");
-        assert_eq!(pruned(Prune { all: true, ..Prune::default() }), "shared child parent new");
-        assert_eq!(pruned(Prune { keep_bytes: 300, ..Prune::default() }), "child");
-        assert_eq!(pruned(Prune { keep_duration: DAY * 2, ..Prune::default() }), "child parent");
-        assert_eq!(
-            pruned(Prune { only: Some(["new".into(), "busy".into()].into()), ..Prune::default() }),
-            "new"
-        );
+    fn a_configured_limit_replaces_the_share_of_the_disk() {
+        let collected = |limit, free| ids(collected(records(), limit, &Disk { size: 1000, free }, day(10)));
+        assert_eq!(collected(Space::new(400, 0, 0), 500), "");
+        assert_eq!(collected(Space::new(300, 0, 0), 500), "child");
+        assert_eq!(collected(Space::new(100, 300, 0), 500), "child");
+        assert_eq!(collected(Space::new(0, 300, 700), 500), "child parent");
+        assert_eq!(collected(Space::new(300, 0, 700), 500), "child");
+        assert_eq!(collected(Space::new(400, 0, 0), 50), "child", "the disk does not fill up");
     }
 
     #[test]
     fn the_cache_stays_within_its_limit_and_leaves_room() {
-        let collected = |size, free, today| ids(collected(records(), &Disk { size, free }, day(today)));
+        let collected =
+            |size, free, today| ids(collected(records(), Space::default(), &Disk { size, free }, day(today)));
         assert_eq!(collected(2000, 1000, 10), "");
         assert_eq!(collected(1500, 1000, 10), "child");
         assert_eq!(collected(1000, 1000, 10), "child parent");
