@@ -12,7 +12,7 @@ use engine_image::dirfd;
 use rustix::fs::{AtFlags, FileType, Mode, OFlags};
 
 use crate::error::BuildError;
-use crate::golang;
+use crate::{files, golang};
 
 const BUFFER: usize = 256 * 1024;
 
@@ -268,17 +268,11 @@ fn unpack_archive(
     to: &Destination<'_>,
     target: &Path,
 ) -> io::Result<bool> {
-    let open =
-        || Ok::<_, io::Error>(BufReader::with_capacity(BUFFER, dirfd::open_file_in(from, &source.path)?));
-    let Ok(file) = open() else { return Ok(false) };
-    let Ok((_, tar)) = archive::decompress(file) else { return Ok(false) };
-    let mut probe = Reader::new(tar, NoWatch);
-    if !matches!(probe.next_entry(), Ok(Some(_))) {
+    let Some(mut tar) = files::open_archive(|| dirfd::open_file_in(from, &source.path))? else {
         return Ok(false);
-    }
+    };
     let directory = dirfd::make_directories_in(to.root, target, 0o755, Some((0, 0)))?;
-    let (_, tar) = archive::decompress(open()?)?;
-    archive::extract(directory.as_fd(), &mut Reader::new(tar, NoWatch), &ExtractOptions::default())?;
+    archive::extract(directory.as_fd(), &mut tar, &ExtractOptions::default())?;
     Ok(true)
 }
 

@@ -87,8 +87,7 @@ impl Exports {
                 step.warn(format!("the output option {name} has no effect on this engine"));
             }
             let result = match exporter.kind.as_str() {
-                "local" => send_directory(solved, client, position, &step).await,
-                "tar" => send_archive(solved, client, position, &step).await,
+                kind @ ("local" | "tar") => send(solved, client, position, kind == "tar", &step).await,
                 _ => self.store(solved, exporter, &step).await.map(|image| stored = Some(image)),
             };
             step.finish(result)?;
@@ -124,27 +123,31 @@ fn names(exporter: &Typed) -> Result<Vec<Reference>, String> {
     names.split(',').filter(|name| !name.is_empty()).map(parse).collect()
 }
 
-async fn send_directory(
+/// Sends the result's files to the client's output at this position.
+async fn send(
     solved: &Arc<Solved>,
     client: &SessionClient,
     position: usize,
+    as_archive: bool,
     step: &Step<'_>,
 ) -> Result<(), Status> {
-    let (root, sender, mut receiver) = open(solved, client, position).await?;
-    let bytes = files::send_tree(root, &sender, &mut receiver).await?;
+    let solved = solved.clone();
+    let root = tokio::task::spawn_blocking(move || solved.files()).await??;
+    let metadata = [("buildkit-attachable-exporter-id".to_owned(), position.to_string())];
+    let (sender, mut receiver) =
+        client.channel()?.open("/moby.filesync.v1.FileSend/DiffCopy", &metadata).await?;
+    let (text, bytes) = match as_archive {
+        true => ("sending tarball", send_archive(root, &sender, &mut receiver).await?),
+        false => ("copying files", files::send_tree(root, &sender, &mut receiver).await?),
+    };
     sender.close();
     receiver.end().await?;
-    step.done("copying files", bytes);
+    step.done(text, bytes);
     Ok(())
 }
 
-async fn send_archive(
-    solved: &Arc<Solved>,
-    client: &SessionClient,
-    position: usize,
-    step: &Step<'_>,
-) -> Result<(), Status> {
-    let (root, sender, mut receiver) = open(solved, client, position).await?;
+/// Returns the bytes sent.
+async fn send_archive(root: OwnedFd, sender: &Sender, receiver: &mut Receiver) -> Result<u64, Status> {
     let (mut pipe, mut pieces) = engine_image::pipe::pipe_out();
     // Ends with the archive, or when `pieces` is dropped.
     let packing = tokio::task::spawn_blocking(move || {
@@ -161,21 +164,5 @@ async fn send_archive(
         }
     }
     packing.await?.map_err(|error| format!("could not pack the result: {error}"))?;
-    sender.close();
-    receiver.end().await?;
-    step.done("sending tarball", bytes);
-    Ok(())
-}
-
-/// The result's root directory, and a call to the client's output at this position.
-async fn open(
-    solved: &Arc<Solved>,
-    client: &SessionClient,
-    position: usize,
-) -> Result<(OwnedFd, Sender, Receiver), Status> {
-    let solved = solved.clone();
-    let root = tokio::task::spawn_blocking(move || solved.files()).await??;
-    let metadata = [("buildkit-attachable-exporter-id".to_owned(), position.to_string())];
-    let (sender, receiver) = client.channel()?.open("/moby.filesync.v1.FileSend/DiffCopy", &metadata).await?;
-    Ok((root, sender, receiver))
+    Ok(bytes)
 }

@@ -3,17 +3,17 @@
 use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::fs::File;
-use std::io::{self, BufReader, Read, Write};
+use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use engine_image::archive::{self, ExtractOptions, NoWatch, Reader};
+use engine_image::archive::{self, ExtractOptions};
 use engine_image::dirfd;
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Stat, Timespec, Timestamps, Uid, XattrFlags};
 use rustix::io::Errno;
 
 use super::select::Match;
-use super::{CAPABILITY, Entry, Selected, capability, children, locate, resolve};
+use super::{CAPABILITY, Entry, Selected, capability, children, locate, open_archive, resolve};
 use crate::plan::mode::Chmod;
 
 /// Files up to this size are copied by one read and one write.
@@ -240,18 +240,12 @@ impl<'a> Copier<'a> {
 
     /// False if the file is not an archive.
     fn unpack(&self, source: &Entry<'_>) -> io::Result<bool> {
-        let open = || {
-            let (_, tar) = archive::decompress(BufReader::with_capacity(SMALL, File::from(source.open()?)))?;
-            Ok::<_, io::Error>(Reader::new(tar, NoWatch))
-        };
-        if !open().is_ok_and(|mut tar| matches!(tar.next_entry(), Ok(Some(_)))) {
-            return Ok(false);
-        }
+        let Some(mut tar) = open_archive(|| source.open().map(File::from))? else { return Ok(false) };
         let owner = Some(self.owner.unwrap_or((0, 0)));
         let directory = dirfd::make_directories_in(self.root, Path::new(self.destination), 0o755, owner)?;
         let options =
             ExtractOptions { owner: self.owner, most_bytes: self.room, ..ExtractOptions::default() };
-        archive::extract(directory.as_fd(), &mut open()?, &options).map(|_| true)
+        archive::extract(directory.as_fd(), &mut tar, &options).map(|_| true)
     }
 }
 

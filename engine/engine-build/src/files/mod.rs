@@ -7,13 +7,15 @@ mod copier;
 mod select;
 
 use std::ffi::OsStr;
-use std::io;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader};
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 pub use checksum::Checksums;
 pub(crate) use copier::Copier;
+use engine_image::archive::{self, NoWatch, Reader};
 use engine_image::{LayerHold, Store, dirfd};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat};
 pub(crate) use select::Selected;
@@ -47,6 +49,18 @@ pub(crate) fn resolve(root: BorrowedFd<'_>, path: &Path) -> io::Result<PathBuf> 
         }
     }
     Ok(resolved)
+}
+
+/// The entries of a file that `ADD` unpacks: a tar, compressed or not. `None` for any other file.
+pub(crate) fn open_archive(
+    open: impl Fn() -> io::Result<File>,
+) -> io::Result<Option<Reader<Box<dyn BufRead + Send>>>> {
+    let entries = || {
+        let (_, tar) = archive::decompress(BufReader::with_capacity(256 << 10, open()?))?;
+        Ok::<_, io::Error>(Reader::new(tar, NoWatch))
+    };
+    let is_archive = entries().is_ok_and(|mut tar| matches!(tar.next_entry(), Ok(Some(_))));
+    is_archive.then(entries).transpose()
 }
 
 /// An entry of an open directory, not followed if it is a link.
