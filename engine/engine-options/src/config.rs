@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use serde_json::Value;
 
 use crate::settings::check_support;
-use crate::{GenericResource, Settings, generic_resources, values};
+use crate::{BuilderConfig, GenericResource, Settings, generic_resources, values};
 
 /// Where the API is served.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -149,6 +149,7 @@ impl Config {
         }
         check_drivers(&get)?;
         check_features(&get)?;
+        BuilderConfig::new(settings)?;
         for key in ["bip", "bip6", "fixed-cidr", "fixed-cidr-v6"] {
             get.text(key)
                 .filter(|text| !text.is_empty())
@@ -380,7 +381,7 @@ fn check_drivers(get: &Getter<'_>) -> Result<(), String> {
     }
 }
 
-/// A feature may always be switched off. Each client chooses its builder, whatever `buildkit` says.
+/// A feature may always be switched off.
 fn check_features(get: &Getter<'_>) -> Result<(), String> {
     for (name, value) in values::read_map(get.0.get("features")) {
         match (name.as_str(), value.as_str()) {

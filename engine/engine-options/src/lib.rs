@@ -3,6 +3,7 @@
 //!
 //! Nothing is read but what is given: the files and variables are the caller's to find.
 
+mod builder;
 mod config;
 mod flag;
 mod generic_resources;
@@ -10,6 +11,7 @@ mod settings;
 mod table;
 mod values;
 
+pub use builder::BuilderConfig;
 pub use config::{AddressPool, Config, Host, Proxies, Tls, Ulimit};
 pub use flag::read;
 pub use generic_resources::GenericResource;

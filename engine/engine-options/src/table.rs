@@ -322,10 +322,7 @@ pub const OPTIONS: &[Opt] = &[
 /// Keys of daemon.json that are not flags.
 pub const FILE_ONLY: &[Opt] = &[
     opt("host-gateway-ips", "host-gateway-ips", List, ""),
-    is(
-        opt("builder", "builder", Map, ""),
-        Refused("the limits of the build cache follow the size of the disk; drop the key"),
-    ),
+    opt("builder", "builder", Map, ""),
     opt("proxies", "proxies", Map, ""),
 ];
 

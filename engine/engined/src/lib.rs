@@ -36,8 +36,8 @@ const BLOCKING: usize = 2 * listen::CONNECTIONS + 512;
 
 /// Runs the engine until it is signalled to stop.
 pub fn run(args: Vec<OsString>) -> ExitCode {
-    let config = match options::load(args.clone()) {
-        Ok(config) => config,
+    let (config, builder) = match options::load(args.clone()) {
+        Ok(loaded) => loaded,
         Err(OptionsError::Usage(usage)) => {
             // A closed stdout or stderr is no reason for another complaint.
             let _ = usage.print();
@@ -53,7 +53,7 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     start_logging(&config);
-    match serve(config, args) {
+    match serve(config, &builder, args) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("failed to start daemon: {error:#}");
@@ -62,7 +62,7 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-fn serve(config: Config, args: Vec<OsString>) -> anyhow::Result<()> {
+fn serve(config: Config, builder: &options::BuilderConfig, args: Vec<OsString>) -> anyhow::Result<()> {
     for note in &config.notes {
         tracing::info!("{note}");
     }
@@ -78,7 +78,7 @@ fn serve(config: Config, args: Vec<OsString>) -> anyhow::Result<()> {
         let mut stop = signals::Stop::install()?;
         let hangups = signals::hangups()?;
         let listeners = listen::open(&config)?;
-        let daemon = daemon::Daemon::open(config).await?;
+        let daemon = daemon::Daemon::open(config, builder).await?;
         let api = Arc::new(api::Api::new(daemon.clone()));
         tracing::info!("Daemon has completed initialization");
         let metrics = Arc::new(api::MetricsPage::new(daemon.clone()));
@@ -108,11 +108,11 @@ fn serve(config: Config, args: Vec<OsString>) -> anyhow::Result<()> {
 async fn reload(daemon: Arc<daemon::Daemon>, args: Vec<OsString>, mut hangups: Signal) {
     while hangups.recv().await.is_some() {
         match options::load(args.clone()) {
-            Ok(config) => {
+            Ok((config, builder)) => {
                 if let Some(set) = SET_LEVEL.get() {
                     set(level_of(&config));
                 }
-                daemon.reload(&config);
+                daemon.reload(&config, &builder);
             }
             Err(problem) => tracing::error!("the settings stay as they are: {problem}"),
         }

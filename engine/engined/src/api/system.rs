@@ -9,8 +9,9 @@ use crate::daemon::Daemon;
 use crate::version;
 
 pub(super) async fn ping(daemon: &Daemon, call: &mut Call<'_>) -> ApiResult {
-    let builder = builder_version(call.ex.head.header("user-agent").unwrap_or_default());
-    call.ex.set_header("builder-version", builder);
+    let by_client = || expects_buildkit(call.ex.head.header("user-agent").unwrap_or_default());
+    let buildkit = daemon.live().buildkit.unwrap_or_else(by_client);
+    call.ex.set_header("builder-version", if buildkit { "2" } else { "1" });
     call.ex.set_header("swarm", &crate::swarm::state(daemon).await);
     call.ex.set_header("cache-control", "no-cache, no-store, must-revalidate");
     call.ex.set_header("pragma", "no-cache");
@@ -18,13 +19,13 @@ pub(super) async fn ping(daemon: &Daemon, call: &mut Call<'_>) -> ApiResult {
     Ok(call.ex.reply(StatusCode::OK, "text/plain; charset=utf-8", body).await?)
 }
 
-/// The builder that a client should use unless its user chooses. Docker's client before 23 obeys this, and scripts
-/// written for it read the classic builder's output.
-fn builder_version(user_agent: &str) -> &'static str {
+/// Docker's client before 23 takes the builder that the ping announces, and scripts written for it read the classic
+/// builder's output.
+fn expects_buildkit(user_agent: &str) -> bool {
     let major = user_agent
         .strip_prefix("Docker-Client/")
         .and_then(|rest| rest.split('.').next()?.parse::<u32>().ok());
-    if major.is_some_and(|major| major < 23) { "1" } else { "2" }
+    major.is_none_or(|major| major >= 23)
 }
 
 pub(super) async fn version(daemon: &Daemon, call: &mut Call<'_>) -> ApiResult {

@@ -1,15 +1,17 @@
 //! What the builders need of the engine: containers for their steps, and images pulled.
 
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use engine_api::host_config::{HostConfig, Ulimit};
-use engine_build::solve::{self, Execution, Solver};
+use engine_build::solve::{self, Cache, Execution, Solver, Space};
 use engine_build::{BoxFuture, BuildOptions, Fetched, Host, KeptStep, RunStep, StepOutput, StepStream};
 use engine_core::record::Record;
 use engine_core::{Error, Result, names, settings};
 use engine_host::host::{self, LocalSystem};
 use engine_image::registry::{Auth, AuthConfigs};
-use engine_image::{Event, ImageId, Platform, Reference, RunConfig, Sink};
+use engine_image::{Event, ImageId, Platform, Reference, RunConfig, Sink, Store};
+use engine_options::BuilderConfig;
 use engine_runtime::spec::Log;
 use engine_runtime::{Chunk, Streams};
 use engine_types::spec::{Mount, Rootfs, Spec};
@@ -17,6 +19,11 @@ use tokio::io::AsyncWriteExt;
 
 use super::Daemon;
 use super::container::Container;
+
+pub(super) fn open_cache(store: &Store, data_root: &Path, config: &BuilderConfig) -> Arc<Cache> {
+    let limit = Space::new(config.reserved_space, config.max_used_space, config.min_free_space);
+    Arc::new(Cache::new(store.clone(), data_root.join("build-cache"), (!config.gc_disabled).then_some(limit)))
+}
 
 /// The engine as one build sees it.
 pub(crate) struct BuildHost {

@@ -53,7 +53,7 @@ use engine_core::settings;
 use engine_data::{identity, layout, volumes};
 use engine_host::host;
 use engine_image::Store;
-use engine_options::Config;
+use engine_options::{BuilderConfig, Config};
 use engine_runtime::{Runtime, RuntimeConfig, ShimProgram};
 
 use exec::ExecSession;
@@ -88,7 +88,7 @@ pub(crate) struct Daemon {
 
 impl Daemon {
     /// Opens what is on disk and takes over what runs.
-    pub(crate) async fn open(config: Config) -> anyhow::Result<Arc<Daemon>> {
+    pub(crate) async fn open(config: Config, builder: &BuilderConfig) -> anyhow::Result<Arc<Daemon>> {
         settings::check_log(&config.log_driver, &config.log_opts)
             .map_err(|problem| anyhow::anyhow!("failed to set log opts: {problem}"))?;
         let seccomp = seccomp::Profiles::load(&config, host::kernel_version())?;
@@ -117,12 +117,12 @@ impl Daemon {
             swarm: engine_swarm::Swarm::new(&config.data_root, &config.exec_root),
             containers: containers::Containers::default(),
             volumes,
-            build_cache: Arc::new(engine_build::solve::Cache::new(store.clone(), root.join("build-cache"))),
+            build_cache: build::open_cache(&store, root, builder),
             store,
             runtime,
             networks,
             buildkit: engine_buildkit::State::new(root.join("build-contexts")),
-            live: RwLock::new(Arc::new(reload::Live::of(&config))),
+            live: RwLock::new(Arc::new(reload::Live::of(&config, builder))),
             execs: Mutex::default(),
             metrics: metrics::Metrics::default(),
             recorder: metrics_recorder::Recorder::new(own_socket, config.data_root.clone()),

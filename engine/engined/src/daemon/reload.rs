@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use engine_host::host;
 use engine_image::registry::{Proxies, Registry, RegistryConfig};
-use engine_options::Config;
+use engine_options::{BuilderConfig, Config};
 use serde_json::json;
 
 use super::Daemon;
@@ -19,11 +19,13 @@ pub(crate) struct Live {
     /// Containers run on when the engine stops.
     pub(crate) live_restore: bool,
     pub(crate) shutdown_timeout: i64,
+    /// The feature `buildkit`.
+    pub(crate) buildkit: Option<bool>,
     registry: Arc<Registry>,
 }
 
 impl Live {
-    pub(super) fn of(config: &Config) -> Live {
+    pub(super) fn of(config: &Config, builder: &BuilderConfig) -> Live {
         Live {
             debug: config.debug,
             labels: config.labels.clone(),
@@ -31,6 +33,7 @@ impl Live {
             insecure_registries: config.insecure_registries.clone(),
             live_restore: config.live_restore,
             shutdown_timeout: config.shutdown_timeout,
+            buildkit: builder.buildkit,
             registry: Arc::new(Registry::new(RegistryConfig {
                 mirrors: config.registry_mirrors.clone(),
                 insecure: config.insecure_registries.clone(),
@@ -59,8 +62,8 @@ impl Daemon {
     }
 
     /// Takes over from `config` what may change.
-    pub(crate) fn reload(&self, config: &Config) {
-        *self.live.write().expect("no code panics holding it") = Arc::new(Live::of(config));
+    pub(crate) fn reload(&self, config: &Config, builder: &BuilderConfig) {
+        *self.live.write().expect("no code panics holding it") = Arc::new(Live::of(config, builder));
         let live = self.live();
         let list = |items: &[String]| json!(items).to_string();
         let reported = attributes([

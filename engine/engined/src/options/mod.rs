@@ -9,7 +9,7 @@ mod walk;
 
 use std::path::{Path, PathBuf};
 
-pub(crate) use engine_options::{Config, Host, Tls};
+pub(crate) use engine_options::{BuilderConfig, Config, Host, Tls};
 use engine_options::{Settings, merge, parse};
 pub use flags::command;
 
@@ -31,7 +31,7 @@ pub(crate) enum OptionsError {
 }
 
 /// Reads flags and file.
-pub(crate) fn load(args: Vec<std::ffi::OsString>) -> Result<Config, OptionsError> {
+pub(crate) fn load(args: Vec<std::ffi::OsString>) -> Result<(Config, BuilderConfig), OptionsError> {
     let flags = flags::parse(args)?;
     let named = flags.config_file.is_some();
     let path = flags.config_file.clone().unwrap_or_else(|| DEFAULT_FILE.into());
@@ -41,7 +41,7 @@ pub(crate) fn load(args: Vec<std::ffi::OsString>) -> Result<Config, OptionsError
     let variable = |name: &str| std::env::var(name).ok();
     let mut config = Config::new(&merged, &variable).map_err(OptionsError::Value)?;
     config.validate = flags.validate;
-    Ok(config)
+    Ok((config, BuilderConfig::new(&merged).map_err(OptionsError::Value)?))
 }
 
 fn read_file(path: &Path, must_exist: bool) -> Result<Settings, OptionsError> {
@@ -68,6 +68,7 @@ mod tests {
         let mut args = vec!["engined".to_owned(), format!("--config-file={}", path.display())];
         args.extend(flags.iter().map(|s| (*s).to_owned()));
         load(args.into_iter().map(Into::into).collect())
+            .map(|(config, _)| config)
             .map_err(|e| e.to_string().replace(&path.display().to_string(), "FILE"))
     }
 

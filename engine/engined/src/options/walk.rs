@@ -28,13 +28,14 @@ const DOCKERD: &str = "add-runtime allow-direct-routing allow-nondistributable-a
 
 enum Outcome {
     Effect(fn(&Config) -> bool),
+    Builds(fn(&BuilderConfig) -> bool),
     /// Taken; the log says why there is nothing to do.
     Note(&'static str),
     Refused(&'static str),
     /// It is what engined does anyway.
     Same,
 }
-use Outcome::{Effect, Note, Refused, Same};
+use Outcome::{Builds, Effect, Note, Refused, Same};
 
 fn list(items: &[String], want: &[&str]) -> bool {
     items.iter().map(String::as_str).eq(want.iter().copied())
@@ -100,8 +101,8 @@ const WALK: &[(&str, &str, Outcome)] = &[
     ("exec-opt", "native.cgroupdriver=systemd", Refused("engined manages cgroups itself")),
     ("exec-root", "/e", Effect(|c| c.exec_root == Path::new("/e"))),
     ("experimental", "true", Effect(|c| c.experimental)),
-    ("feature", "buildkit=false", Same),
-    ("feature", "buildkit=true", Same),
+    ("feature", "buildkit=false", Builds(|b| b.buildkit == Some(false))),
+    ("feature", "buildkit=true", Builds(|b| b.buildkit == Some(true))),
     ("feature", "containerd-snapshotter=true", Refused("set it to false, or drop it")),
     ("firewall-backend", "nftables", Same),
     ("firewall-backend", "iptables", Refused("rules go to nftables; drop the option")),
@@ -179,7 +180,7 @@ const WALK: &[(&str, &str, Outcome)] = &[
     ("validate", "true", Effect(|c| c.validate)),
 ];
 
-fn try_load(flags: &[String], file: &Value) -> Result<Config, String> {
+fn try_load(flags: &[String], file: &Value) -> Result<(Config, BuilderConfig), String> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("daemon.json");
     std::fs::write(&path, file.to_string()).unwrap();
@@ -188,13 +189,14 @@ fn try_load(flags: &[String], file: &Value) -> Result<Config, String> {
     load(args.into_iter().map(Into::into).collect()).map_err(|e| e.to_string())
 }
 
-fn check_outcome(what: &str, got: Result<Config, String>, wanted: &Outcome) {
+fn check_outcome(what: &str, got: Result<(Config, BuilderConfig), String>, wanted: &Outcome) {
     match (got, wanted) {
-        (Ok(config), Effect(there)) => assert!(there(&config), "{what}: no effect"),
-        (Ok(config), Note(text)) => {
+        (Ok((config, _)), Effect(there)) => assert!(there(&config), "{what}: no effect"),
+        (Ok((_, builder)), Builds(there)) => assert!(there(&builder), "{what}: {builder:?}"),
+        (Ok((config, _)), Note(text)) => {
             assert!(config.notes.iter().any(|n| n.contains(text)), "{what}: {:?}", config.notes);
         }
-        (Ok(config), Same) => assert!(config.notes.is_empty(), "{what}: {:?}", config.notes),
+        (Ok((config, _)), Same) => assert!(config.notes.is_empty(), "{what}: {:?}", config.notes),
         (Ok(_), Refused(_)) => panic!("{what} is taken"),
         (Err(said), Refused(text)) => {
             assert!(said.contains(text), "{what}: {said}");
@@ -253,7 +255,8 @@ fn in_file(option: &Opt, value: &str) -> Value {
 
 #[test]
 fn keys_that_are_no_flags() {
-    let cases: [(Value, Outcome); 6] = [
+    let gc = |gc: Value| json!({ "builder": { "gc": gc } });
+    let cases: [(Value, Outcome); 12] = [
         (json!({ "proxies": { "http-proxy": "http://p" } }), Effect(|c| c.proxies.http == "http://p")),
         (json!({ "proxies": { "x": "y" } }), Refused("don't match any configuration option: x")),
         (
@@ -261,9 +264,24 @@ fn keys_that_are_no_flags() {
             Effect(|c| format!("{:?}", c.host_gateways) == "[fd00::1, 10.0.0.9]"),
         ),
         (
-            json!({ "builder": { "gc": { "enabled": true } } }),
-            Refused("the limits of the build cache follow the size of the disk; drop the key"),
+            gc(json!({ "enabled": true, "defaultKeepStorage": "20GB" })),
+            Builds(|b| !b.gc_disabled && b.reserved_space == 20 << 30),
         ),
+        (
+            gc(json!({
+                "defaultKeepStorage": "9k", "DefaultReservedSpace": "1k",
+                "defaultMaxUsedSpace": "2k", "defaultMinFreeSpace": "3k",
+            })),
+            Builds(|b| [b.reserved_space, b.max_used_space, b.min_free_space] == [1024, 2048, 3072]),
+        ),
+        (gc(json!({ "enabled": false, "policy": null })), Builds(|b| b.gc_disabled)),
+        (gc(json!({ "policy": [{ "all": true }] })), Refused("builder.gc.policy is not supported: use")),
+        (
+            gc(json!({ "defaultKeepStorage": "10%" })),
+            Refused(r#"invalid builder.gc.defaultKeepStorage "10%""#),
+        ),
+        (gc(json!(true)), Refused("invalid builder.gc true: write an object")),
+        (json!({ "builder": { "entitlements": {} } }), Refused("builder.entitlements is not supported")),
         (json!({ "builder": {}, "runtimes": {}, "containerd": "" }), Same),
         (
             json!({ "default-ulimits": { "nofile": { "Name": "nofile", "Soft": 5, "Hard": 9 } } }),

@@ -285,4 +285,11 @@ fn the_cache_makes_room_and_a_full_disk_damages_nothing() {
     eventually("the cache is within its limit", || project.run(records).parse::<usize>().unwrap() <= 3);
     assert_eq!([3, 1].map(build), [0, 1]);
     assert_eq!(project.run("docker run --rm busybox echo whole"), "whole");
+
+    project.write("../daemon.json", r#"{"builder": {"gc": {"enabled": true, "defaultKeepStorage": "1MB"}}}"#);
+    project.workstation.engine.kill();
+    project.workstation.engine.start_again().unwrap();
+    project.run("echo FROM busybox | docker build -");
+    let records = "docker system df --format '{{.TotalCount}}' | tail -1";
+    eventually("the cache is within the configured limit", || project.run(records) == "0");
 }

@@ -109,11 +109,15 @@ fn sighup_reads_the_settings_anew() {
         engine.must(&format!("kill -HUP {}", engine.pid()));
     };
     let shown = "docker info -f '{{.Labels}} {{.Debug}} {{.RegistryConfig.IndexConfigs}}'";
-    reload(r#"{"labels": ["a=2"], "debug": true, "insecure-registries": ["reg.test:5000"]}"#);
+    assert!(crate::wire::head(&engine, "/_ping").contains("Builder-Version: 2\r\n"));
+    reload(
+        r#"{"labels": ["a=2"], "debug": true, "insecure-registries": ["reg.test:5000"], "features": {"buildkit": false}}"#,
+    );
     eventually("the settings are there", || {
         let shown = engine.must(shown);
         shown.starts_with("[a=2] true") && shown.contains("reg.test:5000")
     });
+    assert!(crate::wire::head(&engine, "/_ping").contains("Builder-Version: 1\r\n"));
     let reported = engine.must("docker events --since 0 --until $(date +%s.%N) --filter type=daemon");
     assert!(reported.contains("daemon reload") && reported.contains(r#"labels=["a=2"]"#), "{reported}");
     reload("{");

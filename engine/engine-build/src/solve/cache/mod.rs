@@ -35,6 +35,7 @@ const COLLECTION_DELAY: Duration = Duration::from_secs(1);
 pub struct Cache {
     store: Store,
     directory: PathBuf,
+    limit: Option<Space>,
     records: OnceLock<Mutex<Records>>,
     locks: Mutex<HashMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
     digests: Mutex<HashMap<Digest, Digest>>,
@@ -76,11 +77,13 @@ pub(super) struct Cached {
 }
 
 impl Cache {
-    /// `directory` must be on the store's file system.
-    pub fn new(store: Store, directory: PathBuf) -> Self {
+    /// `directory` must be on the store's file system. Without a `limit` the cache is never collected; the default one
+    /// follows the size of the disk.
+    pub fn new(store: Store, directory: PathBuf, limit: Option<Space>) -> Self {
         Self {
             store,
             directory,
+            limit,
             records: OnceLock::new(),
             locks: Mutex::default(),
             digests: Mutex::default(),
@@ -197,9 +200,8 @@ impl Cache {
 
     /// Removes the least recently used records until the cache is within its limits. Blocks.
     pub(super) fn collect(&self) {
-        let Some(disk) = self.disk() else { return };
-        let removed =
-            self.remove(|records| policy::collected(records, Space::default(), &disk, SystemTime::now()));
+        let Some((limit, disk)) = self.limit.zip(self.disk()) else { return };
+        let removed = self.remove(|records| policy::collected(records, limit, &disk, SystemTime::now()));
         if !removed.is_empty() {
             let bytes: u64 = removed.iter().map(|record| record.size).sum();
             tracing::info!(records = removed.len(), bytes, "build cache collected");
