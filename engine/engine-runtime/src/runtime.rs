@@ -6,7 +6,9 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use engine_shim::spec::Spec;
-use engine_shim::wire::{Exit, Reply, Request, SOCKET_FILE, SPEC_FILE, STARTED_FILE, Started};
+use engine_shim::wire::{
+    Exit, Reply, Request, SOCKET_FILE, SPEC_FILE, STARTED_FILE, Started, secret_variable,
+};
 use tokio::net::UnixStream;
 use tokio::process::Command;
 
@@ -87,6 +89,15 @@ impl Runtime {
     /// Spawns a shim and sets the container up; its program waits for
     /// [`Container::start`]. On failure nothing is left but its cgroup.
     pub async fn prepare(&self, spec: &Spec) -> Result<Container, RuntimeError> {
+        self.prepare_with_secrets(spec, &[]).await
+    }
+
+    /// The same with further variables, as `NAME=VALUE`. They override the spec's, and are written to no file.
+    pub async fn prepare_with_secrets(
+        &self,
+        spec: &Spec,
+        secret_env: &[String],
+    ) -> Result<Container, RuntimeError> {
         let state = self.state(&spec.id);
         match std::fs::create_dir(&state) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
@@ -95,7 +106,7 @@ impl Runtime {
             }
             other => other.at("create", &state)?,
         }
-        match self.spawn(spec, &state).await {
+        match self.spawn(spec, secret_env, &state).await {
             Err(error) => {
                 let _ = std::fs::remove_dir_all(&state);
                 Err(error)
@@ -104,7 +115,12 @@ impl Runtime {
         }
     }
 
-    async fn spawn(&self, spec: &Spec, state: &Path) -> Result<Container, RuntimeError> {
+    async fn spawn(
+        &self,
+        spec: &Spec,
+        secret_env: &[String],
+        state: &Path,
+    ) -> Result<Container, RuntimeError> {
         let failed = |source| RuntimeError::Spawn { id: spec.id.clone(), source };
         let path = state.join(SPEC_FILE);
         let text = serde_json::to_vec(spec).map_err(|error| failed(io::Error::other(error)))?;
@@ -117,6 +133,7 @@ impl Runtime {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .env_clear()
+            .envs(secret_env.iter().enumerate().map(|(number, pair)| (secret_variable(number), pair)))
             .spawn()
             .map_err(failed)?;
         // Reaps the shim, whenever it ends.

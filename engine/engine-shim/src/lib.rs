@@ -100,8 +100,9 @@ fn prepare_process(state: &Path) -> Result<OwnedFd, (&'static str, std::io::Erro
 
 fn start(control: &UnixStream) -> Result<Server, Failure> {
     let text = std::fs::read(wire::SPEC_FILE).during(|| "reading the spec".into())?;
-    let spec: Spec = serde_json::from_slice(&text)
+    let mut spec: Spec = serde_json::from_slice(&text)
         .map_err(|error| Failure::new(failure::SETUP, format!("reading the spec: {error}")))?;
+    spec.process.env.extend((0..).map_while(|number| std::env::var(wire::secret_variable(number)).ok()));
     let signals = sys::child_signal_fd().during(|| "signalfd".into())?;
     let mut container = launch::clone_container(&spec, Path::new("."))?;
     // While the child sets itself up:

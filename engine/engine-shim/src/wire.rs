@@ -171,6 +171,12 @@ pub const STARTED_FILE: &str = "started.json";
 pub const SPEC_FILE: &str = "spec.json";
 pub const SOCKET_FILE: &str = "shim.sock";
 
+/// The variable of a shim's own environment that holds a secret `NAME=VALUE` for its program. They are numbered from 0.
+#[must_use]
+pub fn secret_variable(number: usize) -> String {
+    format!("SECRET_{number}")
+}
+
 /// What a shim notes down once its program runs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Started {

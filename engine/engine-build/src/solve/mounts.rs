@@ -28,6 +28,8 @@ use crate::plan::op::{Access, Mount, MountKind, Run};
 pub(super) const ENGINE_FILES: [&str; 3] = ["etc/hostname", "etc/hosts", "etc/resolv.conf"];
 /// As BuildKit's clients limit it.
 const LARGEST_SECRET: usize = 500 << 10;
+/// The kernel takes 128 KiB for a variable with its name.
+const LARGEST_VARIABLE: usize = 127 << 10;
 
 #[derive(Default)]
 pub(super) struct Mounts {
@@ -213,9 +215,16 @@ impl Mounts {
 
 async fn from_client(client: &dyn Client, kind: &MountKind) -> Result<Supply, String> {
     match kind {
-        MountKind::Secret { id, required, .. } => match client.secret(id).await? {
+        MountKind::Secret { id, required, variable, .. } => match client.secret(id).await? {
             Some(secret) if secret.len() > LARGEST_SECRET => {
                 Err(format!("secret {id} is larger than 500 KiB"))
+            }
+            Some(secret)
+                if variable.is_some() && (secret.len() > LARGEST_VARIABLE || secret.contains(&0)) =>
+            {
+                Err(format!(
+                    "secret {id} has a NUL byte or is larger than 127 KiB: mount it as a file, without env="
+                ))
             }
             Some(secret) => Ok(Supply::Secret(secret)),
             None if *required => {

@@ -154,7 +154,7 @@ struct Step {
     config: RunConfig,
     limits: Arc<BuildOptions>,
     mounts: Vec<Mount>,
-    /// Goes into the spec only, never into a record.
+    /// Never written to a file.
     secret_env: Vec<String>,
     /// Only the classic builder's steps are containers to clients.
     has_events: bool,
@@ -309,12 +309,8 @@ impl Daemon {
         shim_spec.mounts.extend(step.mounts);
         // Parents before children.
         shim_spec.mounts.sort_by_key(|mount| mount.target.split('/').count());
-        for secret in step.secret_env {
-            shim_spec.process.env.retain(|pair| pair.split('=').next() != secret.split('=').next());
-            shim_spec.process.env.push(secret);
-        }
-        let program =
-            self.runtime.prepare(&shim_spec).await.map_err(|error| super::start::start_error(error).error)?;
+        let prepared = self.runtime.prepare_with_secrets(&shim_spec, &step.secret_env).await;
+        let program = prepared.map_err(|error| super::start::start_error(error).error)?;
         *cleanup.program.lock().expect("no code panics holding it") = Some(program.clone());
         let mut session = program.attach(Streams::OUTPUT).await?;
         program.start().await.map_err(|error| super::start::start_error(error).error)?;

@@ -222,15 +222,18 @@ fn cached_builds_equal_uncached_ones_under_random_edits() {
 #[test]
 fn a_build_that_is_cancelled_or_loses_its_engine_leaves_no_step_and_no_secret() {
     let Some(mut project) = Project::new() else { return };
-    let mounts = "--mount=type=secret,id=s --mount=type=secret,id=s,env=S --mount=target=/b,rw --mount=type=cache,target=/c,sharing=locked";
-    let step = "echo $S | grep -qf /run/secrets/s && touch /c/started && sleep $TIME";
-    project.write("Dockerfile", &format!("FROM busybox\nARG TIME=987654\nRUN {mounts} {step}\n"));
+    let mounts = "--mount=type=secret,id=s --mount=type=secret,id=v,env=V --mount=target=/b,rw --mount=type=cache,target=/c,sharing=locked";
+    let step = "echo $V | grep -qf /run/secrets/s && touch /c/started && sleep $TIME";
+    project.write("Dockerfile", &format!("FROM busybox\nARG TIME=987654 V=hidden\nRUN {mounts} {step}\n"));
     project.write("../secret", "hunter2-hunter2");
-    let flags = "--secret id=s,src=../secret";
-    let search = format!(
-        "grep -rl hunter2-hunter2 {0}/root {0}/log || true",
-        project.workstation.engine.dir.path().display()
-    );
+    project.write("../variable", "hunter2-hunter2-variable");
+    let flags = "--secret id=s,src=../secret --secret id=v,src=../variable";
+    // In the engine's mount namespace, which has the exec root.
+    let holders = |project: &Project, text: &str| {
+        let engine = &project.workstation.engine;
+        let directory = format!("/proc/{}/root{}", engine.pid(), engine.dir.path().display());
+        project.run(&format!("grep -rlsD skip {text} {directory}/root {directory}/exec {directory}/log | sed 's,^{directory}/,,'"))
+    };
     let is_clean = |project: &Project| {
         project.leftovers().is_empty()
             && project.try_run("grep -qa 'sleep.98765[4]' /proc/[0-9]*/cmdline").is_err()
@@ -238,7 +241,9 @@ fn a_build_that_is_cancelled_or_loses_its_engine_leaves_no_step_and_no_secret() 
 
     let mut client = project.start_build(flags);
     assert!(!is_clean(&project));
-    assert_eq!(project.run(&search), "");
+    assert_eq!(holders(&project, "hunter2-variable"), "");
+    let file = holders(&project, "hunter2");
+    assert!(file.starts_with("exec/build/") && file.lines().count() == 1, "only on the step's tmpfs: {file}");
     let pid = nix::unistd::Pid::from_raw(client.id().try_into().unwrap());
     nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGINT).unwrap();
     assert!(!client.wait().unwrap().success());
@@ -251,7 +256,10 @@ fn a_build_that_is_cancelled_or_loses_its_engine_leaves_no_step_and_no_secret() 
     eventually("the step of the killed engine is gone", || is_clean(&project));
 
     project.build(&format!("{flags} --build-arg TIME=0"));
-    assert_eq!(project.run(&search), "");
+    assert_eq!(holders(&project, "hunter2"), "");
+    project.write("../variable", "binary\0");
+    let printed = project.try_run(&format!("docker build {flags} .")).unwrap_err();
+    assert!(printed.contains("secret v has a NUL byte"), "{printed}");
 }
 
 #[test]
