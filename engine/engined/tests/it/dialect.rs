@@ -5,14 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
 use engine_image::Digest;
 use engine_image::archive::{Kind, NoWatch, Reader};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::current_client::Workstation;
+use crate::wire;
 
 /// Creates the context `c`, and beside it a named context and a secret.
 const CONTEXT: &str = r"
@@ -43,12 +43,22 @@ const CONTAINER_FILES: [&str; 11] = [
     "sys",
 ];
 
+/// Cases in one bake. Starting a client takes longer than most builds.
+const BATCH: usize = 10;
+
 struct Case {
     name: String,
     flags: String,
     is_classic_too: bool,
     has_own_text: bool,
     text: String,
+}
+
+impl Case {
+    /// It needs no client of its own.
+    fn is_plain(&self) -> bool {
+        self.flags.trim().is_empty() && !self.name.starts_with("fails-")
+    }
 }
 
 /// Descriptions by path.
@@ -70,7 +80,14 @@ fn compare(corpus: &str, program: Option<&Path>, records: bool) -> usize {
     let Some(bench) = Bench::start(program) else { return usize::MAX };
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(corpus);
     let cases = cases(&std::fs::read_to_string(&path).unwrap());
-    let results = in_two_threads(&cases, |case| bench.build(case));
+    for batch in cases.iter().filter(|case| case.is_plain()).collect::<Vec<_>>().chunks(BATCH) {
+        bench.bake(batch);
+    }
+    let result = |case: &Case| match case.is_plain() {
+        true => bench.describe(&case.name),
+        false => bench.build(case),
+    };
+    let results: Vec<String> = cases.iter().map(result).collect();
     if records {
         let text: String =
             cases.iter().zip(&results).map(|(case, result)| format!("=== {}\n{result}", case.name)).collect();
@@ -130,15 +147,6 @@ fn cases(text: &str) -> Vec<Case> {
     format!("\n{text}").split("\n=== ").skip(1).map(case).collect()
 }
 
-fn in_two_threads(cases: &[Case], build: impl Fn(&Case) -> String + Sync) -> Vec<String> {
-    let (first, second) = cases.split_at(cases.len() / 2);
-    std::thread::scope(|scope| {
-        let other = scope.spawn(|| second.iter().map(&build).collect::<Vec<_>>());
-        let own: Vec<String> = first.iter().map(&build).collect();
-        [own, other.join().unwrap()].concat()
-    })
-}
-
 /// An engine with the context, a web server for it, and a socket that stands for an ssh agent.
 struct Bench {
     workstation: Workstation,
@@ -184,6 +192,20 @@ impl Bench {
         }
     }
 
+    fn bake(&self, cases: &[&Case]) {
+        let mut targets = BTreeMap::new();
+        for case in cases {
+            let (name, dockerfile) = (&case.name, format!("../out/{}", case.name));
+            self.write_dockerfile(case, &dockerfile);
+            let output = [format!("type=image,name={name}"), format!("type=tar,dest=out/{name}.tar")];
+            targets.insert(name, json!({ "context": "c", "dockerfile": dockerfile, "output": output }));
+        }
+        let all = json!({ "targets": targets.keys().collect::<Vec<_>>() });
+        self.workstation
+            .write("bake.json", &json!({ "group": { "default": all }, "target": targets }).to_string());
+        self.workstation.must("docker buildx bake --progress plain -f bake.json");
+    }
+
     fn build(&self, case: &Case) -> String {
         let Case { name, flags, .. } = case;
         self.write_dockerfile(case, &format!("../out/{name}"));
@@ -197,18 +219,26 @@ impl Bench {
             let marked = printed.lines().filter(|line| line.contains(" | >>> "));
             return marked.fold("fails\n".to_owned(), |text, line| text + line.trim() + "\n");
         }
-        let history = self
-            .workstation
-            .engine
-            .must(&format!("docker history --no-trunc --format '{{{{json .CreatedBy}}}}' {name}"));
-        let history = history.lines().rev().filter(|line| *line != "\"\"");
-        let history: String = history
-            .map(|line| format!("history {}\n", serde_json::from_str::<Value>(line).unwrap()))
-            .collect();
-        let image: Value =
-            serde_json::from_str(&self.workstation.engine.must(&format!("docker image inspect {name}")))
-                .unwrap();
-        describe_image(&image[0]) + &history + &self.changes(name, |_| true)
+        self.describe(name)
+    }
+
+    /// The image and the archive that a case has built.
+    fn describe(&self, name: &str) -> String {
+        let get = |what: &str| -> Value {
+            let request = format!("GET /v1.41/images/{name}/{what}");
+            serde_json::from_slice(&wire::fetch(&self.workstation.engine, &request, "")).unwrap()
+        };
+        let mut text = describe_image(&get("json"));
+        for entry in get("history").as_array().unwrap().iter().rev().filter(|entry| entry["CreatedBy"] != "")
+        {
+            // As `docker history` shows it.
+            let _ =
+                writeln!(text, "history {}", json!(entry["CreatedBy"].as_str().unwrap().replace('\t', " ")));
+        }
+        let path = self.workstation.path(&format!("out/{name}.tar"));
+        let files = read_tar(&path);
+        std::fs::remove_file(path).unwrap();
+        text + &self.changes(files, |_| true)
     }
 
     fn build_classic(&self, case: &Case) -> String {
@@ -221,21 +251,25 @@ impl Bench {
         };
         self.write_dockerfile(case, &file);
         let (succeeded, printed) = self.shell(&format!(
-            "DOCKER_BUILDKIT=0 docker build --force-rm -f {file} -t classic {flags} .
-            docker export -o ../out/{name}.tar $(docker create classic none); {afterwards}"
+            "DOCKER_BUILDKIT=0 docker build --force-rm -f {file} -t classic {flags} .; {afterwards}"
         ));
         assert_eq!(succeeded, !name.starts_with("fails-"), "{name}: {printed}");
         if !succeeded {
             return "fails\n".into();
         }
-        self.changes(name, |path| !CONTAINER_FILES.contains(&path))
+        let engine = &self.workstation.engine;
+        wire::fetch(
+            engine,
+            &format!("POST /containers/create?name={name}"),
+            r#"{"Image":"classic","Cmd":["none"]}"#,
+        );
+        let tar = wire::fetch(engine, &format!("GET /containers/{name}/export"), "");
+        wire::fetch(engine, &format!("DELETE /containers/{name}"), "");
+        self.changes(files_of(&tar), |path| !CONTAINER_FILES.contains(&path))
     }
 
     /// How a case's files differ from busybox's, if they start from them.
-    fn changes(&self, name: &str, counts: impl Fn(&str) -> bool) -> String {
-        let path = self.workstation.path(&format!("out/{name}.tar"));
-        let mut files = read_tar(&path);
-        std::fs::remove_file(path).unwrap();
+    fn changes(&self, mut files: Files, counts: impl Fn(&str) -> bool) -> String {
         if files.contains_key("bin/busybox") {
             for (path, original) in &self.busybox {
                 match files.remove(path) {
@@ -273,7 +307,11 @@ fn describe_image(image: &Value) -> String {
 }
 
 pub(crate) fn read_tar(path: &Path) -> Files {
-    let mut tar = Reader::new(BufReader::new(std::fs::File::open(path).unwrap()), NoWatch);
+    files_of(&std::fs::read(path).unwrap())
+}
+
+fn files_of(tar: &[u8]) -> Files {
+    let mut tar = Reader::new(tar, NoWatch);
     let mut files = Files::new();
     while let Some(entry) = tar.next_entry().unwrap() {
         let link = String::from_utf8_lossy(&entry.link);

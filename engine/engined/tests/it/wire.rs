@@ -106,6 +106,20 @@ pub(crate) fn head(engine: &Engine, path: &str) -> String {
     answer
 }
 
+/// The body of the answer to a request that must succeed. Cheaper than starting a client.
+pub(crate) fn fetch(engine: &Engine, request: &str, json: &str) -> Vec<u8> {
+    let mut stream = UnixStream::connect(engine.socket()).expect("it is served");
+    stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a socket");
+    // HTTP/1.0 has no chunks.
+    let head =
+        format!("{request} HTTP/1.0\r\nContent-Type: application/json\r\nContent-Length: {}", json.len());
+    stream.write_all(format!("{head}\r\n\r\n{json}").as_bytes()).expect("it is read");
+    let mut answer = Vec::new();
+    stream.read_to_end(&mut answer).expect("it is answered");
+    assert!(answer.get(9) == Some(&b'2'), "{request}: {}", String::from_utf8_lossy(&answer));
+    answer.split_off(answer.windows(4).position(|bytes| bytes == b"\r\n\r\n").expect("a head") + 4)
+}
+
 /// The chunks of a body, put together.
 fn joined(mut chunks: &str) -> String {
     let mut body = String::new();
