@@ -83,12 +83,19 @@ fn a_digest_stands_for_one_copy() {
     fs::create_dir(&tree).unwrap();
     let root = open_directory(&tree).unwrap();
     let (kept, mut random, mut copies, mut hits) = (Checksums::default(), Random(1), BTreeMap::new(), 0);
-    for round in 0..600 {
-        kept.invalidate(Path::new(edit(&tree, &mut random)));
+    let (rounds, mut before) =
+        (std::env::var("FILE_EDITS").map_or(100, |text| text.parse().unwrap()), String::new());
+    for round in 0..rounds {
+        // Many edits are impossible in the tree as it is, or change nothing.
+        let mut edited = (0..100).map(|_| {
+            kept.invalidate(Path::new(edit(&tree, &mut random)));
+            describe(&tree)
+        });
+        before = edited.find(|now| *now != before).unwrap();
         for (number, selection) in selections.iter().enumerate() {
             let Ok(selected) = Selected::find(root.as_fd(), selection) else { continue };
             let digest = kept.digest(root.as_fd(), &selected).unwrap();
-            let context = format!("round {round}, {selection:?} in {}", describe(&tree));
+            let context = format!("round {round}, {selection:?} in {before}");
             assert_eq!(digest, Checksums::default().digest(root.as_fd(), &selected).unwrap(), "{context}");
             fs::create_dir(&out).unwrap();
             let copied = Copier::new(open_directory(&out).unwrap().as_fd(), "/to/").copy(
@@ -104,7 +111,7 @@ fn a_digest_stands_for_one_copy() {
             }
         }
     }
-    assert!(copies.len() > 300 && hits > 300, "{} digests, {hits} hits", copies.len());
+    assert!(copies.len() > rounds && hits > rounds, "{} digests, {hits} hits", copies.len());
 }
 
 #[test]

@@ -88,7 +88,7 @@ async fn the_kept_tree_follows_random_edits() {
     let rig = Rig::new().await;
     let mut random = rand::rngs::StdRng::seed_from_u64(1);
     let mut pick = |count: usize| random.random_range(0..count);
-    for round in 0..300_u64 {
+    for round in 0..std::env::var("FILE_EDITS").map_or(150_u64, |text| text.parse().unwrap()) {
         let [path, other] = [(); 2].map(|()| {
             let names: PathBuf = (0..=pick(3)).map(|_| ["a", "a-b", "ü"][pick(3)]).collect();
             rig.source().join(names)

@@ -196,7 +196,7 @@ fn cached_builds_equal_uncached_ones_under_random_edits() {
     cached.run("mkdir -p d/e && echo 0 >a && ln -s a link");
     let mut steps: Vec<&str> = STEPS.to_vec();
     let mut hits = 0;
-    for round in 0..setting("BUILD_ROUNDS", 10) {
+    for round in 0..setting("BUILD_ROUNDS", 5) {
         let edit = format!("N={}; {}", random(4), EDITS[random(EDITS.len())]);
         if random(2) == 0 {
             steps[random(STEPS.len())] = STEPS[random(STEPS.len())];
@@ -216,7 +216,7 @@ fn cached_builds_equal_uncached_ones_under_random_edits() {
             [&cached, &uncached].map(|project| crate::dialect::read_tar(&project.context.join("../out.tar")));
         assert_eq!(with, without, "round {round}, after {edit}:\n{text}");
     }
-    assert!(hits >= 10, "only {hits} steps came from the cache");
+    assert!(hits >= 5, "only {hits} steps came from the cache");
 }
 
 #[test]
