@@ -1,4 +1,4 @@
-//! Forgetting history by itself, and taking the space alarm back when there is space again. Leader only.
+//! The leader compacts history by itself, and clears the space alarm when there is space again.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
@@ -24,42 +24,43 @@ pub(crate) async fn run(core: Arc<Core>) {
         }
         _ => Duration::from_secs(30),
     };
-    // When which revision was the newest.
-    let mut seen: VecDeque<(Instant, i64)> = VecDeque::new();
     let mut turned = Instant::now();
-    let mut full_at = Instant::now();
+    let mut marks = Marks(VecDeque::from([(turned, core.node.view().revision())]));
+    let mut full_at = turned;
     loop {
         tokio::time::sleep(Duration::from_millis(500)).await;
-        if !core.node.is_leader() {
-            seen.clear();
-            continue;
+        if core.node.is_leader() {
+            clear_alarm(&core, &mut full_at).await;
         }
-        clear_alarm(&core, &mut full_at).await;
         if turned.elapsed() < turn {
             continue;
         }
         turned = Instant::now();
         let view = core.node.view();
-        seen.push_back((turned, view.revision()));
         let target = match core.config.retention {
             Retention::All => continue,
             Retention::Revisions(keep) => view.revision() - keep,
-            Retention::Period(period) => {
-                let mut old = 0;
-                while let Some((at, revision)) = seen.front().copied()
-                    && at + period <= turned
-                {
-                    old = revision;
-                    seen.pop_front();
-                }
-                old
-            }
+            Retention::Period(period) => marks.add(turned, view.revision(), period),
         };
-        if target > view.compacted() {
+        if core.node.is_leader() && target > view.compacted() {
             tracing::info!(revision = target, "compacting history");
             let _ =
                 core.propose(op::Op::Compact(CompactionRequest { revision: target, physical: false })).await;
         }
+    }
+}
+
+/// When which revision was the newest. Followers keep them too: otherwise a cluster whose leader changes more often
+/// than the retention period would never compact.
+struct Marks(VecDeque<(Instant, i64)>);
+
+impl Marks {
+    /// Adds one, and returns the newest revision that is at least `period` old, or 0.
+    fn add(&mut self, now: Instant, revision: i64, period: Duration) -> i64 {
+        self.0.push_back((now, revision));
+        let old = self.0.partition_point(|(at, _)| now - *at >= period);
+        self.0.drain(..old.saturating_sub(1));
+        if old == 0 { 0 } else { self.0[0].1 }
     }
 }
 
@@ -78,5 +79,20 @@ async fn clear_alarm(core: &Core, full_at: &mut Instant) {
             alarm: AlarmType::Nospace.into(),
         };
         let _ = core.propose(op::Op::Alarm(alarm)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_mark_stays_until_a_newer_one_is_old_enough() {
+        let (start, mut marks) = (Instant::now(), Marks(VecDeque::new()));
+        let targets = [(0, 5), (4, 6), (10, 7), (12, 8), (14, 9), (99, 10)].map(|(second, revision)| {
+            marks.add(start + Duration::from_secs(second), revision, Duration::from_secs(10))
+        });
+        assert_eq!(targets, [0, 0, 5, 5, 6, 9]);
+        assert_eq!(marks.0.len(), 2);
     }
 }
