@@ -224,7 +224,8 @@ pub(crate) async fn run(node: Node) {
     let mut handed_over = JoinSet::new();
     let mut looked = Instant::now();
     loop {
-        let _ = tokio::time::timeout(POLL_INTERVAL, batcher.more.notified()).await;
+        let pause = if batcher.lock().in_flight.is_empty() { POLL_INTERVAL * 4 } else { POLL_INTERVAL };
+        let _ = tokio::time::timeout(pause, batcher.more.notified()).await;
         if looked.elapsed() >= POLL_INTERVAL {
             looked = Instant::now();
             batcher.give_up_after(node.0.options.request_timeout);

@@ -2,9 +2,9 @@
 
 use std::{io, sync::atomic::Ordering, time::Duration};
 
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-use crate::{Node, Options};
+use crate::{Node, Options, Pace};
 
 /// Entries kept behind what is stored: for followers that fall behind a little, and as a wide berth around the
 /// entries being applied (openraft#2116).
@@ -30,10 +30,14 @@ pub(crate) async fn run(node: Node) {
     let (mut swept_to, mut swept_at) = (0, Instant::now());
     let mut burst = false;
     let mut sweep_began = None;
+    let mut pace = Pace::new(&node);
     loop {
         let tuning = *node.0.machine.tuning();
-        let pause = if node.compacted() > swept_to { tuning.sweep_interval } else { POLL_INTERVAL };
-        sleep(pause.min(POLL_INTERVAL)).await;
+        let is_sweeping = node.compacted() > swept_to;
+        let is_stored = seen == Some(*node.0.machine.0.applied.borrow());
+        let pause = if is_sweeping { tuning.sweep_interval } else { POLL_INTERVAL };
+        pace.next_turn(pause.min(POLL_INTERVAL), is_stored && !is_sweeping && !burst && starts_later(&node))
+            .await;
         let compacted = node.compacted();
         let swept = compacted > swept_to && swept_at.elapsed() >= tuning.sweep_interval;
         if swept {

@@ -9,9 +9,8 @@ use std::{
 };
 
 use openraft::{ChangeMembers, async_runtime::watch::WatchReceiver};
-use tokio::time::sleep;
 
-use crate::{Node, Peer, flush};
+use crate::{Node, Pace, Peer, flush};
 
 /// A learner this close to the end of the log may vote.
 const CAUGHT_UP: u64 = 100;
@@ -68,8 +67,10 @@ pub(crate) fn step(me: u64, wanted: &BTreeMap<u64, Wanted>, actual: &Actual) -> 
 }
 
 pub(crate) async fn run(node: Node) {
+    let (mut pace, mut is_idle) = (Pace::new(&node), false);
     loop {
-        sleep(Duration::from_millis(100)).await;
+        pace.next_turn(Duration::from_millis(100), is_idle).await;
+        is_idle = !node.is_leader();
         if !node.is_leader() || !flush::starts_later(&node) {
             continue;
         }
@@ -78,7 +79,11 @@ pub(crate) async fn run(node: Node) {
             .into_iter()
             .map(|m| (m.id, Wanted { peer: Peer { name: m.name, urls: m.peer_ur_ls }, votes: !m.is_learner }))
             .collect();
-        if let Some(step) = step(node.0.id, &wanted, &actual(&node)) {
+        let actual = actual(&node);
+        let step = step(node.0.id, &wanted, &actual);
+        // A member that is to vote may still be catching up.
+        is_idle = step.is_none() && wanted.iter().all(|(id, it)| !it.votes || actual.voters.contains(id));
+        if let Some(step) = step {
             tracing::info!(?step, "changing the membership");
             let limit = node.0.options.request_timeout;
             if let Ok(Err(error)) = tokio::time::timeout(limit, take(&node, step)).await {

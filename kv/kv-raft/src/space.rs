@@ -38,6 +38,9 @@ const LOG_MARGIN: u64 = 64 << 10;
 /// A follower that cannot store its state keeps at most this much of it in memory.
 const MAX_UNSTORED: u64 = 128 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// With this much to spare the disk is looked at less often. Each write looks for itself.
+const PLENTY: u64 = 1 << 30;
+const PLENTY_INTERVAL: Duration = Duration::from_secs(1);
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a member knows of its own disk and of the others'.
@@ -249,9 +252,10 @@ impl Node {
 /// Watches the disk for as long as the member runs.
 pub(crate) async fn run(node: Node) {
     let (mut next_reclaim, mut next_handover) = (Instant::now(), Instant::now());
+    let mut spare = 0;
     loop {
-        sleep(POLL_INTERVAL).await;
-        let spare = node.spare_bytes();
+        sleep(if spare >= PLENTY { PLENTY_INTERVAL } else { POLL_INTERVAL }).await;
+        spare = node.spare_bytes();
         let is_due = if node.is_disk_full() { Instant::now() >= next_reclaim } else { spare == 0 };
         if spare >= RESUME {
             node.0.space.set_full(false);

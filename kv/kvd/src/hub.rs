@@ -147,12 +147,14 @@ pub(crate) async fn run(
     let next = node.revision() + 1;
     let mut hub =
         Hub { next, cluster_id, member_id: node.id(), progress_every, most_bytes, ..Hub::default() };
-    let mut progressed = Instant::now();
+    let mut progress = interval((progress_every / 4).min(Duration::from_secs(1)));
+    progress.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         let next = tokio::select! {
             changed = applied.changed() => changed.map_or(Next::End, |()| Next::Applied),
             message = requests.recv() => message.map_or(Next::End, Next::Request),
-            _ = tick.tick(), if !hub.watches.is_empty() => Next::Tick,
+            _ = tick.tick(), if !hub.behind.is_empty() => Next::Tick,
+            _ = progress.tick(), if !hub.watches.is_empty() => Next::Progress,
         };
         hub.raft_term = node.term();
         match next {
@@ -160,15 +162,10 @@ pub(crate) async fn run(
             Next::Applied if hub.watches.is_empty() => hub.next = hub.next.max(node.revision() + 1),
             Next::Applied => hub.advance(&node.view()),
             Next::Request(message) => hub.take(message, &node.view()),
-            Next::Tick => {
-                if !hub.behind.is_empty() {
-                    hub.feed_behind(&node.view());
-                }
-                if progressed.elapsed() >= progress_every.min(Duration::from_secs(1)) {
-                    progressed = Instant::now();
-                    hub.notify_progress();
-                    metrics.watching.pending.store(hub.pending(), Ordering::Relaxed);
-                }
+            Next::Tick => hub.feed_behind(&node.view()),
+            Next::Progress => {
+                hub.notify_progress();
+                metrics.watching.pending.store(hub.pending(), Ordering::Relaxed);
             }
             Next::End => return,
         }
@@ -181,6 +178,7 @@ enum Next {
     Applied,
     Request(HubRequest),
     Tick,
+    Progress,
     End,
 }
 

@@ -21,7 +21,7 @@ use kv_api::{
     internal::{LeaseCheckpoint, Op, op},
 };
 use kv_core::LeaseRecord;
-use kv_raft::{Kind, Node};
+use kv_raft::{Kind, Node, Pace};
 
 /// Leases longer than this have their remaining time written down now and then.
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(300);
@@ -207,10 +207,12 @@ impl Lessor {
 
     /// Ends leases, as long as the member runs.
     pub(crate) async fn run(&self) {
+        let (mut pace, mut is_idle) = (Pace::new(&self.node), false);
         loop {
-            tokio::time::sleep(Duration::from_millis(200)).await;
+            pace.next_turn(Duration::from_millis(200), is_idle).await;
             let status = self.node.status();
-            if status.leader != Some(status.id) {
+            is_idle = status.leader != Some(status.id);
+            if is_idle {
                 *self.lock() = Deadlines::default();
                 continue;
             }
@@ -218,6 +220,7 @@ impl Lessor {
                 continue;
             }
             let Ok(leases) = self.node.view().leases() else { continue };
+            is_idle = leases.is_empty();
             let (ended, checkpoints) = self.lock().turn(status.term, &leases, Instant::now());
             for ids in ended.chunks(ENDED_AT_ONCE) {
                 let end = |id: &i64| self.node.propose(Op { op: Some(op::Op::LeaseExpire(*id)) });

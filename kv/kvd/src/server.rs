@@ -364,9 +364,9 @@ impl Server {
     pub async fn stopped(&self) -> String {
         let removed = async {
             let id = self.core.node.id();
-            // Who was removed is not in a hurry to learn of it.
+            let mut pace = kv_raft::Pace::new(&self.core.node);
             while !self.core.node.view().was_removed(id).unwrap_or(false) {
-                tokio::time::sleep(REMOVED_EACH).await;
+                pace.next_turn(REMOVED_EACH, true).await;
             }
             // The others may have no quorum of their own until the voters have changed.
             let deadline = tokio::time::Instant::now() + self.core.config.election * 10;

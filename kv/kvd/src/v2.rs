@@ -391,8 +391,10 @@ pub(crate) fn has_keys(view: &View) -> std::io::Result<bool> {
 
 /// Proposes the end of v2 nodes whose time has come. Leader only.
 pub(crate) async fn expire(core: Arc<Core>) {
+    let mut pace = kv_raft::Pace::new(&core.node);
     loop {
-        tokio::time::sleep(Duration::from_millis(250)).await;
+        let is_idle = !core.node.is_leader() || matches!(v2::due(&core.node.view(), i64::MAX), Ok(None));
+        pace.next_turn(Duration::from_millis(250), is_idle).await;
         while core.node.is_leader()
             && let Ok(Some(path)) = v2::due(&core.node.view(), now_ms())
         {

@@ -1,0 +1,33 @@
+//! The pace of background tasks. An idle member must sleep: a wake-up costs an emulated machine milliseconds.
+
+use std::time::Duration;
+
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
+
+use crate::Node;
+
+/// An idle task still takes a turn this often.
+const LONGEST_REST: Duration = Duration::from_secs(5);
+
+/// Spaces the turns of a task whose work comes with applied entries. A new leader applies one too.
+pub struct Pace(watch::Receiver<u64>);
+
+impl Pace {
+    /// For a task of this member.
+    #[must_use]
+    pub fn new(node: &Node) -> Self {
+        Self(node.applied())
+    }
+
+    /// Sleeps for `pause`. A task that `is_idle` first waits for an entry that was applied since its last turn began.
+    pub async fn next_turn(&mut self, pause: Duration, is_idle: bool) {
+        if is_idle {
+            let _ = timeout(LONGEST_REST, self.0.changed()).await;
+        }
+        sleep(pause).await;
+        self.0.mark_unchanged();
+    }
+}
