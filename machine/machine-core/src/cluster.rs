@@ -306,7 +306,7 @@ pub struct Part<'a> {
     pub bootstrap: Option<&'a Bootstrap>,
     /// The cluster's token.
     pub token: &'a str,
-    /// Milliseconds between heartbeats; ten of them missed are an election.
+    /// Milliseconds between heartbeats. Ten missed ones start an election; as few as five where that exceeds 1.5 s.
     pub heartbeat_ms: u32,
     /// `key=value` that units may ask for.
     pub metadata: &'a [String],
@@ -449,7 +449,7 @@ fn kv_environment(part: &Part<'_>, bootstrap: &Bootstrap) -> String {
     line("INITIAL_ADVERTISE_PEER_URLS", &format!("https://{}:2380", part.address));
     line("ADVERTISE_CLIENT_URLS", &format!("https://{}:2379", part.address));
     line("HEARTBEAT_INTERVAL", &part.heartbeat_ms);
-    line("ELECTION_TIMEOUT", &(part.heartbeat_ms * 10));
+    line("ELECTION_TIMEOUT", &(part.heartbeat_ms * 10).min(1500).max(part.heartbeat_ms * 5));
     for side in ["", "PEER_"] {
         line(&format!("{side}CERT_FILE"), &"/var/lib/fleet/tls/cert.pem");
         line(&format!("{side}KEY_FILE"), &"/var/lib/fleet/tls/key.pem");

@@ -51,7 +51,7 @@ fn store_defaults(address: IpAddr) -> Vec<String> {
         format!("ETCD_LISTEN_CLIENT_URLS={}", url(any.clients)),
         format!("ETCD_INITIAL_ADVERTISE_PEER_URLS={}", url(own.peers)),
         format!("ETCD_ADVERTISE_CLIENT_URLS={}", url(own.clients)),
-        "ETCD_HEARTBEAT_INTERVAL=150".to_owned(),
+        "ETCD_HEARTBEAT_INTERVAL=300".to_owned(),
         "ETCD_ELECTION_TIMEOUT=1500".to_owned(),
     ];
     for (side, list) in [("", "CLIENT_CRL"), ("PEER_", "CRL")] {

@@ -17,9 +17,9 @@ use crate::failure::Failure;
 use crate::machine::Machine;
 use crate::progress::Printer;
 
-/// Under TCG a machine stands still for longer than an etcd's 100 ms now and then. Ten of these are an
-/// election, and that is part of how soon a lost machine's units run elsewhere.
-const HEARTBEAT_MS: u32 = 150;
+/// An emulated machine stalls for longer than etcd's 100 ms now and then, and heartbeats are most of its idle load.
+/// The election timeout follows from this, and is part of how soon a lost machine's units run elsewhere.
+const HEARTBEAT_MS: u32 = 300;
 /// From a machine's engine to its vote.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(180);
 /// From a machine's registration until it reports no problem.
