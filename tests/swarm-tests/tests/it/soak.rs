@@ -24,6 +24,9 @@ const WRITER: &str = r#"trap 'sleep 0.5; echo $id >>$1; exit' TERM
 id=$(cat /proc/sys/kernel/random/uuid); while :; do echo $id >>$1; sleep 0.2; done"#;
 /// `pinned` is a service that is bound to one node, as one with a local volume is.
 const WORKLOADS: [&str; 3] = ["pinned", "service", "unit"];
+/// By default the store keeps an hour of history and 20,000 entries of its log. Usage can level off only after that.
+const SHORT_HISTORY: &str = "printf 'ETCD_%s\\n' AUTO_COMPACTION_RETENTION=20s SNAPSHOT_COUNT=100 SNAPSHOT_CATCHUP_ENTRIES=100 \
+                             >>etc/kv.env";
 const OBEYED_WITHIN: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -52,6 +55,9 @@ fn random_faults_leave_one_writer_and_obedient_nodes() {
     let (duration, seed) = (Duration::from_secs(60 * number("SOAK_MINUTES")), number("SOAK_SEED"));
     let (mut random, mut soak, start) = (StdRng::seed_from_u64(seed), Soak::start(&lab), Instant::now());
     let longest_fault = if duration.is_zero() { 3 } else { 15 };
+    for node in soak.nodes.iter().filter(|_| !duration.is_zero()) {
+        node.must(SHORT_HISTORY);
+    }
     let (mut usage, mut is_restored) = (Vec::new(), false);
     while usage.is_empty() || start.elapsed() < duration {
         let mut faults = vec![Kill, EngineStop, PowerCut, Pause, Partition, FullDisk, StoreOutage];
@@ -77,7 +83,7 @@ fn random_faults_leave_one_writer_and_obedient_nodes() {
     for kind in (0..2).filter(|_| third > 1) {
         let peak = |samples: &[[u64; 2]]| samples.iter().map(|it| it[kind]).max().unwrap();
         let (earlier, last) = usage.split_at(usage.len() - third);
-        assert!(peak(last) <= peak(earlier) * 5 / 4, "usage still grows: {usage:?}");
+        assert!(peak(last) <= peak(earlier) * 11 / 10, "usage still grows: {usage:?}");
     }
 }
 
