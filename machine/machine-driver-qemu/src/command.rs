@@ -42,7 +42,7 @@ pub(crate) fn arguments(
     if let Some(firmware) = options.boot.firmware() {
         args.pair("-bios", firmware);
     }
-    control(&mut args);
+    control(&mut args, accel);
     for (option, value) in directories::arguments(&options.directories) {
         args.pair(option, value);
     }
@@ -109,7 +109,7 @@ fn command_line(release: &str, user: &str, accel: &Verdict) -> String {
 
 /// Sockets for control, console and reports. Reports go to a file: it never makes the guest wait,
 /// and a later command reads it from the start.
-fn control(args: &mut Arguments) {
+fn control(args: &mut Arguments, accel: &Verdict) {
     for (id, socket) in [("control", files::CONTROL), ("query", files::QUERY)] {
         args.pair("-chardev", format!("socket,id={id},path={socket},server=on,wait=off"));
         args.pair("-mon", format!("chardev={id},mode=control"));
@@ -124,7 +124,8 @@ fn control(args: &mut Arguments) {
     );
     args.pair("-serial", "chardev:serial");
     args.pair("-chardev", format!("file,id=report,path={}", files::REPORT));
-    args.pair("-device", "virtio-serial-pci");
+    // An emulator's main loop would poll the descriptors of all 64 queues at each timer: a third of an idle machine's load.
+    args.pair("-device", if accel.kvm { "virtio-serial-pci" } else { "virtio-serial-pci,ioeventfd=off" });
     args.pair("-device", format!("virtserialport,chardev=report,name={PORT_NAME}"));
 }
 
