@@ -1,11 +1,11 @@
 //! `cargo xtask test` (and `ci`): the gates, then the rings of tests.
 //!
-//! Compiling is most of a full run, and tests of daemons and machines mostly wait. So each of those rings has a build
-//! behind it: the image behind the contract tests, the unit tests behind the system tests, which therefore run last.
+//! Compiling is most of a full run, and tests of daemons mostly wait, so the image is built behind them. Nothing runs
+//! beside the tests on machines: emulated machines that are short of CPU spend what they get on heartbeats.
 
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 use crate::background::Background;
 use crate::progress::Progress;
@@ -13,6 +13,20 @@ use crate::{cargo, docs, image, previous_release, release, setup, tidy};
 
 /// The tests that boot machines from the image.
 const ON_MACHINES: &str = "(package(system-tests) or binary_id(machine-driver-qemu::it))";
+/// Those of them that CI has no time for; they run with `--long`, or by name. Each has a shorter relative in CI, on
+/// machines or in namespaces.
+const LONG: &[&str] = &[
+    "cluster::a_cluster_survives_outages",
+    "cluster::members_are_replaced",
+    "discovery::a_list_of_nodes",
+    "discovery::the_swarm_flags",
+    "drivers::machines_of_three_drivers",
+    "install::packages_and_archive",
+    "released::the_store_of_099d3b7",
+    "swarm::rmachine_follows",
+    "updates::in_turn::",
+    "updates::installed::",
+];
 /// The test that runs programs of the previous release.
 const ROLLING_UPGRADE: &str = "(package(upgrade-tests) and test(rolling::))";
 
@@ -24,13 +38,26 @@ pub(crate) const INTEGRATION: &[&str] = &["--test", "*"];
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// Only unit and contract tests
-    #[arg(long, conflicts_with = "system")]
+    #[arg(long, conflicts_with_all = ["system", "long"])]
     fast: bool,
     /// Only the tests that boot machines
     #[arg(long)]
     system: bool,
-    /// Only tests whose name contains this
+    /// Also the long stories on machines and the rolling upgrade, as before a release
+    #[arg(long)]
+    long: bool,
+    /// Only tests whose name contains this, long ones too
     filter: Vec<String>,
+}
+
+impl Args {
+    fn may_select(&self, test: &str) -> bool {
+        self.filter.is_empty() || self.filter.iter().any(|name| name.contains(test))
+    }
+
+    fn includes_long(&self) -> bool {
+        self.long || !self.filter.is_empty()
+    }
 }
 
 /// Runs what the flags select; a failed build ends it, a failed test does not.
@@ -43,51 +70,16 @@ pub(crate) fn run(args: &Args) -> Result<()> {
 
 fn stages(args: &Args, progress: &mut Progress) -> Result<()> {
     progress.stage("setup", || setup::run(&setup::Args { references: true }))?;
-    let unit_tests =
-        |progress: &mut Progress| progress.stage("unit tests", || nextest(UNIT, "all()", &args.filter, None));
-    let contract_tests = |progress: &mut Progress| {
-        let selection = format!("not {ON_MACHINES} and not {ROLLING_UPGRADE}");
-        progress.stage("contract tests", || nextest(INTEGRATION, &selection, &args.filter, None))
-    };
-    if args.fast {
-        return unit_tests(progress).and(contract_tests(progress));
-    }
-    let image = Background::start("image")?;
-    if args.system {
-        progress.stage("image", || image.finish())?;
-        return system_tests(&args.filter, "previous-release", progress);
-    }
-    if args.filter.is_empty() {
+    let image = (!args.fast).then(|| Background::start("image")).transpose()?;
+    if !args.fast && !args.system && args.filter.is_empty() {
         gates(progress)?;
     }
-    let contracts = contract_tests(progress);
+    let inner_rings = if args.system { Ok(()) } else { inner_rings(&args.filter, progress) };
+    let Some(image) = image else { return inner_rings };
+    let wants_rolling = args.includes_long() && args.may_select("rolling");
+    let rolling = if wants_rolling { rolling_upgrade(progress) } else { Ok(()) };
     progress.stage("image", || image.finish())?;
-    contracts.and(system_tests(&args.filter, "remaining-builds", progress)).and(unit_tests(progress))
-}
-
-/// What the contract tests did not need: the previous release, and all other targets, with their lints.
-pub(crate) fn remaining_builds() -> Result<()> {
-    previous_release::build()?;
-    cargo::run(cargo::checked(&mut cargo::cargo(["build", "--quiet", "--workspace", "--all-targets"])))
-}
-
-/// `builds` is the task that runs behind them, and builds the previous release.
-fn system_tests(filter: &[String], builds: &'static str, progress: &mut Progress) -> Result<()> {
-    let wants = |test| filter.is_empty() || filter.iter().any(|name| name.contains(test));
-    let has_history = previous_release::is_in_history();
-    if !has_history {
-        eprintln!("warning: the rolling upgrade is not tested without history: `git fetch --unshallow`");
-    }
-    let builds = (has_history && wants("rolling")).then(|| Background::start(builds)).transpose()?;
-    let packages = wants("install").then(|| progress.stage("packages", release::pack_built)).transpose()?;
-    let on_machines =
-        progress.stage("system tests", || nextest(INTEGRATION, ON_MACHINES, filter, packages.as_deref()));
-    let Some(builds) = builds else { return on_machines };
-    let built = progress.stage("remaining builds", || builds.finish());
-    let rolling = built.and_then(|()| {
-        progress.stage("rolling upgrade", || nextest(INTEGRATION, ROLLING_UPGRADE, &[], None))
-    });
-    on_machines.and(rolling)
+    inner_rings.and(rolling).and(system_tests(args, progress))
 }
 
 fn gates(progress: &mut Progress) -> Result<()> {
@@ -95,6 +87,31 @@ fn gates(progress: &mut Progress) -> Result<()> {
     progress.stage("tidy", tidy::run)?;
     // Clippy compiles what the contract tests are made of; unit tests are linted when they are compiled.
     progress.stage("lints and docs", || docs::run(&docs::Args { check: true }))
+}
+
+fn inner_rings(filter: &[String], progress: &mut Progress) -> Result<()> {
+    let selection = format!("not {ON_MACHINES} and not {ROLLING_UPGRADE}");
+    let contracts = progress.stage("contract tests", || nextest(INTEGRATION, &selection, filter, None));
+    contracts.and(progress.stage("unit tests", || nextest(UNIT, "all()", filter, None)))
+}
+
+fn rolling_upgrade(progress: &mut Progress) -> Result<()> {
+    ensure!(
+        previous_release::is_in_history(),
+        "the rolling upgrade needs history: run `git fetch --unshallow`"
+    );
+    progress.stage("previous release", previous_release::build)?;
+    progress.stage("rolling upgrade", || nextest(INTEGRATION, ROLLING_UPGRADE, &[], None))
+}
+
+fn system_tests(args: &Args, progress: &mut Progress) -> Result<()> {
+    let packages =
+        args.may_select("install").then(|| progress.stage("packages", release::pack_built)).transpose()?;
+    let mut selection = ON_MACHINES.to_owned();
+    if !args.includes_long() {
+        selection = format!("{selection} and not test(/^({})/)", LONG.join("|"));
+    }
+    progress.stage("system tests", || nextest(INTEGRATION, &selection, &args.filter, packages.as_deref()))
 }
 
 fn nextest(targets: &[&str], selection: &str, filter: &[String], packages: Option<&Path>) -> Result<()> {

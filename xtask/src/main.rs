@@ -38,7 +38,7 @@ enum Task {
     Release(release::Args),
     /// Show the product: make a machine, use it, remove it
     Demo(demo::Args),
-    /// Run the gates and the tests (all of them, by default)
+    /// Run the gates and the tests
     Test(ci::Args),
     /// Run what CI runs: the same as `test`
     Ci(ci::Args),
@@ -52,9 +52,6 @@ enum Task {
     Tidy,
     /// Build the daemons that the rolling upgrade test starts from
     PreviousRelease,
-    /// Build what `test` needs after the system tests
-    #[command(hide = true)]
-    RemainingBuilds,
 }
 
 fn main() -> std::process::ExitCode {
@@ -68,7 +65,6 @@ fn main() -> std::process::ExitCode {
         Task::Fuzz(args) => fuzz::run(&args),
         Task::Docs(args) => docs::run(&args),
         Task::PreviousRelease => previous_release::build(),
-        Task::RemainingBuilds => ci::remaining_builds(),
         Task::Tidy => tidy::run(),
     };
     match outcome {

@@ -21,10 +21,11 @@ fn a_cluster_is_used_from_the_workstation() -> Result<()> {
 }
 
 #[test]
-fn units_leave_a_killed_or_unreachable_machine() -> Result<()> {
+fn units_leave_lost_machines_and_a_lost_majority_is_recovered() -> Result<()> {
     let cluster = cluster_at_work()?;
     a_killed_machine_hands_its_units_over(&cluster)?;
-    a_partition_heals(&cluster)
+    a_partition_heals(&cluster)?;
+    one_machine_is_enough_to_recover(&cluster)
 }
 
 #[test]
@@ -41,12 +42,6 @@ fn a_cluster_survives_outages_of_all_machines() -> Result<()> {
     a_kv_outage_stops_nothing(&cluster)?;
     a_dead_switch_is_shown(&cluster)?;
     all_come_back_from_a_reboot(&cluster)
-}
-
-#[test]
-fn a_lost_majority_is_recovered() -> Result<()> {
-    let cluster = cluster_at_work()?;
-    one_machine_is_enough_to_recover(&cluster)
 }
 
 /// Three machines with the key `greeting` and the running unit `hello.service`.
