@@ -2,6 +2,7 @@
 
 use std::io::BufRead;
 use std::sync::Arc;
+use std::time::Duration;
 
 use engine_build::BuildOptions;
 use engine_build::solve::{Directory, Request, Source};
@@ -17,6 +18,10 @@ use crate::grpc::Status;
 use crate::messages::control::Typed;
 use crate::progress::{self, Reporter};
 use crate::session::SessionClient;
+
+/// A request with its context in the body can do without its session. dockerode's never works over TLS, where Node
+/// refuses HTTP/2 without ALPN; its credentials come in a header too.
+const OPTIONAL_SESSION_WAIT: Duration = Duration::from_secs(3);
 
 /// An archive with a context, read on a blocking thread.
 pub type Archive = Box<dyn BufRead + Send>;
@@ -101,6 +106,7 @@ impl BuildKit {
         exports.refuse_push()?;
         let mut request = Request::default();
         let remote = std::mem::take(&mut options.remote);
+        let brings_context = remote.is_empty() && body.is_some();
         if remote == "client-session" {
             // The client serves the Dockerfile's directory.
             options.dockerfile = options.dockerfile.rsplit('/').next().unwrap_or_default().to_owned();
@@ -116,7 +122,16 @@ impl BuildKit {
         }
         request.allow_host_network = options.network_mode == "host";
         request.options = options;
-        let client = SessionClient { auths, ..SessionClient::connect(&self.state, &session).await? };
+        let connecting = SessionClient::connect(&self.state, &session);
+        let client = if brings_context {
+            match tokio::time::timeout(OPTIONAL_SESSION_WAIT, connecting).await {
+                Ok(connected) => connected?,
+                Err(_) => SessionClient::connect(&self.state, "").await?,
+            }
+        } else {
+            connecting.await?
+        };
+        let client = SessionClient { auths, ..client };
         let solved = self.solve(request, client.clone(), reporter).await?;
         Ok(exports.run(&solved, &client, reporter).await?.map(|image| image.id))
     }

@@ -181,7 +181,8 @@ fn a_step_ends_with_its_client_or_its_engine() {
     let clients = [
         (buildx.to_owned(), "TERM"),
         (buildx.to_owned(), "KILL"),
-        (format!("{post} http://engine/build?version=2"), "KILL"),
+        // As dockerode over TLS, it names a session that does not exist.
+        (format!("{post} 'http://engine/build?version=2&session=broken'"), "KILL"),
         (format!("{post} http://engine/build?forcerm=1"), "KILL"),
     ];
     let functions = format!("runs() {{ pgrep -xf '(/bin/sh -c )?{marker}'; }}; stopped() {{ ! runs; }}");
