@@ -31,7 +31,7 @@ use std::time::SystemTime;
 
 use engine_build::solve::{Request, Solved, Solver};
 
-use grpc::{Call, Code, Paced, Status};
+use grpc::{Call, Code, Status};
 use rendezvous::Rendezvous;
 
 pub use engine_build::solve::CacheRecord as Record;
@@ -89,12 +89,12 @@ impl BuildKit {
 
     /// Serves a control connection to its end, which cancels its builds.
     pub async fn serve_control(&self, transport: impl Transport) {
-        grpc::serve(Paced::new(transport), |call| self.clone().route(call)).await;
+        grpc::serve(transport, |call| self.clone().route(call)).await;
     }
 
     /// Offers a session to builds until its connection ends.
     pub async fn serve_session(&self, head: SessionHead, transport: impl Transport) {
-        if let Err(status) = session::serve(&self.state, head, Paced::new(transport)).await {
+        if let Err(status) = session::serve(&self.state, head, transport).await {
             tracing::debug!(error = status.message, "session refused");
         }
     }

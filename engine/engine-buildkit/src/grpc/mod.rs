@@ -4,7 +4,6 @@
 //! (an HTTP/1.1 request, or a gRPC stream), so this sits directly on `h2`.
 
 mod client;
-mod paced;
 mod server;
 mod status;
 mod stream;
@@ -14,7 +13,6 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub(crate) use client::{Channel, connect};
-pub(crate) use paced::Paced;
 pub(crate) use server::{Call, serve};
 pub(crate) use status::{Any, Code, Status};
 pub(crate) use stream::{Receiver, Sender, frame, relay};
