@@ -9,6 +9,9 @@ const NOT_ABOUT_ACCESS: &str = "AcceptEnv Banner ClientAliveCountMax ClientAlive
 /// Words that decide, or seem to decide, whom other lines apply to.
 const STRUCTURE: [&str; 6] = ["Match", "Include", "Host", "User", "Group", "Address"];
 
+/// How keywords of the ssh client and of other builds of OpenSSH begin. A capital letter alone may begin a user's name.
+const KEYWORD_PREFIXES: &str = "Connect Control Forward Hash Identity Send Server Show Strict Use Visual";
+
 /// Parts of words that suggest an access rule.
 const STEMS: &str = "access allow auth block chroot deny disable force forwarding groups include limit listen login match \
                      only permit refuse require restrict revoke root users";
@@ -29,8 +32,9 @@ pub(super) fn is_harmless(word: &str) -> bool {
         return harmless;
     }
     // Anything else may be the rest of a list of users or addresses, on a line of its own.
-    let looks_like_keyword =
-        word.starts_with(|c: char| c.is_ascii_uppercase()) && word.chars().all(|c| c.is_ascii_alphanumeric());
+    let mut rests = KEYWORD_PREFIXES.split(' ').filter_map(|prefix| word.strip_prefix(prefix));
+    let looks_like_keyword = rests.any(|rest| rest.starts_with(|c: char| c.is_ascii_uppercase()))
+        && word.chars().all(|c| c.is_ascii_alphanumeric());
     looks_like_keyword
         && keywords::find(word).is_none()
         && !STEMS.split_whitespace().any(|stem| lower.contains(stem))

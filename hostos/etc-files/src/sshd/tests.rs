@@ -84,6 +84,8 @@ fn an_error_in_what_may_be_an_access_rule_is_not_valid() {
         "Host 10.0.0.1",
         "Inlcude rules",
         "DenyUsers ann\n  bob carl",
+        "DenyUsers ann\n  Bob carl",
+        "DenyUsers ann\n  McDonald carl",
         "AllowUsers",
         "AllowUsers \"core",
         "DenyUsers a@10.0.0.1/8",
