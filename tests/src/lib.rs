@@ -6,6 +6,7 @@ mod plain;
 mod refusal;
 mod registry;
 mod release;
+mod user;
 mod web;
 
 use std::path::{Path, PathBuf};
@@ -25,7 +26,9 @@ pub use web::Web;
 
 /// A workstation with an empty store. Dropping it removes every machine in the store.
 pub struct Workstation {
-    store: tempfile::TempDir,
+    store: PathBuf,
+    user: Option<user::User>,
+    _dir: tempfile::TempDir,
 }
 
 /// What a command did.
@@ -47,15 +50,62 @@ impl Workstation {
     /// # Errors
     /// No room for a temporary directory.
     pub fn new() -> Result<Self> {
-        Ok(Self {
-            store: tempfile::Builder::new().prefix("rmachine-").tempdir().context("no place for a store")?,
-        })
+        let dir = tempfile::Builder::new().prefix("rmachine-").tempdir().context("no place for a store")?;
+        Ok(Self { store: dir.path().to_owned(), user: None, _dir: dir })
+    }
+
+    /// One whose rmachine runs as an ordinary user, with a home directory of its own and the store in it.
+    ///
+    /// # Errors
+    /// No room, or rmachine, the image or the current Docker client is missing.
+    pub fn unprivileged() -> Result<Self> {
+        let dir = tempfile::Builder::new().prefix("rmachine-").tempdir().context("no place for a home")?;
+        let user = user::User::new(dir.path())?;
+        Ok(Self { store: user.home.join(".rmachine"), user: Some(user), _dir: dir })
+    }
+
+    /// Has the ordinary user install the archive of a release, and use it from now on.
+    ///
+    /// # Errors
+    /// There is no archive in `packages`, or the workstation is not [`Self::unprivileged`].
+    pub fn install(&mut self, packages: &Path) -> Result<()> {
+        self.user.as_mut().context("the workstation has no ordinary user")?.install(packages)
+    }
+
+    /// The ordinary user's home directory. Like all that follows, it needs [`Self::unprivileged`].
+    #[must_use]
+    pub fn home(&self) -> &Path {
+        &self.user().home
+    }
+
+    /// The ordinary user's id.
+    #[must_use]
+    pub fn uid(&self) -> u32 {
+        self.user().id
+    }
+
+    /// A program of the ordinary user, not started yet: in the home directory, with a clean environment.
+    #[must_use]
+    pub fn as_user(&self, program: &str) -> Command {
+        self.user().command(program)
+    }
+
+    /// Runs a script as the ordinary user, whose `docker` is the current client with buildx and compose.
+    ///
+    /// # Errors
+    /// A command of it fails.
+    pub fn sh(&self, script: &str) -> Result<String> {
+        ran(self.as_user("sh").args(["-ec", script]))?.stdout_if_ok(script)
+    }
+
+    fn user(&self) -> &user::User {
+        self.user.as_ref().expect("the workstation was created by `Workstation::unprivileged`")
     }
 
     /// Its store.
     #[must_use]
     pub fn store(&self) -> &Path {
-        self.store.path()
+        &self.store
     }
 
     /// The directory of a machine in the store.
@@ -67,8 +117,10 @@ impl Workstation {
     /// `rmachine WORDS…`, not started yet.
     #[must_use]
     pub fn command(&self, words: &[&str]) -> Command {
-        let program = std::env::var_os("RMACHINE_BIN").unwrap_or_else(|| "rmachine".into());
-        let mut command = Command::new(program);
+        let mut command = match &self.user {
+            Some(user) => user.command(user.rmachine()),
+            None => Command::new(std::env::var_os("RMACHINE_BIN").unwrap_or_else(|| "rmachine".into())),
+        };
         command.arg("-s").arg(self.store()).args(words).stdin(Stdio::null());
         command
     }

@@ -1,0 +1,101 @@
+//! An ordinary user for tests that are started by root, whose privileges would hide permission errors.
+
+use std::ffi::{OsStr, OsString};
+use std::fs;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result};
+
+/// The user and group that root becomes. Images use neither, so a mix-up shows.
+const ID: u32 = 4321;
+
+/// A user with an empty home directory, and rmachine and the current Docker client in `~/.local/bin`.
+pub(crate) struct User {
+    pub(crate) home: PathBuf,
+    pub(crate) id: u32,
+    is_switched: bool,
+    /// `None` once a package brings the image.
+    image: Option<PathBuf>,
+}
+
+impl User {
+    /// Sets the user up in an empty directory.
+    pub(crate) fn new(dir: &Path) -> Result<Self> {
+        let own = fs::metadata(dir)?.uid();
+        let is_switched = own == 0;
+        fs::set_permissions(dir, fs::Permissions::from_mode(0o755))?;
+        let image = crate::image().context("no image: run `cargo xtask image`")?;
+        let user = Self {
+            home: dir.join("home"),
+            id: if is_switched { ID } else { own },
+            is_switched,
+            image: Some(reachable(&image, dir)?),
+        };
+        for below in ["", ".local", ".local/bin", ".docker"] {
+            fs::create_dir(user.home.join(below))?;
+            if is_switched {
+                chown(user.home.join(below), Some(ID), Some(ID))?;
+            }
+        }
+        let rmachine = std::env::var_os("RMACHINE_BIN").map(PathBuf::from).or_else(|| find("rmachine"));
+        symlink(reachable(&rmachine.context("no rmachine: set RMACHINE_BIN")?, dir)?, user.rmachine())?;
+        let docker = find("docker-current").context("no docker-current: `cargo xtask setup --references`")?;
+        let clients = reachable(docker.canonicalize()?.parent().context("a directory")?, dir)?;
+        symlink(clients.join("docker"), user.home.join(".local/bin/docker"))?;
+        symlink(clients.join("cli-plugins"), user.home.join(".docker/cli-plugins"))?;
+        Ok(user)
+    }
+
+    /// Replaces the built rmachine and image by those of a release's archive, as docs/installing.md describes.
+    pub(crate) fn install(&mut self, packages: &Path) -> Result<()> {
+        let is_archive = |path: &PathBuf| {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            name.starts_with("rmachine-") && name.ends_with(".tar.gz")
+        };
+        let archive = fs::read_dir(packages)?.flatten().map(|entry| entry.path()).find(is_archive);
+        let archive = fs::File::open(archive.context("the packages have no archive")?)?;
+        fs::remove_file(self.rmachine())?;
+        self.image = None;
+        let mut tar = self.command("tar");
+        tar.args(["-xzf", "-", "-C", ".local", "--strip-components=1"]).stdin(archive);
+        crate::ran(&mut tar)?.stdout_if_ok("tar").map(drop)
+    }
+
+    pub(crate) fn rmachine(&self) -> PathBuf {
+        self.home.join(".local/bin/rmachine")
+    }
+
+    /// A program in the environment of a fresh login.
+    pub(crate) fn command(&self, program: impl AsRef<OsStr>) -> Command {
+        let mut path = OsString::from(self.home.join(".local/bin"));
+        path.push(":");
+        path.push(std::env::var_os("PATH").unwrap_or_default());
+        let mut command = Command::new(program);
+        command.env_clear().env("HOME", &self.home).env("PATH", path);
+        command.envs(self.image.iter().map(|image| ("RMACHINE_IMAGE", image)));
+        command.current_dir(&self.home).stdin(Stdio::null());
+        if self.is_switched {
+            command.uid(ID).gid(ID);
+        }
+        command
+    }
+}
+
+fn find(program: &str) -> Option<PathBuf> {
+    std::env::split_paths(&std::env::var_os("PATH")?).map(|dir| dir.join(program)).find(|path| path.exists())
+}
+
+/// The path itself if every user can get there, otherwise a copy in `dir`: a checkout may be below `/root`.
+fn reachable(path: &Path, dir: &Path) -> Result<PathBuf> {
+    let path = path.canonicalize().with_context(|| format!("no {}", path.display()))?;
+    if path.ancestors().all(|part| fs::metadata(part).is_ok_and(|it| it.mode() & 0o005 == 0o005)) {
+        return Ok(path);
+    }
+    let copy = dir.join(path.file_name().context("a file name")?);
+    let script = r#"cp -RL --reflink=auto "$0" "$1" && chmod -R a+rX "$1""#;
+    crate::ran(Command::new("sh").args(["-c", script]).arg(&path).arg(&copy))?.stdout_if_ok("cp")?;
+    Ok(copy)
+}
