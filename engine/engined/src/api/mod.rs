@@ -26,6 +26,7 @@ mod swarm;
 mod swarm_networks;
 mod system;
 mod transfer;
+mod unshared;
 mod volumes;
 mod websocket;
 
