@@ -4,6 +4,7 @@
 //! Deliberately not here: disk, network, clock, processes. Those live in the drivers, in
 //! `machine-store` and in `rmachine`.
 
+pub mod binds;
 pub mod boot;
 pub mod cluster;
 #[cfg(feature = "contract")]

@@ -35,7 +35,8 @@ fn is_unshared(path: &Path) -> bool {
         return false;
     }
     // Both transports of shared directories are FUSE.
-    let is_shared = path.ancestors().find_map(|dir| statfs(dir).ok()).map(|it| it.filesystem_type()) == Some(FUSE_SUPER_MAGIC);
+    let is_shared = path.ancestors().find_map(|dir| statfs(dir).ok()).map(|it| it.filesystem_type())
+        == Some(FUSE_SUPER_MAGIC);
     // Files that were put on the machine are probably what the user wants, unless an earlier container made them.
     let has_content = path.is_file() || path.read_dir().is_ok_and(|mut entries| entries.next().is_some());
     let is_in_a_home = path.parent().is_some_and(|parent| parent.starts_with("/home"));

@@ -1,0 +1,223 @@
+//! What the source of a bind means: a path of the machine, or one of the workstation that is to be shared.
+//!
+//! Symbolic links are resolved here, because a container can create them in any directory that it could once write to.
+//! Such a link is followed only to what the machine could reach already.
+
+use std::collections::BTreeMap;
+use std::path::{Component, Path, PathBuf};
+use std::time::SystemTime;
+
+use super::{Bind, IfMissing};
+use crate::directory::{Directory, normalize};
+
+/// The engine's socket on a machine.
+const ENGINE_SOCKET: &str = "/var/run/docker.sock";
+/// As in Linux.
+const MAX_LINKS: usize = 40;
+
+/// Paths that describe the system that runs the containers, with everything below them.
+const MACHINE_TREES: &[&str] = &[
+    "/boot",
+    "/dev",
+    "/etc/docker",
+    "/etc/hostname",
+    "/etc/localtime",
+    "/etc/machine-id",
+    "/etc/os-release",
+    "/etc/resolv.conf",
+    "/lib/modules",
+    "/proc",
+    "/run",
+    "/sys",
+    "/usr/lib/modules",
+    "/var/lib/containerd",
+    "/var/lib/docker",
+    "/var/lib/kubelet",
+    "/var/log",
+    "/var/run",
+];
+/// How the path of a share begins that cannot have its own path on the machine; a number may follow.
+const RELOCATED: &str = "/mnt/workstation";
+/// The user's own files among the machine's trees.
+const USER_TREES: &[&str] = &["/run/media", "/run/user"];
+/// These are the machine's as a whole. A path below them is the workstation's if it exists there.
+const SYSTEM: &[&str] = &["/etc", "/lib", "/usr", "/var", "/var/lib"];
+
+/// What is at a path of the workstation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Entry {
+    /// Nothing.
+    Missing,
+    /// A directory or a regular file.
+    Shareable,
+    /// A symbolic link with this content.
+    Link(PathBuf),
+    /// A socket, a pipe or a device.
+    Special,
+}
+
+/// The workstation's file system. Neither method follows a link.
+pub trait Files {
+    /// What is there.
+    ///
+    /// # Errors
+    /// Why that is not known, such as missing permissions.
+    fn entry(&self, path: &Path) -> Result<Entry, String>;
+
+    /// When it was last created, moved or changed: its ctime, which no program can set.
+    fn changed(&self, path: &Path) -> Option<SystemTime>;
+}
+
+/// Directories that a machine could ever write to, and since when.
+pub type Exposed = BTreeMap<PathBuf, SystemTime>;
+
+/// Everything that the decision depends on. Its paths are free of symbolic links.
+pub struct Workstation<'a> {
+    /// Its file system.
+    pub files: &'a dyn Files,
+    /// The machine's socket on it.
+    pub socket: &'a Path,
+    /// Directories with keys.
+    pub closed: &'a [PathBuf],
+    /// Where links may come from containers.
+    pub exposed: &'a Exposed,
+    /// The shares that the user set up.
+    pub permanent: &'a [Directory],
+    /// The shares that earlier binds caused.
+    pub on_demand: &'a [Directory],
+}
+
+/// What to mount.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Place {
+    /// This path of the machine.
+    Machine(PathBuf),
+    /// This path of the workstation, which has no links in it.
+    Share(PathBuf),
+    /// The same, after creating it as a directory.
+    Create(PathBuf),
+}
+
+/// A link that a container may have created, and the directory that this container could write to.
+struct Suspect<'a> {
+    link: PathBuf,
+    within: &'a Path,
+}
+
+impl Workstation<'_> {
+    /// Decides what a bind mounts.
+    ///
+    /// # Errors
+    /// The message for the client: why it is refused, and what to do.
+    pub fn place(&self, bind: &Bind) -> Result<Place, String> {
+        let written = normalize(Path::new(&bind.source));
+        // The user's choice of another place, or of `:ro`, stands.
+        let is_chosen = |share: &Directory| {
+            written.starts_with(&share.target)
+                && (share.read_only || share.source != Path::new(&share.target))
+        };
+        if is_of_the_machine(&written) || self.permanent.iter().any(is_chosen) {
+            return Ok(Place::Machine(bind.source.clone().into()));
+        }
+        let refuse = |reason: String| format!("cannot share {} with the machine: {reason}", bind.source);
+        let (path, suspects) = self.resolve(&written).map_err(refuse)?;
+        if path == self.socket {
+            return Ok(Place::Machine(ENGINE_SOCKET.into()));
+        }
+        let covers =
+            |share: &Directory| path.starts_with(&share.source) && (bind.read_only || !share.read_only);
+        if let Some(Suspect { link, .. }) = suspects.iter().find(|it| !path.starts_with(it.within))
+            && !self.permanent.iter().chain(self.on_demand).any(covers)
+        {
+            let (link, path) = (link.display(), path.display());
+            return Err(refuse(format!(
+                "a container may have created the symbolic link {link}, which leads to {path}; \
+                 if you want that path, name it in the mount"
+            )));
+        }
+        if is_of_the_machine(&path) {
+            return Ok(Place::Machine(path));
+        }
+        if let Some(closed) = self.closed.iter().find(|closed| path.starts_with(closed))
+            && !self.permanent.iter().any(|share| share.source.starts_with(closed) && covers(share))
+        {
+            return Err(refuse(format!(
+                "{} holds your keys, and is closed to machines; copy what the container needs to another directory",
+                closed.display()
+            )));
+        }
+        match (self.files.entry(&path).map_err(refuse)?, bind.if_missing) {
+            (Entry::Shareable, _) => Ok(Place::Share(path)),
+            (Entry::Special | Entry::Link(_), _) => Err(refuse(
+                "only directories and regular files can be shared; the ssh agent is at \
+                 /run/host-services/ssh-auth.sock, and servers of the workstation at host.docker.internal"
+                    .to_owned(),
+            )),
+            (Entry::Missing, _) if is_system(&path) => Ok(Place::Machine(bind.source.clone().into())),
+            (Entry::Missing, IfMissing::Keep) => Ok(Place::Machine(bind.source.clone().into())),
+            (Entry::Missing, IfMissing::Create) => Ok(Place::Create(path)),
+            (Entry::Missing, IfMissing::Fail) => Err(format!(
+                "invalid mount config for type \"bind\": bind source path does not exist: {}",
+                bind.source
+            )),
+        }
+    }
+
+    /// The path without links; its end need not exist.
+    fn resolve(&self, path: &Path) -> Result<(PathBuf, Vec<Suspect<'_>>), String> {
+        let (mut resolved, mut rest) = (PathBuf::new(), path.to_owned());
+        let (mut suspects, mut links) = (Vec::new(), 0);
+        loop {
+            let mut parts = rest.components();
+            let Some(part) = parts.next() else { return Ok((resolved, suspects)) };
+            let mut next = parts.as_path().to_owned();
+            match part {
+                Component::ParentDir => drop(resolved.pop()),
+                Component::CurDir => {}
+                // The root replaces what was resolved so far.
+                Component::RootDir | Component::Prefix(_) => resolved.push(part),
+                Component::Normal(name) => {
+                    resolved.push(name);
+                    if let Entry::Link(content) = self.files.entry(&resolved)? {
+                        links += 1;
+                        if links > MAX_LINKS {
+                            return Err("too many levels of symbolic links".to_owned());
+                        }
+                        suspects.extend(self.suspects(&resolved));
+                        resolved.pop();
+                        next = content.join(next);
+                    }
+                }
+            }
+            rest = next;
+        }
+    }
+
+    /// A link is the user's if it, and the directories that could have been moved with it, are older than the share.
+    fn suspects(&self, link: &Path) -> Vec<Suspect<'_>> {
+        let around = link.ancestors().skip(1).filter_map(|dir| self.exposed.get_key_value(dir));
+        let is_newer = |(dir, since): &(&PathBuf, &SystemTime)| {
+            let mut below = link.ancestors().take_while(|part| part != dir);
+            below.any(|part| self.files.changed(part).is_none_or(|changed| changed >= **since))
+        };
+        around.filter(is_newer).map(|(within, _)| Suspect { link: link.to_owned(), within }).collect()
+    }
+}
+
+fn is_below(path: &Path, trees: &[&str]) -> bool {
+    trees.iter().any(|tree| path.starts_with(tree))
+}
+
+fn is_of_the_machine(path: &Path) -> bool {
+    let is_whole = path.parent().is_none() || SYSTEM.iter().any(|dir| path == Path::new(dir));
+    let is_relocated = path.to_string_lossy().starts_with(RELOCATED);
+    is_whole || is_relocated || (is_below(path, MACHINE_TREES) && !is_below(path, USER_TREES))
+}
+
+/// Some systems keep home directories and temporary files below `/var`.
+fn is_system(path: &Path) -> bool {
+    is_below(path, SYSTEM) && !is_below(path, &["/var/home", "/var/mnt", "/var/tmp"])
+}
+
+#[cfg(test)]
+mod tests;
