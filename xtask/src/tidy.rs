@@ -70,6 +70,7 @@ const EVERYWHERE: &[&str] = &[
     "go-template",
     "heap-trim",
     "hostos-names",
+    "hostos-trust",
     "iso9660",
     "metrics-api",
     "metrics-recorder",

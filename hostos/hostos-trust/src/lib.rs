@@ -1,69 +1,149 @@
-//! Whom a machine trusts: the public authorities, and those that its image, its user or whoever made
-//! it added. It reads files; it decides nothing about a connection.
+//! The CAs that a machine trusts: the public ones, and those that its administrator, its workstation or its creator
+//! added. It reads files; it decides nothing about a connection.
 
+mod pem;
+
+use std::collections::BTreeSet;
 use std::fs;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
 
-/// The directory where a config puts further authorities, one or more in each `.pem` or `.crt` file.
-const DIRECTORY: &str = "/etc/ssl/certs";
+pub use pem::{certificates, read, to_pem};
 
-/// The authority of the machine's creator, which signed its engine's certificate.
-const MAKER: &str = "/etc/docker/ca.pem";
+/// Where PID 1 puts the CAs of the workstation.
+pub const WORKSTATION_CERTS: &str = "/run/hostos/certs";
 
-/// The authorities a program on this machine trusts by default.
+/// Where PID 1 puts the workstation's `~/.docker/certs.d`.
+pub const WORKSTATION_CERTS_D: &str = "/run/hostos/certs.d";
+
+/// Every file in these counts, whatever its name.
+const DIRECTORIES: [&str; 2] = ["/etc/ssl/certs", "/etc/pki/tls/certs"];
+
+/// Where some distributions have their only bundle.
+const BUNDLES: [&str; 2] = ["/etc/ssl/cert.pem", "/etc/ssl/ca-bundle.pem"];
+
+/// The CA of the machine's creator, which signed its engine's certificate.
+const CREATOR: &str = "/etc/docker/ca.pem";
+
+/// The CAs that a program on this machine trusts by default.
 #[must_use]
 pub fn roots() -> RootCertStore {
-    let mut roots = RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() };
-    add_below(&mut roots, Path::new(DIRECTORY));
-    add_file(&mut roots, Path::new(MAKER));
-    roots
+    let mut sources = Sources::system();
+    sources.files.push(CREATOR.into());
+    sources.load().0
 }
 
-/// Adds what the bundle `pem` holds; says how many certificates that are.
+/// Adds the certificates of the bundle `pem`, and returns their number.
 pub fn add_pem(roots: &mut RootCertStore, pem: &[u8]) -> usize {
-    let (added, _) =
-        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem).filter_map(Result::ok));
-    added
+    roots.add_parsable_certificates(certificates(pem)).0
 }
 
-fn add_below(roots: &mut RootCertStore, directory: &Path) {
-    let Ok(entries) = fs::read_dir(directory) else { return };
-    let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
-    paths.retain(|path| path.extension().is_some_and(|kind| kind == "pem" || kind == "crt"));
+/// Whether every machine trusts this CA already.
+#[must_use]
+pub fn is_public(certificate: &CertificateDer<'_>) -> bool {
+    let mut store = RootCertStore::empty();
+    store.add_parsable_certificates([certificate.clone()]);
+    store.roots.first().is_some_and(|root| webpki_roots::TLS_SERVER_ROOTS.contains(root))
+}
+
+/// Where trusted certificates come from.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Sources {
+    /// Whether the built-in public roots are among them.
+    pub public: bool,
+    /// Files of certificates.
+    pub files: Vec<PathBuf>,
+}
+
+impl Sources {
+    /// The system's, as they are now. As in Go, `SSL_CERT_FILE` replaces the public roots and `SSL_CERT_DIR` the
+    /// directories.
+    #[must_use]
+    pub fn system() -> Self {
+        let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+        let directories = match variable("SSL_CERT_DIR") {
+            Some(list) => std::env::split_paths(&list).collect(),
+            None => DIRECTORIES.map(PathBuf::from).to_vec(),
+        };
+        Self::new(variable("SSL_CERT_FILE").map(PathBuf::from), directories)
+    }
+
+    fn new(bundle: Option<PathBuf>, mut directories: Vec<PathBuf>) -> Self {
+        let bundle = bundle.filter(|path| path.is_file());
+        let public = bundle.is_none();
+        let mut files = bundle.map_or_else(|| BUNDLES.map(PathBuf::from).to_vec(), |path| vec![path]);
+        directories.push(WORKSTATION_CERTS.into());
+        files.extend(directories.iter().flat_map(|directory| files_in(directory)));
+        Self { public, files }
+    }
+
+    /// The roots, and the certificates of the files. An unreadable file adds nothing: a connection that needed it
+    /// fails with an error about the certificate.
+    #[must_use]
+    pub fn load(&self) -> (RootCertStore, Vec<CertificateDer<'static>>) {
+        let mut roots = RootCertStore::empty();
+        if self.public {
+            roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
+        }
+        let mut seen = BTreeSet::new();
+        let mut own: Vec<_> = self.files.iter().flat_map(|path| read(path).unwrap_or_default()).collect();
+        own.retain(|certificate| seen.insert(certificate.to_vec()));
+        roots.add_parsable_certificates(own.iter().cloned());
+        (roots, own)
+    }
+}
+
+/// The entries of a directory, sorted, without the links that OpenSSL's `rehash` adds for them.
+#[must_use]
+pub fn files_in(directory: &Path) -> Vec<PathBuf> {
+    let is_alias = |path: &Path| fs::read_link(path).is_ok_and(|target| target.components().count() == 1);
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).filter(|path| !is_alias(path)).collect();
     paths.sort();
-    for path in paths {
-        add_file(roots, &path);
-    }
+    paths
 }
 
-/// A file that does not read adds no authority: what it would have vouched for then fails by itself, and in
-/// words about the certificate.
-fn add_file(roots: &mut RootCertStore, path: &Path) {
-    if let Ok(pem) = fs::read(path) {
-        add_pem(roots, &pem);
+/// A number that changes when one of these files is added, changed or removed.
+pub fn stamp<'a>(files: impl IntoIterator<Item = &'a PathBuf>) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for path in files {
+        let state = fs::metadata(path).ok().map(|it| (it.ino(), it.len(), it.ctime(), it.ctime_nsec()));
+        (path, state).hash(&mut hasher);
     }
+    hasher.finish()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn every_pem_file_of_the_directory_counts_and_noise_does_not() {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+    pub(crate) fn certificate() -> String {
         let key = rcgen::KeyPair::generate().expect("a key");
         let params = rcgen::CertificateParams::new(vec!["ca.test".to_owned()]).expect("parameters");
-        let pem = params.self_signed(&key).expect("a certificate").pem();
-        fs::write(dir.path().join("own.pem"), &pem).expect("it is written");
-        fs::write(dir.path().join("more.crt"), pem.repeat(2)).expect("it is written");
-        fs::write(dir.path().join("noise.pem"), "no certificate").expect("it is written");
-        fs::write(dir.path().join("readme"), &pem).expect("it is written");
-        let mut roots = RootCertStore::empty();
-        add_below(&mut roots, dir.path());
+        params.self_signed(&key).expect("a certificate").pem()
+    }
+
+    #[test]
+    fn every_file_of_the_directory_counts_beside_the_public_roots() {
+        let dir = tempfile::tempdir().unwrap();
+        let sources = |bundle| Sources::new(bundle, vec![dir.path().to_owned()]);
+        let (before, empty) = (sources(None).load().0.len(), stamp(&sources(None).files));
+        assert!(before >= webpki_roots::TLS_SERVER_ROOTS.len());
+        let first = certificate();
+        fs::write(dir.path().join("corp.pem"), &first).unwrap();
+        fs::write(dir.path().join("ca-certificates.crt"), first + &certificate()).unwrap();
+        fs::write(dir.path().join("no-extension"), certificate()).unwrap();
+        fs::write(dir.path().join("noise.pem"), "no certificate").unwrap();
+        fs::create_dir(dir.path().join("java")).unwrap();
+        assert_eq!(sources(None).load().0.len(), before + 3);
+        assert_ne!(stamp(&sources(None).files), empty);
+        let (roots, own) = sources(Some(dir.path().join("corp.pem"))).load();
         assert_eq!(roots.len(), 3);
+        assert!(!own.iter().any(is_public));
     }
 }

@@ -83,7 +83,8 @@ pub struct Registry {
 
 struct Inner {
     config: RegistryConfig,
-    clients: Mutex<HashMap<(String, bool), reqwest::Client>>,
+    /// Each with the stamp of the certificate files that it was built from.
+    clients: Mutex<HashMap<(String, bool), (u64, reqwest::Client)>>,
 }
 
 /// Credentials that are good.
@@ -156,12 +157,13 @@ impl Registry {
 
     fn client(&self, endpoint: &Endpoint) -> Result<reqwest::Client> {
         let key = (endpoint.host.clone(), endpoint.verify);
+        let stamp = transport::stamp(&endpoint.host, &self.inner.config);
         let mut clients = self.inner.clients.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        if let Some(client) = clients.get(&key) {
+        if let Some((_, client)) = clients.get(&key).filter(|(built_from, _)| *built_from == stamp) {
             return Ok(client.clone());
         }
         let client = transport::client(&endpoint.host, &self.inner.config, endpoint.verify)?;
-        clients.insert(key, client.clone());
+        clients.insert(key, (stamp, client.clone()));
         Ok(client)
     }
 

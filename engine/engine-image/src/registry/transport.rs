@@ -1,26 +1,26 @@
 //! HTTP clients for registries: TLS by rustls with the machine's roots and `certs.d`, names by our own resolver.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use hostos_trust::{Sources, WORKSTATION_CERTS_D};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
 use super::names::Names;
 use super::{Proxies, RegistryConfig};
 use crate::error::{ImageError, Result};
 
-const BUNDLES: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/cert.pem",
-    "/etc/ssl/ca-bundle.pem",
-];
+/// Changes when a client for this host would be built from other certificates.
+pub(super) fn stamp(host: &str, config: &RegistryConfig) -> u64 {
+    hostos_trust::stamp(Sources::system().files.iter().chain(&host_files(host, &config.certificates)))
+}
 
 /// A client for one registry host.
 pub(super) fn client(host: &str, config: &RegistryConfig, verify: bool) -> Result<reqwest::Client> {
@@ -32,7 +32,7 @@ pub(super) fn client(host: &str, config: &RegistryConfig, verify: bool) -> Resul
             attempt.follow()
         }
     });
-    through(&config.proxies, reqwest::Client::builder())?
+    through(&config.proxies, host, reqwest::Client::builder())?
         .tls_backend_preconfigured(tls(host, &config.certificates, verify)?)
         .dns_resolver(Arc::new(Names))
         .redirect(redirect)
@@ -47,8 +47,8 @@ pub(super) fn client(host: &str, config: &RegistryConfig, verify: bool) -> Resul
 }
 
 /// The proxies of the configuration and no others.
-fn through(proxies: &Proxies, builder: reqwest::ClientBuilder) -> Result<reqwest::ClientBuilder> {
-    let direct = format!("localhost,127.0.0.0/8,::1,{}", proxies.except);
+fn through(proxies: &Proxies, host: &str, builder: reqwest::ClientBuilder) -> Result<reqwest::ClientBuilder> {
+    let direct = bypassed(&proxies.except, host);
     let mut builder = builder.no_proxy();
     for (address, proxy) in [
         (&proxies.http, reqwest::Proxy::http(&proxies.http)),
@@ -58,7 +58,8 @@ fn through(proxies: &Proxies, builder: reqwest::ClientBuilder) -> Result<reqwest
             continue;
         }
         let proxy = proxy.map_err(|error| ImageError::Registry {
-            message: format!("the proxy {address:?} is unusable: {error}"),
+            // Without the user and the password.
+            message: format!("the proxy {:?} is unusable: {error}", address.rsplit('@').next().unwrap_or_default()),
             status: 500,
         })?;
         builder = builder.proxy(proxy.no_proxy(reqwest::NoProxy::from_string(&direct)));
@@ -66,82 +67,91 @@ fn through(proxies: &Proxies, builder: reqwest::ClientBuilder) -> Result<reqwest
     Ok(builder)
 }
 
+/// `NO_PROXY` as Go reads it, in the forms that reqwest knows. An entry with a port counts if `host` has that port.
+fn bypassed(except: &str, host: &str) -> String {
+    fn split(text: &str) -> (&str, Option<&str>) {
+        match text.rsplit_once(':') {
+            Some((name, port)) if !name.contains(':') || name.ends_with(']') => (name.trim_matches(['[', ']']), Some(port)),
+            _ => (text, None),
+        }
+    }
+    let own_port = split(host).1.unwrap_or("443");
+    let entries = except.split(',').filter_map(|entry| match split(entry.trim()) {
+        (_, Some(port)) if port != own_port => None,
+        ("", _) => None,
+        ("*", _) => Some("*,0.0.0.0/0,::/0"),
+        (name, _) => Some(name.trim_start_matches('*')),
+    });
+    ["localhost,127.0.0.0/8,::1"].into_iter().chain(entries).collect::<Vec<_>>().join(",").to_lowercase()
+}
+
 fn tls(host: &str, certificates: &Path, verify: bool) -> Result<ClientConfig> {
     let provider = Arc::new(ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .map_err(|error| ImageError::Invalid(format!("TLS cannot be set up: {error}")))?;
-    let directory = certificates.join(host);
-    let builder = if verify {
-        builder.with_root_certificates(roots(&directory))
-    } else {
-        builder.dangerous().with_custom_certificate_verifier(Arc::new(NoVerifier(provider)))
-    };
-    match client_identity(&directory) {
-        Some((chain, key)) => builder.with_client_auth_cert(chain, key).map_err(|error| {
-            ImageError::Invalid(format!(
-                "the client certificate in {} is unusable: {error}",
-                directory.display()
-            ))
+    let files = host_files(host, certificates);
+    let mut sources = Sources::system();
+    sources.files.extend(with_extension(&files, "crt").cloned());
+    let verifier = Verifier { provider, trusted: verify.then(|| sources.load()) };
+    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+    match with_extension(&files, "cert").find_map(|path| Some((path, client_identity(path)?))) {
+        Some((path, (chain, key))) => builder.with_client_auth_cert(chain, key).map_err(|error| {
+            ImageError::Invalid(format!("the client certificate {} is unusable: {error}", path.display()))
         }),
         None => Ok(builder.with_no_client_auth()),
     }
 }
 
-/// The machine's roots (or the built-in ones) and those for this host.
-fn roots(directory: &Path) -> RootCertStore {
-    let mut store = RootCertStore::empty();
-    let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
-    let bundle = named.into_iter().chain(BUNDLES.map(PathBuf::from)).find(|path| path.is_file());
-    match bundle {
-        Some(path) => add_file(&mut store, &path),
-        None => store.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned()),
-    }
-    for path in with_extension(directory, "crt") {
-        add_file(&mut store, &path);
-    }
-    store
+/// The files for this host in `certs.d`: the machine's, then the workstation's.
+fn host_files(host: &str, certificates: &Path) -> Vec<PathBuf> {
+    let list = |directory: &Path| {
+        let entries = std::fs::read_dir(directory.join(host)).into_iter().flatten().flatten();
+        let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
+        paths.sort();
+        paths
+    };
+    [list(certificates), list(Path::new(WORKSTATION_CERTS_D))].concat()
 }
 
-fn add_file(store: &mut RootCertStore, path: &Path) {
-    match CertificateDer::pem_file_iter(path) {
-        Ok(certificates) => {
-            store.add_parsable_certificates(certificates.flatten());
-        }
-        Err(error) => tracing::warn!(path = %path.display(), %error, "could not read root certificates"),
-    }
+fn with_extension<'a>(files: &'a [PathBuf], extension: &'a str) -> impl Iterator<Item = &'a PathBuf> {
+    files.iter().filter(move |path| path.extension().is_some_and(|found| found == extension))
 }
 
 /// `NAME.cert` with `NAME.key`, as Docker finds them.
-fn client_identity(directory: &Path) -> Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> {
-    with_extension(directory, "cert").into_iter().find_map(|path| {
-        let chain: Vec<_> = CertificateDer::pem_file_iter(&path).ok()?.flatten().collect();
-        let key = PrivateKeyDer::from_pem_file(path.with_extension("key")).ok()?;
-        Some((chain, key))
-    })
+fn client_identity(path: &Path) -> Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> {
+    Some((hostos_trust::read(path).ok()?, PrivateKeyDer::from_pem_file(path.with_extension("key")).ok()?))
 }
 
-fn with_extension(directory: &Path, extension: &str) -> Vec<PathBuf> {
-    let Ok(entries) = fs::read_dir(directory) else { return Vec::new() };
-    let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
-    paths.retain(|path| path.extension().is_some_and(|found| found == extension));
-    paths.sort();
-    paths
-}
-
-/// For registries the user declared insecure.
 #[derive(Debug)]
-struct NoVerifier(Arc<CryptoProvider>);
+struct Verifier {
+    provider: Arc<CryptoProvider>,
+    /// The roots, and those of them that came from files. Nothing for a registry that the user declared insecure.
+    trusted: Option<(RootCertStore, Vec<CertificateDer<'static>>)>,
+}
 
-impl ServerCertVerifier for NoVerifier {
+impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
+        certificate: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
         _: &[u8],
-        _: UnixTime,
+        now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
+        if let Some((roots, own)) = &self.trusted {
+            let parsed = ParsedCertificate::try_from(certificate)?;
+            let algorithms = self.provider.signature_verification_algorithms.all;
+            match verify_server_cert_signed_by_trust_anchor(&parsed, roots, chain, now, algorithms) {
+                // `openssl req -x509` makes one certificate for CA and server, which Go accepts if it is trusted
+                // itself. Its dates were checked before this error.
+                Err(error)
+                    if format!("{error:?}").contains("CaUsedAsEndEntity")
+                        && own.iter().any(|it| it == certificate) => {}
+                result => result?,
+            }
+            verify_server_name(&parsed, name)?;
+        }
         Ok(ServerCertVerified::assertion())
     }
 
@@ -151,7 +161,7 @@ impl ServerCertVerifier for NoVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signed, &self.0.signature_verification_algorithms)
+        verify_tls12_signature(message, certificate, signed, &self.provider.signature_verification_algorithms)
     }
 
     fn verify_tls13_signature(
@@ -160,10 +170,22 @@ impl ServerCertVerifier for NoVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signed, &self.0.signature_verification_algorithms)
+        verify_tls13_signature(message, certificate, signed, &self.provider.signature_verification_algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
+        self.provider.signature_verification_algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_proxy_has_wildcards_and_ports() {
+        let except = "*.Corp.test, r:5000,s:5001,,fd00::/8,[fd01::1]:5000";
+        assert_eq!(bypassed(except, "r:5000"), "localhost,127.0.0.0/8,::1,.corp.test,r,fd00::/8,fd01::1");
+        assert_eq!(bypassed("r:5000,s:443", "s"), "localhost,127.0.0.0/8,::1,s");
     }
 }
