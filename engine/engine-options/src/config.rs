@@ -271,7 +271,11 @@ impl Getter<'_> {
     fn or_environment(&self, key: &str, variable: &str) -> String {
         let read = |name: &str| (self.1)(name).filter(|v| !v.is_empty());
         let own = self.text(key).filter(|v| !v.is_empty());
-        own.or_else(|| read(variable)).or_else(|| read(&variable.to_ascii_lowercase())).unwrap_or_default()
+        let names = [variable.to_owned(), variable.to_ascii_lowercase()];
+        // The default is the workstation's value. A variable that is set and empty turns it off.
+        let is_set = names.iter().any(|name| (self.1)(name).is_some());
+        let default = || read(&format!("ENGINED_DEFAULT_{variable}")).filter(|_| !is_set);
+        own.or_else(|| names.iter().find_map(|name| read(name))).or_else(default).unwrap_or_default()
     }
 
     fn ip(&self, key: &str) -> Result<Option<IpAddr>, String> {

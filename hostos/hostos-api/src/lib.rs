@@ -8,6 +8,7 @@ pub mod directories;
 pub mod manifest;
 pub mod state_format;
 pub mod update;
+pub mod workstation;
 
 use std::net::IpAddr;
 

@@ -28,7 +28,7 @@ use crate::state_disk::StateDisk;
 use crate::units::UnitEvent;
 use crate::{
     clock, config, early, identity, kernel_arguments, kernel_log, network, own_disk, power, ready,
-    root_image, space, state, system, units,
+    reclaim, root_image, space, state, system, units, workstation,
 };
 
 /// A daemon that is silent for so long will not answer.
@@ -94,6 +94,7 @@ async fn prepare(reporter: &Reporter) -> Result<(Network, bool), Failure> {
         State::Disk(disk) => {
             reporter.stage(Stage::State, describe(disk));
             space::make_room(reporter);
+            reclaim::disk::watch(&disk.device);
         }
     }
     clock::not_before_the_floor();
@@ -140,6 +141,7 @@ async fn prepare(reporter: &Reporter) -> Result<(Network, bool), Failure> {
     if let Some(online) = network.online() {
         remember_address(reporter, online);
     }
+    workstation::apply(reporter);
     late.await
         .map_err(|error| failure(Stage::Modules, &error, ""))?
         .map_err(|error| failure(Stage::Modules, &error, DAMAGED))?;

@@ -19,7 +19,7 @@ use crate::{keep, own_disk};
 const CLOUD_LIMIT: Duration = Duration::from_secs(60);
 
 /// Where the kernel shows what QEMU passes on.
-const FIRMWARE: &str = "/sys/firmware/qemu_fw_cfg/by_name";
+pub(crate) const FIRMWARE: &str = "/sys/firmware/qemu_fw_cfg/by_name";
 
 /// The identity that was taken last. It holds keys.
 const TAKEN: &str = "/var/lib/hostos/identity.ign";

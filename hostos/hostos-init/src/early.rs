@@ -69,6 +69,8 @@ pub(crate) fn set_kernel_parameters() {
         ("fs/inotify/max_user_instances", "1024"),
         ("fs/inotify/max_user_watches", "524288"),
         ("vm/overcommit_memory", "1"),
+        // Elasticsearch requires 262144 and recommends this, which is also the default of current distributions.
+        ("vm/max_map_count", "1048576"),
         ("kernel/dmesg_restrict", "1"),
         ("kernel/kptr_restrict", "1"),
         ("fs/protected_hardlinks", "1"),

@@ -17,6 +17,7 @@ mod network;
 mod own_disk;
 mod power;
 mod ready;
+mod reclaim;
 mod recovery;
 mod report;
 mod root_image;
@@ -26,6 +27,7 @@ mod state;
 mod state_disk;
 mod system;
 mod units;
+mod workstation;
 
 use std::ffi::OsString;
 use std::process::ExitCode;

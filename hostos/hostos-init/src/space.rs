@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use nix::sys::statvfs::statvfs;
 
+use crate::reclaim::Reclaimer;
 use crate::report::Reporter;
 use crate::root_image;
 
@@ -33,9 +34,10 @@ fn room() -> Option<(u64, u64)> {
     Some((now.blocks_available() * now.fragment_size(), now.blocks() * now.fragment_size()))
 }
 
-/// Warns each time that /var fills up. Never returns.
+/// Warns each time that /var fills up, and returns what is unused to the hypervisor. Never returns.
 pub(crate) async fn watch(reporter: &Reporter, on_disk: bool) {
     let mut warned = false;
+    let mut reclaimer = Reclaimer::default();
     loop {
         if let Some((free, size)) = room() {
             if is_full(free, size) && !warned {
@@ -44,6 +46,7 @@ pub(crate) async fn watch(reporter: &Reporter, on_disk: bool) {
             warned = is_full(free, size);
         }
         tokio::time::sleep(PAUSE).await;
+        reclaimer.check().await;
     }
 }
 

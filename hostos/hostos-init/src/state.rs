@@ -89,6 +89,7 @@ pub(crate) fn mount_state() -> Result<State, StateError> {
 pub(crate) fn unmount() {
     root_image::let_go();
     nix::unistd::sync();
+    crate::reclaim::disk::finish();
     for path in ["/etc", "/var"] {
         // First, because it holds in all namespaces: a container that is still dying would unmount during the reboot.
         let flags = MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY;

@@ -10,6 +10,7 @@ pub mod modules;
 pub mod mounts;
 pub mod own_disk;
 pub mod root;
+pub mod trim;
 pub mod watchdog;
 
 /// Where the initramfs keeps the compressed read-only root.

@@ -8,6 +8,7 @@ mod compare;
 mod disks;
 mod flock;
 mod foreign;
+mod fstrim;
 mod getent;
 mod gzip;
 mod identity;
@@ -65,6 +66,7 @@ pub const OWN: &[Program] = &[
     own!("dmesg", processes::dmesg),
     own!("flock", flock::run),
     own!("free", processes::free),
+    own!("fstrim", fstrim::run),
     own!("getent", getent::run),
     own!("gunzip", gzip::gunzip),
     own!("gzip", gzip::gzip),

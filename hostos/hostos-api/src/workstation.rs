@@ -1,0 +1,81 @@
+//! Settings of the workstation that a local machine receives at every boot, as JSON in fw_cfg.
+//!
+//! They may hold passwords and keys, so the machine keeps them in memory only: they are in no snapshot or export, and
+//! what the workstation no longer has is gone with the next boot. Unknown fields are skipped. The kernel's time to read
+//! fw_cfg grows with the square of the size, so senders limit each part.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use serde::{Deserialize, Serialize};
+
+/// Where QEMU's fw_cfg holds the settings.
+pub const FW_CFG: &str = "opt/org.rmachine/workstation";
+
+/// The machine's copy of the message. Only root can read it.
+pub const PATH: &str = "/run/hostos/workstation.json";
+
+/// The workstation's loopback interface, as a machine on QEMU's user network reaches it.
+pub const ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 2, 2);
+
+/// The whole message.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+#[non_exhaustive]
+pub struct Settings {
+    /// How the engine reaches registries.
+    pub proxy: Proxy,
+    /// CAs to trust beside the public ones, in PEM format.
+    pub ca_certificates: String,
+    /// The contents of `certs.d`, by registry (`HOST[:PORT]`) and file name.
+    pub registry_certificates: BTreeMap<String, BTreeMap<String, String>>,
+}
+
+/// Proxy settings, with addresses as the machine sees them. Empty means not set.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+#[non_exhaustive]
+pub struct Proxy {
+    /// `HTTP_PROXY`.
+    pub http: String,
+    /// `HTTPS_PROXY`.
+    pub https: String,
+    /// `NO_PROXY`.
+    pub no_proxy: String,
+}
+
+impl Settings {
+    /// The settings in a message.
+    pub fn parse(message: &[u8]) -> serde_json::Result<Self> {
+        serde_json::from_slice(message)
+    }
+
+    /// An `EnvironmentFile` with the engine's defaults. The variables have names of their own, so that every setting
+    /// made on the machine takes precedence.
+    #[must_use]
+    pub fn engine_environment(&self) -> String {
+        let variables = [
+            ("HTTP_PROXY", self.proxy.http.clone()),
+            ("HTTPS_PROXY", self.proxy.https.clone()),
+            ("NO_PROXY", self.proxy.no_proxy.clone()),
+        ];
+        let mut file = String::new();
+        for (name, value) in variables.iter().filter(|(_, value)| !value.is_empty()) {
+            let value = value.replace('\\', "\\\\").replace('"', "\\\"");
+            file.push_str(&format!("ENGINED_DEFAULT_{name}=\"{value}\"\n"));
+        }
+        file
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_fields_are_skipped_and_values_are_quoted() {
+        let settings = Settings::parse(br#"{"new": 1, "proxy": {"https": "http://a:\"$\\@p:1"}}"#).unwrap();
+        assert_eq!(settings.engine_environment(), "ENGINED_DEFAULT_HTTPS_PROXY=\"http://a:\\\"$\\\\@p:1\"\n");
+        assert_eq!(Settings::parse(b"{}").unwrap().engine_environment(), "");
+    }
+}

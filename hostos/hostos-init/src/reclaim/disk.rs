@@ -1,0 +1,109 @@
+//! Trims the state disk soon after files were removed.
+//!
+//! The mount option `discard` would cost every container start and removal some requests, and would miss the clusters
+//! of a disk image that become free a few blocks at a time.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use nix::sys::statvfs::statvfs;
+
+const STATE: &str = "/var";
+/// Less is not worth a trim.
+const THRESHOLD: u64 = 16 << 20;
+
+/// Nothing on a machine that does not trim.
+static WATCHER: Mutex<Option<(PathBuf, Watcher)>> = Mutex::new(None);
+
+/// Begins to watch the filesystem on `device`, if this is a machine of QEMU.
+pub(crate) fn watch(device: &Path) {
+    let Some(name) = device.file_name().filter(|_| Path::new(crate::config::FIRMWARE).exists()) else { return };
+    let counter = Path::new("/sys/fs/ext4").join(name).join("session_write_kbytes");
+    *watcher() = Sample::read(&counter).map(|base| (counter, Watcher { base, pending: false }));
+}
+
+pub(super) fn is_due() -> bool {
+    observe(Watcher::observe)
+}
+
+pub(super) fn trim() -> io::Result<()> {
+    hostos_stage1::trim::trim(Path::new(STATE)).map(drop)
+}
+
+/// At shutdown, after a sync: what was removed just before would stay in the image of a stopped machine.
+pub(crate) fn finish() {
+    if observe(|watcher, now| watcher.pending || watcher.has_freed(now))
+        && let Err(error) = trim()
+    {
+        tracing::debug!(%error, "could not trim the state disk");
+    }
+}
+
+fn observe(decide: impl FnOnce(&mut Watcher, Sample) -> bool) -> bool {
+    watcher().as_mut().is_some_and(|(counter, it)| Sample::read(counter).is_some_and(|now| decide(it, now)))
+}
+
+fn watcher() -> MutexGuard<'static, Option<(PathBuf, Watcher)>> {
+    WATCHER.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Bytes.
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    written: u64,
+    used: u64,
+}
+
+impl Sample {
+    fn read(counter: &Path) -> Option<Self> {
+        let space = statvfs(STATE).ok()?;
+        let used = (space.blocks() - space.blocks_free()) * space.fragment_size();
+        Some(Self { written: super::read(counter).trim().parse::<u64>().ok()? << 10, used })
+    }
+}
+
+#[derive(Debug)]
+struct Watcher {
+    /// The counters when a trim was last scheduled.
+    base: Sample,
+    pending: bool,
+}
+
+impl Watcher {
+    /// Whether to trim now: one check after blocks were freed, when the journal has committed that.
+    fn observe(&mut self, now: Sample) -> bool {
+        let freed = self.has_freed(now);
+        if freed {
+            self.base = now;
+        }
+        std::mem::replace(&mut self.pending, freed)
+    }
+
+    /// What was written without making the filesystem fuller was removed again, or overwritten.
+    fn has_freed(&self, now: Sample) -> bool {
+        now.written + self.base.used >= self.base.written + now.used + THRESHOLD
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The checks, counted from 0, that trim. Samples are MiB written and used.
+    fn trims(samples: &[(u64, u64)]) -> Vec<usize> {
+        let mut watcher = Watcher { base: Sample { written: 0, used: 500 << 20 }, pending: false };
+        let mut observe = |(written, used): (u64, u64)| watcher.observe(Sample { written: written << 20, used: used << 20 });
+        (0..samples.len()).filter(|at| observe(samples[*at])).collect()
+    }
+
+    #[test]
+    fn only_freed_blocks_cause_a_trim() {
+        assert!(trims(&[(0, 500), (1, 500), (201, 700), (202, 700)]).is_empty());
+        assert_eq!(trims(&[(0, 300), (0, 300), (0, 300)]), [1]);
+        // Written and removed between two checks.
+        assert_eq!(trims(&[(200, 500), (200, 500), (200, 500)]), [1]);
+        // A little at a time.
+        assert_eq!(trims(&[(0, 490), (0, 480), (0, 480), (0, 480)]), [2]);
+    }
+}

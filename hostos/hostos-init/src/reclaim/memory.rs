@@ -1,0 +1,111 @@
+//! Helps the balloon's free page reporting, which returns only whole free blocks of 2 MiB.
+//!
+//! Two things keep memory from it: the page cache, which grows until memory is full, and fragmentation. Once the cache
+//! has stopped growing, its inactive part (what was read or written only once) is dropped, and memory is compacted.
+//! Files in repeated use stay cached.
+
+use std::{fs, io};
+
+use super::read;
+
+const MIB: u64 = 1 << 20;
+/// Inactive cache that is left alone.
+const KEPT_CACHE: u64 = 32 * MIB;
+/// Less is not worth the work.
+const THRESHOLD: u64 = 32 * MIB;
+/// A cache that grows by more between two checks is being filled.
+const GROWTH: u64 = 4 * MIB;
+const QUIET_CHECKS: u32 = 2;
+/// Free blocks of this order and above are reported.
+const REPORTED_ORDER: usize = 9;
+/// `VIRTIO_BALLOON_F_REPORTING`.
+const REPORTING_FEATURE: usize = 5;
+
+/// Bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Sample {
+    inactive_cache: u64,
+    /// Free, in blocks that are too small to be reported.
+    fragments: u64,
+}
+
+impl Sample {
+    /// Nothing if the machine cannot return memory.
+    pub(super) fn read() -> Option<Self> {
+        let mut devices = fs::read_dir("/sys/bus/virtio/drivers/virtio_balloon").ok()?.flatten();
+        let reports = |device: fs::DirEntry| {
+            read(device.path().join("features")).as_bytes().get(REPORTING_FEATURE) == Some(&b'1')
+        };
+        devices.any(reports).then(|| Self::parse(&read("/proc/meminfo"), &read("/proc/buddyinfo")))?
+    }
+
+    fn parse(meminfo: &str, buddyinfo: &str) -> Option<Self> {
+        let line = meminfo.lines().find_map(|line| line.strip_prefix("Inactive(file):"))?;
+        let kibibytes: u64 = line.split_whitespace().next()?.parse().ok()?;
+        let zones = buddyinfo.lines().map(|zone| zone.split_whitespace().skip(4).take(REPORTED_ORDER));
+        let pages = zones.flat_map(Iterator::enumerate).map(|(order, count)| count.parse().unwrap_or(0_u64) << order);
+        Some(Self { inactive_cache: kibibytes << 10, fragments: pages.sum::<u64>() << 12 })
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Watcher {
+    /// What the last release could not return, or less if there was less since.
+    floor: Sample,
+    last_cache: u64,
+    quiet_checks: u32,
+}
+
+impl Watcher {
+    /// If memory is to be released now, the bytes of cache to drop.
+    pub(super) fn observe(&mut self, now: Sample) -> Option<u64> {
+        let grew = now.inactive_cache > std::mem::replace(&mut self.last_cache, now.inactive_cache) + GROWTH;
+        self.quiet_checks = if grew { 0 } else { self.quiet_checks.saturating_add(1) };
+        self.floor.inactive_cache = self.floor.inactive_cache.min(now.inactive_cache);
+        self.floor.fragments = self.floor.fragments.min(now.fragments);
+        let cache = now.inactive_cache.saturating_sub(self.floor.inactive_cache.max(KEPT_CACHE));
+        let gain = cache + (now.fragments - self.floor.fragments);
+        (self.quiet_checks >= QUIET_CHECKS && gain >= THRESHOLD).then_some(cache)
+    }
+
+    pub(super) fn released(&mut self, after: Sample) {
+        *self = Self { floor: after, last_cache: after.inactive_cache, quiet_checks: 0 };
+    }
+}
+
+/// Drops about this much of the least recently used cache, and compacts memory.
+pub(super) fn release(cache: u64) -> io::Result<()> {
+    // It fails if it found less than that.
+    let dropped = fs::write("/sys/fs/cgroup/memory.reclaim", cache.to_string());
+    fs::write("/proc/sys/vm/compact_memory", "1").and(dropped)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sample(cache: u64, fragments: u64) -> Sample {
+        Sample { inactive_cache: cache * MIB, fragments: fragments * MIB }
+    }
+
+    #[test]
+    fn the_cache_is_dropped_once_it_stops_growing_and_in_vain_only_once() {
+        let mut watcher = Watcher::default();
+        for cache in [20, 20, 20, 200, 400, 432, 432] {
+            assert_eq!(watcher.observe(sample(cache, 5)), None, "{cache}");
+        }
+        assert_eq!(watcher.observe(sample(432, 5)), Some(400 * MIB));
+        watcher.released(sample(300, 80));
+        for _ in 0..5 {
+            assert_eq!(watcher.observe(sample(300, 80)), None);
+        }
+        assert_eq!(watcher.observe(sample(300, 200)), Some(0));
+    }
+
+    #[test]
+    fn only_small_free_blocks_are_fragments() {
+        let zones = "Node 0, zone      DMA  1 0 0 0 0 0 0 0 0 1 3\nNode 0, zone    DMA32  0 1 0 0 0 0 0 0 1 7 200\n";
+        let sample = Sample::parse("Active(file):  1 kB\nInactive(file):   2048 kB\n", zones).unwrap();
+        assert_eq!((sample.inactive_cache, sample.fragments), (2 * MIB, (1 + 2 + 256) * 4096));
+    }
+}

@@ -1,0 +1,73 @@
+//! Applies the settings that the workstation passes to a local machine at every boot. Everything goes below /run.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+
+use hostos_api::workstation::{FW_CFG, PATH, Settings};
+use hostos_trust::{WORKSTATION_CERTS, WORKSTATION_CERTS_D};
+
+use crate::config::FIRMWARE;
+use crate::report::Reporter;
+
+/// An `EnvironmentFile` of docker.service.
+const ENGINE_ENVIRONMENT: &str = "/run/hostos/engine.env";
+
+/// After the config and the network, before the first unit starts.
+pub(crate) fn apply(reporter: &Reporter) {
+    if let Err(error) = receive() {
+        reporter.warn(format!("the workstation's settings are not applied: {error}"));
+    }
+}
+
+fn receive() -> io::Result<()> {
+    let message = match fs::read(Path::new(FIRMWARE).join(FW_CFG).join("raw")) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        result => result?,
+    };
+    let settings = Settings::parse(&message)?;
+    write(Path::new(PATH), &message, 0o600)?;
+    for (path, contents, mode) in files(&settings) {
+        write(Path::new(&path), contents.as_bytes(), mode)?;
+    }
+    Ok(())
+}
+
+/// Path, contents and mode of each file.
+fn files(settings: &Settings) -> Vec<(String, String, u32)> {
+    let mut files = vec![
+        (ENGINE_ENVIRONMENT.to_owned(), settings.engine_environment(), 0o600),
+        (format!("{WORKSTATION_CERTS}/workstation.pem"), settings.ca_certificates.clone(), 0o644),
+    ];
+    let is_name = |name: &str| !name.contains('/') && name != "..";
+    for (registry, entries) in settings.registry_certificates.iter().filter(|(name, _)| is_name(name)) {
+        for (name, contents) in entries.iter().filter(|(name, _)| is_name(name)) {
+            files.push((format!("{WORKSTATION_CERTS_D}/{registry}/{name}"), contents.clone(), 0o600));
+        }
+    }
+    files
+}
+
+fn write(path: &Path, contents: &[u8], mode: u32) -> io::Result<()> {
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    File::options().write(true).create_new(true).mode(mode).open(path)?.write_all(contents)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secrets_are_private_and_names_stay_in_their_directory() {
+        let message = br#"{"registry-certificates": {"r:5000": {"c.key": "k", "../x": "x"}, "..": {"y": "y"}}}"#;
+        let files = files(&Settings::parse(message).unwrap());
+        let modes: Vec<_> = files.iter().map(|(path, _, mode)| (path.as_str(), *mode)).collect();
+        let expected = [
+            ("/run/hostos/engine.env", 0o600),
+            ("/run/hostos/certs/workstation.pem", 0o644),
+            ("/run/hostos/certs.d/r:5000/c.key", 0o600),
+        ];
+        assert_eq!(modes, expected);
+    }
+}
