@@ -27,8 +27,8 @@ use crate::state::State;
 use crate::state_disk::StateDisk;
 use crate::units::UnitEvent;
 use crate::{
-    clock, config, early, identity, kernel_arguments, kernel_log, network, own_disk, power, ready,
-    reclaim, root_image, space, state, system, units, workstation,
+    clock, config, early, identity, kernel_arguments, kernel_log, network, own_disk, power, ready, reclaim,
+    root_image, space, state, system, units, workstation,
 };
 
 /// A daemon that is silent for so long will not answer.

@@ -60,7 +60,8 @@ mod tests {
 
     #[test]
     fn secrets_are_private_and_names_stay_in_their_directory() {
-        let message = br#"{"registry-certificates": {"r:5000": {"c.key": "k", "../x": "x"}, "..": {"y": "y"}}}"#;
+        let message =
+            br#"{"registry-certificates": {"r:5000": {"c.key": "k", "../x": "x"}, "..": {"y": "y"}}}"#;
         let files = files(&Settings::parse(message).unwrap());
         let modes: Vec<_> = files.iter().map(|(path, _, mode)| (path.as_str(), *mode)).collect();
         let expected = [

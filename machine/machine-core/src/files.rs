@@ -4,6 +4,8 @@
 pub const CONFIG: &str = "config.ign";
 /// A second config with the new identity of a cloned, imported or renamed machine. Secret.
 pub const IDENTITY: &str = "identity.ign";
+/// The settings of this workstation, for the next boot of a local machine. Secret.
+pub const WORKSTATION: &str = "workstation.json";
 /// The state disk of a local machine.
 pub const DISK: &str = "disk.qcow2";
 /// Console output since the last start.

@@ -68,7 +68,7 @@ pub fn config(identity: &Identity<'_>) -> Value {
         file("/etc/hostname", 0o644, &format!("{}\n", identity.name.host_name())),
         file("/etc/machine-id", 0o444, &format!("{}\n", identity.id.simple())),
         file("/etc/docker/ca.pem", 0o644, identity.ca),
-        file("/etc/docker/daemon.json", 0o644, &pretty(&engine)),
+        file("/etc/docker/daemon.json", settings_mode(&pretty(&engine)), &pretty(&engine)),
     ];
     match identity.keys {
         Keys::Made { server_cert, server_key, ssh_host_key } => files.extend([
@@ -100,7 +100,11 @@ pub fn config(identity: &Identity<'_>) -> Value {
     }
     if !identity.engine.env.is_empty() {
         let contents = engine_environment(&identity.engine.env);
-        files.push(file("/etc/systemd/system/docker.service.d/10-environment.conf", 0o644, &contents));
+        files.push(file(
+            "/etc/systemd/system/docker.service.d/10-environment.conf",
+            settings_mode(&contents),
+            &contents,
+        ));
     }
     config["storage"] = json!({ "files": files });
     config
@@ -166,6 +170,9 @@ pub fn set_contents(config: &mut Value, path: &str, contents: &str) {
     let files = config["storage"]["files"].as_array_mut();
     if let Some(file) = files.into_iter().flatten().find(|file| file["path"] == *path) {
         file["contents"]["source"] = json!(data_url(contents));
+        if settings_mode(contents) == 0o600 {
+            file["mode"] = json!(0o600);
+        }
     }
 }
 
@@ -198,7 +205,15 @@ fn add_flag(config: &mut Map<String, Value>, text: &str) {
     }
 }
 
-fn engine_environment(env: &[String]) -> String {
+/// The mode for a file of engine settings: only root may read one that may hold a URL with a password.
+#[must_use]
+pub fn settings_mode(contents: &str) -> u32 {
+    if contents.contains('@') { 0o600 } else { 0o644 }
+}
+
+/// The drop-in that gives the engine these variables.
+#[must_use]
+pub fn engine_environment(env: &[String]) -> String {
     let mut unit = String::from("[Service]\n");
     for pair in env {
         let escaped = pair.replace('\\', "\\\\").replace('"', "\\\"").replace('%', "%%");

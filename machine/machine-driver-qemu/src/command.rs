@@ -51,6 +51,10 @@ pub(crate) fn arguments(
     if place.dir.join(files::IDENTITY).exists() {
         args.pair("-fw_cfg", format!("name={FW_CFG_IDENTITY},file={}", files::IDENTITY));
     }
+    if place.dir.join(machine_core::files::WORKSTATION).exists() {
+        let (name, file) = (hostos_api::workstation::FW_CFG, machine_core::files::WORKSTATION);
+        args.pair("-fw_cfg", format!("name={name},file={file}"));
+    }
     args.pair("-drive", drive(config));
     args.pair("-device", format!("virtio-blk-pci,drive=state,serial={STATE_DISK}"));
     args.pair("-device", "virtio-rng-pci");

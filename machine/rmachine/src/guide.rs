@@ -29,6 +29,8 @@ pub(crate) const GROUPS: Groups = &[
             "export",
             "import",
             "upgrade",
+            "df",
+            "prune",
             "inspect",
             "ip",
             "url",
@@ -100,7 +102,8 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
         "set",
         "rmachine set web                        # print what it has
          rmachine set web --memory 2G --disk 40G
-         rmachine set web --cpus 2 --restart",
+         rmachine set web --cpus 2 --restart
+         rmachine set web --engine-registry-mirror https://mirror.example.com",
     ),
     (
         "snapshot",
@@ -131,7 +134,9 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
 pub(crate) const SYNONYMS: &[(&str, &[&str])] = &[
     ("ls", &["list", "ps", "machines", "get", "dir"]),
     ("create", &["new", "launch", "run", "up", "init", "add", "make"]),
-    ("rm", &["delete", "remove", "destroy", "del", "purge", "prune", "uninstall"]),
+    ("rm", &["delete", "remove", "destroy", "del", "purge", "uninstall"]),
+    ("prune", &["clean", "cleanup", "trim", "compact", "shrink"]),
+    ("df", &["du", "usage"]),
     ("ssh", &["exec", "shell", "sh", "login", "connect", "console", "attach", "bash"]),
     ("scp", &["cp", "copy", "copy-files", "transfer", "push", "pull"]),
     ("inspect", &["info", "describe", "details"]),

@@ -27,6 +27,33 @@ const FETCH_LIMIT: Duration = Duration::from_secs(1800);
 /// store or on the server that `RMACHINE_RELEASE_URL` names, then the newest in the store. `wanted` is a directory or the
 /// id of an image in the store.
 pub(crate) fn choose(context: &Context, wanted: Option<&str>) -> Result<Image, Failure> {
+    let image = find(context, wanted)?;
+    // Until this process ends, so that `prune` spares an image that no record names yet, or that `pxe serve` serves.
+    if let Ok(manifest) = std::fs::File::open(image.dir.join(MANIFEST_FILE))
+        && manifest.try_lock_shared().is_ok()
+    {
+        std::mem::forget(manifest);
+    }
+    Ok(image)
+}
+
+/// Whether another rmachine has chosen this image and is still running.
+pub(crate) fn is_held(image: &Image) -> bool {
+    let manifest = std::fs::File::open(image.dir.join(MANIFEST_FILE));
+    manifest.is_ok_and(|file| matches!(file.try_lock(), Err(std::fs::TryLockError::WouldBlock)))
+}
+
+/// The id of the image among those of the store that new machines get, unless it can be copied or fetched again.
+pub(crate) fn only_copy_for_new_machines(images: &[Image]) -> Option<String> {
+    let found = match std::env::var("RMACHINE_IMAGE").ok().filter(|value| !value.is_empty()) {
+        Some(wanted) => images.iter().rfind(|image| image.id.starts_with(&wanted)),
+        None if came_with(std::env::current_exe().ok().as_deref()).is_some() || server().is_some() => None,
+        None => images.iter().rfind(|image| image.manifest.version == VERSION).or(images.last()),
+    };
+    found.map(|image| image.id.clone())
+}
+
+fn find(context: &Context, wanted: Option<&str>) -> Result<Image, Failure> {
     let from_env = std::env::var("RMACHINE_IMAGE").ok().filter(|value| !value.is_empty());
     if let Some(wanted) = wanted.map(str::to_owned).or(from_env) {
         let dir = Path::new(&wanted);

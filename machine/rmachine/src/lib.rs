@@ -31,6 +31,7 @@ mod progress;
 mod swarm;
 mod switch;
 mod table;
+mod workstation;
 
 use std::ffi::OsString;
 use std::process::ExitCode;

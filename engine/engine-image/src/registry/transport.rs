@@ -59,7 +59,10 @@ fn through(proxies: &Proxies, host: &str, builder: reqwest::ClientBuilder) -> Re
         }
         let proxy = proxy.map_err(|error| ImageError::Registry {
             // Without the user and the password.
-            message: format!("the proxy {:?} is unusable: {error}", address.rsplit('@').next().unwrap_or_default()),
+            message: format!(
+                "the proxy {:?} is unusable: {error}",
+                address.rsplit('@').next().unwrap_or_default()
+            ),
             status: 500,
         })?;
         builder = builder.proxy(proxy.no_proxy(reqwest::NoProxy::from_string(&direct)));
@@ -71,7 +74,9 @@ fn through(proxies: &Proxies, host: &str, builder: reqwest::ClientBuilder) -> Re
 fn bypassed(except: &str, host: &str) -> String {
     fn split(text: &str) -> (&str, Option<&str>) {
         match text.rsplit_once(':') {
-            Some((name, port)) if !name.contains(':') || name.ends_with(']') => (name.trim_matches(['[', ']']), Some(port)),
+            Some((name, port)) if !name.contains(':') || name.ends_with(']') => {
+                (name.trim_matches(['[', ']']), Some(port))
+            }
             _ => (text, None),
         }
     }

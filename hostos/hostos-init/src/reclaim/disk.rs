@@ -18,7 +18,9 @@ static WATCHER: Mutex<Option<(PathBuf, Watcher)>> = Mutex::new(None);
 
 /// Begins to watch the filesystem on `device`, if this is a machine of QEMU.
 pub(crate) fn watch(device: &Path) {
-    let Some(name) = device.file_name().filter(|_| Path::new(crate::config::FIRMWARE).exists()) else { return };
+    let Some(name) = device.file_name().filter(|_| Path::new(crate::config::FIRMWARE).exists()) else {
+        return;
+    };
     let counter = Path::new("/sys/fs/ext4").join(name).join("session_write_kbytes");
     *watcher() = Sample::read(&counter).map(|base| (counter, Watcher { base, pending: false }));
 }
@@ -93,7 +95,9 @@ mod tests {
     /// The checks, counted from 0, that trim. Samples are MiB written and used.
     fn trims(samples: &[(u64, u64)]) -> Vec<usize> {
         let mut watcher = Watcher { base: Sample { written: 0, used: 500 << 20 }, pending: false };
-        let mut observe = |(written, used): (u64, u64)| watcher.observe(Sample { written: written << 20, used: used << 20 });
+        let mut observe = |(written, used): (u64, u64)| {
+            watcher.observe(Sample { written: written << 20, used: used << 20 })
+        };
         (0..samples.len()).filter(|at| observe(samples[*at])).collect()
     }
 

@@ -43,7 +43,8 @@ impl Sample {
         let line = meminfo.lines().find_map(|line| line.strip_prefix("Inactive(file):"))?;
         let kibibytes: u64 = line.split_whitespace().next()?.parse().ok()?;
         let zones = buddyinfo.lines().map(|zone| zone.split_whitespace().skip(4).take(REPORTED_ORDER));
-        let pages = zones.flat_map(Iterator::enumerate).map(|(order, count)| count.parse().unwrap_or(0_u64) << order);
+        let pages =
+            zones.flat_map(Iterator::enumerate).map(|(order, count)| count.parse().unwrap_or(0_u64) << order);
         Some(Self { inactive_cache: kibibytes << 10, fragments: pages.sum::<u64>() << 12 })
     }
 }
@@ -104,7 +105,8 @@ mod tests {
 
     #[test]
     fn only_small_free_blocks_are_fragments() {
-        let zones = "Node 0, zone      DMA  1 0 0 0 0 0 0 0 0 1 3\nNode 0, zone    DMA32  0 1 0 0 0 0 0 0 1 7 200\n";
+        let zones =
+            "Node 0, zone      DMA  1 0 0 0 0 0 0 0 0 1 3\nNode 0, zone    DMA32  0 1 0 0 0 0 0 0 1 7 200\n";
         let sample = Sample::parse("Active(file):  1 kB\nInactive(file):   2048 kB\n", zones).unwrap();
         assert_eq!((sample.inactive_cache, sample.fragments), (2 * MIB, (1 + 2 + 256) * 4096));
     }

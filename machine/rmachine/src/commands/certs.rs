@@ -124,12 +124,12 @@ pub(crate) fn renew(context: &Context, machine: &mut Machine, renew: bool) -> Re
         config.as_bytes(),
         0o600,
     )?;
-    let settings = ignition::engine_settings(machine, extra.as_ref())?;
+    let settings = format!("{:#}\n", ignition::engine_settings(machine, extra.as_ref())?);
     let mut files = vec![
         ("/etc/docker/ca.pem", keys.ca.clone(), 0o644),
         ("/etc/docker/server-key.pem", keys.server.key.clone(), 0o600),
         ("/etc/docker/server.pem", keys.server.cert.clone(), 0o644),
-        ("/etc/docker/daemon.json", format!("{settings:#}\n"), 0o644),
+        ("/etc/docker/daemon.json", settings.clone(), machine_core::ignition::settings_mode(&settings)),
     ];
     if renew {
         files.extend(renewed_member(context, machine)?);

@@ -54,6 +54,7 @@ fn copy(context: &Context, name: &MachineName, new: &MachineName) -> Result<(), 
     let draft = Draft::begin(&context.store.machine(new))?;
     printer.step(&format!("copying the disk of {name}"));
     copy_disk(context, &mut source, &printer, &draft.path().join(machine_core::files::DISK))?;
+    crate::workstation::Sharing::of(&source.place.dir).save(draft.path())?;
     let record = Record { id, driver, created: now(), ..source.record.clone() };
     settle(context, in_directory_of(record, new), draft, ignition::kept(&source)?.as_ref())?;
     printer.step(&format!("is a copy of {name}"));

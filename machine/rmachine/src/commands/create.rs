@@ -3,7 +3,7 @@
 
 pub(crate) mod cluster;
 mod daemon_json;
-mod engine;
+pub(crate) mod engine;
 mod flags;
 pub(crate) mod ignition;
 pub(crate) mod member;
@@ -141,6 +141,7 @@ fn finish(
         machine_store::write_unsynced(&path, extra.to_json().as_bytes(), 0o600)?;
         machine.record.host_options.ignition = context.relative(&path);
     }
+    args.workstation_settings.map_or(Ok(()), |sharing| sharing.save(&machine.place.dir))?;
     let limit = args.ready_limit();
     if machine.driver.has_own_ssh() {
         save_progress(context, machine, Progress::Driver)?;

@@ -175,7 +175,7 @@ fn verify(context: &Context, wanted: &[String]) -> Result<(), Failure> {
 }
 
 /// Machines and the images they boot.
-fn users(context: &Context) -> Result<Vec<(String, String)>, Failure> {
+pub(super) fn users(context: &Context) -> Result<Vec<(String, String)>, Failure> {
     let names = context.store.names()?;
     let image = |name| {
         let record = context.store.load(name).ok()?;

@@ -10,6 +10,7 @@ pub(crate) mod config;
 pub(crate) mod confirm;
 pub(crate) mod create;
 pub(crate) mod dashboard;
+pub(crate) mod df;
 pub(crate) mod discovery;
 pub(crate) mod driver;
 pub(crate) mod env;
@@ -25,6 +26,7 @@ pub(crate) mod mount;
 pub(crate) mod pause;
 pub(crate) mod port;
 pub(crate) mod power;
+pub(crate) mod prune;
 pub(crate) mod pxe;
 pub(crate) mod rename;
 pub(crate) mod rm;
@@ -83,6 +85,8 @@ commands! {
     Create(Box<create::Create>) => |context, args| create::run(context, args),
     /// Show in a browser what is wrong, and why
     Dashboard(dashboard::Dashboard) => dashboard::run,
+    /// Show what uses this workstation's disk
+    Df(df::Df) => df::run,
     /// Keep the places where machines find each other
     Discovery(discovery::Discovery) => discovery::run,
     /// List drivers, or test one
@@ -133,6 +137,8 @@ commands! {
     PortCompanion(crate::ports::Companion) => crate::ports::run,
     /// Bring keys and settings into machines again
     Provision(show::Many) => certs::provision,
+    /// Remove unused host images and trim the disks of machines
+    Prune(prune::Prune) => prune::run,
     /// Boot bare machines from the network into a cluster
     Pxe(pxe::Pxe) => pxe::run,
     /// Make new certificates for machines
@@ -150,7 +156,7 @@ commands! {
     Rm(rm::Rm) => rm::run,
     /// Copy files from and to machines
     Scp(scp::Scp) => scp::run,
-    /// Change memory, processors or disk of a machine
+    /// Change the resources or the engine settings of a machine
     #[command(visible_alias = "edit")]
     Set(set::Set) => set::run,
     /// Keep what is on a machine's disk, list and remove what was kept

@@ -128,6 +128,7 @@ pub(crate) fn restart_all(
         printer.step("restarting");
         switch::ensure_for(context, &machine)?;
         if machine.state(STATE_LIMIT)? != State::Stopped {
+            crate::workstation::refresh(context, &machine, &Silent)?;
             machine.drive(context, &printer, limit, |driver, session| driver.restart(session))?;
         }
         bring_up(context, &mut machine, &printer, limit)?;
@@ -181,6 +182,7 @@ pub(crate) fn bring_up(
     limit: Duration,
 ) -> Result<(), Failure> {
     switch::ensure_for(context, machine)?;
+    crate::workstation::refresh(context, machine, observer)?;
     machine.drive(context, observer, limit, |driver, session| driver.start(session))?;
     directories::ensure_all(context, machine, observer)?;
     machine.drive(context, observer, limit, |driver, session| driver.wait_ready(session))?;

@@ -1,112 +1,101 @@
-//! `rmachine set`: more memory, processors or disk for a machine that is there already, from its next start on.
+//! `rmachine set`: changes a machine that exists already. Each topic has its flags and its work in a file below.
+
+mod engine;
+mod engine_files;
+mod resources;
 
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::Args;
-use machine_core::resources::{Capacity, Change, Resources, mebibytes, megabytes};
-use machine_types::{MachineName, State};
 
 use crate::commands::confirm::Force;
-use crate::commands::create::size;
 use crate::commands::power::{locked, restart_all};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::machine::{Machine, READY_LIMIT, name_or_default};
-use crate::progress::Silent;
+use crate::workstation::Sharing;
 
 /// Flags of `set`.
 #[derive(Debug, Args)]
 pub(crate) struct Set {
     /// Name of the machine [default: default]
     name: Option<String>,
-    /// Memory, as 2G or 1536M; a plain number counts in MiB
-    #[arg(long, alias = "qemu-memory", value_name = "SIZE", value_parser = size::mebibytes)]
-    memory: Option<u32>,
-    /// Virtual processors
-    #[arg(long, aliases = ["cpu", "qemu-cpu-count"], value_name = "COUNT")]
-    cpus: Option<u32>,
-    /// State disk, as 40G; it can only grow
-    #[arg(long, alias = "qemu-disk-size", value_name = "SIZE", value_parser = size::megabytes)]
-    disk: Option<u64>,
+    #[command(flatten)]
+    resources: resources::ResourceFlags,
+    /// Whether a local machine gets this workstation's proxy settings, CAs and
+    /// registry certificates when it starts
+    #[arg(long, value_name = "on|off", hide_possible_values = true)]
+    workstation_settings: Option<Sharing>,
     /// Restart the machine now, so that it has the new values
     #[arg(long)]
     restart: bool,
     #[command(flatten)]
     force: Force,
+    #[command(flatten)]
+    engine: engine::EngineFlags,
 }
 
-const STATE_LIMIT: Duration = Duration::from_secs(10);
+impl Set {
+    /// Whether no change is requested.
+    fn is_query(&self) -> bool {
+        let changes = [
+            !self.resources.is_empty(),
+            !self.engine.is_empty(),
+            self.workstation_settings.is_some(),
+            self.restart,
+        ];
+        !changes.contains(&true)
+    }
+}
 
 pub(crate) fn run(context: &Context, args: &Set) -> Result<ExitCode, Failure> {
     let name = name_or_default(context, args.name.as_ref())?;
-    let change = Change { memory: args.memory, cpus: args.cpus, disk: args.disk };
-    if change.is_empty() && !args.restart {
-        let (now, next) = Machine::load(context, &name)?.driver.resources()?;
-        print(&now, &next);
+    if args.is_query() {
+        print(&Machine::load(context, &name)?)?;
         return Ok(ExitCode::SUCCESS);
     }
-    let runs = apply(context, &name, &change)?;
+    let (mut machine, lock) = locked(context, &name)?;
+    let waits_for_restart = change(context, &mut machine, args)?;
+    drop(lock);
     if args.restart {
         return restart_all(context, &[name], args.force.answer(), READY_LIMIT);
     }
-    if runs {
+    if waits_for_restart && machine.state(engine::STATE_LIMIT)? != machine_types::State::Stopped {
         eprintln!("hint: it runs on as it is until `rmachine restart {name}`");
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// Notes the change, and says whether the machine runs with something else until it is restarted.
-fn apply(context: &Context, name: &MachineName, change: &Change) -> Result<bool, Failure> {
-    let (mut machine, _lock) = locked(context, name)?;
-    let mut changed = None;
-    machine.drive(context, &Silent, READY_LIMIT, |driver, session| {
-        changed = Some(driver.change_resources(session, change)?);
-        Ok(())
-    })?;
-    let (now, _) = machine.driver.resources()?;
-    let new = changed.unwrap_or(now);
-    for warning in capacity(context).warnings(&only_new(&now, &new)) {
-        eprintln!("warning: {warning}");
+/// Checks every topic, and only then applies them. Returns whether something takes effect at the next start only.
+fn change(context: &Context, machine: &mut Machine, args: &Set) -> Result<bool, Failure> {
+    args.resources.check(context, machine)?;
+    args.workstation_settings.map_or(Ok(()), |sharing| sharing.check(machine.kind))?;
+    let engine = args.engine.check(machine, args.force.answer())?;
+
+    // First, because it alone may still fail for a reason of its own; it is then rolled back.
+    engine.map_or(Ok(()), |plan| plan.apply(context, machine))?;
+    let mut waits_for_restart = args.resources.apply(context, machine)?;
+    if let Some(sharing) = args.workstation_settings {
+        waits_for_restart |= sharing != Sharing::of(&machine.place.dir);
+        sharing.save(&machine.place.dir)?;
+        let verb = if sharing == Sharing::On { "starts with" } else { "starts without" };
+        eprintln!("{} {verb} this workstation's proxy settings and certificates", machine.record.name);
     }
-    if new == now {
-        eprintln!("{name} has {new}");
-        return Ok(false);
-    }
-    eprintln!("{name} has {new} from its next start on");
-    Ok(machine.state(STATE_LIMIT)? != State::Stopped)
+    Ok(waits_for_restart)
 }
 
-/// Without what stays as it is: that needs no warning.
-fn only_new(now: &Resources, new: &Resources) -> Resources {
-    Resources {
-        memory: if new.memory == now.memory { 0 } else { new.memory },
-        cpus: if new.cpus == now.cpus { 0 } else { new.cpus },
-        disk: if new.disk == now.disk { 0 } else { new.disk },
+fn print(machine: &Machine) -> Result<(), Failure> {
+    let engine = engine::describe(&machine.record.host_options.engine_options);
+    match machine.driver.resources() {
+        Ok((now, next)) => resources::print(&now, &next),
+        Err(error) if engine.is_empty() => return Err(error.into()),
+        Err(_) => {}
     }
-}
-
-fn print(now: &Resources, next: &Resources) {
-    let values = |it: &Resources| [mebibytes(it.memory.into()), it.cpus.to_string(), megabytes(it.disk)];
-    for ((what, now), next) in ["memory", "cpus", "disk"].into_iter().zip(values(now)).zip(values(next)) {
-        if now == next {
-            say!("{what}: {now}");
-        } else {
-            say!("{what}: {now}, from the next start on {next}");
-        }
+    for line in engine {
+        say!("{line}");
     }
-}
-
-/// What this workstation has. Where that cannot be found out, nothing is too much.
-fn capacity(context: &Context) -> Capacity {
-    let memory = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let total = memory.lines().find_map(|line| line.strip_prefix("MemTotal:"));
-    let kibibytes = total.and_then(|text| text.trim().strip_suffix("kB")?.trim().parse::<u64>().ok());
-    let free = nix::sys::statvfs::statvfs(context.store.root())
-        .map(|stat| stat.blocks_available().saturating_mul(stat.fragment_size()) / 1_000_000);
-    Capacity {
-        memory: kibibytes.map_or(u64::MAX, |kibibytes| kibibytes >> 10),
-        cpus: std::thread::available_parallelism().map_or(usize::MAX, usize::from),
-        disk: free.unwrap_or(u64::MAX),
+    if Sharing::of(&machine.place.dir) == Sharing::Off {
+        say!("workstation-settings: off");
     }
+    Ok(())
 }

@@ -1,23 +1,75 @@
 //! What flags and the Ignition config say to the engine, checked by its own table of settings: an engine that does not
 //! start would be found out only once the machine has booted.
 
+use std::convert::Infallible;
+
 use engine_options::{Config as EngineConfig, by_flag, nearest_flag, nearest_key};
 use hostos_config::Config;
 use machine_core::ignition::{FIXED, daemon_json, merge_settings};
 use machine_core::ports::ENGINE_PORT;
 use machine_driver::{DriverKind, Scope};
+use machine_types::EngineOptions;
+use serde_json::Value;
 
 use super::{Create, daemon_json as users_daemon_json};
 use crate::failure::Failure;
+use crate::workstation::without_password;
 
 /// Refuses what the engine would.
 pub(super) fn check(kind: &dyn DriverKind, args: &Create, extra: Option<&Config>) -> Result<(), Failure> {
+    args.workstation_settings.map_or(Ok(()), |sharing| sharing.check(kind))?;
     if kind.info().scope == Scope::Record {
         return Ok(());
     }
-    let options = args.engine_options();
+    check_options(&args.driver, &args.engine_options(), extra)
+}
+
+/// The value of `--engine-env`. As with `docker run -e`, a name alone takes the value from the environment, which keeps
+/// a password off the command line.
+pub(crate) fn variable(text: &str) -> Result<String, Infallible> {
+    let value = if text.contains('=') { None } else { std::env::var(text).ok() };
+    Ok(value.map_or_else(|| text.to_owned(), |value| format!("{text}={value}")))
+}
+
+/// Refuses options that would have no effect, because the user's Ignition config sets the same key.
+pub(crate) fn refuse_overridden(flags: &[String], extra: Option<&Config>) -> Result<(), Failure> {
+    let Some(extra) = extra else { return Ok(()) };
+    let (_, user) = users_daemon_json::take_out(extra)?;
+    for flag in flags {
+        let options = EngineOptions { arbitrary_flags: vec![flag.clone()], ..EngineOptions::default() };
+        let requested = daemon_json("", &options, ENGINE_PORT);
+        let conflicts = |own: &Value, theirs: &Value| !own.is_null() && !own.is_array() && own != theirs;
+        let overrides = |(key, theirs): &(&String, &Value)| match theirs.as_object() {
+            Some(theirs) => {
+                theirs.iter().any(|(inner, theirs)| conflicts(&requested[key.as_str()][inner], theirs))
+            }
+            None => conflicts(&requested[key.as_str()], theirs),
+        };
+        if let Some((key, _)) = user.iter().find(overrides) {
+            let message = format!("the machine's Ignition config sets `{key}`, which takes precedence");
+            return Err(Failure::new(message).hint("change it in extra.ign in the machine's directory"));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses options that the engine would not start with.
+pub(crate) fn check_options(
+    driver: &str,
+    options: &EngineOptions,
+    extra: Option<&Config>,
+) -> Result<(), Failure> {
+    for pair in options.env.iter().chain(&options.labels) {
+        let shown = without_password(pair);
+        if !pair.contains('=') || pair.starts_with('=') {
+            return Err(Failure::new(format!("`{shown}` is not of the form NAME=VALUE")));
+        }
+        if pair.contains(['\n', '\r']) {
+            return Err(Failure::new(format!("{shown:?} holds a line break")));
+        }
+    }
     options.arbitrary_flags.iter().try_for_each(|flag| check_flag(flag))?;
-    let mut settings = daemon_json(&args.driver, &options, ENGINE_PORT);
+    let mut settings = daemon_json(driver, options, ENGINE_PORT);
     if let Some(extra) = extra {
         let (_, user) = users_daemon_json::take_out(extra)?;
         if let Some(key) = engine_options::unknown_keys(&user).next() {

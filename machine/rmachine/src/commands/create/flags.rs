@@ -32,6 +32,10 @@ pub(crate) struct Create {
     /// DIR[:PATH][:ro] [env: RMACHINE_MOUNT]
     #[arg(long, value_name = "DIR")]
     pub(crate) mount: Vec<String>,
+    /// Whether a local machine gets this workstation's proxy settings, CAs and
+    /// registry certificates when it starts [default: on]
+    #[arg(long, value_name = "on|off", hide_possible_values = true)]
+    pub(super) workstation_settings: Option<crate::workstation::Sharing>,
     /// Seconds that the machine may take until it is ready
     #[arg(long, visible_alias = "qemu-ready-timeout", default_value_t = READY_LIMIT.as_secs())]
     #[arg(value_name = "SECONDS")]
@@ -66,8 +70,9 @@ struct Engine {
     /// Setting of the engine
     #[arg(long, value_name = "KEY=VALUE")]
     engine_opt: Vec<String>,
-    /// Variable in the engine's environment
-    #[arg(long, value_name = "NAME=VALUE")]
+    /// Variable in the engine's environment; NAME alone takes the value from
+    /// this shell
+    #[arg(long, value_name = "NAME[=VALUE]", value_parser = super::engine::variable)]
     engine_env: Vec<String>,
     /// Label of the engine
     #[arg(long, value_name = "KEY=VALUE")]

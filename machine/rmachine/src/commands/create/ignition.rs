@@ -40,12 +40,17 @@ pub(crate) fn kept(machine: &Machine) -> Result<Option<Config>, Failure> {
 
 /// The configuration file of a machine's engine: ours, with the user's settings.
 pub(crate) fn engine_settings(machine: &Machine, extra: Option<&Config>) -> Result<Value, Failure> {
-    let record = &machine.record;
-    let mut own = machine_core::ignition::daemon_json(
-        &record.driver_name,
-        &record.host_options.engine_options,
-        engine_port(machine),
-    );
+    engine_settings_with(machine, &machine.record.host_options.engine_options, extra)
+}
+
+/// The same with other options than the machine's record has.
+pub(crate) fn engine_settings_with(
+    machine: &Machine,
+    options: &machine_types::EngineOptions,
+    extra: Option<&Config>,
+) -> Result<Value, Failure> {
+    let mut own =
+        machine_core::ignition::daemon_json(&machine.record.driver_name, options, engine_port(machine));
     if machine.driver.engine_url().is_some_and(|url| url.contains('[')) {
         // This listens on IPv4 too.
         own["hosts"][1] = format!("tcp://[::]:{}", engine_port(machine)).into();

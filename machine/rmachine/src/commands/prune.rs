@@ -1,0 +1,125 @@
+//! `rmachine prune`: frees disk space without touching anyone's data. It removes the host images that no machine boots,
+//! and trims the disks of running machines.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use machine_core::files;
+use machine_store::Image;
+use machine_types::{MachineName, State};
+
+use super::confirm::ask;
+use super::df::{allocated, human, with_disks};
+use super::ssh::output_as_root;
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::image;
+use crate::machine::Machine;
+
+const STATE_LIMIT: Duration = Duration::from_secs(5);
+const TRIM_LIMIT: Duration = Duration::from_secs(300);
+/// Freed blocks can be trimmed only once the journal has committed that.
+const TRIM: &str = "if command -v fstrim >/dev/null; then sync -f /var && fstrim /var; else echo missing; fi";
+
+/// Flags of `prune`.
+#[derive(Debug, Args)]
+pub(crate) struct Prune {
+    /// Only list what would be done
+    #[arg(long, short = 'n')]
+    dry_run: bool,
+    /// Do not ask before removing host images
+    #[arg(long, short, short_alias = 'y')]
+    force: bool,
+}
+
+pub(crate) fn run(context: &Context, args: &Prune) -> Result<ExitCode, Failure> {
+    let mut results = vec![remove_images(context, args)];
+    results.extend(with_disks(context)?.iter().map(|name| trim(context, name, args.dry_run)));
+    if !args.dry_run {
+        say!("Freed {}", human(results.iter().flatten().sum()));
+        eprintln!(
+            "hint: `rmachine df` shows what is left; `docker system prune` frees space inside a machine"
+        );
+    }
+    Failure::join(results.into_iter().filter_map(Result::err).collect()).map_or(Ok(ExitCode::SUCCESS), Err)
+}
+
+/// The boot disk that was made of an image for a hypervisor elsewhere.
+pub(super) fn cached_disk(context: &Context, image: &Image) -> PathBuf {
+    context.store.cache().join(format!("{}.qcow2", image.id))
+}
+
+/// Returns the bytes that it freed.
+fn remove_images(context: &Context, args: &Prune) -> Result<u64, Failure> {
+    let size = |image: &Image| allocated(&image.dir) + allocated(&cached_disk(context, image));
+    let mut images = unused_images(context)?;
+    if args.dry_run {
+        images.iter().for_each(|it| say!("Would remove host image {} ({})", it.id, human(size(it))));
+        return Ok(0);
+    }
+    if !images.is_empty() && !args.force {
+        let ids: Vec<&str> = images.iter().map(|it| it.id.as_str()).collect();
+        if !ask(&format!("Remove the unused host images {}?", ids.join(", ")))? {
+            return Ok(0);
+        }
+        // The answer may have taken long.
+        let still_unused = unused_images(context)?;
+        images.retain(|image| still_unused.iter().any(|it| it.id == image.id));
+    }
+    let mut freed = 0;
+    for image in images {
+        let (id, size, disk) = (image.id.clone(), size(&image), cached_disk(context, &image));
+        image.remove(&context.store)?;
+        // Mostly there is none.
+        let _ = std::fs::remove_file(disk);
+        say!("Removed host image {id} ({})", human(size));
+        freed += size;
+    }
+    Ok(freed)
+}
+
+/// Fails if a record is unreadable: that machine's image would look unused.
+fn unused_images(context: &Context) -> Result<Vec<Image>, Failure> {
+    let mut images = Image::list(&context.store)?;
+    let needed = image::only_copy_for_new_machines(&images);
+    images.retain(|it| Some(&it.id) != needed.as_ref() && !image::is_held(it));
+    for name in context.store.names()?.iter().filter(|name| !context.store.is_unrecorded(name)) {
+        let unknown = |failure: Failure| failure.within("cannot determine which host images are in use");
+        let record = context.store.load(name).map_err(|error| unknown(error.into()))?;
+        images.retain(|it| record.driver["Image"] != it.id.as_str());
+    }
+    // An upgrade may still go back to the image that its machine had.
+    if !images.is_empty()
+        && let Some(name) = with_disks(context)?.into_iter().find(|name| context.store.is_locked(name))
+    {
+        eprintln!("note: no host image is removed while another rmachine works on `{name}`");
+        images.clear();
+    }
+    Ok(images)
+}
+
+/// Returns the bytes that it freed.
+fn trim(context: &Context, name: &MachineName, dry_run: bool) -> Result<u64, Failure> {
+    let machine = Machine::load(context, name)?;
+    if machine.state(STATE_LIMIT)? != State::Running {
+        eprintln!("note: `{name}` is not running, so its disk is not trimmed");
+        return Ok(0);
+    }
+    if dry_run {
+        say!("Would trim the disk of {name}");
+        return Ok(0);
+    }
+    let disk = machine.place.dir.join(files::DISK);
+    let before = allocated(&disk);
+    let output = output_as_root(&machine, TRIM, TRIM_LIMIT)
+        .map_err(|failure| failure.within(&format!("the disk of `{name}` is not trimmed")).code(1))?;
+    if output.trim() == "missing" {
+        eprintln!("note: the image of `{name}` is too old to trim its disk; see `rmachine upgrade {name}`");
+        return Ok(0);
+    }
+    let freed = before.saturating_sub(allocated(&disk));
+    say!("Trimmed the disk of {name} ({})", human(freed));
+    Ok(freed)
+}

@@ -1,0 +1,99 @@
+//! Settings of this workstation that local machines receive at every start: its proxy, its CAs and its registry
+//! certificates. Machines elsewhere never get them.
+//!
+//! A setting that cannot be passed on is a warning; it never keeps a machine from starting.
+
+mod certificates;
+mod proxy;
+
+use std::path::{Path, PathBuf};
+
+use clap::ValueEnum;
+use hostos_api::workstation::Settings;
+use machine_core::driver::{Event, Observer};
+use machine_core::files;
+
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::machine::Machine;
+
+pub(crate) use proxy::without_password;
+
+/// In the directory of a machine that is not to get the proxy and the certificates.
+const OPT_OUT: &str = "no-workstation-settings";
+
+/// Reads a variable of the environment; an empty one is not set.
+type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+/// The value of `--workstation-settings`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Sharing {
+    On,
+    Off,
+}
+
+impl Sharing {
+    /// That of the machine in this directory.
+    pub(crate) fn of(dir: &Path) -> Self {
+        if dir.join(OPT_OUT).exists() { Self::Off } else { Self::On }
+    }
+
+    /// Fails if the settings are requested for a machine that is not local.
+    pub(crate) fn check(self, kind: &dyn machine_driver::DriverKind) -> Result<(), Failure> {
+        if self == Self::Off || kind.hypervisor().is_some() {
+            return Ok(());
+        }
+        Err(Failure::new("only machines that run on this workstation can use its settings")
+            .hint("give the engine a proxy with `--engine-env HTTPS_PROXY=URL`"))
+    }
+
+    /// Stores it for the machine in this directory.
+    pub(crate) fn save(self, dir: &Path) -> Result<(), Failure> {
+        let path = dir.join(OPT_OUT);
+        match (Self::of(dir), self) {
+            (Self::On, Self::Off) => Ok(machine_store::write_atomic(&path, b"", 0o600)?),
+            (Self::Off, Self::On) => std::fs::remove_file(&path)
+                .map_err(|error| Failure::because(format!("could not remove {}", path.display()), &error)),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Writes the settings that a local machine reads at its next boot.
+pub(crate) fn refresh(context: &Context, machine: &Machine, observer: &dyn Observer) -> Result<(), Failure> {
+    if machine.kind.hypervisor().is_none() {
+        return Ok(());
+    }
+    let mut warnings = Vec::new();
+    let settings = collect(context, machine, &mut warnings);
+    for warning in warnings {
+        observer.notice(Event::Warning(warning));
+    }
+    let message = serde_json::to_vec(&settings).expect("settings are plain JSON");
+    Ok(machine_store::write_unsynced(&machine.place.dir.join(files::WORKSTATION), &message, 0o600)?)
+}
+
+fn collect(context: &Context, machine: &Machine, warnings: &mut Vec<String>) -> Settings {
+    let mut settings = Settings::default();
+    if Sharing::of(&machine.place.dir) == Sharing::On {
+        let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.trim().is_empty());
+        settings.proxy = proxy::read(&variable, &neighbours(context, machine), warnings);
+        settings.ca_certificates = certificates::authorities(Path::new("/"), &variable, warnings);
+        let home = || Some(Path::new(&variable("HOME")?).join(".docker"));
+        if let Some(config) = variable("DOCKER_CONFIG").map(PathBuf::from).or_else(home) {
+            settings.registry_certificates = certificates::of_registries(&config.join("certs.d"), warnings);
+        }
+    }
+    settings
+}
+
+/// The machine's own name, and the network of its cluster.
+fn neighbours(context: &Context, machine: &Machine) -> Vec<String> {
+    let name = machine.record.host_options.cluster.as_ref();
+    let cluster = name.and_then(|name| crate::cluster::find(context, name).ok().flatten());
+    let mut all = vec![machine.record.name.host_name()];
+    if let Some(cluster) = cluster {
+        all.push(format!("{}/24", cluster.network));
+    }
+    all
+}
