@@ -1,4 +1,4 @@
-//! Ignition configs, spec 3.0 to 3.5: parse, validate with line and column, merge and plan.
+//! Ignition configs, spec 3.0 to 3.6: parse, validate with line and column, merge and plan.
 //!
 //! Everything here is a function from values to values: no file, no network, no clock. What a config
 //! requests is done by `hostos-provision`; programs that write configs build [`Config`] and call

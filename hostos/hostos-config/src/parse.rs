@@ -4,10 +4,11 @@ use text_input::DecodeError;
 
 use crate::diagnostic::{Diagnostic, Rejected};
 use crate::json::{self, Position, Spanned, Value};
+use crate::schema::{SPECIAL_BITS, SPECIAL_BITS_SINCE};
 use crate::types::{Config, VERSION};
 use crate::{decode, validate, version};
 
-/// Reads a config of spec 3.0 to 3.5. `name` is what diagnostics call it.
+/// Reads a config of spec 3.0 to 3.6. `name` is what diagnostics call it.
 ///
 /// # Errors
 /// Everything that is wrong with it, with line, column and JSON path.
@@ -32,6 +33,11 @@ pub fn parse(source: &[u8], name: &str) -> Result<(Config, Vec<Diagnostic>), Rej
     let diagnostics: Vec<_> = diagnostics.into_iter().map(|diagnostic| diagnostic.in_file(name)).collect();
     if diagnostics.iter().any(Diagnostic::is_error) {
         return Err(Rejected::new(diagnostics));
+    }
+    if minor < SPECIAL_BITS_SINCE {
+        let files = config.storage.files.iter_mut().map(|file| &mut file.mode);
+        let directories = config.storage.directories.iter_mut().map(|directory| &mut directory.mode);
+        files.chain(directories).flatten().for_each(|mode| *mode &= !SPECIAL_BITS);
     }
     config.ignition.version = VERSION.into();
     Ok((config, Rejected::new(diagnostics).diagnostics))
@@ -62,6 +68,19 @@ fn position(tree: &Spanned, path: &str) -> Position {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn special_mode_bits_count_from_3_6_and_survive_a_merge() {
+        for (version, mode, written) in [("3.5.0", 0o777, "3.5.0"), ("3.6.0", 0o1777, "3.6.0")] {
+            let text = format!(
+                r#"{{"ignition":{{"version":"{version}"}},"storage":{{"directories":[{{"path":"/a","mode":1023}}]}}}}"#
+            );
+            let json = crate::merge(&parse(text.as_bytes(), "c").unwrap().0, &Config::default()).to_json();
+            let (config, warnings) = parse(json.as_bytes(), "c").unwrap();
+            assert_eq!((config.storage.directories[0].mode, warnings), (Some(mode), vec![]));
+            assert!(json.contains(written), "{json}");
+        }
+    }
 
     #[test]
     fn a_config_may_be_saved_in_any_form() {

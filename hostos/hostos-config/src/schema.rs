@@ -2,7 +2,11 @@
 //! so a key from a later one is unknown to it, as it is to Ignition.
 
 /// The newest minor of spec 3 that is understood.
-pub(crate) const NEWEST_MINOR: u32 = 5;
+pub(crate) const NEWEST_MINOR: u32 = 6;
+
+/// The setuid, setgid and sticky bits of a mode, and the first minor that applies them.
+pub(crate) const SPECIAL_BITS: i64 = 0o7000;
+pub(crate) const SPECIAL_BITS_SINCE: u32 = 6;
 
 /// Type, key, and the first minor that has it. A key that is not listed has always been there.
 const SINCE: &[(&str, &str, u32)] = &[

@@ -30,7 +30,7 @@ pub(crate) fn minor_of(tree: &Spanned) -> Result<u32, Diagnostic> {
     minor_of_text(text).map_err(|diagnostic| diagnostic.at(at))
 }
 
-const NEW_CONFIG: &str = "write the config for spec 3.0.0 to 3.5.0";
+const NEW_CONFIG: &str = "write the config for spec 3.0.0 to 3.6.0";
 
 fn minor_of_text(text: &str) -> Result<u32, Diagnostic> {
     let numbers: Option<Vec<u64>> = text.split('.').map(number).collect();
@@ -65,11 +65,11 @@ pub(crate) fn hint_for_other_text(source: &[u8]) -> &'static str {
     if text.is_empty() {
         "the config is empty; write at least {\"ignition\": {\"version\": \"3.5.0\"}}"
     } else if text.starts_with("#cloud-config") {
-        "this is a cloud-config; machines take Ignition configs"
+        "this is a cloud-config; only Ignition JSON is accepted here"
     } else if text.starts_with("#!") {
-        "this is a script; machines take Ignition configs, which can hold it as a unit or file"
+        "this is a script; put it into a Butane config as a file with a unit, or into `runcmd` of a cloud-config"
     } else if text.starts_with("variant:") || text.contains("\nvariant:") {
-        "this is a Butane config; turn it into Ignition with `butane` first"
+        "this is a Butane config; only Ignition JSON is accepted here"
     } else {
         ""
     }

@@ -215,8 +215,7 @@ impl Writer<'_> {
         let uid_of = |name: &str| self.accounts.user(name).map(|user| user.uid);
         let uid = owner(path, "user", user, old.uid, uid_of)?;
         let gid = owner(path, "group", group, old.gid, |name| self.accounts.group_id(name))?;
-        // Before spec 3.6 the set-id and sticky bits are not honoured.
-        let mode = mode.and_then(|mode| u32::try_from(mode & 0o777).ok()).unwrap_or(old.mode);
+        let mode = mode.and_then(|mode| u32::try_from(mode & 0o7777).ok()).unwrap_or(old.mode);
         Ok(Access { uid, gid, mode })
     }
 }

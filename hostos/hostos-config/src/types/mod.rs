@@ -1,4 +1,4 @@
-//! The Ignition config as Rust values: spec 3.5, into which every older 3.x config is translated.
+//! The Ignition config as Rust values: spec 3.6, into which every older 3.x config is translated.
 //!
 //! They serialise to plain Ignition JSON: what is not set is not written, the order of keys is fixed,
 //! so equal configs give equal bytes. Nothing here checks a value; see [`crate::validate`].
@@ -15,8 +15,11 @@ pub use passwd::{Passwd, PasswdGroup, PasswdUser};
 pub use resource::{HttpHeader, Resource, Verification};
 use serde::{Deserialize, Serialize};
 
-/// The spec version that [`Config`] holds and that is written out.
+/// The spec version that is written out unless a config needs a newer one; older machines read it too.
 pub const VERSION: &str = "3.5.0";
+
+/// The newest spec version. It has the same keys as [`VERSION`], and applies setuid, setgid and sticky bits.
+pub const NEWEST_VERSION: &str = "3.6.0";
 
 /// Declares a section: every key may be absent, and is left out when it is.
 macro_rules! section {

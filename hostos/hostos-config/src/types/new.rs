@@ -1,15 +1,24 @@
 //! Short ways to build a config in code, for the programs that write them.
 
+use std::borrow::Cow;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use super::{Config, Dropin, File, Link, PasswdUser, Resource, Unit};
+use super::{Config, Dropin, File, Link, NEWEST_VERSION, PasswdUser, Resource, Unit};
+use crate::schema::SPECIAL_BITS;
 
 impl Config {
     /// The config as Ignition JSON, indented, with a newline at its end.
     #[must_use]
     pub fn to_json(&self) -> String {
-        let mut json = serde_json::to_string_pretty(self).expect("a config has only strings and numbers");
+        let files = self.storage.files.iter().filter_map(|file| file.mode);
+        let mut modes = files.chain(self.storage.directories.iter().filter_map(|directory| directory.mode));
+        let mut config = Cow::Borrowed(self);
+        if modes.any(|mode| mode & SPECIAL_BITS != 0) {
+            config.to_mut().ignition.version = NEWEST_VERSION.into();
+        }
+        let mut json = serde_json::to_string_pretty(&config).expect("a config has only strings and numbers");
         json.push('\n');
         json
     }

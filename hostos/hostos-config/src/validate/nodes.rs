@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::{Findings, clean, resources};
+use crate::schema::{SPECIAL_BITS, SPECIAL_BITS_SINCE};
 use crate::types::{Config, Link, Owner, Storage};
 
 const MAX_MODE: i64 = 0o7777;
-const SPECIAL_BITS: i64 = 0o7000;
 
 pub(super) fn check(findings: &mut Findings, config: &Config) {
     let storage = &config.storage;
@@ -54,7 +54,7 @@ fn mode(findings: &mut Findings, at: &str, mode: Option<i64>) {
     if !(0..=MAX_MODE).contains(&mode) {
         let hint = "JSON has no octal numbers: 0644 is written 420, 0755 is 493";
         findings.error_with(at, format!("{mode} is not a valid file mode"), hint);
-    } else if mode & SPECIAL_BITS != 0 {
+    } else if mode & SPECIAL_BITS != 0 && findings.minor < SPECIAL_BITS_SINCE {
         findings.warning(at, "setuid, setgid and sticky bits are ignored before spec 3.6.0");
     }
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use blocking_http::{Response, TcpConnection};
-use hostos_config::{HttpHeader, VERSION};
+use hostos_config::{HttpHeader, NEWEST_VERSION};
 
 use super::address::Address;
 use super::settings::Settings;
@@ -212,8 +212,8 @@ impl Request<'_> {
 fn get_request(address: &Address, proxy: Option<&Address>, headers: &[HttpHeader]) -> blocking_http::Request {
     let target = if proxy.is_some() { address.to_string() } else { address.path.clone() };
     let mut request = blocking_http::Request::new("GET", &address.authority(), &target)
-        .header("User-Agent", &format!("Ignition/{VERSION} rmachine/{}", env!("CARGO_PKG_VERSION")))
-        .header("Accept", &format!("application/vnd.coreos.ignition+json;version={VERSION}, */*;q=0.1"))
+        .header("User-Agent", &format!("Ignition/{NEWEST_VERSION} rmachine/{}", env!("CARGO_PKG_VERSION")))
+        .header("Accept", &format!("application/vnd.coreos.ignition+json;version={NEWEST_VERSION}, */*;q=0.1"))
         .header("Accept-Encoding", "identity");
     request = authorize(request, "Authorization", address);
     if let Some(proxy) = proxy {

@@ -91,7 +91,7 @@ fn headers_go_to_the_server_and_not_where_it_sends_us() {
     assert!(head.contains("X-Secret: key\r\n") && head.contains("User-Agent: mine\r\n"), "{head}");
     assert!(!head.contains("X-Gone") && !head.contains("User-Agent: Ignition"), "{head}");
     let head = second.heads().concat();
-    assert!(head.contains("User-Agent: Ignition/3.5.0") && !head.contains("X-Secret"), "{head}");
+    assert!(head.contains("User-Agent: Ignition/3.6.0") && !head.contains("X-Secret"), "{head}");
 }
 
 #[test]
@@ -191,7 +191,7 @@ fn a_config_is_merged_from_a_server() {
     assert_eq!(loaded.config.storage.files.len(), 1);
     let head = server.heads().concat();
     assert!(
-        head.contains("Accept: application/vnd.coreos.ignition+json;version=3.5.0, */*;q=0.1\r\n"),
+        head.contains("Accept: application/vnd.coreos.ignition+json;version=3.6.0, */*;q=0.1\r\n"),
         "{head}"
     );
 }
