@@ -16,6 +16,7 @@ const EDGES: &[(&str, &[&str])] = &[
         &[
             "hostos-api",
             "hostos-config",
+            "config-file",
             "ext4-format",
             "boot-disk",
             "update-core",
@@ -93,6 +94,7 @@ const PURE: &[&str] = &[
     "fleet-unit",
     "hostos-api",
     "hostos-config",
+    "hostos-translate",
     "kv-core",
     "machine-core",
     "machine-types",

@@ -1,0 +1,29 @@
+//! The instance metadata on a cloud-init drive: NoCloud's `meta-data`, or OpenStack's `meta_data.json`.
+
+use hostos_config::Rejected;
+
+use crate::cloud_config::users::{DEFAULT_USER, authorize};
+use crate::cloud_config::{MINOR, set_host_name, valid_host_name};
+use crate::output::Output;
+use crate::parse::{Format, Parsed, translate};
+
+/// A config with the host name and the ssh keys. The other keys describe the instance and request nothing.
+///
+/// # Errors
+/// It is not valid.
+pub fn parse_meta_data(source: &[u8], name: &str) -> Result<Parsed, Rejected> {
+    translate(source, name, Format::CloudConfig, |root| {
+        let mut out = Output::new(MINOR);
+        if let Some(node) = root.get("local-hostname").or(root.get("hostname")) {
+            set_host_name(&mut out, valid_host_name(node)?, &node.at);
+        }
+        match root.get("public-keys").or(root.get("public_keys")) {
+            Some(keys) if keys.is_map() => {
+                keys.entries()?.try_for_each(|(_, key)| authorize(&mut out, DEFAULT_USER, key))?;
+            }
+            Some(keys) => authorize(&mut out, DEFAULT_USER, keys)?,
+            None => {}
+        }
+        Ok(out)
+    })
+}

@@ -1,0 +1,186 @@
+//! cloud-init's `network-config`, versions 1 (which Proxmox writes) and 2, as `.network` files for Ethernet links.
+
+use std::net::Ipv4Addr;
+
+use hostos_config::Rejected;
+
+use crate::cloud_config::{MINOR, check_keys};
+use crate::output::Output;
+use crate::parse::{Format, Parsed, translate};
+use crate::yaml::{Node, Result};
+
+/// A config with one `.network` file for each link.
+///
+/// # Errors
+/// It is not valid, or has bonds, bridges or VLANs.
+pub fn parse_network_config(source: &[u8], name: &str) -> std::result::Result<Parsed, Rejected> {
+    translate(source, name, Format::CloudConfig, |root| {
+        let root = root.get("network").unwrap_or(&root);
+        let mut out = Output::new(MINOR);
+        if root.is_null() || root.get("config").is_some_and(|config| config.text().is_ok_and(|it| it == "disabled")) {
+            return Ok(out);
+        }
+        let version = root.require("version")?;
+        let links = match version.text()? {
+            "1" => version_1(&mut out, root)?,
+            "2" => version_2(&mut out, root)?,
+            other => return Err(version.at.error(format!("version {other} is not supported"))),
+        };
+        for (index, (link, node)) in links.into_iter().enumerate() {
+            let path = format!("/etc/systemd/network/50-cloud-init-{index}.network");
+            out.add_file(&path, 0o644, link.text().as_bytes(), &node.at);
+        }
+        Ok(out)
+    })
+}
+
+/// The lines of a `.network` file, by section.
+#[derive(Default)]
+struct Link {
+    matches: String,
+    link: String,
+    network: String,
+    routes: String,
+    dhcp4: bool,
+    dhcp6: bool,
+}
+
+impl Link {
+    fn text(&self) -> String {
+        let dhcp = match (self.dhcp4, self.dhcp6) {
+            (true, true) => "yes",
+            (true, false) => "ipv4",
+            (false, true) => "ipv6",
+            (false, false) => "no",
+        };
+        let Self { matches, link, network, routes, .. } = self;
+        format!("[Match]\n{matches}\n[Link]\n{link}\n[Network]\nDHCP={dhcp}\n{network}{routes}")
+    }
+
+    /// The gateway may lie outside the link's subnet, as with the single addresses that hosting providers assign.
+    fn route(&mut self, destination: Option<&str>, gateway: Option<&Node>, metric: Option<&Node>) -> Result<()> {
+        self.routes += "\n[Route]\n";
+        if let Some(destination) = destination.filter(|it| !matches!(*it, "default" | "0.0.0.0/0" | "::/0")) {
+            self.routes += &format!("Destination={destination}\n");
+        }
+        if gateway.is_some() {
+            self.routes += &(lines("Gateway", gateway)? + "GatewayOnLink=yes\n");
+        }
+        self.routes += &lines("Metric", metric)?;
+        Ok(())
+    }
+}
+
+fn version_1<'n>(out: &mut Output, root: &'n Node) -> Result<Vec<(Link, &'n Node)>> {
+    let (mut links, mut resolver) = (Vec::new(), String::new());
+    for node in root.require("config")?.items()? {
+        match node.require("type")?.text()? {
+            "physical" => {
+                check_keys(out, node, &["type", "name", "mac_address", "mtu", "subnets"])?;
+                let matches = match node.get("mac_address") {
+                    Some(address) => lines("MACAddress", Some(address))?,
+                    None => lines("Name", Some(node.require("name")?))?,
+                };
+                let mut link = Link { matches, link: lines("MTUBytes", node.get("mtu"))?, ..Link::default() };
+                list(node, "subnets").into_iter().try_for_each(|it| subnet(out, &mut link, it))?;
+                links.push((link, node));
+            }
+            "nameserver" => {
+                check_keys(out, node, &["type", "address", "search"])?;
+                resolver += &(lines("DNS", node.get("address"))? + &lines("Domains", node.get("search"))?);
+            }
+            other => return Err(node.at.error(format!("the type `{other}` is not supported"))),
+        }
+    }
+    links.iter_mut().for_each(|(link, _)| link.network += &resolver);
+    Ok(links)
+}
+
+fn subnet(out: &mut Output, link: &mut Link, node: &Node) -> Result<()> {
+    check_keys(out, node, &["type", "address", "netmask", "gateway", "dns_nameservers", "dns_search", "routes"])?;
+    match node.require("type")?.text()? {
+        "dhcp" | "dhcp4" => link.dhcp4 = true,
+        "dhcp6" | "ipv6_dhcpv6-stateful" => link.dhcp6 = true,
+        "ipv6_slaac" | "ipv6_dhcpv6-stateless" => link.network += "IPv6AcceptRA=yes\n",
+        "static" | "static6" => link.network += &format!("Address={}\n", with_prefix(node, "address")?),
+        "manual" => {}
+        other => return Err(node.at.error(format!("the subnet type `{other}` is not supported"))),
+    }
+    link.network += &(lines("DNS", node.get("dns_nameservers"))? + &lines("Domains", node.get("dns_search"))?);
+    if let Some(gateway) = node.get("gateway") {
+        link.route(None, Some(gateway), None)?;
+    }
+    for route in list(node, "routes") {
+        check_keys(out, route, &["network", "destination", "netmask", "gateway", "metric"])?;
+        let key = if route.get("network").is_some() { "network" } else { "destination" };
+        link.route(Some(&with_prefix(route, key)?), route.get("gateway"), route.get("metric"))?;
+    }
+    Ok(())
+}
+
+/// The address at `key`, with the `netmask` next to it as a prefix length.
+fn with_prefix(node: &Node, key: &str) -> Result<String> {
+    let address = word(node.require(key)?)?;
+    let Some(mask) = node.get("netmask").filter(|_| !address.contains('/')) else { return Ok(address.into()) };
+    let bits = mask.text()?.parse::<Ipv4Addr>().ok().map(Ipv4Addr::to_bits);
+    let length = bits.filter(|bits| bits.leading_ones() == bits.count_ones()).map(u32::count_ones);
+    let length = length.or(mask.text()?.parse().ok()).ok_or_else(|| mask.at.error("this is not a valid netmask"))?;
+    Ok(format!("{address}/{length}"))
+}
+
+fn version_2<'n>(out: &mut Output, root: &'n Node) -> Result<Vec<(Link, &'n Node)>> {
+    let mut others = root.entries()?.filter(|(key, _)| !["version", "renderer", "ethernets"].contains(key));
+    if let Some((key, node)) = others.next() {
+        return Err(node.at.error(format!("`{key}` is not supported")));
+    }
+    let Some(ethernets) = root.get("ethernets") else { return Ok(Vec::new()) };
+    ethernets.entries()?.map(|(name, node)| Ok((ethernet(out, name, node)?, node))).collect()
+}
+
+fn ethernet(out: &mut Output, name: &str, node: &Node) -> Result<Link> {
+    let known = ["match", "dhcp4", "dhcp6", "addresses", "gateway4", "gateway6", "nameservers", "routes", "mtu"];
+    check_keys(out, node, &known)?;
+    let flag = |key| node.get(key).map_or(Ok(false), Node::boolean);
+    let mut link = Link {
+        link: lines("MTUBytes", node.get("mtu"))?,
+        network: lines("Address", node.get("addresses"))?,
+        dhcp4: flag("dhcp4")?,
+        dhcp6: flag("dhcp6")?,
+        ..Link::default()
+    };
+    if let Some(matches) = node.get("match") {
+        check_keys(out, matches, &["macaddress", "name", "driver"])?;
+        for (key, setting) in [("macaddress", "MACAddress"), ("name", "Name"), ("driver", "Driver")] {
+            link.matches += &lines(setting, matches.get(key))?;
+        }
+    } else {
+        link.matches = format!("Name={name}\n");
+    }
+    if let Some(servers) = node.get("nameservers") {
+        check_keys(out, servers, &["addresses", "search"])?;
+        link.network += &(lines("DNS", servers.get("addresses"))? + &lines("Domains", servers.get("search"))?);
+    }
+    for gateway in ["gateway4", "gateway6"].into_iter().filter_map(|key| node.get(key)) {
+        link.route(None, Some(gateway), None)?;
+    }
+    for route in list(node, "routes") {
+        check_keys(out, route, &["to", "via", "metric", "on-link"])?;
+        link.route(Some(word(route.require("to")?)?), route.get("via"), route.get("metric"))?;
+    }
+    Ok(link)
+}
+
+fn list<'n>(node: &'n Node, key: &str) -> Vec<&'n Node> {
+    node.get(key).map(Node::one_or_more).unwrap_or_default()
+}
+
+/// `setting=value` for each value.
+fn lines(setting: &str, values: Option<&Node>) -> Result<String> {
+    let values = values.map(Node::one_or_more).unwrap_or_default();
+    values.into_iter().map(|value| Ok(format!("{setting}={}\n", word(value)?))).collect()
+}
+
+fn word(node: &Node) -> Result<&str> {
+    let text = node.text()?;
+    if text.contains(char::is_control) { Err(node.at.error("expected a single line")) } else { Ok(text) }
+}

@@ -1,0 +1,166 @@
+//! Recognizes a config's format, translates it, and validates the result.
+
+use hostos_config::{Config, Diagnostic, Rejected};
+
+use crate::files::Files;
+use crate::output::{Origins, Output};
+use crate::yaml::{self, Node, Place};
+use crate::{butane, cloud_config, content};
+
+/// The most bytes of a YAML config, and of all the local files that it includes together.
+pub const MAX_SIZE: usize = 32 << 20;
+
+/// The language that a config is written in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Format {
+    /// Ignition JSON.
+    Ignition,
+    /// Butane YAML.
+    Butane,
+    /// YAML that begins with `#cloud-config`.
+    CloudConfig,
+}
+
+/// A valid config.
+#[derive(Clone, Debug)]
+pub struct Parsed {
+    /// As Ignition.
+    pub config: Config,
+    /// The language of the original.
+    pub format: Format,
+    /// Those of parsing; [`Parsed::ineffective`] has more.
+    pub warnings: Vec<Diagnostic>,
+    name: String,
+    origins: Option<Origins>,
+}
+
+/// Reads a config in any [`Format`], which may be compressed with gzip. `name` is what diagnostics call it.
+///
+/// # Errors
+/// What is wrong with it, with line and column.
+pub fn parse(source: &[u8], name: &str, files: &dyn Files) -> Result<Parsed, Rejected> {
+    parse_with(source, name, &butane::Includes::new(files))
+}
+
+pub(crate) fn parse_with(source: &[u8], name: &str, includes: &butane::Includes<'_>) -> Result<Parsed, Rejected> {
+    let plain = content::is_gzip(source).then(|| content::gunzip(source, &Place::default())).transpose();
+    let plain = plain.map_err(|error| reject(error, name))?;
+    let source = plain.as_deref().unwrap_or(source);
+    match Format::of(source) {
+        Format::Ignition => {
+            let (config, warnings) = hostos_config::parse(source, name)?;
+            Ok(Parsed { config, format: Format::Ignition, warnings, name: name.into(), origins: None })
+        }
+        Format::Butane => translate(source, name, Format::Butane, |root| butane::translate(&root, includes)),
+        Format::CloudConfig => translate(source, name, Format::CloudConfig, cloud_config::translate),
+    }
+}
+
+/// Reads YAML, has `convert` translate it, and validates the result.
+pub(crate) fn translate(
+    source: &[u8],
+    name: &str,
+    format: Format,
+    convert: impl FnOnce(Node) -> yaml::Result<Output>,
+) -> Result<Parsed, Rejected> {
+    let Output { json, origins, warnings } = read(source).and_then(convert).map_err(|error| reject(error, name))?;
+    let all = |found: Vec<Diagnostic>| {
+        let own = warnings.into_iter().map(|warning| in_file(warning, name));
+        let mut all: Vec<_> = own.chain(found.into_iter().map(|it| origins.locate(it))).collect();
+        all.sort_by_key(|it| (it.file != name, it.line, it.column));
+        all
+    };
+    match hostos_config::parse(json.to_string().as_bytes(), name) {
+        Ok((config, found)) => {
+            let warnings = all(found);
+            Ok(Parsed { config, format, warnings, name: name.into(), origins: Some(origins) })
+        }
+        Err(rejected) => Err(Rejected { diagnostics: all(rejected.diagnostics) }),
+    }
+}
+
+fn read(source: &[u8]) -> yaml::Result<Node> {
+    if source.len() > MAX_SIZE {
+        return Err(Place::default().error(format!("the config has more than {} MiB", MAX_SIZE >> 20)));
+    }
+    let text = text_input::decode(source).map_err(|error| Place::default().error(error.to_string()))?;
+    if text.starts_with("## template:") {
+        return Err(Place::default().error("Jinja templates are not supported; fill in the template first"));
+    }
+    yaml::parse(&text)
+}
+
+fn reject(error: Diagnostic, name: &str) -> Rejected {
+    Rejected { diagnostics: vec![in_file(error, name)] }
+}
+
+/// A diagnostic of an included config has its file already.
+fn in_file(diagnostic: Diagnostic, name: &str) -> Diagnostic {
+    if diagnostic.file.is_empty() { Diagnostic { file: name.into(), ..diagnostic } } else { diagnostic }
+}
+
+impl Format {
+    /// Text that looks like no YAML config counts as Ignition, whose parser explains what is wrong with it.
+    #[must_use]
+    pub fn of(source: &[u8]) -> Self {
+        let text = text_input::decode(source).unwrap_or_else(|_| String::from_utf8_lossy(source));
+        let is_section = |line: &str| {
+            let key = line.split_once(':').map(|(key, _)| key.trim().trim_matches(['"', '\'']));
+            matches!(key, Some("variant" | "ignition" | "passwd" | "storage" | "systemd"))
+        };
+        let mut comments = text.lines().map(str::trim).take_while(|it| it.is_empty() || it.starts_with(['#', '-']));
+        if text.trim_start().starts_with(['{', '[']) {
+            // JSON is YAML too, and programs write Butane that way.
+            let json = text.contains("\"variant\"").then(|| serde_json::from_str::<serde_json::Value>(&text).ok());
+            let is_butane =
+                json.flatten().is_some_and(|it| it["variant"].is_string() && it["ignition"]["version"].is_null());
+            if is_butane { Self::Butane } else { Self::Ignition }
+        } else if comments.any(|line| line == "#cloud-config") {
+            Self::CloudConfig
+        } else if !text.starts_with("#!") && !text.starts_with("Content-Type:") && text.lines().any(is_section) {
+            Self::Butane
+        } else {
+            Self::Ignition
+        }
+    }
+}
+
+impl Parsed {
+    /// Gives a diagnostic about [`Parsed::config`] the name of the original and, if that is YAML, the place in it.
+    #[must_use]
+    pub fn locate(&self, diagnostic: Diagnostic) -> Diagnostic {
+        let diagnostic = Diagnostic { file: self.name.clone(), ..diagnostic };
+        match &self.origins {
+            Some(origins) => origins.locate(diagnostic),
+            None => diagnostic,
+        }
+    }
+
+    /// The config as Ignition JSON: the `original` itself if it is that already.
+    #[must_use]
+    pub fn to_ignition(&self, original: String) -> String {
+        if self.format == Format::Ignition { original } else { self.config.to_json() }
+    }
+
+    /// See [`hostos_config::ineffective`].
+    #[must_use]
+    pub fn ineffective(&self) -> Vec<Diagnostic> {
+        hostos_config::ineffective(&self.config, &self.name).into_iter().map(|it| self.locate(it)).collect()
+    }
+
+    /// Checks a translated config for what machines refuse, while its lines are still known. An Ignition config
+    /// passes, as does one whose merged configs may override the settings: the machine checks those.
+    ///
+    /// # Errors
+    /// See [`hostos_config::unsupported`].
+    pub fn check_support(&self) -> Result<(), Rejected> {
+        let children = &self.config.ignition.config;
+        if self.origins.is_none() || !children.merge.is_empty() || children.replace.source.is_some() {
+            return Ok(());
+        }
+        let diagnostics: Vec<_> =
+            hostos_config::unsupported(&self.config).into_iter().map(|it| self.locate(it)).collect();
+        if diagnostics.is_empty() { Ok(()) } else { Err(Rejected { diagnostics }) }
+    }
+}
