@@ -43,8 +43,8 @@ pub(crate) struct Install {
     /// URL or directory of the release [default: that of `rmachine pxe serve`]
     #[arg(long)]
     pub(crate) release: Option<String>,
-    /// Start afresh from this Ignition config [default: keep this machine's
-    /// configuration and identity]
+    /// Start afresh from this Ignition, Butane or cloud-config file [default:
+    /// keep this machine's configuration and identity]
     #[arg(long, value_name = "FILE")]
     pub(crate) ignition: Option<PathBuf>,
     /// Add a kernel argument
@@ -155,12 +155,11 @@ fn check_unused(path: &Path) -> Result<()> {
 fn read_config(path: &Path) -> Result<Vec<u8>> {
     let name = path.display().to_string();
     let text = text_input::read(path).with_context(|| format!("cannot read {name}"))?;
-    let (config, warnings) =
-        hostos_config::parse(text.as_bytes(), &name).map_err(|rejected| anyhow::anyhow!("{rejected}"))?;
-    for warning in warnings.iter().chain(&hostos_config::ineffective(&config, &name)) {
+    let parsed = config_file::parse(text.as_bytes(), path, None)?;
+    for warning in parsed.warnings.iter().chain(&parsed.ineffective()) {
         eprintln!("warning: {warning}");
     }
-    Ok(text.into_bytes())
+    Ok(parsed.to_ignition(text).into_bytes())
 }
 
 /// A machine has no copy of its kernel. `rmachine pxe serve` offers the release beside the config.

@@ -3,16 +3,17 @@
 use std::fs;
 use std::path::Path;
 
+use config_file::Format;
 use serde_json::{Map, Value, json};
 
 use crate::groups::{Group, Groups, GroupsError, Labels, Profile};
 
 impl Groups {
     /// The Ignition config of a profile, as JSON. A file that ends in `.ign` or `.ignition` is sent as it is, any other
-    /// is a template.
+    /// is a template. Butane and cloud-config are translated.
     ///
     /// # Errors
-    /// It does not exist, cannot be filled, or is a Butane config: those are not translated here.
+    /// It does not exist, or cannot be filled or translated.
     pub fn ignition(
         &self,
         group: &Group,
@@ -23,19 +24,25 @@ impl Groups {
         let is_plain = [".ign", ".ignition"].iter().any(|end| id.ends_with(end));
         let text =
             if is_plain { self.file("ignition", id)? } else { self.filled("ignition", id, group, request)? };
-        match serde_json::from_str::<Value>(&text) {
-            Ok(_) => Ok(text),
-            Err(error) => {
-                let is_butane = text.lines().any(|line| line.starts_with("variant:"));
-                let reason = if is_butane {
-                    "this is a Butane config; translate it with `butane`, and name the result `.ign`"
-                        .to_owned()
-                } else {
-                    format!("this is not an Ignition config: {error}")
-                };
-                Err(GroupsError::Template { path: self.dir.join("ignition").join(id), reason })
-            }
+        let path = self.dir.join("ignition").join(id);
+        let broken = |reason: String| GroupsError::Template { path: path.clone(), reason };
+        if Format::of(text.as_bytes()) == Format::Ignition {
+            let json = serde_json::from_str::<Value>(&text);
+            return json.map(|_| text).map_err(|error| broken(format!("this is not an Ignition config: {error}")));
         }
+        // With a line break a machine could add keys to the YAML, such as one that includes a local file.
+        if request.labels.values().any(|value| value.contains(char::is_control)) {
+            return Err(broken("a parameter of the request has a control character".into()));
+        }
+        let parsed = config_file::parse(text.as_bytes(), &path, None).map_err(|rejected| {
+            // The error begins with the path already.
+            let shown = rejected.to_string();
+            broken(shown.strip_prefix(&format!("{}:", path.display())).map_or(shown.clone(), |at| format!("line {at}")))
+        })?;
+        for warning in parsed.warnings.iter().chain(&parsed.ineffective()) {
+            tracing::warn!("{warning}");
+        }
+        Ok(parsed.config.to_json())
     }
 
     /// The generic file of a profile, which is a template.
@@ -178,8 +185,11 @@ mod tests {
             served("a.json", template).expect("served"),
             format!(r#"{{"a":"kv installed 52:54:00:a1:9c:ae VM 56 4d","b":"{REQUEST}"}}"#)
         );
-        let butane = served("a.yaml", "variant: flatcar\nversion: 1.0.0\n").expect_err("not translated");
-        assert!(butane.to_string().contains("`butane`"), "{butane}");
+        let butane = "variant: flatcar\nversion: 1.0.0\npasswd:\n  users:\n    - name: {{.role}}\n";
+        let json: Value = serde_json::from_str(&served("a.yaml", butane).expect("served")).expect("JSON");
+        assert_eq!(json["passwd"], json!({ "users": [{ "name": "kv" }] }));
+        let error = served("a.yaml", &format!("{butane}      uid: many")).expect_err("it is not a number");
+        assert!(error.to_string().contains("line 6:7: expected an integer"), "{error}");
         for (name, text) in [("a.ign", "{"), ("a.yaml", "{{.gone}}")] {
             let error = served(name, text).expect_err("unusable");
             assert!(error.to_string().contains(name), "{error}");

@@ -25,9 +25,12 @@ pub(crate) struct Create {
     pub(crate) driver: String,
     #[command(flatten)]
     pub(crate) resources: Resources,
-    /// Ignition config to lay over the machine's own
+    /// Ignition, Butane or cloud-config file to merge into the machine's own
     #[arg(long, value_name = "FILE")]
     pub(crate) ignition: Option<PathBuf>,
+    /// Directory of a Butane config's local files [default: the config's]
+    #[arg(long, value_name = "DIR", requires = "ignition")]
+    pub(super) files_dir: Option<PathBuf>,
     /// Directory of this workstation that containers can mount too, as
     /// DIR[:PATH][:ro] [env: RMACHINE_MOUNT]
     #[arg(long, value_name = "DIR")]

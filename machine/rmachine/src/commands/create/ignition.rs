@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use config_file::Parsed;
 use hostos_config::{Config, Diagnostic};
 use machine_core::ignition::{Identity, Keys, config, merge_settings, set_contents};
 use machine_core::ports::ENGINE_PORT;
@@ -19,15 +20,17 @@ pub(crate) const EXTRA: &str = "extra.ign";
 
 /// A user's config, checked.
 pub(crate) fn read(path: &Path) -> Result<Config, Failure> {
+    read_with(path, None)
+}
+
+/// As [`read`], with the directory of a Butane config's local files.
+pub(crate) fn read_with(path: &Path, files_dir: Option<&Path>) -> Result<Config, Failure> {
     let shown = path.display().to_string();
     let bytes = machine_store::read(path)
         .map_err(|error| Failure::from(error).hint("name an Ignition config: `--ignition FILE`").code(3))?;
     let text =
         text_input::decode(&bytes).map_err(|error| Failure::new(format!("{shown}: {error}")).code(3))?;
-    let fix = |failure: Failure| failure.hint("fix the config at that place, and try again").code(3);
-    let (config, warnings) = check(&shown, text.as_bytes()).map_err(fix)?;
-    warn(&warnings);
-    warn(&hostos_config::ineffective(&config, &shown));
+    let config = check(&text, path, files_dir).map_err(|failure| failure.code(3))?.config;
     daemon_json::take_out(&config).map_err(|failure| failure.within(&shown).code(3))?;
     Ok(config)
 }
@@ -111,7 +114,8 @@ pub(crate) fn engine_port(machine: &Machine) -> u16 {
 }
 
 fn parse(name: &str, bytes: &[u8]) -> Result<Config, Failure> {
-    let (config, warnings) = check(name, bytes)?;
+    let (config, warnings) =
+        hostos_config::parse(bytes, name).map_err(|rejected| Failure::new(rejected.to_string()))?;
     warn(&warnings);
     Ok(config)
 }
@@ -126,6 +130,13 @@ pub(crate) fn warn(warnings: &[Diagnostic]) {
     }
 }
 
-fn check(name: &str, bytes: &[u8]) -> Result<(Config, Vec<Diagnostic>), Failure> {
-    hostos_config::parse(bytes, name).map_err(|rejected| Failure::new(rejected.to_string()))
+/// Parses the text of a user's config in any format, and prints its warnings.
+pub(crate) fn check(text: &str, path: &Path, files_dir: Option<&Path>) -> Result<Parsed, Failure> {
+    let parsed = config_file::parse(text.as_bytes(), path, files_dir).map_err(|rejected| {
+        let hint = rejected.first().map(|error| error.hint.as_str()).filter(|hint| !hint.is_empty());
+        Failure::new(rejected.to_string()).hint(hint.unwrap_or("fix the config at that place, and try again"))
+    })?;
+    warn(&parsed.warnings);
+    warn(&parsed.ineffective());
+    Ok(parsed)
 }

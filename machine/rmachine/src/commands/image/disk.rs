@@ -23,9 +23,12 @@ pub(super) struct Disk {
     /// Size of the disk in MB, or with a unit [default: 1 GiB]
     #[arg(long, value_name = "MB", value_parser = size::megabytes)]
     size: Option<u64>,
-    /// Ignition config for the first boot
+    /// Ignition, Butane or cloud-config file for the first boot
     #[arg(long, value_name = "FILE")]
     ignition: Option<PathBuf>,
+    /// Directory of a Butane config's local files [default: the config's]
+    #[arg(long, value_name = "DIR", requires = "ignition")]
+    files_dir: Option<PathBuf>,
     /// Cloud to fetch the config from, by Ignition's name for it
     /// [default: detected]
     #[arg(long, value_name = "NAME")]
@@ -66,7 +69,7 @@ pub(super) fn run(context: &Context, args: &Disk) -> Result<(), Failure> {
         gzip: name.ends_with(".gz"),
         size: args.size.map(|megabytes| (megabytes * 1_000_000).next_multiple_of(1 << 20)),
         kernel_arguments: platform.chain(args.append_karg.clone()).collect(),
-        config: args.ignition.as_deref().map(read_config).transpose()?,
+        config: args.ignition.as_deref().map(|path| read_config(path, args.files_dir.as_deref())).transpose()?,
     };
     write(&release_of(&image::choose(context, args.image.as_deref())?)?, &args.output, &options)?;
     say!("{name}");
@@ -83,12 +86,9 @@ pub(super) fn write(release: &Release, path: &Path, options: &ImageOptions) -> R
         .map_err(|error| Failure::because(format!("could not write {}", path.display()), &error))
 }
 
-fn read_config(path: &Path) -> Result<Vec<u8>, Failure> {
+fn read_config(path: &Path, files_dir: Option<&Path>) -> Result<Vec<u8>, Failure> {
     let name = path.display().to_string();
     let text =
         text_input::read(path).map_err(|error| Failure::because(format!("could not read {name}"), &error))?;
-    let (config, warnings) = hostos_config::parse(text.as_bytes(), &name)
-        .map_err(|rejected| Failure::new(rejected.to_string()))?;
-    crate::commands::create::ignition::warn(&[warnings, hostos_config::ineffective(&config, &name)].concat());
-    Ok(text.into_bytes())
+    Ok(crate::commands::create::ignition::check(&text, path, files_dir)?.to_ignition(text).into_bytes())
 }
