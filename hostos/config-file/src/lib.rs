@@ -40,11 +40,15 @@ impl Directory {
             io::Error::new(error.kind(), format!("{error}, in {}", directory.display()))
         };
         let root = self.0.canonicalize().map_err(|error| within(&self.0, error))?;
-        let resolved = root.join(path.trim_start_matches('/')).canonicalize().map_err(|error| within(&root, error))?;
+        let resolved =
+            root.join(path.trim_start_matches('/')).canonicalize().map_err(|error| within(&root, error))?;
         if resolved.starts_with(&root) {
             return Ok(resolved);
         }
-        Err(io::Error::other(format!("it is outside of {}; copy it there, or use --files-dir", root.display())))
+        Err(io::Error::other(format!(
+            "it is outside of {}; copy it there, or use --files-dir",
+            root.display()
+        )))
     }
 }
 
@@ -57,7 +61,10 @@ impl Files for Directory {
         }
         let mut bytes = Vec::new();
         if File::open(path)?.take(limit as u64 + 1).read_to_end(&mut bytes)? > limit {
-            return Err(io::Error::other(format!("it has more than {} MiB; refer to it by URL", limit >> 20)));
+            return Err(io::Error::other(format!(
+                "it has more than {} MiB; refer to it by URL",
+                limit >> 20
+            )));
         }
         Ok(bytes)
     }
@@ -93,7 +100,8 @@ mod tests {
     use super::*;
 
     fn parse_in(directory: &Path, storage: &str, files_dir: Option<&Path>) -> Result<Parsed, Rejected> {
-        let (path, text) = (directory.join("a.bu"), format!("variant: fcos\nversion: 1.5.0\nstorage: {storage}"));
+        let (path, text) =
+            (directory.join("a.bu"), format!("variant: fcos\nversion: 1.5.0\nstorage: {storage}"));
         fs::write(&path, &text).unwrap();
         parse(text.as_bytes(), &path, files_dir)
     }
@@ -136,7 +144,8 @@ mod tests {
         fs::set_permissions(tree.join("bin/run"), fs::Permissions::from_mode(0o700)).unwrap();
         fs::write(tree.join("text"), "").unwrap();
         symlink("/etc/shadow", tree.join("link")).unwrap();
-        let storage = parse_in(directory.path(), "{trees: [{local: tree, path: /opt}]}", None).unwrap().config.storage;
+        let storage =
+            parse_in(directory.path(), "{trees: [{local: tree, path: /opt}]}", None).unwrap().config.storage;
         let files: Vec<_> = storage.files.iter().map(|file| (file.path.as_str(), file.mode)).collect();
         assert_eq!(files, [("/opt/bin/run", Some(0o755)), ("/opt/text", Some(0o644))]);
         assert_eq!(storage.links[0].target.as_deref(), Some("/etc/shadow"));
@@ -145,7 +154,8 @@ mod tests {
     #[test]
     fn the_examples_of_the_manual_have_no_warnings() {
         let entries = fs::read_dir("../../docs/examples").unwrap().map(|entry| entry.unwrap().path());
-        let examples: Vec<_> = entries.filter(|it| it.extension().is_some_and(|it| it == "bu" || it == "yaml")).collect();
+        let examples: Vec<_> =
+            entries.filter(|it| it.extension().is_some_and(|it| it == "bu" || it == "yaml")).collect();
         assert!(examples.len() >= 5, "{examples:?}");
         for path in examples {
             let parsed = parse(&fs::read(&path).unwrap(), &path, None).unwrap();

@@ -1,4 +1,4 @@
-//! Finds the machine's Ignition config and has it applied, on the first boot only.
+//! Finds the machine's config and has it applied, on the first boot only.
 //!
 //! A state disk may come into another machine: a copy, an import, one that was renamed. That is announced with a
 //! second config, of nothing but the new identity, and that one is applied whenever it is another than the last.
@@ -11,7 +11,7 @@ use std::time::Duration;
 use hostos_api::FW_CFG_IDENTITY;
 use hostos_config::Diagnostic;
 use hostos_metadata::{Firmware, MetadataError, Platform, Service};
-use hostos_provision::{ApplyError, LoadError, RESULT_FILE, Root, Source, SourceError};
+use hostos_provision::{ApplyError, Drive, Layers, LoadError, RESULT_FILE, Root, Source, SourceError};
 
 use crate::{keep, own_disk};
 
@@ -56,10 +56,21 @@ pub(crate) enum Outcome {
 }
 
 /// A config for this one machine takes precedence over the one that its disk image was made with.
-fn find_source(command_line: &str) -> Result<Option<Source>, ConfigError> {
-    match hostos_provision::find_source(command_line)? {
-        None => Ok(own_disk::config()?),
-        found => Ok(found),
+fn find_source(command_line: &str) -> Result<Option<Layers>, ConfigError> {
+    if let Some(found) = Layers::passed_in(command_line)? {
+        return Ok(Some(found));
+    }
+    let Some(drive) = Drive::find()? else { return Ok(own_disk::config()?.map(Layers::from)) };
+    let own = if drive.has_whole_config() { None } else { own_disk::config()? };
+    Ok(drive.with(own)?)
+}
+
+/// The units that apply a cloud's metadata, if the machine is in one.
+pub(crate) fn metadata_units() -> &'static [&'static str] {
+    let command_line = std::fs::read_to_string("/proc/cmdline").unwrap_or_default();
+    match Platform::detect(&command_line, &Firmware::read(Path::new("/sys"))) {
+        Some(_) => &["coreos-metadata-hostname.service", "coreos-metadata-sshkeys@core.service"],
+        None => &[],
     }
 }
 
@@ -93,13 +104,15 @@ pub(crate) fn apply_without_network() -> Result<Early, ConfigError> {
         return Ok(Early::Remote);
     }
     match find_source(&command_line)? {
-        Some(source) if !hostos_provision::needs_network(&source.bytes) => {
-            apply_source(source).map(Early::Settled)
+        Some(layers) if !layers.needs_network() => apply_source(&layers).map(Early::Settled),
+        Some(layers) => {
+            layers.prepare_network(&Root::open("/").map_err(ConfigError::Root)?).map_err(ApplyError::from)?;
+            Ok(Early::Remote)
         }
         None if Platform::detect(&command_line, &Firmware::read(Path::new("/sys"))).is_none() => {
             Ok(Early::Unknown)
         }
-        _ => Ok(Early::Remote),
+        None => Ok(Early::Remote),
     }
 }
 
@@ -108,9 +121,9 @@ pub(crate) fn apply() -> Result<Outcome, ConfigError> {
     let command_line = std::fs::read_to_string("/proc/cmdline").unwrap_or_default();
     let found = match find_source(&command_line)? {
         Some(found) => Some(found),
-        None => from_cloud(&command_line)?,
+        None => from_cloud(&command_line)?.map(Layers::from),
     };
-    found.map_or(Ok(Outcome::None), apply_source)
+    found.as_ref().map_or(Ok(Outcome::None), apply_source)
 }
 
 /// Becomes another machine, if that is requested and not done yet.
@@ -121,15 +134,15 @@ fn take_identity() -> Result<Outcome, ConfigError> {
         return Ok(Outcome::Before);
     }
     let bytes = source.bytes.clone();
-    apply_source(Source { name: format!("fw_cfg {FW_CFG_IDENTITY}"), ..source })?;
+    apply_source(&Source { name: format!("fw_cfg {FW_CFG_IDENTITY}"), ..source }.into())?;
     keep::replace_secret(Path::new(TAKEN), &bytes).map_err(ConfigError::Remember)?;
     Ok(Outcome::NewIdentity)
 }
 
-fn apply_source(source: Source) -> Result<Outcome, ConfigError> {
-    let loaded = hostos_provision::load(&source.bytes, &source.name)?;
+fn apply_source(layers: &Layers) -> Result<Outcome, ConfigError> {
+    let (loaded, source) = (layers.load()?, layers.name());
     let root = Root::open("/").map_err(ConfigError::Root)?;
     let report = hostos_provision::apply(&loaded.config, &root)?;
-    tracing::info!(source = source.name, nodes = report.nodes, units = report.units, "config applied");
-    Ok(Outcome::Applied { source: source.name, warnings: loaded.warnings })
+    tracing::info!(source, nodes = report.nodes, units = report.units, "config applied");
+    Ok(Outcome::Applied { source, warnings: loaded.warnings })
 }

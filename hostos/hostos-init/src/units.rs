@@ -103,6 +103,12 @@ pub(crate) fn start(reporter: &Reporter) -> Result<(Units, mpsc::UnboundedReceiv
     {
         reporter.warn(format!("{unit} does not start: {error}"));
     }
+    for unit in crate::config::metadata_units() {
+        // Masking one is the way to turn it off.
+        if let Err(error) = supervisor.start(unit) {
+            tracing::info!(unit, %error, "not started");
+        }
+    }
     let expected = [ENGINE, SSH, KV, FLEET]
         .into_iter()
         .filter(|unit| supervisor.state(unit).is_some_and(|state| is_coming(&state)));

@@ -7,6 +7,7 @@
 //! Which cloud it is follows from `ignition.platform.id=` on the kernel command line, or from what the
 //! firmware says it was made by. Nothing is asked on a machine that is in no cloud.
 
+mod attributes;
 mod platform;
 mod service;
 

@@ -15,6 +15,7 @@ use crate::platform::Platform;
 const ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(std::net::Ipv4Addr::new(169, 254, 169, 254)), 80);
 const TOKEN: &str = "X-aws-ec2-metadata-token";
 const TOKEN_LIFE: (&str, &str) = ("X-aws-ec2-metadata-token-ttl-seconds", "300");
+const MAX_KEYS: usize = 64;
 const MAX_RESPONSE: u64 = 4 << 20;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -62,7 +63,7 @@ pub struct Metadata {
 /// The metadata service of one cloud.
 #[derive(Clone, Debug)]
 pub struct Service {
-    platform: Platform,
+    pub(crate) platform: Platform,
     address: SocketAddr,
     limit: Duration,
 }
@@ -115,10 +116,7 @@ impl Service {
     }
 
     fn digitalocean(&self) -> Result<Metadata, MetadataError> {
-        let path = "/metadata/v1.json";
-        let text = self.get(path, None)?.unwrap_or_default();
-        let all: Value =
-            serde_json::from_slice(&text).map_err(|error| self.wrong(path, format!("no JSON: {error}")))?;
+        let all = self.json("/metadata/v1.json")?;
         let address = |side: &str| {
             let text = all["interfaces"][side][0]["ipv4"]["ip_address"].as_str()?;
             text.parse().ok()
@@ -134,10 +132,7 @@ impl Service {
     }
 
     fn openstack(&self) -> Result<Metadata, MetadataError> {
-        let path = "/openstack/latest/meta_data.json";
-        let text = self.get(path, None)?.unwrap_or_default();
-        let all: Value =
-            serde_json::from_slice(&text).map_err(|error| self.wrong(path, format!("no JSON: {error}")))?;
+        let all = self.json("/openstack/latest/meta_data.json")?;
         // Addresses are only in the part of the service that speaks as EC2's.
         let address = |name: &str| {
             let body = self.get(&format!("/latest/meta-data/{name}"), None).ok()??;
@@ -154,29 +149,29 @@ impl Service {
     }
 
     fn hetzner(&self) -> Result<Metadata, MetadataError> {
-        let text = |name: &str| {
-            let body = self.get(&format!("/hetzner/v1/metadata/{name}"), None)?.unwrap_or_default();
-            Ok::<_, MetadataError>(String::from_utf8_lossy(&body).trim().to_owned())
-        };
+        let text = |name: &str| self.text(&format!("/hetzner/v1/metadata/{name}"), None);
         Ok(Metadata {
             instance: text("instance-id")?,
             hostname: text("hostname")?,
             ssh_keys: serde_json::from_str(&text("public-keys")?).unwrap_or_default(),
             public_ipv4: text("public-ipv4")?.parse().ok(),
-            private_ipv4: None,
+            private_ipv4: self.hetzner_private_addresses()?.first().copied(),
         })
+    }
+
+    /// The response is a YAML list with one `ip:` for each network.
+    pub(crate) fn hetzner_private_addresses(&self) -> Result<Vec<IpAddr>, MetadataError> {
+        let text = self.text("/hetzner/v1/metadata/private-networks", None)?;
+        let values = text.lines().filter_map(|line| line.trim_start_matches(['-', ' ']).strip_prefix("ip:"));
+        Ok(values.filter_map(|value| value.trim().parse().ok()).collect())
     }
 
     fn ec2(&self) -> Result<Metadata, MetadataError> {
         let token = self.token()?;
-        let text = |name: &str| {
-            let path = format!("/latest/meta-data/{name}");
-            let body = self.get(&path, token.as_deref())?.unwrap_or_default();
-            Ok::<_, MetadataError>(String::from_utf8_lossy(&body).trim().to_owned())
-        };
+        let text = |name: &str| self.text(&format!("/latest/meta-data/{name}"), token.as_deref());
         let mut ssh_keys = Vec::new();
         // Lines such as `0=name`.
-        for line in text("public-keys/")?.lines() {
+        for line in text("public-keys/")?.lines().take(MAX_KEYS) {
             let number = line.split('=').next().unwrap_or_default();
             let key = text(&format!("public-keys/{number}/openssh-key"))?;
             if !key.is_empty() {
@@ -193,7 +188,7 @@ impl Service {
     }
 
     /// EC2's session token; nothing where the service does not know of such.
-    fn token(&self) -> Result<Option<String>, MetadataError> {
+    pub(crate) fn token(&self) -> Result<Option<String>, MetadataError> {
         if self.platform != Platform::Ec2 {
             return Ok(None);
         }
@@ -204,6 +199,16 @@ impl Service {
             403..=405 => Ok(None),
             status => Err(self.wrong(path, status.to_string())),
         }
+    }
+
+    /// Empty where there is no value.
+    pub(crate) fn text(&self, path: &str, token: Option<&str>) -> Result<String, MetadataError> {
+        Ok(String::from_utf8_lossy(&self.get(path, token)?.unwrap_or_default()).trim().to_owned())
+    }
+
+    pub(crate) fn json(&self, path: &str) -> Result<Value, MetadataError> {
+        let text = self.get(path, None)?.unwrap_or_default();
+        serde_json::from_slice(&text).map_err(|error| self.wrong(path, format!("invalid JSON: {error}")))
     }
 
     /// A value; nothing where there is none.

@@ -141,3 +141,37 @@ fn a_hetzner_server_reads_its_config_and_name() {
     assert_eq!(service.user_data().expect("answers"), Some(b"{}".to_vec()));
     assert_eq!(service.metadata().expect("answers").hostname, "web");
 }
+
+#[test]
+fn attributes_have_the_names_that_afterburn_gives_them() {
+    let networks =
+        "- ip: 10.0.0.2\n  alias_ips: [10.0.0.9]\n  gateway: 10.0.0.1\n- alias_ips: []\n  ip: 10.1.0.2\n";
+    let answers = [
+        ("GET /metadata/v1.json", DROPLET),
+        ("GET /hetzner/v1/metadata/public-ipv4", "192.0.2.7"),
+        ("GET /hetzner/v1/metadata/region", "eu-central"),
+        ("GET /hetzner/v1/metadata/private-networks", networks),
+        ("GET /latest/meta-data/local-ipv4", "10.0.0.5"),
+        ("GET /latest/meta-data/placement/region", "eu-west-1\n"),
+        ("GET /openstack/latest/meta_data.json", r#"{"uuid":"8367"}"#),
+    ];
+    let address = fake(&answers, 0, None).0;
+    for (platform, expected) in [
+        (
+            Platform::DigitalOcean,
+            "DIGITALOCEAN_HOSTNAME=sample DIGITALOCEAN_IPV4_PRIVATE_0=10.132.255.113 \
+             DIGITALOCEAN_IPV4_PUBLIC_0=104.131.20.105",
+        ),
+        (
+            Platform::Hetzner,
+            "HETZNER_PRIVATE_IPV4_0=10.0.0.2 HETZNER_PRIVATE_IPV4_1=10.1.0.2 HETZNER_PUBLIC_IPV4=192.0.2.7 \
+             HETZNER_REGION=eu-central",
+        ),
+        (Platform::Ec2, "AWS_IPV4_LOCAL=10.0.0.5 AWS_REGION=eu-west-1"),
+        (Platform::OpenStack, "OPENSTACK_INSTANCE_UUID=8367 OPENSTACK_IPV4_LOCAL=10.0.0.5"),
+    ] {
+        let found = service(platform, address).attributes().expect("it answers");
+        let found: Vec<_> = found.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        assert_eq!(found.join(" "), expected);
+    }
+}

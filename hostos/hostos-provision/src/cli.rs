@@ -1,6 +1,6 @@
-//! The applet `hostos`: `hostos ignition validate | plan | apply`.
+//! The applet `hostos`: `hostos ignition validate | translate | plan | apply`, and `hostos metadata`.
 //!
-//! `validate` and `plan` work on any workstation and touch nothing; `plan` fetches what the config merges.
+//! `validate`, `translate` and `plan` work on any workstation and touch nothing; `plan` fetches what the config merges.
 
 use std::ffi::OsString;
 use std::fs;
@@ -8,11 +8,13 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, Parser, Subcommand, ValueEnum};
+use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
 use hostos_config::{Diagnostic, Rejected, plan, unsupported};
+use hostos_translate::Parsed;
 
 use crate::apply::apply;
-use crate::load::{LoadError, load};
+use crate::load::{LoadError, Loaded, load_with};
+use crate::metadata;
 use crate::root::Root;
 
 /// What belongs to the operating system of a machine.
@@ -25,36 +27,74 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Area {
-    /// Check, explain and apply Ignition configs.
+    /// Check, explain and apply Ignition, Butane and cloud-config files.
     Ignition {
         #[command(subcommand)]
         command: Command,
+    },
+    /// Use the cloud provider's metadata.
+    Metadata {
+        #[command(subcommand)]
+        command: metadata::Command,
     },
 }
 
 #[derive(Subcommand)]
 enum Command {
     /// Say whether a config is valid, and what is wrong with it.
-    Validate {
-        /// The config, `-` for standard input.
-        file: PathBuf,
-    },
+    Validate(Input),
+    /// Print a Butane or cloud-config file as Ignition JSON.
+    Translate(Input),
     /// Say what a config would do to a machine.
     Plan {
         /// How to print it.
         #[arg(long, value_enum, default_value_t = Format::Text)]
         format: Format,
-        /// The config, `-` for standard input.
-        file: PathBuf,
+        #[command(flatten)]
+        input: Input,
     },
     /// Make a root directory, and the disks that the config names, as it says.
     Apply {
         /// The root directory.
         #[arg(long, value_name = "DIR")]
         root: PathBuf,
-        /// The config, `-` for standard input.
-        file: PathBuf,
+        #[command(flatten)]
+        input: Input,
     },
+}
+
+#[derive(Args)]
+struct Input {
+    /// Directory of a Butane config's local files [default: the config's]
+    #[arg(long, short = 'd', value_name = "DIR")]
+    files_dir: Option<PathBuf>,
+    /// The config, `-` for standard input.
+    file: PathBuf,
+}
+
+impl Input {
+    /// Prints the warnings, and returns the config's name too.
+    fn parse(&self) -> Result<(Parsed, String), Failed> {
+        let (bytes, name) = read(&self.file)?;
+        let files = config_file::files_of(&self.file, self.files_dir.as_deref());
+        let parsed = hostos_translate::parse(&bytes, &name, &*files).map_err(rejected)?;
+        parsed.warnings.iter().chain(&parsed.ineffective()).for_each(say);
+        for refused in unsupported(&parsed.config) {
+            let refused = parsed.locate(refused);
+            let message = format!("valid, but machines of this release refuse it: {}", refused.message);
+            eprintln!("warning: {}", Diagnostic { message, ..refused });
+        }
+        Ok((parsed, name))
+    }
+
+    /// As [`Input::parse`], with the configs that it merges.
+    fn load(&self) -> Result<(Loaded, String), Failed> {
+        let (bytes, name) = read(&self.file)?;
+        let files = config_file::files_of(&self.file, self.files_dir.as_deref());
+        let loaded = load_with(&bytes, &name, &*files).map_err(not_loaded)?;
+        loaded.warnings.iter().for_each(say);
+        Ok((loaded, name))
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -79,11 +119,16 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
         }
     };
-    let Area::Ignition { command } = cli.area;
-    let result = match command {
-        Command::Validate { file } => validate(&file),
-        Command::Plan { format, file } => show_plan(&file, format),
-        Command::Apply { root, file } => apply_to(&root, &file),
+    let result = match cli.area {
+        Area::Ignition { command } => match command {
+            Command::Validate(input) => input.parse().map(|(_, name)| println!("{name}: valid")),
+            Command::Translate(input) => {
+                input.parse().map(|(parsed, _)| print!("{}", parsed.config.to_json()))
+            }
+            Command::Plan { format, input } => show_plan(&input, format),
+            Command::Apply { root, input } => apply_to(&root, &input),
+        },
+        Area::Metadata { command } => metadata::run(command).map_err(|error| fail("metadata", &error)),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -94,21 +139,8 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
 /// Everything is said already.
 struct Failed;
 
-fn validate(file: &Path) -> Result<(), Failed> {
-    let (bytes, name) = read(file)?;
-    let (config, warnings) = hostos_config::parse(&bytes, &name).map_err(rejected)?;
-    warnings.iter().chain(&hostos_config::ineffective(&config, &name)).for_each(say);
-    for refused in unsupported(&config) {
-        eprintln!("warning: {name}: valid, but machines of this release refuse it: {refused}");
-    }
-    println!("{name}: valid");
-    Ok(())
-}
-
-fn show_plan(file: &Path, format: Format) -> Result<(), Failed> {
-    let (bytes, name) = read(file)?;
-    let loaded = load(&bytes, &name).map_err(not_loaded)?;
-    loaded.warnings.iter().for_each(say);
+fn show_plan(input: &Input, format: Format) -> Result<(), Failed> {
+    let (loaded, name) = input.load()?;
     let refused: Vec<Diagnostic> = unsupported(&loaded.config)
         .into_iter()
         .map(|refused| Diagnostic { file: name.clone(), ..refused })
@@ -130,10 +162,8 @@ fn show_plan(file: &Path, format: Format) -> Result<(), Failed> {
     Ok(())
 }
 
-fn apply_to(root: &Path, file: &Path) -> Result<(), Failed> {
-    let (bytes, name) = read(file)?;
-    let loaded = load(&bytes, &name).map_err(not_loaded)?;
-    loaded.warnings.iter().for_each(say);
+fn apply_to(root: &Path, input: &Input) -> Result<(), Failed> {
+    let (loaded, name) = input.load()?;
     let opened =
         Root::open(root).map_err(|error| fail(&format!("cannot open {}", root.display()), &error))?;
     let report = apply(&loaded.config, &opened).map_err(|error| fail(&name, &error))?;

@@ -1,6 +1,7 @@
 //! From the bytes that a machine was given to one whole config: its parents fetched, merged and checked.
 
-use hostos_config::{Config, Diagnostic, Rejected, Resource, merge, parse, validate};
+use hostos_config::{Config, Diagnostic, Rejected, Resource, merge, validate};
+use hostos_translate::{Files, NoFiles, Parsed, parse};
 
 use crate::fetch::{FetchError, Fetcher, UnpackError};
 
@@ -44,16 +45,25 @@ pub enum LoadError {
     },
 }
 
-/// Reads a config and all that it merges or is replaced by. Blocks while it fetches.
+/// Reads a config in any format, and all that it merges or is replaced by. Blocks while it fetches.
 ///
 /// # Errors
 /// The first config that cannot be had or used.
 pub fn load(source: &[u8], name: &str) -> Result<Loaded, LoadError> {
+    load_with(source, name, &NoFiles)
+}
+
+/// As [`load`], for a config that may include local files.
+pub(crate) fn load_with(source: &[u8], name: &str, files: &dyn Files) -> Result<Loaded, LoadError> {
     let mut warnings = Vec::new();
-    let config = render(source, name, &Config::default(), 0, &mut warnings)?;
+    let parsed = parse(source, name, files)?;
+    parsed.check_support()?;
+    let config = render(&parsed, name, &Config::default(), 0, &mut warnings)?;
     let errors: Vec<Diagnostic> = validate(&config).into_iter().filter(Diagnostic::is_error).collect();
     if errors.is_empty() {
-        warnings.extend(hostos_config::ineffective_entries(&config, name));
+        warnings.extend(
+            hostos_config::ineffective_entries(&config, name).into_iter().map(|it| parsed.locate(it)),
+        );
         Ok(Loaded { config, warnings })
     } else {
         Err(LoadError::Merged { name: name.into(), rejected: Rejected { diagnostics: errors } })
@@ -62,7 +72,7 @@ pub fn load(source: &[u8], name: &str) -> Result<Loaded, LoadError> {
 
 /// A config with its children; `settings` is what those above it say of how to fetch.
 fn render(
-    source: &[u8],
+    parsed: &Parsed,
     name: &str,
     settings: &Config,
     depth: usize,
@@ -71,12 +81,12 @@ fn render(
     if depth > MAX_DEPTH {
         return Err(LoadError::Depth(name.into()));
     }
-    let (config, found) = parse(source, name)?;
-    warnings.extend(found);
+    let config = &parsed.config;
+    warnings.extend_from_slice(&parsed.warnings);
     let replace = &config.ignition.config.replace;
     let replaced = replace.source.as_deref().is_some_and(|source| !source.is_empty());
     if !replaced && config.ignition.config.merge.is_empty() {
-        return Ok(config);
+        return Ok(config.clone());
     }
     let mut settings = settings.clone();
     settings.ignition =
@@ -86,7 +96,8 @@ fn render(
     let child = |resource: &Resource, warnings: &mut Vec<Diagnostic>| {
         let content = fetcher.fetch(resource).map_err(failed)?;
         let bytes = content.bytes().map_err(|error| failed(UnpackError::Keep(error).into()))?;
-        render(&bytes, &child_name(resource), &settings, depth + 1, warnings)
+        let name = child_name(resource);
+        render(&parse(&bytes, &name, &NoFiles)?, &name, &settings, depth + 1, warnings)
     };
     if replaced {
         return child(replace, warnings);
@@ -141,6 +152,20 @@ mod tests {
         let loaded = load(parent.to_json().as_bytes(), "top").expect("it loads");
         assert!(loaded.config.storage.files.is_empty());
         assert_eq!(loaded.config.systemd.units.len(), 1);
+    }
+
+    #[test]
+    fn user_data_and_merged_configs_may_be_yaml() {
+        let loaded = load(with_children(&["#cloud-config\nhostname: web".into()], "x").as_bytes(), "top");
+        assert_eq!(hostname(&loaded.expect("it loads").config), b"web\n");
+        let butane = "variant: flatcar\nversion: 1.0.0\nstorage:\n  files:\n    - path: /etc/crontab\n";
+        let warnings = load(butane.as_bytes(), "user data").expect("it loads").warnings;
+        assert!(
+            warnings[0].to_string().starts_with("user data:5:7: /etc/crontab has no effect"),
+            "{warnings:?}"
+        );
+        let remote = format!("{butane}      contents: {{source: 'https://example.com/a'}}");
+        assert!(crate::needs_network(remote.as_bytes()) && !crate::needs_network(butane.as_bytes()));
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! Whether a config can be applied before there is a network. If it can, it also decides what the network
 //! is to be.
 
-use hostos_config::{Config, data_url, parse, resources};
+use hostos_config::{Config, data_url, resources};
+use hostos_translate::{NoFiles, parse};
 
 use crate::sources::URL;
 
@@ -25,8 +26,8 @@ pub fn needs_network(source: &[u8]) -> bool {
 }
 
 fn bytes_need_network(source: &[u8], depth: usize) -> bool {
-    match parse(source, "config") {
-        Ok((config, _)) => depth > MAX_DEPTH || config_needs_network(&config, depth),
+    match parse(source, "config", &NoFiles) {
+        Ok(parsed) => depth > MAX_DEPTH || config_needs_network(&parsed.config, depth),
         Err(_) => false,
     }
 }

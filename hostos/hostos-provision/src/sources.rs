@@ -13,12 +13,14 @@ use crate::filesystem::probe;
 use crate::root::Root;
 
 /// Where the kernel shows what QEMU passes on.
-const FW_CFG: &str = "/sys/firmware/qemu_fw_cfg/by_name/opt/com.coreos/config/raw";
+const FW_CFG: &str = "/sys/firmware/qemu_fw_cfg/by_name";
+/// Fedora CoreOS's name for the config, and Flatcar's.
+const FW_CFG_NAMES: [&str; 2] = ["opt/com.coreos/config", "opt/org.flatcar-linux/config"];
 pub(crate) const URL: &str = "ignition.config.url";
 const DEVICE: &str = "ignition.config.device";
 const PATH: &str = "ignition.config.path";
-const CONFIG_DRIVES: [&str; 2] = ["/dev/disk/by-label/config-2", "/dev/disk/by-label/CONFIG-2"];
-const USER_DATA: &str = "openstack/latest/user_data";
+pub(crate) const CONFIG_DRIVES: [&str; 2] = ["/dev/disk/by-label/config-2", "/dev/disk/by-label/CONFIG-2"];
+pub(crate) const USER_DATA: &str = "openstack/latest/user_data";
 
 /// A config as it was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,13 +72,27 @@ pub enum SourceError {
 /// # Errors
 /// The first place that should have a config and cannot give it.
 pub fn find_source(command_line: &str) -> Result<Option<Source>, SourceError> {
-    if let Some(found) = from_command_line(command_line)? {
-        return Ok(Some(found));
-    }
-    match from_fw_cfg(Path::new(FW_CFG))? {
+    match passed_in(command_line)? {
         Some(found) => Ok(Some(found)),
         None => from_config_drive(),
     }
+}
+
+/// The config of the command line, else of fw_cfg.
+pub(crate) fn passed_in(command_line: &str) -> Result<Option<Source>, SourceError> {
+    match from_command_line(command_line)? {
+        Some(found) => Ok(Some(found)),
+        None => from_fw_cfg_directory(Path::new(FW_CFG)),
+    }
+}
+
+fn from_fw_cfg_directory(directory: &Path) -> Result<Option<Source>, SourceError> {
+    for name in FW_CFG_NAMES {
+        if let Some(found) = from_fw_cfg(&directory.join(name).join("raw"))? {
+            return Ok(Some(Source { name: format!("fw_cfg {name}"), ..found }));
+        }
+    }
+    Ok(None)
 }
 
 /// The config that QEMU passes on (`-fw_cfg name=opt/com.coreos/config,file=…`), from the file where the
@@ -134,15 +150,24 @@ pub fn from_config_drive() -> Result<Option<Source>, SourceError> {
     }
 }
 
-/// The config in a file on a device, which is mounted for as long as it takes to read it.
 fn from_device(device: &Path, path: &str) -> Result<Option<Source>, SourceError> {
+    Ok(read_files(device, &[path])?.pop().flatten())
+}
+
+/// Files on a device, which is mounted for as long as it takes to read them.
+pub(crate) fn read_files(device: &Path, paths: &[&str]) -> Result<Vec<Option<Source>>, SourceError> {
     let shown = device.display().to_string();
-    let failed = |source| SourceError::Read { path: path.into(), device: shown.clone(), source };
-    let format = probe(device).map_err(failed)?.format;
-    let mounted = Mounted::new(device, &format).map_err(failed)?;
-    let root = Root::open(mounted.at.path()).map_err(failed)?;
-    let bytes = root.read(path).map_err(failed)?;
-    Ok(bytes.and_then(|bytes| some(bytes, &format!("{path} on {shown}"))))
+    let failed = |path: &str, source| SourceError::Read { path: path.into(), device: shown.clone(), source };
+    let mount = || {
+        let mounted = Mounted::new(device, &probe(device)?.format)?;
+        Ok((Root::open(mounted.at.path())?, mounted))
+    };
+    let (root, _mounted) = mount().map_err(|error| failed(&paths.join(", "), error))?;
+    let read = |path: &&str| {
+        let bytes = root.read(path).map_err(|error| failed(path, error))?;
+        Ok(bytes.and_then(|bytes| some(bytes, &format!("{path} on {shown}"))))
+    };
+    paths.iter().map(read).collect()
 }
 
 fn some(bytes: Vec<u8>, name: &str) -> Option<Source> {
@@ -187,6 +212,17 @@ mod tests {
         assert_eq!(from_fw_cfg(&file).expect("nothing is fine"), None);
         fs::write(&file, "{}").expect("it is written");
         assert_eq!(from_fw_cfg(&file).expect("it reads").map(|source| source.bytes), Some(b"{}".to_vec()));
+    }
+
+    #[test]
+    fn fw_cfg_is_read_under_either_name() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        for name in ["opt/org.flatcar-linux/config", "opt/com.coreos/config"] {
+            fs::create_dir_all(directory.path().join(name)).expect("it is created");
+            fs::write(directory.path().join(name).join("raw"), "{}").expect("it is written");
+            let found = from_fw_cfg_directory(directory.path()).expect("it reads").expect("there is one");
+            assert_eq!(found.name, format!("fw_cfg {name}"));
+        }
     }
 
     #[test]

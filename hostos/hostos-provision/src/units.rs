@@ -40,7 +40,7 @@ fn write(root: &Root, unit: &Unit) -> Result<(), NodeError> {
     }
 }
 
-fn put(root: &Root, path: &str, contents: &str) -> Result<(), NodeError> {
+pub(crate) fn put(root: &Root, path: &str, contents: &str) -> Result<(), NodeError> {
     let write =
         || root.open_parent(path)?.write(ACCESS, |file| io::Write::write_all(file, contents.as_bytes()));
     write().map_err(failed(path))

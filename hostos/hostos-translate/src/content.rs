@@ -51,5 +51,10 @@ pub(crate) fn gzip_if_worthwhile(bytes: &[u8]) -> Option<Vec<u8>> {
 pub(crate) fn is_usual_mode(mode: i64) -> bool {
     let [user, group, other] = [6, 3, 0].map(|shift| (mode >> shift) & 7);
     let is_usual = |class: i64| !matches!(class, 2 | 3);
-    mode <= 0o777 && user >= 4 && group & !user == 0 && other & !group == 0 && is_usual(group) && is_usual(other)
+    mode <= 0o777
+        && user >= 4
+        && group & !user == 0
+        && other & !group == 0
+        && is_usual(group)
+        && is_usual(other)
 }

@@ -17,7 +17,9 @@ pub fn parse_network_config(source: &[u8], name: &str) -> std::result::Result<Pa
     translate(source, name, Format::CloudConfig, |root| {
         let root = root.get("network").unwrap_or(&root);
         let mut out = Output::new(MINOR);
-        if root.is_null() || root.get("config").is_some_and(|config| config.text().is_ok_and(|it| it == "disabled")) {
+        if root.is_null()
+            || root.get("config").is_some_and(|config| config.text().is_ok_and(|it| it == "disabled"))
+        {
             return Ok(out);
         }
         let version = root.require("version")?;
@@ -58,7 +60,12 @@ impl Link {
     }
 
     /// The gateway may lie outside the link's subnet, as with the single addresses that hosting providers assign.
-    fn route(&mut self, destination: Option<&str>, gateway: Option<&Node>, metric: Option<&Node>) -> Result<()> {
+    fn route(
+        &mut self,
+        destination: Option<&str>,
+        gateway: Option<&Node>,
+        metric: Option<&Node>,
+    ) -> Result<()> {
         self.routes += "\n[Route]\n";
         if let Some(destination) = destination.filter(|it| !matches!(*it, "default" | "0.0.0.0/0" | "::/0")) {
             self.routes += &format!("Destination={destination}\n");
@@ -97,7 +104,11 @@ fn version_1<'n>(out: &mut Output, root: &'n Node) -> Result<Vec<(Link, &'n Node
 }
 
 fn subnet(out: &mut Output, link: &mut Link, node: &Node) -> Result<()> {
-    check_keys(out, node, &["type", "address", "netmask", "gateway", "dns_nameservers", "dns_search", "routes"])?;
+    check_keys(
+        out,
+        node,
+        &["type", "address", "netmask", "gateway", "dns_nameservers", "dns_search", "routes"],
+    )?;
     match node.require("type")?.text()? {
         "dhcp" | "dhcp4" => link.dhcp4 = true,
         "dhcp6" | "ipv6_dhcpv6-stateful" => link.dhcp6 = true,
@@ -106,7 +117,8 @@ fn subnet(out: &mut Output, link: &mut Link, node: &Node) -> Result<()> {
         "manual" => {}
         other => return Err(node.at.error(format!("the subnet type `{other}` is not supported"))),
     }
-    link.network += &(lines("DNS", node.get("dns_nameservers"))? + &lines("Domains", node.get("dns_search"))?);
+    link.network +=
+        &(lines("DNS", node.get("dns_nameservers"))? + &lines("Domains", node.get("dns_search"))?);
     if let Some(gateway) = node.get("gateway") {
         link.route(None, Some(gateway), None)?;
     }
@@ -121,10 +133,13 @@ fn subnet(out: &mut Output, link: &mut Link, node: &Node) -> Result<()> {
 /// The address at `key`, with the `netmask` next to it as a prefix length.
 fn with_prefix(node: &Node, key: &str) -> Result<String> {
     let address = word(node.require(key)?)?;
-    let Some(mask) = node.get("netmask").filter(|_| !address.contains('/')) else { return Ok(address.into()) };
+    let Some(mask) = node.get("netmask").filter(|_| !address.contains('/')) else {
+        return Ok(address.into());
+    };
     let bits = mask.text()?.parse::<Ipv4Addr>().ok().map(Ipv4Addr::to_bits);
     let length = bits.filter(|bits| bits.leading_ones() == bits.count_ones()).map(u32::count_ones);
-    let length = length.or(mask.text()?.parse().ok()).ok_or_else(|| mask.at.error("this is not a valid netmask"))?;
+    let length =
+        length.or(mask.text()?.parse().ok()).ok_or_else(|| mask.at.error("this is not a valid netmask"))?;
     Ok(format!("{address}/{length}"))
 }
 
@@ -138,7 +153,8 @@ fn version_2<'n>(out: &mut Output, root: &'n Node) -> Result<Vec<(Link, &'n Node
 }
 
 fn ethernet(out: &mut Output, name: &str, node: &Node) -> Result<Link> {
-    let known = ["match", "dhcp4", "dhcp6", "addresses", "gateway4", "gateway6", "nameservers", "routes", "mtu"];
+    let known =
+        ["match", "dhcp4", "dhcp6", "addresses", "gateway4", "gateway6", "nameservers", "routes", "mtu"];
     check_keys(out, node, &known)?;
     let flag = |key| node.get(key).map_or(Ok(false), Node::boolean);
     let mut link = Link {
@@ -158,7 +174,8 @@ fn ethernet(out: &mut Output, name: &str, node: &Node) -> Result<Link> {
     }
     if let Some(servers) = node.get("nameservers") {
         check_keys(out, servers, &["addresses", "search"])?;
-        link.network += &(lines("DNS", servers.get("addresses"))? + &lines("Domains", servers.get("search"))?);
+        link.network +=
+            &(lines("DNS", servers.get("addresses"))? + &lines("Domains", servers.get("search"))?);
     }
     for gateway in ["gateway4", "gateway6"].into_iter().filter_map(|key| node.get(key)) {
         link.route(None, Some(gateway), None)?;

@@ -43,7 +43,11 @@ pub fn parse(source: &[u8], name: &str, files: &dyn Files) -> Result<Parsed, Rej
     parse_with(source, name, &butane::Includes::new(files))
 }
 
-pub(crate) fn parse_with(source: &[u8], name: &str, includes: &butane::Includes<'_>) -> Result<Parsed, Rejected> {
+pub(crate) fn parse_with(
+    source: &[u8],
+    name: &str,
+    includes: &butane::Includes<'_>,
+) -> Result<Parsed, Rejected> {
     let plain = content::is_gzip(source).then(|| content::gunzip(source, &Place::default())).transpose();
     let plain = plain.map_err(|error| reject(error, name))?;
     let source = plain.as_deref().unwrap_or(source);
@@ -64,7 +68,8 @@ pub(crate) fn translate(
     format: Format,
     convert: impl FnOnce(Node) -> yaml::Result<Output>,
 ) -> Result<Parsed, Rejected> {
-    let Output { json, origins, warnings } = read(source).and_then(convert).map_err(|error| reject(error, name))?;
+    let Output { json, origins, warnings } =
+        read(source).and_then(convert).map_err(|error| reject(error, name))?;
     let all = |found: Vec<Diagnostic>| {
         let own = warnings.into_iter().map(|warning| in_file(warning, name));
         let mut all: Vec<_> = own.chain(found.into_iter().map(|it| origins.locate(it))).collect();
@@ -109,16 +114,22 @@ impl Format {
             let key = line.split_once(':').map(|(key, _)| key.trim().trim_matches(['"', '\'']));
             matches!(key, Some("variant" | "ignition" | "passwd" | "storage" | "systemd"))
         };
-        let mut comments = text.lines().map(str::trim).take_while(|it| it.is_empty() || it.starts_with(['#', '-']));
+        let mut comments =
+            text.lines().map(str::trim).take_while(|it| it.is_empty() || it.starts_with(['#', '-']));
         if text.trim_start().starts_with(['{', '[']) {
             // JSON is YAML too, and programs write Butane that way.
-            let json = text.contains("\"variant\"").then(|| serde_json::from_str::<serde_json::Value>(&text).ok());
-            let is_butane =
-                json.flatten().is_some_and(|it| it["variant"].is_string() && it["ignition"]["version"].is_null());
+            let json =
+                text.contains("\"variant\"").then(|| serde_json::from_str::<serde_json::Value>(&text).ok());
+            let is_butane = json
+                .flatten()
+                .is_some_and(|it| it["variant"].is_string() && it["ignition"]["version"].is_null());
             if is_butane { Self::Butane } else { Self::Ignition }
         } else if comments.any(|line| line == "#cloud-config") {
             Self::CloudConfig
-        } else if !text.starts_with("#!") && !text.starts_with("Content-Type:") && text.lines().any(is_section) {
+        } else if !text.starts_with("#!")
+            && !text.starts_with("Content-Type:")
+            && text.lines().any(is_section)
+        {
             Self::Butane
         } else {
             Self::Ignition

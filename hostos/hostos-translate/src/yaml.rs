@@ -63,7 +63,8 @@ pub(crate) fn parse(text: &str) -> Result<Node> {
             },
         }
     }
-    let mut root = root.unwrap_or(Node { at: Place { line: 1, column: 1, path: String::new() }, value: Value::Null });
+    let mut root =
+        root.unwrap_or(Node { at: Place { line: 1, column: 1, path: String::new() }, value: Value::Null });
     root.set_paths("$".into());
     Ok(root)
 }
@@ -160,7 +161,10 @@ impl Reader<'_> {
             };
             let Value::Scalar(name, style) = key.value else {
                 let error = key.at.error("a key must be a string");
-                return Err(hint(error, "if this is a placeholder such as `{{ name }}`, fill in the template first"));
+                return Err(hint(
+                    error,
+                    "if this is a placeholder such as `{{ name }}`, fill in the template first",
+                ));
             };
             let (event, at) = self.next()?;
             let node = Node { at: key.at, value: self.node(event, at, depth + 1)?.value };
@@ -172,7 +176,10 @@ impl Reader<'_> {
             } else if seen.insert(name.clone()) {
                 entries.push((name, node));
             } else {
-                return Err(hint(node.at.error(format!("the key `{name}` appears twice")), "combine the two"));
+                return Err(hint(
+                    node.at.error(format!("the key `{name}` appears twice")),
+                    "combine the two",
+                ));
             }
         }
         entries.extend(merged.into_iter().filter(|(name, _)| seen.insert(name.clone())));
@@ -299,7 +306,9 @@ impl Node {
     fn into_merged(self) -> Result<Vec<(String, Node)>> {
         match self.value {
             Value::Map(entries) => Ok(entries),
-            Value::List(items) => Ok(items.into_iter().map(Self::into_merged).collect::<Result<Vec<_>>>()?.concat()),
+            Value::List(items) => {
+                Ok(items.into_iter().map(Self::into_merged).collect::<Result<Vec<_>>>()?.concat())
+            }
             _ => Err(self.mismatch("a mapping after `<<`")),
         }
     }
@@ -318,7 +327,10 @@ impl Node {
         path.truncate(path.floor_char_boundary(160));
         match &mut self.value {
             Value::List(items) => {
-                items.iter_mut().enumerate().for_each(|(index, item)| item.set_paths(format!("{path}.{index}")));
+                items
+                    .iter_mut()
+                    .enumerate()
+                    .for_each(|(index, item)| item.set_paths(format!("{path}.{index}")));
             }
             Value::Map(entries) => {
                 entries.iter_mut().for_each(|(name, node)| node.set_paths(format!("{path}.{name}")));

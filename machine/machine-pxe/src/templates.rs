@@ -28,7 +28,9 @@ impl Groups {
         let broken = |reason: String| GroupsError::Template { path: path.clone(), reason };
         if Format::of(text.as_bytes()) == Format::Ignition {
             let json = serde_json::from_str::<Value>(&text);
-            return json.map(|_| text).map_err(|error| broken(format!("this is not an Ignition config: {error}")));
+            return json
+                .map(|_| text)
+                .map_err(|error| broken(format!("this is not an Ignition config: {error}")));
         }
         // With a line break a machine could add keys to the YAML, such as one that includes a local file.
         if request.labels.values().any(|value| value.contains(char::is_control)) {
@@ -37,7 +39,11 @@ impl Groups {
         let parsed = config_file::parse(text.as_bytes(), &path, None).map_err(|rejected| {
             // The error begins with the path already.
             let shown = rejected.to_string();
-            broken(shown.strip_prefix(&format!("{}:", path.display())).map_or(shown.clone(), |at| format!("line {at}")))
+            broken(
+                shown
+                    .strip_prefix(&format!("{}:", path.display()))
+                    .map_or(shown.clone(), |at| format!("line {at}")),
+            )
         })?;
         for warning in parsed.warnings.iter().chain(&parsed.ineffective()) {
             tracing::warn!("{warning}");

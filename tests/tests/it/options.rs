@@ -6,15 +6,34 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, ensure};
 use system_tests::{Workstation, image};
 
+/// With a local file, a mode that needs spec 3.6, and the units that Flatcar's users rely on.
+const BUTANE: &str = "\
+variant: fcos
+version: 1.7.0
+storage:
+  directories:
+    - {path: /var/drop, mode: 01777}
+  files:
+    - {path: /etc/motd.d/x, contents: {local: motd}}
+systemd:
+  units:
+    - name: address.service
+      contents: |
+        [Unit]
+        Requires=coreos-metadata.service docker.socket systemd-networkd-wait-online.service
+        After=coreos-metadata.service docker.socket systemd-networkd-wait-online.service
+        [Service]
+        Type=oneshot
+        EnvironmentFile=/run/metadata/flatcar
+        ExecStart=/usr/bin/touch /var/drop/${COREOS_PRIVATE_IPV4}
+";
+
 #[test]
 fn what_create_was_told_holds_in_the_engine_and_ports_open_while_it_runs() -> Result<()> {
     let here = Workstation::new()?;
-    let config = here.store().join("extra.ign");
-    fs::write(
-        &config,
-        r#"{"ignition": {"version": "3.3.0"}, "storage": {"files": [
-            {"path": "/etc/motd.d/x", "contents": {"source": "data:,mine"}}]}}"#,
-    )?;
+    let config = here.store().join("extra.bu");
+    fs::write(&config, BUTANE)?;
+    fs::write(here.store().join("motd"), "mine")?;
     here.rmachine(&[
         "create",
         "--engine-label",
@@ -37,6 +56,8 @@ fn what_create_was_told_holds_in_the_engine_and_ports_open_while_it_runs() -> Re
         &config.to_string_lossy(),
         "worker1",
     ])?;
+    let dropped = here.as_root("worker1", "systemctl start address; stat -c %a /var/drop; ls /var/drop")?;
+    ensure!(dropped.starts_with("1777\n10."), "{dropped}");
     let info = here.docker("worker1", &["info"])?;
     for wanted in [
         "zone=a",

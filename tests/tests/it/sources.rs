@@ -5,14 +5,15 @@ use std::fs;
 use anyhow::{Result, ensure};
 use system_tests::{Plain, Web, iso};
 
-/// The machine is up, with the config from `source`.
-fn took_its_config_from(machine: &Plain, source: &str) -> Result<()> {
+/// The machine is up, with the config from `source`. Returns its name and addresses.
+fn took_its_config_from(machine: &Plain, source: &str) -> Result<String> {
     let mut running = machine.start()?;
     running.reached("ready")?;
     let report = running.report("ignition").unwrap_or_default();
     ensure!(report["detail"].as_str().is_some_and(|detail| detail.starts_with(source)), "{report}");
-    ensure!(running.ssh("cat /etc/from")? == "here\n");
-    Ok(())
+    let seen = running.ssh("cat /etc/from; hostname; ip -o address")?;
+    ensure!(seen.starts_with("here\n"), "{seen}");
+    Ok(seen)
 }
 
 fn config(machine: &Plain) -> Result<String> {
@@ -21,24 +22,27 @@ fn config(machine: &Plain) -> Result<String> {
 
 #[test]
 fn a_config_drive_is_read_whether_vfat_or_iso9660() -> Result<()> {
-    let drive = "openstack/latest/user_data on /dev/vd";
+    // As Proxmox writes it. DHCP would give another prefix length.
     let machine = Plain::new()?;
-    let dir = machine.path("drive/openstack/latest");
+    let dir = machine.path("drive");
     fs::create_dir_all(&dir)?;
-    fs::write(dir.join("user_data"), config(&machine)?)?;
-    let vfat = format!(
-        "if=none,id=config,driver=vvfat,label=config-2,read-only=on,dir={}",
-        machine.path("drive").display()
-    );
+    let user_data = "#cloud-config\nwrite_files:\n  - {path: /etc/from, content: \"here\\n\"}\n";
+    fs::write(dir.join("user-data"), user_data)?;
+    fs::write(dir.join("meta-data"), format!("local-hostname: vm100\npublic-keys:\n  - {}", machine.key()?))?;
+    let subnet = "{type: static, address: 10.0.2.15, netmask: 255.255.0.0, gateway: 10.0.2.2}";
+    let network = format!("version: 1\nconfig:\n  - {{type: physical, name: eth0, subnets: [{subnet}]}}\n");
+    fs::write(dir.join("network-config"), network)?;
+    let vfat = format!("if=none,id=config,driver=vvfat,label=cidata,read-only=on,dir={}", dir.display());
     let machine = machine.with(&["-drive", &vfat, "-device", "virtio-blk-pci,drive=config"]);
-    took_its_config_from(&machine, drive)?;
+    let seen = took_its_config_from(&machine, "user-data on /dev/vd")?;
+    ensure!(seen.contains("vm100") && seen.contains("10.0.2.15/16"), "{seen}");
 
     let machine = Plain::new()?;
     let image = machine.path("drive.iso");
     fs::write(&image, iso("config-2", &["openstack", "latest"], "user_data", config(&machine)?.as_bytes()))?;
     let cd = format!("if=none,id=config,format=raw,read-only=on,file={}", image.display());
     let machine = machine.with(&["-drive", &cd, "-device", "virtio-blk-pci,drive=config"]);
-    took_its_config_from(&machine, drive)
+    took_its_config_from(&machine, "openstack/latest/user_data on /dev/vd").map(drop)
 }
 
 #[test]
@@ -56,5 +60,5 @@ fn a_cloud_hands_its_user_data_to_the_machine() -> Result<()> {
     ];
     let web = Web::serve(instance.into())?;
     let machine = machine.in_cloud("Amazon EC2", &web)?;
-    took_its_config_from(&machine, "user data of aws")
+    took_its_config_from(&machine, "user data of aws").map(drop)
 }

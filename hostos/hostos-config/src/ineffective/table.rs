@@ -87,6 +87,8 @@ pub(super) const PATHS: &[(&str, &str)] = &[
 
 /// The units of the image and of the supervisor. A test compares it with the image's recipes.
 pub(super) const UNITS: &str = "*.target *.slice *.device -.mount init.scope directories.service docker.service \
+     afterburn.service coreos-metadata.service coreos-metadata-hostname.service coreos-metadata-sshkeys@*.service \
+     docker.socket systemd-networkd-wait-online.service \
      etcd.service etcd2.service fleet.service hostos-install.service hostos-update.service kv.service sshd.service \
      sshd.socket sudo.service sudo.socket systemd-fsck@*.service systemd-sysctl.service \
      systemd-tmpfiles-clean.service systemd-tmpfiles-clean.timer systemd-tmpfiles-setup.service";
@@ -96,7 +98,7 @@ pub(super) const MISSING_UNITS: &[(&str, &str)] = &[
     ("iptables* ip6tables* nftables.service firewalld.service", NO_FIREWALL),
     ("getty@* serial-getty@*", NO_CONSOLE),
     ("podman*", NO_PODMAN),
-    ("docker.socket containerd.service", "the engine is docker.service alone"),
+    ("containerd.service", "the engine is docker.service alone"),
     ("chronyd.service ntpd.service systemd-timesyncd.service", TIME),
     ("update-engine.service locksmithd.service zincati.service rpm-ostree*", UPDATES),
     ("systemd-networkd* NetworkManager*", NETWORK),

@@ -213,7 +213,10 @@ fn get_request(address: &Address, proxy: Option<&Address>, headers: &[HttpHeader
     let target = if proxy.is_some() { address.to_string() } else { address.path.clone() };
     let mut request = blocking_http::Request::new("GET", &address.authority(), &target)
         .header("User-Agent", &format!("Ignition/{NEWEST_VERSION} rmachine/{}", env!("CARGO_PKG_VERSION")))
-        .header("Accept", &format!("application/vnd.coreos.ignition+json;version={NEWEST_VERSION}, */*;q=0.1"))
+        .header(
+            "Accept",
+            &format!("application/vnd.coreos.ignition+json;version={NEWEST_VERSION}, */*;q=0.1"),
+        )
         .header("Accept-Encoding", "identity");
     request = authorize(request, "Authorization", address);
     if let Some(proxy) = proxy {

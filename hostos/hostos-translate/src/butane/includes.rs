@@ -76,9 +76,14 @@ impl Translator<'_> {
         }
         let is_local = key == "local";
         let mut bytes = if is_local { self.includes.read(node.text()?, &node.at)? } else { node.bytes()? };
-        let is_opaque = ["compression", "verification"].iter().any(|it| self.out.get(&format!("{path}.{it}")).is_some());
+        let is_opaque =
+            ["compression", "verification"].iter().any(|it| self.out.get(&format!("{path}.{it}")).is_some());
         if path.starts_with("$.ignition.config.") && !is_opaque {
-            let name = if is_local { node.text()?.into() } else { format!("the inline config of line {}", node.at.line) };
+            let name = if is_local {
+                node.text()?.into()
+            } else {
+                format!("the inline config of line {}", node.at.line)
+            };
             bytes = self.child_config(bytes, &name, &node.at)?;
         }
         self.out.embed(path, &bytes, &node.at);
@@ -88,10 +93,13 @@ impl Translator<'_> {
     /// Checks a config that is merged, and translates it here, where its own local files are.
     fn child_config(&mut self, bytes: Vec<u8>, name: &str, at: &Place) -> Result<Vec<u8>> {
         if !add(&self.includes.configs, 1, MAX_CONFIGS) {
-            return Err(at.error(format!("more than {MAX_CONFIGS} configs are included; does one include itself?")));
+            return Err(
+                at.error(format!("more than {MAX_CONFIGS} configs are included; does one include itself?"))
+            );
         }
-        let child = parse_with(&bytes, name, self.includes)
-            .map_err(|rejected| rejected.first().cloned().unwrap_or_else(|| at.error(rejected.to_string())))?;
+        let child = parse_with(&bytes, name, self.includes).map_err(|rejected| {
+            rejected.first().cloned().unwrap_or_else(|| at.error(rejected.to_string()))
+        })?;
         self.out.warnings.extend(child.warnings);
         if child.format == Format::Ignition {
             return Ok(bytes);

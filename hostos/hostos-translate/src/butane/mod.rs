@@ -54,8 +54,12 @@ fn refuse_unsupported(root: &Node) -> Result<()> {
         ("storage", "luks", "volumes cannot be encrypted"),
     ] {
         let found = root.get(section).and_then(|section| section.get(key));
-        if let Some(node) = found.filter(|node| node.items().map_or(true, |mut items| items.next().is_some())) {
-            return Err(hint(node.at.error(format!("`{section}.{key}` is not supported: {advice}")), "remove it"));
+        if let Some(node) = found.filter(|node| node.items().map_or(true, |mut items| items.next().is_some()))
+        {
+            return Err(hint(
+                node.at.error(format!("`{section}.{key}` is not supported: {advice}")),
+                "remove it",
+            ));
         }
     }
     Ok(())
@@ -79,7 +83,9 @@ impl Translator<'_> {
                 None => self.out.unknown_key(key, value, fields.iter().map(|field| field.0)),
                 Some((_, _, since)) if *since > self.minor => self.too_new(key, value, *since),
                 Some((_, Kind::Sugar, _)) => sugar.push((key, value)),
-                Some((_, kind, _)) => self.value(value, *kind, &format!("{path}.{}", schema::camel_case(key)))?,
+                Some((_, kind, _)) => {
+                    self.value(value, *kind, &format!("{path}.{}", schema::camel_case(key)))?
+                }
             }
         }
         sugar.into_iter().try_for_each(|(key, value)| self.sugar(key, value, path))
@@ -127,7 +133,8 @@ impl Translator<'_> {
                 Ok(())
             }
             "boot_device" | "grub" => {
-                let unused = node.entries()?.map(|(key, node)| node.at.warning(format!("`{key}` has no effect")));
+                let unused =
+                    node.entries()?.map(|(key, node)| node.at.warning(format!("`{key}` has no effect")));
                 self.out.warnings.extend(unused);
                 Ok(())
             }
@@ -138,7 +145,10 @@ impl Translator<'_> {
     fn mode(&mut self, node: &Node) -> Result<i64> {
         let (mode, text) = (node.integer()?, node.text()?);
         if !(0..=0o7777).contains(&mode) {
-            return Err(hint(node.at.error(format!("{text} is not a valid file mode")), "write it like 0644"));
+            return Err(hint(
+                node.at.error(format!("{text} is not a valid file mode")),
+                "write it like 0644",
+            ));
         }
         let as_octal = i64::from_str_radix(text, 8).ok().filter(|_| !text.starts_with('0'));
         if as_octal.is_some_and(|octal| is_usual_mode(octal & 0o777)) && !is_usual_mode(mode) {

@@ -14,11 +14,16 @@ pub(super) fn add(out: &mut Output, path: &str, at: &Place) -> Result<()> {
         value.ok_or_else(|| at.error(format!("`with_mount_unit` needs the filesystem's `{key}`")))
     };
     let (device, format) = (required("device")?, required("format")?);
-    let options: Vec<_> = filesystem["mountOptions"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-    let options = if options.is_empty() { String::new() } else { format!("Options={}\n", literal(&options.join(","))) };
+    let options: Vec<_> =
+        filesystem["mountOptions"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    let options =
+        if options.is_empty() { String::new() } else { format!("Options={}\n", literal(&options.join(","))) };
     let (escaped, what) = (escape_path(device), literal(device));
     let (name, contents) = if format == "swap" {
-        (format!("{escaped}.swap"), format!("[Swap]\nWhat={what}\n{options}\n[Install]\nRequiredBy=swap.target\n"))
+        (
+            format!("{escaped}.swap"),
+            format!("[Swap]\nWhat={what}\n{options}\n[Install]\nRequiredBy=swap.target\n"),
+        )
     } else {
         let directory = required("path")?;
         let contents = format!(

@@ -171,8 +171,13 @@ const FILESYSTEM: &[Field] = &[
     ("with_mount_unit", Sugar, 1),
 ];
 
-const RAID: &[Field] =
-    &[("name", Text, 0), ("level", Text, 0), ("devices", TEXTS, 0), ("spares", Integer, 0), ("options", TEXTS, 0)];
+const RAID: &[Field] = &[
+    ("name", Text, 0),
+    ("level", Text, 0),
+    ("devices", TEXTS, 0),
+    ("spares", Integer, 0),
+    ("options", TEXTS, 0),
+];
 
 /// Ignition's spelling of a key.
 pub(super) fn camel_case(key: &str) -> String {

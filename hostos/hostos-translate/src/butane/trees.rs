@@ -1,7 +1,7 @@
 //! `storage.trees`: a local directory becomes files and links. Entries of the config override their attributes.
 
-use super::schema::{OWNER, TREE};
 use super::Translator;
+use super::schema::{OWNER, TREE};
 use crate::files::Entry;
 use crate::output::{DIRECTORIES, FILES, LINKS};
 use crate::yaml::{Node, Result, hint};
@@ -46,7 +46,8 @@ impl Translator<'_> {
             self.set_owners(tree, &directory)?;
         }
         for (name, entry) in self.includes.list(local, at)? {
-            let (local, target) = (format!("{}/{name}", local.trim_end_matches('/')), format!("{target}/{name}"));
+            let (local, target) =
+                (format!("{}/{name}", local.trim_end_matches('/')), format!("{target}/{name}"));
             match entry {
                 Entry::Directory => self.directory(tree, &local, &target, depth + 1)?,
                 Entry::Link(destination) => {
@@ -68,7 +69,8 @@ impl Translator<'_> {
     fn claim(&mut self, tree: &Tree<'_>, list: &str, target: &str, content: &str) -> Result<String> {
         let entry = self.out.entry(list, "path", target, &tree.node.at);
         if self.out.get(&format!("{entry}.{content}")).is_some() {
-            let error = tree.node.at.error(format!("{target} is in this tree, and the config defines it already"));
+            let error =
+                tree.node.at.error(format!("{target} is in this tree, and the config defines it already"));
             return Err(hint(error, "an entry for a path in a tree may only set attributes such as `mode`"));
         }
         self.set_owners(tree, &entry)?;

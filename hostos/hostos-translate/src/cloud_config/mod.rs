@@ -54,11 +54,16 @@ fn other_key(out: &mut Output, key: &str, node: &Node) -> Result<()> {
     let reason = match (key, node.boolean().ok()) {
         ("disk_setup" | "fs_setup" | "mounts", _) => {
             let error = node.at.error(format!("`{key}` is not supported"));
-            return Err(hint(error, "write the config in Butane, with `storage.disks` and `storage.filesystems`"));
+            return Err(hint(
+                error,
+                "write the config in Butane, with `storage.disks` and `storage.filesystems`",
+            ));
         }
         // These describe what a machine does anyway.
         ("disable_root", Some(true))
-        | ("ssh_pwauth" | "package_update" | "package_upgrade" | "preserve_hostname", Some(false)) => return Ok(()),
+        | ("ssh_pwauth" | "package_update" | "package_upgrade" | "preserve_hostname", Some(false)) => {
+            return Ok(());
+        }
         ("password" | "chpasswd" | "ssh_pwauth", _) => "no login takes a password; use `ssh_authorized_keys`",
         _ if key.starts_with("package") || ["apt", "yum_repos", "snap"].contains(&key) => {
             "there is no package manager; run programs in containers"
@@ -78,7 +83,8 @@ fn host_name(out: &mut Output, root: &Node) -> Result<()> {
     let prefer_fqdn = flag(root, "prefer_fqdn_over_hostname")?;
     let hosts = root.get("manage_etc_hosts").filter(|node| node.boolean().ok() != Some(false));
     let Some(node) = fqdn.filter(|_| prefer_fqdn).or(root.get("hostname")).or(fqdn) else {
-        out.warnings.extend(hosts.map(|it| it.at.warning("`manage_etc_hosts` has no effect without `hostname`")));
+        out.warnings
+            .extend(hosts.map(|it| it.at.warning("`manage_etc_hosts` has no effect without `hostname`")));
         return Ok(());
     };
     let mut name = valid_host_name(node)?;

@@ -33,7 +33,10 @@ fn coreos(out: &mut Output, coreos: &Node) -> Result<()> {
             "units" => node.items()?.try_for_each(|node| unit(out, node))?,
             "etcd" | "etcd2" | "fleet" | "flannel" => {
                 let error = node.at.error(format!("`coreos.{key}` is not supported"));
-                return Err(hint(error, "use `rmachine create --cluster`, or set the daemon's variables in a drop-in"));
+                return Err(hint(
+                    error,
+                    "use `rmachine create --cluster`, or set the daemon's variables in a drop-in",
+                ));
             }
             "update" | "locksmith" => out.warnings.push(node.at.warning(format!(
                 "`coreos.{key}` has no effect: updates are configured in /etc/rmachine/update.conf"
@@ -125,13 +128,18 @@ fn quote(word: &str) -> String {
 }
 
 fn add_service(out: &mut Output, name: &str, contents: &str, at: &Place) {
-    out.push(UNITS, json!({ "name": format!("cloud-config-{name}.service"), "enabled": true, "contents": contents }), at);
+    out.push(
+        UNITS,
+        json!({ "name": format!("cloud-config-{name}.service"), "enabled": true, "contents": contents }),
+        at,
+    );
 }
 
 /// The addresses are only known on the machine, so a unit fills them in there before other units start. Without a
 /// `coreos` section the config may be meant for cloud-init, where they are ordinary shell variables.
 fn addresses(out: &mut Output, root: &Node) -> Result<()> {
-    let has_placeholder = |node: &&Node| node.text().is_ok_and(|text| PLACEHOLDERS.iter().any(|it| text.contains(it)));
+    let has_placeholder =
+        |node: &&Node| node.text().is_ok_and(|text| PLACEHOLDERS.iter().any(|it| text.contains(it)));
     let mut found = Vec::new();
     for file in list(root.get("write_files")) {
         if let Some(content) = file.get("content").filter(has_placeholder) {
@@ -139,7 +147,8 @@ fn addresses(out: &mut Output, root: &Node) -> Result<()> {
         }
     }
     let Some(coreos) = root.get("coreos") else {
-        let message = "`$private_ipv4` and `$public_ipv4` are only replaced in a config that has a `coreos` section";
+        let message =
+            "`$private_ipv4` and `$public_ipv4` are only replaced in a config that has a `coreos` section";
         out.warnings.extend(found.iter().map(|(_, at)| at.warning(message)));
         return Ok(());
     };
@@ -154,7 +163,9 @@ fn addresses(out: &mut Output, root: &Node) -> Result<()> {
         found.extend(unit.get("content").filter(has_placeholder).map(|content| (path, &content.at)));
     }
     if let Some((_, at)) = found.iter().find(|(path, _)| path.starts_with("/etc/systemd/network/")) {
-        return Err(at.error("`$private_ipv4` and `$public_ipv4` are not known before the network is configured"));
+        return Err(
+            at.error("`$private_ipv4` and `$public_ipv4` are not known before the network is configured")
+        );
     }
     let Some((_, at)) = found.first() else { return Ok(()) };
     let paths: Vec<_> = found.iter().map(|(path, _)| quote(path)).collect();

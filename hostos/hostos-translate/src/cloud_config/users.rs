@@ -67,7 +67,8 @@ fn user<'n>(out: &mut Output, node: &'n Node, sudoers: &mut String) -> Result<&'
     let name = node.require("name")?.text()?;
     let user = out.entry(USERS, "name", name, &node.at);
     for (key, value) in node.entries()? {
-        let renamed = |table: &[(&str, &str)]| table.iter().find(|it| it.0 == key).map(|it| format!("{user}.{}", it.1));
+        let renamed =
+            |table: &[(&str, &str)]| table.iter().find(|it| it.0 == key).map(|it| format!("{user}.{}", it.1));
         if let Some(path) = renamed(&TEXTS) {
             out.set(&path, value.text()?, &value.at);
         } else if let Some(path) = renamed(&FLAGS) {
@@ -89,7 +90,10 @@ fn user<'n>(out: &mut Output, node: &'n Node, sudoers: &mut String) -> Result<&'
                 out.set(&format!("{user}.passwordHash"), format!("{lock}{}", value.text()?), &value.at);
             }
             "sudo" if value.boolean().ok() == Some(true) => {
-                return Err(hint(value.at.error("expected a sudo rule"), "write it like `ALL=(ALL) NOPASSWD:ALL`"));
+                return Err(hint(
+                    value.at.error("expected a sudo rule"),
+                    "write it like `ALL=(ALL) NOPASSWD:ALL`",
+                ));
             }
             "sudo" if value.boolean().is_err() => {
                 for rule in value.one_or_more() {
@@ -152,5 +156,10 @@ fn adopt_own_groups(out: &mut Output, at: &Place) {
 /// A list of names, or a string of them separated by commas.
 fn names(node: &Node) -> Result<Vec<&str>> {
     let texts = node.one_or_more().into_iter().map(Node::text).collect::<Result<Vec<_>>>()?;
-    Ok(texts.into_iter().flat_map(|text| text.split(',')).map(str::trim).filter(|name| !name.is_empty()).collect())
+    Ok(texts
+        .into_iter()
+        .flat_map(|text| text.split(','))
+        .map(str::trim)
+        .filter(|name| !name.is_empty())
+        .collect())
 }

@@ -46,7 +46,8 @@ pub(super) fn add(out: &mut Output, entry: &Node) -> Result<()> {
     if let Some(owner) = entry.get("owner") {
         let names = ["user", "group"].into_iter().zip(owner.text()?.splitn(2, ':'));
         for (key, name) in names.filter(|(_, name)| !name.is_empty()) {
-            let value = name.parse::<u32>().map_or_else(|_| json!({ "name": name }), |id| json!({ "id": id }));
+            let value =
+                name.parse::<u32>().map_or_else(|_| json!({ "name": name }), |id| json!({ "id": id }));
             out.set(&format!("{file}.{key}"), value, &owner.at);
         }
     }
@@ -76,7 +77,8 @@ fn decode(content: &Node, encoding: Option<&Node>) -> Result<(Vec<u8>, bool)> {
 fn mode(node: &Node) -> Result<i64> {
     let text = node.text()?;
     let octal = i64::from_str_radix(text.trim_start_matches("0o"), 8).ok();
-    let decimal = node.integer().ok().filter(|mode| is_usual_mode(*mode) && !octal.is_some_and(is_usual_mode));
+    let decimal =
+        node.integer().ok().filter(|mode| is_usual_mode(*mode) && !octal.is_some_and(is_usual_mode));
     decimal.or(octal).filter(|mode| (0..=0o7777).contains(mode)).ok_or_else(|| {
         hint(node.at.error(format!("{text} is not a valid file mode")), "write it like '0644'")
     })

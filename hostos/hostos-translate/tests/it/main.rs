@@ -17,7 +17,10 @@ const LOCAL: &[(&str, &str)] = &[
     ("a.service", "[Service]\r\nExecStart=/bin/true\r\n"),
     ("tree/conf", "setting\r\n"),
     ("tree/bin/run.sh", "#!/bin/sh\n"),
-    ("child.bu", "variant: fcos\nversion: 1.1.0\nstorage: {files: [{path: /c, contents: {local: tree/conf}}]}"),
+    (
+        "child.bu",
+        "variant: fcos\nversion: 1.1.0\nstorage: {files: [{path: /c, contents: {local: tree/conf}}]}",
+    ),
     ("broken.ign", "{\"ignition\": {\"version\": \"3.3.0\"},\n\"storage\": 1}"),
     ("loop.bu", "variant: fcos\nversion: 1.1.0\nignition: {config: {merge: [local: loop.bu]}}"),
 ];
@@ -26,12 +29,18 @@ struct Local;
 
 impl Files for Local {
     fn read(&self, path: &str, _: usize) -> io::Result<Vec<u8>> {
-        LOCAL.iter().find(|file| file.0 == path).map(|file| file.1.into()).ok_or(io::ErrorKind::NotFound.into())
+        LOCAL
+            .iter()
+            .find(|file| file.0 == path)
+            .map(|file| file.1.into())
+            .ok_or(io::ErrorKind::NotFound.into())
     }
 
     fn list(&self, path: &str) -> io::Result<Vec<(String, Entry)>> {
         let entries = match path {
-            "tree" => vec![("conf", Entry::File), ("bin", Entry::Directory), ("link", Entry::Link("conf".into()))],
+            "tree" => {
+                vec![("conf", Entry::File), ("bin", Entry::Directory), ("link", Entry::Link("conf".into()))]
+            }
             "tree/bin" => vec![("run.sh", Entry::Executable)],
             _ => return Err(io::ErrorKind::NotFound.into()),
         };
@@ -81,12 +90,16 @@ fn yaml_that_would_exhaust_memory_or_the_stack_is_rejected() {
 
 #[test]
 fn every_encoding_of_a_config_means_the_same() {
-    let text = format!("{HEADER}storage:\n  files:\n  - path: /ö\n    contents:\n      inline: |\n        a\n        b\n");
+    let text = format!(
+        "{HEADER}storage:\n  files:\n  - path: /ö\n    contents:\n      inline: |\n        a\n        b\n"
+    );
     let expected = parse(text.as_bytes(), "c", &NoFiles).unwrap().config;
     let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(text.as_bytes()).unwrap();
-    for form in [windows.encode_utf16().flat_map(u16::to_le_bytes).collect(), windows.into(), gzip.finish().unwrap()] {
+    for form in
+        [windows.encode_utf16().flat_map(u16::to_le_bytes).collect(), windows.into(), gzip.finish().unwrap()]
+    {
         assert_eq!(parse(&form, "c", &NoFiles).unwrap().config, expected);
     }
 }
@@ -131,7 +144,8 @@ fn cases(text: &str) -> impl Iterator<Item = (&str, &str, &str)> {
 }
 
 fn check(file: &str, parse: impl Fn(&[u8], &str) -> Result<Parsed, Rejected>) {
-    let (text, mut updated, mut wrong) = (std::fs::read_to_string(path(file)).unwrap(), String::new(), Vec::new());
+    let (text, mut updated, mut wrong) =
+        (std::fs::read_to_string(path(file)).unwrap(), String::new(), Vec::new());
     for (name, config, expected) in cases(&text) {
         let found = describe(parse(config.as_bytes(), "c"));
         updated += &format!("=== {name}\n{config}--->\n{found}");

@@ -42,7 +42,11 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
     crate::swarm::check(&args.swarm_options())?;
     // Before waiting for their locks: what exists is refused in any case.
     prepare::left_to_create(context, args, &names)?;
-    let extra = args.ignition.as_deref().map(|path| ignition::read_with(path, args.files_dir.as_deref())).transpose()?;
+    let extra = args
+        .ignition
+        .as_deref()
+        .map(|path| ignition::read_with(path, args.files_dir.as_deref()))
+        .transpose()?;
     engine::check(kind, args, extra.as_ref())?;
     if let Some(cluster) = args.cluster_name() {
         crate::moved::follow_cluster(context, &cluster);

@@ -69,7 +69,11 @@ pub(super) fn run(context: &Context, args: &Disk) -> Result<(), Failure> {
         gzip: name.ends_with(".gz"),
         size: args.size.map(|megabytes| (megabytes * 1_000_000).next_multiple_of(1 << 20)),
         kernel_arguments: platform.chain(args.append_karg.clone()).collect(),
-        config: args.ignition.as_deref().map(|path| read_config(path, args.files_dir.as_deref())).transpose()?,
+        config: args
+            .ignition
+            .as_deref()
+            .map(|path| read_config(path, args.files_dir.as_deref()))
+            .transpose()?,
     };
     write(&release_of(&image::choose(context, args.image.as_deref())?)?, &args.output, &options)?;
     say!("{name}");
