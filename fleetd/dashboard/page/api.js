@@ -28,8 +28,10 @@ export async function signIn() {
 /**
  * Keeps a stream open until the signal is aborted, but not in a hidden tab: all tabs share six connections.
  * opened() returns the function that gets the chunks. A stream that is silent for `timeout` has failed.
+ * The pause before the next attempt doubles with each one that is refused, up to `maxRetry`.
  */
-export async function follow(path, { signal, timeout, opened, ended, retry = 1000 }) {
+export async function follow(path, { signal, timeout, opened, ended, retry = 1000, maxRetry = 30_000 }) {
+  let delay = retry;
   while (!signal?.aborted) {
     if (document.hidden)
       await new Promise(resolve => addEventListener('visibilitychange', resolve, { once: true }));
@@ -43,6 +45,7 @@ export async function follow(path, { signal, timeout, opened, ended, retry = 100
       signal?.throwIfAborted();
       const reader = (await request(path, { signal: attempt.signal })).body.getReader();
       const receive = opened();
+      delay = retry;
       for (let chunk; (chunk = (await reader.read()).value);) {
         clearTimeout(timer);
         timer = timeout && setTimeout(abort, timeout);
@@ -56,7 +59,8 @@ export async function follow(path, { signal, timeout, opened, ended, retry = 100
     if (document.hidden) continue;
     ended?.(failure);
     redraw();
-    await pause(retry);
+    await pause(delay);
+    delay = Math.min(delay * 2, maxRetry);
   }
 }
 

@@ -31,6 +31,8 @@ export function commandsOf(row) {
       };
     case 'stack':
       return { summary: engine('stack services') };
+    case 'project':
+      return { summary: `${docker(row)} compose -p ${name} ps -a` };
     case 'machine':
       return {
         summary: row.facts.Driver ? `rmachine ssh ${name}` : fleet('ssh'),
@@ -58,10 +60,14 @@ export function actionsOf(row) {
     const restart = { ...set('restart'), run: () => stop.run().then(() => untilStopped(row).finally(start.run)) };
     return row.on.length === 1 ? [restart, stop] : [stop];
   }
-  if (row.kind === 'container' && !row.parent) {
-    const verbs = has(row, 'started') ? ['restart', 'stop'] : ['start'];
-    return verbs.map(verb => action(docker(row), verb, `${enginePath(row)}/${verb}`, 'POST'));
+  if (row.kind === 'container' && !has(row, 'managed') && row.health !== 'stale') {
+    const post = verb => action(docker(row), verb, `${enginePath(row)}/${verb}`, 'POST');
+    const remove = { ...action(docker(row), 'rm', enginePath(row), 'DELETE'), verb: 'remove' };
+    if (has(row, 'started')) return [post('restart'), post('stop')];
+    return row.state === 'dead' ? [remove] : [post('start'), remove];
   }
+  if (row.kind === 'machine' && row.cure)
+    return [action('rmachine', row.cure, `api/machine/${keyOf(row)}/${row.cure}`, 'POST')];
   if (has(row, 'member') && !['lost', 'stopped', 'paused'].includes(row.state)) {
     const [verb, method] = has(row, 'draining') ? ['undrain', 'DELETE'] : ['drain', 'PUT'];
     return [action(tool('fleetctl'), verb, `/fleet/v1/drain/${keyOf(row)}`, method)];
@@ -92,9 +98,24 @@ const scaleAction = row => ({
   },
 });
 
-export function actionButtons(name, actions) {
-  const button = action => h('button', { onclick: () => confirmAction(name, action) }, capitalized(action.verb));
+/** `cure` is the verb of the one that stands out. */
+export function actionButtons(name, actions, cure) {
+  const button = action =>
+    h(
+      action.verb === cure ? 'button.primary' : 'button',
+      { onclick: () => confirmAction(name, action) },
+      capitalized(action.verb),
+    );
   return model.access === 'write' && h('div.buttons', actions.map(button));
+}
+
+/** What mends a row: a button where changes are allowed, otherwise the command. */
+export function cureOf(row) {
+  const actions = actionsOf(row),
+    cure = actions.find(action => action.verb === row.cure);
+  if (!cure) return null;
+  const offered = actions.filter(action => action === cure || action.verb === 'remove');
+  return h('div.cure', actionButtons(row.name, offered, row.cure) || commandLine(cure.command()));
 }
 
 export const commandSection = (first, actions) =>

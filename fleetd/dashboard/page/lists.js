@@ -1,11 +1,11 @@
 // The views that are one table.
 import { compose, derived, h } from './dom.js';
 import { clock, number, plural, shortName } from './format.js';
-import { isProblem, kindName, matching, model, partsOf, problems, rowsOf, selection } from './model.js';
+import { isProblem, kindName, matching, model, partsOf, problems, rowsOf, selection, troubled } from './model.js';
 import { linkToPanel, route } from './route.js';
 import { table } from './table.js';
 import { gauge, usageText } from './usage.js';
-import { age, badge, machineLink, nameLink, prose } from './widgets.js';
+import { age, badge, machineLink, nameLink, portLinks, prose } from './widgets.js';
 
 const MAX_CHIPS = 3;
 
@@ -19,12 +19,14 @@ export const DETAILS = [
 const KIND = ['Kind', '.short.second.muted', kindName];
 const MACHINE = ['Machine', '.short.second', machineLink];
 const AGE = ['For', '.figure.second', age];
+const NESTED_NAME = [
+  'Name',
+  '',
+  row => (/^(stack|project)\//.test(row.parent) ? h('span.nested', nameLink(row)) : nameLink(row)),
+];
+const PORTS = ['Ports', '.medium.second', row => portLinks(row.ports, 1)];
 const MIXED = [NAME, STATE, KIND, MACHINE, DETAILS, AGE];
-const WORKLOAD = [
-  NAME,
-  STATE,
-  MACHINE,
-  DETAILS,
+const USAGE = [
   ['CPU', '.figure.third', row => usageText(row, 'cpu')],
   ['Memory', '.figure.second', row => usageText(row, 'memory')],
   AGE,
@@ -63,8 +65,8 @@ export const machineTable = () =>
 export const pageTitle = (title, subtitle) => h('div.title', h('h1', title), h('p', subtitle));
 
 export function tally(kind) {
-  const troubled = problems().filter(row => row.kind === kind).length;
-  return plural(rowsOf(kind).length, kind) + (troubled ? ` · ${number(troubled)} not as desired` : '');
+  const count = troubled().filter(row => row.kind === kind).length;
+  return plural(rowsOf(kind).length, kind) + (count ? ` · ${number(count)} not as desired` : '');
 }
 
 const listView = (title, subtitle, columns, getRows, emptyText) => () =>
@@ -73,10 +75,11 @@ const listView = (title, subtitle, columns, getRows, emptyText) => () =>
     table(title, columns, getRows, prose(emptyText)),
   );
 
-const servicesByStack = () =>
-  selection('stacked', () => [
-    ...rowsOf('stack').flatMap(stack => [stack, ...partsOf(stack)]),
-    ...rowsOf('service').filter(service => !service.parent),
+/** Each group followed by its parts, then the rows that are in none. */
+const grouped = (group, kind) => () =>
+  selection(`by ${group}`, () => [
+    ...rowsOf(group).flatMap(whole => [whole, ...partsOf(whole)]),
+    ...rowsOf(kind).filter(row => !row.parent?.startsWith(`${group}/`)),
   ]);
 
 export const machinesView = () =>
@@ -88,7 +91,7 @@ export const machinesView = () =>
 export const unitsView = listView(
   'Units',
   () => tally('unit'),
-  WORKLOAD,
+  [NAME, STATE, MACHINE, DETAILS, ...USAGE],
   () => rowsOf('unit'),
   'No units. `fleetctl start FILE` runs one.',
 );
@@ -96,22 +99,23 @@ export const unitsView = listView(
 export const containersView = listView(
   'Containers',
   () => tally('container'),
-  WORKLOAD,
-  () => rowsOf('container'),
+  [
+    NESTED_NAME,
+    STATE,
+    PORTS,
+    MACHINE,
+    ['Details', '.third.muted', row => (row.kind === 'project' ? kindName(row) : DETAILS[2](row))],
+    ...USAGE,
+  ],
+  grouped('project', 'container'),
   'No containers. `docker run IMAGE` starts one.',
 );
 
 export const servicesView = listView(
   'Services and stacks',
   () => tally('service'),
-  [
-    ['Name', '', row => (row.parent ? h('span.nested', nameLink(row)) : nameLink(row))],
-    STATE,
-    KIND,
-    DETAILS,
-    ['Ports', '.medium.second', row => row.facts.Ports],
-  ],
-  servicesByStack,
+  [NESTED_NAME, STATE, KIND, DETAILS, PORTS],
+  grouped('stack', 'service'),
   'No services. `docker service create` or `docker stack deploy` starts some.',
 );
 

@@ -11,7 +11,7 @@ import {
   servicesView,
   unitsView,
 } from './lists.js';
-import { connect, model, problems } from './model.js';
+import { connect, model, problems, troubled } from './model.js';
 import { overview, verdict } from './overview.js';
 import { detailsPanel } from './panel.js';
 import { linkTo, linkToPanel, readRoute, route } from './route.js';
@@ -48,7 +48,7 @@ const viewKey = () => (route.find ? 'find' : `${route.view} ${route.prefix} ${ro
 const rowLinks = () => [...main.querySelectorAll('a.name')];
 
 function viewLink({ name, kinds }) {
-  const count = problems().filter(row => kinds?.includes(row.kind)).length;
+  const count = troubled().filter(row => kinds?.includes(row.kind)).length;
   return h(
     'a',
     { href: `#/${name}`, 'aria-current': !route.find && name === route.view && 'page' },

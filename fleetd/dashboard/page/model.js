@@ -2,7 +2,7 @@
 import { byLine, follow, request } from './api.js';
 
 const MAX_EVENTS = 1000;
-const KINDS = ['store', 'machine', 'member', 'unit', 'stack', 'service', 'container'];
+const KINDS = ['store', 'machine', 'member', 'unit', 'stack', 'service', 'project', 'container'];
 const collator = new Intl.Collator('en', { numeric: true });
 const selections = new Map();
 
@@ -22,7 +22,7 @@ export function connect() {
     let count = 0;
     return byLine(line => applyUpdate(JSON.parse(line), count++ === 0));
   };
-  follow('api/rows', { timeout: 10_000, opened, ended: error => (model.lost = error ?? {}) });
+  follow('api/rows', { timeout: 10_000, maxRetry: 1000, opened, ended: error => (model.lost = error ?? {}) });
   setInterval(() => document.hidden && request('api/alive').catch(() => {}), 60_000);
 }
 
@@ -54,30 +54,38 @@ export const serverTime = () => Date.now() + model.skew;
 export const keyOf = row => row.id.split('/').pop();
 export const has = (row, trait) => row?.traits?.includes(trait);
 export const machineOf = row => (row.kind === 'machine' ? row : model.rows.get(`machine/${row.on[0]}`));
-export const kindName = row => (row.kind === 'member' ? 'store member' : row.kind);
+export const kindName = row => ({ member: 'store member', project: 'compose project' })[row.kind] ?? row.kind;
 export const isProblem = row => row.health === 'failed' || row.health === 'warning';
 export const rowsOf = kind => selection(kind, () => model.sorted.filter(row => row.kind === kind));
 export const unitPath = (resource, row) => `/fleet/v1/${resource}/${encodeURIComponent(row.name)}`;
 export const enginePath = row => `api/engine/${row.on[0]}/${row.kind}s/${keyOf(row)}`;
 
-/** Failures first, and causes before their effects. A stack only repeats its services. */
-export const problems = () =>
-  selection('problems', () =>
+/** Everything that is not as desired, failures first. Stacks and projects only repeat their parts. */
+export const troubled = () =>
+  selection('troubled', () =>
     ['failed', 'warning'].flatMap(health =>
-      model.sorted.filter(row => row.health === health && row.kind !== 'stack'),
+      model.sorted.filter(row => row.health === health && row.kind !== 'stack' && row.kind !== 'project'),
     ),
   );
 
-/** A machine's workload, a template's instances, a stack's services, a service's containers. */
-export const partsOf = row => selection('parts', indexParts).get(row.id) ?? [];
+/** Those of them that no other explains. */
+export const problems = () => selection('problems', () => troubled().filter(row => !row.causes));
 
-function indexParts() {
+export const effectsOf = row =>
+  selection('effects', () => indexBy(troubled(), effect => effect.causes ?? [])).get(row.id) ?? [];
+
+/** A machine's workload, a template's instances, a stack's services, the containers of a service, unit or project. */
+export const partsOf = row => selection('parts', () => indexBy(model.sorted, wholesOf)).get(row.id) ?? [];
+
+/** On its machine, a unit stands for its container. */
+function wholesOf(row) {
+  const isWorkload = row.kind === 'unit' || (row.kind === 'container' && !row.parent?.startsWith('unit/'));
+  return [...(row.parent ? [row.parent] : []), ...(isWorkload ? row.on.map(id => `machine/${id}`) : [])];
+}
+
+function indexBy(rows, keysOf) {
   const index = new Map();
-  const add = (id, row) => index.get(id)?.push(row) ?? index.set(id, [row]);
-  for (const row of model.sorted) {
-    if (row.parent) add(row.parent, row);
-    if (row.kind === 'unit' || row.kind === 'container') row.on.forEach(id => add(`machine/${id}`, row));
-  }
+  for (const row of rows) for (const key of keysOf(row)) index.get(key)?.push(row) ?? index.set(key, [row]);
   return index;
 }
 
@@ -86,7 +94,7 @@ export const matching = text =>
     const words = text.toLowerCase().split(/\s+/);
     return model.sorted.filter(row => {
       const about = [row.name, row.kind, row.state, row.reason, machineOf(row)?.name, ...Object.values(row.facts)];
-      const haystack = about.join(' ').toLowerCase();
+      const haystack = [...about, ...(row.ports ?? []).map(port => port.address)].join(' ').toLowerCase();
       return words.every(word => haystack.includes(word));
     });
   });

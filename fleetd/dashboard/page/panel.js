@@ -4,7 +4,7 @@ import { actionButtons, actionsOf, commandSection, commandsOf } from './commands
 import { compose, derived, h, slot } from './dom.js';
 import { capitalized, clock, number, printable } from './format.js';
 import { logView } from './log.js';
-import { enginePath, isProblem, kindName, machineOf, model, partsOf, unitPath } from './model.js';
+import { effectsOf, enginePath, isProblem, kindName, machineOf, model, partsOf, unitPath } from './model.js';
 import { linkTo, linkToPanel, route } from './route.js';
 import { keyDetails } from './store.js';
 import { charts, usageOf, usageText } from './usage.js';
@@ -16,6 +16,7 @@ import {
   machineLink,
   nameLink,
   note,
+  portLinks,
   prose,
   section,
   whenLoaded,
@@ -24,8 +25,6 @@ import {
 const MAX_PARTS = 50;
 const PART_TITLES = {
   machine: 'Workload',
-  unit: 'Instances',
-  service: 'Containers',
   stack: 'Services',
   store: 'Members',
 };
@@ -87,7 +86,7 @@ function panelHead(id, row, activeTab) {
       h(
         'div.heading',
         h('p', badge(row), row.since && h('span.muted', ' for ', age(row))),
-        actionButtons(row.name, actionsOf(row)),
+        actionButtons(row.name, actionsOf(row), row.cure),
       ),
       row.reason && h(isProblem(row) ? `div.callout.${row.health}` : 'div.callout', explanation(row)),
     ),
@@ -95,8 +94,9 @@ function panelHead(id, row, activeTab) {
   ];
 }
 
-/** Changes with the row, and every ten seconds. */
-const freshness = row => `${row.state} ${row.reason} ${row.since} ${Math.floor(Date.now() / 10_000)}`;
+/** Changes with the row, and every ten seconds unless the store is slow. */
+const freshness = row =>
+  `${row.state} ${row.reason} ${row.since} ${model.summary.slow || Math.floor(Date.now() / 10_000)}`;
 
 /** As `fleetctl why` prints it. */
 function whyText({ name, explanation, reports }) {
@@ -109,7 +109,14 @@ function summaryTab(current, signal) {
   return derived(() => {
     const row = current(),
       parent = model.rows.get(row.parent);
-    const facts = Object.entries({ ...row.facts, ...(parent && { 'Part of': nameLink(parent) }) });
+    const links = rows => h('span.ports', rows.slice(0, MAX_PARTS).map(nameLink));
+    const facts = Object.entries({
+      'Caused by': row.causes && links(row.causes.map(id => model.rows.get(id)).filter(Boolean)),
+      Affects: effectsOf(row).length > 0 && links(effectsOf(row)),
+      Ports: row.ports && portLinks(row.ports),
+      ...row.facts,
+      'Part of': parent && nameLink(parent),
+    }).filter(([, value]) => value);
     return [
       facts.length > 0 &&
         h(
@@ -141,9 +148,11 @@ function partList(row) {
           .map(it => usageText(here(part), it))
           .filter(Boolean)
           .join(' · ')
-      : machineLink(part);
+      : part.ports
+        ? portLinks(part.ports, 1)
+        : machineLink(part);
   return section(
-    PART_TITLES[row.kind],
+    PART_TITLES[row.kind] ?? (parts[0].kind === 'unit' ? 'Instances' : 'Containers'),
     h(
       'ul.parts',
       parts.slice(0, MAX_PARTS).map(part => h('li', nameLink(part), badge(part), h('small', remark(part)))),

@@ -52,6 +52,6 @@ export function table(label, columns, getRows, emptyText) {
 }
 
 export function openClickedRow({ target }) {
-  if (!target.closest('a') && getSelection().isCollapsed)
+  if (!target.closest('a, button') && getSelection().isCollapsed)
     target.closest('tr, li')?.querySelector('a.name')?.click();
 }

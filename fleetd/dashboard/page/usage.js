@@ -2,7 +2,7 @@
 import { getJson } from './api.js';
 import { h, isScrolling, redraw } from './dom.js';
 import { bytes, clock, number, percent } from './format.js';
-import { has, keyOf, machineOf } from './model.js';
+import { has, keyOf, machineOf, model } from './model.js';
 import { note } from './widgets.js';
 
 const SAMPLE_INTERVAL = 10_000,
@@ -35,7 +35,8 @@ function historyOf(machine, query) {
     ? `/fleet/v1/metrics/history?machineID=${keyOf(machine)}&${query}`
     : `api/engine/${keyOf(machine)}/metrics/history?${query}`;
   const entry = histories.get(path) ?? { due: 0 };
-  if (Date.now() > entry.due && !isScrolling() && fetches < MAX_FETCHES && !has(machine, 'absent')) {
+  const canAnswer = !has(machine, 'absent') && !(has(machine, 'member') && model.summary.slow);
+  if (Date.now() > entry.due && !isScrolling() && fetches < MAX_FETCHES && canAnswer) {
     entry.due = Date.now() + SAMPLE_INTERVAL;
     histories.delete(path);
     histories.set(path, entry);

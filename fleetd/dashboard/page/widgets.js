@@ -6,7 +6,8 @@ import { linkToPanel } from './route.js';
 
 /** A shape and a word, so that colour is never the only sign. */
 export function badge({ health, state }) {
-  return h(`span.state.${health}`, health === 'stale' && state !== 'unknown' ? `was ${state}` : state);
+  const past = `${/^\d/.test(state) ? 'had' : 'was'} ${state}`;
+  return h(`span.state.${health}`, health === 'stale' && state !== 'unknown' ? past : state);
 }
 
 export const nameLink = row =>
@@ -21,7 +22,7 @@ export const note = text => h('p.note', prose(text));
 export const section = (title, ...content) => h('section', h('h3', title), content);
 
 export function machineLink(row) {
-  if (row.kind !== 'unit' && row.kind !== 'container') return null;
+  if (!['unit', 'container', 'project'].includes(row.kind)) return null;
   const machine = machineOf(row);
   if (row.on.length > 1) return plural(row.on.length, 'machine');
   return machine && h('a', { href: linkToPanel(machine.id) }, h('bdi', machine.name));
@@ -29,8 +30,18 @@ export function machineLink(row) {
 
 export const explanation = row => [
   row.reason && h('p.reason', prose(row.reason)),
-  row.next && h('p.next', prose(row.next)),
+  row.next && h(row.manual ? 'p.remedy' : 'p.next', prose(row.next)),
 ];
+
+/** Published ports, as links where the browser can reach them. */
+export function portLinks(ports = [], limit = Infinity) {
+  const link = ({ address, target, url }) =>
+    url
+      ? h('a', { href: url, target: '_blank', rel: 'noreferrer', title: `Port ${target} of the container` }, address)
+      : h('span.muted', { title: `Port ${target} of the container; no link leads to it from here` }, address);
+  const shown = ports.toSorted((a, b) => !a.url - !b.url).slice(0, limit);
+  return h('span.ports', shown.map(link), ports.length > limit && h('small', `+${ports.length - limit}`));
+}
 
 /** The result of a resource: its value, or why there is none. */
 export const whenLoaded = ({ value, error }, render) =>

@@ -22,6 +22,7 @@ mod reply;
 mod routes;
 mod rows;
 mod topology;
+mod workstation;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -33,6 +34,7 @@ pub use reply::Reply;
 pub use routes::is_from_another_site;
 pub use rows::{Health, Status};
 pub use topology::{Cluster, Machine, Probe, Topology};
+pub use workstation::{PortAccess, PowerAction, Workstation};
 
 /// Milliseconds since 1970.
 type Millis = i64;

@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 
 use crate::error::{Error, Result};
 use crate::routes::{Access, Dashboard, is_from_another_site};
-use crate::{Reply, Topology, assets, lock, reply};
+use crate::{Reply, Topology, Workstation, assets, lock, reply};
 
 /// A port of 127.0.0.1 that serves the page.
 pub struct Loopback {
@@ -46,10 +46,23 @@ impl Loopback {
     /// # Errors
     /// The port cannot be opened.
     pub async fn bind(port: u16, topology: watch::Receiver<Topology>, write: bool) -> io::Result<Self> {
+        Self::bind_on(None, port, topology, write).await
+    }
+
+    /// The same, with links to the ports of containers and, with `write`, buttons that start machines.
+    ///
+    /// # Errors
+    /// The port cannot be opened.
+    pub async fn bind_on(
+        workstation: Option<Arc<dyn Workstation>>,
+        port: u16,
+        topology: watch::Receiver<Topology>,
+        write: bool,
+    ) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await?;
         let port = listener.local_addr()?.port();
         let server = Server {
-            dashboard: Dashboard::start(topology),
+            dashboard: Dashboard::start(topology, workstation),
             access: if write { Access::Write } else { Access::Read },
             port,
             link: watch::Sender::new(link(port, &secret())),

@@ -15,7 +15,7 @@ use kv_client::{Dialer, Tls};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::collect::RETRY_DELAY;
+use crate::collect::load::Backoff;
 use crate::routes::{Access, Dashboard};
 use crate::{Cluster, Endpoint, Machine, Reply, Topology, assets, lock, reply};
 
@@ -73,12 +73,13 @@ impl Member {
             return dashboard;
         }
         let topology = watch::Sender::new(setup.topology());
-        let dashboard = Arc::new(Dashboard::start(topology.subscribe()));
+        let dashboard = Arc::new(Dashboard::start(topology.subscribe(), None));
         let kept = Arc::clone(&dashboard);
         let task = async move {
             let follow = async {
+                let mut backoff = Backoff::new();
                 while setup.follow_machines(&topology).await.is_err() {
-                    tokio::time::sleep(RETRY_DELAY).await;
+                    backoff.wait().await;
                 }
             };
             tokio::select! {
@@ -108,7 +109,7 @@ impl MemberSetup {
             let machine = Arc::new(self.machine(&id, record));
             topology.send_modify(|it| drop(it.machines.insert(id, machine)));
         };
-        let fleet_registry::Snapshot { machines, revision, .. } = self.registry.snapshot().await?;
+        let fleet_registry::Snapshot { machines, revision, .. } = self.registry.snapshot_of_machines().await?;
         machines.into_iter().for_each(|(id, record)| add(id, record));
         let mut watch = self.registry.watch_all(revision).await?.without_states();
         loop {

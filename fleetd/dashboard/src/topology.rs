@@ -12,13 +12,17 @@ use futures_util::future::select_ok;
 use http::{Method, Response};
 use hyper::body::Incoming;
 
+use crate::collect::load::StoreLoad;
+use crate::endpoint::read_body;
 use crate::error::{Error, Result};
 use crate::{Endpoint, Status};
 
 /// How long one member has to answer before the next is tried too.
 const HEAD_START: Duration = Duration::from_millis(700);
-/// No request is sent to more members.
+/// No more members are tried for one request.
 const MAX_ATTEMPTS: usize = 7;
+/// fleetd answers it without the store.
+const PING: &str = "/fleet/v1/discovery";
 
 /// Everything to show. Connections stay open for as long as an entry is the same `Arc`.
 #[derive(Clone, Default)]
@@ -57,6 +61,7 @@ pub struct Cluster {
     pub(crate) name: String,
     pub(crate) registry: Registry,
     pub(crate) fleet: Vec<Endpoint>,
+    pub(crate) load: StoreLoad,
     /// The index in `fleet` that answered last.
     preferred: AtomicUsize,
 }
@@ -69,7 +74,7 @@ impl Cluster {
     }
 
     pub(crate) fn from_inside(registry: Registry, fleet: Vec<Endpoint>) -> Self {
-        Self { name: String::new(), registry, fleet, preferred: AtomicUsize::new(0) }
+        Self { name: String::new(), registry, fleet, load: StoreLoad::default(), preferred: AtomicUsize::new(0) }
     }
 
     /// Whether the addresses that members advertise can be reached from here.
@@ -77,27 +82,84 @@ impl Cluster {
         self.name.is_empty()
     }
 
-    /// Reads from the first member that answers.
+    /// Reads from one member. A slow answer usually means a slow store, which all members share, so the request is
+    /// never repeated at another.
     pub(crate) async fn get(&self, path: &str) -> Result<Response<Incoming>> {
-        if self.fleet.is_empty() {
-            return Err(Error::unreachable("no member has an address"));
+        let index = self.find_member().await?;
+        let response = self.fleet[index].get(path).await;
+        if !response.as_ref().is_ok_and(|it| !it.status().is_server_error()) {
+            // It may be cut off from the others.
+            self.preferred.store(index + 1, Ordering::Relaxed);
+        }
+        response
+    }
+
+    /// Sends a change once, to a member that has just answered.
+    pub(crate) async fn change(&self, method: Method, path: &str, body: Bytes) -> Result<Response<Incoming>> {
+        self.fleet[self.find_member().await?].change(method, path, body).await
+    }
+
+    /// The index of the first member that answers.
+    async fn find_member(&self) -> Result<usize> {
+        match self.fleet.len() {
+            0 => return Err(Error::unreachable("no member has an address")),
+            1 => return Ok(0),
+            _ => {}
         }
         let first = self.preferred.load(Ordering::Relaxed);
         let attempt = |turn: usize| {
             Box::pin(async move {
                 tokio::time::sleep(HEAD_START * turn as u32).await;
                 let index = (first + turn) % self.fleet.len();
-                let response = self.fleet[index].get(path).await?;
+                read_body(self.fleet[index].get(PING).await?.into_body(), 1 << 20).await?;
                 self.preferred.store(index, Ordering::Relaxed);
-                Ok::<_, Error>(response)
+                Ok::<_, Error>(index)
             })
         };
         Ok(select_ok((0..self.fleet.len().min(MAX_ATTEMPTS)).map(attempt)).await?.0)
     }
+}
 
-    /// Sends a change once, to a member that has just answered.
-    pub(crate) async fn change(&self, method: Method, path: &str, body: Bytes) -> Result<Response<Incoming>> {
-        self.get("/fleet/v1/discovery").await?;
-        self.fleet[self.preferred.load(Ordering::Relaxed)].change(method, path, body).await
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use hyper::server::conn::http1;
+    use hyper::service::service_fn;
+    use hyper_util::rt::TokioIo;
+    use kv_client::{Client, Config};
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::Reply;
+
+    /// A fleetd whose store takes three head starts for each read.
+    async fn slow_member(reads: &'static AtomicUsize) -> Endpoint {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = Endpoint::new(&listener.local_addr().unwrap().to_string(), None);
+        let service = service_fn(move |request: http::Request<Incoming>| async move {
+            if request.uri() != PING {
+                reads.fetch_add(1, Ordering::Relaxed);
+                tokio::time::sleep(HEAD_START * 3).await;
+            }
+            Ok::<_, Infallible>(Reply::default())
+        });
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
+            }
+        });
+        endpoint
+    }
+
+    #[tokio::test]
+    async fn a_slow_read_reaches_the_store_once_and_a_silent_member_is_skipped() {
+        static READS: AtomicUsize = AtomicUsize::new(0);
+        let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = silent.local_addr().unwrap().to_string();
+        let fleet = vec![Endpoint::new(&address, None), slow_member(&READS).await, slow_member(&READS).await];
+        let cluster = Cluster::new("demo", Client::new(Config::new([address])).unwrap(), fleet);
+        assert!(cluster.get("/fleet/v1/why/a").await.unwrap().status().is_success());
+        assert_eq!(READS.load(Ordering::Relaxed), 1);
     }
 }

@@ -108,7 +108,13 @@ impl Keys {
     /// What was set for a machine at run time.
     #[must_use]
     pub fn settings_of(&self, machine: &str) -> String {
-        format!("{}setting/{machine}/", self.prefix)
+        format!("{}{machine}/", self.settings())
+    }
+
+    /// What is set at run time, for all machines.
+    #[must_use]
+    pub fn settings(&self) -> String {
+        format!("{}setting/", self.prefix)
     }
 
     /// All machines that have joined.

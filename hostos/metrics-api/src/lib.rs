@@ -1,11 +1,13 @@
 //! What a machine reports of its resource usage: a [`History`] for people, and [`Reading`]s for the autoscaler.
 //! It reads no clock, disk or network; `metrics-recorder` measures.
 
+mod client;
 mod exported;
 mod history;
 
 use serde::{Deserialize, Serialize};
 
+pub use client::attached_container;
 pub use exported::{Endpoint, Exported, Selector};
 pub use history::{History, HistoryQuery, Kind, Series};
 

@@ -3,6 +3,8 @@
 //! A unit with `ExecStart=docker run` has only the idle client in its cgroup. Its container is found by the name on the
 //! client's command line, or by the label `rmachine.unit`.
 
+use metrics_api::attached_container;
+
 use crate::cgroup::Cgroup;
 use crate::containers::Container;
 use crate::procfs;
@@ -59,40 +61,5 @@ impl Unit {
     pub(crate) fn variable(&self, name: &str) -> Option<String> {
         let environment = procfs::read(format!("/proc/{}/environ", self.pids.first()?))?;
         environment.split('\0').find_map(|item| item.strip_prefix(name)?.strip_prefix('=')).map(str::to_owned)
-    }
-}
-
-fn attached_container<'a>(arguments: &[&'a str]) -> Option<&'a str> {
-    if arguments.first()?.rsplit('/').next() != Some("docker") {
-        return None;
-    }
-    let subcommands = ["run", "start", "attach", "wait", "exec", "logs", "compose"];
-    match *arguments.iter().find(|argument| subcommands.contains(argument))? {
-        "run" => {
-            let name = |pair: &[&'a str]| {
-                if pair[0] == "--name" { Some(pair[1]) } else { pair[0].strip_prefix("--name=") }
-            };
-            arguments.windows(2).find_map(name).or(Some(""))
-        }
-        "start" | "attach" | "wait" => arguments.last().copied(),
-        _ => None,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn a_client_names_its_container() {
-        for (line, expected) in [
-            ("/usr/bin/docker run --rm --name web-1 nginx --name other", Some("web-1")),
-            ("docker -H unix:///a container run --name=web nginx", Some("web")),
-            ("docker start -a web", Some("web")),
-            ("docker run nginx", Some("")),
-            ("docker exec web npm run build", None),
-            ("docker logs -f web", None),
-            ("npm run --name web x", None),
-        ] {
-            assert_eq!(super::attached_container(&line.split(' ').collect::<Vec<_>>()), expected, "{line}");
-        }
     }
 }

@@ -1,17 +1,23 @@
 //! Follows a cluster: fleet's registry by a watch; autoscalers, certificates and disks by polling.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use fleet_api::autoscale::AutoscalerList;
 use fleet_registry::{Change, Key, Registry, RegistryError};
 use kv_client::WatchOptions;
+use tokio::sync::watch;
 use tokio::time::sleep;
 
+use super::load::Backoff;
 use super::{Collector, DISK_INTERVAL, DISK_QUERY, RETRY_DELAY};
 use crate::Cluster;
 use crate::endpoint::decode;
 use crate::observed::Observation;
+
+/// The ids of the registered machines, kept by the watch so that no poll has to read them.
+pub(super) type Registered = watch::Sender<BTreeSet<String>>;
 
 const AUTOSCALER_INTERVAL: Duration = Duration::from_secs(3);
 /// Between two machines, so that a large cluster costs no more in a second than a small one.
@@ -19,12 +25,21 @@ const DISK_PAUSE: Duration = Duration::from_millis(250);
 
 impl Collector {
     pub(super) async fn follow_cluster(self, cluster: Arc<Cluster>) {
-        let registry = &cluster.registry;
+        let (registry, registered) = (&cluster.registry, &Registered::default());
+        let load = async {
+            loop {
+                self.report(Observation::StoreIsSlow(!cluster.load.probe(registry).await)).await;
+            }
+        };
         let units = async {
-            while let Err(error) = self.watch_registry(registry).await {
-                let cause = std::error::Error::source(&error).unwrap_or(&error).to_string();
-                self.report(Observation::RegistryFailed(cause)).await;
-                sleep(RETRY_DELAY).await;
+            let mut backoff = Backoff::new();
+            loop {
+                let was_prompt = cluster.load.is_prompt();
+                if let Err(error) = self.watch_registry(registry, registered).await {
+                    let cause = std::error::Error::source(&error).unwrap_or(&error).to_string();
+                    self.report(Observation::RegistryFailed(cause)).await;
+                }
+                backoff.wait_for(&cluster.load, was_prompt).await;
             }
         };
         let tasks = async {
@@ -33,29 +48,38 @@ impl Collector {
             }
         };
         tokio::join!(
+            load,
             units,
             tasks,
             self.follow_members(&cluster),
-            self.poll_health(&cluster),
+            self.poll_health(&cluster, registered),
             self.poll_autoscalers(&cluster),
-            self.poll_machines(&cluster)
+            self.poll_machines(&cluster, registered)
         );
     }
 
-    async fn watch_registry(&self, registry: &Registry) -> Result<(), RegistryError> {
-        loop {
-            let snapshot = registry.snapshot().await?;
-            let mut watch = registry.watch_all(snapshot.revision).await?;
-            self.report(Observation::Registry(snapshot)).await;
-            if let Ok(members) = registry.members().await {
-                self.report(Observation::Joined(members)).await;
-            }
-            while let Ok(changes) = watch.next().await {
-                self.report(Observation::RegistryChanged(with_metadata(registry, changes.changes).await?))
-                    .await;
-            }
-            sleep(RETRY_DELAY).await;
+    /// Reads the whole registry, and returns when the watch cannot continue.
+    async fn watch_registry(&self, registry: &Registry, registered: &Registered) -> Result<(), RegistryError> {
+        let snapshot = registry.snapshot().await?;
+        let metadata = metadata(registry).await?;
+        let mut watch = registry.watch_all(snapshot.revision).await?;
+        registered.send_replace(snapshot.machines.keys().cloned().collect());
+        self.report(Observation::Registry(snapshot)).await;
+        self.report(Observation::RegistryChanged(metadata)).await;
+        if let Ok(members) = registry.members().await {
+            self.report(Observation::Joined(members)).await;
         }
+        while let Ok(changes) = watch.next().await {
+            for change in &changes.changes {
+                match change {
+                    Change::Machine(id, Some(_)) => registered.send_if_modified(|all| all.insert(id.clone())),
+                    Change::Machine(id, None) => registered.send_if_modified(|all| all.remove(id)),
+                    _ => false,
+                };
+            }
+            self.report(Observation::RegistryChanged(changes.changes)).await;
+        }
+        Ok(())
     }
 
     async fn watch_swarm(&self, registry: &Registry) -> kv_client::Result<()> {
@@ -69,6 +93,7 @@ impl Collector {
     async fn poll_autoscalers(&self, cluster: &Cluster) {
         let mut last = Vec::new();
         loop {
+            cluster.load.admit().await;
             if let Ok(response) = cluster.get("/fleet/v1/autoscale").await
                 && let Ok(AutoscalerList { autoscalers }) = decode(response).await
                 && autoscalers != last
@@ -80,12 +105,13 @@ impl Collector {
         }
     }
 
-    async fn poll_machines(&self, cluster: &Cluster) {
-        let (registry, keys) = (&cluster.registry, cluster.registry.keys());
+    async fn poll_machines(&self, cluster: &Cluster, registered: &Registered) {
         loop {
-            for pair in registry.client().get_prefix(keys.machines()).await.unwrap_or_default().kvs {
-                if let Some(Key::Machine(id)) = keys.parse(&pair.key)
-                    && let Ok(response) = cluster.get(&format!("/fleet/v1{DISK_QUERY}&machineID={id}")).await
+            let _ = registered.subscribe().wait_for(|all| !all.is_empty()).await;
+            let machines = registered.borrow().clone();
+            for id in machines {
+                cluster.load.admit().await;
+                if let Ok(response) = cluster.get(&format!("/fleet/v1{DISK_QUERY}&machineID={id}")).await
                     && let Ok(history) = decode(response).await
                 {
                     self.report_disk(&id, history).await;
@@ -93,24 +119,21 @@ impl Collector {
                 sleep(DISK_PAUSE).await;
             }
             sleep(DISK_INTERVAL).await;
-            if let Ok(members) = registry.members().await {
+            cluster.load.admit().await;
+            if let Ok(members) = cluster.registry.members().await {
                 self.report(Observation::Joined(members)).await;
             }
         }
     }
 }
 
-/// A machine's record lacks the metadata that was set at run time, so that is repeated after each registration.
-async fn with_metadata(registry: &Registry, mut changes: Vec<Change>) -> Result<Vec<Change>, RegistryError> {
-    let mut repeated = Vec::new();
-    for change in &changes {
-        if let Change::Machine(id, Some(_)) = change {
-            let metadata = registry.desired_of(id).await?.metadata;
-            repeated.extend(
-                metadata.into_iter().map(|(key, value)| Change::Metadata(id.clone(), key, Some(value))),
-            );
-        }
-    }
-    changes.append(&mut repeated);
-    Ok(changes)
+/// The metadata that was set at run time. A snapshot merges it into the records, but a machine that registers again
+/// writes its record without it.
+async fn metadata(registry: &Registry) -> Result<Vec<Change>, RegistryError> {
+    let pairs = registry.client().get_prefix(registry.keys().settings()).await?.kvs;
+    let changes = pairs.iter().filter_map(|pair| match registry.keys().parse(&pair.key)? {
+        Key::Metadata(id, key) => Some(Change::Metadata(id, key, Some(String::from_utf8_lossy(&pair.value).into()))),
+        _ => None,
+    });
+    Ok(changes.collect())
 }

@@ -30,6 +30,27 @@ pub(crate) struct Container {
     pub(crate) restart_count: u64,
     pub(crate) state: ContainerState,
     pub(crate) config: ContainerConfig,
+    pub(crate) network_settings: NetworkSettings,
+}
+
+impl Container {
+    pub(crate) fn label(&self, name: &str) -> Option<&str> {
+        Some(self.config.labels.as_ref()?.get(name)?)
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct NetworkSettings {
+    /// By the container's port, as `80/tcp`.
+    pub(crate) ports: Option<BTreeMap<String, Option<Vec<PortBinding>>>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct PortBinding {
+    pub(crate) host_ip: String,
+    pub(crate) host_port: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -125,6 +146,7 @@ impl Collector {
             result = self.follow_containers(id, engine) => result,
             never = self.follow_swarm(id, engine) => Ok(never),
             never = self.poll_disk(id, engine), if !machine.is_member => Ok(never),
+            never = self.poll_ports(id, &machine.name) => Ok(never),
         }
     }
 
@@ -160,6 +182,17 @@ impl Collector {
             self.swarm_changed.send_replace(());
         }
         events.into_iter().filter(|event| event.r#type == "container").map(|event| event.actor.id).collect()
+    }
+
+    async fn poll_ports(&self, id: &str, name: &str) -> Infallible {
+        let Some(workstation) = &self.workstation else { return std::future::pending().await };
+        loop {
+            let (workstation, name) = (Arc::clone(workstation), name.to_owned());
+            if let Ok(access) = tokio::task::spawn_blocking(move || workstation.ports(&name)).await {
+                self.report_engine(id, EngineChange::Ports(access)).await;
+            }
+            sleep(PING_INTERVAL).await;
+        }
     }
 
     async fn poll_disk(&self, machine: &str, engine: &Endpoint) -> Infallible {

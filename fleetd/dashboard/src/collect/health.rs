@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fleet_api::health::Health;
-use fleet_registry::Key;
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use super::Collector;
+use super::cluster::Registered;
 use crate::Cluster;
 use crate::endpoint::{decode, within};
 use crate::observed::Observation;
@@ -20,18 +20,20 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_RELAYED: usize = 12;
 
 impl Collector {
-    pub(super) async fn poll_health(&self, cluster: &Cluster) {
+    pub(super) async fn poll_health(&self, cluster: &Cluster, registered: &Registered) {
         let (mut relayed, mut due) = (BTreeMap::new(), Vec::new());
         loop {
             let direct = cluster.fleet.iter().map(|fleet| within(TIMEOUT, fleet.get_json::<Health>(PATH)));
             let direct = join_all(direct.collect::<Vec<_>>()).await.into_iter().flatten();
             let mut problems: BTreeMap<_, _> = direct.map(|it| (it.machine_id, it.problems)).collect();
             if due.is_empty() {
-                due = registered(cluster).await;
+                due = registered.borrow().iter().cloned().collect();
                 due.retain(|id| !problems.contains_key(id));
                 relayed.retain(|id, _| due.contains(id));
             }
-            let round = due.split_off(due.len().saturating_sub(MAX_RELAYED));
+            // To pass a request on, fleetd reads the store.
+            let count = if cluster.load.is_prompt() { MAX_RELAYED } else { 0 };
+            let round = due.split_off(due.len().saturating_sub(count));
             relayed
                 .extend(join_all(round.into_iter().map(|id| relay(cluster, id)).collect::<Vec<_>>()).await);
             problems.extend(relayed.clone());
@@ -40,13 +42,6 @@ impl Collector {
             sleep(INTERVAL).await;
         }
     }
-}
-
-async fn registered(cluster: &Cluster) -> Vec<String> {
-    let keys = cluster.registry.keys();
-    let pairs = cluster.registry.client().get_prefix(keys.machines()).await.unwrap_or_default().kvs;
-    let id = |key: Key| if let Key::Machine(id) = key { Some(id) } else { None };
-    pairs.iter().filter_map(|pair| id(keys.parse(&pair.key)?)).collect()
 }
 
 async fn relay(cluster: &Cluster, id: String) -> (String, Vec<fleet_api::health::Problem>) {

@@ -3,6 +3,7 @@
 mod cluster;
 pub(crate) mod engine;
 mod health;
+pub(crate) mod load;
 pub(crate) mod members;
 pub(crate) mod swarm;
 
@@ -15,7 +16,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use crate::observed::Observation;
-use crate::{Cluster, Machine, Topology};
+use crate::{Cluster, Machine, Topology, Workstation};
 
 pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Each takes about three of the 1,024 descriptors that a process has by default.
@@ -29,6 +30,7 @@ struct Collector {
     observations: mpsc::Sender<Observation>,
     /// Docker's events do not cover tasks, so anything that may have changed one is signalled here.
     swarm_changed: watch::Sender<()>,
+    workstation: Option<Arc<dyn Workstation>>,
 }
 
 impl Collector {
@@ -49,8 +51,9 @@ impl Collector {
 pub(crate) async fn supervise(
     mut topologies: watch::Receiver<Topology>,
     observations: mpsc::Sender<Observation>,
+    workstation: Option<Arc<dyn Workstation>>,
 ) {
-    let collector = Collector { observations, swarm_changed: watch::Sender::new(()) };
+    let collector = Collector { observations, swarm_changed: watch::Sender::new(()), workstation };
     let mut engines: BTreeMap<String, (Arc<Machine>, JoinSet<()>)> = BTreeMap::new();
     let mut cluster: Option<(Arc<Cluster>, JoinSet<()>)> = None;
     loop {

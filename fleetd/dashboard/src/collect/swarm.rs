@@ -9,6 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Collector;
 use super::engine::Identified;
+use super::load::Backoff;
 use crate::Endpoint;
 use crate::error::Result;
 use crate::observed::{EngineChange, Observation};
@@ -16,6 +17,9 @@ use crate::observed::{EngineChange, Observation};
 /// For changes that nothing signals.
 const INTERVAL: Duration = Duration::from_secs(5);
 const MIN_PAUSE: Duration = Duration::from_millis(50);
+const MAX_PAUSE: Duration = Duration::from_secs(30);
+/// The pause after a reading, as a multiple of the time that it took: a busy manager is read less often.
+const REST: u32 = 3;
 
 /// A swarm as one of its managers sees it.
 #[derive(Default, PartialEq)]
@@ -57,7 +61,7 @@ impl Info {
 
 impl Collector {
     pub(super) async fn follow_swarm(&self, machine: &str, engine: &Endpoint) -> Infallible {
-        let mut changed = self.swarm_changed.subscribe();
+        let (mut changed, mut backoff) = (self.swarm_changed.subscribe(), Backoff::new());
         let report = |reading| self.report(Observation::Swarm(machine.to_owned(), reading));
         loop {
             if self.read_info(machine, engine).await.is_some_and(|info| !info.swarm.control_available) {
@@ -68,7 +72,7 @@ impl Collector {
             let (mut start, mut info_read) = (Instant::now(), Instant::now());
             while let Ok(swarm) = read(engine).await {
                 report(SwarmReading::Read(swarm)).await;
-                sleep(start.elapsed().max(MIN_PAUSE)).await;
+                sleep((start.elapsed() * REST).clamp(MIN_PAUSE, MAX_PAUSE)).await;
                 let _ = timeout(INTERVAL, changed.changed()).await;
                 if info_read.elapsed() >= INTERVAL {
                     self.read_info(machine, engine).await;
@@ -77,7 +81,7 @@ impl Collector {
                 start = Instant::now();
             }
             report(SwarmReading::Failed).await;
-            sleep(super::RETRY_DELAY).await;
+            backoff.wait().await;
         }
     }
 

@@ -26,6 +26,12 @@ pub(crate) struct Fleet {
     /// By unit and machine.
     pub(crate) states: BTreeMap<UnitName, BTreeMap<String, StateRecord>>,
     pub(crate) schedule: BTreeMap<UnitName, String>,
+    /// The former machine of each unit that has lost its own and found no other.
+    pub(crate) displaced: BTreeMap<UnitName, String>,
+    /// The name of the container that a unit's `ExecStart=` runs.
+    pub(crate) containers: BTreeMap<UnitName, String>,
+    /// What was set at run time, by machine and key. An empty value removes a configured one.
+    metadata: BTreeMap<String, BTreeMap<String, String>>,
 }
 
 impl Fleet {
@@ -50,14 +56,21 @@ impl Fleet {
             Change::Unit(name, unit) => self.set_unit(name, unit),
             Change::Schedule(id, name, Some(_)) => {
                 self.index.set_assignment(&name, Some(&id.as_str().into()));
+                self.displaced.remove(&name);
                 self.schedule.insert(name, id);
             }
             Change::Schedule(id, name, None) if self.schedule.get(&name) == Some(&id) => {
                 self.index.set_assignment(&name, None);
                 self.schedule.remove(&name);
+                if self.units.contains_key(&name) {
+                    self.displaced.insert(name, id);
+                }
             }
             Change::State(id, name, state) => self.set_state(id, name, state),
-            Change::Machine(id, Some(record)) => {
+            Change::Machine(id, Some(mut record)) => {
+                for (key, value) in self.metadata.get(&id).cloned().unwrap_or_default() {
+                    override_metadata(&mut record.metadata, key, value);
+                }
                 self.lost.remove(&id);
                 self.machines.insert(id.clone(), record);
                 self.index_machine(&id);
@@ -67,6 +80,9 @@ impl Fleet {
                 self.index.remove_machine(&MachineId(id));
             }
             Change::Metadata(id, key, value) => {
+                let known = self.metadata.entry(id.clone()).or_default();
+                known.remove(&key);
+                known.extend(value.clone().map(|value| (key.clone(), value)));
                 if let Some(record) = self.machines.get_mut(&id) {
                     override_metadata(&mut record.metadata, key, value.unwrap_or_default());
                 }
@@ -80,6 +96,7 @@ impl Fleet {
             Change::Removed(id, true) => {
                 self.machines.remove(&id);
                 self.joined.remove(&id);
+                self.metadata.remove(&id);
             }
             Change::Schedule(..) | Change::Global(..) | Change::Removed(..) => {}
         }
@@ -97,7 +114,11 @@ impl Fleet {
     fn set_unit(&mut self, name: UnitName, unit: Option<StoredUnit>) {
         self.index.remove_unit(&name);
         self.units.remove(&name);
+        self.containers.remove(&name);
+        self.displaced.remove(&name);
         let Some(unit) = unit else { return };
+        let container = unit.options.values("Service", "ExecStart").find_map(container_of);
+        self.containers.extend(container.map(|it| (name.clone(), name.expand(it))));
         if let Ok(placement) = Placement::of(&name, &unit.options) {
             self.index.set_unit(UnitSpec { name: name.clone(), placement, target: unit.target });
             self.index.set_assignment(&name, self.schedule.get(&name).cloned().map(MachineId).as_ref());
@@ -115,4 +136,11 @@ impl Fleet {
             draining: self.draining.contains(id),
         });
     }
+}
+
+/// The container that a command line is attached to, also inside `sh -c`.
+fn container_of(line: &str) -> Option<&str> {
+    let words: Vec<_> = line.split_whitespace().map(|word| word.trim_matches(['"', '\''])).collect();
+    let start = words.iter().position(|word| word.rsplit('/').next() == Some("docker"))?;
+    metrics_api::attached_container(&words[start..]).filter(|name| !name.is_empty())
 }

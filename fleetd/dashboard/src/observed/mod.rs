@@ -11,7 +11,7 @@ use fleet_registry::{Change, Snapshot};
 use crate::collect::engine::Container;
 use crate::collect::members::StoreMember;
 use crate::collect::swarm::{Swarm, SwarmReading};
-use crate::{Millis, Status, Topology};
+use crate::{Millis, PortAccess, Status, Topology};
 pub(crate) use fleet::Fleet;
 
 /// A disk that is fuller, in percent, needs attention.
@@ -24,6 +24,7 @@ pub(crate) enum Observation {
     Registry(Snapshot),
     RegistryChanged(Vec<Change>),
     RegistryFailed(String),
+    StoreIsSlow(bool),
     Joined(Vec<fleet_join::Member>),
     StoreMembers(Vec<StoreMember>),
     Autoscalers(Vec<Autoscaler>),
@@ -41,6 +42,7 @@ pub(crate) enum EngineChange {
     Failed { error: String, last_seen: Option<Millis> },
     Probed(Option<Status>),
     Problem(String),
+    Ports(PortAccess),
 }
 
 #[derive(Default)]
@@ -49,6 +51,7 @@ pub(crate) struct Observed {
     pub(crate) fleet: Fleet,
     /// `None` until the first poll has ended.
     pub(crate) store_members: Option<Vec<StoreMember>>,
+    pub(crate) store_is_slow: bool,
     pub(crate) autoscalers: Vec<Autoscaler>,
     pub(crate) engines: BTreeMap<String, Engine>,
     /// Percent in use, by machine.
@@ -68,6 +71,8 @@ pub(crate) struct Engine {
     /// What it reports as wrong, in whole sentences.
     pub(crate) problem: String,
     pub(crate) containers: BTreeMap<String, Container>,
+    /// `None` on a member.
+    pub(crate) ports: Option<PortAccess>,
     pub(crate) swarm: Option<Swarm>,
     /// `None` before the first reading.
     pub(crate) swarm_failed: Option<bool>,
@@ -85,6 +90,7 @@ impl Observed {
                 changes.into_iter().for_each(|it| self.fleet.apply(it, now))
             }
             Observation::RegistryFailed(error) => self.fleet.error = Some(error),
+            Observation::StoreIsSlow(is_slow) => return replace(&mut self.store_is_slow, is_slow),
             Observation::Joined(members) => {
                 self.fleet.joined = members.into_iter().map(|it| (it.machine_id.clone(), it)).collect();
             }
@@ -109,6 +115,7 @@ impl Observed {
         let name = |it: &Topology| it.cluster.as_ref().map(|cluster| cluster.name.clone());
         if name(&topology) != name(&self.topology) {
             (self.fleet, self.store_members, self.autoscalers, self.problems) = Default::default();
+            self.store_is_slow = false;
         }
         self.engines.retain(|id, _| followed.contains(id));
         for id in followed {
@@ -144,6 +151,7 @@ impl Engine {
                 return replace(&mut self.error, Some(error));
             }
             EngineChange::Problem(problem) => return replace(&mut self.problem, problem),
+            EngineChange::Ports(access) => return replace(&mut self.ports, Some(access)),
             EngineChange::Probed(status) => return replace(&mut self.diagnosis, status),
         }
         true

@@ -5,6 +5,7 @@
 //! | `api/rows` | all rows and then their changes, one JSON object a line |
 //! | `api/alive` | a hidden tab keeps the server from ending |
 //! | `api/console/MACHINE` | a machine's console as it grows |
+//! | `api/machine/MACHINE/start`, `resume` | brings a machine of the workstation back |
 //! | `api/engine/MACHINE/...`, `/fleet/v1/...` | the calls of those APIs that `relay` lists |
 //! | `api/keys`, `api/key`, `api/watch` | the store: a prefix, a key with its revisions, changes |
 
@@ -23,7 +24,7 @@ use tokio::task::JoinSet;
 
 use crate::board::{self, Board};
 use crate::error::{Error, Result};
-use crate::{Cluster, Machine, Reply, Topology, collect, reply};
+use crate::{Cluster, Machine, PowerAction, Reply, Topology, Workstation, collect, reply};
 
 /// More than the store takes for a value.
 const MAX_REQUEST: usize = 2 << 20;
@@ -56,14 +57,15 @@ pub(crate) struct Dashboard {
     board: watch::Receiver<Arc<Board>>,
     /// Notified for as long as a page is open.
     activity: Arc<Notify>,
+    workstation: Option<Arc<dyn Workstation>>,
     _collectors: JoinSet<()>,
 }
 
 impl Dashboard {
-    pub(crate) fn start(topology: watch::Receiver<Topology>) -> Self {
+    pub(crate) fn start(topology: watch::Receiver<Topology>, workstation: Option<Arc<dyn Workstation>>) -> Self {
         let (observations, board) = board::start();
-        let collectors = JoinSet::from_iter([collect::supervise(topology.clone(), observations)]);
-        Self { topology, board, activity: Arc::default(), _collectors: collectors }
+        let collectors = JoinSet::from_iter([collect::supervise(topology.clone(), observations, workstation.clone())]);
+        Self { topology, board, activity: Arc::default(), workstation, _collectors: collectors }
     }
 
     pub(crate) async fn until_idle(&self, limit: Duration) {
@@ -86,6 +88,8 @@ impl Dashboard {
             ("GET", ["api", "rows"]) => Ok(self.updates(access)),
             ("GET", ["api", "alive"]) => Ok(reply::json(&())),
             ("GET", ["api", "console", id]) => relay::console(&*self.machine(id)?).await,
+            ("POST", ["api", "machine", id, "start"]) => self.power(id, PowerAction::Start).await,
+            ("POST", ["api", "machine", id, "resume"]) => self.power(id, PowerAction::Resume).await,
             (_, ["api", "engine", id, rest @ ..]) => {
                 relay::to_engine(&*self.machine(id)?, rest, request).await
             }
@@ -95,6 +99,15 @@ impl Dashboard {
             ("PUT" | "DELETE", ["api", "key"]) => keys::change(&store()?, request).await,
             _ => Err(Error::NotFound(format!("{method} /{path}"))),
         }
+    }
+
+    async fn power(&self, id: &str, action: PowerAction) -> Result<Reply> {
+        let machine = self.machine(id)?;
+        let workstation = self.workstation.clone();
+        let workstation = workstation.ok_or(Error::Forbidden("only `rmachine dashboard` can start machines"))?;
+        let outcome = tokio::task::spawn_blocking(move || workstation.power(&machine.name, action)).await;
+        outcome.map_err(Error::unreachable)?.map_err(Error::Unreachable)?;
+        Ok(reply::json(&()))
     }
 
     fn cluster(&self) -> Result<Arc<Cluster>> {

@@ -39,6 +39,10 @@ pub(super) async fn to_engine(
         ("POST", ["containers", _, "start" | "stop" | "restart"] | ["services", _, "update"]) => {
             engine.change(Method::POST, &path, read_body(request.into_body(), MAX_REQUEST).await?).await
         }
+        // Without the query, so that neither a running container nor a volume is removed.
+        ("DELETE", ["containers", id]) => {
+            engine.change(Method::DELETE, &format!("/containers/{id}"), bytes::Bytes::new()).await
+        }
         _ => return Err(NOT_RELAYED),
     };
     response

@@ -12,8 +12,6 @@ const DAY: i64 = 86_400;
 
 pub(super) fn rows(observed: &Observed, outage: bool, now: Millis) -> Vec<Row> {
     let Observed { topology, fleet, .. } = observed;
-    let ids: BTreeSet<_> =
-        topology.machines.keys().chain(fleet.machines.keys()).chain(fleet.joined.keys()).collect();
     let row = |id: &String| {
         let (known, record, joined) =
             (topology.machines.get(id), fleet.machines.get(id), fleet.joined.get(id));
@@ -29,7 +27,7 @@ pub(super) fn rows(observed: &Observed, outage: bool, now: Millis) -> Vec<Row> {
         {
             status = Status::new(Health::Failed, "expired")
                 .because("Its certificate has expired.")
-                .next("Members refuse its new connections. `rmachine regenerate-certs` issues another.");
+                .remedy("Members refuse its new connections. `rmachine regenerate-certs` issues another.");
         }
         Row::new(Kind::Machine, id, observed.name_of(id), status)
             .fact("Address", record.map_or("", |it| &it.public_ip))
@@ -46,7 +44,16 @@ pub(super) fn rows(observed: &Observed, outage: bool, now: Millis) -> Vec<Row> {
             .with_trait("draining", fleet.draining.contains(id))
             .with_trait("console", known.is_some_and(|it| it.console.is_some()))
     };
-    ids.into_iter().map(row).collect()
+    ids(observed).into_iter().map(row).collect()
+}
+
+fn ids(Observed { topology, fleet, .. }: &Observed) -> BTreeSet<&String> {
+    topology.machines.keys().chain(fleet.machines.keys()).chain(fleet.joined.keys()).collect()
+}
+
+/// The ids of the machines that belong to the cluster.
+pub(super) fn members(observed: &Observed) -> impl Iterator<Item = &String> {
+    ids(observed).into_iter().filter(|id| observed.topology.machines.get(*id).is_none_or(|it| it.is_member))
 }
 
 /// What a machine itself reports as wrong: by its fleetd, its engine, or its swarm node. That names the cause, where
@@ -65,7 +72,7 @@ fn reported(observed: &Observed, id: &str, outage: bool) -> Option<Status> {
         return Some(
             Status::new(Health::Failed, state)
                 .because(sentence(&problem.cause))
-                .next(sentence(&problem.remedy)),
+                .remedy(sentence(&problem.remedy)),
         );
     }
     let problem = match observed.engines.get(id).filter(|it| it.connected) {
@@ -137,7 +144,7 @@ fn condition(observed: &Observed, id: &str) -> Status {
     } else if let Some(percent) = observed.full_disks.get(id) {
         Status::new(Health::Warning, "low on disk")
             .because(format!("Its disk is {percent}% full."))
-            .next("Pulls and writes fail when it is full. `docker system prune` frees space.")
+            .remedy("Pulls and writes fail when it is full. `docker system prune` frees space.")
     } else if observed.fleet.draining.contains(id) {
         Status::new(Health::Idle, "drained").because("It gets no units until it is undrained.")
     } else {

@@ -1,7 +1,9 @@
 //! Decides for everything observed whether it is as desired, why not, and what happens next. Pure functions.
 
+mod causes;
 mod containers;
 mod machines;
+mod ports;
 mod services;
 mod store;
 #[cfg(test)]
@@ -11,8 +13,8 @@ mod units;
 use fleet_api::autoscale::Autoscaler;
 use serde::Serialize;
 
-use crate::Millis;
 use crate::observed::Observed;
+use crate::{Millis, PowerAction};
 
 /// How far something is from its desired state, best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -39,6 +41,12 @@ pub struct Status {
     reason: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     next: String,
+    /// `next` is something to do, and will not happen by itself.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    manual: bool,
+    /// The verb of the row's action that mends it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cure: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) since: Option<Millis>,
 }
@@ -46,7 +54,8 @@ pub struct Status {
 impl Status {
     /// `state` is a word or two in lower case.
     pub fn new(health: Health, state: impl Into<String>) -> Self {
-        Self { health, state: state.into(), reason: String::new(), next: String::new(), since: None }
+        let (reason, next, manual, cure, since) = Default::default();
+        Self { health, state: state.into(), reason, next, manual, cure, since }
     }
 
     /// Adds why it is so.
@@ -59,6 +68,22 @@ impl Status {
     #[must_use]
     pub fn next(self, next: impl Into<String>) -> Self {
         Self { next: next.into(), ..self }
+    }
+
+    /// Adds what the user has to do.
+    #[must_use]
+    pub fn remedy(self, remedy: impl Into<String>) -> Self {
+        Self { manual: true, ..self.next(remedy) }
+    }
+
+    /// For a machine that this action brings back. The page offers it as a button, or shows its command.
+    #[must_use]
+    pub fn cured_by(self, action: PowerAction) -> Self {
+        self.cure(action.verb())
+    }
+
+    fn cure(self, verb: &'static str) -> Self {
+        Self { cure: Some(verb), ..self }
     }
 
     pub(crate) fn since(self, time: Option<Millis>) -> Self {
@@ -76,6 +101,7 @@ pub(crate) enum Kind {
     Machine,
     Unit,
     Container,
+    Project,
     Service,
     Stack,
     Store,
@@ -88,6 +114,7 @@ impl From<Kind> for &str {
             Kind::Machine => "machine",
             Kind::Unit => "unit",
             Kind::Container => "container",
+            Kind::Project => "project",
             Kind::Service => "service",
             Kind::Stack => "stack",
             Kind::Store => "store",
@@ -110,6 +137,11 @@ pub(crate) struct Row {
     /// The id of the row that it is a part of.
     #[serde(skip_serializing_if = "Option::is_none")]
     parent: Option<String>,
+    /// The ids of the rows whose problems explain this one's. Until [`causes::resolve`], those that might.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    causes: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    ports: Vec<ports::Port>,
     /// Labelled values for the panel and for columns.
     facts: Vec<(&'static str, String)>,
     /// What decides the tabs and commands of its panel.
@@ -122,7 +154,7 @@ pub(crate) struct Row {
 
 impl Row {
     pub(crate) fn new(kind: Kind, key: &str, name: &str, status: Status) -> Self {
-        let (on, parent, facts, traits, steps) = Default::default();
+        let (on, parent, causes, ports, facts, traits, steps) = Default::default();
         Self {
             id: [kind.into(), key].join("/"),
             kind,
@@ -130,6 +162,8 @@ impl Row {
             status,
             on,
             parent,
+            causes,
+            ports,
             facts,
             traits,
             steps,
@@ -170,6 +204,8 @@ pub(crate) struct Summary {
     pub(crate) notice: String,
     /// Every source has answered or failed: before that the page does not claim that all is well.
     pub(crate) complete: bool,
+    /// The store answers late or not at all, so the page postpones the requests that read it.
+    pub(crate) slow: bool,
 }
 
 pub(crate) fn derive(observed: &Observed, now: Millis) -> (Summary, Vec<Row>) {
@@ -179,13 +215,21 @@ pub(crate) fn derive(observed: &Observed, now: Millis) -> (Summary, Vec<Row>) {
     rows.extend(units::rows(observed, outage));
     rows.extend(containers::rows(observed));
     rows.extend(services::rows(observed));
+    causes::resolve(&mut rows);
     let cluster = observed.topology.cluster.as_ref().map(|cluster| cluster.name.clone());
     let complete = observed
         .engines
         .values()
         .all(|engine| engine.connected && engine.swarm_failed.is_some() || engine.error.is_some())
         && (cluster.is_none() || outage || observed.fleet.loaded && observed.store_members.is_some());
-    (Summary { cluster, notice: observed.topology.notice.clone(), complete }, rows)
+    (Summary { cluster, notice: observed.topology.notice.clone(), complete, slow: observed.store_is_slow }, rows)
+}
+
+/// A row that only sums up others.
+fn group(kind: Kind, key: &str, state: String, parts: &[&Status]) -> Row {
+    let health = parts.iter().map(|it| it.health).fold(Health::Idle, Health::max);
+    let status = Status::new(health, state).since(parts.iter().filter_map(|it| it.since).max());
+    Row::new(kind, key, key.split_once('/').map_or(key, |(_, name)| name), status)
 }
 
 fn pairs<'a>(map: impl IntoIterator<Item = (&'a String, &'a String)>) -> String {

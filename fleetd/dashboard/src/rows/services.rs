@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use swarm_api::{Node, NodeState, RestartCondition, Service, Task, TaskState, UpdateState};
 
 use super::containers::without_digest;
-use super::{Health, Kind, Row, Status, millis};
+use super::{Health, Kind, Row, Status, causes, group, machines, millis, ports};
+use crate::PortAccess;
 use crate::collect::swarm::Swarm;
 use crate::observed::{Engine, Observed};
 
@@ -20,7 +21,8 @@ pub(super) fn rows(observed: &Observed) -> Vec<Row> {
     for (manager, engine, swarm) in managers {
         let is_member = observed.topology.machines.get(manager).is_some_and(|it| it.is_member);
         let autoscalers = if is_member { &observed.autoscalers[..] } else { &[] };
-        let services: Vec<_> = services(swarm).into_iter().map(|row| row.autoscaled(autoscalers)).collect();
+        let services = services(swarm, &machines_down(observed, swarm), &ports::access(observed, manager));
+        let services: Vec<_> = services.into_iter().map(|row| row.autoscaled(autoscalers)).collect();
         for row in stacks(&services).into_iter().chain(services) {
             let status = if is_live(engine) { row.status } else { row.status.stale("the swarm") };
             rows.push(Row { status, on: vec![manager.clone()], ..row });
@@ -29,22 +31,35 @@ pub(super) fn rows(observed: &Observed) -> Vec<Row> {
     rows
 }
 
-fn services(swarm: &Swarm) -> Vec<Row> {
+/// Row ids, by node id.
+fn machines_down<'a>(observed: &Observed, swarm: &'a Swarm) -> BTreeMap<&'a str, String> {
+    let mut down = swarm.nodes.iter().filter(|node| node.status.state == NodeState::Down).peekable();
+    if down.peek().is_none() {
+        return BTreeMap::new();
+    }
+    let ids: BTreeMap<_, _> = machines::members(observed).map(|id| (swarm_api::node_id(id), id)).collect();
+    down.filter_map(|node| Some((node.id.as_str(), causes::machine(ids.get(&node.id)?)))).collect()
+}
+
+fn services(swarm: &Swarm, down: &BTreeMap<&str, String>, access: &PortAccess) -> Vec<Row> {
     let mut tasks: BTreeMap<&str, Vec<&Task>> = BTreeMap::new();
     for task in &swarm.tasks {
         tasks.entry(&task.service_id).or_default().push(task);
     }
     let row = |service: &Service| {
         let spec = &service.spec;
-        let status = status(service, tasks.get(service.id.as_str()).map_or(&[], Vec::as_slice), &swarm.nodes);
+        let tasks = tasks.get(service.id.as_str()).map_or(&[][..], Vec::as_slice);
+        let status = status(service, tasks, &swarm.nodes);
+        // A node that is down cannot report the end of its tasks.
+        let stranded = tasks.iter().filter(|task| task.status.state <= TaskState::Running);
+        let causes = stranded.filter_map(|task| down.get(task.node_id.as_str()).cloned()).collect();
         let parent =
             spec.labels.get("com.docker.stack.namespace").map(|name| format!("stack/{}/{name}", swarm.id));
-        let ports = service
-            .endpoint
-            .ports
-            .iter()
-            .map(|it| format!("{} → {}/{}", it.published_port, it.target_port, it.protocol));
-        Row { parent, ..Row::new(Kind::Service, &service.id, &spec.name, status) }
+        let ports = service.endpoint.ports.iter().filter_map(|it| {
+            let target = format!("{}/{}", it.target_port, it.protocol);
+            Some(ports::port(it.published_port.try_into().ok()?, &target, false, access))
+        });
+        Row { parent, causes, ports: ports.collect(), ..Row::new(Kind::Service, &service.id, &spec.name, status) }
             .fact(
                 "Image",
                 spec.task_template.container_spec.as_ref().map_or("", |it| without_digest(&it.image)),
@@ -62,7 +77,6 @@ fn services(swarm: &Swarm) -> Vec<Row> {
                 "Constraints",
                 spec.task_template.placement.as_ref().map(|it| it.constraints.join(", ")).unwrap_or_default(),
             )
-            .fact("Ports", ports.collect::<Vec<_>>().join(", "))
     };
     swarm.services.iter().map(row).collect()
 }
@@ -97,7 +111,7 @@ pub(super) fn status(service: &Service, tasks: &[&Task], nodes: &[Node]) -> Stat
         Some(task) => {
             let machine = node(task).map_or("a removed machine", |node| &node.description.hostname);
             Status::new(Health::Failed, state)
-                .because(format!("Last failure, on {machine}: {}", task.status.err))
+                .because(format!("Last failure, on `{machine}`: {}", task.status.err))
                 .next(after_failure(service))
         }
         None if tasks.iter().all(|task| task.status.state >= TaskState::Running) && !tasks.is_empty() => {
@@ -128,7 +142,7 @@ fn update_status(service: &Service) -> Option<Status> {
             Status::new(Health::Warning, "updating").next("Its tasks are replaced in turn.")
         }
         UpdateState::Paused | UpdateState::RollbackPaused => Status::new(Health::Failed, "update paused")
-            .next("It stays so until you update it again or roll it back."),
+            .remedy("It stays so until you update it again or roll it back."),
     };
     Some(status.because(&update.message).since(update.started_at.and_then(millis)))
 }
@@ -142,10 +156,7 @@ fn stacks(services: &[Row]) -> Vec<Row> {
     }
     let row = |(key, all): (&str, Vec<&Status>)| {
         let well = all.iter().filter(|it| it.health < Health::Warning).count();
-        let health = all.iter().map(|it| it.health).fold(Health::Idle, Health::max);
-        let status = Status::new(health, format!("{well} of {} services", all.len()));
-        let name = key.split_once('/').map_or(key, |(_, name)| name);
-        Row::new(Kind::Stack, key, name, status.since(all.iter().filter_map(|it| it.since).max()))
+        group(Kind::Stack, key, format!("{well} of {} services", all.len()), &all)
     };
     stacks.into_iter().map(row).collect()
 }

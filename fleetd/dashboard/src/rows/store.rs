@@ -1,8 +1,10 @@
 //! The store as a whole, and its members.
 
-use super::{Health, Kind, Row, Status};
+use super::{Health, Kind, Row, Status, causes, machines};
 use crate::collect::members::StoreMember;
 use crate::observed::Observed;
+
+pub(super) const FROZEN: &str = "What runs keeps running, but nothing starts or moves.";
 
 pub(super) fn rows(observed: &Observed) -> Vec<Row> {
     let members = observed.store_members.as_deref().unwrap_or_default();
@@ -10,12 +12,19 @@ pub(super) fn rows(observed: &Observed) -> Vec<Row> {
     let status = match outage(observed) {
         Some(reason) => Status::new(Health::Failed, "unavailable")
             .because(reason)
-            .next("What runs keeps running, but nothing starts or moves. Start the missing members, or see `rmachine cluster recover`."),
+            .next(format!("{FROZEN} Start the missing members; if they are gone for good, see `rmachine cluster recover`.")),
         None if members.is_empty() => return Vec::new(),
         None => Status::new(Health::Ok, "available"),
     };
     let leader = members.iter().find(|it| leads(it) && status.health == Health::Ok);
-    let store = Row::new(Kind::Store, "kv", "Key-value store", status)
+    let silent = members.iter().filter(|it| it.report.is_none() && !it.listed.is_learner);
+    let causes = match members {
+        // No member has answered since the dashboard started.
+        [] => machines::members(observed).map(|id| causes::machine(id)).collect(),
+        _ if answering <= voters / 2 => silent.map(|it| format!("member/{:x}", it.listed.id)).collect(),
+        _ => Vec::new(),
+    };
+    let store = Row { causes, ..Row::new(Kind::Store, "kv", "Key-value store", status) }
         .fact("Members", if voters > 0 { format!("{answering} of {voters}") } else { String::new() })
         .fact("Leader", leader.map_or("", |it| observed.name_of(&it.listed.name)));
     let row = |member: &StoreMember| {
@@ -24,7 +33,12 @@ pub(super) fn rows(observed: &Observed) -> Vec<Row> {
         let size =
             member.report.as_ref().map(|it| format!("{:.1} MiB", it.bytes as f64 / f64::from(1 << 20)));
         let status = member_status(member, answering.checked_sub(voters / 2 + 1));
-        Row { parent: Some("store/kv".into()), ..Row::new(Kind::Member, &id, name, status) }
+        let causes = match &member.report {
+            _ if status.health < Health::Warning => None,
+            Some(report) if report.leader == 0 => Some("store/kv".into()),
+            _ => machines::members(observed).find(|id| observed.name_of(id) == name).map(|id| causes::machine(id)),
+        };
+        Row { parent: Some("store/kv".into()), causes: Vec::from_iter(causes), ..Row::new(Kind::Member, &id, name, status) }
             .fact("Address", member.listed.peer_ur_ls.join(", "))
             .fact("Size", size.unwrap_or_default())
             .fact("ID", &id)
@@ -74,7 +88,7 @@ fn member_status(member: &StoreMember, spare: Option<usize>) -> Status {
             .next("An election succeeds once a majority can reach each other."),
         Some(report) if !report.errors.is_empty() => Status::new(Health::Failed, "alarm")
             .because(report.errors.join("; "))
-            .next("Writes are refused until you fix the cause. If the alarm stays after that, run `kvctl alarm disarm`."),
+            .remedy("Writes are refused until you fix the cause. If the alarm stays after that, run `kvctl alarm disarm`."),
         Some(_) if member.listed.is_learner => Status::new(Health::Ok, "learner"),
         Some(_) => Status::new(Health::Ok, if leads(member) { "leader" } else { "follower" }),
     }

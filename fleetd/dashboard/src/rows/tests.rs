@@ -1,10 +1,12 @@
 //! The judgements that the browser tests do not reach.
 
-use fleet_registry::{Change, MachineRecord, Snapshot, StateRecord};
-use fleet_unit::TargetState;
+use fleet_registry::{Change, MachineRecord, Snapshot, StateRecord, StoredUnit};
+use fleet_unit::{TargetState, UnitOptions};
 use serde_json::{Value, from_value, json};
 
 use super::*;
+use crate::PortAccess;
+use crate::collect::members::{MemberReport, StoreMember};
 use crate::observed::{EngineChange, Observation};
 
 #[test]
@@ -63,7 +65,7 @@ fn a_service_is_judged_by_its_tasks() {
     assert_eq!(service_status(one.clone(), json!({"State": "running"})).state, "0 of 1 running");
     assert_eq!(
         service_status(one, json!({"State": "failed", "Err": "exit 3"})).reason,
-        "Last failure, on a: exit 3"
+        "Last failure, on `a`: exit 3"
     );
     let job = json!({"Spec": {"Mode": {"ReplicatedJob": {}}}, "ServiceStatus": {"DesiredTasks": 1, "CompletedTasks": 1}});
     assert_eq!(service_status(job, json!({"State": "complete"})).state, "completed");
@@ -110,4 +112,146 @@ fn a_machine_shows_the_cause_that_it_reports_until_that_ends() {
     );
     status_after(Observation::Problems(Default::default()));
     assert_eq!(status_after(engine(EngineChange::Problem(String::new()))).unwrap().0, "running");
+}
+
+/// A cluster whose machines have these one-letter names and ids, and which is well.
+fn cluster(names: &str) -> Observed {
+    let machine = |name: char| crate::Machine { name: name.into(), is_member: true, ..Default::default() };
+    let machines = names.chars().map(|name| (name.to_string(), machine(name).into())).collect();
+    let topology = crate::Topology { machines, ..Default::default() };
+    let mut observed = Observed::default();
+    observed.apply(Observation::Topology(topology, names.chars().map(String::from).collect()), 1);
+    let machines = names.chars().map(|name| (name.to_string(), MachineRecord::default())).collect();
+    observed.apply(Observation::Registry(Snapshot { machines, ..Snapshot::default() }), 1);
+    for name in names.chars() {
+        observed.apply(Observation::Engine(name.into(), EngineChange::Connected(Vec::new())), 1);
+    }
+    set_store(&mut observed, names, "", 1);
+    observed
+}
+
+fn set_store(observed: &mut Observed, names: &str, silent: &str, leader: u64) {
+    let member = |(name, id): (char, u64)| StoreMember {
+        listed: kv_client::pb::Member { id, name: name.into(), ..Default::default() },
+        report: (!silent.contains(name)).then(|| MemberReport { leader, ..Default::default() }),
+    };
+    observed.apply(Observation::StoreMembers(names.chars().zip(1..).map(member).collect()), 1);
+}
+
+fn switch_off(observed: &mut Observed, name: &str) {
+    let stopped = Status::new(Health::Failed, "stopped").cured_by(PowerAction::Start);
+    for change in [EngineChange::Failed { error: "refused".into(), last_seen: None }, EngineChange::Probed(Some(stopped))] {
+        observed.apply(Observation::Engine(name.into(), change), 1);
+    }
+}
+
+fn add_unit(observed: &mut Observed, name: &str, text: &str, machine: Option<&str>) {
+    let unit = StoredUnit::new(UnitOptions::parse(text).unwrap(), TargetState::Launched);
+    let mut changes = vec![Change::Unit(name.parse().unwrap(), Some(unit.clone()))];
+    if let Some(machine) = machine {
+        let assignment = from_value(serde_json::to_value(unit).unwrap()).unwrap();
+        let state = StateRecord { active: "active".into(), launched: true, ..StateRecord::default() };
+        changes.push(Change::Schedule(machine.into(), name.parse().unwrap(), Some(assignment)));
+        changes.push(Change::State(machine.into(), name.parse().unwrap(), Some(state)));
+    }
+    observed.apply(Observation::RegistryChanged(changes), 1);
+}
+
+/// Each problem, followed by its causes.
+fn problems(observed: &Observed) -> Vec<String> {
+    let rows = derive(observed, 9).1.into_iter().filter(|row| row.status.health >= Health::Warning);
+    let mut lines: Vec<_> = rows.map(|row| [vec![row.id], row.causes].concat().join(" < ")).collect();
+    lines.sort();
+    lines
+}
+
+fn row(observed: &Observed, id: &str) -> Row {
+    derive(observed, 9).1.into_iter().find(|row| row.id == id).unwrap_or_else(|| panic!("no row {id}"))
+}
+
+#[test]
+fn a_dead_machine_is_the_one_cause_of_its_store_member_and_the_store() {
+    let mut observed = cluster("a");
+    add_unit(&mut observed, "web@.service", "[Service]\nExecStart=/bin/web\n", None);
+    switch_off(&mut observed, "a");
+    set_store(&mut observed, "a", "a", 0);
+    assert_eq!(problems(&observed), ["machine/a", "member/1 < machine/a", "store/kv < machine/a"]);
+    assert!(!row(&observed, "store/kv").status.next.contains("recover"));
+    assert_eq!(row(&observed, "unit/web@.service").status.health, Health::Idle);
+    set_store(&mut observed, "", "", 0);
+    assert_eq!(problems(&observed), ["machine/a", "store/kv < machine/a"], "it was off at the start");
+}
+
+#[test]
+fn a_lost_quorum_is_an_effect_of_each_of_its_causes() {
+    let mut observed = cluster("abc");
+    switch_off(&mut observed, "c");
+    set_store(&mut observed, "abc", "bc", 0);
+    assert_eq!(
+        problems(&observed),
+        ["machine/c", "member/1 < machine/c < member/2", "member/2", "member/3 < machine/c", "store/kv < machine/c < member/2"]
+    );
+}
+
+#[test]
+fn a_unit_is_an_effect_of_a_missing_machine_only_if_that_would_help() {
+    let (mut observed, web) = (cluster("abc"), "[X-Fleet]\nConflicts=web@*\n");
+    add_unit(&mut observed, "web@1.service", web, Some("a"));
+    add_unit(&mut observed, "web@2.service", web, Some("b"));
+    add_unit(&mut observed, "web@3.service", web, None);
+    add_unit(&mut observed, "eu.service", "[X-Fleet]\nMachineMetadata=region=eu\n", None);
+    switch_off(&mut observed, "c");
+    observed.apply(Observation::RegistryChanged(vec![Change::Machine("c".into(), None)]), 1);
+    assert_eq!(problems(&observed), ["machine/c", "unit/eu.service", "unit/web@3.service < machine/c"]);
+    assert_eq!(
+        row(&observed, "unit/web@3.service").status.reason,
+        "No machine fits: `a` conflicts with `web@1.service`; `b` conflicts with `web@2.service`."
+    );
+}
+
+#[test]
+fn metadata_that_was_set_at_run_time_outlives_a_registration() {
+    let mut observed = cluster("a");
+    let set = Change::Metadata("a".into(), "region".into(), Some("eu".into()));
+    let again = Change::Machine("a".into(), Some(MachineRecord::default()));
+    observed.apply(Observation::RegistryChanged(vec![set, again]), 1);
+    assert!(row(&observed, "machine/a").facts.contains(&("Metadata", "region=eu".into())));
+}
+
+#[test]
+fn a_container_is_part_of_its_unit_or_its_compose_project() {
+    let mut observed = cluster("ab");
+    add_unit(&mut observed, "web@1.service", "[Service]\nExecStart=/usr/bin/docker run --name web-%i nginx\n", Some("a"));
+    let container = |name: &str, state: &str, labels: Value| {
+        from_value(json!({"Id": name, "Name": format!("/{name}"), "State": {"Status": state}, "Config": {"Labels": labels}})).unwrap()
+    };
+    for machine in ["a", "b"] {
+        let shop = json!({"com.docker.compose.project": "shop"});
+        let all = vec![container("web-1", "running", json!(null)), container("db", "running", shop.clone()), container("job", "exited", shop)];
+        observed.apply(Observation::Engine(machine.into(), EngineChange::Connected(all)), 1);
+    }
+    assert_eq!(row(&observed, "container/a/web-1").parent.unwrap(), "unit/web@1.service");
+    assert_eq!(row(&observed, "container/b/web-1").parent, None);
+    assert_eq!(row(&observed, "container/b/db").parent.unwrap(), "project/b/shop");
+    assert_eq!(row(&observed, "project/a/shop").status.state, "1 of 2 running");
+}
+
+#[test]
+fn a_port_links_to_where_it_is_open_for_the_browser() {
+    let on = |address: &str, port: &str| json!({"HostIp": address, "HostPort": port});
+    let ports = json!({
+        "80/tcp": [on("0.0.0.0", "80"), on("::", "80")],
+        "443/tcp": [on("127.0.0.1", "9443")],
+        "53/udp": [on("0.0.0.0", "53")],
+        "5432/tcp": null,
+    });
+    let container = from_value(json!({"NetworkSettings": {"Ports": ports}})).unwrap();
+    let shown = |access| {
+        let ports = ports::of_container(&container, &access).into_iter();
+        ports.map(|it| it.url.unwrap_or(it.address)).collect::<Vec<_>>()
+    };
+    let open = vec![(80, "127.0.0.1:8080".parse().unwrap()), (9443, "[::1]:9443".parse().unwrap())];
+    assert_eq!(shown(PortAccess::Forwarded(open)), ["53/udp", "http://localhost:8080/", "https://[::1]:9443/"]);
+    assert_eq!(shown(PortAccess::Forwarded(Vec::new())), ["53/udp", "80/tcp", "9443/tcp"]);
+    assert_eq!(shown(PortAccess::Direct("2001:db8::1".into())), ["53/udp", "http://[2001:db8::1]:80/", "9443/tcp"]);
 }

@@ -1,10 +1,10 @@
 //! Fleet's units. The panel adds the longer answer of `fleetctl why`, which costs a read of the whole registry.
 
-use fleet_core::{Machine, UnitSpec, runs_global};
+use fleet_core::{Machine, Obstacle, UnitSpec, runs_global};
 use fleet_registry::StateRecord;
 use fleet_unit::{TargetState, UnitName};
 
-use super::{Health, Kind, Row, Status};
+use super::{Health, Kind, Row, Status, causes, machines};
 use crate::observed::Observed;
 
 /// In a larger cluster obstacles are counted and not listed by machine.
@@ -15,21 +15,30 @@ const MAX_CHECKS: usize = 100_000;
 pub(super) fn rows(observed: &Observed, outage: bool) -> Vec<Row> {
     let fleet = &observed.fleet;
     let mut explanations = MAX_CHECKS / fleet.machines.len().max(1);
+    let missing: Vec<_> = machines::members(observed).filter(|id| !fleet.is_registered(id)).collect();
     let row = |(name, description): (&UnitName, &String)| {
-        let spec = fleet.index.unit(name);
+        let (spec, mut suspects) = (fleet.index.unit(name), Vec::new());
         let (status, on) = match spec {
             _ if name.is_template() => (Status::new(Health::Idle, "template"), Vec::new()),
             Some(spec) => placed(observed, spec)
-                .unwrap_or_else(|| (unplaced(observed, spec, &mut explanations), Vec::new())),
+                .unwrap_or_else(|| {
+                    let (status, obstacles) = unplaced(observed, spec, &mut explanations);
+                    suspects = would_fit(observed, name, &obstacles, &missing);
+                    (status, Vec::new())
+                }),
             None => {
                 let status =
                     Status::new(Health::Failed, "invalid").because("Its `[X-Fleet]` section is not valid.");
-                (status.next("`fleetctl verify` shows the mistake in its file."), Vec::new())
+                (status.remedy("`fleetctl verify` shows the mistake in its file."), Vec::new())
             }
         };
-        let status = if outage { status.stale("the store") } else { status };
+        if ["lost", "scheduled"].contains(&status.state.as_str()) {
+            suspects.extend(on.first().map(|id| causes::machine(id)));
+        }
+        // A template has no state that could be out of date.
+        let status = if outage && !name.is_template() { status.stale("the store") } else { status };
         let parent = name.template().filter(|it| it != name).map(|template| format!("unit/{template}"));
-        Row { on, parent, ..Row::new(Kind::Unit, name.as_str(), name.as_str(), status) }
+        Row { on, parent, causes: suspects, ..Row::new(Kind::Unit, name.as_str(), name.as_str(), status) }
             .fact("Description", description)
             .fact("Desired state", spec.map(|it| it.target.to_string()).unwrap_or_default())
             .autoscaled(&observed.autoscalers)
@@ -47,14 +56,14 @@ fn placed(observed: &Observed, spec: &UnitSpec) -> Option<(Status, Vec<String>)>
     };
     let status = |id: &String| match states.and_then(|states| states.get(id)) {
         Some(state) if observed.engines.get(id).is_some_and(|engine| engine.diagnosis.is_some()) => {
-            reported(state, spec.target).stale(observed.name_of(id))
+            reported(state, spec.target).stale(&format!("`{}`", observed.name_of(id)))
         }
         Some(state) => reported(state, spec.target),
         None if fleet.is_registered(id) => Status::new(Health::Warning, "scheduled")
-            .because(format!("{} has not loaded it yet.", observed.name_of(id)))
+            .because(format!("`{}` has not loaded it yet.", observed.name_of(id)))
             .next("It is loaded as soon as no other machine runs it."),
         None => Status::new(Health::Failed, "lost")
-            .because(format!("Its machine {} is lost.", observed.name_of(id)))
+            .because(format!("Its machine `{}` is lost.", observed.name_of(id)))
             .next("The scheduler moves it to a machine that fits."),
     };
     let mut all: Vec<_> = machines.into_iter().map(|id| (status(id), id.clone())).collect();
@@ -78,9 +87,9 @@ pub(super) fn reported(state: &StateRecord, target: TargetState) -> Status {
         }
         _ if !state.launched => Status::new(Health::Idle, "stopped"),
         _ if !["loaded", "merged", "stub", ""].contains(&state.load.as_str()) => {
-            failed(state.load.as_str()).next(STAYS)
+            failed(state.load.as_str()).next(STAYS).cure("restart")
         }
-        "failed" => failed("failed").next(STAYS),
+        "failed" => failed("failed").next(STAYS).cure("restart"),
         "activating" if state.sub.starts_with("auto-restart") => {
             failed("restarting").next("It is started again after `RestartSec=`.")
         }
@@ -90,39 +99,71 @@ pub(super) fn reported(state: &StateRecord, target: TargetState) -> Status {
         "inactive" if state.reason.is_empty() || state.reason.to_lowercase().contains("condition") => {
             Status::new(Health::Idle, "finished").because(&state.reason)
         }
-        "inactive" => failed("not started").next(STAYS),
+        "inactive" => failed("not started").next(STAYS).cure("restart"),
         _ if state.sub == "running" => Status::new(Health::Ok, "running"),
         other => Status::new(Health::Ok, other),
     };
     status.since((state.since / 1000).try_into().ok())
 }
 
-fn unplaced(observed: &Observed, spec: &UnitSpec, explanations: &mut usize) -> Status {
+/// The missing machines without which a unit has no place.
+fn would_fit(observed: &Observed, unit: &UnitName, obstacles: &[Obstacle], missing: &[&String]) -> Vec<String> {
+    let is_crowded = |it: &Obstacle| matches!(it, Obstacle::Conflict(_) | Obstacle::Memory | Obstacle::Cpu);
+    let lacks_room = !obstacles.is_empty() && obstacles.iter().all(is_crowded);
+    let is_named = |id: &str| {
+        let names = |wanted: &String| id.starts_with(wanted) || observed.name_of(id) == wanted;
+        obstacles.iter().any(|it| matches!(it, Obstacle::MachineGone(wanted) if names(wanted)))
+    };
+    let former = observed.fleet.displaced.get(unit);
+    let fitting = missing.iter().filter(|id| former.map_or(lacks_room, |former| former == **id) || is_named(id));
+    fitting.take(MAX_NAMED).map(|id| causes::machine(id)).collect()
+}
+
+/// With what keeps the registered machines from it.
+fn unplaced(observed: &Observed, spec: &UnitSpec, explanations: &mut usize) -> (Status, Vec<Obstacle>) {
     if spec.target == TargetState::Inactive {
-        return Status::new(Health::Idle, "inactive");
+        return (Status::new(Health::Idle, "inactive"), Vec::new());
     }
     let index = &observed.fleet.index;
     let explanation = (*explanations > 0).then(|| index.explain(&spec.name)).flatten();
     *explanations = explanations.saturating_sub(1);
     let Some(explanation) = explanation.filter(|it| it.eligible == 0) else {
-        return Status::new(Health::Warning, "waiting")
-            .because("It has no machine yet.")
-            .next("The scheduler places it as soon as a machine has room.");
+        let status = Status::new(Health::Warning, "waiting").because("It has no machine yet.");
+        return (status.next("The scheduler places it as soon as a machine has room."), Vec::new());
     };
     let obstacle = |machine: &Machine| {
-        let sentence = runs_global(index, spec, &machine.id).err()?.to_string();
-        Some(format!("{} {}", observed.name_of(&machine.id.0), sentence.strip_prefix("its machine ")?))
+        let obstacle = runs_global(index, spec, &machine.id).err()?;
+        let sentence = quote_names(obstacle.to_string().strip_prefix("its machine ")?, &obstacle);
+        Some(format!("`{}` {sentence}", observed.name_of(&machine.id.0)))
     };
     let named =
         (1..=MAX_NAMED).contains(&explanation.machines).then(|| index.machines().map(obstacle).collect());
     let reason = named.flatten().map_or_else(
-        || explanation.counts(),
+        || explanation.obstacles.keys().fold(explanation.counts(), |text, it| quote_names(&text, it)),
         |mut all: Vec<String>| {
             all.sort();
             all.join("; ")
         },
     );
-    Status::new(Health::Failed, "unschedulable")
-        .because(format!("No machine fits: {reason}."))
-        .next("It starts as soon as a machine fits.")
+    let status = Status::new(Health::Failed, "unschedulable").because(format!("No machine fits: {reason}."));
+    (status.next("It starts as soon as a machine fits."), explanation.obstacles.into_keys().collect())
+}
+
+/// Sets the name in an obstacle apart from the words around it.
+fn quote_names(text: &str, obstacle: &Obstacle) -> String {
+    let name = match obstacle {
+        Obstacle::Metadata(name)
+        | Obstacle::PeerElsewhere(name)
+        | Obstacle::Conflict(name)
+        | Obstacle::ReplacedBy(name)
+        | Obstacle::PeerUnscheduled(name)
+        | Obstacle::MachineGone(name)
+        | Obstacle::Rival(name) => name,
+        Obstacle::Draining | Obstacle::OtherMachine | Obstacle::Memory | Obstacle::Cpu => return text.to_owned(),
+    };
+    let quote = |word: &str| match word.strip_prefix(name.as_str()) {
+        Some(rest @ ("" | ",")) => format!("`{name}`{rest}"),
+        _ => word.to_owned(),
+    };
+    text.split(' ').map(quote).collect::<Vec<_>>().join(" ")
 }

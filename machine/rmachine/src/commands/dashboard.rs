@@ -2,10 +2,12 @@
 
 mod inventory;
 mod probe;
+mod workstation;
 
 use std::io::IsTerminal as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
@@ -17,6 +19,7 @@ use crate::commands::ssh::runtime;
 use crate::context::Context;
 use crate::failure::Failure;
 use inventory::Inventory;
+use workstation::Machines;
 
 const IDLE_MINUTES: u64 = 30;
 
@@ -42,7 +45,8 @@ pub(crate) fn run(context: &Context, args: &Dashboard) -> Result<ExitCode, Failu
     let mut inventory = Inventory::new(context, args.cluster.clone(), runtime.handle().clone());
     let (changes, topology) = watch::channel(inventory.read()?);
     let port = args.port.unwrap_or(0);
-    let server = runtime.block_on(Loopback::bind(port, topology, args.write)).map_err(|error| {
+    let bind = Loopback::bind_on(Some(Arc::new(Machines(context.store.clone()))), port, topology, args.write);
+    let server = runtime.block_on(bind).map_err(|error| {
         Failure::because(format!("could not listen on 127.0.0.1:{port}"), &error)
             .hint("choose another `--port`, or leave it out for a free one")
     })?;

@@ -20,6 +20,7 @@ fn a_cluster_is_explained_while_it_fails() {
     keys_have_revisions(&site, &tab);
     any_name_is_text(&site, &tab);
     changes_are_made(&site, &tab);
+    containers_are_grouped(&site, &tab);
     usage_has_a_history(&tab);
     a_machine_is_killed(&site, &tab);
     the_store_fails(&site, &tab);
@@ -115,6 +116,23 @@ fn changes_are_made(site: &Site, tab: &Tab<'_>) {
     tab.sees("tr", "shop_api.*3 of 3");
 }
 
+fn containers_are_grouped(site: &Site, tab: &Tab<'_>) {
+    let run = "docker run -d --stop-signal KILL -l com.docker.compose.project=blog";
+    site.run(&format!(
+        "{run} --name blog-web-1 -p 8080:80 busybox sleep 9999; {run} --name blog-db-1 busybox sleep 9999
+         {run} --name blog-migrate-1 busybox sh -c 'exit 2'"
+    ));
+    tab.click("#views a", "Containers");
+    tab.sees("tbody", r"^\s*blog\s+2 of 3 running.*compose project.*blog-db-1.*blog-migrate-1.*blog-web-1.*cache");
+    tab.sees("tr a[href='http://192.168.77.1:8080/']", "^192.168.77.1:8080$");
+    tab.screenshot("containers");
+    tab.click("#views a", "Overview");
+    tab.sees(".problems li", "^blog-migrate-1.*Start.*Remove");
+    tab.click(".cure button", "Remove");
+    tab.click("dialog button", "Remove");
+    tab.sees_no(".problems li", "blog");
+}
+
 fn usage_has_a_history(tab: &Tab<'_>) {
     if std::env::var_os("SCREENSHOTS").is_some() {
         // Charts for the manual need more than a few samples.
@@ -148,8 +166,8 @@ fn a_machine_is_killed(site: &Site, tab: &Tab<'_>) {
     tab.audit();
     tab.click("#views a", "Overview");
     tab.sees(".problems li", r"node3.*machine.*lost.*for \d+ (s|min)");
-    tab.sees(".problems li", "node3.*store member.*one more member");
-    tab.sees_problems(5);
+    tab.sees(".problems li", "^node3.machine.*node3 · store member.*one more member.*was running.*proxy");
+    tab.sees_problems(4);
     tab.screenshot("light");
     tab.emulate(360, 740, "light");
     tab.screenshot("phone");
@@ -161,7 +179,11 @@ fn a_machine_is_killed(site: &Site, tab: &Tab<'_>) {
 
 fn the_store_fails(site: &Site, tab: &Tab<'_>) {
     site.nodes[1].kill("kvd");
-    tab.sees(".problems li", "store.*unavailable.*1 of 3.*keeps running");
+    for cause in ["node3.machine", "node2.store member"] {
+        tab.sees(".problems li", &format!("^{cause}.*Key-value store.*unavailable.*keeps running"));
+    }
+    tab.sees_no(".problems li", "^Key-value store");
     tab.click("#views a", "Units");
     tab.sees("tr", "web@.*was running.*the store does not answer");
+    tab.sees("tr", r"web@.service\s+template");
 }

@@ -27,9 +27,13 @@ fn only_the_holder_of_the_link_is_admitted() {
     let container = format!("api/engine/node1/containers/{}", site.run("docker create busybox"));
     assert_eq!(status(&session, &format!("{container}/json")), "200");
     assert_eq!(status(&session, &format!("{container}/export")), "403");
-    for (method, path) in
-        [("POST", &*format!("{container}/start")), ("PUT", "fleet/v1/units/a"), ("DELETE", "api/key")]
-    {
+    for (method, path) in [
+        ("POST", &*format!("{container}/start")),
+        ("DELETE", &container),
+        ("POST", "api/machine/node1/start"),
+        ("PUT", "fleet/v1/units/a"),
+        ("DELETE", "api/key"),
+    ] {
         assert_eq!(status(&format!("-X {method} {session}"), path), "403");
         assert!(site.run("cat body").contains("--write"));
     }
@@ -50,6 +54,7 @@ fn a_machine_without_a_cluster_is_shown() {
 
     site.run("docker run -d --name job busybox sh -c 'echo \"<script>alert(1)</script>\" >&2; exit 3'");
     tab.sees(".problems li", "job.*node1.*exited with code 3");
+    tab.sees(".cure code", r"^docker \$\(rmachine config node1\) start job$");
     tab.click(".problems a", "Log");
     tab.sees(".log", r"^<script>alert\(1\)</script>$");
     tab.sees_no("button", "Start");

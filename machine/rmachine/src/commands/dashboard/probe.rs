@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dashboard::{Health, Probe, Status};
+use dashboard::{Health, PowerAction, Probe, Status};
 use hostos_api::Report;
 use machine_core::files;
 use machine_store::Store;
@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) fn of(store: Store, name: MachineName, is_member: bool) -> Probe {
     Arc::new(move || {
         examine(&store, &name, is_member).unwrap_or_else(|failure| {
-            Some(Status::new(Health::Failed, "error").because(failure.message).next(failure.hint))
+            Some(Status::new(Health::Failed, "error").because(failure.message).remedy(failure.hint))
         })
     })
 }
@@ -39,34 +39,33 @@ fn examine(store: &Store, name: &MachineName, is_member: bool) -> Result<Option<
     }
     let log = std::fs::read_to_string(machine.place.dir.join(files::REPORT)).unwrap_or_default();
     let reports: Vec<_> = log.lines().filter_map(Report::from_line).collect();
-    Ok(Some(judge(name, state, &reports, is_member)))
+    Ok(Some(judge(state, &reports, is_member)))
 }
 
-fn judge(name: &MachineName, state: State, reports: &[Report], is_member: bool) -> Status {
+fn judge(state: State, reports: &[Report], is_member: bool) -> Status {
     let status = |health| Status::new(health, state.to_string().to_lowercase());
-    let (mut warning, mut shut_down) = (String::new(), reports.is_empty());
+    let (mut warning, mut shut_down, mut failed) = (String::new(), reports.is_empty(), None);
     for report in reports {
         match report {
-            Report::Failed(failure) if matches!(state, State::Error | State::Stopped) => {
-                return status(Health::Failed).because(&failure.message).next(&failure.hint);
-            }
+            Report::Failed(failure) => failed = Some(failure),
             Report::Warning { message } => warning = format!(" Its last warning: {message}"),
+            // What went wrong before that did not keep it from running.
+            Report::Ready { .. } => (warning, shut_down, failed) = Default::default(),
             other => shut_down = matches!(other, Report::Stopping { .. }),
         }
     }
+    if let (Some(failure), State::Error | State::Stopped) = (failed, state) {
+        let status = status(Health::Failed).because(&failure.message).remedy(&failure.hint);
+        return if state == State::Stopped { status.cured_by(PowerAction::Start) } else { status };
+    }
     // A cluster misses a member, however it was stopped.
-    let (off, effect) = if is_member {
-        (Health::Failed, "Its workload moves if the store has a quorum. ")
-    } else {
-        (Health::Idle, "")
-    };
-    let advice = |verb| format!("{effect}`rmachine {verb} {name}` brings it back.");
+    let off = if is_member { Health::Failed } else { Health::Idle };
     match state {
-        State::Stopped if !shut_down => status(Health::Failed)
-            .because(format!("It went off without shutting down.{warning}"))
-            .next(advice("start")),
-        State::Stopped | State::Saved => status(off).because("It was shut down.").next(advice("start")),
-        State::Paused => status(off).because("It was paused.").next(advice("resume")),
+        State::Stopped if !shut_down => {
+            status(Health::Failed).because("It was killed, or it crashed.").cured_by(PowerAction::Start)
+        }
+        State::Stopped | State::Saved => status(off).because("It was shut down.").cured_by(PowerAction::Start),
+        State::Paused => status(off).because("It was paused.").cured_by(PowerAction::Resume),
         State::Starting | State::Running => {
             status(Health::Warning).because(format!("It is not ready yet.{warning}"))
         }
@@ -76,7 +75,7 @@ fn judge(name: &MachineName, state: State, reports: &[Report], is_member: bool) 
             .next("The dashboard keeps trying."),
         State::Error => status(Health::Failed)
             .because("It failed, or was never finished.")
-            .next("`rmachine ls` shows more."),
+            .remedy("`rmachine ls` shows more."),
     }
 }
 
@@ -88,14 +87,15 @@ mod tests {
     fn a_crash_and_a_failed_boot_need_attention_and_a_shutdown_does_not() {
         let ready = r#"{"type":"ready","uptime_ms":1,"version":"1","addresses":[]}"#;
         for (last, health, reason) in [
-            (r#"{"type":"stopping","reason":"poweroff"}"#, "idle", "shut down"),
-            (r#"{"type":"warning","message":"disk full"}"#, "failed", "disk full"),
+            (r#"{"type":"stopping","reason":"poweroff"}"#, "idle", "It was shut down."),
+            (r#"{"type":"warning","message":"disk full"}"#, "failed", "It was killed, or it crashed."),
             (r#"{"type":"failed","stage":"ignition","message":"bad config"}"#, "failed", "bad config"),
         ] {
             let reports = [ready, last].map(|line| Report::from_line(line).unwrap());
             let status =
-                serde_json::to_value(judge(&"a".parse().unwrap(), State::Stopped, &reports, false)).unwrap();
-            assert!(status["health"] == health && status["reason"].to_string().contains(reason), "{status}");
+                serde_json::to_value(judge(State::Stopped, &reports, false)).unwrap();
+            assert!(status["health"] == health && status["reason"] == reason, "{status}");
+            assert_eq!(status["cure"], "start");
         }
     }
 }
