@@ -16,9 +16,12 @@ mod unread;
 mod version;
 
 use std::ffi::OsString;
+use std::io::Write as _;
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 
+use clap::error::ErrorKind;
 pub use engine_dns::run as run_resolver;
 pub use engine_shim::run as run_shim;
 pub use options::command;
@@ -38,6 +41,10 @@ const BLOCKING: usize = 2 * listen::CONNECTIONS + 512;
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let (config, builder) = match options::load(args.clone()) {
         Ok(loaded) => loaded,
+        Err(OptionsError::Usage(usage)) if usage.kind() == ErrorKind::DisplayVersion && is_dockerd(&args) => {
+            let _ = writeln!(std::io::stdout(), "{}", version::of_dockerd());
+            return ExitCode::SUCCESS;
+        }
         Err(OptionsError::Usage(usage)) => {
             // A closed stdout or stderr is no reason for another complaint.
             let _ = usage.print();
@@ -60,6 +67,10 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+fn is_dockerd(args: &[OsString]) -> bool {
+    args.first().is_some_and(|program| Path::new(program).ends_with("dockerd"))
 }
 
 fn serve(config: Config, builder: &options::BuilderConfig, args: Vec<OsString>) -> anyhow::Result<()> {

@@ -12,6 +12,11 @@ pub(crate) const PRODUCT: &str = concat!(env!("CARGO_PKG_VERSION"), ", serves Do
 /// The architecture in Go's words.
 pub(crate) const ARCH: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
 
+/// What `--version` prints under dockerd's name, in the form that scripts parse.
+pub(crate) fn of_dockerd() -> String {
+    format!("Docker version {ENGINE}, build {}", commit())
+}
+
 /// The commit this was built from. A plain `cargo build` does not say.
 pub(crate) fn commit() -> &'static str {
     option_env!("RMACHINE_COMMIT").unwrap_or("unknown")
