@@ -204,8 +204,10 @@ fn archive(parts: &Parts, roots: &[&PathBuf], output: &Path) -> Result<()> {
     for root in roots {
         copy_all(&root.join("usr"), &tree)?;
     }
-    place(&cargo::root().join("LICENSE"), &tree.join("LICENSE"), 0o644)?;
-    place(&cargo::root().join("README.md"), &tree.join("README.md"), 0o644)?;
+    // Nothing lies at the top: the tree is unpacked into a prefix that other programs share.
+    for file in ["LICENSE", "README.md"] {
+        place(&cargo::root().join(file), &tree.join("share/doc/rmachine").join(file), 0o644)?;
+    }
     normalize_modes(&tree)?;
     let mut tar = Command::new("tar");
     tar.args([

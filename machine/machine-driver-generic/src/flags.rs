@@ -63,15 +63,15 @@ impl Generic {
                 .hint("name the key to log in with: `--generic-ssh-key FILE`"));
         };
         let bytes = std::fs::read(&source).map_err(|error| {
-            DriverError::failed(format!("could not read {}", source.display()))
+            DriverError::check(format!("could not read {}", source.display()))
                 .source(error)
                 .hint("name the key to log in with: `--generic-ssh-key FILE`")
         })?;
         let unusable = || format!("{} is not a usable private key", source.display());
         let text =
-            text_input::decode(&bytes).map_err(|error| DriverError::failed(unusable()).source(error))?;
+            text_input::decode(&bytes).map_err(|error| DriverError::check(unusable()).source(error))?;
         if text.trim().is_empty() {
-            return Err(DriverError::failed(format!("{} is empty", source.display()))
+            return Err(DriverError::check(format!("{} is empty", source.display()))
                 .hint("name the key to log in with: `--generic-ssh-key FILE`"));
         }
         let key = LoginKey::parse(&text).map_err(|error| {
