@@ -109,7 +109,8 @@ impl MemberSetup {
             let machine = Arc::new(self.machine(&id, record));
             topology.send_modify(|it| drop(it.machines.insert(id, machine)));
         };
-        let fleet_registry::Snapshot { machines, revision, .. } = self.registry.snapshot_of_machines().await?;
+        let fleet_registry::Snapshot { machines, revision, .. } =
+            self.registry.snapshot_of_machines().await?;
         machines.into_iter().for_each(|(id, record)| add(id, record));
         let mut watch = self.registry.watch_all(revision).await?.without_states();
         loop {

@@ -74,7 +74,13 @@ impl Cluster {
     }
 
     pub(crate) fn from_inside(registry: Registry, fleet: Vec<Endpoint>) -> Self {
-        Self { name: String::new(), registry, fleet, load: StoreLoad::default(), preferred: AtomicUsize::new(0) }
+        Self {
+            name: String::new(),
+            registry,
+            fleet,
+            load: StoreLoad::default(),
+            preferred: AtomicUsize::new(0),
+        }
     }
 
     /// Whether the addresses that members advertise can be reached from here.

@@ -59,7 +59,11 @@ impl Collector {
     }
 
     /// Reads the whole registry, and returns when the watch cannot continue.
-    async fn watch_registry(&self, registry: &Registry, registered: &Registered) -> Result<(), RegistryError> {
+    async fn watch_registry(
+        &self,
+        registry: &Registry,
+        registered: &Registered,
+    ) -> Result<(), RegistryError> {
         let snapshot = registry.snapshot().await?;
         let metadata = metadata(registry).await?;
         let mut watch = registry.watch_all(snapshot.revision).await?;
@@ -132,7 +136,9 @@ impl Collector {
 async fn metadata(registry: &Registry) -> Result<Vec<Change>, RegistryError> {
     let pairs = registry.client().get_prefix(registry.keys().settings()).await?.kvs;
     let changes = pairs.iter().filter_map(|pair| match registry.keys().parse(&pair.key)? {
-        Key::Metadata(id, key) => Some(Change::Metadata(id, key, Some(String::from_utf8_lossy(&pair.value).into()))),
+        Key::Metadata(id, key) => {
+            Some(Change::Metadata(id, key, Some(String::from_utf8_lossy(&pair.value).into())))
+        }
         _ => None,
     });
     Ok(changes.collect())

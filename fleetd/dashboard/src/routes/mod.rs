@@ -62,9 +62,13 @@ pub(crate) struct Dashboard {
 }
 
 impl Dashboard {
-    pub(crate) fn start(topology: watch::Receiver<Topology>, workstation: Option<Arc<dyn Workstation>>) -> Self {
+    pub(crate) fn start(
+        topology: watch::Receiver<Topology>,
+        workstation: Option<Arc<dyn Workstation>>,
+    ) -> Self {
         let (observations, board) = board::start();
-        let collectors = JoinSet::from_iter([collect::supervise(topology.clone(), observations, workstation.clone())]);
+        let collectors =
+            JoinSet::from_iter([collect::supervise(topology.clone(), observations, workstation.clone())]);
         Self { topology, board, activity: Arc::default(), workstation, _collectors: collectors }
     }
 
@@ -104,7 +108,8 @@ impl Dashboard {
     async fn power(&self, id: &str, action: PowerAction) -> Result<Reply> {
         let machine = self.machine(id)?;
         let workstation = self.workstation.clone();
-        let workstation = workstation.ok_or(Error::Forbidden("only `rmachine dashboard` can start machines"))?;
+        let workstation =
+            workstation.ok_or(Error::Forbidden("only `rmachine dashboard` can start machines"))?;
         let outcome = tokio::task::spawn_blocking(move || workstation.power(&machine.name, action)).await;
         outcome.map_err(Error::unreachable)?.map_err(Error::Unreachable)?;
         Ok(reply::json(&()))

@@ -15,7 +15,8 @@ pub(super) fn rows(observed: &Observed) -> Vec<Row> {
         let access = ports::access(observed, machine);
         let container = |container: &Container| {
             let named = || units.get(&(machine.as_str(), container.name.trim_start_matches('/'))).copied();
-            let is_of_fleet = |unit: &&str| unit.parse().is_ok_and(|it| observed.fleet.units.contains_key(&it));
+            let is_of_fleet =
+                |unit: &&str| unit.parse().is_ok_and(|it| observed.fleet.units.contains_key(&it));
             let unit = container.label("rmachine.unit").filter(is_of_fleet).or_else(named);
             let ports = if engine.connected { ports::of_container(container, &access) } else { Vec::new() };
             Row { ports, ..row(machine, container, unit) }
@@ -25,7 +26,8 @@ pub(super) fn rows(observed: &Observed) -> Vec<Row> {
         for mut row in rows {
             row.on = vec![machine.clone()];
             if !engine.connected {
-                row.status = row.status.stale(&format!("`{}`", observed.name_of(machine))).since(engine.last_seen);
+                row.status =
+                    row.status.stale(&format!("`{}`", observed.name_of(machine))).since(engine.last_seen);
             }
             all.push(row);
         }
@@ -62,7 +64,8 @@ fn row(machine: &str, container: &Container, unit: Option<&str>) -> Row {
     let Container { id, name, config, restart_count, state, .. } = container;
     let service = container.label("com.docker.swarm.service.id").map(|id| format!("service/{id}"));
     let owner = service.or_else(|| unit.map(|name| format!("unit/{name}")));
-    let project = container.label("com.docker.compose.project").map(|name| format!("project/{machine}/{name}"));
+    let project =
+        container.label("com.docker.compose.project").map(|name| format!("project/{machine}/{name}"));
     let mut status = status(state);
     if owner.is_some() {
         status.cure = None;

@@ -222,7 +222,10 @@ pub(crate) fn derive(observed: &Observed, now: Millis) -> (Summary, Vec<Row>) {
         .values()
         .all(|engine| engine.connected && engine.swarm_failed.is_some() || engine.error.is_some())
         && (cluster.is_none() || outage || observed.fleet.loaded && observed.store_members.is_some());
-    (Summary { cluster, notice: observed.topology.notice.clone(), complete, slow: observed.store_is_slow }, rows)
+    (
+        Summary { cluster, notice: observed.topology.notice.clone(), complete, slow: observed.store_is_slow },
+        rows,
+    )
 }
 
 /// A row that only sums up others.

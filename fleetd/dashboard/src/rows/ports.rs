@@ -51,7 +51,9 @@ pub(super) fn port(number: u16, target: &str, is_loopback: bool, access: &PortAc
     let address = match access {
         _ if protocol != "tcp" => None,
         PortAccess::Direct(_) if is_loopback => None,
-        PortAccess::Direct(host) if host.contains(':') && !host.starts_with('[') => Some(format!("[{host}]:{number}")),
+        PortAccess::Direct(host) if host.contains(':') && !host.starts_with('[') => {
+            Some(format!("[{host}]:{number}"))
+        }
         PortAccess::Direct(host) => Some(format!("{host}:{number}")),
         PortAccess::Forwarded(open) => open.iter().find(|(port, _)| *port == number).map(|(_, here)| {
             let is_localhost = here.ip().is_unspecified() || here.ip() == IpAddr::from([127, 0, 0, 1]);

@@ -59,24 +59,26 @@ fn services(swarm: &Swarm, down: &BTreeMap<&str, String>, access: &PortAccess) -
             let target = format!("{}/{}", it.target_port, it.protocol);
             Some(ports::port(it.published_port.try_into().ok()?, &target, false, access))
         });
-        Row { parent, causes, ports: ports.collect(), ..Row::new(Kind::Service, &service.id, &spec.name, status) }
-            .fact(
-                "Image",
-                spec.task_template.container_spec.as_ref().map_or("", |it| without_digest(&it.image)),
-            )
-            .fact(
-                "Replicas",
-                spec.mode
-                    .replicated
-                    .as_ref()
-                    .and_then(|it| it.replicas)
-                    .map(|it| it.to_string())
-                    .unwrap_or_default(),
-            )
-            .fact(
-                "Constraints",
-                spec.task_template.placement.as_ref().map(|it| it.constraints.join(", ")).unwrap_or_default(),
-            )
+        Row {
+            parent,
+            causes,
+            ports: ports.collect(),
+            ..Row::new(Kind::Service, &service.id, &spec.name, status)
+        }
+        .fact("Image", spec.task_template.container_spec.as_ref().map_or("", |it| without_digest(&it.image)))
+        .fact(
+            "Replicas",
+            spec.mode
+                .replicated
+                .as_ref()
+                .and_then(|it| it.replicas)
+                .map(|it| it.to_string())
+                .unwrap_or_default(),
+        )
+        .fact(
+            "Constraints",
+            spec.task_template.placement.as_ref().map(|it| it.constraints.join(", ")).unwrap_or_default(),
+        )
     };
     swarm.services.iter().map(row).collect()
 }

@@ -10,9 +10,9 @@ pub(super) fn rows(observed: &Observed) -> Vec<Row> {
     let members = observed.store_members.as_deref().unwrap_or_default();
     let (answering, voters) = votes(members);
     let status = match outage(observed) {
-        Some(reason) => Status::new(Health::Failed, "unavailable")
-            .because(reason)
-            .next(format!("{FROZEN} Start the missing members; if they are gone for good, see `rmachine cluster recover`.")),
+        Some(reason) => Status::new(Health::Failed, "unavailable").because(reason).next(format!(
+            "{FROZEN} Start the missing members; if they are gone for good, see `rmachine cluster recover`."
+        )),
         None if members.is_empty() => return Vec::new(),
         None => Status::new(Health::Ok, "available"),
     };
@@ -36,12 +36,18 @@ pub(super) fn rows(observed: &Observed) -> Vec<Row> {
         let causes = match &member.report {
             _ if status.health < Health::Warning => None,
             Some(report) if report.leader == 0 => Some("store/kv".into()),
-            _ => machines::members(observed).find(|id| observed.name_of(id) == name).map(|id| causes::machine(id)),
+            _ => machines::members(observed)
+                .find(|id| observed.name_of(id) == name)
+                .map(|id| causes::machine(id)),
         };
-        Row { parent: Some("store/kv".into()), causes: Vec::from_iter(causes), ..Row::new(Kind::Member, &id, name, status) }
-            .fact("Address", member.listed.peer_ur_ls.join(", "))
-            .fact("Size", size.unwrap_or_default())
-            .fact("ID", &id)
+        Row {
+            parent: Some("store/kv".into()),
+            causes: Vec::from_iter(causes),
+            ..Row::new(Kind::Member, &id, name, status)
+        }
+        .fact("Address", member.listed.peer_ur_ls.join(", "))
+        .fact("Size", size.unwrap_or_default())
+        .fact("ID", &id)
     };
     members.iter().map(row).chain([store]).collect()
 }

@@ -140,7 +140,10 @@ fn set_store(observed: &mut Observed, names: &str, silent: &str, leader: u64) {
 
 fn switch_off(observed: &mut Observed, name: &str) {
     let stopped = Status::new(Health::Failed, "stopped").cured_by(PowerAction::Start);
-    for change in [EngineChange::Failed { error: "refused".into(), last_seen: None }, EngineChange::Probed(Some(stopped))] {
+    for change in [
+        EngineChange::Failed { error: "refused".into(), last_seen: None },
+        EngineChange::Probed(Some(stopped)),
+    ] {
         observed.apply(Observation::Engine(name.into(), change), 1);
     }
 }
@@ -189,7 +192,13 @@ fn a_lost_quorum_is_an_effect_of_each_of_its_causes() {
     set_store(&mut observed, "abc", "bc", 0);
     assert_eq!(
         problems(&observed),
-        ["machine/c", "member/1 < machine/c < member/2", "member/2", "member/3 < machine/c", "store/kv < machine/c < member/2"]
+        [
+            "machine/c",
+            "member/1 < machine/c < member/2",
+            "member/2",
+            "member/3 < machine/c",
+            "store/kv < machine/c < member/2"
+        ]
     );
 }
 
@@ -221,13 +230,22 @@ fn metadata_that_was_set_at_run_time_outlives_a_registration() {
 #[test]
 fn a_container_is_part_of_its_unit_or_its_compose_project() {
     let mut observed = cluster("ab");
-    add_unit(&mut observed, "web@1.service", "[Service]\nExecStart=/usr/bin/docker run --name web-%i nginx\n", Some("a"));
+    add_unit(
+        &mut observed,
+        "web@1.service",
+        "[Service]\nExecStart=/usr/bin/docker run --name web-%i nginx\n",
+        Some("a"),
+    );
     let container = |name: &str, state: &str, labels: Value| {
         from_value(json!({"Id": name, "Name": format!("/{name}"), "State": {"Status": state}, "Config": {"Labels": labels}})).unwrap()
     };
     for machine in ["a", "b"] {
         let shop = json!({"com.docker.compose.project": "shop"});
-        let all = vec![container("web-1", "running", json!(null)), container("db", "running", shop.clone()), container("job", "exited", shop)];
+        let all = vec![
+            container("web-1", "running", json!(null)),
+            container("db", "running", shop.clone()),
+            container("job", "exited", shop),
+        ];
         observed.apply(Observation::Engine(machine.into(), EngineChange::Connected(all)), 1);
     }
     assert_eq!(row(&observed, "container/a/web-1").parent.unwrap(), "unit/web@1.service");
@@ -251,7 +269,13 @@ fn a_port_links_to_where_it_is_open_for_the_browser() {
         ports.map(|it| it.url.unwrap_or(it.address)).collect::<Vec<_>>()
     };
     let open = vec![(80, "127.0.0.1:8080".parse().unwrap()), (9443, "[::1]:9443".parse().unwrap())];
-    assert_eq!(shown(PortAccess::Forwarded(open)), ["53/udp", "http://localhost:8080/", "https://[::1]:9443/"]);
+    assert_eq!(
+        shown(PortAccess::Forwarded(open)),
+        ["53/udp", "http://localhost:8080/", "https://[::1]:9443/"]
+    );
     assert_eq!(shown(PortAccess::Forwarded(Vec::new())), ["53/udp", "80/tcp", "9443/tcp"]);
-    assert_eq!(shown(PortAccess::Direct("2001:db8::1".into())), ["53/udp", "http://[2001:db8::1]:80/", "9443/tcp"]);
+    assert_eq!(
+        shown(PortAccess::Direct("2001:db8::1".into())),
+        ["53/udp", "http://[2001:db8::1]:80/", "9443/tcp"]
+    );
 }

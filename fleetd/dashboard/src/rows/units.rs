@@ -20,12 +20,11 @@ pub(super) fn rows(observed: &Observed, outage: bool) -> Vec<Row> {
         let (spec, mut suspects) = (fleet.index.unit(name), Vec::new());
         let (status, on) = match spec {
             _ if name.is_template() => (Status::new(Health::Idle, "template"), Vec::new()),
-            Some(spec) => placed(observed, spec)
-                .unwrap_or_else(|| {
-                    let (status, obstacles) = unplaced(observed, spec, &mut explanations);
-                    suspects = would_fit(observed, name, &obstacles, &missing);
-                    (status, Vec::new())
-                }),
+            Some(spec) => placed(observed, spec).unwrap_or_else(|| {
+                let (status, obstacles) = unplaced(observed, spec, &mut explanations);
+                suspects = would_fit(observed, name, &obstacles, &missing);
+                (status, Vec::new())
+            }),
             None => {
                 let status =
                     Status::new(Health::Failed, "invalid").because("Its `[X-Fleet]` section is not valid.");
@@ -107,7 +106,12 @@ pub(super) fn reported(state: &StateRecord, target: TargetState) -> Status {
 }
 
 /// The missing machines without which a unit has no place.
-fn would_fit(observed: &Observed, unit: &UnitName, obstacles: &[Obstacle], missing: &[&String]) -> Vec<String> {
+fn would_fit(
+    observed: &Observed,
+    unit: &UnitName,
+    obstacles: &[Obstacle],
+    missing: &[&String],
+) -> Vec<String> {
     let is_crowded = |it: &Obstacle| matches!(it, Obstacle::Conflict(_) | Obstacle::Memory | Obstacle::Cpu);
     let lacks_room = !obstacles.is_empty() && obstacles.iter().all(is_crowded);
     let is_named = |id: &str| {
@@ -115,7 +119,8 @@ fn would_fit(observed: &Observed, unit: &UnitName, obstacles: &[Obstacle], missi
         obstacles.iter().any(|it| matches!(it, Obstacle::MachineGone(wanted) if names(wanted)))
     };
     let former = observed.fleet.displaced.get(unit);
-    let fitting = missing.iter().filter(|id| former.map_or(lacks_room, |former| former == **id) || is_named(id));
+    let fitting =
+        missing.iter().filter(|id| former.map_or(lacks_room, |former| former == **id) || is_named(id));
     fitting.take(MAX_NAMED).map(|id| causes::machine(id)).collect()
 }
 
@@ -159,7 +164,9 @@ fn quote_names(text: &str, obstacle: &Obstacle) -> String {
         | Obstacle::PeerUnscheduled(name)
         | Obstacle::MachineGone(name)
         | Obstacle::Rival(name) => name,
-        Obstacle::Draining | Obstacle::OtherMachine | Obstacle::Memory | Obstacle::Cpu => return text.to_owned(),
+        Obstacle::Draining | Obstacle::OtherMachine | Obstacle::Memory | Obstacle::Cpu => {
+            return text.to_owned();
+        }
     };
     let quote = |word: &str| match word.strip_prefix(name.as_str()) {
         Some(rest @ ("" | ",")) => format!("`{name}`{rest}"),

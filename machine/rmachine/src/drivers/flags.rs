@@ -1,6 +1,7 @@
 //! Drivers' flags on the command line. Which flags exist depends on `--driver`, so that is read before parsing.
 
 use std::ffi::OsString;
+use std::fmt::Write as _;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use machine_driver::DriverKind;
@@ -44,11 +45,13 @@ pub(crate) fn adapt(command: Command, line: &mut Vec<OsString>) -> Result<Comman
     let args: Vec<&str> = words.iter().map(String::as_str).collect();
     let (global, rest) = args.split_at(subcommand_position(&command, &args));
     let command = accept_boolean_values(command, global);
+    let rest = rest.strip_prefix(&["help"]).unwrap_or(rest);
     let Some(mut subcommand) = rest.first().and_then(|name| command.find_subcommand(name)).cloned() else {
         return Ok(command);
     };
     if let Some(driver) = selected_driver(&subcommand, rest) {
         subcommand = select(subcommand, super::find(&driver)?)?;
+        subcommand = mention_other_drivers(subcommand, &driver);
         subcommand = drop_empty_values(subcommand, line);
     }
     let name = subcommand.get_name().to_owned();
@@ -70,7 +73,7 @@ fn subcommand_position(command: &Command, args: &[&str]) -> usize {
     position.min(args.len())
 }
 
-/// The value that `--driver` will have. `--help` alone selects none, and so lists the flags of all.
+/// The value that `--driver` will have.
 fn selected_driver(command: &Command, args: &[&str]) -> Option<String> {
     let flag = command.get_arguments().find(|flag| flag.get_long() == Some("driver"))?;
     let values =
@@ -78,8 +81,7 @@ fn selected_driver(command: &Command, args: &[&str]) -> Option<String> {
             "-d" | "--driver" => args.get(at + 1).copied(),
             arg => ["--driver=", "-d=", "-d"].iter().find_map(|prefix| arg.strip_prefix(prefix)),
         });
-    let is_help = args.iter().any(|arg| ["-h", "--help"].contains(arg));
-    let default = flag.get_default_values().first().and_then(|name| name.to_str()).filter(|_| !is_help);
+    let default = flag.get_default_values().first().and_then(|name| name.to_str());
     let from_env = flag.get_env().and_then(|variable| std::env::var(variable).ok());
     values.last().or(from_env.as_deref()).or(default).map(str::to_owned)
 }
@@ -103,6 +105,19 @@ fn select(command: Command, kind: &dyn DriverKind) -> Result<Command, Failure> {
         };
     }
     Ok(command)
+}
+
+fn mention_other_drivers(command: Command, selected: &str) -> Command {
+    let others: Vec<_> =
+        BUILT_IN.iter().map(|kind| kind.info().name).filter(|name| *name != selected).collect();
+    let mut text = command.get_after_help().cloned().unwrap_or_default();
+    let gap = if command.get_after_help().is_some() { "\n\n" } else { "" };
+    let (name, others) = (command.get_name(), others.join(", "));
+    let _ = write!(
+        text,
+        "{gap}`rmachine {name} -d DRIVER --help` shows the flags of another driver:\n{others}, or one on PATH."
+    );
+    command.after_help(text)
 }
 
 fn is_of_a_driver(flag: &Arg) -> bool {

@@ -123,7 +123,10 @@ fn containers_are_grouped(site: &Site, tab: &Tab<'_>) {
          {run} --name blog-migrate-1 busybox sh -c 'exit 2'"
     ));
     tab.click("#views a", "Containers");
-    tab.sees("tbody", r"^\s*blog\s+2 of 3 running.*compose project.*blog-db-1.*blog-migrate-1.*blog-web-1.*cache");
+    tab.sees(
+        "tbody",
+        r"^\s*blog\s+2 of 3 running.*compose project.*blog-db-1.*blog-migrate-1.*blog-web-1.*cache",
+    );
     tab.sees("tr a[href='http://192.168.77.1:8080/']", "^192.168.77.1:8080$");
     tab.screenshot("containers");
     tab.click("#views a", "Overview");

@@ -64,7 +64,9 @@ fn judge(state: State, reports: &[Report], is_member: bool) -> Status {
         State::Stopped if !shut_down => {
             status(Health::Failed).because("It was killed, or it crashed.").cured_by(PowerAction::Start)
         }
-        State::Stopped | State::Saved => status(off).because("It was shut down.").cured_by(PowerAction::Start),
+        State::Stopped | State::Saved => {
+            status(off).because("It was shut down.").cured_by(PowerAction::Start)
+        }
         State::Paused => status(off).because("It was paused.").cured_by(PowerAction::Resume),
         State::Starting | State::Running => {
             status(Health::Warning).because(format!("It is not ready yet.{warning}"))
@@ -92,8 +94,7 @@ mod tests {
             (r#"{"type":"failed","stage":"ignition","message":"bad config"}"#, "failed", "bad config"),
         ] {
             let reports = [ready, last].map(|line| Report::from_line(line).unwrap());
-            let status =
-                serde_json::to_value(judge(State::Stopped, &reports, false)).unwrap();
+            let status = serde_json::to_value(judge(State::Stopped, &reports, false)).unwrap();
             assert!(status["health"] == health && status["reason"] == reason, "{status}");
             assert_eq!(status["cure"], "start");
         }

@@ -8,8 +8,8 @@ use dashboard::{PortAccess, PowerAction, Workstation};
 use machine_core::driver::Protocol;
 use machine_store::Store;
 
-use crate::machine::Machine;
 use crate::engine;
+use crate::machine::Machine;
 
 pub(super) struct Machines(pub(super) Store);
 
@@ -22,7 +22,9 @@ impl Machines {
         }
         let all = machine.driver.forwards().into_iter();
         let open = all.filter(|it| it.protocol == Protocol::Tcp && it.host_port != 0);
-        Some(PortAccess::Forwarded(open.map(|it| (it.guest_port, SocketAddr::new(it.host_address, it.host_port))).collect()))
+        Some(PortAccess::Forwarded(
+            open.map(|it| (it.guest_port, SocketAddr::new(it.host_address, it.host_port))).collect(),
+        ))
     }
 }
 
