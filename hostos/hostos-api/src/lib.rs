@@ -6,6 +6,7 @@
 
 pub mod directories;
 pub mod manifest;
+pub mod shares;
 pub mod state_format;
 pub mod update;
 pub mod workstation;

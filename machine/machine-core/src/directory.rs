@@ -4,7 +4,26 @@ use std::path::{Component, Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-/// A directory of this workstation that a machine sees.
+/// In a machine's directory: where QEMU waits for the back end of its virtiofs device.
+pub const DEVICE_SOCKET: &str = "virtiofs.sock";
+/// In a machine's directory: QEMU's end of the control channel, see `hostos_api::shares`.
+pub const CHANNEL_SOCKET: &str = "shares.sock";
+/// In a machine's directory: where the file server takes requests of other commands.
+pub const SERVER_SOCKET: &str = "file-server.sock";
+/// In a machine's directory: errors of its file servers.
+pub const SERVER_LOG: &str = "directories.log";
+
+/// Directories that were shared on demand are numbered from here on, those that the user named from 1.
+pub const FIRST_ON_DEMAND: u32 = 1_000_000;
+
+/// Where a machine has what it cannot have under the workstation's path.
+const PREFIX: &str = "/mnt/workstation";
+
+/// Where a machine can create mount points, and has nothing of its own.
+const FREE: &[&str] =
+    &["/data", "/home", "/media", "/mnt", "/opt", "/root", "/srv", "/tmp", "/work", "/workspace"];
+
+/// A directory or single file of this workstation that a machine sees.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Directory {
@@ -17,6 +36,89 @@ pub struct Directory {
     /// Whether the machine may only read it.
     #[serde(default)]
     pub read_only: bool,
+}
+
+impl Directory {
+    /// Whether it was shared because a container binds it, and not by `rmachine mount`.
+    #[must_use]
+    pub fn is_on_demand(&self) -> bool {
+        self.number >= FIRST_ON_DEMAND
+    }
+
+    /// Where the machine finds `source` in it. No share leads into a `closed` directory from outside.
+    fn path_of(&self, source: &Path, closed: &[PathBuf]) -> Option<PathBuf> {
+        let inside = source.strip_prefix(&self.source).ok()?;
+        let is_closed = closed.iter().any(|dir| source.starts_with(dir) && !self.source.starts_with(dir));
+        (!is_closed).then(|| normalize(&Path::new(&self.target).join(inside)))
+    }
+
+    /// Whether it shows all of `other` at the same path, with at least the same rights.
+    #[must_use]
+    pub fn includes(&self, other: &Self, closed: &[PathBuf]) -> bool {
+        (other.read_only || !self.read_only)
+            && self.path_of(&other.source, closed).is_some_and(|path| path == Path::new(&other.target))
+    }
+
+    /// Whether the innermost of `all` around it shows the same already, so that it needs no mount of its own. Such a
+    /// mount would only keep containers from renaming and removing it.
+    #[must_use]
+    pub fn is_redundant(&self, all: &[Self], closed: &[PathBuf]) -> bool {
+        let around = Path::new(&self.target).parent().and_then(|parent| innermost(all, parent));
+        around.is_some_and(|around| around.read_only == self.read_only && around.includes(self, closed))
+    }
+
+    fn overlaps(&self, other: &Self) -> bool {
+        let (this, other) = (Path::new(&self.target), Path::new(&other.target));
+        this.starts_with(other) || other.starts_with(this)
+    }
+}
+
+/// The share that a path of the machine is in.
+fn innermost<'a>(all: &'a [Directory], path: &Path) -> Option<&'a Directory> {
+    all.iter().filter(|share| path.starts_with(&share.target)).max_by_key(|share| share.target.len())
+}
+
+/// The share through which a machine sees `source` with these rights, and the path there.
+#[must_use]
+pub fn locate<'a>(
+    all: &'a [Directory],
+    source: &Path,
+    read_only: bool,
+    closed: &[PathBuf],
+) -> Option<(&'a Directory, PathBuf)> {
+    let allowed = all.iter().filter(|share| read_only || !share.read_only);
+    let found = allowed.filter_map(|share| Some((share, share.path_of(source, closed)?)));
+    found.filter(|(share, path)| innermost(all, path) == Some(*share)).min_by_key(|(_, path)| path != source)
+}
+
+/// A new share for `source`, an absolute path. It is at the same path if it can be, and otherwise below
+/// `/mnt/workstation`. It overlaps none of `all`, except those that it `replaces`: binds are recursive, so a container
+/// would get the nested share too, with that share's rights.
+#[must_use]
+pub fn on_demand(
+    all: &[Directory],
+    source: &str,
+    read_only: bool,
+    user: &str,
+    replaces: impl Fn(&Directory, &Directory) -> bool,
+) -> Directory {
+    let path = Path::new(source);
+    let is_free = FREE.iter().any(|free| path.starts_with(free))
+        && check_target(path, user).is_ok()
+        && !path.starts_with("/opt/bin")
+        && !source.starts_with(PREFIX);
+    let further = (2..).map(|count: u32| format!("{PREFIX}-{count}"));
+    let mut places =
+        is_free.then(String::new).into_iter().chain([PREFIX.to_owned()]).chain(further).map(|prefix| {
+            Directory {
+                number: FIRST_ON_DEMAND,
+                source: path.to_owned(),
+                target: format!("{prefix}{source}"),
+                read_only,
+            }
+        });
+    let fits = |new: &Directory| all.iter().all(|old| !new.overlaps(old) || replaces(new, old));
+    places.find(fits).expect("each share occupies only one prefix")
 }
 
 /// A directory as a user writes it: `DIR[:PATH][:ro]`.
@@ -125,15 +227,12 @@ pub fn check_source(source: &Path, store: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether a machine can have a directory beside others: one inside another would hide it, or be hidden.
+/// Whether a machine without virtiofs can have a directory beside others: it mounts them in no particular order.
 ///
 /// # Errors
 /// A sentence that names both.
 pub fn check_apart(others: &[Directory], new: &Directory) -> Result<(), String> {
-    let path = Path::new(&new.target);
-    let overlaps =
-        |other: &&Directory| path.starts_with(&other.target) || Path::new(&other.target).starts_with(path);
-    match others.iter().find(overlaps) {
+    match others.iter().find(|other| other.overlaps(new)) {
         Some(other) => {
             Err(format!("{} and {} lie inside each other on the machine", other.target, new.target))
         }
@@ -206,6 +305,72 @@ mod tests {
         for inside in ["/home/me", "/home/me/a", "/home/me/a/b"] {
             assert!(check_apart(&[at("/home/me/a")], &at(inside)).is_err(), "{inside}");
         }
+    }
+
+    fn share(source: &str, target: &str, read_only: bool) -> Directory {
+        Directory { number: FIRST_ON_DEMAND, source: source.into(), target: target.into(), read_only }
+    }
+
+    #[test]
+    fn a_path_is_found_only_where_the_machine_really_sees_it() {
+        let all = [
+            share("/home/me", "/home/me", false),
+            share("/home/me/docs", "/home/me/docs", true),
+            share("/other", "/home/me/covered", false),
+            share("/home/me/.ssh/config", "/mnt/config", true),
+        ];
+        let closed = ["/home/me/.ssh".into()];
+        for (source, read_only, expected) in [
+            ("/home/me", false, Some("/home/me")),
+            ("/home/me/p/f", true, Some("/home/me/p/f")),
+            ("/home/me/docs/a", true, Some("/home/me/docs/a")),
+            ("/home/me/docs/a", false, None),
+            ("/home/me/covered/a", true, None),
+            ("/other/a", false, Some("/home/me/covered/a")),
+            ("/home/me/.ssh/id", true, None),
+            ("/home/me/.ssh/config", true, Some("/mnt/config")),
+            ("/home/men", true, None),
+        ] {
+            let found = locate(&all, Path::new(source), read_only, &closed);
+            assert_eq!(found.as_ref().and_then(|(_, path)| path.to_str()), expected, "{source}");
+        }
+    }
+
+    #[test]
+    fn a_share_on_demand_covers_neither_the_system_nor_another_share() {
+        let all =
+            [share("/home/me/p", "/home/me/p", true), share("/home/me/q/data", "/home/me/q/data", false)];
+        for (source, read_only, target) in [
+            ("/home/me/r", false, "/home/me/r"),
+            ("/home/me/p", false, "/home/me/p"),
+            ("/home/me/q", false, "/home/me/q"),
+            ("/home/me/p/data", false, "/mnt/workstation/home/me/p/data"),
+            ("/home/me/q", true, "/mnt/workstation/home/me/q"),
+            ("/etc/passwd", true, "/mnt/workstation/etc/passwd"),
+            ("/scratch/x", false, "/mnt/workstation/scratch/x"),
+            ("/var/home/me/p", false, "/mnt/workstation/var/home/me/p"),
+            ("/home/core", false, "/mnt/workstation/home/core"),
+            ("/tmp", false, "/mnt/workstation/tmp"),
+            ("/mnt/workstation", false, "/mnt/workstation/mnt/workstation"),
+        ] {
+            let new = on_demand(&all, source, read_only, "core", |new, old| new.includes(old, &[]));
+            assert_eq!(new.target, target);
+        }
+        let taken = [share("/etc/ssl", "/mnt/workstation/etc/ssl", false)];
+        assert_eq!(on_demand(&taken, "/etc", true, "core", |_, _| false).target, "/mnt/workstation-2/etc");
+    }
+
+    #[test]
+    fn a_nested_share_is_mounted_only_if_it_shows_something_else() {
+        let all = [
+            share("/p", "/mnt/p", false),
+            share("/p/same", "/mnt/p/same", false),
+            share("/p/ro", "/mnt/p/ro", true),
+            share("/p/ro/rw", "/mnt/p/ro/rw", false),
+            share("/q", "/mnt/p/q", false),
+        ];
+        let redundant: Vec<bool> = all.iter().map(|share| share.is_redundant(&all, &[])).collect();
+        assert_eq!(redundant, [false, true, false, false, false]);
     }
 
     #[test]

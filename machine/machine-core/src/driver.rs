@@ -5,6 +5,7 @@
 
 mod error;
 
+use std::ffi::OsString;
 use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -161,6 +162,16 @@ pub trait Driver: Send {
     /// Detaches it.
     fn remove_directory(&mut self, _session: &Session<'_>, _number: u32) -> Result<(), DriverError> {
         Err(DriverError::unsupported(self.name(), "directories of this workstation"))
+    }
+
+    /// Names the command that serves all directories of the machine. A driver that can use such a file server
+    /// starts it with the machine: in the machine's directory, and with a socket that listens on
+    /// [`crate::directory::SERVER_SOCKET`] as its standard input.
+    fn set_file_server(&mut self, _command: Vec<OsString>) {}
+
+    /// Whether the machine uses that file server, or will once it is started. One that has ended is started again.
+    fn ensure_file_server(&mut self, _session: &Session<'_>) -> Result<bool, DriverError> {
+        Ok(false)
     }
 
     /// Lets the next start use another release, and says which it used until now.

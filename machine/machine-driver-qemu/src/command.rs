@@ -10,6 +10,7 @@ use machine_store::Image;
 
 use crate::accel::Verdict;
 use crate::config::{Network, QemuConfig, QemuOptions, mac};
+use crate::directories::Transport;
 use crate::{directories, files, kernel_arguments};
 
 /// All that QEMU can emulate, but not the promise that strings are copied fast by the byte: the guest would
@@ -23,6 +24,7 @@ pub(crate) fn arguments(
     place: &Place,
     image: &Image,
     accel: &Verdict,
+    transport: Transport,
 ) -> Vec<OsString> {
     let mut args = Arguments::default();
     args.add(["-nodefaults", "-no-user-config", "-daemonize", "-display", "none"]);
@@ -37,13 +39,13 @@ pub(crate) fn arguments(
     // A machine with a boot loader may restart before it is ready: that is how it rolls back.
     if options.boot.is_direct() {
         args.add(["-no-reboot"]);
-        kernel(&mut args, config, options, place, image, accel);
+        kernel(&mut args, config, options, place, image, accel, transport);
     }
     if let Some(firmware) = options.boot.firmware() {
         args.pair("-bios", firmware);
     }
     control(&mut args, accel);
-    for (option, value) in directories::arguments(&options.directories) {
+    for (option, value) in directories::arguments(transport, &options.directories, config.memory) {
         args.pair(option, value);
     }
     network(&mut args, config, place);
@@ -58,6 +60,8 @@ pub(crate) fn arguments(
     args.pair("-drive", drive(config));
     args.pair("-device", format!("virtio-blk-pci,drive=state,serial={STATE_DISK}"));
     args.pair("-device", "virtio-rng-pci");
+    // Pages that the guest frees go back to this workstation.
+    args.pair("-device", "virtio-balloon-pci,free-page-reporting=on");
     args.0
 }
 
@@ -82,11 +86,12 @@ fn kernel(
     place: &Place,
     image: &Image,
     accel: &Verdict,
+    transport: Transport,
 ) {
     args.pair("-kernel", from_machine(place, &image.kernel()));
     args.pair("-initrd", from_machine(place, &image.initramfs()));
     let line = command_line(&image.manifest.cmdline, &config.cmdline, accel);
-    let line = directories::announce(kernel_arguments::apply(line, config), &options.directories);
+    let line = directories::announce(kernel_arguments::apply(line, config), transport, &options.directories);
     args.pair("-append", line);
 }
 
@@ -216,6 +221,7 @@ mod tests {
             &place("/home/me,too/.rmachine"),
             &image("/home/me,too/.rmachine"),
             &tcg,
+            Transport::Virtiofs,
         );
         let text: Vec<_> = args.iter().map(|word| word.to_string_lossy()).collect();
         assert!(text.iter().all(|word| !word.contains("me,too")), "{text:?}");
@@ -232,7 +238,8 @@ mod tests {
         assert!(drive(&config).ends_with(",cache=none,aio=native"));
         (config.network, config.network_interface) = (Network::Tap, "tap0,x".into());
         let tcg = Verdict { kvm: false, reason: String::new() };
-        let args = arguments(&config, &QemuOptions::default(), &place("/s"), &image("/s"), &tcg);
+        let args =
+            arguments(&config, &QemuOptions::default(), &place("/s"), &image("/s"), &tcg, Transport::Serial);
         let tap = "tap,id=net1,ifname=tap0,,x,script=no,downscript=no";
         assert!(args.iter().any(|word| word == tap), "{args:?}");
     }

@@ -1,6 +1,6 @@
-//! Ways to directories of this workstation: for each a virtio-serial port of the machine, with a socket in its directory
-//! where a file server connects. A port can be plugged in and out while the machine runs; a PCI device, as virtiofs and
-//! 9p need, cannot be added to a directory that QEMU was not started with.
+//! How a machine reaches directories of this workstation: through one virtiofs device for all of them (see
+//! [`crate::file_server`]), or else through a virtio-serial port for each, with a socket in the machine's directory
+//! where a file server connects. Ports are plugged in and out while the machine runs.
 
 use std::fs::{self, File};
 use std::os::fd::AsRawFd as _;
@@ -8,13 +8,27 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use hostos_api::directories::{KERNEL_ARGUMENT, PORT_PREFIX};
-use machine_core::directory::Directory;
+use hostos_api::shares;
+use machine_core::directory::{
+    CHANNEL_SOCKET, DEVICE_SOCKET, Directory, FIRST_ON_DEMAND, SERVER_SOCKET, check_apart,
+};
 use machine_core::driver::{DriverError, Event, Place, Session};
+use machine_store::Image;
 use serde_json::json;
 
 use crate::qmp::{Qmp, QmpError};
 
 const LIMIT: Duration = Duration::from_secs(5);
+
+/// QEMU's name for the socket of the virtiofs device.
+pub(crate) const DEVICE: &str = "virtiofs";
+
+/// What carries a machine's directories, from one start of QEMU to its end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Transport {
+    Virtiofs,
+    Serial,
+}
 
 /// The socket in a machine's directory where the files of a directory are served.
 #[must_use]
@@ -32,12 +46,29 @@ fn present(directories: &[Directory]) -> impl Iterator<Item = &Directory> {
     directories.iter().filter(|directory| directory.source.is_dir())
 }
 
+pub(crate) fn has_virtiofs(image: &Image) -> bool {
+    image.manifest.features.iter().any(|name| name == shares::FEATURE)
+}
+
+/// Whether a new machine of this image can mount these directories.
+pub(crate) fn check(directories: &[Directory], image: &Image) -> Result<(), DriverError> {
+    if has_virtiofs(image) {
+        return Ok(());
+    }
+    let apart = (0..directories.len()).try_for_each(|at| check_apart(&directories[..at], &directories[at]));
+    apart.map_err(|reason| DriverError::check(reason).hint("share only the larger one, or use a newer image"))
+}
+
 /// Makes room for the sockets of a start, and reports directories that are gone.
 pub(crate) fn prepare(directories: &[Directory], session: &Session<'_>) {
+    for socket in [DEVICE_SOCKET, CHANNEL_SOCKET, SERVER_SOCKET] {
+        // Missing is what we want.
+        let _ = fs::remove_file(session.place.dir.join(socket));
+    }
     for directory in directories {
         // Missing is what we want.
         let _ = fs::remove_file(session.place.dir.join(socket(directory.number)));
-        if !directory.source.is_dir() {
+        if !directory.source.exists() && !directory.is_on_demand() {
             session.observer.notice(Event::Warning(format!(
                 "there is no directory {} any more: the machine starts without it",
                 directory.source.display()
@@ -47,7 +78,24 @@ pub(crate) fn prepare(directories: &[Directory], session: &Session<'_>) {
 }
 
 /// What QEMU is started with.
-pub(crate) fn arguments(directories: &[Directory]) -> Vec<(&'static str, String)> {
+pub(crate) fn arguments(
+    transport: Transport,
+    directories: &[Directory],
+    memory: u32,
+) -> Vec<(&'static str, String)> {
+    if transport == Transport::Virtiofs {
+        return vec![
+            // The file server reads and writes the guest's pages itself.
+            ("-object", format!("memory-backend-memfd,id=ram,size={memory}M,share=on")),
+            ("-machine", "memory-backend=ram".to_owned()),
+            ("-chardev", format!("socket,id=shares,path={CHANNEL_SOCKET},server=on,wait=off")),
+            ("-device", format!("virtserialport,chardev=shares,name={}", shares::PORT_NAME)),
+            // QEMU is the one that listens, so that another file server can connect later.
+            ("-chardev", format!("socket,id={DEVICE},path={DEVICE_SOCKET},server=on,wait=on")),
+            // Linux limits the pages of one request to the size of the queue.
+            ("-device", format!("vhost-user-fs-pci,chardev={DEVICE},tag={},queue-size=512", shares::TAG)),
+        ];
+    }
     let pair = |directory: &Directory| {
         let (number, id) = (directory.number, id(directory.number));
         [
@@ -58,17 +106,20 @@ pub(crate) fn arguments(directories: &[Directory]) -> Vec<(&'static str, String)
     present(directories).flat_map(pair).collect()
 }
 
-/// The kernel's command line, which tells the machine how many directories to wait for.
-pub(crate) fn announce(line: String, directories: &[Directory]) -> String {
-    match present(directories).count() {
-        0 => line,
-        count => format!("{line} {KERNEL_ARGUMENT}={count}"),
+/// The kernel's command line, which tells the machine what to wait for.
+pub(crate) fn announce(line: String, transport: Transport, directories: &[Directory]) -> String {
+    match (transport, present(directories).count()) {
+        (Transport::Virtiofs, _) => format!("{line} {KERNEL_ARGUMENT}={}", shares::FEATURE),
+        (Transport::Serial, 0) => line,
+        (Transport::Serial, count) => format!("{line} {KERNEL_ARGUMENT}={count}"),
     }
 }
 
-/// The directory with a number that is free.
+/// The directory with a number that is free, in the range of its kind.
 pub(crate) fn number(others: &[Directory], directory: Directory) -> Directory {
-    let number = others.iter().map(|other| other.number + 1).max().unwrap_or(1);
+    let first = if directory.is_on_demand() { FIRST_ON_DEMAND } else { 1 };
+    let alike = others.iter().filter(|other| other.is_on_demand() == directory.is_on_demand());
+    let number = alike.map(|other| other.number + 1).max().unwrap_or(first);
     Directory { number, ..directory }
 }
 
@@ -133,11 +184,13 @@ mod tests {
     #[test]
     fn a_directory_that_is_gone_is_left_out() {
         let all = [directory(1, "/"), directory(2, "/no/such/directory"), directory(5, "/")];
-        let text = format!("{:?}", arguments(&all));
+        let text = format!("{:?}", arguments(Transport::Serial, &all, 1024));
         assert!(text.contains("directory-1.sock") && text.contains("directory.5"), "{text}");
         assert!(!text.contains("directory2"), "{text}");
-        assert_eq!(announce("quiet".into(), &all), "quiet rmachine.directories=2");
-        assert_eq!(announce("quiet".into(), &all[1..2]), "quiet");
+        assert_eq!(announce("quiet".into(), Transport::Serial, &all), "quiet rmachine.directories=2");
+        assert_eq!(announce("quiet".into(), Transport::Serial, &all[1..2]), "quiet");
         assert_eq!(number(&all, directory(0, "/")).number, 6);
+        assert_eq!(number(&all, directory(FIRST_ON_DEMAND, "/")).number, FIRST_ON_DEMAND);
+        assert_eq!(number(&[directory(FIRST_ON_DEMAND, "/")], directory(0, "/")).number, 1);
     }
 }

@@ -1,5 +1,6 @@
 //! The driver itself: starts, queries and stops QEMU.
 
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -21,11 +22,13 @@ use uuid::Uuid;
 use crate::check::{check_room, check_shape, find_program};
 use crate::config::{ENGINE_PORT, QemuConfig, QemuOptions, SSH_PORT};
 use crate::control::{IdentityError, QMP_TIMEOUT, check_identity, connect, end, foreign, power_down};
+use crate::directories::Transport;
 use crate::process::Process;
 use crate::qmp::{Qmp, QmpError};
 use crate::ready::{self, Outcome};
 use crate::{
-    accel, boot, command, directories, disk, files, forward, kernel_arguments, pause, resources, version,
+    accel, boot, command, directories, disk, file_server, files, forward, kernel_arguments, pause, resources,
+    version,
 };
 
 /// Under KVM a kernel prints its first line at once.
@@ -38,13 +41,16 @@ pub struct QemuDriver {
     config: QemuConfig,
     #[serde(flatten)]
     options: QemuOptions,
+    /// Without it, each directory gets a serial port.
+    #[serde(skip)]
+    file_server: Vec<OsString>,
 }
 
 impl QemuDriver {
     /// A driver for a machine of this shape.
     #[must_use]
     pub fn new(config: QemuConfig) -> Self {
-        Self { config, options: QemuOptions::default() }
+        Self { config, options: QemuOptions::default(), file_server: Vec::new() }
     }
 
     /// The same with other options than the defaults.
@@ -55,7 +61,7 @@ impl QemuDriver {
 
     /// The same machine with another config.
     pub(crate) fn with_config(&self, config: QemuConfig) -> Self {
-        Self { config, options: self.options.clone() }
+        Self { config, options: self.options.clone(), file_server: Vec::new() }
     }
 
     /// A driver for what `config.json` keeps.
@@ -111,25 +117,22 @@ impl QemuDriver {
             let _ = fs::remove_file(place.dir.join(stale));
         }
         directories::prepare(&self.options.directories, session);
-        let program = find_program(&self.config.program)?;
-        let log_path = place.dir.join(files::QEMU_LOG);
-        let log = File::create(&log_path)
-            .map_err(|error| DriverError::failed("could not write QEMU's log").source(error))?;
-        let status = Command::new(&program)
-            .args(command::arguments(&self.config, &self.options, place, &image, &verdict))
+        let run = |transport| {
+            let mut arguments =
+                command::arguments(&self.config, &self.options, place, &image, &verdict, transport);
             // The machine sees its disk once that has grown.
-            .args(growth.map(|_| "-S"))
-            .current_dir(&place.dir)
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(log)
-            .status()
-            .map_err(|error| {
-                DriverError::failed(format!("could not start {}", program.display())).source(error)
-            })?;
-        if !status.success() {
-            let said = last_lines(&fs::read(&log_path).unwrap_or_default(), 8);
-            return Err(did_not_start(&place.name.to_string(), said));
+            arguments.extend(growth.map(|_| OsString::from("-S")));
+            self.run_qemu(place, &arguments, transport)
+        };
+        let transport = self.next_transport(&image);
+        match run(transport) {
+            Err(error)
+                if transport == Transport::Virtiofs && file_server::is_unsupported(&error.evidence) =>
+            {
+                tracing::debug!(output = ?error.evidence, "QEMU has no virtiofs");
+                run(Transport::Serial)?;
+            }
+            result => result?,
         }
         tracing::info!(machine = %place.name, accel = self.config.accel_used, "QEMU started");
         let mut qmp = connect(place, files::CONTROL)?
@@ -143,6 +146,49 @@ impl QemuDriver {
             }
         }
         Ok(qmp)
+    }
+
+    /// Returns once QEMU has set the machine up and detached itself.
+    fn run_qemu(
+        &self,
+        place: &Place,
+        arguments: &[OsString],
+        transport: Transport,
+    ) -> Result<(), DriverError> {
+        let program = find_program(&self.config.program)?;
+        let log_path = place.dir.join(files::QEMU_LOG);
+        let log = File::create(&log_path)
+            .map_err(|error| DriverError::failed("could not write QEMU's log").source(error))?;
+        let mut qemu = Command::new(&program);
+        qemu.args(arguments).current_dir(&place.dir).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
+        let status = match transport {
+            Transport::Virtiofs => file_server::start(&self.file_server, place)?.accompany(&mut qemu, place),
+            Transport::Serial => qemu.status(),
+        };
+        let status = status.map_err(|error| {
+            DriverError::failed(format!("could not start {}", program.display())).source(error)
+        })?;
+        if status.success() {
+            return Ok(());
+        }
+        let mut said = last_lines(&fs::read(&log_path).unwrap_or_default(), 8);
+        said.retain(|line| !line.contains("QEMU waiting for connection"));
+        Err(did_not_start(&place.name.to_string(), said))
+    }
+
+    /// What the next start tries. A machine that boots from its own disk may run any release.
+    fn next_transport(&self, image: &Image) -> Transport {
+        if directories::has_virtiofs(image) && self.options.boot.is_direct() && !self.file_server.is_empty() {
+            Transport::Virtiofs
+        } else {
+            Transport::Serial
+        }
+    }
+
+    /// QEMU, if the machine runs with a serial port for each directory.
+    fn running_with_ports(session: &Session<'_>) -> Result<Option<Qmp>, DriverError> {
+        let Some(mut qmp) = Self::running(session)? else { return Ok(None) };
+        Ok(file_server::is_connected(&mut qmp)?.is_none().then_some(qmp))
     }
 
     /// Opens all ways in, and reports which had to move.
@@ -204,8 +250,9 @@ impl Driver for QemuDriver {
         boot::check(&self.config, &self.options)?;
         version::check(&program, &self.config)?;
         check_room(session.place)?;
-        Self::image(session.place, &self.config.image)
+        let image = Self::image(session.place, &self.config.image)
             .map_err(|error| DriverError { kind: ErrorKind::Check, ..error })?;
+        directories::check(&self.options.directories, &image)?;
         let verdict = accel::choose(self.config.accel, &session.place.store.join("cache"))?;
         if !verdict.kvm {
             tracing::debug!(reason = verdict.reason, "no KVM");
@@ -268,6 +315,10 @@ impl Driver for QemuDriver {
 
     fn stop(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
         let Some(mut qmp) = Self::running(session)? else { return Ok(()) };
+        // The guest syncs its shares on the way down, and would wait for a dead server.
+        if let Err(error) = file_server::ensure(&self.file_server, &mut qmp, session.place) {
+            tracing::debug!(%error, "file server not restarted");
+        }
         let start = Instant::now();
         match power_down(&mut qmp, session) {
             Ok(true) => {}
@@ -404,7 +455,7 @@ impl Driver for QemuDriver {
     ) -> Result<Directory, DriverError> {
         self.options.boot.check_directories()?;
         let directory = directories::number(&self.options.directories, directory);
-        if let Some(mut qmp) = Self::running(session)? {
+        if let Some(mut qmp) = Self::running_with_ports(session)? {
             directories::plug_in(&mut qmp, session.place, &directory)?;
         }
         self.options.directories.push(directory.clone());
@@ -412,11 +463,23 @@ impl Driver for QemuDriver {
     }
 
     fn remove_directory(&mut self, session: &Session<'_>, number: u32) -> Result<(), DriverError> {
-        if let Some(mut qmp) = Self::running(session)? {
+        if let Some(mut qmp) = Self::running_with_ports(session)? {
             directories::unplug(&mut qmp, session.place, number)?;
         }
         self.options.directories.retain(|directory| directory.number != number);
         Ok(())
+    }
+
+    fn set_file_server(&mut self, command: Vec<OsString>) {
+        self.file_server = command;
+    }
+
+    fn ensure_file_server(&mut self, session: &Session<'_>) -> Result<bool, DriverError> {
+        match Self::running(session)? {
+            Some(mut qmp) => file_server::ensure(&self.file_server, &mut qmp, session.place),
+            None => Ok(Self::image(session.place, &self.config.image)
+                .is_ok_and(|image| self.next_transport(&image) == Transport::Virtiofs)),
+        }
     }
 
     fn set_image(&mut self, session: &Session<'_>, image: &str) -> Result<String, DriverError> {

@@ -16,6 +16,7 @@ mod directories;
 mod disk;
 mod disk_header;
 mod driver;
+mod file_server;
 mod flags;
 mod forward;
 mod kernel_arguments;

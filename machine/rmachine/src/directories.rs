@@ -1,104 +1,118 @@
-//! The file server behind a directory that a machine sees: a process of this program's own, detached, that lives as
-//! long as the machine runs. Each directory has one, so that a slow disk delays no other.
+//! Shares files and directories of this workstation with a machine. The machine's record lists them; a file server
+//! serves them, over virtiofs where the machine has it ([`server`]) and otherwise over serial ports ([`serial`]).
 
-use std::fs::{File, OpenOptions, TryLockError};
-use std::io::{self, Read as _, Seek as _, Write as _};
-use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
-use std::os::unix::net::UnixStream;
+mod client;
+mod serial;
+
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Args;
-use hostos_api::directories::Mount;
-use machine_core::directory::Directory;
-use machine_core::driver::{Event, Observer};
-use machine_core::files::directory_socket;
-use machine_directories::{Change, Share};
+use machine_core::directory::{self, Directory, check_apart, check_source, locate};
+use machine_core::driver::{Event, MachineDir, Observer};
 use machine_types::MachineName;
 use serde::{Deserialize, Serialize};
 
+use self::client::Request;
+use crate::commands::pause::paused;
+use crate::commands::power::locked;
 use crate::context::Context;
-use crate::failure::{Failure, chain};
-use crate::machine::Machine;
+use crate::failure::Failure;
+use crate::machine::{Machine, READY_LIMIT};
+use crate::progress::Silent;
 
-/// Time for a restarting machine to come back before a server ends.
-const IDLE: Duration = Duration::from_secs(15);
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// For a server to connect to its machine.
-const START_LIMIT: Duration = Duration::from_secs(10);
+/// For a running machine to mount a directory.
+const MOUNT_LIMIT: Duration = Duration::from_secs(20);
+const STATE_LIMIT: Duration = Duration::from_secs(5);
+/// Program on the machine that mounts them.
+const UNIT: &str = "directories.service";
 /// Keys of this user that a machine cannot reach through a larger directory, below the home directory.
 const KEYS: [&str; 2] = [".ssh", ".gnupg"];
 
-/// Words of the hidden command that is a server.
+/// Words of the hidden command that is a file server.
 #[derive(Debug, Args)]
 pub(crate) struct Serve {
     /// Name of the machine
     machine: MachineName,
-    /// Number of the directory
-    number: u32,
+    /// Number of the directory, if it has a serial port of its own
+    number: Option<u32>,
 }
 
-/// What a server says of itself, in a file that it keeps locked.
+/// How far a share has come.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum State {
-    /// No server runs, or it has no machine.
+    /// No server serves it.
     Off,
-    /// The machine has not used it yet.
+    /// The machine has not answered yet.
     Connected,
-    /// The machine sees the directory.
+    /// The machine sees it.
     Mounted,
     /// The machine cannot mount it, in its own words.
     Refused(String),
 }
 
-fn state_file(dir: &Path, number: u32) -> PathBuf {
-    dir.join(format!("directory-{number}.json"))
+/// What [`attach`] did.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Attached {
+    Already,
+    AtNextStart,
+    Mounted,
 }
 
-/// How the server of a directory is.
+/// Is a file server, until its machine is off.
+pub(crate) fn run(context: &Context, args: &Serve) -> Result<ExitCode, Failure> {
+    // Away from the terminal: its Ctrl-C is not meant for us. A leader of a group cannot do this, but then a user
+    // started us by hand.
+    let _ = nix::unistd::setsid();
+    match args.number {
+        Some(number) => serial::run(context, &args.machine, number),
+        None => Err(Failure::new("name the number of a directory")),
+    }
+}
+
+/// The command by which a driver starts the file server of a virtiofs device.
+pub(crate) fn server_command(place: &MachineDir) -> Vec<OsString> {
+    let Ok(program) = std::env::current_exe() else { return Vec::new() };
+    vec![
+        program.into(),
+        "-s".into(),
+        place.store.clone().into(),
+        "serve-directory".into(),
+        place.name.as_str().into(),
+    ]
+}
+
+/// Directories that no share leads into, with and without symbolic links resolved.
+pub(crate) fn closed(store: &Path) -> Vec<PathBuf> {
+    let home = std::env::var_os("HOME").map(PathBuf::from);
+    let homes = home.iter().flat_map(|home| home.canonicalize().into_iter().chain([home.clone()]));
+    let named = homes.flat_map(|home| KEYS.map(|name| home.join(name))).chain([store.to_owned()]);
+    let mut closed: Vec<_> = named.flat_map(|dir| dir.canonicalize().into_iter().chain([dir])).collect();
+    closed.sort();
+    closed.dedup();
+    closed
+}
+
+/// How a share of a machine is.
 pub(crate) fn state(machine: &Machine, number: u32) -> State {
-    let Ok(mut file) = File::open(state_file(&machine.place.dir, number)) else { return State::Off };
-    // What stands in the file is true only while its server lives.
-    if !matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)) {
-        return State::Off;
-    }
-    let mut text = String::new();
-    // A server that is just writing has not done anything yet.
-    let read = file.read_to_string(&mut text).ok().and_then(|_| serde_json::from_str(&text).ok());
-    read.unwrap_or(State::Off)
-}
-
-/// Waits until a directory is what `until` wants; answers what it is then.
-pub(crate) fn wait(
-    context: &Context,
-    machine: &Machine,
-    number: u32,
-    limit: Duration,
-    until: impl Fn(&State) -> bool,
-) -> Result<State, Failure> {
-    let start = Instant::now();
-    loop {
-        let state = state(machine, number);
-        if until(&state) || start.elapsed() >= limit {
-            return Ok(state);
-        }
-        context.cancel().check()?;
-        thread::sleep(POLL_INTERVAL);
-    }
+    client::query(&machine.place, &Request::State { number })
+        .unwrap_or_else(|_| serial::state(machine, number))
 }
 
 /// Sees to it that the directories of a machine that was just started are served.
 pub(crate) fn ensure_all(
     context: &Context,
-    machine: &Machine,
+    machine: &mut Machine,
     observer: &dyn Observer,
 ) -> Result<(), Failure> {
+    if has_server(context, machine, observer)? {
+        return Ok(());
+    }
     for directory in machine.driver.directories().iter().filter(|directory| directory.source.is_dir()) {
         // The machine is more than its directories.
-        if let Err(failure) = ensure(context, machine, directory) {
+        if let Err(failure) = serial::ensure(context, machine, directory) {
             context.cancel().check()?;
             observer.notice(Event::Warning(failure.message));
         }
@@ -106,13 +120,14 @@ pub(crate) fn ensure_all(
     Ok(())
 }
 
-/// Reports directories that a machine is ready without.
+/// Reports shares that a machine is ready without.
 pub(crate) fn report_missing(machine: &Machine, observer: &dyn Observer) {
-    for directory in machine.driver.directories().iter().filter(|directory| directory.source.is_dir()) {
+    for directory in machine.driver.directories().iter().filter(|directory| directory.source.exists()) {
         let reason = match state(machine, directory.number) {
             State::Mounted => continue,
             State::Refused(reason) => reason,
             State::Connected => "its image may be older than this feature: `rmachine upgrade` it".to_owned(),
+            State::Off if !directory.source.is_dir() => "a single file needs virtiofs".to_owned(),
             State::Off => "its file server ended".to_owned(),
         };
         let source = directory.source.display();
@@ -120,118 +135,242 @@ pub(crate) fn report_missing(machine: &Machine, observer: &dyn Observer) {
     }
 }
 
-/// Sees to it that the server of a directory is connected to its machine.
-pub(crate) fn ensure(context: &Context, machine: &Machine, directory: &Directory) -> Result<(), Failure> {
-    let (dir, number) = (&machine.place.dir, directory.number);
-    let failed = |error: io::Error| {
-        Failure::because(format!("could not serve {}", directory.source.display()), &error)
-    };
-    let log = dir.join("directories.log");
-    let start = Instant::now();
-    let mut child = None;
-    while state(machine, number) == State::Off {
-        context.cancel().check()?;
-        if start.elapsed() >= START_LIMIT {
-            let logged = std::fs::read_to_string(&log).unwrap_or_default();
-            return Err(Failure::new(format!(
-                "the file server of {} did not start within {} s: {}",
-                directory.source.display(),
-                START_LIMIT.as_secs(),
-                logged.trim()
-            )));
-        }
-        // One that ended at once found another that was about to end.
-        if child
-            .as_mut()
-            .is_none_or(|child: &mut std::process::Child| matches!(child.try_wait(), Ok(Some(_))))
-        {
-            let log = OpenOptions::new().create(true).append(true).mode(0o600).open(&log).map_err(failed)?;
-            let mut command = Command::new(std::env::current_exe().map_err(failed)?);
-            command.arg("-s").arg(context.store.root());
-            command.args(["serve-directory", machine.record.name.as_str(), &number.to_string()]);
-            command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-            child = Some(command.spawn().map_err(failed)?);
-        }
-        thread::sleep(POLL_INTERVAL);
+/// Has a machine load its virtiofs driver now, so that its first share is as fast as later ones.
+pub(crate) fn warm_up(context: &Context, name: &MachineName) {
+    if let Ok(machine) = Machine::load(context, name) {
+        // Without it the first share takes a little longer.
+        let _ = client::query(&machine.place, &Request::Prepare);
     }
+}
+
+/// The shares that [`share`] made and the user never named.
+pub(crate) fn on_demand(machine: &Machine) -> Vec<Directory> {
+    machine.driver.directories().into_iter().filter(Directory::is_on_demand).collect()
+}
+
+/// Makes a file or directory visible on a running machine, also after restarts, and returns its path there. `path` is
+/// canonical. It takes the machine's lock, unless the machine sees the path already.
+pub(crate) fn share(
+    context: &Context,
+    name: &MachineName,
+    path: &Path,
+    read_only: bool,
+) -> Result<String, Failure> {
+    let source = check_shareable(context, path)?;
+    let closed = closed(context.store.root());
+    let find = |machine: &Machine| {
+        let all = machine.driver.directories();
+        locate(&all, path, read_only, &closed)
+            .map(|(share, path)| (share.clone(), path.display().to_string()))
+    };
+    let machine = Machine::load(context, name)?;
+    if let Some((share, found)) = find(&machine) {
+        let state = client::query(&machine.place, &Request::sync(&machine.place, share.number));
+        if state.unwrap_or_else(|_| serial::state(&machine, share.number)) == State::Mounted {
+            return Ok(found);
+        }
+    }
+    let (mut machine, _lock) = locked(context, name)?;
+    // It fails unless the machine runs.
+    machine.url()?;
+    let has_server = has_server(context, &mut machine, &Silent)?;
+    let change = Change { context, observer: &Silent, has_server, is_on: true };
+    if let Some((share, found)) = find(&machine) {
+        change.restore(&mut machine, share)?;
+        return Ok(found);
+    }
+    if let Some(dir) = closed.iter().find(|dir| path.starts_with(dir)) {
+        return Err(Failure::new(format!(
+            "{source} is not shared on demand: {} holds your keys",
+            dir.display()
+        ))
+        .hint("copy what the container needs to another directory, and bind that"));
+    }
+    let all = machine.driver.directories();
+    // A container keeps a virtiofs share that is replaced, but loses a serial port.
+    let replaces =
+        |new: &Directory, old: &Directory| has_server && old.is_on_demand() && new.includes(old, &closed);
+    let new = directory::on_demand(&all, source, read_only, machine.driver.login_user(), replaces);
+    let replaced: Vec<_> = all.into_iter().filter(|old| replaces(&new, old)).collect();
+    let target = new.target.clone();
+    change.apply(&mut machine, new, &replaced)?;
+    Ok(target)
+}
+
+fn check_shareable<'a>(context: &Context, path: &'a Path) -> Result<&'a str, Failure> {
+    let what = format!("{} cannot be shared", path.display());
+    let real = path.canonicalize().map_err(|error| Failure::because(&what, &error))?;
+    let refuse = |reason: &str| Failure::new(format!("{what}: {reason}"));
+    if real != path {
+        return Err(refuse(&format!("it leads to {}", real.display())).hint("bind that path"));
+    }
+    if !path.is_dir() && !path.is_file() {
+        return Err(refuse("it is neither a directory nor a regular file"));
+    }
+    let store = context.store.root().canonicalize().unwrap_or_else(|_| context.store.root().to_owned());
+    check_source(path, &store)
+        .map_err(|reason| Failure::new(reason).hint("bind only the directory that the container needs"))?;
+    path.to_str().ok_or_else(|| refuse("its name is not UTF-8"))
+}
+
+/// Adds a share that the user named, or repairs it. The caller holds the machine's lock.
+pub(crate) fn attach(
+    context: &Context,
+    machine: &mut Machine,
+    wanted: Directory,
+    observer: &dyn Observer,
+) -> Result<Attached, Failure> {
+    let name = machine.record.name.clone();
+    let (all, closed) = (machine.driver.directories(), closed(context.store.root()));
+    let old = all.iter().find(|old| old.target == wanted.target);
+    if let Some(old) = old
+        && (old.source != wanted.source || (old.read_only != wanted.read_only && !old.is_on_demand()))
+    {
+        let source = old.source.display();
+        return Err(Failure::new(format!("{} on machine `{name}` is {source} already", old.target))
+            .hint(format!("take it away first: `rmachine mount -u {source} {name}`")));
+    }
+    let named = old.filter(|old| !old.is_on_demand());
+    let power = machine.state(STATE_LIMIT)?;
+    if power == machine_types::State::Paused {
+        return Err(paused(&name));
+    }
+    let is_on = power != machine_types::State::Stopped;
+    let has_server = has_server(context, machine, observer)?;
+    let change = Change { context, observer, has_server, is_on };
+    if let Some(old) = named {
+        let was_mounted = !is_on || state(machine, old.number) == State::Mounted;
+        change.restore(machine, old.clone())?;
+        return Ok(if was_mounted { Attached::Already } else { Attached::Mounted });
+    }
+    if !has_server && wanted.is_redundant(&all, &closed) {
+        return Ok(Attached::Already);
+    }
+    let is_replaced = |old: &&Directory| {
+        old.target == wanted.target || (has_server && old.is_on_demand() && wanted.includes(old, &closed))
+    };
+    let replaced: Vec<_> = all.iter().filter(is_replaced).cloned().collect();
+    change.apply(machine, wanted, &replaced)?;
+    Ok(if is_on { Attached::Mounted } else { Attached::AtNextStart })
+}
+
+/// Takes a share away, from running containers too. The caller holds the machine's lock.
+pub(crate) fn detach(
+    context: &Context,
+    machine: &mut Machine,
+    number: u32,
+    observer: &dyn Observer,
+) -> Result<(), Failure> {
+    machine
+        .drive(context, observer, READY_LIMIT, |driver, session| driver.remove_directory(session, number))?;
+    // Without a server nothing is served, and the next one reads the record.
+    let _ = client::query(&machine.place, &Request::sync(&machine.place, number));
     Ok(())
 }
 
-/// Is the server of a directory, until its machine is off.
-pub(crate) fn run(context: &Context, args: &Serve) -> Result<ExitCode, Failure> {
-    // Away from the terminal: its Ctrl-C is not meant for us. A leader of a group cannot do this, but then a user
-    // started us by hand.
-    let _ = nix::unistd::setsid();
-    let machine = Machine::load(context, &args.machine)?;
-    let directory =
-        machine.driver.directories().into_iter().find(|directory| directory.number == args.number);
-    let Some(directory) = directory else {
-        return Err(Failure::new(format!("machine `{}` has no directory {}", args.machine, args.number)));
-    };
-    let path = state_file(&machine.place.dir, args.number);
-    let failed = |error: io::Error| Failure::because(format!("could not write {}", path.display()), &error);
-    let mut options = OpenOptions::new();
-    let mut file =
-        options.create(true).truncate(false).write(true).mode(0o600).open(&path).map_err(failed)?;
-    if file.try_lock().is_err() {
-        return Ok(ExitCode::SUCCESS);
+/// Whether the machine uses virtiofs. A server that has ended is replaced.
+fn has_server(context: &Context, machine: &mut Machine, observer: &dyn Observer) -> Result<bool, Failure> {
+    let mut has_server = client::is_listening(&machine.place);
+    if !has_server {
+        machine.drive(context, observer, READY_LIMIT, |driver, session| {
+            has_server = driver.ensure_file_server(session)?;
+            Ok(())
+        })?;
     }
-    note(&mut file, &State::Off).map_err(failed)?;
-    machine_directories::prepare_process();
-    let share = share(context, &machine, &directory);
-    let mut alone_since = Instant::now();
-    // Once the store was replaced by a copy, the state file and its lock belong to another server.
-    let is_linked = |file: &File| file.metadata().is_ok_and(|file| file.nlink() > 0);
-    while alone_since.elapsed() < IDLE
-        && is_linked(&file)
-        && machine.place.dir.is_dir()
-        && directory.source.is_dir()
-    {
-        if let Ok(stream) = dial(&machine.place.dir, args.number) {
-            note(&mut file, &State::Connected).map_err(failed)?;
-            let result = machine_directories::serve(stream, &share, |change| {
-                let state = match change {
-                    Change::Mounted => State::Mounted,
-                    Change::Refused(reason) => State::Refused(reason),
-                };
-                if let Err(error) = note(&mut file, &state) {
-                    eprintln!("{}: {error}", path.display());
-                }
-            });
-            if let Err(error) = result {
-                eprintln!("{}: {}", directory.source.display(), chain(&error));
-            }
-            note(&mut file, &State::Off).map_err(failed)?;
-            alone_since = Instant::now();
+    Ok(has_server)
+}
+
+/// A change of the shares of a machine whose lock is held.
+struct Change<'a> {
+    context: &'a Context,
+    observer: &'a dyn Observer,
+    has_server: bool,
+    is_on: bool,
+}
+
+impl Change<'_> {
+    /// Mounts a recorded share again if it was gone when the machine started, or its server has ended.
+    fn restore(&self, machine: &mut Machine, share: Directory) -> Result<(), Failure> {
+        if self.has_server {
+            self.mount(machine, &share)
+        } else if self.is_on && serial::state(machine, share.number) != State::Mounted {
+            self.apply(machine, share.clone(), &[share])
+        } else {
+            Ok(())
         }
-        thread::sleep(POLL_INTERVAL);
     }
-    Ok(ExitCode::SUCCESS)
-}
 
-fn share(context: &Context, machine: &Machine, directory: &Directory) -> Share {
-    let home = std::env::var_os("HOME").map(PathBuf::from);
-    let keys = home.iter().flat_map(|home| KEYS.map(|name| home.join(name)));
-    Share {
-        source: directory.source.clone(),
-        mount: Mount {
-            target: directory.target.clone(),
-            source: format!("workstation:{}", directory.source.display()),
-            read_only: directory.read_only,
-        },
-        hidden: keys.chain([context.store.root().to_owned(), machine.place.store.clone()]).collect(),
+    /// Puts `new` in the place of `replaced`. If that fails, the record lists what it did before.
+    fn apply(&self, machine: &mut Machine, new: Directory, replaced: &[Directory]) -> Result<(), Failure> {
+        if !self.has_server {
+            check_without_virtiofs(machine, &new, replaced)?;
+        }
+        let added = self.record(machine, replaced, &[new])?;
+        let result = added.iter().try_for_each(|share| self.mount(machine, share));
+        if result.is_err() {
+            self.record(machine, &added, replaced)?;
+            // The first failure is the one to report.
+            let _ = client::query(&machine.place, &Request::sync(&machine.place, 0));
+        }
+        result
+    }
+
+    /// Returns the added shares with their numbers.
+    fn record(
+        &self,
+        machine: &mut Machine,
+        remove: &[Directory],
+        add: &[Directory],
+    ) -> Result<Vec<Directory>, Failure> {
+        let mut added = Vec::new();
+        machine.drive(self.context, self.observer, READY_LIMIT, |driver, session| {
+            for share in remove {
+                driver.remove_directory(session, share.number)?;
+            }
+            for share in add {
+                added.push(driver.add_directory(session, share.clone())?);
+            }
+            Ok(())
+        })?;
+        Ok(added)
+    }
+
+    fn mount(&self, machine: &Machine, share: &Directory) -> Result<(), Failure> {
+        let (name, source) = (&machine.record.name, share.source.display());
+        let state = match (self.is_on, self.has_server) {
+            (false, _) => return Ok(()),
+            (true, false) => serial::mount(self.context, machine, share)?,
+            (true, true) => client::query(&machine.place, &Request::sync(&machine.place, share.number))
+                .map_err(|error| {
+                    Failure::because(format!("the file server of machine `{name}` does not answer"), &error)
+                        .hint(format!("restart the machine: `rmachine restart {name}`"))
+                })?,
+        };
+        match state {
+            State::Mounted => Ok(()),
+            State::Refused(reason) => Err(Failure::new(format!(
+                "machine `{name}` cannot mount {source}: {reason}"
+            ))
+            .hint(format!("name another place on the machine: `rmachine mount {source}:/mnt/x {name}`"))),
+            State::Off | State::Connected => {
+                let limit = MOUNT_LIMIT.as_secs();
+                Err(Failure::new(format!("machine `{name}` did not mount {source} within {limit} s"))
+                    .hint(format!("see `rmachine ssh {name} journalctl -u {UNIT}`")))
+            }
+        }
     }
 }
 
-fn note(file: &mut File, state: &State) -> io::Result<()> {
-    let text = serde_json::to_vec(state)?;
-    file.rewind()?;
-    file.write_all(&text)?;
-    file.set_len(text.len() as u64)
-}
-
-/// Whatever the length of the store's name, the kernel takes this one.
-fn dial(dir: &Path, number: u32) -> io::Result<UnixStream> {
-    let dir = File::open(dir)?;
-    UnixStream::connect(format!("/proc/self/fd/{}/{}", dir.as_raw_fd(), directory_socket(number)))
+fn check_without_virtiofs(machine: &Machine, new: &Directory, replaced: &[Directory]) -> Result<(), Failure> {
+    let name = &machine.record.name;
+    let hint = format!("that needs virtiofs, which newer images have: `rmachine upgrade {name}`");
+    if !new.source.is_dir() {
+        let source = new.source.display();
+        return Err(
+            Failure::new(format!("machine `{name}` cannot mount the single file {source}")).hint(hint)
+        );
+    }
+    let mut others = machine.driver.directories();
+    others.retain(|other| !replaced.contains(other));
+    check_apart(&others, new).map_err(|reason| Failure::new(reason).hint(hint))
 }

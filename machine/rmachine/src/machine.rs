@@ -89,6 +89,7 @@ impl Machine {
         call: impl FnOnce(&mut dyn Driver, &Session<'_>) -> Result<(), DriverError>,
     ) -> Result<(), Failure> {
         let session = Session { place: &self.place, observer, cancel: context.cancel(), ready_limit };
+        self.driver.set_file_server(crate::directories::server_command(&self.place));
         let result = call(self.driver.as_mut(), &session);
         let data = self.driver.data();
         if data != self.record.driver {

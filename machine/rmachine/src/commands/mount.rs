@@ -5,25 +5,18 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use machine_core::directory::{Directory, Wanted, check_apart, check_source, check_target, normalize};
+use machine_core::directory::{Directory, Wanted, check_source, check_target, normalize};
 use machine_types::State;
 
 use crate::commands::power::locked;
-use crate::commands::ssh;
 use crate::context::Context;
-use crate::directories;
+use crate::directories::{self, Attached};
 use crate::failure::Failure;
-use crate::machine::{Machine, READY_LIMIT, known};
+use crate::machine::{Machine, known};
 use crate::progress::Printer;
 use crate::table::align;
 
-/// For a running machine to mount a directory.
-const MOUNT_LIMIT: Duration = Duration::from_secs(20);
 const STATE_LIMIT: Duration = Duration::from_secs(5);
-/// Program on the machine that mounts what is plugged in.
-const UNIT: &str = "directories.service";
-/// It does not start on a machine that was started without directories, unless this is there.
-const WANTED: &str = "/run/directories";
 
 /// Flags of `mount`.
 #[derive(Debug, Args)]
@@ -75,77 +68,13 @@ fn mount(context: &Context, dir: &str, name: &str) -> Result<(), Failure> {
     let (mut machine, _lock) = locked(context, &name)?;
     let wanted = resolve(context, dir, machine.driver.login_user())?;
     let printer = Printer::new(&name);
-    let is_on = machine.state(STATE_LIMIT)? != State::Stopped;
-    let old = machine.driver.directories().into_iter().find(|old| old.target == wanted.target);
-    let is_new = old.is_none();
-    if let Some(old) = old {
-        let same = (&old.source, old.read_only) == (&wanted.source, wanted.read_only);
-        if !same {
-            let source = old.source.display();
-            return Err(Failure::new(format!("{} on machine `{name}` is {source} already", old.target))
-                .hint(format!("take it away first: `rmachine mount -u {source} {name}`")));
-        }
-        if !is_on || directories::state(&machine, old.number) == directories::State::Mounted {
-            printer.step(&format!("sees {} already", old.source.display()));
-            return Ok(());
-        }
-        // It was gone when the machine started, or its server died.
-        machine.drive(context, &printer, READY_LIMIT, |driver, session| {
-            driver.remove_directory(session, old.number)
-        })?;
-    }
-    check_apart(&machine.driver.directories(), &wanted).map_err(Failure::new)?;
-    let mut added = None;
-    machine.drive(context, &printer, READY_LIMIT, |driver, session| {
-        added = Some(driver.add_directory(session, wanted)?);
-        Ok(())
-    })?;
-    let directory = added.expect("the driver reported that it has it");
-    let source = directory.source.display();
-    if !is_on {
-        printer.step(&format!("will see {source} from its next start on"));
-        return Ok(());
-    }
-    if let Err(failure) = mounted(context, &machine, &directory) {
-        // A command that failed has changed nothing.
-        if is_new {
-            machine.drive(context, &printer, READY_LIMIT, |driver, session| {
-                driver.remove_directory(session, directory.number)
-            })?;
-        }
-        return Err(failure);
-    }
-    printer.step(&format!("sees {source} as {}", directory.target));
+    let (source, target) = (wanted.source.display().to_string(), wanted.target.clone());
+    printer.step(&match directories::attach(context, &mut machine, wanted, &printer)? {
+        Attached::Already => format!("sees {source} already"),
+        Attached::AtNextStart => format!("will see {source} from its next start on"),
+        Attached::Mounted => format!("sees {source} as {target}"),
+    });
     Ok(())
-}
-
-/// Has a running machine mount what was plugged in.
-fn mounted(context: &Context, machine: &Machine, directory: &Directory) -> Result<(), Failure> {
-    let name = &machine.record.name;
-    directories::ensure(context, machine, directory)?;
-    ssh::run_as_root(machine, &format!("mkdir -p {WANTED} && systemctl start {UNIT}")).map_err(
-        |failure| {
-            Failure::new(format!("machine `{name}` cannot mount directories: {}", failure.message))
-                .hint(format!("if its image is an old one, change it with `rmachine upgrade {name}`"))
-        },
-    )?;
-    let decided = |state: &directories::State| {
-        matches!(state, directories::State::Mounted | directories::State::Refused(_))
-    };
-    match directories::wait(context, machine, directory.number, MOUNT_LIMIT, decided)? {
-        directories::State::Mounted => Ok(()),
-        directories::State::Refused(reason) => {
-            let source = directory.source.display();
-            Err(Failure::new(format!("machine `{name}` cannot mount {source}: {reason}"))
-                .hint(format!("name another place on the machine: `rmachine mount {source}:/mnt/x {name}`")))
-        }
-        _ => Err(Failure::new(format!(
-            "machine `{name}` did not mount {} within {} s",
-            directory.source.display(),
-            MOUNT_LIMIT.as_secs()
-        ))
-        .hint(format!("see `rmachine ssh {name} journalctl -u {UNIT}`"))),
-    }
 }
 
 fn unmount(context: &Context, dir: &str, name: &str) -> Result<(), Failure> {
@@ -165,9 +94,7 @@ fn unmount(context: &Context, dir: &str, name: &str) -> Result<(), Failure> {
             .hint(format!("see them with `rmachine mount {name}`")));
     };
     let printer = Printer::new(&name);
-    machine.drive(context, &printer, READY_LIMIT, |driver, session| {
-        driver.remove_directory(session, directory.number)
-    })?;
+    directories::detach(context, &mut machine, directory.number, &printer)?;
     printer.step(&format!("does not see {} any more", directory.source.display()));
     Ok(())
 }
@@ -177,7 +104,7 @@ fn list(context: &Context, name: &str, format: &str) -> Result<(), Failure> {
     let all = machine.driver.directories();
     let is_on = machine.state(STATE_LIMIT)? != State::Stopped;
     let state = |directory: &Directory| match directories::state(&machine, directory.number) {
-        _ if !directory.source.is_dir() => "gone".to_owned(),
+        _ if !directory.source.exists() => "gone".to_owned(),
         _ if !is_on => "off".to_owned(),
         directories::State::Mounted => "mounted".to_owned(),
         directories::State::Refused(reason) => reason,

@@ -1,6 +1,6 @@
 //! `create --mount`: directories of this workstation that a new machine sees, or the one that its user chose for all.
 
-use machine_core::directory::{Directory, check_apart};
+use machine_core::directory::Directory;
 
 use super::Create;
 use crate::commands::mount::resolve;
@@ -22,8 +22,10 @@ pub(super) fn directories(context: &Context, args: &Create, user: &str) -> Resul
     let mut directories: Vec<Directory> = Vec::new();
     for (number, word) in (1..).zip(&args.mount) {
         let directory = Directory { number, ..resolve(context, word, user)? };
-        check_apart(&directories, &directory)
-            .map_err(|reason| Failure::new(reason).hint("the larger one is enough"))?;
+        if directories.iter().any(|other| other.target == directory.target) {
+            return Err(Failure::new(format!("two directories are to be mounted on {}", directory.target))
+                .hint("name another place for one of them: `--mount DIR:/mnt/NAME`"));
+        }
         directories.push(directory);
     }
     Ok(directories)

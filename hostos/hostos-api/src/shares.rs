@@ -1,0 +1,122 @@
+//! Shared directories over virtiofs. One device carries all of a machine's shares: each is an entry of its root, named
+//! by a number. The machine mounts that root once, on first use, and binds each entry where the workstation says.
+//!
+//! Those orders travel on a virtio-serial port, one JSON value a line; a reader skips what it does not understand.
+//!
+//! ```text
+//! workstation -> machine       Greet                      a file server has connected
+//! machine     -> workstation   Hello                      in reply, and when its program starts
+//! workstation -> machine       Mount                      all binds; in reply, and whenever they change
+//! machine     -> workstation   Mounted                    those that failed
+//! ```
+//!
+//! Either side may restart at any time. No message of the machine names a path: it cannot ask for one.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// Among a manifest's features, and the value of [`crate::directories::KERNEL_ARGUMENT`] when the device is there.
+pub const FEATURE: &str = "virtiofs";
+
+/// The device's tag, which is the source of its mounts.
+pub const TAG: &str = "workstation";
+
+/// Name of the control channel's port.
+pub const PORT_NAME: &str = "org.rmachine.shares";
+
+/// No line is longer.
+pub const MAX_LINE: u64 = 16 << 20;
+
+/// From the workstation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Order {
+    /// This is a new file server: say hello.
+    Greet,
+    /// Mount the root now, because a share will follow.
+    Prepare,
+    /// Have these binds and no others.
+    Mount {
+        /// From the latest [`Report::Hello`]. Orders for an earlier boot may still be in the port.
+        session: u64,
+        /// Counts the orders.
+        serial: u64,
+        /// A bind comes before those inside it.
+        binds: Vec<Bind>,
+    },
+    /// Files have changed on the workstation: fetch the notices.
+    Changed,
+}
+
+/// From the machine.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Report {
+    /// It waits for an [`Order::Mount`].
+    Hello {
+        /// Differs for each start of its program.
+        session: u64,
+    },
+    /// It has carried an [`Order::Mount`] out.
+    Mounted {
+        /// That order's.
+        serial: u64,
+        /// Entries that are not mounted, each with the reason.
+        failures: BTreeMap<u32, String>,
+    },
+}
+
+/// One share on the machine.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Bind {
+    /// Its name in the device's root.
+    pub entry: u32,
+    /// Where the machine has it, an absolute path.
+    pub target: String,
+    /// Nothing can be changed through it.
+    pub read_only: bool,
+}
+
+impl Bind {
+    /// Binds `entry` to `target`.
+    #[must_use]
+    pub fn new(entry: u32, target: String, read_only: bool) -> Self {
+        Self { entry, target, read_only }
+    }
+}
+
+/// A message as it is sent. The first newline ends a line that an earlier writer left unfinished.
+#[must_use]
+pub fn line(message: &impl Serialize) -> Vec<u8> {
+    [b"\n", serde_json::to_vec(message).unwrap_or_default().as_slice(), b"\n"].concat()
+}
+
+/// The messages of a stream, until it ends or fails.
+pub fn messages<T: serde::de::DeserializeOwned>(
+    mut stream: impl std::io::BufRead,
+) -> impl Iterator<Item = T> {
+    use std::io::{BufRead as _, Read as _};
+    let next_line = move || {
+        let mut line = Vec::new();
+        let count = (&mut stream).take(MAX_LINE).read_until(b'\n', &mut line).ok()?;
+        (count > 0).then_some(line)
+    };
+    std::iter::from_fn(next_line).filter_map(|line| serde_json::from_slice(&line).ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_that_are_cut_off_or_unknown_are_skipped() {
+        let stream =
+            [&b"{\"Mount\":{\"sess"[..], &line(&Order::Greet), &line(&"Newer"), &line(&Order::Changed)];
+        assert_eq!(
+            messages::<Order>(&stream.concat()[..]).collect::<Vec<_>>(),
+            [Order::Greet, Order::Changed]
+        );
+    }
+}

@@ -1,0 +1,136 @@
+//! Starts the process behind a machine's virtiofs device. It connects to QEMU by itself and ends with it. What it
+//! serves is not known here.
+
+use std::ffi::OsString;
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use machine_core::directory::{DEVICE_SOCKET, SERVER_LOG, SERVER_SOCKET};
+use machine_core::driver::{DriverError, Place};
+use serde_json::{Value, json};
+
+use crate::control::QMP_TIMEOUT;
+use crate::directories::DEVICE;
+use crate::qmp::Qmp;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// A file server that was just started.
+pub(crate) struct FileServer(Child);
+
+/// Starts `command`. Its socket listens from now on, so no client has to wait for it to appear.
+pub(crate) fn start(command: &[OsString], place: &Place) -> Result<FileServer, DriverError> {
+    let spawn = || {
+        let (program, arguments) = command.split_first().ok_or(io::ErrorKind::NotFound)?;
+        // Missing is what we want.
+        let _ = fs::remove_file(place.dir.join(SERVER_SOCKET));
+        let listener = with_short_path(place, SERVER_SOCKET, UnixListener::bind)?;
+        let log =
+            OpenOptions::new().create(true).append(true).mode(0o600).open(place.dir.join(SERVER_LOG))?;
+        let mut server = Command::new(program);
+        server.args(arguments).current_dir(&place.dir);
+        server.stdin(OwnedFd::from(listener)).stdout(Stdio::null()).stderr(log).spawn()
+    };
+    spawn().map(FileServer).map_err(|error| {
+        DriverError::failed(format!("could not start the file server of machine `{}`", place.name))
+            .source(error)
+    })
+}
+
+impl FileServer {
+    /// Runs QEMU until it detaches, which it does only once this server has connected.
+    pub(crate) fn accompany(mut self, qemu: &mut Command, place: &Place) -> io::Result<ExitStatus> {
+        let mut run = || -> io::Result<ExitStatus> {
+            let mut qemu = qemu.spawn()?;
+            loop {
+                if let Some(status) = qemu.try_wait()? {
+                    return Ok(status);
+                }
+                if self.0.try_wait()?.is_some() {
+                    // A connection that ends at once makes QEMU give up instead of waiting forever.
+                    let _ = with_short_path(place, DEVICE_SOCKET, UnixStream::connect);
+                }
+                thread::sleep(POLL_INTERVAL);
+            }
+        };
+        let status = run();
+        self.detach_if(status.as_ref().is_ok_and(ExitStatus::success));
+        status
+    }
+
+    fn detach_if(mut self, is_needed: bool) {
+        if !is_needed {
+            // It may have ended by itself.
+            let _ = self.0.kill();
+        }
+        // A caller that lives long must not collect zombies.
+        thread::spawn(move || self.0.wait());
+    }
+}
+
+/// Whether QEMU's output blames virtiofs, so that a start without it may work.
+pub(crate) fn is_unsupported(output: &[String]) -> bool {
+    output.iter().any(|line| ["vhost", "memfd", "memory-backend"].iter().any(|word| line.contains(word)))
+}
+
+/// Whether a file server is connected; `None` if the machine has no virtiofs device.
+pub(crate) fn is_connected(qmp: &mut Qmp) -> Result<Option<bool>, DriverError> {
+    let all = execute(qmp, "query-chardev")?;
+    let device = all.as_array().into_iter().flatten().find(|chardev| chardev["label"] == DEVICE);
+    Ok(device.map(|device| !device["filename"].as_str().unwrap_or_default().starts_with("disconnected:")))
+}
+
+/// Whether the machine has a virtiofs device. If its server has ended, another takes over.
+pub(crate) fn ensure(command: &[OsString], qmp: &mut Qmp, place: &Place) -> Result<bool, DriverError> {
+    match is_connected(qmp)? {
+        Some(false) => {}
+        connected => return Ok(connected.is_some()),
+    }
+    // QEMU hands the queues to a back end whenever the machine resumes. If it found none when the machine paused, it
+    // rewinds them to the first request that has no reply.
+    let was_running = execute(qmp, "query-status")?["running"] == true;
+    execute(qmp, "stop")?;
+    let result = start(command, place).and_then(|server| {
+        let result = wait_for_connection(qmp, place);
+        server.detach_if(result.is_ok());
+        result
+    });
+    if was_running {
+        execute(qmp, "cont")?;
+    }
+    result.map(|()| true)
+}
+
+fn wait_for_connection(qmp: &mut Qmp, place: &Place) -> Result<(), DriverError> {
+    let start = Instant::now();
+    while is_connected(qmp)? == Some(false) {
+        if start.elapsed() > CONNECT_TIMEOUT {
+            let name = &place.name;
+            return Err(DriverError::failed(format!("the file server of machine `{name}` did not start"))
+                .hint(format!(
+                    "see {}, then `rmachine restart {name}`",
+                    place.dir.join(SERVER_LOG).display()
+                )));
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
+    Ok(())
+}
+
+fn execute(qmp: &mut Qmp, command: &str) -> Result<Value, DriverError> {
+    qmp.execute(command, json!({}), QMP_TIMEOUT)
+        .map_err(|error| DriverError::failed("could not check the machine's file server").source(error))
+}
+
+/// The path of a socket may be longer than the kernel takes.
+fn with_short_path<T>(place: &Place, name: &str, call: fn(String) -> io::Result<T>) -> io::Result<T> {
+    let dir = File::open(&place.dir)?;
+    call(format!("/proc/self/fd/{}/{name}", dir.as_raw_fd()))
+}

@@ -1,0 +1,225 @@
+//! The event loop of the device: QEMU's messages, the guest's requests, and replies that took long.
+
+use std::io::{self, IoSlice, IoSliceMut, PipeReader, PipeWriter, Read as _, Write as _};
+use std::os::fd::AsFd as _;
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::thread;
+
+use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use virtio_queue::QueueT as _;
+
+use crate::Reply;
+use crate::memory::Memory;
+use crate::message::{self, Message, invalid};
+use crate::ring::{Chain, Ring};
+
+const INDIRECT_DESCRIPTORS: u64 = 1 << 28;
+const EVENT_INDEX: u64 = 1 << 29;
+const VERSION_1: u64 = 1 << 32;
+
+/// One for `FORGET` and one for all other requests.
+const RINGS: usize = 2;
+/// Requests of one ring that are served before the others get a turn.
+const BATCH: usize = 64;
+/// Threads for deferred replies. Further work is done on the spot.
+const MAX_DEFERRED: usize = 64;
+
+/// A deferred reply that is ready.
+struct Finished {
+    ring: usize,
+    chain: Chain,
+    bytes: Vec<u8>,
+}
+
+pub(crate) struct Device<H> {
+    handle: H,
+    memory: Memory,
+    rings: [Ring; RINGS],
+    /// Which rings may hold requests although the guest will not kick again.
+    busy: [bool; RINGS],
+    deferred: usize,
+    finished: (Sender<Finished>, Receiver<Finished>),
+    /// Carries one byte for each of `finished`.
+    wake: (Arc<PipeWriter>, PipeReader),
+}
+
+impl<H: FnMut(&[IoSlice<'_>], &mut [IoSliceMut<'_>]) -> Reply> Device<H> {
+    pub(crate) fn new(handle: H) -> io::Result<Self> {
+        let (reader, writer) = io::pipe()?;
+        Ok(Self {
+            handle,
+            memory: Memory::default(),
+            rings: [Ring::new()?, Ring::new()?],
+            busy: [false; RINGS],
+            deferred: 0,
+            finished: channel(),
+            wake: (Arc::new(writer), reader),
+        })
+    }
+
+    pub(crate) fn run(mut self, qemu: &UnixStream) -> io::Result<()> {
+        loop {
+            let (has_message, has_finished) = self.wait(qemu)?;
+            if has_finished {
+                self.finish_one()?;
+            }
+            for index in 0..RINGS {
+                if std::mem::take(&mut self.busy[index]) {
+                    let result = self.serve_ring(index);
+                    self.stop_if_broken(index, result);
+                }
+            }
+            if has_message {
+                let Some(message) = Message::read(qemu)? else { return Ok(()) };
+                self.configure(message, qemu)?;
+            }
+        }
+    }
+
+    /// Marks the rings that were kicked; says whether QEMU's socket and the wake-up pipe are readable.
+    fn wait(&mut self, qemu: &UnixStream) -> io::Result<(bool, bool)> {
+        let kicks =
+            || self.rings.iter().enumerate().filter_map(|(index, ring)| Some((index, ring.kick.as_ref()?)));
+        let fds =
+            [qemu.as_fd(), self.wake.1.as_fd()].into_iter().chain(kicks().map(|(_, kick)| kick.as_fd()));
+        let mut fds: Vec<_> = fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
+        let timeout = if self.busy.contains(&true) { PollTimeout::ZERO } else { PollTimeout::NONE };
+        match poll(&mut fds, timeout) {
+            Ok(_) | Err(Errno::EINTR) => {}
+            Err(error) => return Err(error.into()),
+        }
+        let is_ready = |position: usize| fds[position].any() == Some(true);
+        for (position, (index, mut kick)) in kicks().enumerate() {
+            if is_ready(2 + position) {
+                // It only resets the counter.
+                let _ = kick.read(&mut [0; 8]);
+                self.busy[index] = true;
+            }
+        }
+        Ok((is_ready(0), is_ready(1)))
+    }
+
+    fn serve_ring(&mut self, index: usize) -> io::Result<()> {
+        for _ in 0..BATCH {
+            let Some(chain) = self.rings[index].pop(&self.memory)? else { return Ok(()) };
+            let written = match chain.request.lend(&chain.reply, &self.memory, &mut self.handle)? {
+                Reply::Written(written) => written,
+                Reply::Deferred(work) if self.deferred >= MAX_DEFERRED => {
+                    chain.reply.write(&self.memory, &work())?
+                }
+                Reply::Deferred(work) => {
+                    self.defer(index, chain, work)?;
+                    continue;
+                }
+            };
+            self.rings[index].complete(&self.memory, chain.head, written)?;
+        }
+        self.busy[index] = true;
+        Ok(())
+    }
+
+    fn defer(
+        &mut self,
+        ring: usize,
+        chain: Chain,
+        work: Box<dyn FnOnce() -> Vec<u8> + Send>,
+    ) -> io::Result<()> {
+        let (finished, wake) = (self.finished.0.clone(), Arc::clone(&self.wake.0));
+        thread::Builder::new().name("deferred".into()).spawn(move || {
+            // Both fail only after the device has ended.
+            let _ = finished.send(Finished { ring, chain, bytes: work() });
+            let _ = (&*wake).write_all(&[0]);
+        })?;
+        self.deferred += 1;
+        Ok(())
+    }
+
+    /// Waits for one deferred reply, and passes it on.
+    fn finish_one(&mut self) -> io::Result<()> {
+        self.wake.1.read_exact(&mut [0])?;
+        let Finished { ring, chain, bytes } = self.finished.1.recv().map_err(io::Error::other)?;
+        self.deferred -= 1;
+        let written = chain.reply.write(&self.memory, &bytes);
+        let result = written.and_then(|written| self.rings[ring].complete(&self.memory, chain.head, written));
+        self.stop_if_broken(ring, result);
+        Ok(())
+    }
+
+    /// A guest that corrupts a ring loses it until it resets the device.
+    fn stop_if_broken(&mut self, index: usize, result: io::Result<()>) {
+        if let Err(error) = result {
+            eprintln!("virtiofs queue {index} is stopped until the machine reboots: {error}");
+            self.stop(index);
+        }
+    }
+
+    fn stop(&mut self, index: usize) {
+        self.rings[index].stop();
+        self.busy[index] = false;
+    }
+
+    fn configure(&mut self, mut message: Message, qemu: &UnixStream) -> io::Result<()> {
+        match message.request {
+            message::GET_FEATURES => {
+                message.reply(qemu, &(VERSION_1 | INDIRECT_DESCRIPTORS | EVENT_INDEX).to_ne_bytes())?;
+            }
+            message::SET_FEATURES => {
+                let has_event_index = message.u64(0)? & EVENT_INDEX != 0;
+                self.rings.iter_mut().for_each(|ring| ring.queue.set_event_idx(has_event_index));
+            }
+            message::SET_OWNER | message::RESET_OWNER | message::SET_VRING_ERR => {}
+            message::SET_MEM_TABLE => self.memory = Memory::map(&mut message)?,
+            message::GET_VRING_BASE => {
+                let index = ring_index(&message)?;
+                // The machine pauses or reboots: nothing may be written to its memory afterwards.
+                while self.deferred > 0 {
+                    self.finish_one()?;
+                }
+                self.stop(index);
+                let state = [index as u32, self.rings[index].queue.next_avail().into()].map(u32::to_ne_bytes);
+                message.reply(qemu, state.as_flattened())?;
+            }
+            _ => self.configure_ring(message)?,
+        }
+        Ok(())
+    }
+
+    fn configure_ring(&mut self, mut message: Message) -> io::Result<()> {
+        let index = ring_index(&message)?;
+        let ring = &mut self.rings[index];
+        match message.request {
+            message::SET_VRING_NUM => ring.queue.try_set_size(message.u32(4)? as u16).map_err(invalid)?,
+            message::SET_VRING_BASE => ring.queue.set_next_avail(message.u32(4)? as u16),
+            message::SET_VRING_ADDR => {
+                let address = |offset| self.memory.translate(message.u64(offset)?);
+                ring.queue.try_set_desc_table_address(address(8)?).map_err(invalid)?;
+                ring.queue.try_set_used_ring_address(address(16)?).map_err(invalid)?;
+                ring.queue.try_set_avail_ring_address(address(24)?).map_err(invalid)?;
+            }
+            message::SET_VRING_KICK => {
+                ring.start(
+                    &self.memory,
+                    message.files.pop().ok_or_else(|| invalid("a ring without kicks"))?,
+                )?;
+                self.busy[index] = true;
+            }
+            message::SET_VRING_CALL => {
+                ring.call = message.files.pop();
+                // QEMU starts a ring before it says how to interrupt the guest.
+                if ring.kick.is_some() {
+                    ring.interrupt();
+                }
+            }
+            other => return Err(invalid(format!("unknown vhost-user request {other}"))),
+        }
+        Ok(())
+    }
+}
+
+fn ring_index(message: &Message) -> io::Result<usize> {
+    let index = (message.u32(0)? & 0xff) as usize;
+    if index < RINGS { Ok(index) } else { Err(invalid(format!("there is no ring {index}"))) }
+}

@@ -1,0 +1,53 @@
+//! How commands reach the file server of a machine's virtiofs device: one JSON line each way, on its socket.
+
+use std::fs::File;
+use std::io::{self, BufReader, Write as _};
+use std::os::fd::AsRawFd as _;
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use hostos_api::shares::{line, messages};
+use machine_core::directory::SERVER_SOCKET;
+use machine_core::driver::MachineDir;
+use serde::{Deserialize, Serialize};
+
+use super::{MOUNT_LIMIT, State};
+
+pub(super) const REPLY_LIMIT: Duration = MOUNT_LIMIT.saturating_add(Duration::from_secs(10));
+
+/// What a command asks of the server. The reply is a [`State`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Request {
+    /// How is the share with this number?
+    State { number: u32 },
+    /// Serve what the record lists now, and reply when the machine has followed. The store may have moved.
+    Sync { store: PathBuf, number: u32 },
+    /// Have the machine mount the device.
+    Prepare,
+}
+
+impl Request {
+    pub(super) fn sync(place: &MachineDir, number: u32) -> Self {
+        // The server works in the machine's directory, and JSON could not carry every path.
+        let store = place.relative_dir().components().map(|_| "..").collect();
+        Self::Sync { store, number }
+    }
+}
+
+pub(super) fn is_listening(place: &MachineDir) -> bool {
+    connect(place).is_ok()
+}
+
+pub(super) fn query(place: &MachineDir, request: &Request) -> io::Result<State> {
+    let mut stream = connect(place)?;
+    stream.set_read_timeout(Some(REPLY_LIMIT))?;
+    stream.write_all(&line(request))?;
+    messages(BufReader::new(stream)).next().ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+}
+
+/// Whatever the length of the store's name, the kernel takes this one.
+fn connect(place: &MachineDir) -> io::Result<UnixStream> {
+    let dir = File::open(&place.dir)?;
+    UnixStream::connect(format!("/proc/self/fd/{}/{SERVER_SOCKET}", dir.as_raw_fd()))
+}
