@@ -4,6 +4,7 @@
 //! The port is one way for now. A reader skips lines it does not understand, so a newer machine can
 //! report more than an older `rmachine` knows. Nothing secret ever travels here.
 
+pub mod changes;
 pub mod directories;
 pub mod manifest;
 pub mod shares;

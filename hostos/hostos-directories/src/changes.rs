@@ -1,5 +1,8 @@
-//! Makes programs on the machine notice what changed on the workstation. The kernel notifies them of changes that pass
-//! through it, so each file is given a time of change, which the server on the workstation knows to ignore.
+//! Makes programs on the machine notice what changed on the workstation. The kernel notifies them only of changes that
+//! pass through it. Over virtiofs each change is replayed. Over a serial port the file is given a modification
+//! time that the server knows to ignore.
+
+mod replay;
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -12,6 +15,7 @@ use nix::fcntl::AT_FDCWD;
 use nix::libc::UTIME_OMIT;
 use nix::sys::stat::{UtimensatFlags, utimensat};
 use nix::sys::time::TimeSpec;
+pub(crate) use replay::replay;
 
 /// Changes that may wait.
 const QUEUE: usize = 4096;

@@ -1,120 +1,97 @@
-//! The numbers by which the machine's kernel names files. A number leads to a file by its name, so nothing is kept open.
-//! When a file is replaced on the workstation, its name gets a new number: programs that have the old one open go on with
-//! it. The old number leads to the new file from then on, for a container that was given that file alone.
+//! A mirror of what the machine's kernel has cached: a node for each file it knows, and the names it knows them by. After
+//! a change on the workstation the mirror is as outdated as the kernel, until that is notified.
 
-use std::collections::{BTreeSet, HashMap};
-use std::ffi::{OsStr, OsString};
-use std::time::Instant;
+use std::collections::{HashMap, HashSet};
+use std::ffi::OsString;
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+use std::sync::Arc;
 
-use rustix::fs::{FileType, Stat};
-use rustix::io::Errno;
+use crate::object::{Identity, Stat, Version};
+use crate::watch::{Watch, Watched, Watcher};
 
-/// The number of the directory that is served.
+/// The root of the filesystem.
 pub(crate) const ROOT: u64 = 1;
 
-/// All files that the machine's kernel knows.
+/// A directory's node and a name in it.
+pub(crate) type Name = (u64, OsString);
+
+/// Where a file has a single node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Scope {
+    /// For directories: the kernel allows each only one name.
+    Share(u32),
+    /// For the rest, so that locks and mappings also work between shares that overlap.
+    Everywhere { is_read_only: bool },
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Role {
+    #[default]
+    File,
+    /// The top of a share. It stands for a path, whichever file is there.
+    Source,
+    /// The root above the shares, and the file of changes.
+    Virtual,
+    /// Stands in for a file while a change is replayed. It is never cached.
+    Phantom,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Node {
+    pub(crate) role: Role,
+    pub(crate) share: u32,
+    /// What the kernel was last shown.
+    pub(crate) shown: Stat,
+    /// How often the kernel was given this node, less how often it forgot it.
+    pub(crate) lookups: u64,
+    pub(crate) names: Vec<Name>,
+    /// The last name that it lost on the workstation.
+    pub(crate) former: Option<Name>,
+    pub(crate) children: HashMap<OsString, u64>,
+    /// Names in it of which the kernel caches for long that they do not exist.
+    pub(crate) absent: HashSet<OsString>,
+    /// The version of the content or the listing in the kernel's cache, if that is known.
+    pub(crate) cached: Option<Version>,
+    pub(crate) was_opened: bool,
+    pub(crate) handles: Vec<u64>,
+    pub(crate) watched: Option<Watched>,
+    /// A directory's descriptor, which follows it when it is moved.
+    pub(crate) locator: Option<Arc<OwnedFd>>,
+    pub(crate) key: Option<(Scope, Identity)>,
+}
+
+impl Node {
+    /// Whether inotify reports every change in this directory.
+    pub(crate) fn is_watched(&self) -> bool {
+        self.watched.is_some_and(|watched| watched.sees_all)
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Nodes {
     nodes: HashMap<u64, Node>,
-    by_name: HashMap<(u64, OsString), u64>,
-    next: u64,
-}
-
-#[derive(Debug)]
-pub(crate) struct Node {
-    parent: u64,
-    name: OsString,
-    kind: FileType,
-    /// What it was when the kernel was notified of it.
-    pub(crate) inode: u64,
-    /// The kernel was notified that its name stands for another file.
-    pub(crate) is_replaced: bool,
-    /// How often the kernel was notified of it, less how often it forgot it.
-    lookups: u64,
-    /// Its name was removed or given to another.
-    is_removed: bool,
-    /// Time of change and size that the kernel last received.
-    pub(crate) reported: Option<(i64, i64, i64)>,
-    /// When the machine changed it last.
-    pub(crate) changed: Option<Instant>,
-    pub(crate) watched: Watched,
-    pub(crate) was_opened: bool,
-}
-
-/// Which changes in a directory inotify reports.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Watched {
-    /// Not tried yet.
-    No,
-    /// Not all: other computers write to its filesystem, or there are no watches left.
-    Partly,
-    Fully,
+    by_key: HashMap<(Scope, Identity), u64>,
+    last: u64,
+    pub(crate) watch: Watch,
+    pub(crate) locators: u64,
 }
 
 impl Nodes {
-    pub(crate) fn new() -> Self {
-        let root = Node {
-            parent: ROOT,
-            name: OsString::new(),
-            kind: FileType::Directory,
-            inode: 0,
-            is_replaced: false,
-            lookups: 1,
-            is_removed: false,
-            reported: None,
-            changed: None,
-            watched: Watched::No,
-            was_opened: false,
-        };
-        Self { nodes: HashMap::from([(ROOT, root)]), by_name: HashMap::new(), next: ROOT + 1 }
+    /// Numbers begin after `last`.
+    pub(crate) fn new(last: u64) -> Self {
+        Self { nodes: HashMap::new(), by_key: HashMap::new(), last, watch: Watch::new(), locators: 0 }
     }
 
-    /// Counts that the kernel is notified of a file, and says its number.
-    pub(crate) fn look_up(&mut self, parent: u64, name: &OsStr, kind: FileType, inode: u64) -> u64 {
-        let key = (parent, name.to_owned());
-        if let Some(id) = self.by_name.get(&key).copied()
-            && let Some(node) = self.nodes.get_mut(&id)
-        {
-            if (node.kind, node.inode) == (kind, inode) {
-                node.lookups += 1;
-                return id;
-            }
-            // The kernel takes a file for broken that becomes a directory.
-            node.is_removed = node.kind != kind;
-        }
-        let id = self.next;
-        self.next += 1;
-        self.by_name.insert(key, id);
-        let name = name.to_owned();
-        let node = Node {
-            parent,
-            name,
-            kind,
-            inode,
-            is_replaced: false,
-            lookups: 1,
-            is_removed: false,
-            reported: None,
-            changed: None,
-            watched: Watched::No,
-            was_opened: false,
-        };
+    /// A number that was never used.
+    pub(crate) fn number(&mut self) -> u64 {
+        self.last += 1;
+        self.last
+    }
+
+    pub(crate) fn insert(&mut self, id: u64, node: Node) {
+        self.by_key.extend(node.key.map(|key| (key, id)));
         self.nodes.insert(id, node);
-        id
-    }
-
-    pub(crate) fn forget(&mut self, id: u64, count: u64) {
-        let Some(node) = self.nodes.get_mut(&id).filter(|_| id != ROOT) else { return };
-        node.lookups = node.lookups.saturating_sub(count);
-        if node.lookups == 0
-            && let Some(node) = self.nodes.remove(&id)
-        {
-            let key = (node.parent, node.name);
-            // The name may have another number by now.
-            if self.by_name.get(&key) == Some(&id) {
-                self.by_name.remove(&key);
-            }
-        }
     }
 
     pub(crate) fn get(&self, id: u64) -> Option<&Node> {
@@ -125,156 +102,189 @@ impl Nodes {
         self.nodes.get_mut(&id)
     }
 
-    /// The number of a name that the kernel knows.
-    pub(crate) fn find(&self, parent: u64, name: &OsStr) -> Option<u64> {
-        self.by_name.get(&(parent, name.to_owned())).copied()
+    pub(crate) fn select(&self, is_wanted: impl Fn(&Node) -> bool) -> Vec<u64> {
+        let mut ids: Vec<_> =
+            self.nodes.iter().filter(|(_, node)| is_wanted(node)).map(|(id, _)| *id).collect();
+        ids.sort_unstable();
+        ids
     }
 
-    /// Whether a node still has its name, and is this file.
-    pub(crate) fn is_current(&self, id: u64, stat: &Stat) -> bool {
-        self.get(id).is_some_and(|node| {
-            (node.inode, node.kind) == (stat.st_ino, FileType::from_raw_mode(stat.st_mode))
-                && self.find(node.parent, &node.name) == Some(id)
-        })
+    pub(crate) fn by_key(&self, key: (Scope, Identity)) -> Option<u64> {
+        self.by_key.get(&key).copied()
     }
 
-    /// All nodes below these, at any depth.
-    pub(crate) fn below(&self, tops: &BTreeSet<u64>) -> Vec<u64> {
-        if !tops
-            .iter()
-            .filter_map(|id| self.get(*id))
-            .any(|node| node.kind == FileType::Directory && !node.is_removed)
-        {
-            return Vec::new();
+    pub(crate) fn find(&self, (parent, name): &Name) -> Option<u64> {
+        self.get(*parent)?.children.get(name).copied()
+    }
+
+    pub(crate) fn at(&self, name: &Name) -> Option<(u64, &Node)> {
+        self.find(name).and_then(|id| Some((id, self.get(id)?)))
+    }
+
+    /// A node's name, then its parent's, and so on.
+    pub(crate) fn ancestry(&self, id: u64) -> impl Iterator<Item = &Name> {
+        let name = |id: u64| self.get(id)?.names.first();
+        std::iter::successors(name(id), move |(parent, _)| name(*parent))
+    }
+
+    /// The path on the machine, if the node's names lead to the root.
+    pub(crate) fn path(&self, id: u64) -> Option<PathBuf> {
+        let names: Vec<_> = self.ancestry(id).collect();
+        let top = names.last().map_or(id, |(parent, _)| *parent);
+        (top == ROOT).then(|| names.iter().rev().map(|(_, name)| name).collect())
+    }
+
+    /// Gives a name to a node. False if that would put a directory inside itself.
+    pub(crate) fn bind(&mut self, name: &Name, id: u64) -> bool {
+        if self.find(name) == Some(id) {
+            return true;
         }
-        let parent = |id: &u64| self.get(*id).filter(|_| *id != ROOT).map(|node| node.parent);
-        let is_below = |id: &u64| {
-            std::iter::successors(parent(id), parent)
-                .take(self.nodes.len())
-                .any(|above| tops.contains(&above))
-        };
-        self.by_name.values().copied().filter(is_below).collect()
+        let Some(node) = self.get(id) else { return false };
+        let is_inside = || name.0 == id || self.ancestry(name.0).any(|(parent, _)| *parent == id);
+        if node.shown.is_dir() && is_inside() {
+            return false;
+        }
+        let old = node.names.first().filter(|_| node.shown.is_dir()).cloned();
+        let Some(parent) = self.get_mut(name.0) else { return false };
+        parent.absent.remove(&name.1);
+        if let Some(replaced) = parent.children.insert(name.1.clone(), id) {
+            self.drop_name(replaced, name);
+        }
+        self.nodes.entry(id).and_modify(|node| node.names.push(name.clone()));
+        if let Some(old) = old {
+            self.unbind(&old);
+        }
+        true
     }
 
-    /// A name was removed.
-    pub(crate) fn remove(&mut self, parent: u64, name: &OsStr) {
-        if let Some(id) = self.by_name.remove(&(parent, name.to_owned()))
-            && let Some(node) = self.nodes.get_mut(&id)
-        {
-            node.is_removed = true;
+    /// Takes a name away, and returns the node that had it.
+    pub(crate) fn unbind(&mut self, name: &Name) -> Option<u64> {
+        let id = self.get_mut(name.0)?.children.remove(&name.1)?;
+        self.drop_name(id, name);
+        self.collect(name.0);
+        Some(id)
+    }
+
+    fn drop_name(&mut self, id: u64, name: &Name) {
+        if let Some(node) = self.get_mut(id) {
+            node.names.retain(|other| other != name);
+            node.former = Some(name.clone());
         }
     }
 
-    /// A file was given another name, whose former file is gone.
-    pub(crate) fn rename(&mut self, from: (u64, &OsStr), to: (u64, &OsStr)) {
-        self.remove(to.0, to.1);
-        if let Some(id) = self.by_name.remove(&(from.0, from.1.to_owned())) {
-            self.place(id, to);
+    pub(crate) fn rename(&mut self, from: &Name, to: &Name) {
+        match self.find(from) {
+            Some(id) => {
+                self.bind(to, id);
+                self.unbind(from);
+            }
+            None => _ = self.unbind(to),
         }
     }
 
-    /// Two files changed their names.
-    pub(crate) fn exchange(&mut self, one: (u64, &OsStr), other: (u64, &OsStr)) {
-        let first = self.by_name.remove(&(one.0, one.1.to_owned()));
-        let second = self.by_name.remove(&(other.0, other.1.to_owned()));
-        for (id, place) in [(first, other), (second, one)] {
+    pub(crate) fn exchange(&mut self, one: &Name, other: &Name) {
+        for (id, name) in [(self.unbind(one), other), (self.unbind(other), one)] {
             if let Some(id) = id {
-                self.place(id, place);
+                self.bind(name, id);
             }
         }
     }
 
-    fn place(&mut self, id: u64, (parent, name): (u64, &OsStr)) {
-        if let Some(node) = self.nodes.get_mut(&id) {
-            (node.parent, node.name) = (parent, name.to_owned());
-            self.by_name.insert((parent, name.to_owned()), id);
+    /// No lookup returns this node again: the kernel takes it for removed.
+    pub(crate) fn retire(&mut self, id: u64) {
+        let Some(node) = self.nodes.get_mut(&id) else { return };
+        if let Some(key) = node.key.take() {
+            self.by_key.remove(&key);
+        }
+        self.locators -= u64::from(node.locator.take().is_some());
+        self.watch.remove(node.watched.take(), Watcher::Node(id));
+    }
+
+    pub(crate) fn forget(&mut self, id: u64, count: u64) {
+        if let Some(node) = self.get_mut(id) {
+            node.lookups = node.lookups.saturating_sub(count);
+            self.collect(id);
         }
     }
 
-    /// The directory of a file and its name there; the root is `.` in itself.
-    pub(crate) fn name(&self, id: u64) -> Result<(u64, &OsStr), Errno> {
-        if id == ROOT {
-            return Ok((ROOT, OsStr::new(".")));
-        }
-        match self.nodes.get(&id) {
-            Some(node) if !node.is_removed => Ok((node.parent, &node.name)),
-            Some(_) => Err(Errno::NOENT),
-            None => Err(Errno::STALE),
-        }
-    }
-
-    /// The names from the root to a file.
-    pub(crate) fn path(&self, mut id: u64) -> Result<Vec<&OsStr>, Errno> {
-        let mut names = Vec::new();
-        while id != ROOT {
-            // A machine that sends invalid requests cannot make a cycle longer than this.
-            if names.len() > self.nodes.len() {
-                return Err(Errno::LOOP);
+    /// Drops a node that nothing refers to, and the directories that only it kept. A directory outlives its own lookups
+    /// while the kernel holds a file below it, as it does for an inotify watch.
+    pub(crate) fn collect(&mut self, id: u64) {
+        let is_unused = |node: &Node| {
+            matches!(node.role, Role::File | Role::Phantom)
+                && node.lookups == 0
+                && node.children.is_empty()
+                && node.handles.is_empty()
+        };
+        let mut candidates = vec![id];
+        while let Some(id) = candidates.pop() {
+            if self.get(id).is_some_and(is_unused) {
+                candidates.extend(self.remove(id));
             }
-            let (parent, name) = self.name(id)?;
-            names.push(name);
-            id = parent;
         }
-        names.reverse();
-        Ok(names)
+    }
+
+    /// Drops a node whatever refers to it, and returns its parents.
+    pub(crate) fn remove(&mut self, id: u64) -> Vec<u64> {
+        self.retire(id);
+        let Some(node) = self.nodes.remove(&id) else { return Vec::new() };
+        for (name, child) in node.children {
+            self.drop_name(child, &(id, name));
+        }
+        for (parent, name) in &node.names {
+            self.get_mut(*parent).and_then(|parent| parent.children.remove(name));
+        }
+        node.names.into_iter().map(|(parent, _)| parent).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use rustix::fs::FileType;
+
     use super::*;
 
-    const FILE: FileType = FileType::RegularFile;
+    fn with_root() -> Nodes {
+        let mut nodes = Nodes::new(ROOT);
+        nodes.insert(ROOT, Node { role: Role::Virtual, ..Node::default() });
+        nodes
+    }
 
-    fn name(text: &str) -> &OsStr {
-        OsStr::new(text)
+    fn add(nodes: &mut Nodes, parent: u64, name: &str, kind: FileType) -> u64 {
+        let id = nodes.number();
+        nodes.insert(id, Node { shown: Stat::invented(id, kind), lookups: 1, ..Node::default() });
+        assert!(nodes.bind(&(parent, name.into()), id));
+        id
     }
 
     #[test]
-    fn a_file_that_is_replaced_is_another_one() {
-        let mut nodes = Nodes::new();
-        let old = nodes.look_up(ROOT, name("f"), FILE, 1);
-        let new = nodes.look_up(ROOT, name("f"), FILE, 2);
-        assert_ne!(old, new);
-        assert_eq!(nodes.path(old), Ok(vec![name("f")]), "it leads to the new one");
-        nodes.forget(old, 1);
-        assert_eq!(nodes.look_up(ROOT, name("f"), FILE, 2), new);
+    fn a_directory_has_one_name_and_is_never_inside_itself() {
+        let mut nodes = with_root();
+        let outer = add(&mut nodes, ROOT, "a", FileType::Directory);
+        let inner = add(&mut nodes, outer, "b", FileType::Directory);
+        assert!(nodes.bind(&(ROOT, "c".into()), outer));
+        assert_eq!((nodes.path(inner), nodes.find(&(ROOT, "a".into()))), (Some("c/b".into()), None));
+        assert!(!nodes.bind(&(inner, "d".into()), outer));
     }
 
     #[test]
-    fn a_file_keeps_its_number_while_its_directory_moves() {
-        let mut nodes = Nodes::new();
-        let dir = nodes.look_up(ROOT, name("a"), FileType::Directory, 9);
-        let file = nodes.look_up(dir, name("f"), FILE, 1);
-        assert_eq!(nodes.path(file), Ok(vec![name("a"), name("f")]));
-        nodes.rename((ROOT, name("a")), (ROOT, name("b")));
-        assert_eq!(nodes.path(file), Ok(vec![name("b"), name("f")]));
-        assert_eq!(nodes.look_up(dir, name("f"), FILE, 1), file);
-    }
-
-    #[test]
-    fn a_name_that_was_removed_stands_for_a_new_file_afterwards() {
-        let mut nodes = Nodes::new();
-        let old = nodes.look_up(ROOT, name("f"), FILE, 1);
-        nodes.remove(ROOT, name("f"));
-        assert_eq!(nodes.path(old), Err(Errno::NOENT));
-        let new = nodes.look_up(ROOT, name("f"), FILE, 1);
-        assert_ne!(new, old);
-        nodes.forget(old, 1);
-        assert_eq!(nodes.path(old), Err(Errno::STALE));
-        assert_eq!(nodes.path(new), Ok(vec![name("f")]), "forgetting the old one does not touch it");
-        let directory = nodes.look_up(ROOT, name("f"), FileType::Directory, 9);
-        assert_ne!(directory, new, "a file does not become a directory");
+    fn a_forgotten_directory_lasts_as_long_as_a_file_in_it() {
+        let mut nodes = with_root();
+        let dir = add(&mut nodes, ROOT, "a", FileType::Directory);
+        let file = add(&mut nodes, dir, "f", FileType::RegularFile);
+        nodes.forget(dir, 1);
+        assert_eq!(nodes.path(file), Some("a/f".into()));
+        nodes.forget(file, 1);
+        assert_eq!(nodes.select(|_| true), [ROOT]);
     }
 
     #[test]
     fn names_are_exchanged_and_overwritten() {
-        let mut nodes = Nodes::new();
-        let a = nodes.look_up(ROOT, name("a"), FILE, 1);
-        let b = nodes.look_up(ROOT, name("b"), FILE, 1);
-        nodes.exchange((ROOT, name("a")), (ROOT, name("b")));
-        assert_eq!((nodes.path(a), nodes.path(b)), (Ok(vec![name("b")]), Ok(vec![name("a")])));
-        nodes.rename((ROOT, name("a")), (ROOT, name("b")));
-        assert_eq!((nodes.path(a), nodes.path(b)), (Err(Errno::NOENT), Ok(vec![name("b")])));
+        let mut nodes = with_root();
+        let [a, b] = ["a", "b"].map(|name| add(&mut nodes, ROOT, name, FileType::RegularFile));
+        nodes.exchange(&(ROOT, "a".into()), &(ROOT, "b".into()));
+        assert_eq!((nodes.path(a), nodes.path(b)), (Some("b".into()), Some("a".into())));
+        nodes.rename(&(ROOT, "a".into()), &(ROOT, "b".into()));
+        assert_eq!((nodes.path(a), nodes.path(b)), (None, Some("b".into())));
     }
 }

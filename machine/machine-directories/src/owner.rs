@@ -1,52 +1,155 @@
-//! Whom a file belongs to on the machine. On the workstation all belong to the user who runs the server, who may not
-//! give them away; on the machine they are root's, until a container says otherwise. That is kept beside the file in an
-//! extended attribute, so that a database which gives its directory to a user of its own finds it so again.
+//! Owners and modes on the machine. On the workstation every file belongs to the user who runs the server, who may not
+//! give it away, and none may become set-uid. What a container sets beyond that is recorded in an extended attribute, so
+//! that a database finds its directory as it left it.
+//!
+//! Symbolic links, sockets and pipes cannot have such attributes; their directory lists their owners. Where neither
+//! works, a record lasts as long as the server.
 
-use std::ffi::OsStr;
-use std::os::fd::{AsRawFd as _, BorrowedFd};
-use std::path::PathBuf;
+use std::collections::HashMap;
 
-use rustix::fs::{XattrFlags, lgetxattr, lremovexattr, lsetxattr};
-use rustix::io::Errno;
+use rustix::fs::{FileType, XattrFlags, getxattr, setxattr};
+use rustix::io::{Errno, Result};
 
+use crate::object::{Identity, Object, Stat, link, overriding};
+
+/// `UID:GID` or `UID:GID:MODE`.
 const ATTRIBUTE: &str = "user.rmachine.owner";
+/// Lines of `INODE.BIRTH=UID:GID`.
+const LIST: &str = "user.rmachine.owners";
+/// ext4 has 4 KiB for all attributes of a file. The oldest lines give way.
+const LIST_BYTES: usize = 3000;
+const MOST_IN_MEMORY: usize = 1 << 20;
 
-/// Numbers of a user and a group on the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Owner {
+pub(crate) struct Record {
     pub(crate) uid: u32,
     pub(crate) gid: u32,
+    /// Only if the file cannot really have it.
+    pub(crate) mode: Option<u32>,
 }
 
-impl Owner {
-    pub(crate) const ROOT: Self = Self { uid: 0, gid: 0 };
-    /// What belongs to other users of the workstation.
-    pub(crate) const NOBODY: Self = Self { uid: 65534, gid: 65534 };
-
-    /// What was recorded for a file.
-    pub(crate) fn read(dir: BorrowedFd<'_>, name: &OsStr) -> Option<Self> {
-        let mut value = [0; 24];
-        let length = lgetxattr(path(dir, name), ATTRIBUTE, &mut value[..]).ok()?;
-        let (uid, gid) = std::str::from_utf8(value.get(..length)?).ok()?.split_once(':')?;
-        Some(Self { uid: uid.parse().ok()?, gid: gid.parse().ok()? })
+impl Record {
+    pub(crate) fn new(uid: u32, gid: u32, kind: FileType, mode: u32) -> Self {
+        Self { uid, gid, mode: Some(mode & 0o7777).filter(|mode| *mode != real_mode(kind, *mode)) }
     }
 
-    /// Records it. Where the filesystem has no such attributes, and for symbolic links, the file stays root's.
-    pub(crate) fn write(self, dir: BorrowedFd<'_>, name: &OsStr) -> Result<(), Errno> {
-        let result = if self == Self::ROOT {
-            lremovexattr(path(dir, name), ATTRIBUTE)
+    /// A `chmod` on the workstation overrides the recorded mode.
+    pub(crate) fn apply(self, stat: &mut Stat) {
+        (stat.uid, stat.gid) = (self.uid, self.gid);
+        if let Some(mode) = self.mode.filter(|mode| real_mode(stat.kind(), *mode) == stat.mode & 0o1777) {
+            stat.mode = stat.mode & !0o7777 | mode & 0o7777;
+        }
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let mut parts = text.split(':');
+        let (uid, gid) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+        Some(Self { uid, gid, mode: parts.next().and_then(|mode| u32::from_str_radix(mode, 8).ok()) })
+    }
+
+    fn text(self) -> String {
+        format!("{}:{}{}", self.uid, self.gid, self.mode.map(|mode| format!(":{mode:o}")).unwrap_or_default())
+    }
+}
+
+/// The mode that a file gets on the workstation: never set-uid or set-gid, and readable by its owner, who could not read
+/// its record otherwise.
+pub(crate) fn real_mode(kind: FileType, mode: u32) -> u32 {
+    let readable = match kind {
+        FileType::Directory => 0o500,
+        FileType::RegularFile => 0o400,
+        _ => 0,
+    };
+    mode & 0o1777 | readable
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Owners {
+    memory: HashMap<Identity, Record>,
+}
+
+impl Owners {
+    pub(crate) fn read(&self, object: &Object) -> Option<Record> {
+        if let Some(record) = self.memory.get(&object.stat.identity) {
+            return Some(*record);
+        }
+        if has_attributes(object) {
+            return Record::parse(&attribute::<40>(&object.link(), ATTRIBUTE)?);
+        }
+        let (list, label) = (attribute::<LIST_BYTES>(&link(object.parent.as_ref()?), LIST)?, label(object));
+        Record::parse(list.lines().find_map(|line| line.strip_prefix(&label))?)
+    }
+
+    pub(crate) fn write(&mut self, object: &Object, record: Record) -> Result<()> {
+        if has_attributes(object) {
+            let (link, text) = (object.link(), record.text());
+            match overriding(&[object], || setxattr(&link, ATTRIBUTE, text.as_bytes(), XattrFlags::empty())) {
+                Ok(()) => {
+                    self.memory.remove(&object.stat.identity);
+                    return Ok(());
+                }
+                Err(Errno::OPNOTSUPP | Errno::NOSPC) => {}
+                // It belongs to another user of the workstation.
+                Err(Errno::ACCESS) => return Err(Errno::PERM),
+                Err(error) => return Err(error),
+            }
         } else {
-            let value = format!("{}:{}", self.uid, self.gid);
-            lsetxattr(path(dir, name), ATTRIBUTE, value.as_bytes(), XattrFlags::empty())
-        };
-        match result {
-            Err(Errno::NODATA | Errno::OPNOTSUPP | Errno::PERM) => Ok(()),
-            result => result,
+            relist(object, Some(record));
+        }
+        if self.memory.len() >= MOST_IN_MEMORY {
+            return Err(Errno::NOSPC);
+        }
+        self.memory.insert(object.stat.identity, record);
+        Ok(())
+    }
+
+    /// The machine has removed this name of a file.
+    pub(crate) fn removed(&mut self, object: &Object) {
+        if object.stat.links == 1 || object.stat.is_dir() {
+            self.memory.remove(&object.stat.identity);
+            if !has_attributes(object) {
+                relist(object, None);
+            }
+        }
+    }
+
+    /// The machine has given a file a name in another directory.
+    pub(crate) fn moved(&mut self, old: &Object, new_dir: &Object) {
+        if let Some(record) = Some(old).filter(|old| !has_attributes(old)).and_then(|old| self.read(old)) {
+            relist(&Object { parent: Some(new_dir.fd.clone()), ..old.clone() }, Some(record));
         }
     }
 }
 
-/// The calls for extended attributes take no directory.
-fn path(dir: BorrowedFd<'_>, name: &OsStr) -> PathBuf {
-    PathBuf::from(format!("/proc/self/fd/{}", dir.as_raw_fd())).join(name)
+fn has_attributes(object: &Object) -> bool {
+    object.stat.is_file() || object.stat.is_dir()
+}
+
+fn attribute<const LONGEST: usize>(path: &str, name: &str) -> Option<String> {
+    let mut value = [0; LONGEST];
+    let length = getxattr(path, name, &mut value[..]).ok()?;
+    String::from_utf8(value.get(..length)?.to_vec()).ok()
+}
+
+fn label(object: &Object) -> String {
+    format!("{:x}.{:x}=", object.stat.identity.inode, object.stat.identity.born.1)
+}
+
+/// Updates a file's line in its directory's list, as far as that is possible.
+fn relist(object: &Object, record: Option<Record>) {
+    let Some(Ok(dir)) = object.parent.clone().map(|fd| Object::new(fd, &object.export, Default::default()))
+    else {
+        return;
+    };
+    let (old, label) = (attribute::<LIST_BYTES>(&dir.link(), LIST).unwrap_or_default(), label(object));
+    let added = record.map(|record| format!("{label}{}\n", record.text()));
+    let all: String =
+        old.split_inclusive('\n').filter(|line| !line.starts_with(&label)).chain(added.as_deref()).collect();
+    let mut list = all.as_str();
+    while list.len() > LIST_BYTES {
+        list = list.split_once('\n').map_or("", |(_, rest)| rest);
+    }
+    if list != old {
+        let _ = overriding(&[&dir], || setxattr(dir.link(), LIST, list.as_bytes(), XattrFlags::empty()));
+    }
 }

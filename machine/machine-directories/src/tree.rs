@@ -1,177 +1,349 @@
-//! The files below the served directory, reached by the numbers that the machine's kernel has for them. No path leads
-//! out of the directory: the machine follows symbolic links itself, and here none is followed.
+//! Finds the file of the workstation behind a node. No way leads out of a share: the machine follows symbolic links
+//! itself, here none is followed, and a directory that was moved is used only while it is inside.
 
-use std::ffi::{OsStr, OsString};
-use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
-use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
-use std::path::{Path, PathBuf};
+use std::collections::{BTreeMap, HashMap};
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
 
-use rustix::fs::{
-    AtFlags, CWD, FileType, Mode, OFlags, ResolveFlags, Stat, fstat, open, openat, openat2, statat,
-};
-use rustix::io::Errno;
-use rustix::process::geteuid;
+use rustix::fs::FileType;
+use rustix::io::{Errno, Result};
+use rustix::process::{Resource, getrlimit};
 
-use crate::nodes::Nodes;
-use crate::owner::Owner;
-use crate::wire::Attributes;
+use crate::export::Export;
+use crate::nodes::{Name, Node, Nodes, ROOT, Role, Scope};
+use crate::object::{Identity, Object, Stat, link};
+use crate::owner::Owners;
+use crate::watch::{Watched, Watcher};
 
-/// Bytes of a path that are given to the kernel at once; it takes 4096.
-const MAX_PATH: usize = 3500;
+/// The node of `hostos_api::changes::FILE`.
+pub(crate) const CHANGES: u64 = 2;
 
-/// The served directory.
+/// Changes below a longer path could not be replayed, so such a directory is not watched.
+const LONGEST_WATCHED_PATH: usize = 3500;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Transport {
+    /// Shares are entries of the root. The kernel checks permissions, and changes are replayed.
+    Virtiofs,
+    /// The only share is the root. The kernel checks no permissions, and takes notifications.
+    Serial,
+}
+
+/// A share and the file that is at its source.
+#[derive(Debug)]
+pub(crate) struct Source {
+    pub(crate) export: Arc<Export>,
+    pub(crate) node: u64,
+    /// The file that was there last. It is served while the path leads nowhere.
+    last: Object,
+    /// The directory that holds the source.
+    pub(crate) parent: Option<Watched>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Handle {
+    pub(crate) node: u64,
+    pub(crate) file: Arc<OwnedFd>,
+    pub(crate) export: Arc<Export>,
+}
+
 #[derive(Debug)]
 pub(crate) struct Tree {
-    root: OwnedFd,
+    pub(crate) transport: Transport,
     pub(crate) nodes: Nodes,
-    /// Directories that the machine must not enter, as device and inode.
-    hidden: Vec<(u64, u64)>,
-    /// The same by path: one may be made, or made anew, while the machine runs.
-    hidden_paths: Vec<PathBuf>,
-    own_uid: u32,
-}
-
-/// A name in a directory that is open.
-pub(crate) struct DirEntry {
-    pub(crate) dir: OwnedFd,
-    pub(crate) name: OsString,
-}
-
-impl DirEntry {
-    pub(crate) fn stat(&self) -> Result<Stat, Errno> {
-        statat(&self.dir, &self.name, AtFlags::SYMLINK_NOFOLLOW)
-    }
+    pub(crate) sources: BTreeMap<u32, Source>,
+    pub(crate) handles: HashMap<u64, Handle>,
+    pub(crate) owners: Owners,
+    devices: Vec<(u32, u32)>,
+    most_locators: u64,
 }
 
 impl Tree {
-    /// Opens a directory. Those in `hidden` cannot be entered through it.
-    pub(crate) fn open(root: &Path, hidden: &[PathBuf]) -> Result<Self, Errno> {
-        let root = open(root, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
-        let hidden_paths = hidden.to_vec();
-        let hidden = hidden.iter().filter_map(|path| statat(CWD, path, AtFlags::empty()).ok());
-        let hidden = hidden.map(|stat| (stat.st_dev, stat.st_ino)).collect();
-        Ok(Self { root, nodes: Nodes::new(), hidden, hidden_paths, own_uid: geteuid().as_raw() })
-    }
-
-    pub(crate) fn root(&self) -> BorrowedFd<'_> {
-        self.root.as_fd()
-    }
-
-    /// A directory, not open for reading.
-    pub(crate) fn dir(&self, id: u64) -> Result<OwnedFd, Errno> {
-        let beneath = |dir: BorrowedFd<'_>, path: Vec<u8>| {
-            openat2(
-                dir,
-                OsString::from_vec(path),
-                OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC,
-                Mode::empty(),
-                ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_MAGICLINKS,
-            )
-            .map_err(|error| match error {
-                // It was replaced by something else on the workstation.
-                Errno::LOOP | Errno::NOTDIR => Errno::NOENT,
-                error => error,
-            })
-        };
-        let mut path = b".".to_vec();
-        let mut dir: Option<OwnedFd> = None;
-        for name in self.nodes.path(id)? {
-            if path.len() + name.len() > MAX_PATH {
-                let from = dir.as_ref().unwrap_or(&self.root).as_fd();
-                dir = Some(beneath(from, std::mem::replace(&mut path, b".".to_vec()))?);
+    pub(crate) fn new(transport: Transport) -> Self {
+        let mut nodes = Nodes::new(ROOT);
+        if transport == Transport::Virtiofs {
+            // The mount outlives a server, so no number of an earlier one may mean anything to this one.
+            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+            nodes = Nodes::new(CHANGES + ((now.as_millis() as u64) << 20));
+            for (id, kind) in [(ROOT, FileType::Directory), (CHANGES, FileType::RegularFile)] {
+                nodes.insert(
+                    id,
+                    Node { role: Role::Virtual, shown: Stat::invented(id, kind), ..Node::default() },
+                );
             }
-            path.push(b'/');
-            path.extend_from_slice(name.as_bytes());
         }
-        beneath(dir.as_ref().unwrap_or(&self.root).as_fd(), path)
-    }
-
-    /// Where a file is.
-    pub(crate) fn place(&self, id: u64) -> Result<DirEntry, Errno> {
-        let (parent, name) = self.nodes.name(id)?;
-        Ok(DirEntry { dir: self.dir(parent)?, name: name.to_owned() })
-    }
-
-    /// A name in a directory that the machine names.
-    pub(crate) fn child(&self, parent: u64, name: &OsStr) -> Result<DirEntry, Errno> {
-        let entry = DirEntry { dir: self.dir(parent)?, name: name.to_owned() };
-        if self.has_hidden_name(&entry) { Err(Errno::ACCESS) } else { Ok(entry) }
-    }
-
-    fn has_hidden_name(&self, entry: &DirEntry) -> bool {
-        let id = |stat: Stat| (stat.st_dev, stat.st_ino);
-        let same_name = self.hidden_paths.iter().filter(|path| path.file_name() == Some(&entry.name));
-        same_name
-            .filter_map(|path| path.parent())
-            .any(|parent| rustix::fs::stat(parent).map(id) == fstat(&entry.dir).map(id))
-    }
-
-    /// What the machine is shown of a file.
-    pub(crate) fn attributes(&self, place: &DirEntry, stat: Stat) -> Attributes {
-        let owner = || match FileType::from_raw_mode(stat.st_mode) {
-            FileType::RegularFile | FileType::Directory => Owner::read(place.dir.as_fd(), &place.name),
-            _ => None,
-        };
-        Attributes { stat, owner: self.default_owner(&stat, owner()) }
-    }
-
-    fn default_owner(&self, stat: &Stat, recorded: Option<Owner>) -> Owner {
-        let default = if stat.st_uid == self.own_uid { Owner::ROOT } else { Owner::NOBODY };
-        recorded.unwrap_or(default)
-    }
-
-    /// The same of a file that is open and has no name any more.
-    pub(crate) fn attributes_of_open(&self, file: BorrowedFd<'_>) -> Result<Attributes, Errno> {
-        let stat = fstat(file)?;
-        Ok(Attributes { stat, owner: self.default_owner(&stat, None) })
-    }
-
-    /// Registers a file for the machine's kernel; returns its number and attributes.
-    pub(crate) fn enter(&mut self, parent: u64, place: &DirEntry) -> Result<(u64, Attributes), Errno> {
-        let stat = place.stat()?;
-        if self.is_hidden(&stat) || self.has_hidden_name(place) {
-            return Err(Errno::ACCESS);
+        Self {
+            transport,
+            nodes,
+            sources: BTreeMap::new(),
+            handles: HashMap::new(),
+            owners: Owners::default(),
+            devices: Vec::new(),
+            most_locators: getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 2,
         }
-        let attributes = self.attributes(place, stat);
-        let id = self.nodes.look_up(parent, &place.name, FileType::from_raw_mode(stat.st_mode), stat.st_ino);
-        self.reported(id, &attributes);
-        Ok((id, attributes))
     }
 
-    pub(crate) fn is_hidden(&self, stat: &Stat) -> bool {
-        self.hidden.contains(&(stat.st_dev, stat.st_ino))
-    }
-
-    /// Whether the directory itself may be changed or moved.
-    pub(crate) fn guard(&self, place: &DirEntry) -> Result<(), Errno> {
-        if !self.hidden.is_empty() && place.stat().is_ok_and(|stat| self.is_hidden(&stat)) {
-            return Err(Errno::ACCESS);
+    pub(crate) fn add(&mut self, export: Export) -> Result<()> {
+        let (number, export) = (export.number, Arc::new(export));
+        if self.sources.contains_key(&number) {
+            return Err(Errno::EXIST);
         }
+        let last = Object::new(Arc::new(Export::open(&export.source)?), &export, export.source.clone())?;
+        if !last.stat.is_dir() && !last.stat.is_file() {
+            return Err(Errno::INVAL);
+        }
+        let id = if self.transport == Transport::Serial { ROOT } else { self.nodes.number() };
+        let watched = self.nodes.watch.add(&last.fd, Watcher::Node(id));
+        let shown = self.present(&last);
+        self.nodes.insert(id, Node { role: Role::Source, share: number, shown, watched, ..Node::default() });
+        if id != ROOT {
+            self.nodes.bind(&(ROOT, number.to_string().into()), id);
+        }
+        self.sources.insert(number, Source { export, node: id, last, parent: None });
+        self.follow(number);
         Ok(())
     }
 
-    /// Remembers what the kernel knows now.
-    pub(crate) fn reported(&mut self, id: u64, attributes: &Attributes) {
-        if let Some(node) = self.nodes.get_mut(id) {
-            node.reported = Some(version(&attributes.stat));
+    pub(crate) fn remove(&mut self, number: u32) {
+        let Some(source) = self.sources.remove(&number) else { return };
+        self.nodes.watch.remove(source.parent, Watcher::Share(number));
+        let is_its = |node: &Node| node.role == Role::File && node.share == number && node.shown.is_dir();
+        for id in self.nodes.select(is_its).into_iter().chain([source.node]) {
+            self.nodes.remove(id);
+        }
+        let open = self.handles.iter().filter(|(_, handle)| handle.export.number == number);
+        for (handle, node) in open.map(|(number, handle)| (*number, handle.node)).collect::<Vec<_>>() {
+            // It may be open through another share that holds it too.
+            match self.by_name(node) {
+                Some(object) => _ = self.handles.entry(handle).and_modify(|open| open.export = object.export),
+                None => self.close(handle),
+            }
         }
     }
 
-    /// Whether what the kernel has of a file's contents is still right.
-    pub(crate) fn is_as_reported(&mut self, id: u64, stat: &Stat) -> bool {
-        self.nodes.get_mut(id).is_some_and(|node| node.reported == Some(version(stat)))
+    /// Forgets what an earlier boot of the machine knew.
+    pub(crate) fn reset(&mut self) {
+        self.handles.clear();
+        for id in self.nodes.select(|node| matches!(node.role, Role::File | Role::Phantom)) {
+            self.nodes.remove(id);
+        }
+        for source in self.sources.values() {
+            if let Some(node) = self.nodes.get_mut(source.node) {
+                node.handles.clear();
+                node.absent.clear();
+            }
+        }
     }
 
-    /// Opens a regular file.
-    pub(crate) fn open_file(&self, id: u64, flags: OFlags) -> Result<OwnedFd, Errno> {
-        let place = self.place(id)?;
-        // A pipe that took the file's place would have us wait for its other end.
-        let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        openat(&place.dir, &place.name, flags, Mode::empty())
+    /// Catches up with a share's source. True if another file is there now.
+    pub(crate) fn follow(&mut self, number: u32) -> bool {
+        let Some(source) = self.sources.get_mut(&number) else { return false };
+        let (watch, watcher) = (&mut self.nodes.watch, Watcher::Share(number));
+        let parent = source.export.source.parent().and_then(|parent| Export::open(parent).ok());
+        let watched = parent.and_then(|parent| watch.add(&parent, watcher));
+        watch.remove(std::mem::replace(&mut source.parent, watched), watcher);
+        let Ok(now) = source.object() else { return false };
+        let is_new = now.stat.identity != source.last.stat.identity;
+        if is_new {
+            let watched = watch.add(&now.fd, Watcher::Node(source.node));
+            self.nodes.retire(source.node);
+            if let Some(node) = self.nodes.get_mut(source.node) {
+                (node.watched, node.cached) = (watched, None);
+            }
+        }
+        source.last = now;
+        is_new
+    }
+
+    /// The file behind a node.
+    pub(crate) fn resolve(&self, id: u64) -> Result<Object> {
+        let node = self.nodes.get(id).ok_or(Errno::STALE)?;
+        // On ESTALE the kernel looks the path up again, which helps only if it still has one.
+        let gone = if node.names.is_empty() { Errno::NOENT } else { Errno::STALE };
+        match node.role {
+            Role::Source => self.sources.get(&node.share).ok_or(Errno::STALE)?.object(),
+            Role::Virtual => Err(Errno::PERM),
+            Role::Phantom => Err(Errno::STALE),
+            Role::File if node.shown.is_dir() => self.directory(id, node.shown.identity).ok_or(gone),
+            Role::File => {
+                self.by_name(id).or_else(|| self.by_handle(*node.handles.first()?).ok()).ok_or(gone)
+            }
+        }
+    }
+
+    /// The directory behind a node.
+    pub(crate) fn dir(&self, id: u64) -> Result<Object> {
+        match self.nodes.get(id) {
+            Some(node) if !node.shown.is_dir() => Err(Errno::NOTDIR),
+            _ => self.resolve(id),
+        }
+    }
+
+    /// The file that has a name now.
+    pub(crate) fn at(&self, (parent, name): &Name) -> Result<Object> {
+        self.dir(*parent)?.child(name)
+    }
+
+    /// Whether the kernel is right about a name.
+    pub(crate) fn is_current(&self, name: &Name) -> bool {
+        self.nodes.at(name).is_some_and(|(_, node)| {
+            node.role == Role::Source
+                || self.at(name).is_ok_and(|now| now.stat.identity == node.shown.identity)
+        })
+    }
+
+    fn directory(&self, mut id: u64, identity: Identity) -> Option<Object> {
+        let mut names = Vec::new();
+        let mut object = loop {
+            let node = self.nodes.get(id)?;
+            let source = self.sources.get(&node.share)?;
+            if node.role == Role::Source {
+                break source.object().ok()?;
+            }
+            if let Some(object) = node.locator.as_ref().and_then(|locator| source.locate(locator)) {
+                break object;
+            }
+            let (parent, name) = node.names.first()?;
+            names.push(name);
+            id = *parent;
+        };
+        for name in names.into_iter().rev() {
+            object = object.child(name).ok()?;
+        }
+        (object.stat.identity == identity).then_some(object)
+    }
+
+    fn by_name(&self, id: u64) -> Option<Object> {
+        let node = self.nodes.get(id)?;
+        let mut named = node.names.iter().filter_map(|name| self.at(name).ok());
+        named.find(|object| object.stat.identity == node.shown.identity)
+    }
+
+    pub(crate) fn by_handle(&self, number: u64) -> Result<Object> {
+        let handle = self.handles.get(&number).ok_or(Errno::BADF)?;
+        Object::new(Arc::clone(&handle.file), &handle.export, PathBuf::new())
+    }
+
+    /// The file that has replaced this one on the workstation. A container that has a single file mounted goes on with it.
+    pub(crate) fn successor(&self, id: u64) -> Option<Object> {
+        let node = self.nodes.get(id).filter(|node| node.role == Role::File && node.shown.is_file())?;
+        let object = self.at(node.names.first().or(node.former.as_ref())?).ok()?;
+        object.stat.is_file().then(|| Object { path: PathBuf::new(), ..object })
+    }
+
+    /// The node that a file has, if any.
+    pub(crate) fn node_of(&self, object: &Object) -> Option<u64> {
+        self.nodes.by_key(key(object))
+    }
+
+    /// Counts that the kernel is given a file under a name.
+    pub(crate) fn enter(&mut self, name: &Name, mut object: Object) -> Result<(u64, Stat)> {
+        let id = self.node_of(&object).unwrap_or_else(|| self.add_node(&mut object));
+        if !self.nodes.bind(name, id) {
+            self.nodes.collect(id);
+            return Err(Errno::STALE);
+        }
+        let shown = self.present(&object);
+        let node = self.nodes.get_mut(id).ok_or(Errno::STALE)?;
+        (node.shown, node.lookups) = (shown, node.lookups + 1);
+        Ok((id, shown))
+    }
+
+    fn add_node(&mut self, object: &mut Object) -> u64 {
+        let (id, share) = (self.nodes.number(), object.export.number);
+        let mut node = Node { share, shown: object.stat, key: Some(key(object)), ..Node::default() };
+        if object.stat.is_dir() && object.path.as_os_str().len() < LONGEST_WATCHED_PATH {
+            node.watched = self.nodes.watch.add(&object.fd, Watcher::Node(id));
+            // It may have changed before the watch began.
+            let _ = object.refresh();
+            // A descriptor would keep the user from unmounting a filesystem inside the share.
+            let device = self.sources.get(&share).map(|source| source.last.stat.identity.device);
+            if self.nodes.locators < self.most_locators && device == Some(object.stat.identity.device) {
+                node.locator = Some(Arc::clone(&object.fd));
+                self.nodes.locators += 1;
+            }
+        }
+        self.nodes.insert(id, node);
+        id
+    }
+
+    /// What the machine is shown of a file.
+    pub(crate) fn present(&mut self, object: &Object) -> Stat {
+        let mut stat = object.stat;
+        stat.serial = self.serial(stat.identity.device, stat.identity.inode);
+        if let Some(record) = self.owners.read(object) {
+            record.apply(&mut stat);
+        }
+        stat
+    }
+
+    /// Inode numbers of several filesystems become those of one.
+    pub(crate) fn serial(&mut self, device: (u32, u32), inode: u64) -> u64 {
+        let index = self.devices.iter().position(|known| *known == device).unwrap_or_else(|| {
+            self.devices.push(device);
+            self.devices.len() - 1
+        });
+        inode ^ (index as u64) << 48
+    }
+
+    pub(crate) fn add_handle(&mut self, node: u64, file: OwnedFd, export: Arc<Export>) -> u64 {
+        let number = self.nodes.number();
+        self.handles.insert(number, Handle { node, file: Arc::new(file), export });
+        if let Some(node) = self.nodes.get_mut(node) {
+            node.handles.push(number);
+            node.was_opened = true;
+        }
+        number
+    }
+
+    pub(crate) fn close(&mut self, number: u64) {
+        let Some(handle) = self.handles.remove(&number) else { return };
+        if let Some(node) = self.nodes.get_mut(handle.node) {
+            node.handles.retain(|other| *other != number);
+        }
+        self.nodes.collect(handle.node);
     }
 }
 
-/// What changes when a file's contents do.
-fn version(stat: &Stat) -> (i64, i64, i64) {
-    (stat.st_mtime, i64::try_from(stat.st_mtime_nsec).unwrap_or_default(), stat.st_size)
+impl Source {
+    /// The file at the source, or else the last one, wherever it went.
+    fn object(&self) -> Result<Object> {
+        let at_source = Export::open(&self.export.source)
+            .and_then(|fd| Object::new(Arc::new(fd), &self.export, self.export.source.clone()));
+        let is_usable =
+            |stat: &Stat| stat.kind() == self.last.stat.kind() && !self.export.hides(stat.identity);
+        if let Some(object) = at_source.ok().filter(|object| is_usable(&object.stat)) {
+            return Ok(object);
+        }
+        let path = std::fs::read_link(link(&self.last.fd)).map_err(|_| Errno::NOENT)?;
+        if self.export.hides_path(&path) {
+            return Err(Errno::ACCESS);
+        }
+        Object::new(Arc::clone(&self.last.fd), &self.export, path)
+    }
+
+    /// Where a directory is now, if that is in the share.
+    fn locate(&self, locator: &Arc<OwnedFd>) -> Option<Object> {
+        let path = std::fs::read_link(link(locator)).ok()?;
+        let is_inside = path.starts_with(&self.last.path) && !self.export.hides_path(&path);
+        Object::new(Arc::clone(locator), &self.export, path)
+            .ok()
+            .filter(|dir| is_inside && dir.stat.links > 0)
+    }
+
+    /// The path on the machine of a file in the share.
+    pub(crate) fn path_of(&self, object: &Object) -> Option<PathBuf> {
+        Some(
+            PathBuf::from(self.export.number.to_string())
+                .join(object.path.strip_prefix(&self.last.path).ok()?),
+        )
+    }
+}
+
+fn key(object: &Object) -> (Scope, Identity) {
+    let Export { number, is_read_only, .. } = *object.export;
+    let scope = if object.stat.is_dir() { Scope::Share(number) } else { Scope::Everywhere { is_read_only } };
+    (scope, object.stat.identity)
 }

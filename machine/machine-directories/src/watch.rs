@@ -1,142 +1,113 @@
-//! Notices what is changed on the workstation in directories that the machine has looked into, so that programs which
-//! wait for changes there are notified. What the machine changes itself, its kernel has reported already.
+//! inotify watches on the directories that the machine knows.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::ffi::OsString;
-use std::io::Write;
-use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::thread;
-use std::time::Duration;
+use std::collections::HashMap;
+use std::ffi::{OsStr, OsString};
+use std::mem::MaybeUninit;
+use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt as _;
+use std::sync::Arc;
 
-use nix::errno::Errno;
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify, WatchDescriptor};
+use rustix::fs::fstatfs;
+use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 
-use crate::nodes::Watched;
-use crate::session::Session;
+use crate::object::link;
 
-/// Directories that are watched at most: the system allows this user so many in all, and editors need some.
-const MOST: usize = 16 * 1024;
-/// An editor changes a file in several steps; they count as one.
-const PAUSE: Duration = Duration::from_millis(10);
-/// Milliseconds between two looks whether the session goes on.
-const POLL_INTERVAL: u16 = 2000;
-
-/// The watched directories of a session.
-#[derive(Debug)]
-pub(crate) struct Watch {
-    events: Arc<Inotify>,
-    /// Their nodes, by the numbers that the system gives them.
-    nodes: HashMap<WatchDescriptor, BTreeSet<u64>>,
-}
-
-/// Events that come with a new name, or with the end of one.
-const OF_DIRECTORY: AddWatchFlags = AddWatchFlags::IN_CREATE
-    .union(AddWatchFlags::IN_DELETE)
-    .union(AddWatchFlags::IN_MOVED_FROM)
-    .union(AddWatchFlags::IN_MOVED_TO);
-
-/// What happened to a name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Change {
-    /// A writer closed it: the only sign of writes through a memory mapping.
-    Closed,
-    /// Its content or attributes changed.
-    File,
-    /// There is a file of that name now, or there is none any more.
-    Name,
-}
+/// Directories that are watched at most: the system allows this user only so many, and editors need some.
+const MOST: usize = 32 * 1024;
+/// Events that are read at once, so that a busy writer cannot hold up requests.
+const BATCH: usize = 32 * 1024;
 
 /// `statfs` types of filesystems that only this kernel writes: ext4, XFS, btrfs, ZFS, F2FS, tmpfs, overlayfs.
 const LOCAL: [u32; 7] =
     [0xef53, 0x5846_5342, 0x9123_683e, 0x2fc1_2fc1, 0xf2f5_2010, 0x0102_1994, 0x794c_7630];
 
-impl Watch {
-    pub(crate) fn new() -> Result<Self, Errno> {
-        let events = Inotify::init(InitFlags::IN_CLOEXEC | InitFlags::IN_NONBLOCK)?;
-        Ok(Self { events: Arc::new(events), nodes: HashMap::new() })
-    }
-
-    /// Where the events are read.
-    pub(crate) fn events(&self) -> Arc<Inotify> {
-        Arc::clone(&self.events)
-    }
-
-    /// Watches a directory. Past the system's limits the machine sees changes, but is not notified of them.
-    pub(crate) fn add(&mut self, dir: BorrowedFd<'_>, node: u64) -> Watched {
-        if self.nodes.len() >= MOST {
-            return Watched::Partly;
-        }
-        let flags = AddWatchFlags::IN_MODIFY
-            | AddWatchFlags::IN_ATTRIB
-            | AddWatchFlags::IN_CLOSE_WRITE
-            | OF_DIRECTORY
-            | AddWatchFlags::IN_ONLYDIR;
-        let path = format!("/proc/self/fd/{}", dir.as_raw_fd());
-        let Ok(watch) = self.events.add_watch(path.as_str(), flags) else { return Watched::Partly };
-        self.nodes.entry(watch).or_default().insert(node);
-        let is_local = rustix::fs::fstatfs(dir).is_ok_and(|stat| LOCAL.contains(&(stat.f_type as u32)));
-        if is_local { Watched::Fully } else { Watched::Partly }
-    }
-
-    /// The nodes of the directory that an event is about.
-    pub(crate) fn nodes(&self, watch: WatchDescriptor) -> impl Iterator<Item = u64> {
-        self.nodes.get(&watch).into_iter().flatten().copied()
-    }
-
-    /// The system watches it no longer: it was removed.
-    pub(crate) fn forget(&mut self, watch: WatchDescriptor) -> BTreeSet<u64> {
-        self.nodes.remove(&watch).unwrap_or_default()
-    }
+/// On whose behalf a directory is watched.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Watcher {
+    /// Its own node.
+    Node(u64),
+    /// The share of this number, whose source is in it.
+    Share(u32),
 }
 
-/// Starts to pass on what happens, for as long as there is a session.
-pub(crate) fn follow<W: Write + Send + 'static>(events: Arc<Inotify>, session: Weak<Mutex<Session<W>>>) {
-    let pass_on = move || {
-        loop {
-            let mut fds = [PollFd::new(events.as_fd(), PollFlags::POLLIN)];
-            let happened = poll(&mut fds, PollTimeout::from(POLL_INTERVAL)).unwrap_or(0) > 0;
-            let Some(session) = session.upgrade() else { return };
-            if happened {
-                thread::sleep(PAUSE);
-                let batch = read(&events);
-                let mut session = session.lock().unwrap_or_else(PoisonError::into_inner);
-                if session.changed(&batch).is_err() {
-                    return;
-                }
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Watched {
+    descriptor: i32,
+    /// False where other computers write too.
+    pub(crate) sees_all: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Event {
+    /// Nothing if the system has dropped events.
+    pub(crate) watcher: Option<Watcher>,
+    pub(crate) flags: ReadFlags,
+    pub(crate) cookie: u32,
+    pub(crate) name: Option<OsString>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Watch {
+    /// Nothing if the user has no instance left. Files are served all the same, with short caches.
+    pub(crate) events: Option<Arc<OwnedFd>>,
+    watchers: HashMap<i32, Vec<Watcher>>,
+}
+
+impl Watch {
+    pub(crate) fn new() -> Self {
+        let events = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).ok().map(Arc::new);
+        Self { events, watchers: HashMap::new() }
+    }
+
+    pub(crate) fn add(&mut self, dir: &OwnedFd, watcher: Watcher) -> Option<Watched> {
+        let events = self.events.as_ref().filter(|_| self.watchers.len() < MOST)?;
+        let of_names = WatchFlags::CREATE | WatchFlags::DELETE | WatchFlags::MOVE;
+        let of_files = WatchFlags::MODIFY | WatchFlags::ATTRIB | WatchFlags::CLOSE_WRITE;
+        let flags = of_names | of_files | WatchFlags::ONLYDIR | WatchFlags::EXCL_UNLINK;
+        let descriptor = inotify::add_watch(events, link(dir), flags).ok()?;
+        self.watchers.entry(descriptor).or_default().push(watcher);
+        let sees_all = fstatfs(dir).is_ok_and(|stat| LOCAL.contains(&(stat.f_type as u32)));
+        Some(Watched { descriptor, sees_all })
+    }
+
+    pub(crate) fn remove(&mut self, watched: Option<Watched>, watcher: Watcher) {
+        let (Some(Watched { descriptor, .. }), Some(events)) = (watched, &self.events) else { return };
+        let Some(watchers) = self.watchers.get_mut(&descriptor) else { return };
+        if let Some(index) = watchers.iter().position(|other| *other == watcher) {
+            watchers.remove(index);
+        }
+        if watchers.is_empty() {
+            self.watchers.remove(&descriptor);
+            // It may have ended with its directory.
+            let _ = inotify::remove_watch(events, descriptor);
+        }
+    }
+
+    /// What happened since the last call, once for each watcher.
+    pub(crate) fn read(&mut self) -> Vec<Event> {
+        let mut found = Vec::new();
+        let Some(events) = &self.events else { return found };
+        let mut buffer = [MaybeUninit::uninit(); 4096];
+        let mut reader = inotify::Reader::new(events, &mut buffer);
+        while found.len() < BATCH || !reader.is_buffer_empty() {
+            let Ok(event) = reader.next() else { break };
+            let flags = event.events();
+            let of = |watcher| Event {
+                watcher,
+                flags,
+                cookie: event.cookie(),
+                name: event.file_name().map(|name| OsStr::from_bytes(name.to_bytes()).to_owned()),
+            };
+            if flags.contains(ReadFlags::QUEUE_OVERFLOW) {
+                found.push(of(None));
+            }
+            found.extend(
+                self.watchers.get(&event.wd()).into_iter().flatten().map(|watcher| of(Some(*watcher))),
+            );
+            if flags.contains(ReadFlags::IGNORED) {
+                self.watchers.remove(&event.wd());
             }
         }
-    };
-    // Without the thread files are served as well.
-    let _ = thread::Builder::new().name("watch".into()).spawn(pass_on);
-}
-
-/// What happened since the last read.
-#[derive(Default)]
-pub(crate) struct Events {
-    /// By watched directory and name.
-    pub(crate) changes: BTreeMap<(WatchDescriptor, OsString), Change>,
-    pub(crate) ended: Vec<WatchDescriptor>,
-    /// The system dropped events: anything may have changed.
-    pub(crate) overflowed: bool,
-}
-
-fn read(inotify: &Inotify) -> Events {
-    let mut events = Events::default();
-    for event in std::iter::from_fn(|| inotify.read_events().ok()).flatten() {
-        events.overflowed |= event.mask.contains(AddWatchFlags::IN_Q_OVERFLOW);
-        if event.mask.contains(AddWatchFlags::IN_IGNORED) {
-            events.ended.push(event.wd);
-        } else if let Some(name) = event.name {
-            let change = match event.mask {
-                mask if mask.intersects(OF_DIRECTORY) => Change::Name,
-                mask if mask.contains(AddWatchFlags::IN_CLOSE_WRITE) => Change::Closed,
-                _ => Change::File,
-            };
-            let known = events.changes.entry((event.wd, name)).or_insert(change);
-            *known = change.max(*known);
-        }
+        found
     }
-    events
 }

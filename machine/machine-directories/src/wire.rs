@@ -5,11 +5,10 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 
 use hostos_api::directories::{NOTICE_CHANGED, NOTICE_INVALID_NAME};
-use rustix::fs::Stat;
 use rustix::io::Errno;
 
 use crate::frames::HEADER;
-use crate::owner::Owner;
+use crate::object::Stat;
 
 /// What the kernel asks for.
 pub(crate) mod opcode {
@@ -36,6 +35,7 @@ pub(crate) mod opcode {
     pub(crate) const READDIR: u32 = 28;
     pub(crate) const RELEASEDIR: u32 = 29;
     pub(crate) const FSYNCDIR: u32 = 30;
+    pub(crate) const ACCESS: u32 = 34;
     pub(crate) const CREATE: u32 = 35;
     pub(crate) const INTERRUPT: u32 = 36;
     pub(crate) const DESTROY: u32 = 38;
@@ -55,7 +55,9 @@ pub(crate) mod ability {
     pub(crate) const AUTO_INVAL_DATA: u32 = 1 << 12;
     pub(crate) const DO_READDIRPLUS: u32 = 1 << 13;
     pub(crate) const PARALLEL_DIROPS: u32 = 1 << 18;
+    pub(crate) const MAX_PAGES: u32 = 1 << 22;
     pub(crate) const CACHE_SYMLINKS: u32 = 1 << 23;
+    pub(crate) const HANDLE_KILLPRIV_V2: u32 = 1 << 28;
 }
 
 /// Which fields of `SETATTR` count.
@@ -69,10 +71,16 @@ pub(crate) mod set {
     pub(crate) const FH: u32 = 1 << 6;
     pub(crate) const ATIME_NOW: u32 = 1 << 7;
     pub(crate) const MTIME_NOW: u32 = 1 << 8;
+    pub(crate) const KILL_SUIDGID: u32 = 1 << 11;
 }
 
-/// The kernel may keep what it has of the file.
-pub(crate) const FOPEN_KEEP_CACHE: u32 = 1 << 1;
+/// Flags in the reply to an `OPEN`.
+pub(crate) mod opened {
+    pub(crate) const DIRECT_IO: u32 = 1;
+    pub(crate) const KEEP_CACHE: u32 = 1 << 1;
+    pub(crate) const CACHE_DIR: u32 = 1 << 3;
+    pub(crate) const NOFLUSH: u32 = 1 << 5;
+}
 
 /// Who wants what of which file.
 #[derive(Clone, Copy, Debug)]
@@ -82,6 +90,8 @@ pub(crate) struct Request<'a> {
     pub(crate) node: u64,
     pub(crate) uid: u32,
     pub(crate) gid: u32,
+    /// The id of the calling thread.
+    pub(crate) pid: u32,
     pub(crate) body: Fields<'a>,
 }
 
@@ -91,8 +101,16 @@ impl<'a> Request<'a> {
         let mut fields = Fields(message);
         fields.u32()?;
         let (opcode, unique, node) = (fields.u32()?, fields.u64()?, fields.u64()?);
-        let (uid, gid) = (fields.u32()?, fields.u32()?);
-        Ok(Self { opcode, unique, node, uid, gid, body: Fields(message.get(HEADER..).ok_or(Errno::INVAL)?) })
+        let (uid, gid, pid) = (fields.u32()?, fields.u32()?, fields.u32()?);
+        Ok(Self {
+            opcode,
+            unique,
+            node,
+            uid,
+            gid,
+            pid,
+            body: Fields(message.get(HEADER..).ok_or(Errno::INVAL)?),
+        })
     }
 }
 
@@ -132,26 +150,31 @@ impl<'a> Fields<'a> {
 }
 
 /// An answer or a notice: a header, whose length and result are filled in at the end, and fields.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Reply(pub(crate) Vec<u8>);
 
 /// Bytes of the header of a [`Reply`].
 pub(crate) const REPLY_HEADER: usize = 16;
 
 impl Reply {
-    /// Forgets what it held.
-    pub(crate) fn begin(&mut self) {
-        self.0.clear();
-        self.0.resize(REPLY_HEADER, 0);
+    pub(crate) fn new() -> Self {
+        let mut bytes = Vec::with_capacity(REPLY_HEADER + ENTRY_SIZE + 16);
+        bytes.resize(REPLY_HEADER, 0);
+        Self(bytes)
     }
 
-    /// The whole message. An error is sent alone.
-    pub(crate) fn finish(&mut self, code: i32, unique: u64) -> &[u8] {
-        let length = u32::try_from(self.0.len()).expect("a reply is as short as the request wants");
+    /// The whole message.
+    pub(crate) fn finish(self, code: i32, unique: u64) -> Vec<u8> {
+        self.finish_before(0, code, unique)
+    }
+
+    /// The beginning of a message whose last `rest` bytes are in place already.
+    pub(crate) fn finish_before(mut self, rest: usize, code: i32, unique: u64) -> Vec<u8> {
+        let length = u32::try_from(self.0.len() + rest).expect("a reply is as short as the request wants");
         self.0[..4].copy_from_slice(&length.to_le_bytes());
         self.0[4..8].copy_from_slice(&code.to_le_bytes());
         self.0[8..16].copy_from_slice(&unique.to_le_bytes());
-        &self.0
+        self.0
     }
 
     pub(crate) fn u16(&mut self, value: u16) {
@@ -171,36 +194,50 @@ impl Reply {
     }
 
     /// `fuse_entry_out`: a file that was looked up.
-    pub(crate) fn entry(&mut self, node: u64, validity: Validity, attributes: &Attributes) {
+    pub(crate) fn entry(&mut self, node: u64, validity: Validity, stat: &Stat) {
         self.u64(node);
         self.u64(0); // generation: numbers are never used again
         self.u64(validity.name);
         self.u64(validity.attributes);
         self.u64(0); // nanoseconds of both
-        self.attributes(attributes);
+        self.stat(stat);
+    }
+
+    /// `fuse_entry_out` without a node: the kernel may remember for so long that the name does not exist.
+    pub(crate) fn no_entry(&mut self, seconds: u64) {
+        self.entry(0, Validity { name: seconds, attributes: 0 }, &Stat::default());
+    }
+
+    /// `fuse_attr_out`.
+    pub(crate) fn attributes(&mut self, seconds: u64, stat: &Stat) {
+        self.u64(seconds);
+        self.u64(0);
+        self.stat(stat);
+    }
+
+    /// `fuse_open_out`.
+    pub(crate) fn opened(&mut self, handle: u64, flags: u32) {
+        self.u64(handle);
+        self.u32(flags | opened::NOFLUSH);
+        self.u32(0);
     }
 
     /// `fuse_attr`.
-    pub(crate) fn attributes(&mut self, attributes: &Attributes) {
-        let Attributes { stat, owner } = attributes;
-        // A time before 1970 is a negative number, which the kernel takes back as such.
-        let seconds = |time: i64| u64::from_le_bytes(time.to_le_bytes());
-        self.u64(stat.st_ino);
-        self.u64(u64::try_from(stat.st_size).unwrap_or_default());
-        self.u64(u64::try_from(stat.st_blocks).unwrap_or_default());
-        for time in [stat.st_atime, stat.st_mtime, stat.st_ctime] {
-            self.u64(seconds(time));
+    fn stat(&mut self, stat: &Stat) {
+        for value in [stat.serial, stat.size, stat.blocks] {
+            self.u64(value);
         }
-        for part in [stat.st_atime_nsec, stat.st_mtime_nsec, stat.st_ctime_nsec] {
-            self.u32(u32::try_from(part).unwrap_or_default());
+        let times = [stat.accessed, stat.modified, stat.changed];
+        for (seconds, _) in times {
+            self.u64(seconds.cast_unsigned());
         }
-        self.u32(stat.st_mode);
-        self.u32(u32::try_from(stat.st_nlink).unwrap_or(u32::MAX));
-        self.u32(owner.uid);
-        self.u32(owner.gid);
-        self.u32(0); // rdev: no device is reachable through a mount
-        self.u32(4096);
-        self.u32(0);
+        for (_, nanoseconds) in times {
+            self.u32(nanoseconds);
+        }
+        // No device is reachable through a mount, so rdev is 0.
+        for value in [stat.mode, stat.links, stat.uid, stat.gid, 0, 4096, 0] {
+            self.u32(value);
+        }
     }
 
     /// `fuse_dirent`, filled up to eight bytes.
@@ -224,15 +261,8 @@ fn padding(name: &OsStr) -> usize {
     name.len().next_multiple_of(8) - name.len()
 }
 
-/// What `stat` shows on the machine.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Attributes {
-    pub(crate) stat: Stat,
-    pub(crate) owner: Owner,
-}
-
 /// Seconds for which the kernel may cache what a reply says.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Validity {
     pub(crate) name: u64,
     pub(crate) attributes: u64,
@@ -265,10 +295,9 @@ impl Notices {
     }
 
     fn add(&mut self, code: i32, fields: &[u64], rest: &[u8]) {
-        let mut notice = Reply::default();
-        notice.begin();
+        let mut notice = Reply::new();
         fields.iter().for_each(|field| notice.u64(*field));
         notice.bytes(rest);
-        self.0.extend_from_slice(notice.finish(code, 0));
+        self.0.extend(notice.finish(code, 0));
     }
 }

@@ -1,124 +1,177 @@
 //! Requests that read and change size, mode, owner and times.
 
-use std::{
-    io::Write,
-    os::fd::{AsFd as _, AsRawFd as _, OwnedFd},
-    sync::Arc,
-};
-
+use hostos_api::directories::NOTICE_TIME;
 use rustix::fs::{
-    AtFlags, Mode, OFlags, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT, ftruncate, openat, utimensat,
+    AtFlags, CWD, OFlags, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT, fstatvfs, ftruncate, utimensat,
 };
 use rustix::io::Errno;
 
-use super::{Done, Outcome, PERMISSIONS, Session};
-use crate::{
-    nodes::ROOT,
-    owner::Owner,
-    tree::DirEntry,
-    wire::{Attributes, Reply, Request, set},
-};
+use super::{Done, LONG, Outcome, Session};
+use crate::nodes::Role;
+use crate::object::{Object, Stat};
+use crate::owner::{Record, real_mode};
+use crate::wire::{REPLY_HEADER, Reply, Request, Validity, set};
 
-impl<W: Write + Send + 'static> Session<W> {
-    /// What a file is, also one that is still open while its name is gone or stands for another.
-    pub(super) fn attributes(&mut self, node: u64) -> Result<Attributes, Errno> {
-        let place = self.tree.place(node);
-        let inode = self.tree.nodes.get(node).map(|node| node.inode);
-        let found = place.and_then(|place| {
-            let stat = place.stat()?;
-            let is_replaced = node != ROOT && inode != Some(stat.st_ino);
-            if is_replaced && self.handles.file_of(node).is_some() {
-                return Err(Errno::NOENT);
-            }
-            Ok(self.tree.attributes(&place, stat))
-        });
-        let attributes = match found {
-            Err(Errno::NOENT) => {
-                let file = self.handles.file_of(node).ok_or(Errno::NOENT)?;
-                self.tree.attributes_of_open(file.as_fd())?
-            }
-            found => found?,
+impl Session {
+    /// The attributes of a node whose file is `object`, or is gone.
+    pub(super) fn current(&mut self, id: u64, object: Option<&Object>) -> Result<(Stat, Validity), Errno> {
+        let stat = object.map(|object| self.tree.present(object));
+        let node = self.tree.nodes.get_mut(id).ok_or(Errno::STALE)?;
+        let Some(mut stat) = stat else {
+            let attributes = if node.role == Role::Virtual { LONG } else { 0 };
+            return Ok((node.shown, Validity { name: 0, attributes }));
         };
-        self.tree.reported(node, &attributes);
-        Ok(attributes)
+        if node.role == Role::Source {
+            stat.links = stat.links.max(1);
+            node.shown = stat;
+        } else {
+            node.shown = Stat { identity: node.shown.identity, ..stat };
+        }
+        let is_named = object.is_some_and(Object::is_named);
+        Ok((stat, if is_named { self.validity(id, &stat) } else { Validity::default() }))
     }
 
     pub(super) fn getattr(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
-        let attributes = self.attributes(request.node)?;
-        reply.u64(self.validity(request.node, &attributes).attributes);
-        reply.u64(0);
-        reply.attributes(&attributes);
+        let object = self.tree.resolve(request.node).ok().or_else(|| self.tree.successor(request.node));
+        let (mut stat, mut validity) = self.current(request.node, object.as_ref())?;
+        // Before the kernel denies access it fetches the attributes again. So a container may use the user's files
+        // whatever its uid is, while the cache keeps showing them as the user's.
+        let is_stranger = !self.is_serial() && request.uid != 0 && request.uid != self.uid;
+        if is_stranger
+            && stat.uid == self.uid
+            && object.is_some_and(|it| self.tree.owners.read(&it).is_none())
+        {
+            (stat.uid, validity.attributes) = (request.uid, 0);
+            self.lent.insert(request.node);
+        }
+        reply.attributes(validity.attributes, &stat);
         Ok(Done::Answered)
     }
 
     pub(super) fn setattr(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
-        let mut body = request.body;
+        let (id, mut body) = (request.node, request.body);
         let (valid, _padding, handle, size) = (body.u32()?, body.u32()?, body.u64()?, body.u64()?);
         let _lock_owner = body.u64()?;
-        let (atime, mtime, _ctime) = (body.u64()?, body.u64()?, body.u64()?);
+        let (atime, mtime, _ctime) = (body.u64()?.cast_signed(), body.u64()?.cast_signed(), body.u64()?);
         let (atime_part, mtime_part, _ctime_part) = (body.u32()?, body.u32()?, body.u32()?);
         let (mode, _unused, uid, gid) = (body.u32()?, body.u32()?, body.u32()?, body.u32()?);
         let has = |flag: u32| valid & flag != 0;
-        let place = self.tree.place(request.node);
-        let open = match &place {
-            _ if has(set::FH) => self.handles.file(handle).ok(),
-            Ok(_) => None,
-            Err(_) => self.handles.file_of(request.node),
+        if self.is_serial() && has(set::MTIME) && (mtime, mtime_part) == NOTICE_TIME {
+            return self.noticed(id, reply);
+        }
+        let object = match has(set::FH) {
+            true => self.tree.by_handle(handle),
+            false => self.tree.resolve(id).or_else(|error| self.tree.successor(id).ok_or(error)),
         };
-        if has(set::SIZE) {
-            let by_name = || self.tree.open_file(request.node, OFlags::WRONLY).map(Arc::new);
-            // One that is open for reading only cannot be cut.
-            let cut = open.as_ref().map(|file| ftruncate(file, size));
-            if !matches!(cut, Some(Ok(()))) {
-                ftruncate(by_name()?, size)?;
-            }
+        let mut object = object?.writable()?;
+        let before = object.stat;
+        self.own.nodes.push(id);
+        self.own.nodes.extend(self.tree.nodes.ancestry(id).next().map(|(parent, _)| *parent));
+        // One that is not open for writing cannot be truncated.
+        if has(set::SIZE) && ftruncate(&object.fd, size).is_err() {
+            ftruncate(object.open(OFlags::WRONLY)?, size)?;
         }
-        if has(set::MODE) {
-            chmod(&place, open.as_deref(), Mode::from_raw_mode(mode & PERMISSIONS))?;
-        }
-        if has(set::UID | set::GID)
-            && let Ok(place) = &place
-        {
-            let old = self.tree.attributes(place, place.stat()?).owner;
-            let new = Owner {
-                uid: if has(set::UID) { uid } else { old.uid },
-                gid: if has(set::GID) { gid } else { old.gid },
-            };
-            if new != old {
-                new.write(place.dir.as_fd(), &place.name)?;
-            }
+        if has(set::MODE | set::UID | set::GID | set::KILL_SUIDGID) {
+            self.set_rights(&mut object, has(set::MODE), |stat| {
+                stat.uid = if has(set::UID) { uid } else { stat.uid };
+                stat.gid = if has(set::GID) { gid } else { stat.gid };
+                if has(set::MODE) {
+                    stat.mode = mode;
+                } else {
+                    drop_privileges(stat);
+                }
+            })?;
         }
         if has(set::ATIME | set::MTIME) {
-            let time = |given: u32, now: u32, seconds: u64, part: u32| {
-                let nanoseconds = match (has(now), has(given)) {
+            let time = |given: u32, now: u32, tv_sec: i64, part: u32| {
+                let tv_nsec = match (has(now), has(given)) {
                     (true, _) => UTIME_NOW,
                     (false, true) => i64::from(part),
                     (false, false) => UTIME_OMIT,
                 };
-                Timespec { tv_sec: i64::from_le_bytes(seconds.to_le_bytes()), tv_nsec: nanoseconds }
+                Timespec { tv_sec, tv_nsec }
             };
             let times = Timestamps {
                 last_access: time(set::ATIME, set::ATIME_NOW, atime, atime_part),
                 last_modification: time(set::MTIME, set::MTIME_NOW, mtime, mtime_part),
             };
-            match (&place, &open) {
-                (Ok(place), _) => utimensat(&place.dir, &place.name, &times, AtFlags::SYMLINK_NOFOLLOW)?,
-                (Err(_), Some(file)) => rustix::fs::futimens(file, &times)?,
-                (Err(error), None) => return Err(*error),
-            }
+            utimensat(CWD, object.link(), &times, AtFlags::empty())?;
         }
-        self.getattr(request, reply)
+        object.refresh()?;
+        self.changed_by_machine(id, &before, &object.stat);
+        let (stat, validity) = self.current(id, Some(&object))?;
+        reply.attributes(validity.attributes, &stat);
+        Ok(Done::Answered)
+    }
+
+    /// Changes owner and mode as the machine sees them.
+    pub(super) fn set_rights(
+        &mut self,
+        object: &mut Object,
+        is_chmod: bool,
+        change: impl FnOnce(&mut Stat),
+    ) -> Result<(), Errno> {
+        object.refresh()?;
+        let (old, kind) = (self.tree.present(object), object.stat.kind());
+        let mut new = old;
+        change(&mut new);
+        let record = self.tree.owners.read(object);
+        let mode = if is_chmod || new.mode != old.mode {
+            object.chmod(real_mode(kind, new.mode))?;
+            Record::new(new.uid, new.gid, kind, new.mode).mode
+        } else {
+            record.and_then(|record| record.mode)
+        };
+        let wanted = Record { uid: new.uid, gid: new.gid, mode };
+        if wanted == record.unwrap_or(Record { uid: old.uid, gid: old.gid, mode: None }) {
+            return Ok(());
+        }
+        self.tree.owners.write(object, wanted)
+    }
+
+    /// Keeps the kernel's cache of a file valid across a change that went through it.
+    pub(super) fn changed_by_machine(&mut self, id: u64, before: &Stat, after: &Stat) {
+        let Some(node) = self.tree.nodes.get_mut(id) else { return };
+        if node.cached == Some(before.version()) {
+            node.cached = Some(after.version());
+        }
+        let shown = &mut node.shown;
+        if (shown.modified, shown.size) == (before.modified, before.size) {
+            (shown.changed, shown.modified, shown.size) = after.version();
+        }
+    }
+
+    /// Only over a serial port, where the kernel checks no permissions and every container may do what root may.
+    pub(super) fn access(&mut self, request: Request<'_>) -> Outcome {
+        const EXECUTE: u32 = 1;
+        const WRITE: u32 = 2;
+        let (mask, object) = ({ request.body }.u32()?, self.tree.resolve(request.node)?);
+        let stat = self.tree.present(&object);
+        if mask & WRITE != 0 && object.export.is_read_only {
+            return Err(Errno::ROFS);
+        }
+        let is_denied = (mask & EXECUTE != 0 && !stat.is_dir() && stat.mode & 0o111 == 0)
+            || (mask & WRITE != 0 && request.uid != 0 && stat.mode & 0o222 == 0);
+        if is_denied { Err(Errno::ACCESS) } else { Ok(Done::Answered) }
+    }
+
+    pub(super) fn statfs(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
+        let (mut counts, mut sizes) = ([0; 5], [4096, 255, 4096]);
+        if let Ok(object) = self.tree.resolve(request.node) {
+            let stat = fstatvfs(&object.fd)?;
+            counts = [stat.f_blocks, stat.f_bfree, stat.f_bavail, stat.f_files, stat.f_ffree];
+            sizes = [stat.f_bsize, stat.f_namemax, stat.f_frsize];
+        }
+        counts.into_iter().for_each(|count| reply.u64(count));
+        sizes.into_iter().for_each(|size| reply.u32(u32::try_from(size).unwrap_or_default()));
+        reply.0.resize(REPLY_HEADER + 80, 0);
+        Ok(Done::Answered)
     }
 }
 
-/// The call that follows no symbolic link is newer than the kernels we run on, so the file is opened without rights.
-fn chmod(place: &Result<DirEntry, Errno>, open: Option<&OwnedFd>, mode: Mode) -> Result<(), Errno> {
-    let place = match (place, open) {
-        (Ok(place), _) => place,
-        (Err(_), Some(file)) => return rustix::fs::fchmod(file, mode),
-        (Err(error), None) => return Err(*error),
-    };
-    let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let file = openat(&place.dir, &place.name, flags, Mode::empty())?;
-    rustix::fs::chmod(format!("/proc/self/fd/{}", file.as_raw_fd()), mode)
+/// What `chown` and a write by an ordinary user do to a set-uid or set-gid program.
+pub(super) fn drop_privileges(stat: &mut Stat) {
+    if !stat.is_dir() {
+        stat.mode &= if stat.mode & 0o010 == 0 { !0o4000 } else { !0o6000 };
+    }
 }

@@ -1,131 +1,213 @@
 //! Requests about open files and their contents.
 
-use std::{io::Write, os::fd::OwnedFd, sync::Arc, thread};
+use std::io::{IoSlice, IoSliceMut};
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use hostos_api::directories::LARGEST_TRANSFER;
 use rustix::fs::{
-    FallocateFlags, FileType, Mode, OFlags, SeekFrom, copy_file_range, fallocate, fdatasync, fstat, fsync,
-    openat, seek,
+    FallocateFlags, FileType, Mode, OFlags, SeekFrom, copy_file_range, fallocate, fcntl_getfl, fdatasync,
+    fsync, openat, seek,
 };
-use rustix::io::{Errno, pread, pwrite};
+use rustix::io::{Errno, ReadWriteFlags, pread, preadv, pwritev2};
 
-use super::{Done, Outcome, PERMISSIONS, Session, send};
-use crate::wire::{FOPEN_KEEP_CACHE, Fields, REPLY_HEADER, Reply, Request};
+use super::attributes::drop_privileges;
+use super::changes::What;
+use super::{Data, Done, Outcome, Session};
+use crate::object::{Object, Stat, overriding};
+use crate::owner::real_mode;
+use crate::wire::{Fields, REPLY_HEADER, Reply, Request, opcode, opened};
 
-/// Files up to this size are sent along with their first `OPEN`: the kernel's first read would fetch as much.
+/// Over a serial port, files up to this size are sent along with their first `OPEN`.
 const SMALL_FILE: usize = 16 << 10;
+/// An `open` that was sent back returns within this time.
+const RETRY: Duration = Duration::from_secs(2);
 
-impl<W: Write + Send + 'static> Session<W> {
+/// `FUSE_OPEN_KILL_SUIDGID`.
+const OPEN_DROPS_PRIVILEGES: u32 = 1;
+/// `FUSE_WRITE_CACHE` and `FUSE_WRITE_KILL_SUIDGID`.
+const WRITE_OF_MAPPING: u32 = 1;
+const WRITE_DROPS_PRIVILEGES: u32 = 1 << 2;
+
+impl Session {
+    /// An `open` sees the file as it is now, also before the change was replayed.
     pub(super) fn open(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
-        let mut body = request.body;
-        let flags = open_flags(body.u32()?);
-        let changes = flags.intersects(OFlags::WRONLY | OFlags::RDWR | OFlags::TRUNC);
-        if changes && self.is_read_only {
-            return Err(Errno::ROFS);
-        }
-        let file = self.tree.open_file(request.node, flags)?;
-        let stat = fstat(&file)?;
-        if FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile {
+        let (id, mut body) = (request.node, request.body);
+        let (flags, extra) = (open_flags(body.u32()?), body.u32()?);
+        let found = self.tree.resolve(id);
+        let shown = self.tree.nodes.get(id).ok_or(Errno::STALE)?.shown;
+        let is_as_shown =
+            |it: &Object| it.is_named() && (it.stat.modified, it.stat.size) == (shown.modified, shown.size);
+        // On ESTALE the kernel looks the path up again, once. It returns to the same outdated node if it has no name to
+        // look up: the file is mounted alone, or opened through /proc.
+        let is_retry = self.retrying.remove(&request.pid).is_some_and(|since| since.elapsed() < RETRY);
+        if !is_retry && !found.as_ref().is_ok_and(is_as_shown) {
+            self.retrying.retain(|_, since| since.elapsed() < RETRY);
+            self.retrying.insert(request.pid, Instant::now());
             return Err(Errno::STALE);
         }
-        if let Some(node) = self.tree.nodes.get_mut(request.node)
-            && node.inode != stat.st_ino
-        {
-            // The name stands for another file by now. On this error the kernel looks it up again and learns the new file's
-            // number, and who has the old one open keeps it. It comes back with the old number only if there is no name to
-            // look up: a container was given that file alone.
-            if !std::mem::replace(&mut node.is_replaced, true) {
-                return Err(Errno::STALE);
-            }
-            node.inode = stat.st_ino;
+        let mut object = found.or_else(|_| self.tree.successor(id).ok_or(Errno::NOENT))?;
+        if !object.stat.is_file() {
+            return Err(Errno::STALE);
         }
-        let keep = self.tree.is_as_reported(request.node, &stat);
-        let is_first = self.mark_opened(request.node);
-        if !keep {
-            self.notices.invalidate_attributes(request.node);
-        } else if is_first
-            && !changes
-            && let Some(content) = small_content(&file, stat.st_size)
-        {
-            self.notices.store(request.node, &content);
+        if !flags.is_empty() {
+            object = object.writable()?;
         }
-        reply.u64(self.handles.add_file(request.node, file));
-        reply.u32(if keep { FOPEN_KEEP_CACHE } else { 0 });
-        reply.u32(0);
+        self.own.nodes.extend(flags.contains(OFlags::TRUNC).then_some(id));
+        let (before, file) = (object.stat, object.open(flags)?);
+        if extra & OPEN_DROPS_PRIVILEGES != 0 && flags.contains(OFlags::TRUNC) && shown.mode & 0o6000 != 0 {
+            self.set_rights(&mut object, false, drop_privileges)?;
+            self.refresh(id);
+        }
+        let node = self.tree.nodes.get_mut(id).ok_or(Errno::STALE)?;
+        let is_first = !node.was_opened;
+        let keep = node.cached.replace(before.version()) == Some(before.version()) || is_first;
+        if !flags.is_empty() {
+            self.changed_by_machine(id, &before, &Stat::of(&file)?);
+        }
+        if self.is_serial() && !is_as_shown(&object) {
+            self.notices.invalidate_attributes(id);
+        } else if self.is_serial() && is_first && flags.is_empty() {
+            // Only now: later a pending read may hold a page, and the machine would wait for it before passing that read on.
+            small_content(&file, before.size).inspect(|content| self.notices.store(id, content));
+        }
+        reply
+            .opened(self.tree.add_handle(id, file, object.export), if keep { opened::KEEP_CACHE } else { 0 });
         Ok(Done::Answered)
-    }
-
-    /// Whether this is the node's first open. Only then may content be pushed: later a pending read may hold a page,
-    /// and the machine would wait for that page before it passes the read on.
-    fn mark_opened(&mut self, node: u64) -> bool {
-        self.tree.nodes.get_mut(node).is_some_and(|node| !std::mem::replace(&mut node.was_opened, true))
     }
 
     pub(super) fn create(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
         let mut body = request.body;
-        let (flags, mode, _umask, _open_flags) = (body.u32()?, body.u32()?, body.u32()?, body.u32()?);
-        let place = self.tree.child(request.node, body.name()?)?;
-        let exclusive = OFlags::from_bits_retain(flags) & OFlags::EXCL;
-        let flags = open_flags(flags) | exclusive | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::NONBLOCK;
-        let mode = Mode::from_raw_mode(mode & PERMISSIONS);
-        let file = openat(&place.dir, &place.name, flags | OFlags::CLOEXEC, mode)?;
-        self.made(&request, &place, reply)?;
-        let node = self.tree.nodes.find(request.node, &place.name).ok_or(Errno::STALE)?;
-        self.mark_opened(node);
-        reply.u64(self.handles.add_file(node, file));
-        reply.u64(0);
+        let (given, mode, _umask, _extra) = (body.u32()?, body.u32()?, body.u32()?, body.u32()?);
+        let (dir, name) = self.change_in(request.node, body.name()?)?;
+        self.retrying.remove(&request.pid);
+        let flags = open_flags(given) | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+        let real = Mode::from_raw_mode(real_mode(FileType::RegularFile, mode));
+        let file = match overriding(&[&dir], || openat(&dir.fd, &name.1, flags, real)) {
+            // It was created on the workstation meanwhile. The kernel looks it up and checks the caller's rights.
+            Err(Errno::EXIST) if given & OFlags::EXCL.bits() == 0 => return Err(Errno::STALE),
+            file => file?,
+        };
+        let object = Object::new(
+            Arc::new(file.try_clone().map_err(|_| Errno::MFILE)?),
+            &dir.export,
+            dir.path_of(&name.1)?,
+        )?;
+        let id = self.created(request, &name, object, mode, reply)?;
+        if let Some(node) = self.tree.nodes.get_mut(id) {
+            node.cached = Some(node.shown.version());
+        }
+        reply.opened(self.tree.add_handle(id, file, dir.export), 0);
         Ok(Done::Answered)
     }
 
-    pub(super) fn read(&mut self, mut body: Fields<'_>, reply: &mut Reply) -> Outcome {
+    pub(super) fn release(&mut self, request: Request<'_>) -> Outcome {
+        let handle = { request.body }.u64()?;
+        if self
+            .file(handle)
+            .and_then(fcntl_getfl)
+            .is_ok_and(|flags| flags.intersects(OFlags::WRONLY | OFlags::RDWR))
+        {
+            self.own.closed = Some(request.node);
+        }
+        self.tree.close(handle);
+        Ok(Done::Answered)
+    }
+
+    fn file(&self, handle: u64) -> Result<Arc<OwnedFd>, Errno> {
+        self.tree.handles.get(&handle).map(|handle| Arc::clone(&handle.file)).ok_or(Errno::BADF)
+    }
+
+    /// Changes the content of an open file.
+    fn changing<T>(
+        &mut self,
+        handle: u64,
+        change: impl FnOnce(&Object) -> Result<T, Errno>,
+    ) -> Result<T, Errno> {
+        let object = self.tree.by_handle(handle)?.writable()?;
+        let id = self.tree.handles[&handle].node;
+        self.own.nodes.push(id);
+        let result = change(&object);
+        self.changed_by_machine(id, &object.stat, &Stat::of(&object.fd)?);
+        result
+    }
+
+    pub(super) fn read(&mut self, mut body: Fields<'_>, buffers: &mut [IoSliceMut<'_>]) -> Outcome {
         let (handle, offset, size) = (body.u64()?, body.u64()?, body.u32()?);
-        let file = self.handles.file(handle)?;
-        reply.0.resize(REPLY_HEADER + size.min(LARGEST_TRANSFER) as usize, 0);
-        let mut filled = REPLY_HEADER;
-        while filled < reply.0.len() {
-            match pread(&file, &mut reply.0[filled..], offset + (filled - REPLY_HEADER) as u64) {
+        let file = self.file(handle)?;
+        let mut window = Window { skip: REPLY_HEADER, take: size.min(self.largest_transfer()) as usize };
+        let parts = buffers.iter_mut().map(|part| {
+            let range = window.of(part.len());
+            IoSliceMut::new(&mut part[range])
+        });
+        let mut parts: Vec<_> = parts.filter(|part| !part.is_empty()).collect();
+        let (mut left, mut count) = (&mut parts[..], 0);
+        while !left.is_empty() {
+            match preadv(&file, left, offset.saturating_add(count as u64)) {
                 Ok(0) => break,
-                Ok(count) => filled += count,
+                Ok(read) => {
+                    count += read;
+                    IoSliceMut::advance_slices(&mut left, read);
+                }
                 Err(Errno::INTR) => {}
                 Err(error) => return Err(error),
             }
         }
-        reply.0.truncate(filled);
-        Ok(Done::Answered)
+        Ok(Done::Read(count))
     }
 
-    pub(super) fn write(&mut self, mut body: Fields<'_>, reply: &mut Reply) -> Outcome {
+    pub(super) fn write(&mut self, mut body: Fields<'_>, data: &Data<'_, '_>, reply: &mut Reply) -> Outcome {
         let (handle, offset, size) = (body.u64()?, body.u64()?, body.u32()?);
-        let (_flags, _lock_owner, _open_flags) = (body.u32()?, body.u64()?, body.u64()?);
-        let data = body.0.get(..size as usize).ok_or(Errno::INVAL)?;
-        let file = self.handles.file(handle)?;
-        // A machine that writes for long is still the one who writes.
-        if let Some(node) = self.handles.node(handle) {
-            self.own(node);
-        }
-        let mut written = 0;
-        while written < data.len() {
-            match pwrite(&file, &data[written..], offset + written as u64) {
-                Ok(count) => written += count,
-                Err(Errno::INTR) => {}
-                // What is written is written; the next call meets the error again.
-                Err(_) if written > 0 => break,
-                Err(error) => return Err(error),
+        let (extra, _lock_owner, flags) = (body.u32()?, body.u64()?, body.u32()?);
+        let id = self.tree.handles.get(&handle).ok_or(Errno::BADF)?.node;
+        let mut window = Window { skip: data.skip, take: size as usize };
+        let parts = data.request.iter().map(|part| IoSlice::new(&part[window.of(part.len())]));
+        let mut parts: Vec<_> = parts.filter(|part| !part.is_empty()).collect();
+        // The workstation may have appended too, so the end is not always where the kernel takes it to be.
+        let appends = flags & OFlags::APPEND.bits() != 0 && extra & WRITE_OF_MAPPING == 0;
+        let how = if appends { ReadWriteFlags::APPEND } else { ReadWriteFlags::empty() };
+        let (count, end) = self.changing(handle, |object| {
+            let (mut left, mut count) = (&mut parts[..], 0);
+            while !left.is_empty() {
+                match pwritev2(&object.fd, left, offset.saturating_add(count as u64), how) {
+                    Ok(0) => break,
+                    Ok(written) => {
+                        count += written;
+                        IoSlice::advance_slices(&mut left, written);
+                    }
+                    Err(Errno::INTR) => {}
+                    // What is written is written; the next call meets the error again.
+                    Err(_) if count > 0 => break,
+                    Err(error) => return Err(error),
+                }
+            }
+            Ok((count, object.stat.size))
+        })?;
+        let node = self.tree.nodes.get_mut(id).ok_or(Errno::STALE)?;
+        if appends && end != offset {
+            node.cached = None;
+            if let Some(name) = node.names.first() {
+                self.queue.push(What::Modify, name.clone(), false);
             }
         }
-        reply.u32(u32::try_from(written).unwrap_or(size));
+        if extra & WRITE_DROPS_PRIVILEGES != 0 && node.shown.mode & 0o6000 != 0 {
+            self.set_rights(&mut self.tree.by_handle(handle)?, false, drop_privileges)?;
+            self.refresh(id);
+        }
+        reply.u32(u32::try_from(count).unwrap_or(size));
         reply.u32(0);
         Ok(Done::Answered)
     }
 
     pub(super) fn copy(&mut self, mut body: Fields<'_>, reply: &mut Reply) -> Outcome {
-        let (from, mut from_offset, _node) = (body.u64()?, body.u64()?, body.u64()?);
+        let (from, mut from_offset, _node) = (self.file(body.u64()?)?, body.u64()?, body.u64()?);
         let (to, mut to_offset, length) = (body.u64()?, body.u64()?, body.u64()?);
-        let (from, to) = (self.handles.file(from)?, self.handles.file(to)?);
-        // The answer has 32 bits for it, and no other request is served meanwhile.
+        // The reply has 32 bits for it, and no other request is served meanwhile.
         let length = usize::try_from(length).unwrap_or(usize::MAX).min(64 << 20);
-        let copied = copy_file_range(&from, Some(&mut from_offset), &to, Some(&mut to_offset), length)?;
-        reply.u32(u32::try_from(copied).unwrap_or_default());
+        let copy = |to: &Object| {
+            copy_file_range(&from, Some(&mut from_offset), &to.fd, Some(&mut to_offset), length)
+        };
+        reply.u32(u32::try_from(self.changing(to, copy)?).unwrap_or_default());
         reply.u32(0);
         Ok(Done::Answered)
     }
@@ -133,7 +215,7 @@ impl<W: Write + Send + 'static> Session<W> {
     pub(super) fn fallocate(&mut self, mut body: Fields<'_>) -> Outcome {
         let (handle, offset, length, mode) = (body.u64()?, body.u64()?, body.u64()?, body.u32()?);
         let mode = FallocateFlags::from_bits(mode).ok_or(Errno::OPNOTSUPP)?;
-        fallocate(self.handles.file(handle)?, mode, offset, length)?;
+        self.changing(handle, |object| fallocate(&object.fd, mode, offset, length))?;
         Ok(Done::Answered)
     }
 
@@ -144,35 +226,44 @@ impl<W: Write + Send + 'static> Session<W> {
             4 => SeekFrom::Hole(offset),
             _ => return Err(Errno::INVAL),
         };
-        reply.u64(seek(self.handles.file(handle)?, position)?);
+        reply.u64(seek(self.file(handle)?, position)?);
         Ok(Done::Answered)
     }
 
     /// A disk takes its time; others are served meanwhile.
     pub(super) fn fsync(&mut self, request: Request<'_>) -> Outcome {
         let mut body = request.body;
-        let (handle, flags, unique) = (body.u64()?, body.u32()?, request.unique);
-        let (file, writer) = (self.handles.file(handle)?, Arc::clone(&self.writer));
-        let sync = move || {
-            let result = if flags & 1 == 0 { fsync(&file) } else { fdatasync(&file) };
-            let mut reply = Reply::default();
-            reply.begin();
-            let code = result.map_or_else(|error| -error.raw_os_error(), |()| 0);
-            // A machine that is gone waits for no answer.
-            let _ = send(&writer, reply.finish(code, unique));
+        let (handle, is_data_only) = (body.u64()?, body.u32()? & 1 != 0);
+        let file = match request.opcode {
+            opcode::FSYNCDIR => Arc::new(self.tree.dir(request.node)?.open(OFlags::RDONLY)?),
+            _ => self.file(handle)?,
         };
-        thread::Builder::new().name("fsync".into()).spawn(sync).map_err(|_| Errno::AGAIN)?;
-        Ok(Done::Later)
+        Ok(Done::Later(Box::new(move || if is_data_only { fdatasync(&file) } else { fsync(&file) })))
     }
 }
 
-/// What of a program's flags makes sense for the file on the workstation.
-fn open_flags(flags: u32) -> OFlags {
-    let kept = OFlags::WRONLY | OFlags::RDWR | OFlags::APPEND | OFlags::TRUNC | OFlags::DSYNC | OFlags::SYNC;
-    OFlags::from_bits_retain(flags) & kept
+/// A range of bytes that is spread over several buffers.
+struct Window {
+    skip: usize,
+    take: usize,
 }
 
-fn small_content(file: &OwnedFd, size: i64) -> Option<Vec<u8>> {
+impl Window {
+    /// Its part of the next buffer.
+    fn of(&mut self, length: usize) -> std::ops::Range<usize> {
+        let start = self.skip.min(length);
+        let count = self.take.min(length - start);
+        (self.skip, self.take) = (self.skip - start, self.take - count);
+        start..start + count
+    }
+}
+
+/// Empty for reading. Appending is decided for each write, and the kernel follows synchronous writes with an `FSYNC`.
+fn open_flags(flags: u32) -> OFlags {
+    OFlags::from_bits_retain(flags) & (OFlags::WRONLY | OFlags::RDWR | OFlags::TRUNC)
+}
+
+fn small_content(file: &OwnedFd, size: u64) -> Option<Vec<u8>> {
     let size = usize::try_from(size).ok().filter(|size| (1..=SMALL_FILE).contains(size))?;
     let mut content = vec![0; size];
     (pread(file, &mut content[..], 0) == Ok(size)).then_some(content)

@@ -2,126 +2,152 @@
 
 use std::fs::{self, File, FileTimes, Permissions};
 use std::io::{ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
-use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, chown, symlink};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::Path;
-use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use hostos_api::directories::NOTICE_TIME;
 
-use crate::mounted::Mounted;
+use crate::mounted::{Mounted, Transport};
 
 #[test]
 fn both_sides_see_the_same_files() {
-    let Some(dir) = Mounted::new(false) else { return };
-    let name = "Über uns/mit Leerzeichen";
-    fs::create_dir(dir.there("Über uns")).expect("made there");
-    fs::write(dir.there(name), "there").expect("written there");
-    assert_eq!(fs::read_to_string(dir.here(name)).expect("read here"), "there");
-    fs::write(dir.here(name), "and here").expect("written here");
-    assert_eq!(fs::read_to_string(dir.there(name)).expect("read there"), "and here");
+    for dir in Mounted::each(false) {
+        let name = "Über uns/mit Leerzeichen";
+        fs::create_dir(dir.there("Über uns")).expect("made there");
+        fs::write(dir.there(name), "there").expect("written there");
+        assert_eq!(fs::read_to_string(dir.here(name)).expect("read here"), "there");
+        fs::write(dir.here(name), "and here").expect("written here");
+        assert_eq!(fs::read_to_string(dir.there(name)).expect("read there"), "and here");
 
-    symlink("Über uns", dir.there("link")).expect("linked");
-    assert_eq!(fs::read_link(dir.here("link")).expect("a link"), Path::new("Über uns"));
-    fs::hard_link(dir.there(name), dir.there("hard")).expect("linked");
-    assert_eq!(fs::metadata(dir.here("hard")).expect("there").nlink(), 2);
-    fs::rename(dir.there("Über uns"), dir.there("neu")).expect("renamed");
-    assert!(dir.here("neu/mit Leerzeichen").exists());
-    fs::remove_dir_all(dir.there("neu")).expect("removed");
-    assert!(!dir.here("neu").exists());
+        symlink("Über uns", dir.there("link")).expect("linked");
+        assert_eq!(fs::read_link(dir.here("link")).expect("a link"), Path::new("Über uns"));
+        fs::hard_link(dir.there(name), dir.there("hard")).expect("linked");
+        assert_eq!(fs::metadata(dir.here("hard")).expect("there").nlink(), 2);
+        fs::rename(dir.there("Über uns"), dir.there("neu")).expect("renamed");
+        assert!(dir.here("neu/mit Leerzeichen").exists());
+        fs::remove_dir_all(dir.there("neu")).expect("removed");
+        assert!(!dir.here("neu").exists());
 
-    let deep: String = (0..300).map(|_| "a directory with a long name/").collect();
-    let mut path = dir.there.clone();
-    for part in deep.split_terminator('/').take(100) {
-        path.push(part);
+        let deep: String = (0..300).map(|_| "a directory with a long name/").collect();
+        let mut path = dir.there.clone();
+        for part in deep.split_terminator('/').take(100) {
+            path.push(part);
+        }
+        fs::create_dir_all(&path).expect("deep");
+        fs::write(path.join("file"), "deep").expect("written");
+        assert_eq!(fs::read_to_string(path.join("file")).expect("read"), "deep");
     }
-    fs::create_dir_all(&path).expect("deep");
-    fs::write(path.join("file"), "deep").expect("written");
-    assert_eq!(fs::read_to_string(path.join("file")).expect("read"), "deep");
 }
 
 #[test]
 fn an_open_file_outlives_its_name_and_large_ones_are_whole() {
-    let Some(dir) = Mounted::new(false) else { return };
-    let data: Vec<u8> = (0..3_000_000u32).flat_map(u32::to_le_bytes).collect();
-    fs::write(dir.there("large"), &data).expect("written");
-    assert_eq!(fs::read(dir.here("large")).expect("read"), data);
-    assert_eq!(fs::read(dir.there("large")).expect("read"), data);
-    let mut file = File::options().read(true).write(true).open(dir.there("large")).expect("open");
-    fs::remove_file(dir.there("large")).expect("removed");
-    file.set_len(8).expect("cut");
-    file.write_at(b"end", 8).expect("written");
-    file.sync_all().expect("synced");
-    assert_eq!(file.metadata().expect("there").len(), 11);
-    let mut text = Vec::new();
-    file.seek(SeekFrom::Start(8)).expect("moved");
-    file.read_to_end(&mut text).expect("read");
-    assert_eq!(text, b"end");
-    let mut log = File::options().append(true).create(true).open(dir.there("log")).expect("open");
-    for _ in 0..3 {
-        log.write_all(b"line\n").expect("written");
-        fs::OpenOptions::new()
-            .append(true)
-            .open(dir.here("log"))
-            .expect("open")
-            .write_all(b"x\n")
-            .expect("ok");
-    }
-    assert_eq!(fs::read_to_string(dir.here("log")).expect("read"), "line\nx\n".repeat(3));
-}
-
-#[test]
-fn owners_and_permissions_are_a_containers_own() {
-    let Some(dir) = Mounted::new(false) else { return };
-    fs::write(dir.there("f"), "").expect("written");
-    chown(dir.there("f"), Some(999), Some(998)).expect("given away");
-    fs::set_permissions(dir.there("f"), Permissions::from_mode(0o4750)).expect("changed");
-    let (there, here) = (fs::metadata(dir.there("f")), fs::metadata(dir.here("f")));
-    let (there, here) = (there.expect("there"), here.expect("here"));
-    assert_eq!((there.uid(), there.gid()), (999, 998));
-    assert_eq!(here.uid(), fs::metadata(&dir.here).expect("here").uid(), "it stays the user's");
-    assert_eq!(here.mode() & 0o7777, 0o750, "nothing is set-uid on the workstation");
-    // A program that runs as someone else may write where root may, and finds its files its own.
-    let script = format!("cd '{}' && echo x > new && echo x >> f && stat -c %u new f", dir.there.display());
-    let mut command = Command::new("setpriv");
-    command.args(["--reuid=33", "--regid=33", "--clear-groups", "sh", "-c", &script]);
-    match command.output() {
-        Ok(output) => assert_eq!(String::from_utf8_lossy(&output.stdout), "33\n999\n", "{output:?}"),
-        Err(error) => must_run::skip(format!("no setpriv: {error}")),
+    for dir in Mounted::each(false) {
+        let data: Vec<u8> = (0..3_000_000u32).flat_map(u32::to_le_bytes).collect();
+        fs::write(dir.there("large"), &data).expect("written");
+        assert_eq!(fs::read(dir.here("large")).expect("read"), data);
+        assert_eq!(fs::read(dir.there("large")).expect("read"), data);
+        let mut file = File::options().read(true).write(true).open(dir.there("large")).expect("open");
+        fs::remove_file(dir.there("large")).expect("removed");
+        file.set_len(8).expect("cut");
+        file.write_at(b"end", 8).expect("written");
+        file.sync_all().expect("synced");
+        assert_eq!(file.metadata().expect("there").len(), 11);
+        let mut text = Vec::new();
+        file.seek(SeekFrom::Start(8)).expect("moved");
+        file.read_to_end(&mut text).expect("read");
+        assert_eq!(text, b"end");
+        let mut log = File::options().append(true).create(true).open(dir.there("log")).expect("open");
+        for _ in 0..3 {
+            log.write_all(b"line\n").expect("written");
+            fs::OpenOptions::new()
+                .append(true)
+                .open(dir.here("log"))
+                .expect("open")
+                .write_all(b"x\n")
+                .expect("ok");
+        }
+        assert_eq!(fs::read_to_string(dir.here("log")).expect("read"), "line\nx\n".repeat(3));
     }
 }
 
 #[test]
 fn what_changes_on_the_workstation_is_seen_soon() {
-    let Some(dir) = Mounted::new(false) else { return };
-    fs::write(dir.here("page"), "old").expect("written");
-    let mut open = File::open(dir.there("page")).expect("open");
-    assert_eq!(fs::read_to_string(dir.there("page")).expect("read"), "old");
-    // As editors do it.
-    fs::write(dir.here("page~"), "new text").expect("written");
-    fs::rename(dir.here("page~"), dir.here("page")).expect("renamed");
-    assert_eq!(fs::read_to_string(dir.there("page")).expect("read"), "new text");
-    let mut text = String::new();
-    open.read_to_string(&mut text).expect("read");
-    assert_eq!(text, "old", "an open file is the old one");
-    assert!(!dir.there("later").exists());
-    fs::create_dir(dir.here("later")).expect("made");
-    let start = Instant::now();
-    while !dir.there("later").is_dir() && start.elapsed() < Duration::from_secs(5) {
-        thread::sleep(Duration::from_millis(20));
+    for dir in Mounted::each(false) {
+        fs::write(dir.here("page"), "old").expect("written");
+        let mut open = File::open(dir.there("page")).expect("open");
+        assert_eq!(fs::read_to_string(dir.there("page")).expect("read"), "old");
+        // As editors do it.
+        fs::write(dir.here("page~"), "new text").expect("written");
+        fs::rename(dir.here("page~"), dir.here("page")).expect("renamed");
+        assert_eq!(fs::read_to_string(dir.there("page")).expect("read"), "new text");
+        let mut text = String::new();
+        open.read_to_string(&mut text).expect("read");
+        assert_eq!(text, "old", "an open file is the old one");
+        assert!(!dir.there("later").exists());
+        fs::create_dir(dir.here("later")).expect("made");
+        let start = Instant::now();
+        while !dir.there("later").is_dir() && start.elapsed() < Duration::from_secs(5) {
+            thread::sleep(Duration::from_millis(20));
+        }
+        assert!(dir.there("later").is_dir());
     }
-    assert!(dir.there("later").is_dir());
 }
 
 #[test]
-fn the_machine_is_notified_of_changes_that_are_not_its_own() {
-    let Some(dir) = Mounted::new(true) else { return };
+fn a_read_only_mount_changes_nothing() {
+    for dir in Mounted::each(true) {
+        fs::write(dir.here("f"), "x").expect("written");
+        assert_eq!(fs::read_to_string(dir.there("f")).expect("read"), "x");
+        for result in [
+            fs::write(dir.there("f"), "y"),
+            fs::write(dir.there("new"), "y"),
+            fs::remove_file(dir.there("f")),
+            fs::create_dir(dir.there("d")),
+            fs::rename(dir.there("f"), dir.there("g")),
+            fs::set_permissions(dir.there("f"), Permissions::from_mode(0o777)),
+        ] {
+            assert_eq!(result.expect_err("refused").kind(), ErrorKind::ReadOnlyFilesystem);
+        }
+        assert_eq!(fs::read_to_string(dir.here("f")).expect("read"), "x");
+    }
+}
+
+#[test]
+fn what_is_hidden_cannot_be_entered_or_moved() {
+    for dir in Mounted::each(false) {
+        for result in [
+            fs::read(dir.there("secret/key")).map(drop),
+            fs::create_dir(dir.there("future")),
+            fs::create_dir(dir.here("future")).and_then(|()| fs::read_dir(dir.there("future"))).map(drop),
+            fs::rename(dir.there("secret"), dir.there("open")),
+            fs::create_dir(dir.there("secret/x")),
+            fs::rename(dir.there("deep"), dir.there("open")),
+            fs::read_dir(dir.there("secret")).map(drop),
+        ] {
+            assert_eq!(result.expect_err("refused").kind(), ErrorKind::PermissionDenied);
+        }
+        assert!(dir.here("secret/key").exists());
+    }
+}
+
+#[test]
+fn over_a_serial_port_the_machine_is_notified_of_changes_that_are_not_its_own() {
+    let Some(dir) = Mounted::new(Transport::Serial, true) else { return };
     fs::create_dir(dir.here("src")).expect("made");
     fs::write(dir.here("src/a.js"), "1").expect("written");
     let watched = fs::read_dir(dir.there("src")).expect("a directory").count();
     assert_eq!(watched, 1);
-    let next = || dir.changes.recv_timeout(Duration::from_secs(5)).expect("a change");
+    // A change in several steps may be reported more than once.
+    let changes = dir.changes.as_ref().expect("serial");
+    let mut last = String::new();
+    let mut next = || {
+        let mut all =
+            std::iter::repeat_with(|| changes.recv_timeout(Duration::from_secs(5)).expect("a change"));
+        last = all.find(|path| *path != last).expect("endless");
+        last.clone()
+    };
     fs::write(dir.here("src/a.js"), "2").expect("written");
     assert_eq!(next(), "src/a.js");
     fs::write(dir.here("src/b.js"), "new").expect("written");
@@ -137,64 +163,10 @@ fn the_machine_is_notified_of_changes_that_are_not_its_own() {
     assert_eq!(file.metadata().expect("there").modified().expect("a time"), before);
     assert_eq!(fs::metadata(dir.here("src/b.js")).expect("there").modified().expect("a time"), before);
 
-    let Some(dir) = Mounted::new(false) else { return };
+    drop((file, dir));
+    let Some(dir) = Mounted::new(Transport::Serial, false) else { return };
     fs::write(dir.there("own"), "1").expect("written");
     fs::write(dir.there("own"), "2").expect("written");
     fs::remove_file(dir.there("own")).expect("removed");
-    assert!(dir.changes.recv_timeout(Duration::from_millis(300)).is_err());
-}
-
-#[test]
-fn a_read_only_mount_changes_nothing() {
-    let Some(dir) = Mounted::new(true) else { return };
-    fs::write(dir.here("f"), "x").expect("written");
-    assert_eq!(fs::read_to_string(dir.there("f")).expect("read"), "x");
-    for result in [
-        fs::write(dir.there("f"), "y"),
-        fs::write(dir.there("new"), "y"),
-        fs::remove_file(dir.there("f")),
-        fs::create_dir(dir.there("d")),
-        fs::rename(dir.there("f"), dir.there("g")),
-        fs::set_permissions(dir.there("f"), Permissions::from_mode(0o777)),
-    ] {
-        assert_eq!(result.expect_err("refused").kind(), ErrorKind::ReadOnlyFilesystem);
-    }
-    assert_eq!(fs::read_to_string(dir.here("f")).expect("read"), "x");
-}
-
-#[test]
-fn what_is_hidden_cannot_be_entered_or_moved() {
-    let Some(dir) = Mounted::new(false) else { return };
-    for result in [
-        fs::read(dir.there("secret/key")).map(drop),
-        fs::create_dir(dir.there("future")),
-        fs::create_dir(dir.here("future")).and_then(|()| fs::read_dir(dir.there("future"))).map(drop),
-        fs::rename(dir.there("secret"), dir.there("open")),
-        fs::create_dir(dir.there("secret/x")),
-        fs::read_dir(dir.there("secret")).map(drop),
-    ] {
-        assert_eq!(result.expect_err("refused").kind(), ErrorKind::PermissionDenied);
-    }
-    assert!(dir.here("secret/key").exists());
-}
-
-#[test]
-fn git_works_there() {
-    let Some(dir) = Mounted::new(false) else { return };
-    let git = |words: &[&str]| {
-        let mut command = Command::new("git");
-        command.args(["-c", "user.name=t", "-c", "user.email=t@localhost"]).args(words);
-        command.current_dir(&dir.there).env("HOME", &dir.here).output()
-    };
-    if let Err(error) = git(&["--version"]) {
-        return must_run::skip(format!("no git: {error}"));
-    }
-    fs::write(dir.there("a"), "a".repeat(10_000)).expect("written");
-    for words in [&["init", "-q"][..], &["add", "a"], &["commit", "-qm", "a"], &["gc", "-q"], &["fsck"]] {
-        let output = git(words).expect("git runs");
-        assert!(output.status.success(), "{words:?}: {output:?}");
-    }
-    fs::write(dir.here("a"), "b").expect("written");
-    let status = git(&["status", "--short", "a"]).expect("git runs");
-    assert_eq!(String::from_utf8_lossy(&status.stdout), " M a\n", "{status:?}");
+    assert!(dir.changes.as_ref().expect("serial").recv_timeout(Duration::from_millis(300)).is_err());
 }

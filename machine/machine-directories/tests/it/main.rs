@@ -1,5 +1,13 @@
-//! The server as a program sees it: mounted by this computer's own kernel, in a private mount namespace.
+//! The server as a program sees it: run by an ordinary user, and mounted by this computer's own kernel in a private mount
+//! namespace.
 
+mod changes;
 mod files;
+mod model;
 mod mounted;
+#[path = "../../../../hostos/hostos-directories/src/changes/replay.rs"]
+mod replay;
+mod rights;
+mod shares;
 mod speed;
+mod work;

@@ -1,41 +1,71 @@
-//! A directory that is served and mounted here. A few lines carry the messages, as `hostos-directories` does on a
-//! machine.
+//! A directory that is served by an ordinary user and mounted here. A few lines carry the messages, as the transports
+//! do; changes are replayed by the machine's own code.
+//!
+//! Credentials are per thread. After the mount a test runs as that user too, until it asks for another.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{Read as _, Write as _};
+use std::io::{IoSlice, IoSliceMut, Read as _, Write as _};
 use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::chown;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, channel};
-use std::sync::{
-    Arc,
-    atomic::{AtomicUsize, Ordering},
-};
 use std::thread;
+use std::time::Duration;
 
 use hostos_api::directories::{
     END, LARGEST_MESSAGE, MAGIC, Mount, NOTICE_CHANGED, NOTICE_INVALID_NAME, OPCODE_CAN_INVALIDATE,
 };
-use machine_directories::{Share, prepare_process, serve};
+use machine_directories::{Handled, Server, Share, prepare_process, serve};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
+use rustix::process::{Gid, Uid, geteuid};
+use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 use tempfile::TempDir;
+
+use crate::replay::replay;
+
+/// The workstation's user.
+pub(crate) const USER: u32 = 1000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Transport {
+    Virtiofs,
+    Serial,
+}
 
 pub(crate) struct Mounted {
     /// The directory on the workstation.
     pub(crate) here: PathBuf,
     /// The same as a container sees it.
     pub(crate) there: PathBuf,
-    /// What the machine is notified of, below the directory.
-    pub(crate) changes: Receiver<String>,
+    /// Over virtiofs: the root above the shares. `here` is number 1.
+    pub(crate) root: PathBuf,
+    pub(crate) server: Option<Server>,
+    /// Over a serial port: what the machine is notified of, below the directory.
+    pub(crate) changes: Option<Receiver<String>>,
     /// Requests that a program had to wait for.
     pub(crate) round_trips: Arc<AtomicUsize>,
     _dir: TempDir,
 }
 
 impl Mounted {
+    /// One mount for each transport in turn.
+    pub(crate) fn each(read_only: bool) -> impl Iterator<Item = Self> {
+        [Transport::Virtiofs, Transport::Serial]
+            .into_iter()
+            .filter_map(move |transport| Self::new(transport, read_only))
+    }
+
+    pub(crate) fn virtiofs() -> Option<Self> {
+        Self::new(Transport::Virtiofs, false)
+    }
+
     /// Nothing where this user may not mount.
-    pub(crate) fn new(read_only: bool) -> Option<Self> {
+    pub(crate) fn new(transport: Transport, read_only: bool) -> Option<Self> {
         let private = MsFlags::MS_PRIVATE | MsFlags::MS_REC;
         let is_alone = unshare(CloneFlags::CLONE_NEWNS).is_ok()
             && mount(None::<&str>, "/", None::<&str>, private, None::<&str>).is_ok();
@@ -44,26 +74,44 @@ impl Mounted {
             must_run::skip("mounting needs root and /dev/fuse");
             return None;
         };
-        let dir = tempfile::tempdir().expect("a directory");
-        let (here, there) = (dir.path().join("here"), dir.path().join("there"));
-        for path in [&here, &there, &here.join("secret")] {
-            fs::create_dir(path).expect("made");
-        }
-        fs::write(here.join("secret/key"), "x").expect("written");
+        println!("over {transport:?}");
         prepare_process();
-        let (server, machine) = UnixStream::pair().expect("a pair");
-        let share = Share {
-            source: here.clone(),
-            mount: Mount { target: "/there".into(), source: "here".into(), read_only },
-            hidden: vec![here.join("secret"), here.join("future")],
+        let dir = tempfile::tempdir().expect("a directory");
+        let top = dir.path().canonicalize().expect("a path");
+        chown(&top, Some(USER), Some(USER)).expect("given to the user");
+        let [here, there, root] = ["here", "there", "root"].map(|name| top.join(name));
+        become_user(USER);
+        sh(&top, "chmod 755 .; mkdir -p here/secret here/deep/keys there root; echo x > here/secret/key");
+        let hidden = vec![here.join("secret"), here.join("future"), here.join("deep/keys")];
+        let attach = |target: &Path, more: &str| {
+            let options =
+                format!("fd={},rootmode=40000,user_id=0,group_id=0,allow_other{more}", fuse.as_raw_fd());
+            let safe = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOATIME;
+            as_user(0, || mount(Some("here"), target, Some("fuse.test"), safe, Some(options.as_str())))
+                .expect("mounted");
         };
-        thread::spawn(move || serve(server, &share, |_| {}).expect("served"));
-        let options = format!("fd={},rootmode=40000,user_id=0,group_id=0,allow_other", fuse.as_raw_fd());
-        let safe = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOATIME;
-        mount(Some("here"), &there, Some("fuse.test"), safe, Some(options.as_str())).expect("mounted");
-        let round_trips = Arc::default();
-        let changes = carry(fuse, machine, Arc::clone(&round_trips));
-        Some(Self { here, there, changes, round_trips, _dir: dir })
+        let (round_trips, mut server, mut changes) = (Arc::default(), None, None);
+        if transport == Transport::Serial {
+            let (ours, machine) = UnixStream::pair().expect("a pair");
+            let mount = Mount { target: "/there".into(), source: "here".into(), read_only };
+            let share = Share { source: here.clone(), mount, hidden };
+            thread::spawn(move || serve(ours, &share, |_| {}));
+            attach(&there, "");
+            changes = Some(carry(fuse, machine, Arc::clone(&round_trips)));
+        } else {
+            let (ring, doorbell) = channel();
+            let ours =
+                server.insert(Server::new(move || ring.send(()).unwrap_or_default()).expect("a server"));
+            ours.add(1, &here, read_only, &hidden).expect("shared");
+            attach(&root, ",default_permissions");
+            let (ours, counter, path) = (ours.clone(), Arc::clone(&round_trips), root.clone());
+            let (attached, is_attached) = channel();
+            thread::spawn(move || pass(&fuse, &ours, &counter, || attached.send(()).unwrap_or_default()));
+            as_user(0, || thread::spawn(move || replay(&path, &doorbell)));
+            is_attached.recv_timeout(Duration::from_secs(20)).expect("the replay begins");
+            bind(&root.join("1"), &there);
+        }
+        Some(Self { here, there, root, server, changes, round_trips, _dir: dir })
     }
 
     pub(crate) fn there(&self, name: &str) -> PathBuf {
@@ -73,14 +121,91 @@ impl Mounted {
     pub(crate) fn here(&self, name: &str) -> PathBuf {
         self.here.join(name)
     }
+
+    /// Runs a script on the workstation, and waits until its changes are replayed.
+    pub(crate) fn change(&self, script: &str) {
+        sh(&self.here, script);
+        self.settle();
+    }
+
+    pub(crate) fn settle(&self) {
+        assert!(self.server.as_ref().expect("virtiofs").settle(Duration::from_secs(30)), "not replayed");
+    }
+
+    /// A new directory beside the others.
+    pub(crate) fn beside(&self, name: &str) -> PathBuf {
+        sh(&self.here, &format!("mkdir ../{name}"));
+        self.here.with_file_name(name)
+    }
 }
 
 impl Drop for Mounted {
     fn drop(&mut self) {
-        let _ = umount2(Path::new(&self.there), MntFlags::MNT_DETACH);
+        become_user(0);
+        for path in [&self.there.with_file_name("bound"), &self.there, &self.root] {
+            let _ = umount2(path, MntFlags::MNT_DETACH | MntFlags::MNT_FORCE);
+        }
     }
 }
 
+/// As the engine does for a container.
+pub(crate) fn bind(source: &Path, target: &Path) {
+    as_user(0, || mount(Some(source), target, None::<&str>, MsFlags::MS_BIND, None::<&str>)).expect("bound");
+}
+
+/// The saved uid stays 0, which is the way back.
+fn become_user(id: u32) {
+    let (uid, gid) = (Uid::from_raw(id), Gid::from_raw(id));
+    set_thread_res_uid(Uid::ROOT, Uid::ROOT, Uid::ROOT).expect("root");
+    set_thread_groups(&[]).expect("no groups");
+    set_thread_res_gid(gid, gid, gid).expect("a group");
+    set_thread_res_uid(uid, uid, Uid::ROOT).expect("a user");
+}
+
+pub(crate) fn as_user<T>(id: u32, work: impl FnOnce() -> T) -> T {
+    let before = geteuid().as_raw();
+    become_user(id);
+    let result = work();
+    become_user(before);
+    result
+}
+
+/// The output of a script that must succeed.
+#[track_caller]
+pub(crate) fn sh(dir: &Path, script: &str) -> String {
+    let mut command = Command::new("sh");
+    command.args(["-ec", &format!("umask 022; cd \"$0\"; {script}")]).arg(dir).current_dir("/").env_clear();
+    let output =
+        command.env("PATH", "/usr/local/bin:/usr/bin:/bin").env("HOME", dir).output().expect("sh runs");
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success(), "{script}\n{text}{}", String::from_utf8_lossy(&output.stderr));
+    text
+}
+
+/// Splits requests and replies at odd places, as a virtqueue may.
+fn pass(mut fuse: &File, server: &Server, round_trips: &AtomicUsize, on_read: impl Fn()) {
+    let (mut request, mut reply) = (vec![0; 2 << 20], vec![0; 2 << 20]);
+    while let Ok(length) = fuse.read(&mut request) {
+        round_trips.fetch_add(usize::from(!IN_BACKGROUND.contains(&request[4])), Ordering::Relaxed);
+        let (head, rest) = request[..length].split_at(33);
+        let (middle, tail) = rest.split_at(rest.len() / 2);
+        let (first, rest) = reply.split_at_mut(9);
+        let (second, third) = rest.split_at_mut(5000);
+        // The client may have been interrupted.
+        let _ = match server
+            .handle(&[head, middle, tail].map(IoSlice::new), &mut [first, second, third].map(IoSliceMut::new))
+        {
+            Handled::Done(0) => continue,
+            Handled::Done(length) => fuse.write(&reply[..length]),
+            Handled::Later(job) => fuse.write(&job()),
+        };
+        if request[4] == READ {
+            on_read();
+        }
+    }
+}
+
+const READ: u8 = 15;
 /// FORGET, RELEASE, RELEASEDIR and BATCH_FORGET.
 const IN_BACKGROUND: [u8; 4] = [2, 18, 29, 42];
 

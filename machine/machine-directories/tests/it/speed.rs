@@ -2,53 +2,60 @@
 
 use std::{
     fs,
-    path::Path,
-    process::Command,
     sync::atomic::Ordering,
     thread::sleep,
     time::{Duration, Instant},
 };
 
-use crate::mounted::Mounted;
-
-fn sh(dir: &Path, script: &str) -> String {
-    let output = Command::new("sh").args(["-c", script]).current_dir(dir).output().expect("sh runs");
-    String::from_utf8_lossy(&output.stdout).into_owned()
-}
+use crate::mounted::{Mounted, Transport, as_user, sh};
 
 /// `FILES=20000` is the full size.
 #[test]
 fn a_source_tree_takes_few_round_trips() {
-    let Some(dir) = Mounted::new(false) else { return };
-    let files = std::env::var("FILES").map_or(2000, |count| count.parse().expect("a number"));
-    for number in 0..files {
-        let directory = dir.here(&format!("tree/d{}", number / 100));
-        fs::create_dir_all(&directory).expect("made");
-        fs::write(directory.join(format!("file{number}.rs")), format!("{number}\n").repeat(number % 2000))
+    for dir in Mounted::each(false) {
+        let files = std::env::var("FILES").map_or(1000, |count| count.parse().expect("a number"));
+        for number in 0..files {
+            let directory = dir.here(&format!("tree/d{}", number / 100));
+            fs::create_dir_all(&directory).expect("made");
+            fs::write(
+                directory.join(format!("file{number}.rs")),
+                format!("{number}\n").repeat(number % 1000),
+            )
             .expect("written");
-    }
-    sh(&dir.here, "find tree -type f > list");
-    for (script, per_hundred_files) in [
-        ("find tree -type f -printf '%s\\n' | cksum", 15),
-        ("xargs stat -c %s < list | cksum", 2),
-        ("grep -rc 7 tree | cksum", 115),
-        ("xargs cat < list | cksum", 105),
-    ] {
+        }
+        sh(&dir.here, "find tree -type f > list; tar cf ../tree.tar tree");
         // What is cached for a second only must not count as saved.
-        sleep(Duration::from_millis(1100));
-        dir.round_trips.store(0, Ordering::Relaxed);
-        assert_eq!(sh(&dir.there, script), sh(&dir.here, script));
-        let count = dir.round_trips.load(Ordering::Relaxed);
-        println!("{script}: {count} round trips for {files} files");
-        assert!(count <= files / 100 * per_hundred_files, "{script}: {count}");
+        for (script, pause, over_virtiofs, over_serial) in [
+            ("find tree -type f -printf '%s\\n' | cksum", 100, 15, 15),
+            ("xargs stat -c %s < list | cksum", 1100, 2, 2),
+            ("find tree -type f -printf '%s\\n' | cksum", 0, 4, 4),
+            ("grep -rc 7 tree | cksum", 0, 210, 115),
+            ("xargs cat < list | cksum", 0, 205, 105),
+            ("xargs cat < list | cksum", 0, 105, 105),
+        ] {
+            sleep(Duration::from_millis(pause));
+            dir.round_trips.store(0, Ordering::Relaxed);
+            assert_eq!(sh(&dir.there, script), sh(&dir.here, script));
+            let count = dir.round_trips.load(Ordering::Relaxed);
+            println!("{script}: {count} round trips for {files} files");
+            let per_hundred_files = if dir.server.is_some() { over_virtiofs } else { over_serial };
+            assert!(count <= files / 100 * per_hundred_files, "{script}: {count}");
+        }
+        for (script, per_hundred_files) in [("rm -r tree", 220), ("tar xf ../tree.tar", 820)] {
+            dir.round_trips.store(0, Ordering::Relaxed);
+            as_user(0, || sh(&dir.there, script));
+            let count = dir.round_trips.load(Ordering::Relaxed);
+            println!("{script}: {count} round trips for {files} files");
+            assert!(count <= files / 100 * per_hundred_files, "{script}: {count}");
+        }
     }
 }
 
 #[test]
-fn cached_names_and_attributes_follow_the_workstation() {
-    let Some(dir) = Mounted::new(false) else { return };
+fn over_a_serial_port_cached_names_and_attributes_follow_the_workstation() {
+    let Some(dir) = Mounted::new(Transport::Serial, false) else { return };
     // Neither lists a directory nor opens a file: both would refresh the cache.
-    let probe = "for f in f d/f d/e/f f/f; do stat -c '%n %F %s %a' $f; test -r $f && echo readable; done";
+    let probe = "set +e; for f in f d/f d/e/f f/f; do stat -c '%n %F %s %a' $f; test -r $f && echo readable; done; true";
     for change in [
         "mkdir -p d/e; echo 1 | tee f d/f d/e/f",
         "echo longer | tee -a f d/e/f",

@@ -1,0 +1,68 @@
+//! What a share allows: its place on the workstation, whether it may be changed, and what is hidden in it.
+
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, open, openat2};
+
+use crate::object::{Identity, Stat};
+
+#[derive(Debug)]
+pub(crate) struct Export {
+    pub(crate) number: u32,
+    /// Canonical. A symbolic link in it is never followed: another share might let the machine put one there.
+    pub(crate) source: PathBuf,
+    pub(crate) is_read_only: bool,
+    /// By path, since a hidden directory may be created while the machine runs.
+    hidden_paths: Vec<PathBuf>,
+    /// By identity, since it may be moved or mounted elsewhere.
+    hidden: Vec<Identity>,
+}
+
+impl Export {
+    /// What holds the source itself is not hidden: the user asked for it.
+    pub(crate) fn new(number: u32, source: &Path, is_read_only: bool, hidden: &[PathBuf]) -> Self {
+        let mut hidden_paths: Vec<_> = hidden.iter().flat_map(|path| spellings(path)).collect();
+        hidden_paths.retain(|path| !source.starts_with(path));
+        hidden_paths.dedup();
+        let identity = |path: &PathBuf| {
+            let file = open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).ok()?;
+            Some(Stat::of(&file).ok()?.identity)
+        };
+        let hidden = hidden_paths.iter().filter_map(identity).collect();
+        Self { number, source: source.to_owned(), is_read_only, hidden_paths, hidden }
+    }
+
+    pub(crate) fn hides_path(&self, path: &Path) -> bool {
+        self.hidden_paths.iter().any(|hidden| path.starts_with(hidden))
+    }
+
+    pub(crate) fn hides(&self, identity: Identity) -> bool {
+        self.hidden.contains(&identity)
+    }
+
+    /// Whether the way to a hidden directory leads through this path. Moving or replacing it would expose that directory.
+    pub(crate) fn leads_to_hidden(&self, path: &Path) -> bool {
+        self.hidden_paths.iter().any(|hidden| hidden.starts_with(path))
+    }
+
+    /// Opens a source or its directory, following no symbolic link.
+    pub(crate) fn open(path: &Path) -> rustix::io::Result<OwnedFd> {
+        openat2(CWD, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::NO_SYMLINKS)
+    }
+}
+
+/// The path with the symbolic links in each of its existing beginnings resolved.
+fn spellings(path: &Path) -> Vec<PathBuf> {
+    let resolve = |start: &Path| {
+        Some(
+            start
+                .canonicalize()
+                .ok()?
+                .components()
+                .chain(path.strip_prefix(start).ok()?.components())
+                .collect(),
+        )
+    };
+    path.ancestors().filter_map(resolve).collect()
+}

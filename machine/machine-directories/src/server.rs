@@ -1,0 +1,157 @@
+//! The server as a transport sees it, and the thread that notices changes while no request arrives.
+
+use std::io::{self, IoSlice, IoSliceMut, Read as _};
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use nix::poll::{PollFd, PollFlags, poll};
+
+use crate::export::Export;
+use crate::frames::HEADER;
+use crate::session::{Data, Done, LARGEST_TRANSFER, PAUSE, Session};
+use crate::tree::Transport;
+use crate::wire::{Reply, Request, opcode};
+
+/// Bytes of a `WRITE` before its data.
+const WRITE_HEADER: usize = HEADER + 40;
+/// How often sources are compared with their paths, and an unanswered doorbell rings again.
+const TICK_MILLISECONDS: u16 = 1000;
+
+/// Answers FUSE requests for any number of shares, which are the entries of its root, named by their numbers. The
+/// machine must mount it with `default_permissions` and replay changes as `hostos_api::changes` describes.
+#[derive(Clone)]
+pub struct Server(Arc<Mutex<Session>>);
+
+/// What became of a request.
+pub enum Handled {
+    /// So many bytes of the reply were written: none if the request takes no reply.
+    Done(usize),
+    /// It takes long. Run this on another thread; it returns the reply.
+    Later(Box<dyn FnOnce() -> Vec<u8> + Send>),
+}
+
+impl Server {
+    /// A server without shares. `ring` is called from another thread when changes wait to be replayed, and again every
+    /// second until the machine fetches them.
+    ///
+    /// # Errors
+    /// The thread cannot be started.
+    pub fn new(ring: impl Fn() + Send + 'static) -> io::Result<Self> {
+        Self::start(Transport::Virtiofs, move |_| ring())
+    }
+
+    pub(crate) fn start(transport: Transport, ring: impl Fn(&Self) + Send + 'static) -> io::Result<Self> {
+        let (waker, woken) = UnixStream::pair()?;
+        waker.set_nonblocking(true)?;
+        woken.set_nonblocking(true)?;
+        let session = Session::new(transport, waker);
+        let events = session.tree.nodes.watch.events.clone();
+        let session = Arc::new(Mutex::new(session));
+        let weak = Arc::downgrade(&session);
+        thread::Builder::new()
+            .name("watch".into())
+            .spawn(move || watch(&weak, &woken, events.as_deref(), ring))?;
+        Ok(Self(session))
+    }
+
+    pub(crate) fn session(&self) -> MutexGuard<'_, Session> {
+        lock(&self.0)
+    }
+
+    /// Shares a directory or a regular file. `source` must be canonical. The share follows that path: when the file is
+    /// replaced, the machine sees the new one. `hidden` are directories that cannot be entered from above.
+    ///
+    /// # Errors
+    /// The number is taken, or the source cannot be opened, leads through a symbolic link or is another kind of file.
+    pub fn add(&self, number: u32, source: &Path, read_only: bool, hidden: &[PathBuf]) -> io::Result<()> {
+        Ok(self.session().tree.add(Export::new(number, source, read_only, hidden))?)
+    }
+
+    /// Ends a share, also for the files that are open in it.
+    pub fn remove(&self, number: u32) {
+        self.session().tree.remove(number);
+    }
+
+    /// Answers one request. Both may be split anywhere. The data of reads and writes is not copied; the rest of a request
+    /// is copied before it is parsed, so the buffers may be the machine's memory.
+    pub fn handle(&self, request: &[IoSlice<'_>], reply: &mut [IoSliceMut<'_>]) -> Handled {
+        let mut message = gather(request, WRITE_HEADER);
+        let is_write = Request::parse(&message).is_ok_and(|request| request.opcode == opcode::WRITE);
+        if !is_write && message.len() == WRITE_HEADER {
+            message = gather(request, LARGEST_TRANSFER as usize);
+        }
+        let Ok(parsed) = Request::parse(&message) else { return Handled::Done(0) };
+        let (mut fields, unique) = (Reply::new(), parsed.unique);
+        let data = Data { request, skip: WRITE_HEADER, reply };
+        let outcome = self.session().handle(parsed, data, &mut fields);
+        let (head, rest) = match outcome {
+            Ok(Done::Answered) => (fields.finish(0, unique), 0),
+            Ok(Done::Read(count)) => (fields.finish_before(count, 0, unique), count),
+            Ok(Done::Silent) => return Handled::Done(0),
+            Ok(Done::Later(job)) => {
+                let code = move || job().map_or_else(|error| -error.raw_os_error(), |()| 0);
+                return Handled::Later(Box::new(move || Reply::new().finish(code(), unique)));
+            }
+            Err(error) => (Reply::new().finish(-error.raw_os_error(), unique), 0),
+        };
+        Handled::Done(head.as_slice().read_vectored(reply).unwrap_or(0) + rest)
+    }
+
+    /// Waits until the machine has replayed every change made so far. False if that takes longer than `limit`.
+    #[must_use]
+    pub fn settle(&self, limit: Duration) -> bool {
+        self.session().follow_sources();
+        let start = Instant::now();
+        while self.session().has_changes_before(start) {
+            if start.elapsed() > limit {
+                return false;
+            }
+            thread::sleep(Duration::from_millis(1));
+        }
+        true
+    }
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn gather(parts: &[IoSlice<'_>], limit: usize) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for part in parts {
+        bytes.extend_from_slice(&part[..part.len().min(limit - bytes.len())]);
+    }
+    bytes
+}
+
+/// Runs until the server is dropped.
+fn watch(
+    session: &Weak<Mutex<Session>>,
+    mut woken: &UnixStream,
+    events: Option<&OwnedFd>,
+    ring: impl Fn(&Server),
+) {
+    let mut ticked = Instant::now();
+    loop {
+        let fds = [woken.as_fd()].into_iter().chain(events.map(OwnedFd::as_fd));
+        let _ = poll(
+            &mut fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect::<Vec<_>>(),
+            TICK_MILLISECONDS,
+        );
+        thread::sleep(PAUSE);
+        let _ = woken.read(&mut [0; 4096]);
+        let Some(server) = session.upgrade().map(Server) else { return };
+        let is_tick = ticked.elapsed() >= Duration::from_millis(TICK_MILLISECONDS.into());
+        if is_tick {
+            ticked = Instant::now();
+        }
+        let must_ring = server.session().must_ring(is_tick);
+        if must_ring {
+            ring(&server);
+        }
+    }
+}

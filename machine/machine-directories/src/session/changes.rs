@@ -1,0 +1,361 @@
+//! Turns inotify's events into a queue of changes for the machine. What the machine changes itself is left out: its
+//! kernel knows. When events are lost or too many wait, the mirror is compared with the files instead.
+
+use std::collections::VecDeque;
+use std::io::Write as _;
+use std::os::unix::net::UnixStream;
+use std::time::{Duration, Instant};
+
+use rustix::fs::FileType;
+use rustix::fs::inotify::ReadFlags;
+
+use super::Session;
+use crate::nodes::{Name, Node, ROOT, Role};
+use crate::watch::{Event, Watcher};
+
+/// A change waits so long for the events that belong to it: the other half of a rename, more writes, the close.
+pub(crate) const PAUSE: Duration = Duration::from_millis(3);
+/// Changes that may wait. Each takes a few round trips, so more would keep the cache outdated for many seconds.
+const MOST: usize = 2048;
+/// How far back a change is looked for that a new one belongs to.
+const NEARBY: usize = 32;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum What {
+    Create,
+    Remove,
+    /// The name is gone, but the file may be elsewhere. The number pairs it with the new name.
+    MoveAway(u32),
+    Rename(Name),
+    Modify,
+    /// Modified and closed.
+    Write,
+    Close,
+    Attributes,
+    /// Without an event: the name is looked up again.
+    Check,
+    /// Without an event: the node that the kernel has under this name gets its attributes again.
+    Refresh,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Pending {
+    pub(super) what: What,
+    pub(super) name: Name,
+    pub(super) is_dir: bool,
+    pub(super) since: Instant,
+}
+
+/// What a request changes: names in any way, nodes in their content or attributes.
+#[derive(Debug, Default)]
+pub(super) struct Own {
+    pub(super) names: Vec<Name>,
+    pub(super) nodes: Vec<u64>,
+    pub(super) closed: Option<u64>,
+}
+
+impl Own {
+    pub(super) fn is_empty(&self) -> bool {
+        self.nodes.is_empty() && self.closed.is_none()
+    }
+
+    fn explains(&self, id: u64, what: &What) -> bool {
+        if *what == What::Close { self.closed == Some(id) } else { self.nodes.contains(&id) }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Queue {
+    pub(super) waiting: VecDeque<Pending>,
+    /// Since when changes are missing from it.
+    lost: Option<Instant>,
+    /// The machine was notified and has not fetched everything yet.
+    pub(super) has_rung: bool,
+    waker: UnixStream,
+}
+
+impl Queue {
+    pub(super) fn new(waker: UnixStream) -> Self {
+        Self { waiting: VecDeque::new(), lost: None, has_rung: false, waker }
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.waiting.clear();
+        (self.lost, self.has_rung) = (None, false);
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        !self.waiting.is_empty() || self.lost.is_some()
+    }
+
+    pub(super) fn mentions(&self, name: &Name) -> bool {
+        self.waiting.iter().any(|it| it.name == *name || matches!(&it.what, What::Rename(to) if to == name))
+    }
+
+    pub(super) fn wake(&self) {
+        // If it is full, the thread wakes anyway.
+        let _ = (&self.waker).write(&[0]);
+    }
+
+    fn lose(&mut self) {
+        if self.lost.is_none() {
+            self.lost = Some(Instant::now());
+            self.wake();
+        }
+    }
+
+    pub(super) fn push(&mut self, what: What, name: Name, is_dir: bool) {
+        if self.lost.is_some() || self.merge(&what, &name) {
+            return;
+        }
+        if self.waiting.len() >= MOST {
+            return self.lose();
+        }
+        if self.waiting.is_empty() {
+            self.wake();
+        }
+        self.waiting.push_back(Pending { what, name, is_dir, since: Instant::now() });
+    }
+
+    /// Whether a waiting change of the same file covers this one too. A change of names ends the search.
+    fn merge(&mut self, what: &What, name: &Name) -> bool {
+        let keeps_names =
+            |what: &What| !matches!(what, What::Create | What::Remove | What::MoveAway(_) | What::Rename(_));
+        let nearby = self.waiting.iter_mut().rev().take(NEARBY).take_while(|it| keeps_names(&it.what));
+        for earlier in nearby.filter(|it| it.name == *name) {
+            match (&earlier.what, what) {
+                (What::Modify, What::Close) | (What::Close, What::Modify) => earlier.what = What::Write,
+                (What::Write, What::Modify | What::Close) => {}
+                (earlier, what) if earlier == what => {}
+                _ => continue,
+            }
+            return true;
+        }
+        false
+    }
+}
+
+impl Session {
+    /// Queues what has happened, except for what the current request did.
+    pub(super) fn read_events(&mut self) {
+        let own = std::mem::take(&mut self.own);
+        for event in self.tree.nodes.watch.read() {
+            match event.watcher {
+                None => self.queue.lose(),
+                Some(Watcher::Share(number)) => self.beside_source(number, &event, &own),
+                Some(Watcher::Node(id)) => self.in_directory(id, event, &own),
+            }
+        }
+    }
+
+    fn beside_source(&mut self, number: u32, event: &Event, own: &Own) {
+        let Some(source) = self.tree.sources.get(&number) else { return };
+        if event.name.as_deref() != source.export.source.file_name() {
+            return;
+        }
+        let id = source.node;
+        match of_content(event.flags) {
+            None => self.follow_source(number),
+            Some(what) if !own.explains(id, &what) && !event.flags.contains(ReadFlags::ISDIR) => {
+                self.of_node(id, what)
+            }
+            Some(_) => {}
+        }
+    }
+
+    fn in_directory(&mut self, dir: u64, event: Event, own: &Own) {
+        let Event { flags, cookie, name, .. } = event;
+        let is_source = self.tree.nodes.get(dir).is_some_and(|node| node.role == Role::Source);
+        let Some(name) = name.map(|name| (dir, name)) else {
+            if flags.contains(ReadFlags::IGNORED) && !is_source {
+                self.tree.nodes.retire(dir);
+            } else if flags.contains(ReadFlags::ATTRIB) && is_source && !own.nodes.contains(&dir) {
+                self.of_node(dir, What::Attributes);
+            }
+            return;
+        };
+        let (known, is_dir) = (self.tree.nodes.find(&name), flags.contains(ReadFlags::ISDIR));
+        if own.names.contains(&name) {
+            return;
+        }
+        if let Some(what) = of_content(flags) {
+            if !known.is_some_and(|id| own.explains(id, &what) && !self.is_in_several_shares(id)) {
+                known.filter(|_| what != What::Attributes).inspect(|id| self.uncache(*id));
+                self.queue.push(what, name, is_dir);
+            }
+            return;
+        }
+        self.uncache(dir);
+        if flags.contains(ReadFlags::CREATE) {
+            self.queue.push(What::Create, name, is_dir);
+        } else if flags.contains(ReadFlags::MOVED_FROM) {
+            self.queue.push(What::MoveAway(cookie), name, is_dir);
+        } else if flags.contains(ReadFlags::MOVED_TO) {
+            self.moved_to(name, cookie, is_dir);
+        } else if flags.contains(ReadFlags::DELETE) {
+            // The kernel keeps a link's target for good, and the next link may get the same identity.
+            let is_link = |node: &Node| node.shown.kind() == FileType::Symlink && node.shown.links == 1;
+            if let Some(id) = known.filter(|id| self.tree.nodes.get(*id).is_some_and(is_link)) {
+                self.tree.nodes.retire(id);
+            }
+            self.queue.push(What::Remove, name, is_dir);
+        }
+    }
+
+    fn moved_to(&mut self, name: Name, cookie: u32, is_dir: bool) {
+        let share = |id: u64| self.tree.nodes.get(id).map(|node| node.share);
+        let mut nearby = self.queue.waiting.iter_mut().rev().take(NEARBY);
+        if let Some(first) =
+            nearby.find(|it| it.what == What::MoveAway(cookie) && share(it.name.0) == share(name.0))
+        {
+            first.what = What::Rename(name);
+            return;
+        }
+        // It comes from where the machine does not look, so it is new there.
+        if self.tree.nodes.find(&name).is_some() {
+            self.queue.push(What::Remove, name.clone(), is_dir);
+        }
+        self.queue.push(What::Create, name.clone(), is_dir);
+        if !is_dir {
+            self.queue.push(What::Write, name, false);
+        }
+    }
+
+    /// The machine's kernel reports a change only in the share through which it was made.
+    fn is_in_several_shares(&self, id: u64) -> bool {
+        let nodes = &self.tree.nodes;
+        let names = nodes.get(id).into_iter().flat_map(|node| &node.names);
+        let mut shares = names.filter_map(|(parent, _)| Some(nodes.get(*parent)?.share));
+        shares.next().is_some_and(|first| shares.any(|other| other != first))
+    }
+
+    fn uncache(&mut self, id: u64) {
+        if let Some(node) = self.tree.nodes.get_mut(id) {
+            node.cached = None;
+        }
+    }
+
+    fn of_node(&mut self, id: u64, what: What) {
+        if matches!(what, What::Modify | What::Write | What::Close) {
+            self.uncache(id);
+        }
+        let Some(node) = self.tree.nodes.get(id) else { return };
+        match node.names.first() {
+            Some(name) => self.queue.push(what, name.clone(), node.shown.is_dir()),
+            // The share itself, over a serial port.
+            None if id == ROOT => self.queue.push(What::Refresh, (ROOT, ".".into()), true),
+            None => {}
+        }
+    }
+
+    /// Has the kernel fetch a node's attributes again.
+    pub(super) fn refresh(&mut self, id: u64) {
+        self.of_node(id, What::Refresh);
+    }
+
+    fn follow_source(&mut self, number: u32) {
+        if !self.tree.follow(number) {
+            return;
+        }
+        match self.tree.sources.get(&number).map(|source| source.node) {
+            Some(id) if self.tree.nodes.get(id).is_some_and(|node| node.shown.is_file()) => {
+                self.of_node(id, What::Write)
+            }
+            _ => self.queue.lose(),
+        }
+    }
+
+    /// inotify does not report it when a directory further above a source is replaced.
+    pub(crate) fn follow_sources(&mut self) {
+        self.read_events();
+        for number in self.tree.sources.keys().copied().collect::<Vec<_>>() {
+            self.follow_source(number);
+        }
+    }
+
+    pub(crate) fn has_changes_before(&self, time: Instant) -> bool {
+        let replayed = self.replayer.as_ref().and_then(|replayer| replayer.pending());
+        let mut times = self.queue.waiting.iter().chain(replayed).map(|it| it.since).chain(self.queue.lost);
+        times.any(|since| since <= time)
+    }
+
+    /// Whether the machine is to be notified that changes wait.
+    pub(crate) fn must_ring(&mut self, is_tick: bool) -> bool {
+        self.read_events();
+        if is_tick {
+            self.follow_sources();
+            for id in std::mem::take(&mut self.lent) {
+                self.refresh(id);
+            }
+        }
+        // A server that replaces another has yet to meet the replaying thread.
+        let is_unattended = is_tick && self.replayer.is_none() && !self.is_serial();
+        let must_ring = is_unattended || (self.queue.is_busy() && (is_tick || !self.queue.has_rung));
+        self.queue.has_rung |= must_ring && self.queue.is_busy();
+        must_ring
+    }
+
+    /// The next change, if there is one.
+    pub(super) fn first_change(&mut self) -> Option<&Pending> {
+        if self.queue.waiting.is_empty()
+            && let Some(since) = self.queue.lost.take()
+        {
+            let dirs = self.tree.nodes.select(|node| node.shown.is_dir() && node.role != Role::Phantom);
+            for dir in dirs {
+                self.uncache(dir);
+                let found = self.differences(dir).into_iter();
+                self.queue.waiting.extend(found.map(|(what, name, is_dir)| Pending {
+                    what,
+                    name,
+                    is_dir,
+                    since,
+                }));
+            }
+        }
+        self.queue.waiting.front()
+    }
+
+    /// Compares a directory of the mirror with the files. Its size is bounded by the kernel's cache.
+    fn differences(&self, id: u64) -> Vec<(What, Name, bool)> {
+        let (mut found, dir) = (Vec::new(), self.tree.dir(id));
+        let Some(node) = self.tree.nodes.get(id).filter(|_| id == ROOT || dir.is_ok()) else { return found };
+        if id == ROOT && self.is_serial() {
+            found.push((What::Refresh, (ROOT, ".".into()), true));
+        }
+        for name in node.children.keys().chain(&node.absent).map(|name| (id, name.clone())) {
+            let known = self.tree.nodes.at(&name).filter(|(_, node)| node.role != Role::Phantom);
+            let now = match known {
+                Some((child, Node { role: Role::Source, .. })) => self.tree.resolve(child).ok(),
+                _ => dir.as_ref().ok().and_then(|dir| dir.child(&name.1).ok()),
+            };
+            match (known.map(|(_, node)| node), now.map(|now| now.stat)) {
+                (Some(node), Some(now))
+                    if node.role == Role::Source || node.shown.identity == now.identity =>
+                {
+                    let is_read = !node.handles.is_empty() && node.cached != Some(now.version());
+                    if is_read || node.shown.version() != now.version() || node.role == Role::Source {
+                        found.push((
+                            if now.is_file() { What::Write } else { What::Attributes },
+                            name,
+                            now.is_dir(),
+                        ));
+                    }
+                }
+                (node, now) => {
+                    found.extend(node.map(|node| (What::MoveAway(0), name.clone(), node.shown.is_dir())));
+                    found.extend(now.map(|now| (What::Create, name, now.is_dir())));
+                }
+            }
+        }
+        found
+    }
+}
+
+fn of_content(flags: ReadFlags) -> Option<What> {
+    let kinds = [
+        (ReadFlags::MODIFY, What::Modify),
+        (ReadFlags::CLOSE_WRITE, What::Close),
+        (ReadFlags::ATTRIB, What::Attributes),
+    ];
+    kinds.into_iter().find(|(flag, _)| flags.contains(*flag)).map(|(_, what)| what)
+}

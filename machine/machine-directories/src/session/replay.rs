@@ -1,0 +1,281 @@
+//! Hands changes to the machine's replaying thread, and answers its system calls (see `hostos_api::changes`).
+//!
+//! That thread is shown the mirror, and its calls change only the mirror. A file that the mirror lacks, such as an
+//! editor's temporary file that is long gone, is played by a phantom. Other threads see the truth all along, so the
+//! kernel may have learnt of a change before its replay. Such a replay is refused where it would harm a correct entry.
+//! After any replay that did not happen, its names are looked up again: an event may be lost, the cache is always right.
+
+use std::path::PathBuf;
+
+use hostos_api::changes::{Action, Change};
+use rustix::fs::FileType;
+use rustix::io::Errno;
+
+use super::changes::{PAUSE, Pending, What};
+use super::{Done, Outcome, Session};
+use crate::nodes::{Name, Node, ROOT, Role};
+use crate::object::Stat;
+use crate::tree::CHANGES;
+use crate::wire::{Reply, Request, Validity, opcode, opened};
+
+#[derive(Debug)]
+pub(super) struct Replayer {
+    thread: u32,
+    step: Option<Step>,
+}
+
+impl Replayer {
+    pub(super) fn pending(&self) -> Option<&Pending> {
+        self.step.as_ref().map(|step| &step.pending)
+    }
+}
+
+/// The change that is being replayed.
+#[derive(Debug)]
+struct Step {
+    pending: Pending,
+    /// It only looks a path up, where a directory has moved to.
+    is_search: bool,
+    has_happened: bool,
+}
+
+impl Session {
+    /// Nothing if the request is an ordinary one.
+    pub(super) fn answer_replayer(&mut self, request: Request<'_>, reply: &mut Reply) -> Option<Outcome> {
+        if request.node == CHANGES && !self.is_serial() {
+            match request.opcode {
+                opcode::OPEN => reply.opened(0, opened::DIRECT_IO),
+                opcode::READ => return Some(self.hand_out(request, reply)),
+                // Its thread id may be given to a container's next.
+                opcode::RELEASE => {
+                    self.conclude();
+                    self.replayer = None;
+                }
+                _ => return None,
+            }
+            return Some(Ok(Done::Answered));
+        }
+        let replayer =
+            self.replayer.as_ref().filter(|replayer| replayer.thread == request.pid && request.uid == 0)?;
+        let step = replayer.step.as_ref();
+        let pending = step.filter(|step| !step.is_search).map(|step| step.pending.clone());
+        let outcome = match (request.opcode, pending) {
+            (opcode::LOOKUP, Some(pending)) if request.node != ROOT => {
+                return Some(self.show(request, &pending, reply));
+            }
+            (opcode::MKNOD | opcode::MKDIR, Some(pending)) => self.pretend_create(request, &pending, reply),
+            (opcode::UNLINK | opcode::RMDIR, Some(pending)) => self.pretend_remove(request, &pending),
+            (opcode::RENAME, Some(pending)) => self.pretend_rename(request, pending),
+            (opcode::SETATTR, _) => self.getattr(request, reply),
+            (opcode::OPEN, _) => {
+                // Without KEEP_CACHE the kernel drops the file's pages, also those that are mapped.
+                reply.opened(0, 0);
+                Ok(Done::Answered)
+            }
+            // Its calls also make the kernel write back what containers have changed in their mappings.
+            (opcode::WRITE | opcode::READ | opcode::RELEASE | opcode::FORGET | opcode::BATCH_FORGET, _)
+            | (opcode::LOOKUP | opcode::GETATTR, _) => return None,
+            (opcode::MKNOD | opcode::MKDIR | opcode::UNLINK | opcode::RMDIR | opcode::RENAME, None) => {
+                Err(Errno::PERM)
+            }
+            (opcode::CREATE | opcode::SYMLINK | opcode::LINK | opcode::RENAME2, _) => Err(Errno::PERM),
+            _ => return None,
+        };
+        if let Some(step) = self.replayer.as_mut().and_then(|replayer| replayer.step.as_mut()) {
+            step.has_happened |= outcome.is_ok();
+        }
+        Some(outcome)
+    }
+
+    fn hand_out(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
+        let mut body = request.body;
+        let (_handle, _offset, size) = (body.u64()?, body.u64()?, body.u32()?);
+        if request.uid != 0 || request.pid == 0 {
+            return Err(Errno::PERM);
+        }
+        self.conclude();
+        let mut step = None;
+        while step.is_none() && self.first_change().is_some_and(|first| first.since.elapsed() >= PAUSE) {
+            let Some(pending) = self.queue.waiting.pop_front() else { break };
+            let (change, next) = self.plan(pending);
+            match change.map(|change| change.encode()).filter(|bytes| bytes.len() <= size as usize) {
+                Some(bytes) => {
+                    reply.bytes(&bytes);
+                    step = Some(next);
+                }
+                None => self.follow_up(next),
+            }
+        }
+        if step.is_none() {
+            self.queue.has_rung = false;
+            if self.queue.is_busy() {
+                self.queue.wake();
+            }
+        }
+        self.replayer = Some(Replayer { thread: request.pid, step });
+        Ok(Done::Answered)
+    }
+
+    /// The system call for a change, unless the machine has no way to its directory.
+    fn plan(&mut self, mut pending: Pending) -> (Option<Change>, Step) {
+        let known = self.tree.nodes.at(&pending.name).filter(|_| pending.what != What::Create);
+        pending.is_dir = known.map_or(pending.is_dir, |(_, node)| node.shown.is_dir());
+        let is_file = known.map_or(!pending.is_dir, |(_, node)| node.shown.is_file());
+        // A directory that has moved within the share must stay alive for those who are in it.
+        if let (What::MoveAway(_), true, Some((id, _))) = (&pending.what, pending.is_dir, known)
+            && let Some(path) = self.real_path(id)
+        {
+            self.queue.waiting.push_front(Pending { what: What::Remove, ..pending.clone() });
+            let change = Change { action: Action::Revalidate, path, to: PathBuf::new() };
+            return (Some(change), Step { pending, is_search: true, has_happened: true });
+        }
+        let mut to = Some(PathBuf::new());
+        let action = match &pending.what {
+            What::Check | What::Refresh => Action::Revalidate,
+            What::Create if pending.is_dir => Action::CreateDirectory,
+            What::Create => Action::Create,
+            What::Remove | What::MoveAway(_) if pending.is_dir => Action::RemoveDirectory,
+            What::Remove | What::MoveAway(_) => Action::Remove,
+            What::Rename(name) => {
+                to = self.path(name);
+                Action::Rename
+            }
+            What::Modify if is_file => Action::Modify,
+            What::Write if is_file => Action::Write,
+            What::Close if is_file => Action::Close,
+            What::Modify | What::Write | What::Close | What::Attributes => Action::Attributes,
+        };
+        let change = self.path(&pending.name).zip(to).map(|(path, to)| Change { action, path, to });
+        (change, Step { pending, is_search: false, has_happened: action == Action::Revalidate })
+    }
+
+    fn path(&self, (parent, name): &Name) -> Option<PathBuf> {
+        Some(self.tree.nodes.path(*parent).or_else(|| self.real_path(*parent))?.join(name))
+    }
+
+    fn real_path(&self, dir: u64) -> Option<PathBuf> {
+        let object = self.tree.dir(dir).ok()?;
+        self.tree.sources.get(&object.export.number)?.path_of(&object)
+    }
+
+    fn conclude(&mut self) {
+        if let Some(step) = self.replayer.as_mut().and_then(|replayer| replayer.step.take()) {
+            self.follow_up(step);
+        }
+    }
+
+    fn follow_up(&mut self, Step { pending, has_happened, .. }: Step) {
+        let (name, mut next) = (&pending.name, Vec::new());
+        let check = |name: &Name| {
+            let parent =
+                self.tree.nodes.ancestry(name.0).next().map(|parent| (What::Refresh, parent.clone()));
+            [(What::Check, name.clone())].into_iter().chain(parent)
+        };
+        match &pending.what {
+            // A write through a mapping shows only when the file is closed.
+            What::Close if has_happened => next.push((What::Refresh, name.clone())),
+            _ if has_happened => {}
+            What::Create => next.extend(check(name).chain([(What::Attributes, name.clone())])),
+            // The new name first: the kernel moves a directory that it finds there.
+            What::Rename(to) => next.extend(check(to).chain(check(name)).chain([(What::Write, to.clone())])),
+            _ => next.extend(check(name)),
+        }
+        for (what, name) in next.into_iter().rev() {
+            self.queue.waiting.push_front(Pending { what, name, ..pending.clone() });
+        }
+    }
+
+    /// Answers a lookup so that the replay can go ahead.
+    fn show(&mut self, request: Request<'_>, pending: &Pending, reply: &mut Reply) -> Outcome {
+        let name = (request.node, { request.body }.name()?.to_owned());
+        let known = self.tree.nodes.at(&name).map(|(id, node)| (id, node.role == Role::File));
+        let is_target = matches!(&pending.what, What::Rename(to) if *to == name);
+        if name != pending.name && !is_target {
+            return match known {
+                Some((id, true)) => self.known_entry(id, reply),
+                _ => self.lookup(request, reply),
+            };
+        }
+        match (&pending.what, known) {
+            (What::Check, _) | (What::Refresh, None | Some((_, false))) => self.lookup(request, reply),
+            // Dropping a directory would unmount what containers have mounted in it.
+            (What::Create, Some(_)) if self.holds_directory(&name) => self.lookup(request, reply),
+            (What::Create, _) => {
+                self.tree.nodes.unbind(&name).inspect(|id| self.refresh(*id));
+                Err(Errno::NOENT)
+            }
+            (What::Remove | What::MoveAway(_) | What::Rename(_), Some((id, _))) | (_, Some((id, true))) => {
+                self.known_entry(id, reply)
+            }
+            (What::Rename(_), None) if is_target => Err(Errno::NOENT),
+            (What::Remove | What::MoveAway(_) | What::Rename(_), None) => {
+                self.phantom(&name, pending.is_dir, reply)
+            }
+            _ => self.file_or_phantom(&name, pending.is_dir, reply),
+        }
+    }
+
+    fn holds_directory(&self, name: &Name) -> bool {
+        self.tree.nodes.at(name).is_some_and(|(_, node)| node.shown.is_dir()) && self.tree.is_current(name)
+    }
+
+    /// The kernel may know a real file by another name. A real directory would be watched for nobody.
+    fn file_or_phantom(&mut self, name: &Name, is_dir: bool, reply: &mut Reply) -> Outcome {
+        match self.tree.at(name) {
+            Ok(object) if object.stat.is_file() && !is_dir => {
+                self.entry(name, object, reply).map(|_| Done::Answered)
+            }
+            found => {
+                found.ok().and_then(|object| self.tree.node_of(&object)).inspect(|id| self.refresh(*id));
+                self.phantom(name, is_dir, reply)
+            }
+        }
+    }
+
+    fn phantom(&mut self, name: &Name, is_dir: bool, reply: &mut Reply) -> Outcome {
+        let id = self.tree.nodes.number();
+        let shown = Stat::invented(id, if is_dir { FileType::Directory } else { FileType::RegularFile });
+        self.tree.nodes.insert(id, Node { role: Role::Phantom, shown, lookups: 1, ..Node::default() });
+        self.tree.nodes.bind(name, id);
+        reply.entry(id, Validity::default(), &shown);
+        Ok(Done::Answered)
+    }
+
+    fn pretend_create(&mut self, request: Request<'_>, pending: &Pending, reply: &mut Reply) -> Outcome {
+        if pending.what != What::Create || request.node != pending.name.0 {
+            return Err(Errno::PERM);
+        }
+        self.file_or_phantom(&pending.name, request.opcode == opcode::MKDIR, reply)
+    }
+
+    fn pretend_remove(&mut self, request: Request<'_>, pending: &Pending) -> Outcome {
+        if request.node != pending.name.0 || self.tree.is_current(&pending.name) {
+            return Err(Errno::PERM);
+        }
+        self.displace(&pending.name);
+        Ok(Done::Answered)
+    }
+
+    fn pretend_rename(&mut self, request: Request<'_>, pending: Pending) -> Outcome {
+        let (What::Rename(to), from) = (&pending.what, &pending.name) else { return Err(Errno::PERM) };
+        let is_as_planned = (request.node, { request.body }.u64()?) == (from.0, to.0);
+        if !is_as_planned || self.tree.is_current(from) || self.tree.is_current(to) {
+            return Err(Errno::PERM);
+        }
+        self.displace(to);
+        self.tree.nodes.rename(from, to);
+        // Later changes may have moved it on, or the kernel had a later file under the old name.
+        if !self.tree.is_current(to) {
+            self.queue.waiting.push_back(Pending { what: What::Check, name: to.clone(), ..pending.clone() });
+        }
+        Ok(Done::Answered)
+    }
+
+    /// The kernel marks a removed directory as dead for good.
+    fn displace(&mut self, name: &Name) {
+        let is_dir = self.tree.nodes.at(name).is_some_and(|(_, node)| node.shown.is_dir());
+        if let Some(id) = self.tree.nodes.unbind(name).filter(|_| is_dir) {
+            self.tree.nodes.retire(id);
+        }
+    }
+}
