@@ -22,6 +22,14 @@ impl Registry {
     /// # Errors
     /// There is no `docker-registry` (`cargo xtask setup --references` fetches it), or it does not start.
     pub fn start() -> Result<Self> {
+        Self::start_with("")
+    }
+
+    /// The same with further lines in the `http` section of its configuration.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub fn start_with(http: &str) -> Result<Self> {
         let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port();
         let dir = tempfile::Builder::new().prefix("rmachine-registry-").tempdir()?;
         let config = dir.path().join("config.yml");
@@ -30,7 +38,7 @@ impl Registry {
             &config,
             format!(
                 "version: 0.1\nlog:\n  level: error\nstorage:\n  filesystem:\n    rootdirectory: {}\n\
-                 http:\n  addr: 127.0.0.1:{port}\n",
+                 http:\n  addr: 127.0.0.1:{port}\n{http}",
                 data.display()
             ),
         )?;
@@ -42,6 +50,12 @@ impl Registry {
             TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok()
         })?;
         Ok(registry)
+    }
+
+    /// Its port on loopback.
+    #[must_use]
+    pub fn port(&self) -> u16 {
+        self.port
     }
 
     /// Its address, as a machine on the user network sees it.

@@ -4,6 +4,7 @@ mod bad_config;
 mod bad_input;
 mod changes;
 mod cluster;
+mod company_network;
 mod declared;
 mod directories;
 mod discovery;

@@ -37,7 +37,7 @@ impl World {
         assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
         engine.mounted(&format!(
             "cd {} && echo '127.0.0.1 localhost {HUB}' >hosts && mount --bind hosts /etc/hosts && \
-             mount -t tmpfs roots /etc/ssl/certs && cp hub.crt /etc/ssl/certs/ca-certificates.crt",
+             mount -t tmpfs roots /etc/ssl/certs && cp hub.crt /etc/ssl/certs/corp.pem",
             dir.display()
         ));
         if reference_dockerd().is_some() {
