@@ -2,6 +2,9 @@
 
 use crate::tree::{Node, Tree};
 
+/// The length of a member's header, which its name follows.
+pub(crate) const HEADER: usize = 110;
+
 const DIR: u32 = 0o040_000;
 const FILE: u32 = 0o100_000;
 const LINK: u32 = 0o120_000;
@@ -26,7 +29,6 @@ pub(crate) fn write(tree: &Tree) -> Vec<u8> {
 
 /// An archive of one file whose content begins at `offset`. Its name is padded with zeros, which the format allows.
 pub(crate) fn write_aligned(name: &str, content: &[u8], offset: usize) -> Vec<u8> {
-    const HEADER: usize = 110;
     let name = name.to_owned() + &"\0".repeat(offset - HEADER - name.len() - 1);
     let mut out = Vec::new();
     member(&mut out, 1, FILE | 0o644, (0, 0), &name, content);

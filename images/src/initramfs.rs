@@ -5,23 +5,25 @@ use std::io;
 use hostos_api::manifest::ROOT_OFFSET;
 
 use crate::kernel::Kernel;
-use crate::modules::Module;
+use crate::modules::{Module, device_table};
 use crate::tree::Tree;
-use crate::{cpio, rootfs};
+use crate::{cpio, firmware, rootfs};
 
-/// For QEMU and PXE: a plain archive of the root, then a compressed one of the rest. The root is compressed already,
-/// and a boot disk mounts it straight from this file.
+/// For QEMU and PXE: plain archives of the root and the microcode, then a compressed one of the rest. The root is
+/// compressed already, and a boot disk mounts it straight from this file.
 pub(crate) fn with_root(kernel: &Kernel, stage1: &[u8], root: Vec<u8>) -> io::Result<Vec<u8>> {
-    let plain = cpio::write_aligned("root.squashfs", &root, ROOT_OFFSET as usize);
-    Ok([plain, compress(&base(kernel, stage1))?].concat())
+    let mut plain = cpio::write_aligned("root.squashfs", &root, ROOT_OFFSET as usize);
+    plain.resize(plain.len().next_multiple_of(firmware::ALIGNMENT), 0);
+    Ok([plain, kernel.microcode.clone(), compress(&base(kernel, stage1))?].concat())
 }
 
 /// For the boot loader: disk drivers instead of the root.
 pub(crate) fn for_disks(kernel: &Kernel, stage1: &[u8]) -> io::Result<Vec<u8>> {
     let mut tree = base(kernel, stage1);
-    add_modules(&mut tree, "load.trial", &kernel.trial);
-    add_modules(&mut tree, "load.disk", &kernel.disk);
-    compress(&tree)
+    add_modules(&mut tree, "load.trial", rootfs::load_list(&kernel.trial), &kernel.trial);
+    let table = device_table(&kernel.disk, &kernel.disk.iter().collect::<Vec<_>>());
+    add_modules(&mut tree, "load.devices", table, &kernel.disk);
+    Ok([kernel.microcode.clone(), compress(&tree)?].concat())
 }
 
 fn base(kernel: &Kernel, stage1: &[u8]) -> Tree {
@@ -31,12 +33,12 @@ fn base(kernel: &Kernel, stage1: &[u8]) -> Tree {
         tree.dir(mount_point, 0o755);
     }
     tree.file("init", 0o755, stage1.to_vec());
-    add_modules(&mut tree, "load", &kernel.root);
+    add_modules(&mut tree, "load", rootfs::load_list(&kernel.root), &kernel.root);
     tree
 }
 
-fn add_modules(tree: &mut Tree, list: &str, modules: &[Module]) {
-    tree.file(&format!("modules/{list}"), 0o644, rootfs::load_list(modules).into_bytes());
+fn add_modules(tree: &mut Tree, name: &str, list: String, modules: &[Module]) {
+    tree.file(&format!("modules/{name}"), 0o644, list.into_bytes());
     for module in modules {
         tree.file(&format!("modules/{}", module.path), 0o644, module.content.clone());
     }

@@ -1,13 +1,15 @@
 //! Takes kernel and modules out of Debian's kernel package.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use hostos_api::manifest::Flavor;
 
 use crate::Progress;
-use crate::modules::{Module, Modules, ModulesError, read_list};
+use crate::firmware::Firmware;
+use crate::module_list::Wanted;
+use crate::modules::{Module, Modules, ModulesError};
 use crate::package::{self, PackageError};
 
 /// Why there is no kernel.
@@ -38,7 +40,7 @@ pub(crate) struct Kernel {
     pub(crate) root: Vec<Module>,
     /// For the initramfs too, loaded when an update is on trial.
     pub(crate) trial: Vec<Module>,
-    /// For the initramfs of boot disks, loaded in this order until the disk appears.
+    /// For the initramfs of boot disks, loaded for the devices that a machine has.
     pub(crate) disk: Vec<Module>,
     /// Before network and config, in load order.
     pub(crate) early: Vec<Module>,
@@ -46,16 +48,22 @@ pub(crate) struct Kernel {
     pub(crate) late: Vec<Module>,
     /// Once the machine is ready, in load order.
     pub(crate) idle: Vec<Module>,
+    /// For the devices that a machine has.
+    pub(crate) devices: Vec<Module>,
     /// Only on request.
     pub(crate) spare: Vec<Module>,
     /// `modules.builtin` of the package.
     pub(crate) built_in: String,
+    /// Files below `lib/firmware`.
+    pub(crate) firmware: BTreeMap<String, Vec<u8>>,
+    /// Uncompressed archives for an initramfs.
+    pub(crate) microcode: Vec<u8>,
 }
 
-/// The kernel of `flavor`, its modules chosen by the list `list`.
+/// The kernel of `flavor`, its modules chosen by the lists in the directory `lists`.
 pub(crate) fn take(
     flavor: Flavor,
-    list: &Path,
+    lists: &Path,
     cache: &Path,
     progress: Progress<'_>,
 ) -> Result<Kernel, KernelError> {
@@ -77,7 +85,11 @@ pub(crate) fn take(
     progress("choosing kernel modules");
     let modules = Modules::find(&base)?;
     let built_in = fs::read_to_string(base.join("modules.builtin")).map_err(|_| shape("modules.builtin"))?;
-    let wanted = read_list(list)?;
+    let mut wanted = Wanted::default();
+    if flavor == Flavor::Metal {
+        wanted.read(&lists.join("metal.list"))?;
+    }
+    wanted.read(&lists.join("common.list"))?;
     let mut loaded = names(&built_in);
     // Under Secure Boot the kernel insists on Debian's signatures, so metal's modules stay as they are.
     let fit = |mut module: Module| {
@@ -88,7 +100,7 @@ pub(crate) fn take(
         module
     };
     let ordered = |names: &[String], loaded: &mut BTreeSet<String>| -> Result<Vec<Module>, ModulesError> {
-        Ok(modules.ordered(names, loaded)?.into_iter().map(fit).collect())
+        Ok(modules.ordered(&modules.expand(names, &wanted.excluded)?, loaded)?.into_iter().map(fit).collect())
     };
     let root = ordered(&wanted.root, &mut loaded)?;
     // Most boots do not load these, so later lists cannot rely on them.
@@ -98,8 +110,13 @@ pub(crate) fn take(
     let early = choose(&wanted.early)?;
     let late = choose(&wanted.late)?;
     let idle = choose(&wanted.idle)?;
+    let devices = choose(&wanted.devices)?;
     let spare = choose(&wanted.spare)?;
-    Ok(Kernel { release, image, root, trial, disk, early, late, idle, spare, built_in })
+    let packages = Firmware::fetch(&wanted.firmware, cache, progress)?;
+    let mut firmware = packages.files_of(&devices)?;
+    firmware.extend(packages.files_of(&spare)?);
+    let microcode = packages.microcode()?;
+    Ok(Kernel { release, image, root, trial, disk, early, late, idle, devices, spare, built_in, firmware, microcode })
 }
 
 /// Names of what other configurations have as modules and this kernel has inside.

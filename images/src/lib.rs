@@ -5,12 +5,15 @@
 //! bytes. Nothing is printed: progress goes to the caller.
 
 mod bios_core;
+mod blocks;
 mod cpio;
 mod facts;
+mod firmware;
 mod initramfs;
 pub mod kernel;
 mod loader;
 mod modinfo;
+mod module_list;
 mod modules;
 mod package;
 mod packed;

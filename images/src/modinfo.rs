@@ -9,6 +9,8 @@ pub(crate) struct ModInfo {
     pub(crate) soft_before: Vec<String>,
     /// Patterns of what the kernel requests when it needs this module, such as `rtnl-link-veth`.
     pub(crate) aliases: Vec<String>,
+    /// Files that it may request.
+    pub(crate) firmware: Vec<String>,
 }
 
 /// The facts of the module whose ELF file is `elf`; nothing if it is not an ELF file.
@@ -23,6 +25,7 @@ pub(crate) fn parse(elf: &[u8]) -> Option<ModInfo> {
             "depends" => info.depends.extend(value.split(',').filter(|name| !name.is_empty()).map(normal)),
             "softdep" => info.soft_before.extend(soft_before(value)),
             "alias" => info.aliases.push(value.to_owned()),
+            "firmware" => info.firmware.push(value.to_owned()),
             _ => {}
         }
     }

@@ -6,18 +6,6 @@ use std::path::{Path, PathBuf};
 
 use crate::{modinfo, packed};
 
-/// What a list file requests, by section.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Wanted {
-    pub(crate) root: Vec<String>,
-    pub(crate) trial: Vec<String>,
-    pub(crate) disk: Vec<String>,
-    pub(crate) early: Vec<String>,
-    pub(crate) late: Vec<String>,
-    pub(crate) idle: Vec<String>,
-    pub(crate) spare: Vec<String>,
-}
-
 /// Why modules could not be chosen.
 #[derive(Debug, thiserror::Error)]
 pub enum ModulesError {
@@ -49,39 +37,6 @@ pub enum ModulesError {
     },
 }
 
-/// Reads a list: `[section]` lines, one module name a line, `#` comments.
-pub(crate) fn read_list(path: &Path) -> Result<Wanted, ModulesError> {
-    let text =
-        fs::read_to_string(path).map_err(|source| ModulesError::Read { path: path.to_owned(), source })?;
-    parse_list(&text).map_err(|(line, problem)| ModulesError::List { path: path.to_owned(), line, problem })
-}
-
-fn parse_list(text: &str) -> Result<Wanted, (usize, String)> {
-    let mut wanted = Wanted::default();
-    let mut section = None;
-    for (index, line) in text.lines().enumerate() {
-        let word = line.split('#').next().unwrap_or_default().trim();
-        match word {
-            "" => {}
-            "[root]" | "[trial]" | "[disk]" | "[early]" | "[late]" | "[idle]" | "[spare]" => {
-                section = Some(word.to_owned())
-            }
-            _ if word.starts_with('[') => return Err((index + 1, format!("there is no section {word}"))),
-            name => match section.as_deref() {
-                Some("[root]") => wanted.root.push(modinfo::normal(name)),
-                Some("[trial]") => wanted.trial.push(modinfo::normal(name)),
-                Some("[disk]") => wanted.disk.push(modinfo::normal(name)),
-                Some("[early]") => wanted.early.push(modinfo::normal(name)),
-                Some("[late]") => wanted.late.push(modinfo::normal(name)),
-                Some("[idle]") => wanted.idle.push(modinfo::normal(name)),
-                Some(_) => wanted.spare.push(modinfo::normal(name)),
-                None => return Err((index + 1, format!("`{name}` stands before the first section"))),
-            },
-        }
-    }
-    Ok(wanted)
-}
-
 /// The modules of a kernel, found below its `kernel/` directory.
 pub(crate) struct Modules {
     files: BTreeMap<String, PathBuf>,
@@ -106,6 +61,28 @@ impl Modules {
             }
         }
         Ok(Self { files, base: base.to_owned() })
+    }
+
+    /// The modules that words of a list stand for: a directory is replaced by what is below it and not `excluded`.
+    pub(crate) fn expand(&self, words: &[String], excluded: &[String]) -> Result<Vec<String>, ModulesError> {
+        let tree = self.base.join("kernel");
+        let covers = |word: &String, (name, path): (&String, &PathBuf)| {
+            word == name || (word.ends_with('/') && path.starts_with(tree.join(word)))
+        };
+        let mut names = Vec::new();
+        for word in words {
+            if !word.ends_with('/') {
+                names.push(word.clone());
+                continue;
+            }
+            if !tree.join(word).is_dir() {
+                return Err(ModulesError::Missing { name: word.clone(), wanted_by: "the list".to_owned() });
+            }
+            let below = self.files.iter().filter(|module| covers(word, *module));
+            let kept = below.filter(|module| !excluded.iter().any(|word| covers(word, *module)));
+            names.extend(kept.map(|(name, _)| name.clone()));
+        }
+        Ok(names)
     }
 
     /// `names` and all they need, each after what it needs, without those in `loaded`, which grows.
@@ -136,7 +113,7 @@ impl Modules {
         let content =
             packed::read(path).map_err(|source| ModulesError::Read { path: path.clone(), source })?;
         let info = modinfo::parse(&content).unwrap_or_default();
-        // Many of these are crypto names that are built in under another name.
+        // The others are names of algorithms, which the kernel requests by itself.
         let soft = info.soft_before.into_iter().filter(|name| self.files.contains_key(name));
         let needs: Vec<String> = soft.chain(info.depends).collect();
         for needed in &needs {
@@ -151,6 +128,7 @@ impl Modules {
             path: relative.join(file).to_string_lossy().into_owned(),
             needs,
             aliases: info.aliases,
+            firmware: info.firmware,
             content,
         });
         Ok(())
@@ -166,6 +144,8 @@ pub(crate) struct Module {
     /// Names of those that must be there first.
     pub(crate) needs: Vec<String>,
     pub(crate) aliases: Vec<String>,
+    /// Below `lib/firmware`.
+    pub(crate) firmware: Vec<String>,
     pub(crate) content: Vec<u8>,
 }
 
@@ -194,27 +174,51 @@ impl Module {
 ///
 /// `modules` are in load order.
 pub(crate) fn dependency_table(modules: &[&Module]) -> String {
-    let place = |name: &String| modules.iter().position(|module| module.name == *name);
+    let line = |module: &&Module| {
+        let needed = needed_paths(module, modules).into_iter().rev().map(|path| format!(" {path}"));
+        format!("{}:{}\n", module.path, needed.collect::<String>())
+    };
+    modules.iter().map(line).collect()
+}
+
+/// The files of all that `module` needs, in load order.
+fn needed_paths<'a>(module: &Module, modules: &[&'a Module]) -> Vec<&'a str> {
+    let mut all = BTreeSet::new();
+    let mut todo: Vec<&String> = module.needs.iter().collect();
+    while let Some(name) = todo.pop() {
+        // What is built in, or loaded before the root, has no file here.
+        let Some(at) = modules.iter().position(|module| module.name == *name) else { continue };
+        if all.insert(at) {
+            todo.extend(&modules[at].needs);
+        }
+    }
+    all.into_iter().map(|at| modules[at].path.as_str()).collect()
+}
+
+/// `load.devices`, which `hostos_stage1::drivers` reads. A line for each driver has the files to load in their order,
+/// a tab, and the patterns of the devices that it drives.
+pub(crate) fn device_table(drivers: &[Module], modules: &[&Module]) -> String {
     let mut table = String::new();
-    for module in modules {
-        let mut all = BTreeSet::new();
-        let mut todo: Vec<&String> = module.needs.iter().collect();
-        while let Some(name) = todo.pop() {
-            // What is built in, or loaded before the root, has no file here.
-            let Some(at) = place(name) else { continue };
-            if all.insert(at) {
-                todo.extend(&modules[at].needs);
-            }
+    for driver in drivers {
+        let is_of_device = |alias: &&str| alias.contains(':') && !alias.starts_with("devname:");
+        let patterns: Vec<&str> = driver.aliases.iter().map(String::as_str).filter(is_of_device).collect();
+        if !patterns.is_empty() {
+            let mut files = needed_paths(driver, modules);
+            files.push(&driver.path);
+            table += &format!("{}\t{}\n", files.join(" "), patterns.join(" "));
         }
-        table.push_str(&module.path);
-        table.push(':');
-        for at in all.into_iter().rev() {
-            table.push(' ');
-            table.push_str(&modules[at].path);
-        }
-        table.push('\n');
     }
     table
+}
+
+/// `modules.devname` as depmod writes it: the device nodes whose opening loads a module.
+pub(crate) fn node_table(modules: &[&Module]) -> String {
+    let line = |module: &&Module| {
+        let alias = |prefix: &str| module.aliases.iter().find_map(|alias| alias.strip_prefix(prefix));
+        let numbers = alias("char-major-")?.replace('-', ":");
+        Some(format!("{} {} c{numbers}\n", module.name, alias("devname:")?))
+    };
+    modules.iter().filter_map(line).collect()
 }
 
 /// `modules.alias` as depmod writes it.
@@ -230,10 +234,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_has_sections_and_comments() {
-        let wanted = parse_list("# x\n[root]\nloop # first\n\n[late]\nnf-tables\n").unwrap();
-        assert_eq!(wanted.root, ["loop"]);
-        assert_eq!(wanted.late, ["nf_tables"]);
+    fn a_directory_stands_for_what_is_below_it_and_not_excluded() {
+        let base = tempfile::tempdir().unwrap();
+        for file in ["net/a-1.ko", "net/b.ko", "net/deep/c.ko.xz", "net/old/d.ko", "network/e.ko"] {
+            let path = base.path().join("kernel").join(file);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, "").unwrap();
+        }
+        let modules = Modules::find(base.path()).unwrap();
+        let names = modules.expand(&["z".into(), "net/".into()], &["b".into(), "net/old/".into()]);
+        assert_eq!(names.unwrap(), ["z", "a_1", "c"]);
+        assert!(modules.expand(&["nett/".into()], &[]).is_err());
     }
 
     #[test]
@@ -243,7 +254,7 @@ mod tests {
             path: format!("kernel/{name}.ko"),
             needs: needs.iter().map(|name| (*name).to_owned()).collect(),
             aliases: vec![format!("rtnl-link-{name}")],
-            content: Vec::new(),
+            ..Module::default()
         };
         let all = [module("llc", &["builtin"]), module("stp", &["llc"]), module("bridge", &["stp", "llc"])];
         let all: Vec<_> = all.iter().collect();
@@ -252,6 +263,13 @@ mod tests {
             "kernel/llc.ko:\nkernel/stp.ko: kernel/llc.ko\nkernel/bridge.ko: kernel/stp.ko kernel/llc.ko\n"
         );
         assert_eq!(alias_table(&all[2..]), "alias rtnl-link-bridge bridge\n");
+        let aliases = ["pci:v1*", "devname:a/b", "char-major-10-236", "usb:v2*"].map(String::from).into();
+        let driver = Module { aliases, ..module("nic", &["stp"]) };
+        assert_eq!(node_table(&[all[0], &driver]), "nic a/b c10:236\n");
+        assert_eq!(
+            device_table(&[module("other", &[]), driver], &all),
+            "kernel/llc.ko kernel/stp.ko kernel/nic.ko\tpci:v1* usb:v2*\n"
+        );
     }
 
     #[test]
@@ -264,21 +282,5 @@ mod tests {
         assert_eq!(module(b"ELF").unsigned().content, b"ELF");
         // An impossible length is not a signature.
         assert_eq!(module(SIGNED).unsigned().content, SIGNED);
-    }
-
-    #[test]
-    fn both_images_have_the_modules_of_ec2_and_of_a_kubelet() {
-        for text in [include_str!("../modules/vm.list"), include_str!("../modules/metal.list")] {
-            let list = parse_list(text).unwrap();
-            for name in ["ena", "nft_compat", "xt_conntrack", "ip_set"] {
-                assert!(list.early.iter().chain(&list.spare).any(|module| module == name), "{name}");
-            }
-        }
-    }
-
-    #[test]
-    fn a_stray_line_is_refused_with_its_number() {
-        assert_eq!(parse_list("\nloop\n").unwrap_err().0, 2);
-        assert_eq!(parse_list("[boot]\n").unwrap_err(), (1, "there is no section [boot]".into()));
     }
 }

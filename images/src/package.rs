@@ -1,9 +1,15 @@
 //! Fetches a Debian package with `apt-get download` and unpacks it with `dpkg-deb`, installing nothing.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+
+const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
+/// In a cache that does not use the host's sources.
+const SOURCES: &str = "sources.list";
+const FETCHING: [&str; 5] = ["-q", "-o", "APT::Sandbox::User=root", "-o", "Acquire::http::Timeout=30"];
 
 /// Why a package is not at hand.
 #[derive(Debug, thiserror::Error)]
@@ -104,11 +110,33 @@ pub(crate) fn unpacked(
     Ok(dir)
 }
 
+/// A cache whose packages come from another component of the Debian archives that this host uses. It has sources and
+/// package lists of its own, so the host's configuration stays as it is.
+pub(crate) fn with_component(component: &str, cache: &Path) -> Result<PathBuf, PackageError> {
+    let format = ["indextargets", "--format", "$(REPO_URI) $(RELEASE)", "Origin: Debian", "Identifier: Packages"];
+    let archives = run(apt("apt-get", cache)?.args(format))?;
+    let sources: BTreeSet<String> = String::from_utf8_lossy(&archives.stdout)
+        .lines()
+        .map(|archive| format!("deb [signed-by={KEYRING}] {archive} {component}\n"))
+        .collect();
+    let fail = |reason| PackageError::Download { name: component.to_owned(), reason };
+    if sources.is_empty() {
+        return Err(fail("this host's apt uses no archive of Debian's".to_owned()));
+    }
+    let cache = cache.join(component);
+    fs::create_dir_all(cache.join("lists/partial"))
+        .and_then(|()| fs::write(cache.join(SOURCES), String::from_iter(sources)))
+        .map_err(|source| PackageError::Cache { path: cache.clone(), source })?;
+    // Without a network apt only warns, and the lists of the last build stay.
+    let updated = run(apt("apt-get", &cache)?.args(FETCHING).arg("update"))?;
+    if updated.status.success() { Ok(cache) } else { Err(fail(last_line(&updated.stderr))) }
+}
+
 fn download(package: &Package, cache: &Path, into: &Path) -> Result<PathBuf, PackageError> {
     let fail = |reason| PackageError::Download { name: package.name.clone(), reason };
     let wanted = format!("{}={}", package.name, package.version);
     let got = run(apt("apt-get", cache)?
-        .args(["-q", "-o", "APT::Sandbox::User=root", "-o", "Acquire::http::Timeout=30", "download", &wanted])
+        .args(FETCHING).args(["download", &wanted])
         .current_dir(into))?;
     if !got.status.success() {
         return Err(fail(last_line(&got.stderr)));
@@ -129,6 +157,11 @@ fn apt(tool: &str, cache: &Path) -> Result<Command, PackageError> {
         .map_err(|source| PackageError::Cache { path: cache.to_owned(), source })?;
     let mut command = Command::new(tool);
     command.arg("-o").arg(format!("Dir::Cache::pkgcache={}/apt-index.bin", cache.display()));
+    if cache.join(SOURCES).exists() {
+        command.args(["-o", "Dir::Etc::sourceparts=-", "-o", "Dir::Cache::srcpkgcache="]);
+        command.arg("-o").arg(format!("Dir::Etc::sourcelist={}/{SOURCES}", cache.display()));
+        command.arg("-o").arg(format!("Dir::State::lists={}/lists", cache.display()));
+    }
     Ok(command)
 }
 

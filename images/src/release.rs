@@ -37,7 +37,7 @@ const PXE_SCRIPT: &str = "boot.ipxe";
 pub struct Options {
     /// Which computers it is for.
     pub flavor: Flavor,
-    /// The recipes: `modules/FLAVOR.list` and `rootfs/`; this is `images/` of the workspace.
+    /// The recipes: `modules/` and `rootfs/`; this is `images/` of the workspace.
     pub recipes: PathBuf,
     /// The static programs.
     pub programs: Programs,
@@ -144,8 +144,7 @@ pub enum BuildError {
 
 /// Builds the release that `options` describe and replaces the one in `options.output`.
 pub fn build(options: &Options, progress: Progress<'_>) -> Result<Release, BuildError> {
-    let list = options.recipes.join("modules").join(format!("{}.list", options.flavor.name()));
-    let kernel = kernel::take(options.flavor, &list, &options.cache, progress)?;
+    let kernel = kernel::take(options.flavor, &options.recipes.join("modules"), &options.cache, progress)?;
     assemble(options, kernel, loader::take(&options.cache, progress)?, progress)
 }
 
@@ -204,6 +203,8 @@ fn components(root: &Tree) -> Vec<(String, u64)> {
         let Node::File(content) = &entry.node else { continue };
         let part = if path.starts_with("usr/lib/modules/") {
             "kernel modules"
+        } else if path.starts_with("usr/lib/firmware/") {
+            "firmware"
         } else if path.starts_with("usr/bin/") {
             path
         } else {
@@ -293,7 +294,10 @@ mod tests {
             early: vec![module("virtio_net")],
             late: vec![module("bridge")],
             idle: vec![module("veth")],
+            devices: vec![module("ena")],
             spare: Vec::new(),
+            firmware: BTreeMap::new(),
+            microcode: Vec::new(),
             built_in: "kernel/fs/binfmt_script.ko\n".to_owned(),
         }
     }

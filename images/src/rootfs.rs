@@ -173,16 +173,21 @@ fn add_modules(kernel: &Kernel, tree: &mut Tree) {
         tree.file(&format!("{base}/load.{list}"), 0o644, load_list(modules).into_bytes());
     }
     let all: Vec<&Module> =
-        [&kernel.early, &kernel.late, &kernel.idle, &kernel.spare].into_iter().flatten().collect();
+        [&kernel.early, &kernel.late, &kernel.idle, &kernel.devices, &kernel.spare].into_iter().flatten().collect();
     for module in &all {
         tree.file(&format!("{base}/{}", module.path), 0o644, module.content.clone());
     }
     for (name, table) in [
         ("modules.dep", modules::dependency_table(&all)),
         ("modules.alias", modules::alias_table(&all)),
+        ("modules.devname", modules::node_table(&all)),
         ("modules.builtin", kernel.built_in.clone()),
+        ("load.devices", modules::device_table(&kernel.devices, &all)),
     ] {
         tree.file(&format!("{base}/{name}"), 0o644, table.into_bytes());
+    }
+    for (name, content) in &kernel.firmware {
+        tree.file(&format!("usr/lib/firmware/{name}"), 0o644, content.clone());
     }
 }
 

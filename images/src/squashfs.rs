@@ -3,8 +3,10 @@
 use std::io::Cursor;
 
 use backhand::compression::{CompressionOptions, Compressor, Zstd};
+use backhand::kind::Kind;
 use backhand::{BackhandError, FilesystemCompressor, FilesystemWriter, NodeHeader};
 
+use crate::blocks::Blocks;
 use crate::tree::{Node, Tree};
 
 /// Large blocks pack better. Of small ones less is unpacked for each page of a program that is needed: with
@@ -13,7 +15,9 @@ const BLOCK_SIZE: u32 = 32 * 1024;
 
 /// The image of `tree`, every file dated `date` (seconds since 1970).
 pub(crate) fn write(tree: &Tree, date: u32) -> Result<Vec<u8>, BackhandError> {
+    let blocks: &'static Blocks = Box::leak(Box::new(Blocks::compress_all(&blocks_of(tree))?));
     let mut writer = FilesystemWriter::default();
+    writer.set_kind(Kind::new_v4(blocks));
     writer.set_time(date);
     writer.set_block_size(BLOCK_SIZE);
     let zstd = CompressionOptions::Zstd(Zstd { compression_level: 19 });
@@ -31,7 +35,22 @@ pub(crate) fn write(tree: &Tree, date: u32) -> Result<Vec<u8>, BackhandError> {
     }
     let mut out = Cursor::new(Vec::new());
     writer.write(&mut out)?;
+    blocks.clear();
     Ok(out.into_inner())
+}
+
+/// The blocks of the files that have their own, each with its zstd level. Smaller files share blocks.
+fn blocks_of(tree: &Tree) -> Vec<(&[u8], i32)> {
+    let mut blocks = Vec::new();
+    for (path, entry) in tree.iter() {
+        let Node::File(content) = &entry.node else { continue };
+        // At 19 these would be 3 % smaller, and take seven times as long.
+        let is_of_kernel = path.starts_with("usr/lib/modules/") || path.starts_with("usr/lib/firmware/");
+        if content.len() >= BLOCK_SIZE as usize {
+            blocks.extend(content.chunks(BLOCK_SIZE as usize).map(|block| (block, if is_of_kernel { 12 } else { 19 })));
+        }
+    }
+    blocks
 }
 
 #[cfg(test)]

@@ -9,7 +9,6 @@ use boot_disk::{BootDisk, DiskError};
 use hostos_api::Report;
 use hostos_config::KernelArguments;
 use hostos_provision::Source;
-use hostos_stage1::drivers::Drivers;
 use hostos_stage1::own_disk::{OwnDiskError, find, wait_for};
 use update_core::{Boot, Outcome, kernel_argument, paths};
 
@@ -33,10 +32,6 @@ pub(crate) fn unit() -> Option<&'static str> {
 pub(crate) fn prepare(boot: &Boot) -> Result<PathBuf, OwnDiskError> {
     let (path, disk) = wait_for(|| find(boot))?;
     adopt(&path, disk).map_err(|error| OwnDiskError::Unusable(path.clone(), error))?;
-    // Twice: a config drive may sit behind a controller that gets its driver only now.
-    let mut drivers = Drivers::default();
-    drivers.load_missing();
-    drivers.load_missing();
     wait_for(|| Some(state_partition(&path)).filter(|partition| partition.exists()))
 }
 

@@ -1,35 +1,148 @@
 //! Loads the drivers of the disks and network cards that a machine has, as udev does elsewhere.
+//!
+//! `images` writes the table `load.devices`: for each driver the files to load, a tab, and the patterns of its devices.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::process::Command;
+use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::{fs, io, thread};
 
-const BUSES: [&str; 4] = ["pci", "virtio", "xen", "scsi"];
+use kernel_settings::alias_matches;
+use nix::errno::Errno;
+use nix::sys::socket::{self, AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType};
+use nix::sys::stat::{Mode, SFlag, makedev, mknod};
+
+use crate::modules;
+
+const BUSES: [&str; 9] = ["acpi", "pci", "virtio", "vmbus", "xen", "usb", "hid", "mmc", "scsi"];
+
+/// The multicast group of the kernel's own events.
+const KERNEL_EVENTS: u32 = 1;
 
 /// Remembers the devices whose driver was looked for.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Drivers {
+    tree: PathBuf,
     tried: BTreeSet<String>,
 }
 
+/// With the modules of the running kernel.
+impl Default for Drivers {
+    fn default() -> Self {
+        let release = nix::sys::utsname::uname().map(|system| system.release().to_owned());
+        Self::in_tree(&Path::new("/usr/lib/modules").join(release.unwrap_or_default()))
+    }
+}
+
 impl Drivers {
-    /// Runs `modprobe` for new devices without a driver. A controller's disks appear a moment after its driver, so
-    /// callers repeat this while they wait for one. In PID 1 it may only be called before the supervisor runs.
+    pub(crate) fn in_tree(tree: &Path) -> Self {
+        Self { tree: tree.to_owned(), tried: BTreeSet::new() }
+    }
+
+    /// Loads the drivers of new devices, and of the devices that those bring. A controller's disks may appear a moment
+    /// after its driver, so callers repeat this while they wait for one.
     pub fn load_missing(&mut self) {
-        let devices =
-            BUSES.iter().flat_map(|bus| fs::read_dir(format!("/sys/bus/{bus}/devices"))).flatten().flatten();
-        let aliases: Vec<String> = devices
-            .filter(|device| !device.path().join("driver").exists())
-            .filter_map(|device| {
-                Some(fs::read_to_string(device.path().join("modalias")).ok()?.trim().to_owned())
-            })
-            // Of PCI devices, the classes storage and network.
-            .filter(|alias| !alias.starts_with("pci:") || alias.contains("bc01") || alias.contains("bc02"))
-            .filter(|alias| self.tried.insert(alias.clone()))
-            .collect();
-        if !aliases.is_empty() {
-            // It fails for each device that the image has no driver for.
-            let _ = Command::new("/usr/bin/modprobe").arg("-aq").args(aliases).status();
+        loop {
+            let mut devices = without_driver();
+            devices.retain(|alias| self.tried.insert(alias.clone()));
+            if devices.is_empty() {
+                return;
+            }
+            let table = fs::read_to_string(self.tree.join("load.devices")).unwrap_or_default();
+            let drivers = drivers_of(&table, &devices);
+            for files in &drivers {
+                // A driver that does not suit this machine refuses to load.
+                let _ = files.split(' ').try_for_each(|file| modules::load(&self.tree.join(file)).map(drop));
+            }
+            if drivers.is_empty() {
+                return;
+            }
         }
+    }
+
+    /// For PID 1: loads what is missing now, then serves later devices on a thread that ends with the process. Also
+    /// creates the nodes whose opening loads a module, such as `/dev/mapper/control`.
+    pub fn start(mut self) -> io::Result<()> {
+        let events = subscribe();
+        self.load_missing();
+        for line in fs::read_to_string(self.tree.join("modules.devname")).unwrap_or_default().lines() {
+            // It exists if its module is loaded.
+            let _ = create_node(line);
+        }
+        let events = events?;
+        let builder = thread::Builder::new().name("drivers".to_owned()).stack_size(128 * 1024);
+        builder.spawn(move || self.follow(&events)).map(drop)
+    }
+
+    fn follow(&mut self, events: &OwnedFd) {
+        let mut event = [0; 2048];
+        loop {
+            match socket::recv(events.as_raw_fd(), &mut event, MsgFlags::empty()) {
+                Ok(length) if !announces_device(&event[..length]) => {}
+                // Events that were lost may have been of devices.
+                Ok(_) | Err(Errno::ENOBUFS | Errno::EINTR) => self.load_missing(),
+                Err(_) => return,
+            }
+        }
+    }
+}
+
+fn subscribe() -> io::Result<OwnedFd> {
+    let protocol = SockProtocol::NetlinkKObjectUEvent;
+    let events = socket::socket(AddressFamily::Netlink, SockType::Datagram, SockFlag::SOCK_CLOEXEC, protocol)?;
+    socket::bind(events.as_raw_fd(), &NetlinkAddr::new(0, KERNEL_EVENTS))?;
+    Ok(events)
+}
+
+fn announces_device(event: &[u8]) -> bool {
+    event.starts_with(b"add@") && event.split(|byte| *byte == 0).any(|field| field.starts_with(b"MODALIAS="))
+}
+
+/// The aliases of the devices that have no driver.
+fn without_driver() -> Vec<String> {
+    let devices = BUSES.iter().flat_map(|bus| fs::read_dir(format!("/sys/bus/{bus}/devices"))).flatten().flatten();
+    let alias = |device: PathBuf| {
+        // Of the devices on an MMC bus only the event has one.
+        let event = fs::read_to_string(device.join("uevent")).ok()?;
+        let value = |key: &str| event.lines().find_map(|line| line.strip_prefix(key));
+        value("MODALIAS=").filter(|_| value("DRIVER=").is_none()).map(str::to_owned)
+    };
+    devices.filter_map(|device| alias(device.path())).collect()
+}
+
+/// The files of each driver that serves one of the devices. The table's order decides the numbers of interfaces.
+fn drivers_of<'a>(table: &'a str, devices: &[String]) -> Vec<&'a str> {
+    let serves = |pattern: &str| devices.iter().any(|device| alias_matches(pattern, device));
+    let drivers = table.lines().filter_map(|line| line.split_once('\t'));
+    drivers.filter(|(_, patterns)| patterns.split(' ').any(serves)).map(|(files, _)| files).collect()
+}
+
+/// From a line such as `dm_mod mapper/control c10:236`.
+fn create_node(line: &str) -> Option<()> {
+    let (name, numbers) = line.split_once(' ')?.1.split_once(" c")?;
+    let (major, minor) = numbers.split_once(':')?;
+    let path = Path::new("/dev").join(name);
+    fs::create_dir_all(path.parent()?).ok()?;
+    mknod(&path, SFlag::S_IFCHR, Mode::empty(), makedev(major.parse().ok()?, minor.parse().ok()?)).ok()?;
+    let mode = if matches!(name, "fuse" | "net/tun") { 0o666 } else { 0o600 };
+    fs::set_permissions(path, fs::Permissions::from_mode(mode)).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn drivers_come_in_the_order_of_the_table() {
+        let table = "dca.ko igb.ko\tpci:v8086d10C9* pci:v8086d10E6*\nena.ko\tpci:v1D0F*\nsd_mod.ko\tscsi:t-0x00*\n";
+        let devices = ["scsi:t-0x00", "pci:v8086d10E6sv0", "pci:v1234"].map(String::from);
+        assert_eq!(drivers_of(table, &devices), ["dca.ko igb.ko", "sd_mod.ko"]);
+    }
+
+    #[test]
+    fn the_interfaces_of_containers_cause_no_search() {
+        assert!(announces_device(b"add@/devices/pci0/1\0ACTION=add\0MODALIAS=pci:v1\0"));
+        assert!(!announces_device(b"add@/devices/virtual/net/veth0\0ACTION=add\0INTERFACE=veth0\0"));
     }
 }

@@ -13,8 +13,8 @@ use nix::fcntl::PosixFadviseAdvice::POSIX_FADV_WILLNEED;
 use nix::fcntl::posix_fadvise;
 use update_core::Boot;
 
+use crate::drivers::Drivers;
 use crate::loopdev::{self, LoopDevice};
-use crate::modules;
 
 /// USB disks and RAID controllers take their time.
 const APPEAR_TIMEOUT: Duration = Duration::from_secs(60);
@@ -35,12 +35,13 @@ pub enum OwnDiskError {
 
 /// Binds the root of the booted slot to a loop device. Loads drivers from the directory `tree` until the disk appears.
 pub fn attach_root(boot: &Boot, tree: &Path) -> Result<LoopDevice, OwnDiskError> {
-    let drivers = fs::read_to_string(tree.join("load.disk")).unwrap_or_default();
-    for driver in drivers.lines().take_while(|_| find(boot).is_none()) {
-        // A driver for another hypervisor refuses to load.
-        let _ = modules::load(&tree.join(driver));
-    }
-    let (path, disk) = wait_for(|| find(boot))?;
+    let mut drivers = Drivers::in_tree(tree);
+    let (path, disk) = wait_for(|| {
+        find(boot).or_else(|| {
+            drivers.load_missing();
+            find(boot)
+        })
+    })?;
     // On the whole disk: an open partition would keep PID 1 from growing the partition table.
     disk.root(boot.slot)
         .and_then(|root| {
@@ -53,7 +54,7 @@ pub fn attach_root(boot: &Boot, tree: &Path) -> Result<LoopDevice, OwnDiskError>
 
 /// Starts a few large reads in place of the thousand scattered ones that a boot would wait for.
 fn read_ahead(disk: &File, root: Extent) {
-    /// The programs come first in a root, before the modules.
+    /// The programs come first in a root, before firmware and modules.
     const PROGRAMS: u64 = 28 << 20;
     /// The kernel cuts a longer request short.
     const STEP: u32 = 1 << 20;

@@ -1,14 +1,12 @@
-//! `modprobe` and `lsmod`. The kernel calls the first itself, for what a program needs and is not yet
-//! loaded yet.
+//! `modprobe` and `lsmod`. The kernel calls the first itself, for what a program needs and is not loaded yet.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{CString, OsString};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Parser;
-use kernel_settings::ModuleOptions;
+use kernel_settings::{ModuleOptions, alias_matches};
 use nix::errno::Errno;
 use nix::kmod::{DeleteModuleFlags, ModuleInitFlags, delete_module, finit_module};
 
@@ -83,9 +81,10 @@ pub(crate) fn modprobe(args: Vec<OsString>) -> ExitCode {
 }
 
 fn one(call: &Call, tree: &Tree, word: &str, parameters: &str) -> Result<(), String> {
-    let found = tree.resolve(word);
+    let mut found = tree.resolve(word);
     if found.is_empty() {
-        if tree.built_in.contains(&normal(word)) {
+        // Those that mount the root came with the initramfs, and have no file here.
+        if tree.built_in.lines().any(|file| is_file_of(file, word)) || is_loaded(word) {
             return match call.first_time || call.remove {
                 true => Err(format!("FATAL: Module {word} is builtin.")),
                 false => Ok(()),
@@ -97,20 +96,14 @@ fn one(call: &Call, tree: &Tree, word: &str, parameters: &str) -> Result<(), Str
         found.iter().for_each(|name| println!("{name}"));
         return Ok(());
     }
-    for name in
-        found.into_iter().filter(|name| call.remove || !tree.leaves_out(name, word, call.use_blacklist))
-    {
-        if call.remove {
-            remove(call, name)?;
-        } else {
-            insert(call, tree, name, parameters)?;
-        }
-    }
-    Ok(())
+    found.retain(|name| call.remove || !tree.leaves_out(name, word, call.use_blacklist));
+    // One module of an alias may need a CPU or device that is not there: the others are tried all the same.
+    let apply = |name: &String| if call.remove { remove(call, name) } else { insert(call, tree, name, parameters) };
+    found.iter().map(apply).reduce(Result::or).unwrap_or(Ok(()))
 }
 
 fn insert(call: &Call, tree: &Tree, name: &str, parameters: &str) -> Result<(), String> {
-    let files = tree.files.get(name).map(Vec::as_slice).unwrap_or_default();
+    let files = tree.files(name);
     let Some((own, needed)) = files.split_first() else { return Ok(()) };
     // depmod writes the first to be loaded at the end.
     for (file, given) in needed.iter().rev().map(|file| (file, "")).chain([(own, parameters)]) {
@@ -133,7 +126,15 @@ fn insert(call: &Call, tree: &Tree, name: &str, parameters: &str) -> Result<(), 
     Ok(())
 }
 
+fn is_loaded(name: &str) -> bool {
+    fs::read(format!("/sys/module/{}/initstate", normal(name))).is_ok_and(|state| state == b"live\n")
+}
+
 fn load(path: &Path, parameters: &str) -> Result<(), Errno> {
+    // The kernel would notice too, but only after the file was unpacked and read.
+    if is_loaded(&name_of(&path.to_string_lossy())) {
+        return Err(Errno::EEXIST);
+    }
     let file = File::open(path).map_err(|error| error.raw_os_error().map_or(Errno::EIO, Errno::from_raw))?;
     let parameters = CString::new(parameters).map_err(|_| Errno::EINVAL)?;
     finit_module(&file, &parameters, ModuleInitFlags::empty())
@@ -156,14 +157,13 @@ fn remove(call: &Call, name: &str) -> Result<(), String> {
     }
 }
 
-/// The modules of a kernel, as depmod's tables list them.
+/// The modules of a kernel, as depmod's tables list them. They stay text, since a call looks up only a few names.
 #[derive(Default)]
 struct Tree {
     base: PathBuf,
-    /// By name: the module's own file, then those of all it needs.
-    files: BTreeMap<String, Vec<String>>,
-    aliases: Vec<(String, String)>,
-    built_in: BTreeSet<String>,
+    dependencies: String,
+    aliases: String,
+    built_in: String,
     /// What modprobe.d says of them.
     options: ModuleOptions,
 }
@@ -183,73 +183,52 @@ impl Tree {
     /// A table that is missing is an empty one.
     fn read(base: &Path) -> Self {
         let table = |name: &str| fs::read_to_string(base.join(name)).unwrap_or_default();
-        let mut tree = Self { base: base.to_owned(), ..Self::default() };
-        for line in table("modules.dep").lines() {
-            if let Some((own, needed)) = line.split_once(':') {
-                let files = [own].into_iter().chain(needed.split_whitespace()).map(str::to_owned);
-                tree.files.insert(name_of(own), files.collect());
-            }
+        Self {
+            base: base.to_owned(),
+            dependencies: table("modules.dep"),
+            aliases: table("modules.alias"),
+            built_in: table("modules.builtin"),
+            options: ModuleOptions::default(),
         }
-        for line in table("modules.alias").lines() {
-            if let ["alias", pattern, name] = line.split_whitespace().collect::<Vec<_>>()[..] {
-                tree.aliases.push((normal(pattern), name.to_owned()));
-            }
-        }
-        tree.built_in = table("modules.builtin").lines().map(name_of).collect();
-        tree
     }
 
-    /// A module by its name, or those whose aliases fit.
-    fn resolve(&self, word: &str) -> Vec<&str> {
-        let word = normal(word);
-        if let Some((name, _)) = self.files.get_key_value(&word) {
-            return vec![name];
+    /// A module's own file, then those of all it needs; empty if there is no such module.
+    fn files(&self, name: &str) -> Vec<&str> {
+        let mut lines = self.dependencies.lines().filter_map(|line| line.split_once(':'));
+        let found = lines.find(|(own, _)| is_file_of(own, name));
+        found.into_iter().flat_map(|(own, needed)| [own].into_iter().chain(needed.split_whitespace())).collect()
+    }
+
+    /// A module by its name, or those whose aliases match.
+    fn resolve(&self, word: &str) -> Vec<String> {
+        if !self.files(word).is_empty() {
+            return vec![normal(word)];
         }
-        let fitting = self.aliases.iter().filter(|(pattern, _)| fits(pattern.as_bytes(), word.as_bytes()));
-        let mut names: Vec<&str> = fitting.map(|(_, name)| name.as_str()).collect();
+        let aliases = self.aliases.lines().filter_map(|line| line.strip_prefix("alias ")?.rsplit_once(' '));
+        let matching = aliases.filter(|(pattern, _)| alias_matches(pattern, word));
+        let mut names: Vec<String> = matching.map(|(_, name)| name.to_owned()).collect();
         names.dedup();
         names
     }
 }
 
+fn is_file_of(path: &str, name: &str) -> bool {
+    alias_matches(stem(path), name)
+}
+
 /// `kernel/net/llc/llc.ko` is the file of `llc`.
 fn name_of(path: &str) -> String {
+    normal(stem(path))
+}
+
+fn stem(path: &str) -> &str {
     let file = path.rsplit('/').next().unwrap_or(path);
-    normal(file.split('.').next().unwrap_or(file))
+    file.split('.').next().unwrap_or(file)
 }
 
-/// Names use `-` and `_` alike, but for what stands in brackets.
+/// Names use `-` and `_` alike.
 fn normal(name: &str) -> String {
-    let mut inside = false;
-    let one = |c: char| {
-        inside = (inside || c == '[') && c != ']';
-        if c == '-' && !inside { '_' } else { c }
-    };
-    name.chars().map(one).collect()
-}
-
-/// Whether a word fits a pattern with `*`, `?` and `[a-f]`.
-fn fits(pattern: &[u8], word: &[u8]) -> bool {
-    match (pattern, word) {
-        ([], []) => true,
-        ([b'*', rest @ ..], _) => (0..=word.len()).any(|skipped| fits(rest, &word[skipped..])),
-        ([b'?', rest @ ..], [_, left @ ..]) => fits(rest, left),
-        ([b'[', rest @ ..], [one, left @ ..]) => {
-            let Some(end) = rest.iter().position(|byte| *byte == b']') else { return false };
-            is_in(&rest[..end], *one) && fits(&rest[end + 1..], left)
-        }
-        ([expected, rest @ ..], [one, left @ ..]) => expected == one && fits(rest, left),
-        _ => false,
-    }
-}
-
-/// Whether a set such as `0-9a` has this byte.
-fn is_in(set: &[u8], one: u8) -> bool {
-    match set {
-        [from, b'-', to, rest @ ..] => (from..=to).contains(&&one) || is_in(rest, one),
-        [single, rest @ ..] => *single == one || is_in(rest, one),
-        [] => false,
-    }
+    name.replace('-', "_")
 }
 
 fn running() -> Option<String> {
@@ -315,7 +294,7 @@ mod tests {
         assert_eq!(tree.resolve("rtnl-link-br"), ["br_x"]);
         assert_eq!(tree.resolve("pci:v12d00002sv"), ["stp"]);
         assert!(tree.resolve("pci:v12d00004sv").is_empty());
-        assert_eq!(tree.files["br_x"], ["kernel/br-x.ko", "kernel/stp.ko", "kernel/llc.ko"]);
+        assert_eq!(tree.files("br_x"), ["kernel/br-x.ko", "kernel/stp.ko", "kernel/llc.ko"]);
     }
 
     #[test]

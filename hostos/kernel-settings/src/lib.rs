@@ -3,11 +3,13 @@
 //!
 //! Files are found and read as systemd 252 and kmod do it. This crate loads no module: that is for its callers.
 
+mod alias;
 mod directories;
 mod modules;
 mod parameters;
 mod program;
 
+pub use alias::alias_matches;
 pub use modules::{ModuleOptions, modules_to_load};
 pub use parameters::{Parameter, ParameterError, Parameters};
 pub use program::sysctl;
