@@ -67,6 +67,7 @@ const EVERYWHERE: &[&str] = &[
     "connection-limit",
     "dhcp-packet",
     "engine-options",
+    "fs-mount",
     "go-duration",
     "go-template",
     "heap-trim",

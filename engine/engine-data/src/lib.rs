@@ -16,4 +16,5 @@ pub mod identity;
 pub mod layout;
 pub mod logfile;
 pub mod record_file;
+mod volume_mounts;
 pub mod volumes;

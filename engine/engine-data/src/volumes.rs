@@ -1,6 +1,7 @@
-//! Volumes of the local driver: directories below the data root that outlive containers.
+//! Volumes of the local driver: directories below the data root that outlive containers, or filesystems that are mounted
+//! there while they are in use.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::{fs, io};
@@ -13,6 +14,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::durable;
+pub use crate::volume_mounts::VolumeMountError;
+use crate::volume_mounts::VolumeMounts;
 
 /// A volume.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -60,6 +63,7 @@ pub enum VolumeError {
 pub struct Volumes {
     root: PathBuf,
     all: Mutex<BTreeMap<String, Volume>>,
+    mounts: VolumeMounts,
 }
 
 impl Volumes {
@@ -80,7 +84,7 @@ impl Volumes {
                 }
             }
         }
-        Ok(Volumes { root, all: Mutex::new(all) })
+        Ok(Volumes { root, all: Mutex::new(all), mounts: VolumeMounts::default() })
     }
 
     /// The directory of all volumes.
@@ -101,6 +105,35 @@ impl Volumes {
     /// The directory that containers mount.
     pub fn data_dir(&self, name: &str) -> PathBuf {
         self.root.join(name).join("_data")
+    }
+
+    /// Adds a user to the volume's filesystem, and mounts that for the first. Blocks for about a minute at most.
+    pub fn acquire(&self, volume: &Volume, user: &str) -> Result<(), VolumeMountError> {
+        volume.filesystem().map_or(Ok(()), |mount| self.mounts.acquire(mount, &self.data_dir(&volume.name), user))
+    }
+
+    /// Removes a user from all filesystems, and unmounts those that have no other. Blocks for a few seconds each at most.
+    pub fn release(&self, user: &str) {
+        self.mounts.release(user);
+    }
+
+    /// Whether [`Volumes::release`] has anything to do.
+    pub fn has_user(&self, user: &str) -> bool {
+        self.mounts.has_user(user)
+    }
+
+    /// Takes over the filesystems that an earlier engine left mounted, given the users of each volume.
+    pub fn adopt(&self, mut users: BTreeMap<String, BTreeSet<String>>) {
+        for volume in self.list() {
+            if let Some(mount) = volume.filesystem() {
+                self.mounts.adopt(mount, &self.data_dir(&volume.name), users.remove(&volume.name).unwrap_or_default());
+            }
+        }
+    }
+
+    /// The bytes that a volume takes in the data root.
+    pub fn size(&self, volume: &Volume) -> u64 {
+        if volume.has_filesystem() { 0 } else { directory_size(&self.data_dir(&volume.name)) }
     }
 
     /// Makes a volume, or finds the one of that name. True when it is new.
@@ -127,12 +160,16 @@ impl Volumes {
         Ok((wanted, true))
     }
 
-    /// Removes a volume and its data. Whether it is in use is the caller's to know.
+    /// Removes a volume and its data, but nothing on a filesystem of its own. Whether it is in use is the caller's to know.
     pub fn remove(&self, name: &str) -> Result<(), VolumeError> {
         let mut all = self.all.lock().expect("no code panics holding it");
-        if all.remove(name).is_none() {
-            return Err(VolumeError::Missing(name.to_owned()));
+        if all.get(name).ok_or_else(|| VolumeError::Missing(name.to_owned()))?.has_filesystem() {
+            let target = self.data_dir(name);
+            self.mounts.remove_mount_point(&target).map_err(|_| {
+                VolumeError::Invalid(format!("remove {name}: a filesystem is still mounted on {}", target.display()))
+            })?;
         }
+        all.remove(name);
         let dir = self.root.join(name);
         // Without its description the rest is swept at the next start.
         let removed = fs::remove_file(dir.join("volume.json")).and_then(|()| remove_tree(&dir));
@@ -144,7 +181,7 @@ impl Volumes {
     }
 }
 
-/// The local driver's options: a tmpfs, or a directory of the host by another name.
+/// The local driver's options: a filesystem to mount, or a directory of the host by another name.
 fn check_options(volume: &Volume) -> Result<(), VolumeError> {
     let Some(options) = volume.options.as_ref().filter(|o| !o.is_empty()) else { return Ok(()) };
     for key in options.keys() {
@@ -176,7 +213,7 @@ pub enum Backing {
     Bind(PathBuf),
     /// `type=tmpfs`, with mount options.
     Tmpfs(String),
-    /// Something this engine does not mount.
+    /// Any other type of filesystem.
     Other(String),
 }
 
@@ -187,6 +224,22 @@ impl Volume {
         all.and_then(|all| all.split(',').rfind(|one| *one == flag || *one == opposite)) == Some(flag)
     }
 
+    /// Whether a filesystem is mounted on its directory while it is in use.
+    pub fn has_filesystem(&self) -> bool {
+        matches!(self.backing(), Backing::Tmpfs(_) | Backing::Other(_))
+    }
+
+    /// Whether its files are on an NFS or CIFS server.
+    pub fn is_remote(&self) -> bool {
+        self.filesystem().is_some_and(|mount| mount.is_remote())
+    }
+
+    fn filesystem(&self) -> Option<fs_mount::Mount> {
+        let options = self.options.as_ref().filter(|_| self.has_filesystem())?;
+        let get = |key: &str| options.get(key).map_or("", String::as_str);
+        Some(fs_mount::Mount::new(get("device"), get("type"), get("o")))
+    }
+
     /// Interprets the options of the local driver.
     pub fn backing(&self) -> Backing {
         let Some(options) = self.options.as_ref().filter(|o| !o.is_empty()) else {
@@ -195,11 +248,11 @@ impl Volume {
         let get = |key: &str| options.get(key).map_or("", String::as_str);
         let is_bind = get("o").split(',').any(|o| matches!(o, "bind" | "rbind"));
         match get("type") {
+            _ if is_bind => Backing::Bind(get("device").into()),
             "tmpfs" => {
                 let is_data = |option: &&str| !mounts::is_mount_flag(option);
                 Backing::Tmpfs(get("o").split(',').filter(is_data).collect::<Vec<_>>().join(","))
             }
-            "none" | "" if is_bind => Backing::Bind(get("device").into()),
             "" => Backing::Directory,
             other => Backing::Other(other.to_owned()),
         }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser;
-use nix::mount::{MntFlags, MsFlags, umount2};
+use nix::mount::{MntFlags, umount2};
 
 /// Mount a filesystem, or show what is mounted
 #[derive(Debug, Parser)]
@@ -27,6 +27,9 @@ struct Mount {
     /// Forbid writing
     #[arg(short = 'r', long)]
     read_only: bool,
+    /// Allow writing, which is the default
+    #[arg(short = 'w', long, visible_alias = "read-write")]
+    rw: bool,
     /// Pass the paths to the kernel as written, which is always done
     #[arg(short = 'c', long = "no-canonicalize")]
     _no_canonicalize: bool,
@@ -64,8 +67,6 @@ struct Mountpoint {
     path: PathBuf,
 }
 
-/// How mounts below a mount spread; the kernel takes these in a call of their own.
-const PROPAGATION: MsFlags = MsFlags::MS_PRIVATE.union(MsFlags::MS_SHARED).union(MsFlags::MS_SLAVE);
 /// The exit code of `mountpoint` for any other path.
 const NO_MOUNT: u8 = 32;
 
@@ -78,55 +79,21 @@ pub(crate) fn mount(args: Vec<OsString>) -> ExitCode {
         Ok(call) => call,
         Err(usage) => return crate::misused(&usage),
     };
-    let (mut flags, data) = options(&call.options);
+    let switches = [(call.bind, "bind"), (call.rbind, "rbind"), (call.read_only, "ro"), (call.rw, "rw")];
+    let switched = switches.into_iter().filter_map(|(is_on, option)| is_on.then_some(option));
+    let options = call.options.iter().map(String::as_str).chain(switched).collect::<Vec<_>>().join(",");
+    let of = |what: &str| fs_mount::Mount::new(what, call.kind.as_deref().unwrap_or_default(), &options);
     let (what, at) = match (&call.what, &call.at) {
-        (None, None) => return show(),
-        (Some(what), Some(at)) => {
-            let device = block_devices::is_device_name(what).then(|| block_devices::find(what)).flatten();
-            (device.map_or_else(|| what.clone(), |path| path.display().to_string()), at.clone())
-        }
-        (Some(at), None) if flags.intersects(MsFlags::MS_REMOUNT | PROPAGATION) => {
-            ("none".to_owned(), PathBuf::from(at))
-        }
+        (None, None) => return show(call.kind.as_deref()),
+        (Some(what), Some(at)) => (what.as_str(), at.clone()),
+        (Some(at), None) if of("").changes_existing() => ("", PathBuf::from(at)),
         _ => return crate::failed("mount", "name what to mount and where; there is no fstab here"),
     };
-    flags.set(MsFlags::MS_BIND, call.bind || flags.contains(MsFlags::MS_BIND));
-    flags.set(MsFlags::MS_RDONLY, call.read_only || flags.contains(MsFlags::MS_RDONLY));
-    if call.rbind {
-        flags |= MsFlags::MS_BIND | MsFlags::MS_REC;
+    match of(what).mount(&at) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) if what.is_empty() => crate::failed("mount", &format!("{}: {error}", at.display())),
+        Err(error) => crate::failed("mount", &format!("{what} on {}: {error}", at.display())),
     }
-    let plain =
-        call.at.is_none() || flags.intersects(MsFlags::MS_BIND | MsFlags::MS_REMOUNT | MsFlags::MS_MOVE);
-    let kinds = match call.kind {
-        Some(kind) => vec![Some(kind)],
-        None if plain => vec![None],
-        None => known_kinds().into_iter().map(Some).collect(),
-    };
-    let mut problem = String::from("no filesystem that this kernel knows");
-    for kind in kinds {
-        let data = (!data.is_empty()).then_some(data.as_str());
-        let apply = |flags| nix::mount::mount(Some(what.as_str()), &at, kind.as_deref(), flags, data);
-        match calls(flags, call.at.is_some()).into_iter().try_for_each(apply) {
-            Ok(()) => return ExitCode::SUCCESS,
-            Err(error) => problem = error.desc().to_lowercase(),
-        }
-    }
-    crate::failed("mount", &format!("{what} on {}: {problem}", at.display()))
-}
-
-/// The flags of each system call. The first one of a bind mount ignores `ro` and the like.
-fn calls(flags: MsFlags, has_source: bool) -> Vec<MsFlags> {
-    let (own, restrictions) = (flags - PROPAGATION, flags - PROPAGATION - MsFlags::MS_BIND - MsFlags::MS_REC);
-    let is_remount = flags.contains(MsFlags::MS_REMOUNT);
-    let restricts = flags.contains(MsFlags::MS_BIND) && !is_remount && !restrictions.is_empty();
-    [
-        (has_source || is_remount).then_some(own),
-        restricts.then_some(restrictions | MsFlags::MS_BIND | MsFlags::MS_REMOUNT),
-        flags.intersects(PROPAGATION).then_some(flags & (PROPAGATION | MsFlags::MS_REC)),
-    ]
-    .into_iter()
-    .flatten()
-    .collect()
 }
 
 pub(crate) fn mountpoint(args: Vec<OsString>) -> ExitCode {
@@ -164,70 +131,13 @@ pub(crate) fn unmount(args: Vec<OsString>) -> ExitCode {
     code
 }
 
-fn show() -> ExitCode {
+fn show(kinds: Option<&str>) -> ExitCode {
     let text = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
     for line in text.lines() {
         let words: Vec<_> = line.split(' ').collect();
-        if let [what, at, kind, options, ..] = words.as_slice() {
+        if let [what, at, kind, options, ..] = words.as_slice() && kinds.is_none_or(|kinds| kinds.split(',').any(|one| one == *kind)) {
             println!("{what} on {at} type {kind} ({options})");
         }
     }
     ExitCode::SUCCESS
-}
-
-/// Flags of the kernel's, and the rest for the filesystem.
-fn options(given: &[String]) -> (MsFlags, String) {
-    let mut flags = MsFlags::empty();
-    let mut rest = Vec::new();
-    for option in given.iter().flat_map(|text| text.split(',')) {
-        match option {
-            "" | "rw" | "defaults" | "auto" | "noauto" | "nofail" | "_netdev" | "exec" | "suid" | "dev"
-            | "relatime" => {}
-            "ro" => flags |= MsFlags::MS_RDONLY,
-            "nosuid" => flags |= MsFlags::MS_NOSUID,
-            "nodev" => flags |= MsFlags::MS_NODEV,
-            "noexec" => flags |= MsFlags::MS_NOEXEC,
-            "noatime" => flags |= MsFlags::MS_NOATIME,
-            "sync" => flags |= MsFlags::MS_SYNCHRONOUS,
-            "remount" => flags |= MsFlags::MS_REMOUNT,
-            "bind" => flags |= MsFlags::MS_BIND,
-            "rbind" => flags |= MsFlags::MS_BIND | MsFlags::MS_REC,
-            "move" => flags |= MsFlags::MS_MOVE,
-            "private" => flags |= MsFlags::MS_PRIVATE,
-            "shared" => flags |= MsFlags::MS_SHARED,
-            "slave" => flags |= MsFlags::MS_SLAVE,
-            "rprivate" => flags |= MsFlags::MS_PRIVATE | MsFlags::MS_REC,
-            "rshared" => flags |= MsFlags::MS_SHARED | MsFlags::MS_REC,
-            "rslave" => flags |= MsFlags::MS_SLAVE | MsFlags::MS_REC,
-            other => rest.push(other),
-        }
-    }
-    (flags, rest.join(","))
-}
-
-/// Filesystems on devices, in the kernel's order.
-fn known_kinds() -> Vec<String> {
-    let text = fs::read_to_string("/proc/filesystems").unwrap_or_default();
-    text.lines().filter(|line| !line.starts_with("nodev")).map(|line| line.trim().to_owned()).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn flags_are_distinguished_from_a_filesystems_own_options() {
-        let (flags, rest) = options(&["ro,noatime".into(), "size=1m,mode=700".into()]);
-        assert_eq!(flags, MsFlags::MS_RDONLY | MsFlags::MS_NOATIME);
-        assert_eq!(rest, "size=1m,mode=700");
-    }
-
-    #[test]
-    fn restrictions_of_a_bind_mount_and_propagation_have_calls_of_their_own() {
-        let of = |text: &str| options(&[text.into()]).0;
-        assert_eq!(calls(of("bind,ro"), true), [of("bind,ro"), of("remount,bind,ro")]);
-        assert_eq!(calls(of("bind,shared"), true), [of("bind"), of("shared")]);
-        assert_eq!(calls(of("rshared"), false), [of("rshared")]);
-        assert_eq!(calls(of("remount,ro"), false), [of("remount,ro")]);
-    }
 }

@@ -67,7 +67,7 @@ fn disk_usage(d: &Arc<Daemon>, legacy: bool) -> Result<Value, Error> {
         .into_iter()
         .map(|v| {
             let mut line = v.json(d.volumes.root());
-            let size = engine_data::volumes::directory_size(&d.volumes.data_dir(&v.name));
+            let size = d.volumes.size(&v);
             line["UsageData"] = json!({ "RefCount": d.users_of_volume(&v.name).len(), "Size": size });
             line
         })

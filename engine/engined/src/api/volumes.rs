@@ -104,7 +104,7 @@ pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
             if !wanted || !d.users_of_volume(&volume.name).is_empty() {
                 continue;
             }
-            let size = engine_data::volumes::directory_size(&d.volumes.data_dir(&volume.name));
+            let size = d.volumes.size(&volume);
             if d.volumes.remove(&volume.name).is_ok() {
                 d.emit_volume_destroyed(&volume.name);
                 freed += size;

@@ -82,6 +82,9 @@ impl Daemon {
                 false => Ok(live),
             };
         }
+        // The handle's own namespace keeps them mounted afterwards.
+        let mounts = container.record().mounts.clone();
+        let _held = self.hold_volumes(&mounts)?;
         let writable = self.store.writable(&container.id);
         let writable = writable.ok_or_else(|| Error::internal("the container's file system is gone"))?;
         Ok(engine_runtime::mount_root(

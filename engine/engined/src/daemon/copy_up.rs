@@ -16,8 +16,11 @@ impl Daemon {
     /// Copies into the directory of a volume if it is empty. True when something was copied.
     pub(crate) fn copy_up(&self, id: &str, mount: &Mounted, directory: &Path) -> Result<bool> {
         let wrong = |error: std::io::Error| {
+            // As from an NFS server that maps root to nobody.
+            let is_denied = error.kind() == std::io::ErrorKind::PermissionDenied;
+            let hint = if is_denied { "; the mount option `nocopy` leaves the volume as it is" } else { "" };
             Error::internal(format!(
-                "failed to copy the image's {} into volume {}: {error}",
+                "failed to copy the image's {} into volume {}: {error}{hint}",
                 mount.target, mount.name
             ))
         };
@@ -42,6 +45,12 @@ impl Daemon {
         let has_files = !dirfd::entries(source.as_fd()).map_err(wrong)?.is_empty();
         copy_tree(source, place).map_err(wrong)?;
         Ok(has_files)
+    }
+
+    pub(super) fn image_has_directory(&self, id: &str, path: &str) -> Result<bool> {
+        let Some(writable) = self.store.writable(id) else { return Ok(false) };
+        let root = self.store.view(&writable)?;
+        Ok(dirfd::open_directory_in(root.as_fd(), Path::new(path.trim_start_matches('/'))).is_ok())
     }
 
     /// Gives a tmpfs without a mode that of the directory it covers, so that `--tmpfs /run` is not open to all.

@@ -236,9 +236,15 @@ impl Daemon {
                     Backing::Bind(path) => path,
                     _ => mount.source.clone(),
                 };
+                let mut can_fill = !mount.no_copy && !volume.has_flag("ro", "rw");
+                let mut _held = None;
+                if can_fill && volume.has_filesystem() {
+                    // Its server is not called for nothing.
+                    can_fill = self.image_has_directory(id, &mount.target)?;
+                    _held = can_fill.then(|| self.hold_volumes(std::slice::from_ref(&mount))).transpose()?;
+                }
                 // A start reports a directory that is missing.
-                let can_fill = !mount.no_copy && !volume.has_flag("ro", "rw") && directory.is_dir();
-                if can_fill && self.copy_up(id, &mount, &directory)? {
+                if can_fill && directory.is_dir() && self.copy_up(id, &mount, &directory)? {
                     filled.insert(if directory == mount.source {
                         self.volumes.root().into()
                     } else {

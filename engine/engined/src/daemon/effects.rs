@@ -148,7 +148,7 @@ impl Daemon {
         self.perform_or_log(container, effects).await;
     }
 
-    async fn clean_up(&self, container: &Container) {
+    async fn clean_up(self: &Arc<Self>, container: &Container) {
         container.set_program(None);
         container.shortages.store(0, Ordering::Relaxed);
         self.end_execs(container);
@@ -156,6 +156,7 @@ impl Daemon {
         self.release_sandbox(container).await;
         self.emit_volumes(&container.record(), "unmount");
         self.clean_runtime(container).await;
+        self.unmount_volumes(&container.id).await;
         container.record().cleaned_up();
     }
 

@@ -41,6 +41,7 @@ mod stop;
 mod sweep;
 mod task_files;
 pub(crate) mod update;
+mod volume_mounts;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

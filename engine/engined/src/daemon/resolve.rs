@@ -7,7 +7,7 @@ use engine_core::record::{Mounted, Record};
 use engine_core::{Error, Result, spec};
 use engine_host::devices;
 use engine_host::host::LocalSystem;
-use engine_runtime::spec::{Mount, MountKind, Namespace, Namespaces, Process, Rootfs, Spec};
+use engine_runtime::spec::{Mount, Namespace, Namespaces, Process, Rootfs, Spec};
 
 use super::Daemon;
 
@@ -99,7 +99,7 @@ impl Daemon {
     }
 
     pub(crate) fn user_mount(&self, mount: &Mounted) -> Result<Mount> {
-        if mount.create_source && !mount.source.exists() {
+        if mount.kind != "volume" && mount.create_source && !mount.source.exists() {
             std::fs::create_dir_all(&mount.source).map_err(|e| {
                 Error::internal(format!(
                     "error while creating mount source path '{}': {e}",
@@ -129,7 +129,7 @@ impl Daemon {
         out.nosuid = volume.has_flag("nosuid", "suid");
         out.nodev = volume.has_flag("nodev", "dev");
         match volume.backing() {
-            Backing::Directory => {}
+            Backing::Directory | Backing::Tmpfs(_) | Backing::Other(_) => {}
             Backing::Bind(path) if !path.exists() => {
                 let at = self.volumes.data_dir(&mount.name);
                 return Err(Error::internal(format!(
@@ -140,16 +140,6 @@ impl Daemon {
                 )));
             }
             Backing::Bind(path) => out.source = path,
-            Backing::Tmpfs(data) => {
-                out.kind = MountKind::Tmpfs;
-                out.data = data;
-            }
-            Backing::Other(kind) => {
-                return Err(Error::bad(format!(
-                    "volume {}: file systems of type {kind} are not mounted by the engine; mount it on the host and use type=none,o=bind,device=PATH",
-                    mount.name
-                )));
-            }
         }
         Ok(())
     }

@@ -16,6 +16,7 @@ use engine_types::error::chain;
 use super::Daemon;
 use super::container::Container;
 use super::effects::exit_of;
+use super::volume_mounts::Waiting;
 
 impl Daemon {
     pub(crate) async fn restore(self: &Arc<Self>) -> anyhow::Result<()> {
@@ -30,11 +31,16 @@ impl Daemon {
             self.perform_or_log(&container, effects).await;
         }
         self.sweep_unused().await;
+        self.adopt_volumes();
         let (mut order, mut seen) = (Vec::new(), BTreeSet::new());
         for container in self.containers.all() {
             self.add_in_order(container, &mut order, &mut seen);
         }
+        let mut waiting = Waiting::new();
         for container in order {
+            if self.resume_later(&container, &mut waiting) {
+                continue;
+            }
             let effects = container.record().resume().into_iter().collect();
             self.perform_or_log(&container, effects).await;
         }
@@ -52,14 +58,19 @@ impl Daemon {
             return;
         }
         let record = container.record().clone();
+        for other in self.needed_by(&record) {
+            self.add_in_order(other, order, seen);
+        }
+        order.push(container);
+    }
+
+    /// The containers that must run for this one to start.
+    pub(super) fn needed_by(&self, record: &Record) -> Vec<Arc<Container>> {
         let host = &record.host;
         let joined = [&host.network_mode, &host.pid_mode, &host.ipc_mode];
         let joined = joined.into_iter().filter_map(|mode| mode.strip_prefix("container:"));
         let joined = joined.filter_map(|name| self.containers.find(name).ok());
-        for other in joined.chain(self.linked(&record).into_iter().map(|(other, _)| other)) {
-            self.add_in_order(other, order, seen);
-        }
-        order.push(container);
+        joined.chain(self.linked(record).into_iter().map(|(other, _)| other)).collect()
     }
 
     fn read_containers(&self) -> anyhow::Result<()> {

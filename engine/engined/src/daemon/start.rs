@@ -89,6 +89,7 @@ impl Daemon {
             return Err(failure::no_device_driver(request));
         }
 
+        self.mount_volumes(record).await?;
         self.mount_images(record)?;
         let parent = spec::cgroup_parent(&record.host);
         let limits = engine_host::devices::resources(&record.host)?;

@@ -108,7 +108,7 @@ fn what_cannot_be_mounted_fails_in_time_and_says_why() {
     world.write_unit(&swap, &format!("[Swap]\nWhat={image}\n"));
     for (unit, reason) in [
         (mount("/dev/disk/by-label/nothing-has-this", "absent"), "State 'mounting' timed out."),
-        (mount(&image, "file"), "no known filesystem is on it; set Type="),
+        (mount(&image, "file"), "an image file needs a loop device"),
         (swap, "nothing known is on it, not swap space"),
     ] {
         assert_eq!(world.systemctl(&["start", &unit]).0, 1, "{unit}");
