@@ -9,11 +9,9 @@ use crate::types::{Config, Filesystem, Resource};
 pub fn unsupported(config: &Config) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     let storage = &config.storage;
-    for (index, raid) in storage.raid.iter().enumerate() {
-        let message = format!("software arrays such as `{}` are not supported yet", raid.name);
-        found.push(
-            Diagnostic::error(format!("$.storage.raid.{index}"), message).hint("use the disks one by one"),
-        );
+    for (index, _) in storage.raid.iter().enumerate().filter(|(_, raid)| !raid.options.is_empty()) {
+        let message = "extra arguments of mdadm cannot be honoured: no mdadm runs here";
+        found.push(Diagnostic::error(format!("$.storage.raid.{index}.options"), message).hint("leave the options out"));
     }
     for (index, luks) in storage.luks.iter().enumerate() {
         let message = format!("encrypted volumes such as `{}` are not supported yet", luks.name);
@@ -32,9 +30,10 @@ pub fn unsupported(config: &Config) -> Vec<Diagnostic> {
 
 fn filesystem(found: &mut Vec<Diagnostic>, at: &str, wanted: &Filesystem) {
     let format = wanted.format.as_deref().unwrap_or_default();
-    if matches!(format, "btrfs" | "xfs") {
-        let message = format!("{format} filesystems are not supported yet");
-        found.push(Diagnostic::error(format!("{at}.format"), message).hint("use ext4"));
+    if matches!(format, "btrfs" | "xfs") && wanted.wipe_filesystem == Some(true) {
+        let message = format!("{format} filesystems can be mounted, but not created");
+        let hint = format!("use ext4, or run mkfs.{format} from a container and leave wipeFilesystem out");
+        found.push(Diagnostic::error(format!("{at}.format"), message).hint(hint));
     }
     if !wanted.options.is_empty() {
         let message = "extra arguments of mkfs cannot be honoured: no mkfs program runs here";
@@ -88,9 +87,9 @@ mod tests {
     #[test]
     fn each_unsupported_setting_has_its_error() {
         for (sections, message) in [
-            (r#"{"raid":[{"name":"a","level":"1","devices":["/dev/a"]}]}"#, "software arrays such as `a`"),
+            (r#"{"raid":[{"name":"a","level":"1","devices":["/dev/a"],"options":["-v"]}]}"#, "extra arguments of mdadm"),
             (r#"{"luks":[{"name":"a","device":"/dev/a"}]}"#, "encrypted volumes such as `a`"),
-            (r#"{"filesystems":[{"device":"/dev/a","format":"xfs"}]}"#, "xfs filesystems"),
+            (r#"{"filesystems":[{"device":"/dev/a","format":"xfs","wipeFilesystem":true}]}"#, "xfs filesystems"),
             (
                 r#"{"filesystems":[{"device":"/dev/a","format":"ext4","options":["-b"]}]}"#,
                 "extra arguments of mkfs",

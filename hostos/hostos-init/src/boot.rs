@@ -88,6 +88,9 @@ async fn prepare(reporter: &Reporter) -> Result<(Network, bool), Failure> {
     early::set_up_cgroups().map_err(|error| failure(Stage::Init, &error, ""))?;
     reporter.stage(Stage::Init, "");
     load_modules("early").map_err(|error| failure(Stage::Modules, &error, DAMAGED))?;
+    if let Err(error) = hostos_stage1::drivers::Drivers::default().start() {
+        tracing::warn!(%error, "devices that are plugged in later get no driver");
+    }
     let state = state::mount_state().map_err(|error| failure(Stage::State, &error, error.hint()))?;
     match &state {
         State::Memory => reporter.stage(Stage::State, "no state disk: everything is kept in memory"),
@@ -123,6 +126,9 @@ async fn prepare(reporter: &Reporter) -> Result<(Network, bool), Failure> {
         accept(reporter, outcome.map_err(|error| refused(reporter, &state, &error))?);
         network =
             network::obey(reporter, configuration, network).await.map_err(|error| no_network(&error))?;
+    }
+    for warning in md_raid::start_listed() {
+        reporter.warn(warning);
     }
     if let Err(error) = share_mounts() {
         reporter.warn(format!("containers cannot pass mounts on to each other: {error}"));

@@ -105,7 +105,7 @@ pub fn apply(config: &Config, root: &Root) -> Result<Report, ApplyError> {
     Writer { root, accounts: &accounts }.check_owners(storage)?;
     let disk_plan = disks::plan(storage)?;
     // From here on the disks and the root are written.
-    disks::write(disk_plan, storage)?;
+    let arrays = disks::write(disk_plan, storage)?;
     let mounts = disks::mount(storage, root.path())?;
     for home in &new_homes {
         homes::settle(root, &accounts, home).map_err(target("make the home directories"))?;
@@ -117,6 +117,7 @@ pub fn apply(config: &Config, root: &Root) -> Result<Report, ApplyError> {
     }
     let writer = Writer { root, accounts: &accounts };
     writer.write_all(&storage.directories, &storage.files, &contents, &storage.links)?;
+    disks::list_arrays(&arrays, root.path())?;
     units::write_all(root, &config.systemd)?;
     root.sync().map_err(target("write to the disk"))?;
     root.let_go();

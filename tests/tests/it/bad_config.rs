@@ -25,7 +25,7 @@ fn a_config_that_does_not_read_is_told_by_line_and_column() -> Result<()> {
 
 #[test]
 fn what_only_the_machine_can_find_out_is_told_by_the_machine() -> Result<()> {
-    is_refused_with("raid", "software arrays such as `data` are not supported yet (at $.storage.raid.0)")?;
+    is_refused_with("raid", "no mdadm runs here (at $.storage.raid.0.options)")?;
     is_refused_with("device", "there is no device /dev/disk/by-label/data")?;
     is_refused_with(
         "hash",

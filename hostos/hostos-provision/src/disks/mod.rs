@@ -1,4 +1,4 @@
-//! Disks of a config: partition tables, then filesystems, then mounts while the files are written.
+//! Disks of a config: partition tables, arrays, filesystems, then mounts while the files are written.
 
 mod devices;
 mod filesystems;
@@ -6,6 +6,7 @@ mod gpt;
 mod gpt_format;
 mod mounts;
 mod partitions;
+mod raid;
 
 use std::io;
 use std::path::PathBuf;
@@ -14,6 +15,7 @@ use hostos_config::Storage;
 
 use crate::filesystem::FilesystemError;
 pub(crate) use mounts::Mounts;
+pub(crate) use raid::list_arrays;
 
 /// Why the disks are not as the config wants them.
 #[derive(Debug, thiserror::Error)]
@@ -79,24 +81,33 @@ pub(crate) fn plan(storage: &Storage) -> Result<DiskPlan, DiskError> {
     for disk in &storage.disks {
         plan.tables.push(gpt::plan(disk, &devices::find(&disk.device)?)?);
     }
-    // A filesystem on a disk that keeps its table can be evaluated now; one on a new partition cannot.
-    if storage.disks.is_empty() {
-        for filesystem in &storage.filesystems {
+    for array in &storage.raid {
+        raid::check(array)?;
+        if storage.disks.is_empty() {
+            array.devices.iter().try_for_each(|name| devices::find(name).map(drop))?;
+        }
+    }
+    // A filesystem on a new partition or array cannot be evaluated now, unless it has to exist already.
+    for filesystem in &storage.filesystems {
+        let is_on_array = !storage.raid.is_empty() && filesystem.device.starts_with("/dev/md");
+        let must_exist = matches!(filesystem.format.as_deref(), Some("xfs" | "btrfs"));
+        if !is_on_array && (storage.disks.is_empty() || must_exist) {
             filesystems::evaluate(filesystem, &devices::find(&filesystem.device)?)?;
         }
     }
     Ok(plan)
 }
 
-/// Writes tables, then filesystems.
-pub(crate) fn write(plan: DiskPlan, storage: &Storage) -> Result<(), DiskError> {
+/// Writes tables, then arrays, then filesystems. Returns the arrays for [`list_arrays`].
+pub(crate) fn write(plan: DiskPlan, storage: &Storage) -> Result<Vec<String>, DiskError> {
     for change in plan.tables {
         gpt::write(change)?;
     }
+    let arrays = storage.raid.iter().map(raid::create).collect::<Result<_, _>>()?;
     for filesystem in &storage.filesystems {
         filesystems::make(filesystem, &devices::wait_for(&filesystem.device)?)?;
     }
-    Ok(())
+    Ok(arrays)
 }
 
 /// Mounts the filesystems with a path below the root until the guard is dropped.

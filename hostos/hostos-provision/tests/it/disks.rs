@@ -144,6 +144,6 @@ fn what_we_cannot_do_is_refused_before_anything_is_touched() {
         ..Filesystem::default()
     });
     let error = run(&config).expect_err("there is no xfs");
-    assert!(error.starts_with("xfs filesystems are not supported yet"), "{error}");
+    assert!(error.starts_with("cannot format"), "{error}");
     assert_eq!(std::fs::read(image.path()).expect("it can be read").iter().find(|byte| **byte != 0), None);
 }

@@ -1,0 +1,201 @@
+//! Creates and starts the kernel's software RAID arrays, in mdadm's format 1.2 and through sysfs.
+//!
+//! Only the arrays that `/etc/mdadm.conf` lists are started at boot, so that a disk from another computer stays free to
+//! be installed on. Arrays are not repaired or reshaped here: mdadm does that from a container.
+
+mod superblock;
+
+use std::fs::{self, File};
+use std::io::{self, Seek as _, SeekFrom};
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant, SystemTime};
+
+use superblock::{CHUNK, DATA_OFFSET, MAX_MEMBERS, OFFSET, SECTOR, Superblock};
+use uuid::Uuid;
+
+/// Lists the arrays that are started at boot.
+pub const CONFIG: &str = "/etc/mdadm.conf";
+
+/// After that, arrays start without their missing members.
+const APPEAR_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// What a superblock holds after the prefix `any:`.
+const LONGEST_NAME: usize = 28;
+
+/// An array to create.
+#[derive(Clone, Debug)]
+pub struct Array(Superblock);
+
+impl Array {
+    /// Checks the description of an array. `level` is as mdadm names it, and `members` includes the spares.
+    pub fn new(name: &str, level: &str, members: usize, spares: usize) -> io::Result<Self> {
+        let invalid = |text: String| Err(io::Error::new(io::ErrorKind::InvalidInput, text));
+        let (number, least) = match level.trim_start_matches("raid") {
+            "linear" => (-1, 1),
+            "0" | "stripe" => (0, 1),
+            "1" | "mirror" => (1, 1),
+            "4" => (4, 2),
+            "5" => (5, 2),
+            "6" => (6, 4),
+            "10" => (10, 2),
+            _ => return invalid(format!("`{level}` is not a RAID level")),
+        };
+        let active = members.saturating_sub(spares);
+        if active < least || members > MAX_MEMBERS {
+            return invalid(format!("the level {level} needs {least} to {MAX_MEMBERS} devices beside its spares"));
+        }
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+        if !(1..=LONGEST_NAME).contains(&name.len()) || !name.bytes().all(is_plain) || name.starts_with('.') {
+            return invalid(format!("its name must be 1 to {LONGEST_NAME} letters, digits, `-`, `_` or `.`"));
+        }
+        Ok(Self(Superblock { uuid: Uuid::new_v4(), name: name.to_owned(), level: number, active: active as u32 }))
+    }
+
+    /// Starts the array as `/dev/md/NAME`, and returns its line for [`CONFIG`]. Members that form this array already
+    /// keep their data; otherwise all are overwritten.
+    pub fn create(&self, members: &[PathBuf]) -> io::Result<String> {
+        let found: Vec<_> = members.iter().filter_map(|member| Superblock::read(member)).collect();
+        let same = found.iter().find(|found| Superblock { uuid: self.0.uuid, ..(*found).clone() } == self.0);
+        let uuid = match same {
+            Some(existing) => existing.uuid,
+            None => self.write(members).map(|()| self.0.uuid)?,
+        };
+        let link = Path::new("/dev/md").join(&self.0.name);
+        start(&link, &members_of(uuid))?;
+        let hex = uuid.simple().to_string();
+        let words = [&hex[..8], &hex[8..16], &hex[16..24], &hex[24..]];
+        Ok(format!("ARRAY {} metadata=1.2 UUID={}\n", link.display(), words.join(":")))
+    }
+
+    fn write(&self, members: &[PathBuf]) -> io::Result<()> {
+        let open = |path: &PathBuf| {
+            // The kernel refuses this for a device that is mounted or a member of something.
+            let mut file = File::options().write(true).custom_flags(libc::O_EXCL).open(path)?;
+            let sectors = (file.seek(SeekFrom::End(0))? / SECTOR).saturating_sub(DATA_OFFSET);
+            match sectors - sectors % u64::from(CHUNK) {
+                0 => Err(io::Error::other("it is too small")),
+                size => Ok((file, size)),
+            }
+        };
+        let opened = members.iter().map(|path| open(path).map_err(|error| at(path, &error)));
+        let (files, sizes): (Vec<File>, Vec<u64>) = opened.collect::<io::Result<_>>()?;
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        for (index, file) in files.iter().enumerate() {
+            // With the first chunk of data, so that no old signature shows in a member or in the array.
+            let mut head = vec![0; ((DATA_OFFSET + u64::from(CHUNK)) * SECTOR) as usize];
+            let superblock = self.0.encode(&sizes, index, now);
+            head[OFFSET..OFFSET + superblock.len()].copy_from_slice(&superblock);
+            file.write_all_at(&head, 0).and_then(|()| file.sync_all()).map_err(|error| at(&members[index], &error))?;
+        }
+        Ok(())
+    }
+}
+
+/// Starts the arrays that [`CONFIG`] lists and that do not run yet, and returns warnings. It runs `modprobe`.
+#[must_use]
+pub fn start_listed() -> Vec<String> {
+    let (arrays, mut warnings) = match text_input::read(CONFIG) {
+        Ok(text) => parse_config(&text),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Vec::new(),
+        Err(error) => return vec![format!("cannot read {CONFIG}: {error}")],
+    };
+    let deadline = Instant::now() + APPEAR_TIMEOUT;
+    for (path, uuid) in arrays {
+        let is_whole = |members: &[PathBuf]| {
+            let array = members.first().and_then(|member| Superblock::read(member));
+            array.is_some_and(|array| members.len() >= array.active as usize)
+        };
+        while !is_whole(&members_of(uuid)) && Instant::now() < deadline {
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        match start(&path, &members_of(uuid)) {
+            Ok(false) => {}
+            Ok(true) => warnings.push(format!("the array {} is degraded; see /proc/mdstat", path.display())),
+            Err(error) => warnings.push(format!("cannot start the array {}: {error}", path.display())),
+        }
+    }
+    warnings
+}
+
+/// The path and UUID of each `ARRAY` line, and warnings about those that lack one.
+fn parse_config(text: &str) -> (Vec<(PathBuf, Uuid)>, Vec<String>) {
+    let (mut arrays, mut warnings) = (Vec::new(), Vec::new());
+    for (line, number) in text.lines().zip(1..).filter(|(line, _)| line.starts_with("ARRAY")) {
+        let path = line.split_whitespace().nth(1).filter(|path| path.starts_with("/dev/md"));
+        let uuid = line.split_whitespace().filter_map(|word| word.split_once('=')).find_map(|(key, value)| {
+            Uuid::try_parse(&value.replace([':', '-'], "")).ok().filter(|_| key.eq_ignore_ascii_case("uuid"))
+        });
+        match path.zip(uuid) {
+            Some((path, uuid)) => arrays.push((path.into(), uuid)),
+            None => warnings.push(format!("{CONFIG}:{number}: an array needs /dev/md/NAME and UUID= in one line, ignoring")),
+        }
+    }
+    (arrays, warnings)
+}
+
+fn members_of(uuid: Uuid) -> Vec<PathBuf> {
+    let entries = fs::read_dir("/sys/class/block").into_iter().flatten().flatten();
+    let devices = entries.map(|entry| Path::new("/dev").join(entry.file_name()));
+    devices.filter(|device| Superblock::read(device).is_some_and(|found| found.uuid == uuid)).collect()
+}
+
+/// Starts an array under the name `path`, unless it runs. True if it lacks a member.
+fn start(path: &Path, members: &[PathBuf]) -> io::Result<bool> {
+    let sys = |device: &Path| Path::new("/sys/class/block").join(device.file_name().unwrap_or_default());
+    let write = |file: &Path, value: &str| fs::write(file, value).map_err(|error| at(file, &error));
+    if members.is_empty() {
+        return Err(io::Error::other("none of its members with metadata 1.2 is there"));
+    }
+    if !path.exists() {
+        Command::new("/usr/bin/modprobe").arg("md_mod").status()?;
+        // Named arrays count down from 127, as mdadm's do.
+        let numbered = path.to_str().and_then(|path| path.strip_prefix("/dev/md")?.parse::<u32>().ok());
+        let is_free = |number: &u32| !Path::new(&format!("/sys/block/md{number}")).exists();
+        let number = numbered.or_else(|| (0..128).rev().find(is_free));
+        let name = format!("md{}", number.ok_or_else(|| io::Error::other("there are too many arrays"))?);
+        write(Path::new("/sys/module/md_mod/parameters/new_array"), &name)?;
+        let control = sys(Path::new(&name)).join("md");
+        write(&control.join("metadata_version"), "1.2")?;
+        for member in members {
+            // The array may do without one that is damaged; if not, it does not start.
+            let _ = write(&control.join("new_dev"), fs::read_to_string(sys(member).join("dev"))?.trim());
+        }
+        if let Err(error) = write(&control.join("array_state"), "active") {
+            // That frees the members for a repair.
+            let _ = write(&control.join("array_state"), "clear");
+            return Err(io::Error::other(format!("{error}; `dmesg` has the reason")));
+        }
+        if numbered.is_none() {
+            fs::create_dir_all("/dev/md")?;
+            std::os::unix::fs::symlink(Path::new("/dev").join(name), path)?;
+        }
+    }
+    let degraded = fs::read_to_string(sys(&path.canonicalize()?).join("md/degraded"));
+    Ok(degraded.is_ok_and(|count| count.trim() != "0"))
+}
+
+fn at(path: &Path, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lines_of_mdadm_are_read() {
+        let (arrays, warnings) = parse_config(
+            "MAILADDR root\nARRAY /dev/md/a metadata=1.2 name=x:a UUID=00000000:00000000:00000000:000000ff\nARRAY /dev/md0\n",
+        );
+        assert_eq!(arrays, [("/dev/md/a".into(), Uuid::from_u128(255))]);
+        assert!(warnings.len() == 1 && warnings[0].starts_with("/etc/mdadm.conf:3:"), "{warnings:?}");
+    }
+
+    #[test]
+    fn an_impossible_array_is_refused() {
+        assert!(Array::new("data", "raid6", 5, 1).is_ok());
+        assert!(Array::new("data", "raid6", 4, 1).is_err() && Array::new("../a", "1", 2, 0).is_err());
+    }
+}
