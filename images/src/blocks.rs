@@ -20,16 +20,19 @@ impl Blocks {
         let next = AtomicUsize::new(0);
         let work = || {
             let indexes = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
-            let compress = |index: usize| {
+            let compress = |index: usize| -> io::Result<(usize, [u8; 32], Vec<u8>)> {
                 let (block, level) = blocks[index];
                 Ok((index, Sha256::digest(block).into(), zstd::bulk::compress(block, level)?))
             };
             indexes.take_while(|index| *index < blocks.len()).map(compress).collect::<Vec<_>>()
         };
-        let mut done: Vec<(usize, [u8; 32], Vec<u8>)> = thread::scope(|scope| {
+        let mut done = thread::scope(|scope| {
             let count = thread::available_parallelism().map_or(1, usize::from);
             let workers: Vec<_> = (0..count).map(|_| scope.spawn(work)).collect();
-            workers.into_iter().flat_map(|worker| worker.join().expect("zstd does not panic")).collect::<io::Result<_>>()
+            workers
+                .into_iter()
+                .flat_map(|worker| worker.join().expect("zstd does not panic"))
+                .collect::<io::Result<Vec<_>>>()
         })?;
         done.sort_by_key(|(index, ..)| *index);
         Ok(Self(Mutex::new(done.into_iter().map(|(_, hash, block)| (hash, block)).collect())))

@@ -21,7 +21,11 @@ pub(crate) const ALIGNMENT: usize = 16;
 pub(crate) struct Firmware(Vec<PathBuf>);
 
 impl Firmware {
-    pub(crate) fn fetch(names: &[String], cache: &Path, progress: Progress<'_>) -> Result<Self, PackageError> {
+    pub(crate) fn fetch(
+        names: &[String],
+        cache: &Path,
+        progress: Progress<'_>,
+    ) -> Result<Self, PackageError> {
         let mut dirs = Vec::new();
         if !names.is_empty() {
             let cache = package::with_component("non-free-firmware", cache)?;
@@ -36,7 +40,9 @@ impl Firmware {
     /// The files that the modules name, by that name. Debian does not distribute all of them.
     pub(crate) fn files_of(&self, modules: &[Module]) -> Result<BTreeMap<String, Vec<u8>>, ModulesError> {
         let names = modules.iter().flat_map(|module| &module.firmware);
-        names.filter_map(|name| Some(read(&self.find(name)?).map(|content| (name.clone(), content)))).collect()
+        names
+            .filter_map(|name| Some(read(&self.find(name)?).map(|content| (name.clone(), content))))
+            .collect()
     }
 
     /// Uncompressed archives for the start of an initramfs; empty without microcode.
@@ -84,7 +90,10 @@ mod tests {
         std::os::unix::fs::symlink("1.2.fw", dir.path().join("nic/latest.fw")).unwrap();
         let firmware = Firmware(vec![dir.path().to_owned()]);
         let module = Module { firmware: vec!["nic/latest.fw".into(), "absent".into()], ..Module::default() };
-        assert_eq!(firmware.files_of(&[module]).unwrap(), [("nic/latest.fw".into(), b"code".to_vec())].into());
+        assert_eq!(
+            firmware.files_of(&[module]).unwrap(),
+            [("nic/latest.fw".into(), b"code".to_vec())].into()
+        );
         let archives = String::from_utf8(firmware.microcode().unwrap()).unwrap();
         assert_eq!(["<amd>", "<onetwo>"].map(|code| archives.find(code).unwrap() % ALIGNMENT), [0, 0]);
     }

@@ -116,7 +116,21 @@ pub(crate) fn take(
     let mut firmware = packages.files_of(&devices)?;
     firmware.extend(packages.files_of(&spare)?);
     let microcode = packages.microcode()?;
-    Ok(Kernel { release, image, root, trial, disk, early, late, idle, devices, spare, built_in, firmware, microcode })
+    Ok(Kernel {
+        release,
+        image,
+        root,
+        trial,
+        disk,
+        early,
+        late,
+        idle,
+        devices,
+        spare,
+        built_in,
+        firmware,
+        microcode,
+    })
 }
 
 /// Names of what other configurations have as modules and this kernel has inside.

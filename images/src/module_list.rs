@@ -26,9 +26,13 @@ pub(crate) struct Wanted {
 impl Wanted {
     /// Adds a list: `[section]` lines, words, `#` comments.
     pub(crate) fn read(&mut self, path: &Path) -> Result<(), ModulesError> {
-        let text =
-            fs::read_to_string(path).map_err(|source| ModulesError::Read { path: path.to_owned(), source })?;
-        self.parse(&text).map_err(|(line, problem)| ModulesError::List { path: path.to_owned(), line, problem })
+        let text = fs::read_to_string(path)
+            .map_err(|source| ModulesError::Read { path: path.to_owned(), source })?;
+        self.parse(&text).map_err(|(line, problem)| ModulesError::List {
+            path: path.to_owned(),
+            line,
+            problem,
+        })
     }
 
     fn parse(&mut self, text: &str) -> Result<(), (usize, String)> {
@@ -86,7 +90,10 @@ mod tests {
     #[test]
     fn a_stray_line_is_refused_with_its_number() {
         assert_eq!(Wanted::default().parse("\nloop\n").unwrap_err().0, 2);
-        assert_eq!(Wanted::default().parse("[boot]\n").unwrap_err(), (1, "there is no section [boot]".into()));
+        assert_eq!(
+            Wanted::default().parse("[boot]\n").unwrap_err(),
+            (1, "there is no section [boot]".into())
+        );
     }
 
     #[test]

@@ -200,7 +200,8 @@ fn needed_paths<'a>(module: &Module, modules: &[&'a Module]) -> Vec<&'a str> {
 pub(crate) fn device_table(drivers: &[Module], modules: &[&Module]) -> String {
     let mut table = String::new();
     for driver in drivers {
-        let is_of_device = |alias: &&str| alias.contains(':') && !alias.starts_with("devname:");
+        let is_of_device =
+            |alias: &&str| alias.contains(':') && !alias.contains(' ') && !alias.starts_with("devname:");
         let patterns: Vec<&str> = driver.aliases.iter().map(String::as_str).filter(is_of_device).collect();
         if !patterns.is_empty() {
             let mut files = needed_paths(driver, modules);

@@ -113,7 +113,8 @@ pub(crate) fn unpacked(
 /// A cache whose packages come from another component of the Debian archives that this host uses. It has sources and
 /// package lists of its own, so the host's configuration stays as it is.
 pub(crate) fn with_component(component: &str, cache: &Path) -> Result<PathBuf, PackageError> {
-    let format = ["indextargets", "--format", "$(REPO_URI) $(RELEASE)", "Origin: Debian", "Identifier: Packages"];
+    let format =
+        ["indextargets", "--format", "$(REPO_URI) $(RELEASE)", "Origin: Debian", "Identifier: Packages"];
     let archives = run(apt("apt-get", cache)?.args(format))?;
     let sources: BTreeSet<String> = String::from_utf8_lossy(&archives.stdout)
         .lines()
@@ -135,9 +136,7 @@ pub(crate) fn with_component(component: &str, cache: &Path) -> Result<PathBuf, P
 fn download(package: &Package, cache: &Path, into: &Path) -> Result<PathBuf, PackageError> {
     let fail = |reason| PackageError::Download { name: package.name.clone(), reason };
     let wanted = format!("{}={}", package.name, package.version);
-    let got = run(apt("apt-get", cache)?
-        .args(FETCHING).args(["download", &wanted])
-        .current_dir(into))?;
+    let got = run(apt("apt-get", cache)?.args(FETCHING).args(["download", &wanted]).current_dir(into))?;
     if !got.status.success() {
         return Err(fail(last_line(&got.stderr)));
     }

@@ -172,8 +172,10 @@ fn add_modules(kernel: &Kernel, tree: &mut Tree) {
     for (list, modules) in [("early", &kernel.early), ("late", &kernel.late), ("idle", &kernel.idle)] {
         tree.file(&format!("{base}/load.{list}"), 0o644, load_list(modules).into_bytes());
     }
-    let all: Vec<&Module> =
-        [&kernel.early, &kernel.late, &kernel.idle, &kernel.devices, &kernel.spare].into_iter().flatten().collect();
+    let all: Vec<&Module> = [&kernel.early, &kernel.late, &kernel.idle, &kernel.devices, &kernel.spare]
+        .into_iter()
+        .flatten()
+        .collect();
     for module in &all {
         tree.file(&format!("{base}/{}", module.path), 0o644, module.content.clone());
     }

@@ -47,7 +47,9 @@ fn blocks_of(tree: &Tree) -> Vec<(&[u8], i32)> {
         // At 19 these would be 3 % smaller, and take seven times as long.
         let is_of_kernel = path.starts_with("usr/lib/modules/") || path.starts_with("usr/lib/firmware/");
         if content.len() >= BLOCK_SIZE as usize {
-            blocks.extend(content.chunks(BLOCK_SIZE as usize).map(|block| (block, if is_of_kernel { 12 } else { 19 })));
+            blocks.extend(
+                content.chunks(BLOCK_SIZE as usize).map(|block| (block, if is_of_kernel { 12 } else { 19 })),
+            );
         }
     }
     blocks

@@ -76,7 +76,10 @@ impl VolumeMounts {
         }
         state.users.remove(user);
         Err(state.error.clone().unwrap_or_else(|| VolumeMountError {
-            reason: format!("the server or device did not respond within {} seconds", MOUNT_TIMEOUT.as_secs()),
+            reason: format!(
+                "the server or device did not respond within {} seconds",
+                MOUNT_TIMEOUT.as_secs()
+            ),
             is_transient: true,
         }))
     }
@@ -117,7 +120,12 @@ impl VolumeMounts {
     }
 
     fn entry(&self, mount: Mount, target: &Path) -> Arc<Filesystem> {
-        let new = || Filesystem { mount, target: target.to_owned(), state: Mutex::default(), settled: Condvar::new() };
+        let new = || Filesystem {
+            mount,
+            target: target.to_owned(),
+            state: Mutex::default(),
+            settled: Condvar::new(),
+        };
         let mut all = self.0.lock().expect("no code panics holding it");
         all.entry(target.to_owned()).or_insert_with(|| Arc::new(new())).clone()
     }
@@ -133,14 +141,22 @@ impl Filesystem {
     }
 
     /// Mounts or unmounts as the users require, and waits for that up to `limit`.
-    fn settle<'a>(self: &'a Arc<Self>, mut state: MutexGuard<'a, State>, limit: Duration) -> MutexGuard<'a, State> {
+    fn settle<'a>(
+        self: &'a Arc<Self>,
+        mut state: MutexGuard<'a, State>,
+        limit: Duration,
+    ) -> MutexGuard<'a, State> {
         if !state.is_changing && state.is_mounted == state.users.is_empty() {
             let filesystem = self.clone();
             let started = thread::Builder::new().name("volume".to_owned()).spawn(move || filesystem.change());
             state.is_changing = started.is_ok();
-            state.error = started.err().map(|error| VolumeMountError { reason: error.to_string(), is_transient: true });
+            state.error =
+                started.err().map(|error| VolumeMountError { reason: error.to_string(), is_transient: true });
         }
-        self.settled.wait_timeout_while(state, limit, |state| state.is_changing).expect("no code panics holding it").0
+        self.settled
+            .wait_timeout_while(state, limit, |state| state.is_changing)
+            .expect("no code panics holding it")
+            .0
     }
 
     /// Users may come and go during a system call, so this repeats until nothing is left to do.

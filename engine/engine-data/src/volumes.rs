@@ -109,7 +109,9 @@ impl Volumes {
 
     /// Adds a user to the volume's filesystem, and mounts that for the first. Blocks for about a minute at most.
     pub fn acquire(&self, volume: &Volume, user: &str) -> Result<(), VolumeMountError> {
-        volume.filesystem().map_or(Ok(()), |mount| self.mounts.acquire(mount, &self.data_dir(&volume.name), user))
+        volume
+            .filesystem()
+            .map_or(Ok(()), |mount| self.mounts.acquire(mount, &self.data_dir(&volume.name), user))
     }
 
     /// Removes a user from all filesystems, and unmounts those that have no other. Blocks for a few seconds each at most.
@@ -126,7 +128,11 @@ impl Volumes {
     pub fn adopt(&self, mut users: BTreeMap<String, BTreeSet<String>>) {
         for volume in self.list() {
             if let Some(mount) = volume.filesystem() {
-                self.mounts.adopt(mount, &self.data_dir(&volume.name), users.remove(&volume.name).unwrap_or_default());
+                self.mounts.adopt(
+                    mount,
+                    &self.data_dir(&volume.name),
+                    users.remove(&volume.name).unwrap_or_default(),
+                );
             }
         }
     }
@@ -166,7 +172,10 @@ impl Volumes {
         if all.get(name).ok_or_else(|| VolumeError::Missing(name.to_owned()))?.has_filesystem() {
             let target = self.data_dir(name);
             self.mounts.remove_mount_point(&target).map_err(|_| {
-                VolumeError::Invalid(format!("remove {name}: a filesystem is still mounted on {}", target.display()))
+                VolumeError::Invalid(format!(
+                    "remove {name}: a filesystem is still mounted on {}",
+                    target.display()
+                ))
             })?;
         }
         all.remove(name);

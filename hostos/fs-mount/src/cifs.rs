@@ -27,8 +27,9 @@ pub(crate) fn mount(
     let options = &mount.options;
     let mut data = options.without(&[ADDRESS_KEYS, FILE_KEYS].concat());
     if let Some(path) = options.value(&FILE_KEYS) {
-        let text = text_input::read(path)
-            .map_err(|error| MountError::Invalid(format!("cannot read the credentials in {path}: {error}")))?;
+        let text = text_input::read(path).map_err(|error| {
+            MountError::Invalid(format!("cannot read the credentials in {path}: {error}"))
+        })?;
         data.extend(credentials(&text));
     } else if options.value(&["user", "username"]).is_none() {
         // As a guest.

@@ -55,7 +55,9 @@ impl Mount {
     pub fn new(source: &str, kind: &str, options: &str) -> Self {
         let options = Options::parse(options);
         let kind = match kind {
-            _ if options.flags.intersects(MsFlags::MS_BIND | MsFlags::MS_REMOUNT | MsFlags::MS_MOVE) => "none",
+            _ if options.flags.intersects(MsFlags::MS_BIND | MsFlags::MS_REMOUNT | MsFlags::MS_MOVE) => {
+                "none"
+            }
             "" | "auto" if source.starts_with("//") => "cifs",
             "" | "auto" if !source.starts_with('/') && source.contains(":/") => "nfs",
             "auto" => "",
@@ -166,9 +168,12 @@ fn btrfs_members(device: &Path) -> Vec<PathBuf> {
     let Some(own) = identity(device) else { return Vec::new() };
     let all = fs::read_dir("/sys/class/block").into_iter().flatten().flatten();
     // The parts of a RAID or multipath device show its content too.
-    let unclaimed = all.filter(|entry| fs::read_dir(entry.path().join("holders")).is_ok_and(|mut it| it.next().is_none()));
+    let unclaimed = all
+        .filter(|entry| fs::read_dir(entry.path().join("holders")).is_ok_and(|mut it| it.next().is_none()));
     let others = unclaimed.map(|entry| Path::new("/dev").join(entry.file_name()));
-    others.filter(|other| other != device && identity(other).is_some_and(|found| found.uuid == own.uuid)).collect()
+    others
+        .filter(|other| other != device && identity(other).is_some_and(|found| found.uuid == own.uuid))
+        .collect()
 }
 
 #[cfg(test)]

@@ -120,7 +120,10 @@ mod tests {
     fn a_server_that_is_away_or_not_named_is_reported() {
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let error = Mount::new("127.0.0.1:/x", "", &format!("port={port}")).check_server().unwrap_err();
-        assert_eq!(error.to_string(), format!("cannot reach the server 127.0.0.1: port {port}: connection refused"));
+        assert_eq!(
+            error.to_string(),
+            format!("cannot reach the server 127.0.0.1: port {port}: connection refused")
+        );
         assert!(matches!(Mount::new(":/x", "nfs4", "").check_server(), Err(MountError::Invalid(_))));
     }
 }

@@ -50,7 +50,9 @@ impl Options {
         let mut options = Self { flags: MsFlags::empty(), propagation: MsFlags::empty(), data: Vec::new() };
         for option in split(text) {
             let is_foreign = ["x-", "X-", "comment="].iter().any(|start| option.starts_with(start));
-            if let Some((flag, set, _)) = FLAGS.iter().find(|(_, set, clear)| option == *set || option == *clear) {
+            if let Some((flag, set, _)) =
+                FLAGS.iter().find(|(_, set, clear)| option == *set || option == *clear)
+            {
                 options.flags.set(*flag, option == *set);
             } else if let Some((flag, name)) =
                 PROPAGATIONS.iter().find(|(_, name)| option.strip_prefix('r').unwrap_or(option) == *name)
@@ -116,7 +118,10 @@ mod tests {
 
     #[test]
     fn a_password_keeps_its_commas_and_blanks() {
-        assert_eq!(Options::parse("user=a,password=x,,ro,, ,vers=3").data, ["user=a", "password=x,,ro,, ", "vers=3"]);
+        assert_eq!(
+            Options::parse("user=a,password=x,,ro,, ,vers=3").data,
+            ["user=a", "password=x,,ro,, ", "vers=3"]
+        );
     }
 
     #[test]

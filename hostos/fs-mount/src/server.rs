@@ -13,8 +13,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The first address of `host` that accepts a connection on one of the ports; without ports, its first address.
 pub(crate) fn reach(host: &str, ports: &[u16]) -> Result<IpAddr, MountError> {
     let unreachable = |reason| MountError::Unreachable { server: host.to_owned(), reason };
-    let addresses =
-        hostos_names::lookup(host, Instant::now() + TIMEOUT).map_err(|error| unreachable(error.to_string()))?;
+    let addresses = hostos_names::lookup(host, Instant::now() + TIMEOUT)
+        .map_err(|error| unreachable(error.to_string()))?;
     let attempts = u32::try_from(addresses.len() * ports.len()).unwrap_or(u32::MAX);
     let mut reason = None;
     for address in addresses {
@@ -24,7 +24,7 @@ pub(crate) fn reach(host: &str, ports: &[u16]) -> Result<IpAddr, MountError> {
         for port in ports {
             match TcpStream::connect_timeout(&SocketAddr::new(address, *port), TIMEOUT / attempts) {
                 Ok(_) => return Ok(address),
-                Err(error) => drop(reason.get_or_insert_with(|| format!("port {port}: {}", error.kind()))),
+                Err(error) => reason = reason.or(Some(format!("port {port}: {}", error.kind()))),
             }
         }
     }

@@ -11,7 +11,10 @@ pub fn unsupported(config: &Config) -> Vec<Diagnostic> {
     let storage = &config.storage;
     for (index, _) in storage.raid.iter().enumerate().filter(|(_, raid)| !raid.options.is_empty()) {
         let message = "extra arguments of mdadm cannot be honoured: no mdadm runs here";
-        found.push(Diagnostic::error(format!("$.storage.raid.{index}.options"), message).hint("leave the options out"));
+        found.push(
+            Diagnostic::error(format!("$.storage.raid.{index}.options"), message)
+                .hint("leave the options out"),
+        );
     }
     for (index, luks) in storage.luks.iter().enumerate() {
         let message = format!("encrypted volumes such as `{}` are not supported yet", luks.name);
@@ -87,9 +90,15 @@ mod tests {
     #[test]
     fn each_unsupported_setting_has_its_error() {
         for (sections, message) in [
-            (r#"{"raid":[{"name":"a","level":"1","devices":["/dev/a"],"options":["-v"]}]}"#, "extra arguments of mdadm"),
+            (
+                r#"{"raid":[{"name":"a","level":"1","devices":["/dev/a"],"options":["-v"]}]}"#,
+                "extra arguments of mdadm",
+            ),
             (r#"{"luks":[{"name":"a","device":"/dev/a"}]}"#, "encrypted volumes such as `a`"),
-            (r#"{"filesystems":[{"device":"/dev/a","format":"xfs","wipeFilesystem":true}]}"#, "xfs filesystems"),
+            (
+                r#"{"filesystems":[{"device":"/dev/a","format":"xfs","wipeFilesystem":true}]}"#,
+                "xfs filesystems",
+            ),
             (
                 r#"{"filesystems":[{"device":"/dev/a","format":"ext4","options":["-b"]}]}"#,
                 "extra arguments of mkfs",

@@ -90,7 +90,8 @@ impl Drivers {
 
 fn subscribe() -> io::Result<OwnedFd> {
     let protocol = SockProtocol::NetlinkKObjectUEvent;
-    let events = socket::socket(AddressFamily::Netlink, SockType::Datagram, SockFlag::SOCK_CLOEXEC, protocol)?;
+    let events =
+        socket::socket(AddressFamily::Netlink, SockType::Datagram, SockFlag::SOCK_CLOEXEC, protocol)?;
     socket::bind(events.as_raw_fd(), &NetlinkAddr::new(0, KERNEL_EVENTS))?;
     Ok(events)
 }
@@ -101,7 +102,8 @@ fn announces_device(event: &[u8]) -> bool {
 
 /// The aliases of the devices that have no driver.
 fn without_driver() -> Vec<String> {
-    let devices = BUSES.iter().flat_map(|bus| fs::read_dir(format!("/sys/bus/{bus}/devices"))).flatten().flatten();
+    let devices =
+        BUSES.iter().flat_map(|bus| fs::read_dir(format!("/sys/bus/{bus}/devices"))).flatten().flatten();
     let alias = |device: PathBuf| {
         // Of the devices on an MMC bus only the event has one.
         let event = fs::read_to_string(device.join("uevent")).ok()?;
@@ -135,7 +137,8 @@ mod tests {
 
     #[test]
     fn drivers_come_in_the_order_of_the_table() {
-        let table = "dca.ko igb.ko\tpci:v8086d10C9* pci:v8086d10E6*\nena.ko\tpci:v1D0F*\nsd_mod.ko\tscsi:t-0x00*\n";
+        let table =
+            "dca.ko igb.ko\tpci:v8086d10C9* pci:v8086d10E6*\nena.ko\tpci:v1D0F*\nsd_mod.ko\tscsi:t-0x00*\n";
         let devices = ["scsi:t-0x00", "pci:v8086d10E6sv0", "pci:v1234"].map(String::from);
         assert_eq!(drivers_of(table, &devices), ["dca.ko igb.ko", "sd_mod.ko"]);
     }

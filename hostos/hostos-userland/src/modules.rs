@@ -98,7 +98,8 @@ fn one(call: &Call, tree: &Tree, word: &str, parameters: &str) -> Result<(), Str
     }
     found.retain(|name| call.remove || !tree.leaves_out(name, word, call.use_blacklist));
     // One module of an alias may need a CPU or device that is not there: the others are tried all the same.
-    let apply = |name: &String| if call.remove { remove(call, name) } else { insert(call, tree, name, parameters) };
+    let apply =
+        |name: &String| if call.remove { remove(call, name) } else { insert(call, tree, name, parameters) };
     found.iter().map(apply).reduce(Result::or).unwrap_or(Ok(()))
 }
 
@@ -196,7 +197,10 @@ impl Tree {
     fn files(&self, name: &str) -> Vec<&str> {
         let mut lines = self.dependencies.lines().filter_map(|line| line.split_once(':'));
         let found = lines.find(|(own, _)| is_file_of(own, name));
-        found.into_iter().flat_map(|(own, needed)| [own].into_iter().chain(needed.split_whitespace())).collect()
+        found
+            .into_iter()
+            .flat_map(|(own, needed)| [own].into_iter().chain(needed.split_whitespace()))
+            .collect()
     }
 
     /// A module by its name, or those whose aliases match.

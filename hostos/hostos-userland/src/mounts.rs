@@ -135,7 +135,9 @@ fn show(kinds: Option<&str>) -> ExitCode {
     let text = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
     for line in text.lines() {
         let words: Vec<_> = line.split(' ').collect();
-        if let [what, at, kind, options, ..] = words.as_slice() && kinds.is_none_or(|kinds| kinds.split(',').any(|one| one == *kind)) {
+        if let [what, at, kind, options, ..] = words.as_slice()
+            && kinds.is_none_or(|kinds| kinds.split(',').any(|one| one == *kind))
+        {
             println!("{what} on {at} type {kind} ({options})");
         }
     }

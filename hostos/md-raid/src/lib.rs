@@ -44,13 +44,20 @@ impl Array {
         };
         let active = members.saturating_sub(spares);
         if active < least || members > MAX_MEMBERS {
-            return invalid(format!("the level {level} needs {least} to {MAX_MEMBERS} devices beside its spares"));
+            return invalid(format!(
+                "the level {level} needs {least} to {MAX_MEMBERS} devices beside its spares"
+            ));
         }
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
         if !(1..=LONGEST_NAME).contains(&name.len()) || !name.bytes().all(is_plain) || name.starts_with('.') {
             return invalid(format!("its name must be 1 to {LONGEST_NAME} letters, digits, `-`, `_` or `.`"));
         }
-        Ok(Self(Superblock { uuid: Uuid::new_v4(), name: name.to_owned(), level: number, active: active as u32 }))
+        Ok(Self(Superblock {
+            uuid: Uuid::new_v4(),
+            name: name.to_owned(),
+            level: number,
+            active: active as u32,
+        }))
     }
 
     /// Starts the array as `/dev/md/NAME`, and returns its line for [`CONFIG`]. Members that form this array already
@@ -87,7 +94,9 @@ impl Array {
             let mut head = vec![0; ((DATA_OFFSET + u64::from(CHUNK)) * SECTOR) as usize];
             let superblock = self.0.encode(&sizes, index, now);
             head[OFFSET..OFFSET + superblock.len()].copy_from_slice(&superblock);
-            file.write_all_at(&head, 0).and_then(|()| file.sync_all()).map_err(|error| at(&members[index], &error))?;
+            file.write_all_at(&head, 0)
+                .and_then(|()| file.sync_all())
+                .map_err(|error| at(&members[index], &error))?;
         }
         Ok(())
     }
@@ -124,12 +133,17 @@ fn parse_config(text: &str) -> (Vec<(PathBuf, Uuid)>, Vec<String>) {
     let (mut arrays, mut warnings) = (Vec::new(), Vec::new());
     for (line, number) in text.lines().zip(1..).filter(|(line, _)| line.starts_with("ARRAY")) {
         let path = line.split_whitespace().nth(1).filter(|path| path.starts_with("/dev/md"));
-        let uuid = line.split_whitespace().filter_map(|word| word.split_once('=')).find_map(|(key, value)| {
-            Uuid::try_parse(&value.replace([':', '-'], "")).ok().filter(|_| key.eq_ignore_ascii_case("uuid"))
-        });
+        let uuid =
+            line.split_whitespace().filter_map(|word| word.split_once('=')).find_map(|(key, value)| {
+                Uuid::try_parse(&value.replace([':', '-'], ""))
+                    .ok()
+                    .filter(|_| key.eq_ignore_ascii_case("uuid"))
+            });
         match path.zip(uuid) {
             Some((path, uuid)) => arrays.push((path.into(), uuid)),
-            None => warnings.push(format!("{CONFIG}:{number}: an array needs /dev/md/NAME and UUID= in one line, ignoring")),
+            None => warnings.push(format!(
+                "{CONFIG}:{number}: an array needs /dev/md/NAME and UUID= in one line, ignoring"
+            )),
         }
     }
     (arrays, warnings)

@@ -47,7 +47,12 @@ impl Superblock {
         let name = String::from_utf8_lossy(&bytes[32..64]);
         // In front is the host that created it.
         let name = name.trim_end_matches('\0').rsplit(':').next()?.to_owned();
-        Some(Self { uuid: Uuid::from_slice(&bytes[16..32]).ok()?, name, level: word(72)?.cast_signed(), active: word(92)? })
+        Some(Self {
+            uuid: Uuid::from_slice(&bytes[16..32]).ok()?,
+            name,
+            level: word(72)?.cast_signed(),
+            active: word(92)?,
+        })
     }
 
     /// For member number `index` of a new array, whose members have room for so many sectors of data.
@@ -64,7 +69,8 @@ impl Superblock {
         let used = if self.level > 0 { sizes.iter().copied().min().unwrap_or_default() } else { 0 };
         let mut bytes = vec![0; ROLES + 2 * MAX_MEMBERS];
         let mut put = |at: usize, value: &[u8]| bytes[at..at + value.len()].copy_from_slice(value);
-        let words = [(0, MAGIC), (4, 1), (8, features), (72, self.level.cast_unsigned()), (76, layout), (88, chunk)];
+        let words =
+            [(0, MAGIC), (4, 1), (8, features), (72, self.level.cast_unsigned()), (76, layout), (88, chunk)];
         let counts = [(92, self.active), (160, index as u32), (220, MAX_MEMBERS as u32)];
         for (at, value) in words.into_iter().chain(counts) {
             put(at, &value.to_le_bytes());
@@ -81,7 +87,7 @@ impl Superblock {
             let role = if member < self.active as usize { member as u16 } else { SPARE };
             put(ROLES + 2 * member, &role.to_le_bytes());
         }
-        let sum: u64 = bytes.as_chunks().0.iter().map(|word| u64::from(u32::from_le_bytes(*word))).sum();
+        let sum: u64 = bytes.as_chunks::<4>().0.iter().map(|word| u64::from(u32::from_le_bytes(*word))).sum();
         bytes[216..220].copy_from_slice(&(sum as u32).wrapping_add((sum >> 32) as u32).to_le_bytes());
         bytes
     }

@@ -23,6 +23,7 @@ mod pxe;
 mod released;
 mod resume;
 mod sources;
+mod storage;
 mod store;
 mod swarm;
 mod updates;

@@ -99,14 +99,16 @@ impl Daemon {
         let (user, started_at) = (random::id(), container.record().state.started_at);
         let is_due = || {
             let record = container.record().clone();
-            let is_untouched = record.state.started_at == started_at && record.resume() == Some(Effect::Start);
+            let is_untouched =
+                record.state.started_at == started_at && record.resume() == Some(Effect::Start);
             is_untouched && !self.stopping() && self.containers.find(&container.id).is_ok()
         };
         while is_due() {
             let (daemon, volumes, user) = (self.clone(), volumes.clone(), user.clone());
             let attempt = tokio::task::spawn_blocking(move || {
                 let away = |volume: &Volume| {
-                    let error = daemon.volumes.acquire(volume, &user).err().filter(|error| error.is_transient())?;
+                    let error =
+                        daemon.volumes.acquire(volume, &user).err().filter(|error| error.is_transient())?;
                     Some(format!("waiting for volume {}: {error}", volume.name))
                 };
                 volumes.iter().find_map(away)

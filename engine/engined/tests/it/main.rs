@@ -26,4 +26,5 @@ mod seccomp;
 mod settings;
 mod shutdown;
 mod storage;
+mod volume_mounts;
 mod wire;

@@ -28,7 +28,9 @@ pub(super) fn evaluate(wanted: &Filesystem, device: &Path) -> Result<Verdict, Di
     let found = probe(device).map_err(failed("read", device))?;
     if wipe || found.format.is_empty() {
         if Format::from_name(format).is_none() {
-            let why = format!("it holds no {format}, which can only be mounted; use ext4, or run mkfs.{format} from a container first");
+            let why = format!(
+                "it holds no {format}, which can only be mounted; use ext4, or run mkfs.{format} from a container first"
+            );
             return Err(failed("format", device)(std::io::Error::other(why)));
         }
         return Ok(Verdict::Make);
