@@ -8,6 +8,7 @@ mod butane;
 mod cloud_config;
 mod content;
 mod files;
+mod indentation;
 mod instance;
 mod network_config;
 mod output;

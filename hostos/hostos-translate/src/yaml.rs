@@ -2,12 +2,17 @@
 //!
 //! Scalars stay text: as in Butane, the key decides whether `0644` or `no` is a string, a number or a boolean.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use hostos_config::{Diagnostic, Severity};
 use yaml_rust2::parser::{Event, Parser};
 use yaml_rust2::scanner::{Marker, TScalarStyle};
 
+use crate::indentation;
+
+/// Bytes that are parsed again after repairs of the indentation.
+const MAX_REPARSED: usize = 8 << 20;
 const MAX_DEPTH: usize = 32;
 /// What a document may take in memory with its aliases expanded.
 const MAX_EXPANDED: usize = 64 << 20;
@@ -48,6 +53,20 @@ enum Style {
 }
 
 pub(crate) fn parse(text: &str) -> Result<Node> {
+    let mut result = parse_strictly(text);
+    let (mut text, mut parsed) = (Cow::Borrowed(text), 0);
+    while let Some(repaired) = result.as_ref().err().and_then(|error| indentation::repair(&text, error)) {
+        parsed += repaired.len();
+        if parsed > MAX_REPARSED {
+            break;
+        }
+        result = parse_strictly(&repaired);
+        text = Cow::Owned(repaired);
+    }
+    result
+}
+
+fn parse_strictly(text: &str) -> Result<Node> {
     let mut reader = Reader { parser: Parser::new_from_str(text), anchors: BTreeMap::new(), size: 0 };
     let mut root: Option<Node> = None;
     loop {

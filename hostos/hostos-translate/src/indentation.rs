@@ -1,0 +1,38 @@
+//! Butane and cloud-init accept lines of a `[…]`, `{…}` or quoted string at any indentation, and configs rely on it.
+//! Our parser follows the YAML specification and rejects them. Such lines are indented here, which changes neither their
+//! meaning nor their numbers.
+
+use hostos_config::Diagnostic;
+
+/// The text with the lines indented that `error` is about. `None` if it is another error.
+pub(crate) fn repair(text: &str, error: &Diagnostic) -> Option<String> {
+    let (line, column) =
+        (usize::try_from(error.line).ok()?.checked_sub(1)?, usize::try_from(error.column).ok()?);
+    let start: usize = text.split_inclusive('\n').take(line).map(str::len).sum();
+    let (before, rest) = text.split_at(start);
+    match error.message.strip_prefix("invalid YAML: invalid indentation")? {
+        "" | " in flow construct" => Some(format!("{before}        {rest}")),
+        " in quoted scalar" => {
+            let (quote, _) = rest.char_indices().nth(column.checked_sub(1)?)?;
+            let (string, after) = rest.split_at(quote + quoted_length(&rest[quote..])?);
+            Some(format!(
+                "{before}{}{after}",
+                string.replace('\n', &format!("\n{}", " ".repeat(column.min(128))))
+            ))
+        }
+        _ => None,
+    }
+}
+
+/// The length of the quoted string that `text` begins with.
+fn quoted_length(text: &str) -> Option<usize> {
+    let bytes = text.as_bytes();
+    let (quote, mut at) = (*bytes.first()?, 1);
+    loop {
+        match (quote, *bytes.get(at)?, bytes.get(at + 1)) {
+            (b'"', b'\\', _) | (b'\'', b'\'', Some(b'\'')) => at += 2,
+            (_, byte, _) if byte == quote => return Some(at + 1),
+            _ => at += 1,
+        }
+    }
+}
