@@ -6,7 +6,7 @@ use command_guide::Groups;
 
 /// The commands of the help page.
 pub(crate) const GROUPS: Groups = &[
-    ("Start here", &["create", "ls", "env", "port", "scp", "ssh", "rm"]),
+    ("Start here", &["create", "use", "ls", "env", "port", "scp", "ssh", "rm"]),
     (
         "Machines",
         &[
@@ -54,6 +54,11 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
         "rmachine ls
          rmachine ls -q --filter state=Stopped
          rmachine ls --format '{{.Name}}: {{.URL}}'",
+    ),
+    (
+        "use",
+        "rmachine use web        # docker talks to web, and shares what you mount
+         rmachine use --unset    # and to what it talked to before",
     ),
     (
         "env",
@@ -142,7 +147,8 @@ pub(crate) const SYNONYMS: &[(&str, &[&str])] = &[
     ("inspect", &["info", "describe", "details"]),
     ("show", &["info", "describe", "inspect", "details"]),
     ("logs", &["log", "journal", "journalctl", "console-log"]),
-    ("env", &["docker-env", "use", "context", "activate"]),
+    ("env", &["docker-env"]),
+    ("use", &["context", "activate", "select", "switch"]),
     ("port", &["ports", "forward", "port-forward", "publish", "expose", "tunnel"]),
     ("stop", &["down", "halt", "shutdown", "poweroff"]),
     ("start", &["boot", "poweron"]),

@@ -28,6 +28,7 @@ mod misuse;
 mod moved;
 mod ports;
 mod progress;
+mod socket;
 mod swarm;
 mod switch;
 mod table;

@@ -1,4 +1,4 @@
-//! `rmachine active`: the machine that DOCKER_HOST points to.
+//! `rmachine active`: the machine that DOCKER_HOST or the Docker context points to.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -29,5 +29,5 @@ pub(crate) fn run(context: &Context, args: &Active) -> Result<ExitCode, Failure>
             Failure::compat("Error getting active host: timeout").hint("allow more with `--timeout SECONDS`")
         );
     }
-    Err(Failure::compat("No active host found").hint("choose one with `eval $(rmachine env NAME)`"))
+    Err(Failure::compat("No active host found").hint("choose one with `rmachine use NAME`"))
 }

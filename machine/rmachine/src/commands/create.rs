@@ -97,7 +97,7 @@ fn one(
         Ok(()) => {
             let name = &machine.record.name;
             printer.step("ready");
-            eprintln!("hint: point your docker client to it with `eval $(rmachine env {name})`");
+            eprintln!("hint: point your docker client to it with `rmachine use {name}`");
             if machine.kind.hypervisor().is_some() && plan.is_none() {
                 eprintln!("hint: {}", port_hint(&machine));
             }

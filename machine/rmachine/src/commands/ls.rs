@@ -59,7 +59,7 @@ pub(crate) enum Detail {
 /// One line of the list.
 pub(crate) struct Item {
     pub(crate) name: MachineName,
-    /// DOCKER_HOST points to its engine.
+    /// DOCKER_HOST or the Docker context points to its engine.
     pub(crate) active_host: bool,
     /// DOCKER_HOST points to the swarm it leads.
     pub(crate) active_swarm: bool,
@@ -214,7 +214,7 @@ fn query_machine(
             }
             if item.state == State::Running {
                 item.url = machine.driver.engine_url().unwrap_or_default();
-                item.active_host = !docker_host.is_empty() && item.url == docker_host;
+                item.active_host = (!docker_host.is_empty() && item.url == docker_host) || crate::socket::is_selected(&machine.place.dir);
                 item.active_swarm =
                     crate::swarm::url(context, &machine).is_some_and(|url| url == docker_host);
                 if item.error.is_empty() && lost_its_switch(context, &machine) {

@@ -39,6 +39,7 @@ pub(crate) mod status;
 pub(crate) mod swarm;
 pub(crate) mod tools;
 pub(crate) mod upgrade;
+pub(crate) mod use_machine;
 
 use std::process::ExitCode;
 use std::thread;
@@ -166,6 +167,9 @@ commands! {
     /// Serve a directory to a machine
     #[command(hide = true)]
     ServeDirectory(crate::directories::Serve) => crate::directories::run,
+    /// Serve the socket of `use`
+    #[command(hide = true)]
+    ServeSocket(crate::socket::Serve) => crate::socket::run,
     /// Log in to a machine, or run a command on it
     Ssh(ssh::Ssh) => ssh::run,
     /// Turn machines on
@@ -181,6 +185,8 @@ commands! {
     Upgrade(upgrade::Upgrade) => upgrade::run,
     /// Print the URL of a machine's engine
     Url(show::One) => show::url,
+    /// Point docker to a machine, in all terminals and editors
+    Use(use_machine::Use) => use_machine::run,
     /// Print the version of rmachine, or of a machine's engine
     Version(show::Optional) => show::version,
 }

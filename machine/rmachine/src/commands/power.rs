@@ -74,6 +74,8 @@ pub(crate) fn start_all(
         let printer = Printer::new(name);
         let url = machine.driver.engine_url();
         if machine.state(STATE_LIMIT)? == State::Running {
+            // A machine at a provider runs on while the workstation restarts.
+            crate::socket::warn(crate::socket::ensure(context, &machine));
             if moved::has_moved(&machine) {
                 moved::certify(context, &mut machine)?;
                 note_new_url(&machine, url.as_deref());
@@ -201,6 +203,7 @@ pub(crate) fn bring_up(
         printer_step(observer, "renewing its certificate");
         certs::renew(context, machine, false)?;
     }
+    crate::socket::warn(crate::socket::restart(context, machine));
     if let Err(failure) = ports::launch(context, machine) {
         observer.notice(Event::Warning(failure.message));
     }

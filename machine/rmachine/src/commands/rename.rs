@@ -47,6 +47,7 @@ pub(crate) fn run(context: &Context, args: &Rename) -> Result<ExitCode, Failure>
     }
     let printer = Printer::new(new);
     let mut machine = take_name(context, new)?;
+    crate::socket::follow_rename(context, &old, &machine);
     printer.step(&format!("was called {old}"));
     if machine.state(STATE_LIMIT)? == State::Running {
         apply_name(context, &mut machine, &printer);

@@ -166,6 +166,7 @@ fn remove(context: &Context, name: &MachineName, force: bool) -> Result<(), Fail
             eprintln!("hint: `{name}` may still exist at its provider; `rmachine gc` tries again");
         }
     }
+    crate::socket::forget(context, name);
     context.store.remove(name)?;
     eprintln!("Successfully removed {name}");
     Ok(())

@@ -13,13 +13,7 @@ pub(crate) struct Engine {
 impl Engine {
     /// Shows the certificate of the first machine in `store` that has one. Machines may come later.
     pub(crate) fn start(store: &Path) -> Self {
-        let store = store.to_owned();
-        let identity = move || {
-            let dir = machine(&store)?;
-            let text = |file: &str| std::fs::read_to_string(dir.join(file)).ok();
-            Some((text("server.pem")?, text("server-key.pem")?))
-        };
-        let address = serve(identity, |request| match request.path.as_str() {
+        let address = serve(identity(store), |request| match request.path.as_str() {
             "/_ping" => (200, "OK".into()),
             "/version" => (200, r#"{"Version": "20.10.99"}"#.into()),
             _ => (404, String::new()),
@@ -29,6 +23,16 @@ impl Engine {
 
     pub(crate) fn url(&self) -> String {
         format!("tcp://{}", self.address)
+    }
+}
+
+/// The certificate and key of the first machine in `store` that has them.
+pub(crate) fn identity(store: &Path) -> impl Fn() -> Option<(String, String)> + use<> {
+    let store = store.to_owned();
+    move || {
+        let dir = machine(&store)?;
+        let text = |file: &str| std::fs::read_to_string(dir.join(file)).ok();
+        Some((text("server.pem")?, text("server-key.pem")?))
     }
 }
 

@@ -8,6 +8,7 @@ mod engine;
 mod golden;
 mod releases;
 mod server;
+mod socket;
 mod stores;
 
 use std::path::Path;

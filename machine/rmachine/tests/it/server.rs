@@ -20,24 +20,31 @@ pub(crate) fn serve(
     identity: impl Fn() -> Option<(String, String)> + Send + Sync + 'static,
     answer: impl Fn(&Request) -> (u16, String) + Send + Sync + 'static,
 ) -> SocketAddr {
+    accept(identity, move |stream| converse(stream, &answer))
+}
+
+/// A connection over TLS.
+pub(crate) type Stream = BufReader<StreamOwned<ServerConnection, TcpStream>>;
+
+/// Like [`serve`], and `talk` does what it likes with each connection.
+pub(crate) fn accept(
+    identity: impl Fn() -> Option<(String, String)> + Send + Sync + 'static,
+    talk: impl Fn(Stream) -> Option<()> + Send + Sync + 'static,
+) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address");
-    let shared = Arc::new((identity, answer));
+    let shared = Arc::new((identity, talk));
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let shared = Arc::clone(&shared);
             // A client that does not like the certificate leaves; that is for the test to see.
-            std::thread::spawn(move || converse(stream, shared.0(), &shared.1));
+            std::thread::spawn(move || shared.1(secure(stream, shared.0())?));
         }
     });
     address
 }
 
-fn converse(
-    stream: TcpStream,
-    identity: Option<(String, String)>,
-    answer: &impl Fn(&Request) -> (u16, String),
-) -> Option<()> {
+fn secure(stream: TcpStream, identity: Option<(String, String)>) -> Option<Stream> {
     let (cert, key) = identity?;
     let cert = CertificateDer::from_pem_slice(cert.as_bytes()).ok()?;
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).ok()?;
@@ -49,7 +56,10 @@ fn converse(
         .ok()?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     let connection = ServerConnection::new(Arc::new(config)).ok()?;
-    let mut stream = BufReader::new(StreamOwned::new(connection, stream));
+    Some(BufReader::new(StreamOwned::new(connection, stream)))
+}
+
+fn converse(mut stream: Stream, answer: &impl Fn(&Request) -> (u16, String)) -> Option<()> {
     let request = read(&mut stream)?;
     let (status, body) = answer(&request);
     let stream = stream.get_mut();
@@ -60,7 +70,7 @@ fn converse(
     stream.flush().ok()
 }
 
-fn read(stream: &mut impl BufRead) -> Option<Request> {
+pub(crate) fn read(stream: &mut impl BufRead) -> Option<Request> {
     let mut line = String::new();
     stream.read_line(&mut line).ok()?;
     let path = line.split(' ').nth(1)?.to_owned();

@@ -1,0 +1,49 @@
+//! `rmachine use`: selects the machine that this user's Docker clients talk to, in every terminal and editor.
+
+use std::process::ExitCode;
+
+use clap::Args;
+
+use crate::commands::config::reach;
+use crate::commands::power::locked;
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::machine::name_or_default;
+use crate::socket::{self, variable};
+
+/// Flags of `use`.
+#[derive(Debug, Args)]
+pub(crate) struct Use {
+    /// Name of the machine [default: default]
+    name: Option<String>,
+    /// Return to the Docker context from before
+    #[arg(long, short, conflicts_with = "name")]
+    unset: bool,
+}
+
+pub(crate) fn run(context: &Context, args: &Use) -> Result<ExitCode, Failure> {
+    if args.unset {
+        report(&socket::unselect()?);
+        return Ok(ExitCode::SUCCESS);
+    }
+    let name = name_or_default(context, args.name.as_ref())?;
+    reach(context, &name)?;
+    let (machine, _lock) = locked(context, &name)?;
+    socket::select(context, &machine)?;
+    report(&socket::context_name(&name));
+    if !socket::can_share(&machine) {
+        let driver = &machine.record.driver_name;
+        eprintln!("hint: the driver {driver} shares no files: bind mounts name paths on the machine");
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn report(selected: &str) {
+    eprintln!("Current Docker context is now \"{selected}\"");
+    if let Some(host) = variable("DOCKER_HOST") {
+        eprintln!("warning: DOCKER_HOST={host} overrides it in this shell: run `eval $(rmachine env --unset)`");
+    }
+    if let Some(other) = variable("DOCKER_CONTEXT").filter(|other| other != selected) {
+        eprintln!("warning: DOCKER_CONTEXT={other} overrides it in this shell: unset that variable");
+    }
+}
