@@ -27,4 +27,5 @@ mod storage;
 mod store;
 mod swarm;
 mod updates;
+mod workstation;
 mod wrong_clock;
