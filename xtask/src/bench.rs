@@ -8,6 +8,7 @@ mod create;
 mod footprint;
 mod guest;
 mod parts;
+mod socket;
 mod targets;
 
 use std::process::Command;

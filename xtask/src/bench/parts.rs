@@ -18,6 +18,7 @@ pub(super) enum Part {
     Buildx,
     Kv,
     Fleet,
+    Socket,
     Machine,
     Demo,
 }
@@ -32,6 +33,7 @@ impl Part {
             Self::Buildx => by_name(&serde_json::from_str(&cargo::output(buildx()?.arg("--json"))?)?),
             Self::Kv => figures_of("kv-bench", "--writes")?,
             Self::Fleet => figures_of("fleet-sim", "--machines=5000")?,
+            Self::Socket => super::socket::figures()?,
             Self::Machine => machine()?,
             Self::Demo => demo()?,
         };
