@@ -63,7 +63,8 @@ fn three_commands_run_a_compose_project_as_an_ordinary_user() -> Result<()> {
     here.sh("cd shop; rmachine create dev; rmachine use dev; docker compose up --build --detach")?;
     shows("first")?;
     ensure!(fs::metadata(shop.join("data/rows"))?.uid() == here.uid());
-    let shared = here.sh("rmachine mount dev --format json | grep '\"Source\"' | sort | grep -o 'shop[^\"]*'")?;
+    let shared =
+        here.sh("rmachine mount dev --format json | grep '\"Source\"' | sort | grep -o 'shop[^\"]*'")?;
     ensure!(shared == "shop/data\nshop/db.conf\nshop/src\n", "{shared}");
 
     // As editors save.

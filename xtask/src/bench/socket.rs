@@ -30,12 +30,15 @@ pub(super) fn figures() -> Result<Value> {
         command
     };
     cargo::output(as_user(&image::rmachine()).args(["use", "bench"]))?;
-    let url = cargo::output(as_user(&image::rmachine()).args(["url", "bench"]))?.trim().replace("tcp:", "https:");
+    let url =
+        cargo::output(as_user(&image::rmachine()).args(["url", "bench"]))?.trim().replace("tcp:", "https:");
 
     // Seconds for each ping of one connection.
     let pings = |flags: &[&str], url: &str| -> Result<Vec<f64>> {
         let mut curl = as_user(Path::new("curl"));
-        curl.current_dir(home.join("store/machines/bench")).args(["--silent", "--fail", "--http1.1"]).args(flags);
+        curl.current_dir(home.join("store/machines/bench"))
+            .args(["--silent", "--fail", "--http1.1"])
+            .args(flags);
         curl.args(["--write-out", " %{time_total}\n", &format!("{url}/_ping?[1-{PINGS_PER_ROUND}]")]);
         let time = |line: &str| line.strip_prefix("OK ")?.parse().ok();
         cargo::output(&mut curl)?.lines().map(|line| time(line).context("a ping failed")).collect()

@@ -214,7 +214,8 @@ fn query_machine(
             }
             if item.state == State::Running {
                 item.url = machine.driver.engine_url().unwrap_or_default();
-                item.active_host = (!docker_host.is_empty() && item.url == docker_host) || crate::socket::is_selected(&machine.place.dir);
+                item.active_host = (!docker_host.is_empty() && item.url == docker_host)
+                    || crate::socket::is_selected(&machine.place.dir);
                 item.active_swarm =
                     crate::swarm::url(context, &machine).is_some_and(|url| url == docker_host);
                 if item.error.is_empty() && lost_its_switch(context, &machine) {

@@ -1,5 +1,7 @@
 //! `rmachine mount`: directories of this workstation that a machine sees, also while it runs.
 
+mod in_use;
+
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -8,12 +10,14 @@ use clap::Args;
 use machine_core::directory::{Directory, Wanted, check_source, check_target, normalize};
 use machine_types::State;
 
+use crate::commands::confirm::Answer;
 use crate::commands::power::locked;
 use crate::context::Context;
 use crate::directories::{self, Attached};
 use crate::failure::Failure;
 use crate::machine::{Machine, known};
 use crate::progress::Printer;
+use crate::socket::exposed;
 use crate::table::align;
 
 const STATE_LIMIT: Duration = Duration::from_secs(5);
@@ -25,6 +29,9 @@ pub(crate) struct Mount {
     /// Take the directory from the machine again
     #[arg(long, short)]
     unmount: bool,
+    /// With --unmount: even if running containers use it
+    #[arg(long, short, requires = "unmount")]
+    force: bool,
     /// Print a table, or json
     #[arg(long, default_value = "table")]
     format: String,
@@ -35,9 +42,11 @@ pub(crate) struct Mount {
 }
 
 pub(crate) fn run(context: &Context, args: &Mount) -> Result<ExitCode, Failure> {
-    match &args.words[..] {
+    let answer = if args.force { Answer::Yes } else { Answer::Open };
+    let is_machine = |word: &str| word.parse().is_ok_and(|name| context.store.exists(&name));
+    match &in_order(&args.words, is_machine)[..] {
         [name] if !args.unmount && !is_of_a_machine(context, name) => list(context, name, &args.format)?,
-        [dir, name] if args.unmount => unmount(context, dir, name)?,
+        [dir, name] if args.unmount => unmount(context, dir, name, answer)?,
         [dir, name] if !is_of_a_machine(context, dir) => mount(context, dir, name)?,
         [_] if args.unmount => {
             return Err(Failure::new("name the directory and the machine").hint("rmachine mount -u DIR NAME"));
@@ -45,6 +54,20 @@ pub(crate) fn run(context: &Context, args: &Mount) -> Result<ExitCode, Failure> 
         words => return Err(other_direction(&words[0])),
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Turns `NAME DIR`, and Multipass's `DIR NAME:PATH`, into `DIR[:PATH] NAME`.
+fn in_order(words: &[String], is_machine: impl Fn(&str) -> bool) -> Vec<String> {
+    match words {
+        [first, second] if !is_machine(second) => match second.split_once(':') {
+            Some((name, path)) if is_machine(name) && path.starts_with('/') => {
+                vec![format!("{first}:{path}"), name.to_owned()]
+            }
+            _ if is_machine(first) => vec![second.clone(), first.clone()],
+            _ => words.to_vec(),
+        },
+        _ => words.to_vec(),
+    }
 }
 
 /// docker-machine mounts a directory of a machine on the workstation: `mount MACHINE:PATH [HERE]`.
@@ -69,6 +92,9 @@ fn mount(context: &Context, dir: &str, name: &str) -> Result<(), Failure> {
     let wanted = resolve(context, dir, machine.driver.login_user())?;
     let printer = Printer::new(&name);
     let (source, target) = (wanted.source.display().to_string(), wanted.target.clone());
+    if !wanted.read_only && crate::socket::can_share(&machine) {
+        exposed::add(context, &wanted.source)?;
+    }
     printer.step(&match directories::attach(context, &mut machine, wanted, &printer)? {
         Attached::Already => format!("sees {source} already"),
         Attached::AtNextStart => format!("will see {source} from its next start on"),
@@ -77,7 +103,7 @@ fn mount(context: &Context, dir: &str, name: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-fn unmount(context: &Context, dir: &str, name: &str) -> Result<(), Failure> {
+fn unmount(context: &Context, dir: &str, name: &str, answer: Answer) -> Result<(), Failure> {
     let name = known(name)?;
     let (mut machine, _lock) = locked(context, &name)?;
     let wanted = Wanted::parse(dir).map_err(Failure::new)?;
@@ -90,9 +116,14 @@ fn unmount(context: &Context, dir: &str, name: &str) -> Result<(), Failure> {
         target && (is_source || Path::new(&directory.target) == path)
     });
     let Some(directory) = found else {
-        return Err(Failure::new(format!("machine `{name}` has no directory {}", path.display()))
-            .hint(format!("see them with `rmachine mount {name}`")));
+        let hint = match machine.driver.directories().iter().find(|around| path.starts_with(&around.source)) {
+            Some(around) => format!("it is part of the share {}", around.source.display()),
+            None => format!("see them with `rmachine mount {name}`"),
+        };
+        return Err(Failure::new(format!("machine `{name}` has no directory {}", path.display())).hint(hint));
     };
+    in_use::confirm(&machine, &directory, answer)?;
+    exposed::with_shares(context, std::slice::from_ref(&directory))?;
     let printer = Printer::new(&name);
     directories::detach(context, &mut machine, directory.number, &printer)?;
     printer.step(&format!("does not see {} any more", directory.source.display()));
@@ -180,4 +211,24 @@ fn here() -> Result<PathBuf, Failure> {
         std::env::current_dir().map_err(|error| Failure::because("there is no working directory", &error))?;
     let named = std::env::var_os("PWD").map(PathBuf::from).filter(|path| path.is_absolute());
     Ok(named.filter(|path| path.canonicalize().is_ok_and(|it| it == real)).unwrap_or(real))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_machine_is_found_in_either_place() {
+        for (typed, meant) in [
+            ("site web", "site web"),
+            ("web ~/p:ro", "~/p:ro web"),
+            ("~/p web:/mnt/p:ro", "~/p:/mnt/p:ro web"),
+            ("web web", "web web"),
+            ("site wbe", "site wbe"),
+            ("web:/etc here", "web:/etc here"),
+        ] {
+            let words: Vec<String> = typed.split(' ').map(str::to_owned).collect();
+            assert_eq!(in_order(&words, |word| word == "web").join(" "), meant);
+        }
+    }
 }

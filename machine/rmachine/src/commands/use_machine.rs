@@ -41,7 +41,9 @@ pub(crate) fn run(context: &Context, args: &Use) -> Result<ExitCode, Failure> {
 fn report(selected: &str) {
     eprintln!("Current Docker context is now \"{selected}\"");
     if let Some(host) = variable("DOCKER_HOST") {
-        eprintln!("warning: DOCKER_HOST={host} overrides it in this shell: run `eval $(rmachine env --unset)`");
+        eprintln!(
+            "warning: DOCKER_HOST={host} overrides it in this shell: run `eval $(rmachine env --unset)`"
+        );
     }
     if let Some(other) = variable("DOCKER_CONTEXT").filter(|other| other != selected) {
         eprintln!("warning: DOCKER_CONTEXT={other} overrides it in this shell: unset that variable");

@@ -29,7 +29,8 @@ impl Contexts {
         let dir = super::variable("DOCKER_CONFIG").map(PathBuf::from);
         let dir = dir.or_else(|| super::home().map(|home| home.join(".docker")));
         let dir = dir.and_then(|dir| std::path::absolute(dir).ok());
-        let missing = || Failure::new("there is no place for Docker's configuration").hint("set HOME or DOCKER_CONFIG");
+        let missing =
+            || Failure::new("there is no place for Docker's configuration").hint("set HOME or DOCKER_CONFIG");
         Ok(Self { dir: dir.ok_or_else(missing)? })
     }
 
@@ -55,13 +56,21 @@ impl Contexts {
     pub(super) fn check(&self, name: &str) -> Result<(), Failure> {
         self.config()?;
         if self.meta(name).is_some() && self.previous(name).is_none() {
-            return Err(Failure::new(format!("there is a Docker context `{name}` that rmachine did not create"))
-                .hint(format!("remove it with `docker context rm {name}`, or rename the machine")));
+            return Err(Failure::new(format!(
+                "there is a Docker context `{name}` that rmachine did not create"
+            ))
+            .hint(format!("remove it with `docker context rm {name}`, or rename the machine")));
         }
         Ok(())
     }
 
-    pub(super) fn write(&self, name: &str, description: &str, host: &str, previous: &str) -> Result<(), Failure> {
+    pub(super) fn write(
+        &self,
+        name: &str,
+        description: &str,
+        host: &str,
+        previous: &str,
+    ) -> Result<(), Failure> {
         let meta = json!({
             "Name": name,
             "Metadata": { "Description": description, PREVIOUS: previous },
@@ -81,7 +90,8 @@ impl Contexts {
             _ => config.insert(CURRENT.to_owned(), name.into()),
         };
         let mut text = Vec::new();
-        let mut writer = serde_json::Serializer::with_formatter(&mut text, PrettyFormatter::with_indent(b"\t"));
+        let mut writer =
+            serde_json::Serializer::with_formatter(&mut text, PrettyFormatter::with_indent(b"\t"));
         config.serialize(&mut writer).expect("JSON that was read can be written");
         text.push(b'\n');
         user_file::write(&self.dir.join("config.json"), &text)

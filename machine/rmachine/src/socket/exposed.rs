@@ -31,15 +31,22 @@ fn record(context: &Context, dirs: &[&Path], since: SystemTime) -> Result<Expose
     if dirs.iter().all(|dir| exposed.contains_key(*dir)) {
         return Ok(exposed);
     }
-    let failed = |error: &dyn std::error::Error| Failure::because(format!("could not write {}", path.display()), error);
+    let failed = |error: &dyn std::error::Error| {
+        Failure::because(format!("could not write {}", path.display()), error)
+    };
     let store = File::open(context.store.root()).map_err(|error| failed(&error))?;
     store.lock().map_err(|error| failed(&error))?;
     let mut exposed = read(&path)?;
-    exposed.retain(|dir, _| !fs::symlink_metadata(dir).is_err_and(|error| error.kind() == ErrorKind::NotFound));
+    exposed
+        .retain(|dir, _| !fs::symlink_metadata(dir).is_err_and(|error| error.kind() == ErrorKind::NotFound));
     for dir in dirs {
         exposed.entry(dir.to_path_buf()).or_insert(since);
     }
-    machine_store::write_atomic(&path, &serde_json::to_vec(&exposed).map_err(|error| failed(&error))?, 0o600)?;
+    machine_store::write_atomic(
+        &path,
+        &serde_json::to_vec(&exposed).map_err(|error| failed(&error))?,
+        0o600,
+    )?;
     Ok(exposed)
 }
 

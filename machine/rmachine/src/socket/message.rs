@@ -125,7 +125,8 @@ pub(super) fn with_body(head: &[u8], body: &[u8]) -> Vec<u8> {
         let replaced = ["content-length", "transfer-encoding", "expect"];
         !line.trim_ascii().is_empty() && !replaced.iter().any(|it| name.eq_ignore_ascii_case(it.as_bytes()))
     };
-    let mut request: Vec<u8> = head.split_inclusive(|byte| *byte == b'\n').filter(is_kept).flatten().copied().collect();
+    let mut request: Vec<u8> =
+        head.split_inclusive(|byte| *byte == b'\n').filter(is_kept).flatten().copied().collect();
     request.extend(format!("Content-Length: {}\r\n\r\n", body.len()).bytes());
     request.extend(body);
     request
@@ -134,7 +135,8 @@ pub(super) fn with_body(head: &[u8], body: &[u8]) -> Vec<u8> {
 /// An error as the Docker API reports it. The connection ends after it.
 pub(super) fn error(status: http::StatusCode, method: &str, message: &str) -> Vec<u8> {
     let body = format!("{}\n", serde_json::json!({ "message": message }));
-    let fields = format!("Content-Type: application/json\r\nContent-Length: {}\r\nConnection: close", body.len());
+    let fields =
+        format!("Content-Type: application/json\r\nContent-Length: {}\r\nConnection: close", body.len());
     format!("HTTP/1.1 {status}\r\n{fields}\r\n\r\n{}", if method == "HEAD" { "" } else { &body }).into_bytes()
 }
 
@@ -196,7 +198,10 @@ mod tests {
             "Content-Length: +3",
             "Transfer-Encoding: gzip, chunked",
         ] {
-            assert!(Request::parse(format!("POST / HTTP/1.1\r\n{fields}\r\n\r\n").as_bytes()).is_err(), "{fields}");
+            assert!(
+                Request::parse(format!("POST / HTTP/1.1\r\n{fields}\r\n\r\n").as_bytes()).is_err(),
+                "{fields}"
+            );
         }
     }
 
@@ -216,7 +221,8 @@ mod tests {
 
     #[test]
     fn a_new_body_replaces_the_framing() {
-        let head = b"POST /a HTTP/1.1\r\ntransfer-encoding: chunked\r\nExpect: 100-continue\r\nHost: d\r\n\r\n";
+        let head =
+            b"POST /a HTTP/1.1\r\ntransfer-encoding: chunked\r\nExpect: 100-continue\r\nHost: d\r\n\r\n";
         assert_eq!(with_body(head, b"{}"), b"POST /a HTTP/1.1\r\nHost: d\r\nContent-Length: 2\r\n\r\n{}");
     }
 }

@@ -115,7 +115,8 @@ pub(crate) fn ensure(context: &Context, machine: &Machine) -> Result<(), Failure
         return Ok(());
     }
     check_length(dir)?;
-    let failed = |error: io::Error| Failure::because(format!("could not serve {}", path(dir).display()), &error);
+    let failed =
+        |error: io::Error| Failure::because(format!("could not serve {}", path(dir).display()), &error);
     let log = File::options().create(true).write(true).truncate(true).mode(0o600).open(dir.join(LOG));
     let mut command = Command::new(std::env::current_exe().map_err(failed)?);
     command.arg("-s").arg(context.store.root()).args(["serve-socket", name.as_str()]).current_dir("/");
@@ -209,8 +210,9 @@ fn check_length(dir: &Path) -> Result<(), Failure> {
     if path(dir).as_os_str().len() <= MAX_PATH {
         return Ok(());
     }
-    Err(Failure::new(format!("{} is longer than a socket's {MAX_PATH} bytes", path(dir).display()))
-        .hint("give the machine a shorter name, or name the store by a shorter symbolic link with `--storage-path`"))
+    Err(Failure::new(format!("{} is longer than a socket's {MAX_PATH} bytes", path(dir).display())).hint(
+        "give the machine a shorter name, or name the store by a shorter symbolic link with `--storage-path`",
+    ))
 }
 
 fn point_tools(home: &Path, socket: Option<&Path>) {

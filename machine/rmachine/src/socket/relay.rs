@@ -64,13 +64,17 @@ pub(super) async fn serve(server: Arc<Server>, stream: UnixStream) {
         };
         let (method, result) = match head {
             Ok(Ok(request)) => (request.method.clone(), handle(&server, &mut client, request).await),
-            Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => (String::new(), Err(bad_request(&error))),
+            Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => {
+                (String::new(), Err(bad_request(&error)))
+            }
             _ => return,
         };
         match result {
             Ok(true) => continue,
             Ok(false) => {}
-            Err((status, text)) => drop(client.writer.write_all(&message::error(status, &method, &text)).await),
+            Err((status, text)) => {
+                drop(client.writer.write_all(&message::error(status, &method, &text)).await)
+            }
         }
         // Closing with unread input would reset the connection, and the client could lose its response.
         let _ = client.writer.shutdown().await;
@@ -129,7 +133,11 @@ async fn share_binds(
 ) -> Result<(), Rejection> {
     let head: Vec<u8> = client.reader.buffer.drain(..request.length).collect();
     if request.expects_continue {
-        client.writer.write_all(b"HTTP/1.1 100 Continue\r\n\r\n").await.map_err(|error| bad_request(&error))?;
+        client
+            .writer
+            .write_all(b"HTTP/1.1 100 Continue\r\n\r\n")
+            .await
+            .map_err(|error| bad_request(&error))?;
     }
     let body = timeout(IDLE_LIMIT, client.reader.content(request.body, MAX_BODY)).await;
     let body = body.map_err(|error| bad_request(&error))?.map_err(|error| bad_request(&error))?;
@@ -147,7 +155,12 @@ fn bad_request(error: &dyn std::error::Error) -> Rejection {
 }
 
 /// Sends the request in the client's buffer, and passes the response on. `limit` is for its head.
-async fn exchange(client: &mut Client, engine: &mut Connection, request: &Request, limit: Option<Duration>) -> Outcome {
+async fn exchange(
+    client: &mut Client,
+    engine: &mut Connection,
+    request: &Request,
+    limit: Option<Duration>,
+) -> Outcome {
     let mut download = pin!(respond(&mut engine.reader, &mut client.writer, &request.method, limit));
     let (mut is_whole, early) = {
         let mut upload = pin!(client.reader.forward(request.length, request.body, &mut engine.writer));

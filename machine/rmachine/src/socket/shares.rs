@@ -88,7 +88,9 @@ impl Shares {
         let mut recent = self.recent();
         let mut places: Vec<_> = binds.iter().zip(self.places(binds)?).collect();
         // A directory first, so that what is in it needs no share of its own.
-        places.sort_by(|(a, a_place), (b, b_place)| (path_of(a_place), a.read_only).cmp(&(path_of(b_place), b.read_only)));
+        places.sort_by(|(a, a_place), (b, b_place)| {
+            (path_of(a_place), a.read_only).cmp(&(path_of(b_place), b.read_only))
+        });
         let mut sources = Vec::new();
         for (bind, place) in places {
             let source = self.provide(&place, bind.read_only)?;
@@ -121,8 +123,11 @@ impl Shares {
             Place::Share(path) => path,
             Place::Create(path) => {
                 create_directory(path).map_err(|error| {
-                    Failure::because(format!("could not create {} on the workstation", path.display()), &error)
-                        .hint("create it yourself, or use a named volume")
+                    Failure::because(
+                        format!("could not create {} on the workstation", path.display()),
+                        &error,
+                    )
+                    .hint("create it yourself, or use a named volume")
                 })?;
                 path
             }
@@ -138,7 +143,8 @@ impl Shares {
         let machine = Machine::load(&self.context, &self.name)?;
         super::warn(ports::ensure(&self.context, &machine));
         let is_broken = |share: &Directory| {
-            !share.source.exists() || directories::state(&machine, share.number) != directories::State::Mounted
+            !share.source.exists()
+                || directories::state(&machine, share.number) != directories::State::Mounted
         };
         let broken: Vec<Directory> = directories::on_demand(&machine).into_iter().filter(is_broken).collect();
         if broken.is_empty() {
@@ -197,7 +203,8 @@ impl Shares {
 /// What the engine of a running machine answers to a GET.
 pub(crate) fn query(machine: &Machine, path: &str) -> Result<Value, Failure> {
     let body = engine::get(&machine.url()?, &machine.place.dir, path, ENGINE_LIMIT)?;
-    serde_json::from_slice(&body).map_err(|error| Failure::because(format!("invalid response to {path}"), &error))
+    serde_json::from_slice(&body)
+        .map_err(|error| Failure::because(format!("invalid response to {path}"), &error))
 }
 
 fn path_of(place: &Place) -> &Path {

@@ -28,14 +28,17 @@ pub(super) fn points_to(home: &Path, socket: &Path) -> bool {
 }
 
 fn link(path: &Path, socket: Option<&Path>) -> Result<(), Failure> {
-    let failed = |error: std::io::Error| Failure::because(format!("could not change {}", path.display()), &error);
+    let failed =
+        |error: std::io::Error| Failure::because(format!("could not change {}", path.display()), &error);
     if fs::read_link(path).is_ok_and(|to| is_ours(&to)) {
         fs::remove_file(path).map_err(failed)?;
     }
     let Some(socket) = socket else { return Ok(()) };
     if path.symlink_metadata().is_ok() {
         let (path, url) = (path.display(), url(socket));
-        return Err(Failure::new(format!("{path} belongs to another program, so act needs DOCKER_HOST={url}")));
+        return Err(Failure::new(format!(
+            "{path} belongs to another program, so act needs DOCKER_HOST={url}"
+        )));
     }
     user_file::create_parent(path).and_then(|()| std::os::unix::fs::symlink(socket, path)).map_err(failed)
 }
@@ -52,12 +55,15 @@ fn properties(path: &Path, socket: Option<&Path>) -> Result<(), Failure> {
         text.extend(KEYS.map(|key| format!("{key}={}\n", url(socket))));
     }
     if text.is_empty() && !before.is_empty() && !path.is_symlink() {
-        fs::remove_file(path).map_err(|error| Failure::because(format!("could not remove {}", path.display()), &error))?;
+        fs::remove_file(path)
+            .map_err(|error| Failure::because(format!("could not remove {}", path.display()), &error))?;
     } else if text != before {
         user_file::write(path, text.as_bytes())?;
     }
     match users_host.filter(|_| socket.is_some()) {
-        Some(host) => Err(Failure::new(format!("testcontainers keeps using {host}, which {} names", path.display()))),
+        Some(host) => {
+            Err(Failure::new(format!("testcontainers keeps using {host}, which {} names", path.display())))
+        }
         None => Ok(()),
     }
 }
@@ -84,7 +90,8 @@ mod tests {
     fn other_properties_stay_also_after_java_rewrote_ours() {
         let home = tempfile::tempdir().unwrap();
         let file = home.path().join(PROPERTIES);
-        fs::write(&file, "tc.host=unix\\:///s/machines/old/docker.sock\r\ndocker.hostile=1\r\nreuse=true").unwrap();
+        fs::write(&file, "tc.host=unix\\:///s/machines/old/docker.sock\r\ndocker.hostile=1\r\nreuse=true")
+            .unwrap();
         assert_eq!(point(home.path(), Some(Path::new(SOCKET))), [""; 0]);
         let ours = format!("tc.host=unix://{SOCKET}\ndocker.host=unix://{SOCKET}\n");
         assert_eq!(fs::read_to_string(&file).unwrap(), format!("docker.hostile=1\r\nreuse=true\n{ours}"));

@@ -17,7 +17,8 @@ pub(super) fn read(path: &Path) -> Result<String, Failure> {
 
 /// Replaces the content at once. The file keeps its mode and owner, and a link to it stays a link.
 pub(super) fn write(path: &Path, content: &[u8]) -> Result<(), Failure> {
-    let failed = |error: std::io::Error| Failure::because(format!("could not write {}", path.display()), &error);
+    let failed =
+        |error: std::io::Error| Failure::because(format!("could not write {}", path.display()), &error);
     let real = if path.is_symlink() { path.canonicalize().map_err(failed)? } else { path.to_owned() };
     create_parent(&real).map_err(failed)?;
     let before = fs::metadata(&real).ok();

@@ -79,7 +79,10 @@ fn talk(mut stream: Stream, hangups: &Sender<()>) -> Option<()> {
             "/dead" if number > 1 => return None,
             path => {
                 let body = format!("{path} {} {}", request.body, if number > 1 { "reused" } else { "new" });
-                say(&mut stream, &format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len()))?;
+                say(
+                    &mut stream,
+                    &format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len()),
+                )?;
             }
         }
     }
@@ -103,8 +106,10 @@ fn requests_reuse_connections_and_survive_one_that_died() {
     user.ok(&["use", "m1"]);
     assert_eq!(fs::metadata(user.socket()).unwrap().mode() & 0o777, 0o600);
     let binds = r#"{"HostConfig":{"Binds":["/nowhere:/x"]}}"#;
-    let create = format!("POST /containers/create HTTP/1.1\r\nContent-Length: {}\r\n\r\n{binds}", binds.len());
-    let mut stream = BufReader::new(user.send(&format!("GET /a HTTP/1.1\r\n\r\n{create}GET /dead HTTP/1.1\r\n\r\n")));
+    let create =
+        format!("POST /containers/create HTTP/1.1\r\nContent-Length: {}\r\n\r\n{binds}", binds.len());
+    let mut stream =
+        BufReader::new(user.send(&format!("GET /a HTTP/1.1\r\n\r\n{create}GET /dead HTTP/1.1\r\n\r\n")));
     assert!(body(&mut stream).starts_with("/a "));
     // This driver shares nothing, so the request stays as it is.
     assert!(body(&mut stream).starts_with(&format!("/containers/create {binds} ")));

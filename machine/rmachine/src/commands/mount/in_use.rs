@@ -1,0 +1,26 @@
+//! Asks before `mount -u` takes a directory from running containers.
+
+use machine_core::binds::{is_used, mounted_by};
+use machine_core::directory::Directory;
+use serde_json::Value;
+
+use crate::commands::confirm::{Answer, or_refuse};
+use crate::failure::Failure;
+use crate::machine::Machine;
+use crate::socket;
+
+pub(super) fn confirm(machine: &Machine, share: &Directory, answer: Answer) -> Result<(), Failure> {
+    // A machine that is off, or whose engine is, must still be able to lose a directory.
+    let running = socket::query(machine, "/containers/json").unwrap_or_default();
+    let users = running.as_array().into_iter().flatten().filter(|it| is_used(share, &mounted_by(it)));
+    let names: Vec<&str> = users.filter_map(name).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    let refusal = format!("{} is in use by running containers: {}", share.source.display(), names.join(", "));
+    or_refuse(answer, Failure::new(refusal).hint("stop them first, or add `--force`"))
+}
+
+fn name(container: &Value) -> Option<&str> {
+    Some(container["Names"][0].as_str()?.trim_start_matches('/'))
+}
