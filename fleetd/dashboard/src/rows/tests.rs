@@ -1,6 +1,6 @@
 //! The judgements that the browser tests do not reach.
 
-use fleet_registry::{Change, MachineRecord, Snapshot, StateRecord, StoredUnit};
+use fleet_registry::{Assignment, Change, MachineRecord, Snapshot, StateRecord};
 use fleet_unit::{TargetState, UnitOptions};
 use serde_json::{Value, from_value, json};
 
@@ -149,10 +149,10 @@ fn switch_off(observed: &mut Observed, name: &str) {
 }
 
 fn add_unit(observed: &mut Observed, name: &str, text: &str, machine: Option<&str>) {
-    let unit = StoredUnit::new(UnitOptions::parse(text).unwrap(), TargetState::Launched);
-    let mut changes = vec![Change::Unit(name.parse().unwrap(), Some(unit.clone()))];
+    let assignment = Assignment::new(UnitOptions::parse(text).unwrap(), TargetState::Launched);
+    let unit = from_value(serde_json::to_value(&assignment).unwrap()).unwrap();
+    let mut changes = vec![Change::Unit(name.parse().unwrap(), Some(unit))];
     if let Some(machine) = machine {
-        let assignment = from_value(serde_json::to_value(unit).unwrap()).unwrap();
         let state = StateRecord { active: "active".into(), launched: true, ..StateRecord::default() };
         changes.push(Change::Schedule(machine.into(), name.parse().unwrap(), Some(assignment)));
         changes.push(Change::State(machine.into(), name.parse().unwrap(), Some(state)));

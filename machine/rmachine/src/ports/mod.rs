@@ -124,13 +124,18 @@ pub(crate) fn call_companion(
 
 /// What a user should know of a machine's ports, without a wait: those that are closed or have another number.
 pub(crate) fn warnings(machine: &Machine) -> Vec<String> {
-    if !is_wanted(machine) {
-        return Vec::new();
-    }
-    let ports = request_from(&machine.place.dir, Request::Known, SHORT_TIMEOUT).unwrap_or_default();
+    let ports = known(machine);
     // Who closed a port knows it.
     let unexpected = ports.iter().filter(|port| !port.note.is_empty() && port.note != CLOSED);
     unexpected.map(|port| warning(&machine.record.name, port)).collect()
+}
+
+/// The published ports as the companion knows them, without a wait.
+pub(crate) fn known(machine: &Machine) -> Vec<ContainerPort> {
+    if !is_wanted(machine) {
+        return Vec::new();
+    }
+    request_from(&machine.place.dir, Request::Known, SHORT_TIMEOUT).unwrap_or_default()
 }
 
 fn warning(machine: &MachineName, port: &ContainerPort) -> String {

@@ -8,7 +8,7 @@ use dashboard::{PortAccess, PowerAction, Workstation};
 use machine_core::driver::Protocol;
 use machine_store::Store;
 
-use crate::engine;
+use crate::{engine, ports};
 use crate::machine::Machine;
 
 pub(super) struct Machines(pub(super) Store);
@@ -20,7 +20,7 @@ impl Machines {
             let url = machine.driver.engine_url()?;
             return Some(PortAccess::Direct(engine::host_and_port(&url)?.0.to_owned()));
         }
-        let all = machine.driver.forwards().into_iter();
+        let all = ports::known(&machine).into_iter().map(|it| it.forward).chain(machine.driver.forwards());
         let open = all.filter(|it| it.protocol == Protocol::Tcp && it.host_port != 0);
         Some(PortAccess::Forwarded(
             open.map(|it| (it.guest_port, SocketAddr::new(it.host_address, it.host_port))).collect(),
