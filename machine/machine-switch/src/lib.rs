@@ -17,4 +17,4 @@ mod serve;
 pub use forwarding::{Egress, Forwarding, Port};
 pub use frame::{MAX_FRAME, Mac};
 pub use lease::{Leases, Network};
-pub use serve::{Options, ServeError, serve};
+pub use serve::{DISMISS, Options, ServeError, serve};

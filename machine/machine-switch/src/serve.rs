@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -23,6 +24,10 @@ use crate::lease::{Leases, Network};
 const QUEUE: usize = 1024;
 /// More connections than machines that a network has addresses for.
 const MAX_PORTS: usize = 256;
+
+/// Sent instead of a frame's length, it says that no machine will come back: the switch ends as soon as it has no
+/// connection, unless a new one arrives first.
+pub const DISMISS: u32 = u32::MAX;
 
 /// What to serve.
 #[derive(Clone, Debug)]
@@ -73,6 +78,7 @@ struct Shared {
 struct Switch {
     options: Options,
     shared: Mutex<Shared>,
+    is_dismissed: AtomicBool,
 }
 
 /// Serves until no machine was connected for [`Options::idle`]. The socket is gone then.
@@ -80,13 +86,14 @@ pub async fn serve(options: Options) -> Result<(), ServeError> {
     let listener = listen(&options).await?;
     let leases = Leases::parse(&std::fs::read_to_string(&options.leases).unwrap_or_default());
     let shared = Mutex::new(Shared { leases, ..Shared::default() });
-    let switch = Arc::new(Switch { options, shared });
+    let switch = Arc::new(Switch { options, shared, is_dismissed: AtomicBool::new(false) });
     let mut connections = JoinSet::new();
     let mut next = 0;
-    loop {
+    while !(connections.is_empty() && switch.is_dismissed.load(Ordering::Relaxed)) {
         tokio::select! {
             accepted = listener.accept() => {
                 let (stream, _) = accepted.map_err(ServeError::Accept)?;
+                switch.is_dismissed.store(false, Ordering::Relaxed);
                 if connections.len() < MAX_PORTS {
                     next += 1;
                     connections.spawn(connection(Arc::clone(&switch), Port(next), stream));
@@ -136,7 +143,12 @@ async fn connection(switch: Arc<Switch>, port: Port, stream: UnixStream) {
 async fn receive(switch: &Switch, port: Port, reader: OwnedReadHalf) -> io::Result<()> {
     let mut reader = BufReader::with_capacity(256 * 1024, reader);
     loop {
-        let length = reader.read_u32().await? as usize;
+        let length = reader.read_u32().await?;
+        if length == DISMISS {
+            switch.is_dismissed.store(true, Ordering::Relaxed);
+            return Ok(());
+        }
+        let length = length as usize;
         if length > MAX_FRAME {
             return Err(io::Error::other(format!("a frame of {length} bytes")));
         }
@@ -268,6 +280,20 @@ mod tests {
         frame.extend([2, 0, 0, 0, 0, from, 0x88, 0xb5]);
         frame.extend(text);
         frame
+    }
+
+    #[tokio::test]
+    async fn a_dismissed_switch_ends_with_its_last_connection() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let options = Options { idle: Duration::from_secs(600), ..options(dir.path()) };
+        let server = tokio::spawn(serve(options.clone()));
+        let (mut machine, mut command) = (connect(&options).await, connect(&options).await);
+        command.write_u32(DISMISS).await.expect("written");
+        assert!(command.read_u8().await.is_err(), "it is closed");
+        send_frame(&mut machine, &request_frame(Mac([2, 0, 0, 0, 0, 2]), 1, &[])).await;
+        hear(&mut machine).await;
+        drop(machine);
+        timeout(Duration::from_secs(5), server).await.expect("it ends").expect("no panic").expect("no error");
     }
 
     #[tokio::test]

@@ -6,6 +6,7 @@
 #[macro_use]
 extern crate quiet_stdout;
 
+mod autostart;
 mod cli;
 mod cluster;
 mod colour;

@@ -2,6 +2,7 @@
 //! machines are connected to it. Machines outside clusters may share one too: its cluster is `None` here.
 
 use std::fs::File;
+use std::io::Write as _;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::UnixStream;
@@ -25,6 +26,8 @@ const LOG: &str = "switch.log";
 /// Time for a restarting machine to come back before the switch ends.
 const IDLE: Duration = Duration::from_secs(60);
 const START_LIMIT: Duration = Duration::from_secs(10);
+/// A boot server may keep a switch that has no machines.
+const END_LIMIT: Duration = Duration::from_millis(500);
 /// Beside 10.66.0.0/16, which clusters divide.
 const SHARED_NETWORK: std::net::Ipv4Addr = std::net::Ipv4Addr::new(10, 67, 0, 0);
 
@@ -85,6 +88,26 @@ pub(crate) fn ensure(context: &Context, cluster: Option<&MachineName>) -> Result
         thread::sleep(Duration::from_millis(10));
     }
     Ok(())
+}
+
+/// Ends the switches whose last machine was removed. One that misses this ends after [`IDLE`].
+pub(crate) fn end_unused(context: &Context) {
+    let clusters = crate::cluster::all(context).unwrap_or_default();
+    for cluster in clusters.iter().map(|it| Some(&it.name)).chain([None]) {
+        let dir = dir(context, cluster);
+        let is_attached = |name: &MachineName| {
+            Machine::load(context, name)
+                .is_ok_and(|it| it.local_network() == Some(LocalNetwork::Switch) && it.switch() == cluster)
+        };
+        if !dir.join(SOCKET).exists() || context.store.names().unwrap_or_default().iter().any(is_attached) {
+            continue;
+        }
+        let start = Instant::now();
+        let sent = dial(&dir).and_then(|mut stream| stream.write_all(&machine_switch::DISMISS.to_be_bytes()));
+        while sent.is_ok() && dir.join(SOCKET).exists() && start.elapsed() < END_LIMIT {
+            thread::sleep(Duration::from_millis(5));
+        }
+    }
 }
 
 /// Whether the switch of a cluster runs. A QEMU that lost it does not connect to its successor.

@@ -12,6 +12,7 @@ pub(crate) mod create;
 pub(crate) mod dashboard;
 pub(crate) mod df;
 pub(crate) mod discovery;
+pub(crate) mod doctor;
 pub(crate) mod driver;
 pub(crate) mod env;
 pub(crate) mod export;
@@ -71,6 +72,9 @@ macro_rules! commands {
 commands! {
     /// Print the machine that docker talks to now
     Active(active::Active) => active::run,
+    /// Start the machines that `set --autostart` marked
+    #[command(hide = true)]
+    Autostart(crate::autostart::Autostart) => crate::autostart::run,
     /// Make another machine with the same data
     Clone(clone::Clone) => clone::run,
     /// Keep clusters: machines that share a network and services
@@ -90,6 +94,8 @@ commands! {
     Df(df::Df) => df::run,
     /// Keep the places where machines find each other
     Discovery(discovery::Discovery) => discovery::run,
+    /// Check this workstation, and say how to fix what is wrong
+    Doctor(doctor::Doctor) => doctor::run,
     /// List drivers, or test one
     Driver(driver::DriverArgs) => driver::run,
     /// The same as kvctl, under etcd's name

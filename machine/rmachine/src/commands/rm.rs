@@ -89,6 +89,10 @@ impl Removal {
         self.departures.iter().for_each(|departure| crate::firewall::update(context, departure.cluster()));
         let removed = each(&self.machines, |name| remove(context, name, self.force));
         self.errors.extend(removed.err());
+        crate::switch::end_unused(context);
+        if let Err(failure) = crate::autostart::remove_unused_entry(context) {
+            eprintln!("warning: {}", failure.message);
+        }
         Failure::join(self.errors).map_or(Ok(ExitCode::SUCCESS), Err)
     }
 }

@@ -8,6 +8,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 
+use crate::autostart;
 use crate::commands::confirm::Force;
 use crate::commands::power::{locked, restart_all};
 use crate::context::Context;
@@ -26,6 +27,10 @@ pub(crate) struct Set {
     /// registry certificates when it starts
     #[arg(long, value_name = "on|off", hide_possible_values = true)]
     workstation_settings: Option<Sharing>,
+    /// Start a local machine, with its cluster, when you log in
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(value_parser = crate::cli::go_bool)]
+    autostart: Option<bool>,
     /// Restart the machine now, so that it has the new values
     #[arg(long)]
     restart: bool,
@@ -42,6 +47,7 @@ impl Set {
             !self.resources.is_empty(),
             !self.engine.is_empty(),
             self.workstation_settings.is_some(),
+            self.autostart.is_some(),
             self.restart,
         ];
         !changes.contains(&true)
@@ -52,6 +58,9 @@ pub(crate) fn run(context: &Context, args: &Set) -> Result<ExitCode, Failure> {
     let name = name_or_default(context, args.name.as_ref())?;
     if args.is_query() {
         print(&Machine::load(context, &name)?)?;
+        if autostart::is_enabled(context, &name) {
+            say!("autostart: on");
+        }
         return Ok(ExitCode::SUCCESS);
     }
     let (mut machine, lock) = locked(context, &name)?;
@@ -70,6 +79,7 @@ pub(crate) fn run(context: &Context, args: &Set) -> Result<ExitCode, Failure> {
 fn change(context: &Context, machine: &mut Machine, args: &Set) -> Result<bool, Failure> {
     args.resources.check(context, machine)?;
     args.workstation_settings.map_or(Ok(()), |sharing| sharing.check(machine.kind))?;
+    args.autostart.map_or(Ok(()), |enabled| autostart::check(context, machine, enabled))?;
     let engine = args.engine.check(machine, args.force.answer())?;
 
     // First, because it alone may still fail for a reason of its own; it is then rolled back.
@@ -81,6 +91,7 @@ fn change(context: &Context, machine: &mut Machine, args: &Set) -> Result<bool, 
         let verb = if sharing == Sharing::On { "starts with" } else { "starts without" };
         eprintln!("{} {verb} this workstation's proxy settings and certificates", machine.record.name);
     }
+    args.autostart.map_or(Ok(()), |enabled| autostart::set(context, machine, enabled))?;
     Ok(waits_for_restart)
 }
 

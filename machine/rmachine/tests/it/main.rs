@@ -6,6 +6,7 @@ mod completion;
 mod drivers;
 mod engine;
 mod golden;
+mod habits;
 mod releases;
 mod server;
 mod socket;

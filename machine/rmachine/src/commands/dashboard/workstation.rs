@@ -8,8 +8,8 @@ use dashboard::{PortAccess, PowerAction, Workstation};
 use machine_core::driver::Protocol;
 use machine_store::Store;
 
-use crate::{engine, ports};
 use crate::machine::Machine;
+use crate::{engine, ports};
 
 pub(super) struct Machines(pub(super) Store);
 

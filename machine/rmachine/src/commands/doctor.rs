@@ -1,0 +1,52 @@
+//! `rmachine doctor`: checks this workstation and its machines, and says how to fix what is wrong. It changes nothing.
+//!
+//! `facts` looks, with a deadline; `verdicts` judges, without I/O.
+
+mod facts;
+mod verdicts;
+
+use std::process::ExitCode;
+
+use clap::{Args, ValueEnum};
+use serde_json::json;
+
+use crate::colour::red;
+use crate::context::Context;
+use crate::failure::Failure;
+use verdicts::{Level, Verdict};
+
+/// Flags of `doctor`.
+#[derive(Debug, Args)]
+pub(crate) struct Doctor {
+    /// Output format
+    #[arg(long, value_enum, default_value = "table")]
+    format: Format,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Format {
+    Table,
+    Json,
+}
+
+pub(crate) fn run(context: &Context, args: &Doctor) -> Result<ExitCode, Failure> {
+    let verdicts = verdicts::judge(&facts::gather(&context.store));
+    let is_healthy = verdicts.iter().all(|it| it.status != Level::Error);
+    match args.format {
+        Format::Table => verdicts.iter().for_each(print),
+        Format::Json => say!("{:#}", json!({ "Healthy": is_healthy, "Checks": verdicts })),
+    }
+    Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn print(Verdict { check, status, detail, remedy }: &Verdict) {
+    let status = match status {
+        Level::Ok => "ok     ".to_owned(),
+        Level::Warning => "warning".to_owned(),
+        Level::Error => red("error  "),
+    };
+    say!("{status}  {check:<8} {detail}");
+    if !remedy.is_empty() {
+        say!("{:18}fix: {remedy}", "");
+    }
+}

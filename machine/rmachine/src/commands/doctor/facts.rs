@@ -1,0 +1,209 @@
+//! What `doctor` finds out. Everything is looked at in parallel, and what has not answered by the deadline is reported
+//! as such. Of engines, only those of the store's machines are contacted.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+
+use machine_store::Store;
+use machine_types::{MachineName, State};
+use serde_json::Value;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use crate::failure::Failure;
+use crate::machine::Machine;
+use crate::{diagnosis, engine, ports};
+
+pub(super) const QEMU: &str = "qemu-system-x86_64";
+const KVM: &str = "/dev/kvm";
+/// For one program or request.
+const STEP_LIMIT: Duration = Duration::from_secs(5);
+/// For everything, including a file system that hangs.
+const LIMIT: Duration = Duration::from_secs(8);
+
+pub(super) struct Facts {
+    pub(super) qemu: Answer,
+    pub(super) kvm: Kvm,
+    pub(super) docker: Answer,
+    pub(super) buildx: Answer,
+    pub(super) compose: Answer,
+    /// The name of the selected context, and its engine's URL.
+    pub(super) context: Answer,
+    pub(super) docker_host: Option<String>,
+    /// The lowest port that this user can open.
+    pub(super) first_port: u16,
+    pub(super) now: OffsetDateTime,
+    pub(super) store: PathBuf,
+    pub(super) stored: Result<Stored, String>,
+    pub(super) machines: Vec<(MachineName, Result<MachineFacts, String>)>,
+}
+
+/// The outcome of running a program.
+pub(super) enum Answer {
+    /// The first line that it printed.
+    Printed(String),
+    NotInstalled,
+    Failed(String),
+    TimedOut,
+}
+
+pub(super) enum Kvm {
+    Works,
+    Missing,
+    Denied,
+    Unusable(String),
+}
+
+pub(super) struct Stored {
+    pub(super) free_bytes: u64,
+    pub(super) is_writable: bool,
+    /// When the store's certificate authority became valid.
+    pub(super) created: Option<OffsetDateTime>,
+    pub(super) names: Vec<MachineName>,
+}
+
+pub(super) struct MachineFacts {
+    pub(super) state: State,
+    pub(super) is_local: bool,
+    /// The `DOCKER_HOST` values that mean it.
+    pub(super) urls: Vec<String>,
+    /// With its remedy.
+    pub(super) problem: Option<String>,
+    /// Seconds that its clock is ahead of ours, or why its engine does not answer. `None` unless it runs.
+    pub(super) engine: Option<Result<i64, String>>,
+    pub(super) serves_socket: bool,
+    pub(super) port_warnings: Vec<String>,
+}
+
+pub(super) fn gather(store: &Store) -> Facts {
+    let deadline = Instant::now() + LIMIT;
+    let ask = |program: &'static str, args: &'static [&'static str]| {
+        let answer = spawn(deadline, move || run(program, args));
+        move || answer().unwrap_or(Answer::TimedOut)
+    };
+    let (qemu, docker) = (ask(QEMU, &["--version"]), ask("docker", &["--version"]));
+    let (buildx, compose) = (ask("docker", &["buildx", "version"]), ask("docker", &["compose", "version"]));
+    let context = ask("docker", &["context", "inspect", "--format", "{{.Name}} {{.Endpoints.docker.Host}}"]);
+    let kvm = spawn(deadline, kvm);
+    let timed_out = || format!("no answer within {} s", LIMIT.as_secs());
+    let own = store.clone();
+    let stored = spawn(deadline, move || stored(&own))().unwrap_or_else(|| Err(timed_out()));
+    let examine = |name: &MachineName| {
+        let (store, own) = (store.clone(), name.clone());
+        (name.clone(), spawn(deadline, move || machine(&store, &own).map_err(|failure| failure.message)))
+    };
+    let machines: Vec<_> = stored.iter().flat_map(|it| &it.names).map(examine).collect();
+    Facts {
+        qemu: qemu(),
+        kvm: kvm().unwrap_or_else(|| Kvm::Unusable(timed_out())),
+        docker: docker(),
+        buildx: buildx(),
+        compose: compose(),
+        context: context(),
+        docker_host: std::env::var("DOCKER_HOST").ok().filter(|it| !it.is_empty()),
+        first_port: first_port(),
+        now: OffsetDateTime::now_utc(),
+        store: store.root().to_owned(),
+        stored,
+        machines: machines
+            .into_iter()
+            .map(|(name, it)| (name, it().unwrap_or_else(|| Err(timed_out()))))
+            .collect(),
+    }
+}
+
+/// Starts the work, and returns the function that waits for it. A thread that overruns ends with the process.
+fn spawn<T: Send + 'static, F: FnOnce() -> T + Send + 'static>(
+    deadline: Instant,
+    work: F,
+) -> impl FnOnce() -> Option<T> + use<T, F> {
+    let (sender, receiver) = mpsc::channel();
+    std::thread::spawn(move || drop(sender.send(work())));
+    move || receiver.recv_timeout(deadline.saturating_duration_since(Instant::now())).ok()
+}
+
+fn run(program: &str, args: &[&str]) -> Answer {
+    let mut command = tokio::process::Command::new(program);
+    command.args(args).stdin(Stdio::null()).kill_on_drop(true);
+    let output = match crate::commands::ssh::runtime() {
+        Ok(runtime) => runtime.block_on(async { tokio::time::timeout(STEP_LIMIT, command.output()).await }),
+        Err(failure) => return Answer::Failed(failure.message),
+    };
+    let first_line = |bytes: &[u8]| {
+        String::from_utf8_lossy(bytes).lines().find(|it| !it.trim().is_empty()).map(str::to_owned)
+    };
+    match output {
+        Err(_) => Answer::TimedOut,
+        Ok(Err(error)) if error.kind() == ErrorKind::NotFound => Answer::NotInstalled,
+        Ok(Err(error)) => Answer::Failed(error.to_string()),
+        Ok(Ok(output)) if output.status.success() => {
+            Answer::Printed(first_line(&output.stdout).unwrap_or_default())
+        }
+        Ok(Ok(output)) => {
+            Answer::Failed(first_line(&output.stderr).unwrap_or_else(|| output.status.to_string()))
+        }
+    }
+}
+
+fn kvm() -> Kvm {
+    match File::options().read(true).write(true).open(KVM).map_err(|error| error.kind()) {
+        Err(ErrorKind::NotFound) => Kvm::Missing,
+        Err(ErrorKind::PermissionDenied) => Kvm::Denied,
+        _ => match kvm_probe::probe(Path::new(KVM)) {
+            verdict if verdict.usable => Kvm::Works,
+            verdict => Kvm::Unusable(verdict.reason),
+        },
+    }
+}
+
+fn first_port() -> u16 {
+    if nix::unistd::geteuid().is_root() {
+        return 0;
+    }
+    let setting = fs::read_to_string("/proc/sys/net/ipv4/ip_unprivileged_port_start").unwrap_or_default();
+    setting.trim().parse().unwrap_or(1024)
+}
+
+fn stored(store: &Store) -> Result<Stored, String> {
+    // A store that was never used does not exist yet.
+    let dir = store.root().ancestors().find(|dir| dir.exists()).unwrap_or(store.root());
+    let stat = nix::sys::statvfs::statvfs(dir).map_err(|error| io::Error::from(error).to_string())?;
+    let authority = fs::read_to_string(store.certs().join("ca.pem")).ok();
+    Ok(Stored {
+        free_bytes: stat.blocks_available().saturating_mul(stat.fragment_size()),
+        is_writable: nix::unistd::access(dir, nix::unistd::AccessFlags::W_OK).is_ok(),
+        created: authority.and_then(|pem| Some(machine_pki::Certificate::read(&pem, &pem).ok()?.not_before)),
+        names: store.names().map_err(|error| Failure::from(error).message)?,
+    })
+}
+
+fn machine(store: &Store, name: &MachineName) -> Result<MachineFacts, Failure> {
+    let machine = Machine::in_store(store, store.load(name)?)?;
+    let state = machine.state(STEP_LIMIT)?;
+    let (url, socket) = (machine.driver.engine_url(), machine.place.dir.join("docker.sock"));
+    let runs = state == State::Running;
+    Ok(MachineFacts {
+        state,
+        is_local: machine.kind.hypervisor().is_some(),
+        engine: url.as_ref().filter(|_| runs).map(|url| clock_offset(url, &machine.place.dir)),
+        urls: url.into_iter().chain([format!("unix://{}", socket.display())]).collect(),
+        problem: diagnosis::problem(&machine, state),
+        serves_socket: runs && UnixStream::connect(&socket).is_ok(),
+        port_warnings: if runs { ports::warnings(&machine) } else { Vec::new() },
+    })
+}
+
+/// The engine read its clock at some time during the request, so only a reading outside that span counts.
+fn clock_offset(url: &str, keys: &Path) -> Result<i64, String> {
+    let before = OffsetDateTime::now_utc();
+    let info = engine::get(url, keys, "/info", STEP_LIMIT).map_err(|failure| failure.message)?;
+    let after = OffsetDateTime::now_utc().max(before);
+    let info: Value = serde_json::from_slice(&info).unwrap_or_default();
+    let theirs = info["SystemTime"].as_str().and_then(|text| OffsetDateTime::parse(text, &Rfc3339).ok());
+    Ok(theirs.map_or(0, |theirs| (theirs - theirs.clamp(before, after)).whole_seconds()))
+}

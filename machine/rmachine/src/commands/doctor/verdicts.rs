@@ -1,0 +1,293 @@
+//! Judges what `doctor` found. An error keeps machines or `docker` from working; with a warning they work less well.
+
+#[cfg(test)]
+mod tests;
+
+use machine_types::{MachineName, State};
+use serde::Serialize;
+
+use super::facts::{Answer, Facts, Kvm, MachineFacts, QEMU};
+
+const QEMU_FOR_CLUSTERS: (u32, u32) = (7, 2);
+/// Seconds; more than the error of a clock that nothing synchronizes for a day.
+const MAX_CLOCK_OFFSET: i64 = 5;
+const GB: u64 = 1_000_000_000;
+const SYNCHRONIZE: &str = "synchronize this workstation's clock: `sudo timedatectl set-ntp true`";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Level {
+    Ok,
+    Warning,
+    Error,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Verdict {
+    pub(super) check: &'static str,
+    pub(super) status: Level,
+    pub(super) detail: String,
+    pub(super) remedy: String,
+}
+
+fn ok(check: &'static str, detail: impl Into<String>) -> Verdict {
+    verdict(Level::Ok, check, detail, "")
+}
+
+fn verdict(
+    status: Level,
+    check: &'static str,
+    detail: impl Into<String>,
+    remedy: impl Into<String>,
+) -> Verdict {
+    Verdict { check, status, detail: detail.into(), remedy: remedy.into() }
+}
+
+pub(super) fn judge(facts: &Facts) -> Vec<Verdict> {
+    let mut all = vec![qemu(facts), kvm(&facts.kvm), client(&facts.docker)];
+    if matches!(facts.docker, Answer::Printed(_)) {
+        all.push(plugin("buildx", &facts.buildx, "`docker build` has no BuildKit features"));
+        all.push(plugin("compose", &facts.compose, "`docker compose` does not work"));
+        all.push(context(facts));
+    }
+    all.extend(facts.machines.iter().map(|(name, found)| machine(name, found)));
+    all.extend(ports(facts));
+    all.extend(clocks(facts));
+    all.push(disk(facts));
+    all
+}
+
+fn machines(facts: &Facts) -> impl Iterator<Item = (&MachineName, &MachineFacts)> {
+    facts.machines.iter().filter_map(|(name, found)| Some((name, found.as_ref().ok()?)))
+}
+
+/// Completes a sentence that begins with the program's name.
+fn failure(answer: &Answer) -> String {
+    match answer {
+        Answer::NotInstalled => "is not installed".into(),
+        Answer::TimedOut => "does not answer".into(),
+        Answer::Failed(text) | Answer::Printed(text) => format!("fails: {text}"),
+    }
+}
+
+fn qemu(facts: &Facts) -> Verdict {
+    let Answer::Printed(line) = &facts.qemu else {
+        let all_remote = !facts.machines.is_empty() && machines(facts).all(|(_, it)| !it.is_local);
+        return verdict(
+            if all_remote { Level::Warning } else { Level::Error },
+            "qemu",
+            format!("`{QEMU}` {}; no machine can run on this workstation", failure(&facts.qemu)),
+            "install it: `sudo apt install qemu-system-x86`, or `sudo dnf install qemu-system-x86-core`",
+        );
+    };
+    let version = line.split_once("version ").and_then(|(_, rest)| rest.split(' ').next()).unwrap_or(line);
+    let mut numbers = version.split('.').map(str::parse::<u32>);
+    match (numbers.next(), numbers.next()) {
+        (Some(Ok(major)), Some(Ok(minor))) if (major, minor) < QEMU_FOR_CLUSTERS => {
+            let (major, minor) = QEMU_FOR_CLUSTERS;
+            let detail = format!("QEMU {version} runs single machines, but no clusters");
+            verdict(Level::Warning, "qemu", detail, format!("install QEMU {major}.{minor} or newer"))
+        }
+        _ => ok("qemu", format!("QEMU {version}")),
+    }
+}
+
+fn kvm(kvm: &Kvm) -> Verdict {
+    let (cause, remedy) = match kvm {
+        Kvm::Works => return ok("kvm", "machines run at the speed of the hardware"),
+        Kvm::Missing => (
+            "there is no /dev/kvm",
+            "enable VT-x or AMD-V in the firmware; in a virtual machine, enable nested virtualization",
+        ),
+        Kvm::Denied => ("you may not open /dev/kvm", "run `sudo usermod -aG kvm $USER`, then log in again"),
+        Kvm::Unusable(reason) => (
+            reason.as_str(),
+            "stop other hypervisors, such as VirtualBox; in a virtual machine, enable nested virtualization",
+        ),
+    };
+    verdict(Level::Warning, "kvm", format!("machines are emulated, and slow: {cause}"), remedy)
+}
+
+fn client(answer: &Answer) -> Verdict {
+    let remedy =
+        "install Docker's client: the package `docker-ce-cli` or `docker-cli`; its daemon is not needed";
+    match answer {
+        Answer::Printed(line) if line.starts_with("podman") => verdict(
+            Level::Warning,
+            "docker",
+            format!("`docker` is {line}, which ignores Docker's contexts"),
+            remedy,
+        ),
+        Answer::Printed(line) => ok("docker", line),
+        other => verdict(Level::Error, "docker", format!("`docker` {}", failure(other)), remedy),
+    }
+}
+
+fn plugin(name: &'static str, answer: &Answer, effect: &str) -> Verdict {
+    let detail = match answer {
+        Answer::Printed(line) => return ok(name, line),
+        Answer::Failed(text) if text.contains("not a docker command") || text.contains("unknown command") => {
+            format!("the plugin is not installed, so {effect}")
+        }
+        other => format!("`docker {name} version` {}", failure(other)),
+    };
+    verdict(
+        Level::Warning,
+        name,
+        detail,
+        format!("install the package `docker-{name}-plugin` or `docker-{name}`"),
+    )
+}
+
+fn context(facts: &Facts) -> Verdict {
+    let select = match &facts.machines[..] {
+        [] => "`rmachine create dev`, then `rmachine use dev`".to_owned(),
+        [(name, _)] => format!("`rmachine use {name}`"),
+        _ => "`rmachine use NAME`".to_owned(),
+    };
+    let (source, url, select) = match (&facts.docker_host, &facts.context) {
+        (Some(url), _) => (
+            "DOCKER_HOST, which overrides any context,".to_owned(),
+            url.as_str(),
+            format!("`unset DOCKER_HOST`, then {select}"),
+        ),
+        (None, Answer::Printed(line)) => {
+            let (name, url) = line.split_once(' ').unwrap_or((line, ""));
+            (format!("the context `{name}`"), url, select)
+        }
+        (None, other) => {
+            let detail = format!("`docker context inspect` {}", failure(other));
+            return verdict(Level::Error, "context", detail, format!("run {select}"));
+        }
+    };
+    let Some((name, machine)) = machines(facts).find(|(_, it)| it.urls.iter().any(|own| own == url)) else {
+        let detail = format!("{source} points to {url}, which is not one of your machines");
+        return verdict(Level::Warning, "context", detail, format!("run {select}"));
+    };
+    let detail = format!("{source} points to `{name}`");
+    let broken = |what: &str, verb: &str| {
+        verdict(Level::Error, "context", format!("{detail}, {what}"), format!("run `rmachine {verb} {name}`"))
+    };
+    match machine.state {
+        State::Paused => broken("which is paused", "resume"),
+        State::Stopped | State::Saved => broken("which is stopped", "start"),
+        State::Running if url.starts_with("unix:") && !machine.serves_socket => {
+            broken("whose socket is not served", "use")
+        }
+        State::Running if !url.starts_with("unix:") && machine.is_local => verdict(
+            Level::Warning,
+            "context",
+            format!("{detail} by TCP, so bind mounts are not shared on demand"),
+            format!(
+                "run {}`rmachine use {name}`",
+                if facts.docker_host.is_some() { "`unset DOCKER_HOST`, then " } else { "" }
+            ),
+        ),
+        _ => ok("context", detail),
+    }
+}
+
+fn machine(name: &MachineName, found: &Result<MachineFacts, String>) -> Verdict {
+    let broken = |detail, remedy: String| verdict(Level::Error, "machine", detail, remedy);
+    let found = match found {
+        Ok(found) => found,
+        Err(error) => {
+            return broken(
+                format!("`{name}`: {error}"),
+                format!("see `rmachine status {name}`; `rmachine rm -f {name}` removes it"),
+            );
+        }
+    };
+    let state = found.state.to_string().to_lowercase();
+    match (&found.problem, &found.engine, found.state) {
+        (Some(problem), ..) => {
+            let (cause, remedy) = problem.split_once(": ").unwrap_or((problem, ""));
+            broken(format!("`{name}`: {cause}"), remedy.to_owned())
+        }
+        (_, Some(Err(error)), _) if error.to_lowercase().contains("certificate") => broken(
+            format!("`{name}`: {error}"),
+            format!("check this workstation's date; if it is right, run `rmachine regenerate-certs {name}`"),
+        ),
+        (_, Some(Err(error)), _) => broken(
+            format!("`{name}`: {error}"),
+            format!("check the way to it, or run `rmachine restart {name}`"),
+        ),
+        (.., State::Error | State::Timeout) => broken(
+            format!("`{name}` is in the state {state}"),
+            format!("see `rmachine ls` and `rmachine logs {name}`"),
+        ),
+        _ => ok("machine", format!("`{name}` is {state}")),
+    }
+}
+
+fn ports(facts: &Facts) -> Vec<Verdict> {
+    let warnings =
+        machines(facts).flat_map(|(name, it)| it.port_warnings.iter().map(move |text| (name, text)));
+    let warning = |(name, text): (&MachineName, &String)| {
+        let remedy = format!(
+            "publish another port, or free this one (`ss -ltnp` names its owner); `rmachine port ls {name}` lists all"
+        );
+        verdict(Level::Warning, "ports", text, remedy)
+    };
+    let all: Vec<_> = warnings.map(warning).collect();
+    if !all.is_empty() {
+        return all;
+    }
+    let privileged = if facts.first_port > 80 { "; those that need root move: 80 opens as 8080" } else { "" };
+    vec![ok("ports", format!("no published port is in conflict{privileged}"))]
+}
+
+fn clocks(facts: &Facts) -> Vec<Verdict> {
+    if let Some(created) = facts.stored.as_ref().ok().and_then(|it| it.created).filter(|it| *it > facts.now) {
+        let detail = format!(
+            "it is {} here, but the certificates are valid from {}",
+            facts.now.date(),
+            created.date()
+        );
+        return vec![verdict(Level::Error, "clock", detail, SYNCHRONIZE)];
+    }
+    let offsets: Vec<_> =
+        machines(facts).filter_map(|(name, it)| Some((name, *it.engine.as_ref()?.as_ref().ok()?))).collect();
+    let warning = |(name, offset): &(&MachineName, i64)| {
+        let direction = if *offset > 0 { "ahead of" } else { "behind" };
+        let detail = format!("`{name}` is {} s {direction} this workstation", offset.abs());
+        verdict(
+            Level::Warning,
+            "clock",
+            detail,
+            format!("run `rmachine restart {name}`; if it stays, {SYNCHRONIZE}"),
+        )
+    };
+    let all: Vec<_> =
+        offsets.iter().filter(|(_, offset)| offset.abs() > MAX_CLOCK_OFFSET).map(warning).collect();
+    match (all.is_empty(), offsets.is_empty()) {
+        (false, _) => all,
+        (true, true) => vec![ok("clock", "there is no running machine to compare it with")],
+        (true, false) => vec![ok("clock", "the running machines agree with this workstation")],
+    }
+}
+
+fn disk(facts: &Facts) -> Verdict {
+    let store = facts.store.display();
+    let move_it = "or keep machines elsewhere with `--storage-path`";
+    let free = match &facts.stored {
+        Ok(stored) if stored.is_writable => stored.free_bytes,
+        other => {
+            let cause = other.as_ref().err().map_or("you may not write to it", String::as_str);
+            return verdict(
+                Level::Error,
+                "disk",
+                format!("{store}: {cause}"),
+                format!("check its owner and its file system, {move_it}"),
+            );
+        }
+    };
+    let detail = format!("{:.1} GB are free for {store}", free as f64 / GB as f64);
+    let remedy = format!("`rmachine df` shows what uses the disk and `rmachine prune` frees some; {move_it}");
+    match free / GB {
+        0 => verdict(Level::Error, "disk", detail, remedy),
+        1..5 => verdict(Level::Warning, "disk", detail, remedy),
+        _ => ok("disk", detail),
+    }
+}

@@ -1,0 +1,115 @@
+//! One fault at a time on a workstation that is well.
+
+use time::{Duration, OffsetDateTime};
+
+use super::super::facts::Stored;
+use super::*;
+
+const SOCKET: &str = "unix:///s/machines/dev/docker.sock";
+const TCP: &str = "tcp://127.0.0.1:20001";
+
+fn printed(line: &str) -> Answer {
+    Answer::Printed(line.into())
+}
+
+fn healthy() -> Facts {
+    let dev = MachineFacts {
+        state: State::Running,
+        is_local: true,
+        urls: vec![TCP.into(), SOCKET.into()],
+        problem: None,
+        engine: Some(Ok(-2)),
+        serves_socket: true,
+        port_warnings: Vec::new(),
+    };
+    let now = OffsetDateTime::UNIX_EPOCH + Duration::days(20_000);
+    Facts {
+        qemu: printed("QEMU emulator version 10.0.2 (Debian 1:10.0.2+ds-2)"),
+        kvm: Kvm::Works,
+        docker: printed("Docker version 29.5.2, build 1"),
+        buildx: printed("github.com/docker/buildx v0.34.1"),
+        compose: printed("Docker Compose version v5.5.1"),
+        context: printed(&format!("rmachine-dev {SOCKET}")),
+        docker_host: None,
+        first_port: 1024,
+        now,
+        store: "/s".into(),
+        stored: Ok(Stored { free_bytes: 5 * GB, is_writable: true, created: Some(now), names: Vec::new() }),
+        machines: vec![("dev".parse().unwrap(), Ok(dev))],
+    }
+}
+
+fn dev(facts: &mut Facts) -> &mut MachineFacts {
+    facts.machines[0].1.as_mut().unwrap()
+}
+
+fn stored(facts: &mut Facts) -> &mut Stored {
+    facts.stored.as_mut().unwrap()
+}
+
+#[test]
+fn each_fault_is_one_verdict_with_its_remedy() {
+    use Level::{Error, Warning};
+    assert!(judge(&healthy()).iter().all(|it| it.status == Level::Ok && it.remedy.is_empty()));
+    let cases: &[(fn(&mut Facts), &str, Level, &str)] = &[
+        (|it| it.qemu = Answer::NotInstalled, "qemu", Error, "apt install qemu-system-x86"),
+        (|it| (it.qemu, dev(it).is_local) = (Answer::TimedOut, false), "qemu", Warning, "install"),
+        (|it| it.qemu = printed("QEMU emulator version 6.2.0 (Debian)"), "qemu", Warning, "7.2 or newer"),
+        (|it| it.kvm = Kvm::Denied, "kvm", Warning, "usermod -aG kvm"),
+        (|it| it.kvm = Kvm::Missing, "kvm", Warning, "firmware"),
+        (
+            |it| (it.docker, it.buildx) = (Answer::NotInstalled, Answer::NotInstalled),
+            "docker",
+            Error,
+            "docker-ce-cli",
+        ),
+        (|it| it.docker = printed("podman version 5.4.2"), "docker", Warning, "docker-ce-cli"),
+        (
+            |it| it.buildx = Answer::Failed("docker: unknown command".into()),
+            "buildx",
+            Warning,
+            "docker-buildx",
+        ),
+        (|it| it.compose = Answer::TimedOut, "compose", Warning, "docker-compose"),
+        (
+            |it| it.context = printed("default unix:///run/docker.sock"),
+            "context",
+            Warning,
+            "run `rmachine use dev`",
+        ),
+        (|it| it.context = Answer::Failed("context not found".into()), "context", Error, "rmachine use dev"),
+        (|it| it.docker_host = Some("tcp://elsewhere:2376".into()), "context", Warning, "unset DOCKER_HOST"),
+        (|it| it.docker_host = Some(TCP.into()), "context", Warning, "unset DOCKER_HOST"),
+        (|it| dev(it).state = State::Stopped, "context", Error, "rmachine start dev"),
+        (|it| dev(it).state = State::Paused, "context", Error, "rmachine resume dev"),
+        (|it| dev(it).serves_socket = false, "context", Error, "rmachine use dev"),
+        (
+            |it| dev(it).problem = Some("its disk is full: remove images".into()),
+            "machine",
+            Error,
+            "remove images",
+        ),
+        (
+            |it| dev(it).engine = Some(Err("invalid peer certificate".into())),
+            "machine",
+            Error,
+            "regenerate-certs dev",
+        ),
+        (|it| dev(it).engine = Some(Err("refused".into())), "machine", Error, "restart dev"),
+        (|it| dev(it).port_warnings.push("port 80 is closed".into()), "ports", Warning, "port ls dev"),
+        (|it| dev(it).engine = Some(Ok(-3600)), "clock", Warning, "restart dev"),
+        (|it| it.now -= Duration::days(400), "clock", Error, "set-ntp"),
+        (|it| stored(it).free_bytes = 5 * GB - 1, "disk", Warning, "rmachine prune"),
+        (|it| stored(it).free_bytes = GB - 1, "disk", Error, "rmachine prune"),
+        (|it| stored(it).is_writable = false, "disk", Error, "owner"),
+    ];
+    for (fault, check, level, remedy) in cases {
+        let mut facts = healthy();
+        fault(&mut facts);
+        let found: Vec<_> = judge(&facts).into_iter().filter(|it| it.status != Level::Ok).collect();
+        assert!(
+            matches!(&found[..], [it] if (it.check, it.status) == (*check, *level) && it.remedy.contains(remedy)),
+            "{check}, {remedy}: {found:#?}"
+        );
+    }
+}
