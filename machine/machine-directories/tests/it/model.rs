@@ -64,7 +64,7 @@ fn random(rng: &mut StdRng, is_machine: bool) -> (PathBuf, Op) {
 fn apply(top: &Path, (path, op): &(PathBuf, Op)) -> Option<i32> {
     let (path, mut options) = (top.join(path), File::options());
     let options = options.write(true).mode(0o644);
-    let run = || -> io::Result<()> {
+    let mut run = || -> io::Result<()> {
         match op {
             Op::Write(byte, size) => {
                 options.create(true).truncate(true).open(&path)?.write_all(&vec![*byte; *size])
@@ -84,10 +84,7 @@ fn apply(top: &Path, (path, op): &(PathBuf, Op)) -> Option<i32> {
             Op::List => fs::read_dir(&path).map(|entries| entries.for_each(drop)),
         }
     };
-    {
-        run
-    }
-    ().err().map(|error| error.raw_os_error().expect("from the system"))
+    run().err().map(|error| error.raw_os_error().expect("from the system"))
 }
 
 /// Attributes first, since opening and listing refresh the cache.

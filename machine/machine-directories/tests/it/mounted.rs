@@ -3,7 +3,7 @@
 //!
 //! Credentials are per thread. After the mount a test runs as that user too, until it asks for another.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{File, OpenOptions};
 use std::io::{IoSlice, IoSliceMut, Read as _, Write as _};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::chown;
