@@ -114,7 +114,8 @@ fn requests_reuse_connections_and_survive_one_that_died() {
     // This driver shares nothing, so the request stays as it is.
     assert!(body(&mut stream).starts_with(&format!("/containers/create {binds} ")));
     assert_eq!(body(&mut stream), "/dead  new");
-    let is_reused = |_| body(&mut BufReader::new(user.send("GET /b HTTP/1.1\r\n\r\n"))).ends_with("reused");
+    let is_reused =
+        |_: &u8| body(&mut BufReader::new(user.send("GET /b HTTP/1.1\r\n\r\n"))).ends_with("reused");
     assert!((0..10).filter(is_reused).count() >= 5);
     let mut refused = BufReader::new(user.send("POST / HTTP/1.1\r\nContent-Length: x\r\n\r\n"));
     assert!(body(&mut refused).contains("invalid Content-Length"));
