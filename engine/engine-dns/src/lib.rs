@@ -2,7 +2,8 @@
 //!
 //! The engine describes each container and each overlay network as an [`Entry`] and hands it to a [`Resolver`],
 //! which starts the process when the first container needs it. The process ([`run`]) answers on 127.0.0.11 inside
-//! each container, also while no engine runs, and exits after the last container.
+//! each container, also while no engine runs, and exits after the last container. On a machine on a workstation it
+//! stays, and serves the workstation's names to the whole machine.
 //!
 //! They talk over a unix socket: one JSON line per change, answered by an empty line or an error message. An engine
 //! may meet the process of an earlier release, so fields may be added but never changed.
@@ -11,6 +12,7 @@ mod directory;
 mod entry;
 mod process;
 mod resolver;
+mod workstation;
 
 pub use entry::{Client, Entry, Record, Zone};
 pub use process::run;

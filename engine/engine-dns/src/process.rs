@@ -19,6 +19,7 @@ use tokio::time::timeout;
 
 use crate::directory::Directory;
 use crate::entry::Change;
+use crate::workstation;
 
 /// How often containers are checked that no engine looks after.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -46,6 +47,7 @@ pub fn run(_args: Vec<OsString>) -> ExitCode {
 struct Process {
     directory: Arc<Mutex<Directory>>,
     containers: BTreeMap<String, Served>,
+    workstation: Option<DnsServer>,
 }
 
 /// The sockets in one container.
@@ -71,7 +73,7 @@ impl Process {
                 self.containers.values_mut().for_each(|served| served.orphaned = true);
             }
             self.sweep();
-            if self.containers.is_empty() {
+            if self.is_idle() {
                 return Ok(());
             }
         }
@@ -93,14 +95,21 @@ impl Process {
                     tokio::task::yield_now().await;
                     writer.write_all((error.replace('\n', " ") + "\n").as_bytes()).await?;
                 }
-                Err(_) if self.containers.is_empty() => return Ok(()),
+                Err(_) if self.is_idle() => return Ok(()),
                 Err(_) => self.sweep(),
             }
         }
     }
 
+    fn is_idle(&self) -> bool {
+        self.containers.is_empty() && self.workstation.is_none()
+    }
+
     fn apply(&mut self, line: &str) -> io::Result<()> {
         let Change { key, entry } = serde_json::from_str(line)?;
+        if key == workstation::KEY && entry.is_some() && self.workstation.is_none() {
+            self.workstation = Some(workstation::serve()?);
+        }
         match entry.as_ref().and_then(|entry| entry.client.as_ref()) {
             Some(client) => self.listen(&key, &client.namespace)?,
             None => drop(self.containers.remove(&key)),

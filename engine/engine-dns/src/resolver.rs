@@ -12,8 +12,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::Duration;
 
-use crate::Entry;
 use crate::entry::Change;
+use crate::{Entry, workstation};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// Keeps a process that dies at once from being restarted in a tight loop.
@@ -41,6 +41,15 @@ impl Resolver {
         Self { directory, state: Arc::default() }
     }
 
+    /// On a machine on a workstation, has the workstation's names served from now on; blocks until they are.
+    pub fn serve_workstation(&self) -> io::Result<()> {
+        if hostos_names::workstation::own_addresses().is_empty() {
+            return Ok(());
+        }
+        let served = self.set(workstation::KEY, Some(Entry::default()));
+        served.inspect_err(|_| drop(self.lock().entries.remove(workstation::KEY)))
+    }
+
     /// Sets or removes an entry, and blocks until queries see the change.
     pub fn set(&self, key: &str, entry: Option<Entry>) -> io::Result<()> {
         let mut state = self.lock();
@@ -64,10 +73,10 @@ impl Resolver {
         reply?.map_or(Ok(()), |message| Err(io::Error::other(message)))
     }
 
-    /// Connects anew and sends all entries, unless no container needs a resolver.
+    /// Connects anew and sends all entries, unless nothing needs a resolver.
     fn connect(&self, state: &mut State) -> io::Result<()> {
         state.connection = None;
-        if state.entries.values().all(|entry| entry.client.is_none()) {
+        if state.entries.iter().all(|(key, entry)| entry.client.is_none() && key != workstation::KEY) {
             return Ok(());
         }
         let (stream, child) = self.find_or_start()?;

@@ -1,5 +1,5 @@
 //! The name resolver of every program here, since getaddrinfo does not work in a static executable: literals,
-//! `/etc/hosts`, then DNS as `/etc/resolv.conf` configures it. Nothing is cached.
+//! `/etc/hosts`, the [`workstation`]'s names, then DNS as `/etc/resolv.conf` configures it. Nothing is cached.
 //!
 //! Errors read like Go's (`lookup NAME on SERVER: no such host`), because the engine passes them to Docker clients.
 
@@ -8,6 +8,7 @@ mod resolv_conf;
 mod search;
 #[cfg(test)]
 mod tests;
+pub mod workstation;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -46,6 +47,12 @@ pub async fn services(name: &str) -> io::Result<Vec<Service>> {
     on_thread(search::services, name).await
 }
 
+/// The search domains of this host, in order.
+#[must_use]
+pub fn search_domains() -> Vec<String> {
+    ResolvConf::load().search
+}
+
 /// Not `spawn_blocking`: a runtime waits for such tasks, so an abandoned lookup would delay the program's exit.
 async fn on_thread<T: Send + 'static>(
     search: fn(&ResolvConf, &str, Instant) -> io::Result<T>,
@@ -62,7 +69,7 @@ async fn on_thread<T: Send + 'static>(
 fn without_dns(host: &str) -> Option<Vec<IpAddr>> {
     match host.trim_matches(['[', ']']).parse() {
         Ok(literal) => Some(vec![literal]),
-        Err(_) => local_addresses(&resolv_conf::read("/etc/hosts"), host),
+        Err(_) => local_addresses(&resolv_conf::read("/etc/hosts"), host).or_else(|| workstation::addresses(host)),
     }
 }
 

@@ -16,7 +16,7 @@ const MAX_NAME_LENGTH: usize = 253;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ResolvConf {
     pub servers: Vec<SocketAddr>,
-    search: Vec<String>,
+    pub search: Vec<String>,
     /// Names with so many dots are tried as they are first.
     ndots: usize,
     pub timeout: Duration,

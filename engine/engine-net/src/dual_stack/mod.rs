@@ -16,6 +16,7 @@
 //! Overlay::create(path, settings)?.update(&topology)    a network across machines, with its load balancer
 //! SenderFilter::install()                               which hosts may send into overlays
 //! DnsServer::start(&ns, Arc<dyn Names>)                 127.0.0.11:53 inside the namespace
+//! DnsServer::intercept(addresses, Arc<dyn Names>)       the host's name server, for the host and all it routes
 //! files::{hosts, hostname, Resolver}                    contents of the three files
 //! ```
 //!
@@ -41,7 +42,7 @@ mod relay;
 mod route;
 pub mod subnet;
 
-pub use dns::{DnsServer, Names, Reverse};
+pub use dns::{DnsServer, Interception, Names, Reverse};
 pub use error::NetError;
 pub use mac::{address_by_mac, mac_of};
 pub use netlink::NetlinkError;

@@ -182,6 +182,9 @@ impl Daemon {
 
     fn make_bridges(&self) {
         self.networks.ensure_bridges();
+        if let Err(error) = self.networks.names.serve_workstation() {
+            tracing::error!(%error, "could not serve the workstation's names");
+        }
     }
 
     fn make_firewall(&self) {

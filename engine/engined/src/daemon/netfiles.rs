@@ -138,6 +138,9 @@ impl Daemon {
     /// What `host-gateway` stands for.
     pub(super) fn host_gateways(&self) -> Vec<std::net::IpAddr> {
         let mut gateways = self.config.host_gateways.clone();
+        if gateways.is_empty() {
+            gateways = hostos_names::workstation::own_addresses();
+        }
         if let (true, Ok(bridge)) = (gateways.is_empty(), self.networks.find("bridge")) {
             gateways.extend(bridge.net.pools().filter_map(|pool| pool.gateway));
         }

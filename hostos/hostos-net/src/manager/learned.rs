@@ -1,7 +1,7 @@
 //! What the links have learnt of names and time, put together and written down.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Mutex, PoisonError};
 
 use tracing::warn;
@@ -11,6 +11,9 @@ use crate::resolver;
 
 /// glibc's resolver reads no more.
 const MAX_SERVERS: usize = 3;
+
+/// QEMU's second name server. Only its first one knows the workstation's names, and musl takes whichever answers first.
+const QEMU_SERVER6: Ipv6Addr = Ipv6Addr::new(0xfec0, 0, 0, 0, 0, 0, 0, 3);
 
 /// What one source on one link says.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,6 +28,7 @@ pub(super) struct Facts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Source {
     File,
+    Workstation,
     Dhcp,
     Dhcp6,
     Router,
@@ -69,6 +73,9 @@ impl Learned {
 
 fn text(all: &BTreeMap<(Source, String), Facts>) -> String {
     let mut servers = unique(all.values().flat_map(|facts| facts.dns.iter().copied()));
+    if all.keys().any(|(source, _)| *source == Source::Workstation) {
+        servers.retain(|server| *server != QEMU_SERVER6);
+    }
     servers.truncate(MAX_SERVERS);
     let domains = unique(all.values().flat_map(|facts| facts.domains.iter().cloned()));
     resolver::text(&servers, &domains)
@@ -103,5 +110,9 @@ mod tests {
         learned.note(Source::File, "eth1", facts(&["1.1.1.1"], "own"));
         let text = std::fs::read_to_string(&places.resolv_conf).expect("it was written");
         assert_eq!(text, "nameserver 1.1.1.1\nnameserver 10.0.0.1\nnameserver fd00::1\nsearch own lan\n");
+        learned.note(Source::Router, "eth0", facts(&["fec0::3"], "lan"));
+        learned.note(Source::Workstation, "", facts(&[], "corp.test"));
+        let text = std::fs::read_to_string(&places.resolv_conf).expect("it was written");
+        assert_eq!(text, "nameserver 1.1.1.1\nnameserver 10.0.0.1\nsearch own corp.test lan\n");
     }
 }

@@ -23,7 +23,7 @@ use crate::dhcp::DhcpError;
 use crate::file::NetworkFile;
 use crate::links::{Link, Links, NetworkError};
 
-use self::learned::Learned;
+use self::learned::{Facts, Learned, Source};
 
 /// How much longer a lease is waited for once a router has given an address of IPv6.
 const LEASE_AFTER_IPV6: Duration = Duration::from_secs(10);
@@ -238,6 +238,12 @@ impl Network {
     #[doc(hidden)]
     pub fn ask_time_servers(&self) -> impl Fn() -> Vec<String> + Send + 'static {
         self.time_server_source()
+    }
+
+    /// Adds the search domains of the workstation that this machine runs on.
+    pub fn search_as_workstation(&self, domains: &[String]) {
+        let domains = domains.iter().filter(|domain| crate::is_name(domain)).cloned().collect();
+        self.learned.note(Source::Workstation, "", Facts { domains, ..Facts::default() });
     }
 
     /// The name that a server gives the machine.

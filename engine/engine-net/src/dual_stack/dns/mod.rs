@@ -7,4 +7,4 @@
 mod message;
 mod server;
 
-pub use server::{DnsServer, Names, Reverse};
+pub use server::{DnsServer, Interception, Names, Reverse};

@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 
 use super::message::{self, A, AAAA, Code, PTR, Question};
 use crate::dual_stack::model::Protocol;
+use crate::dual_stack::netlink::Socket;
 use crate::dual_stack::netns::{self, Netns};
 use crate::dual_stack::nft;
 
@@ -50,10 +51,23 @@ pub enum Reverse {
     Foreign,
 }
 
+/// The addresses for [`DnsServer::intercept`].
+#[derive(Debug, Clone, Copy)]
+pub struct Interception {
+    /// The name server that clients query.
+    pub server: Ipv4Addr,
+    /// An address of this host, where their queries go instead.
+    pub local: Ipv4Addr,
+    /// An unused address under which this host still reaches the server.
+    pub bypass: Ipv4Addr,
+}
+
 /// A running resolver; dropping it ends it.
 #[derive(Debug)]
 pub struct DnsServer {
     tasks: JoinSet<()>,
+    /// Owns the rules of an interception.
+    _rules: Option<Socket>,
 }
 
 impl DnsServer {
@@ -71,13 +85,27 @@ impl DnsServer {
         Self::serve(UdpSocket::from_std(udp)?, TcpListener::from_std(tcp)?, names, namespace.path())
     }
 
+    /// Answers in place of a name server, for this host and all that it routes. Port 53 stays free for containers to
+    /// publish. Once this is dropped, or the process dies, queries reach the server again. Needs a tokio runtime.
+    pub fn intercept(addresses: Interception, names: Arc<dyn Names>) -> io::Result<Self> {
+        let udp = std::net::UdpSocket::bind((addresses.local, 0))?;
+        let tcp = std::net::TcpListener::bind((addresses.local, 0))?;
+        udp.set_nonblocking(true)?;
+        tcp.set_nonblocking(true)?;
+        let targets = [(Protocol::Udp, udp.local_addr()?.port()), (Protocol::Tcp, tcp.local_addr()?.port())];
+        let rules = nft::resolver::intercept(addresses, targets).map_err(io::Error::other)?;
+        let namespace = Path::new("/proc/self/ns/net");
+        let server = Self::serve(UdpSocket::from_std(udp)?, TcpListener::from_std(tcp)?, names, namespace)?;
+        Ok(Self { _rules: Some(rules), ..server })
+    }
+
     fn serve(udp: UdpSocket, tcp: TcpListener, names: Arc<dyn Names>, namespace: &Path) -> io::Result<Self> {
         let resolver =
             Arc::new(Resolver { names, namespace: namespace.to_owned(), slots: Semaphore::new(AT_ONCE) });
         let mut tasks = JoinSet::new();
         tasks.spawn(serve_udp(Arc::new(udp), resolver.clone()));
         tasks.spawn(serve_tcp(tcp, resolver));
-        Ok(Self { tasks })
+        Ok(Self { tasks, _rules: None })
     }
 
     /// Are both sockets still served?

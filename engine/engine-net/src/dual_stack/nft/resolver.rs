@@ -1,14 +1,18 @@
-//! The rules in a container's namespace that lead DNS queries to the resolver's sockets.
+//! The rules that lead DNS queries to the resolver's sockets: in a container's namespace, or on the host.
 
 use std::net::Ipv4Addr;
 
 use super::expression::Expression::{DestinationIn, DestinationPort, Protocol, RedirectTo};
-use super::rules::{Chain, Family, OUTPUT, hook};
+use super::rules::{Chain, Family, OUTPUT, PREROUTING, hook};
 use super::transaction;
-use crate::dual_stack::{NetError, Subnet, model};
+use crate::dual_stack::netlink::Socket;
+use crate::dual_stack::{Interception, NetError, Subnet, model};
 
 /// Not the firewall's table, which an engine inside the container writes.
 const TABLE: &str = "engine-dns";
+
+/// Not `TABLE`, which an outer engine writes if this one runs in a container.
+const HOST_TABLE: &str = "engine-dns-host";
 
 /// Redirects `port` of `address` to another port for each protocol, in the calling thread's namespace.
 pub(crate) fn redirect(
@@ -24,4 +28,19 @@ pub(crate) fn redirect(
     let mut batch = vec![transaction::new_table_named(TABLE, Family::Ip)];
     batch.extend(transaction::write_chains_in(TABLE, [chain].iter()));
     transaction::commit(batch)
+}
+
+/// Redirects queries for a name server to local ports, for as long as the returned socket is open.
+pub(crate) fn intercept(addresses: Interception, targets: [(model::Protocol, u16); 2]) -> Result<Socket, NetError> {
+    let Interception { server, local, bypass } = addresses;
+    let rule = |address, protocol, action| {
+        vec![DestinationIn(Subnet::new(address, 32), true), Protocol(protocol), DestinationPort(53), action]
+    };
+    let inward = targets.map(|(protocol, port)| rule(server, protocol, RedirectTo(local, Some(port))));
+    // A connection is translated once, so these do not come back.
+    let outward = targets.map(|(protocol, _)| rule(bypass, protocol, RedirectTo(server, None)));
+    let chain = |name, number, rules| Chain { family: Family::Ip, name, hook: hook("nat", number, -110), rules };
+    let chains =
+        [chain("prerouting", PREROUTING, inward.to_vec()), chain("output", OUTPUT, [inward, outward].concat())];
+    transaction::commit_owned(HOST_TABLE, Family::Ip, transaction::write_chains_in(HOST_TABLE, chains.iter()))
 }

@@ -1,0 +1,43 @@
+//! The workstation's names for all that query QEMU's name server: the machine, the default bridge, and the containers'
+//! own resolvers. They come by DNS rather than in `/etc/hosts`, so that the names of containers take precedence.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::Arc;
+
+use engine_net::dual_stack::{DnsServer, Interception, Names, Reverse};
+
+/// The key of the entry that requests it. It is no container's id.
+pub(crate) const KEY: &str = "workstation";
+
+/// The addresses of QEMU's user network.
+const INTERCEPTION: Interception = Interception {
+    server: Ipv4Addr::new(10, 0, 2, 3),
+    local: Ipv4Addr::new(10, 0, 2, 15),
+    bypass: Ipv4Addr::new(10, 0, 2, 53),
+};
+/// QEMU's other name server, the only one that works if the workstation's are all IPv6.
+const SERVER6: Ipv6Addr = Ipv6Addr::new(0xfec0, 0, 0, 0, 0, 0, 0, 3);
+
+pub(crate) fn serve() -> io::Result<DnsServer> {
+    let server = DnsServer::intercept(INTERCEPTION, Arc::new(Workstation))?;
+    // At the first boot the engine starts us from its lowest priority, which suits the kernel modules loaded above.
+    let _ = rustix::process::setpriority_process(None, 0);
+    Ok(server)
+}
+
+struct Workstation;
+
+impl Names for Workstation {
+    fn addresses(&self, name: &str) -> Option<Vec<IpAddr>> {
+        hostos_names::workstation::addresses(name)
+    }
+
+    fn name_of(&self, _address: IpAddr) -> Reverse {
+        Reverse::Foreign
+    }
+
+    fn upstreams(&self) -> Vec<IpAddr> {
+        vec![INTERCEPTION.bypass.into(), SERVER6.into()]
+    }
+}
