@@ -37,6 +37,7 @@ const MAIN: &[Program] = &[
     program("scp", hostos_sshd::run_scp),
     program("sftp-server", hostos_sshd::run_sftp_server),
     program("sh", shell::run),
+    program("ssh-agent-relay", hostos_sshd::run_agent_relay),
     program("sshd", hostos_sshd::run),
     program("swarm", swarm_classic::run),
     program("sysctl", hostos_init::sysctl),

@@ -8,6 +8,7 @@ pub mod changes;
 pub mod directories;
 pub mod manifest;
 pub mod shares;
+pub mod ssh_agent;
 pub mod state_format;
 pub mod update;
 pub mod workstation;

@@ -6,6 +6,7 @@
 mod accounts;
 mod admission;
 mod agent;
+mod agent_relay;
 mod child;
 mod config;
 mod forward;
@@ -29,6 +30,7 @@ mod terminal;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+pub use agent_relay::run as run_agent_relay;
 pub use options::command;
 pub use scp::run as run_scp;
 pub use sftp::run as run_sftp_server;

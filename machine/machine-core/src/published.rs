@@ -36,6 +36,12 @@ pub struct Published {
 /// All ports of a machine that lead to containers.
 pub type PublishedPorts = BTreeMap<MachinePort, Published>;
 
+/// A port, and the only address of the machine where it is open; nothing for all.
+pub type Binding = (MachinePort, Option<IpAddr>);
+
+/// The names of the containers behind ports. Unlike [`PublishedPorts`] it has a port once for each address.
+pub type Bindings = BTreeMap<Binding, String>;
+
 impl MachinePort {
     /// The numbers to try on this workstation, the best first.
     pub fn numbers(self) -> impl Iterator<Item = u16> {
@@ -67,7 +73,13 @@ impl fmt::Display for MachinePort {
 /// What the containers of `GET /containers/json` publish.
 #[must_use]
 pub fn of_list(containers: &Value) -> PublishedPorts {
-    let mut all = PublishedPorts::new();
+    by_port(bindings_of_list(containers))
+}
+
+/// [`of_list`] with all addresses.
+#[must_use]
+pub fn bindings_of_list(containers: &Value) -> Bindings {
+    let mut all = Bindings::new();
     for container in containers.as_array().into_iter().flatten() {
         for port in container["Ports"].as_array().into_iter().flatten() {
             let number = port["PublicPort"].as_u64().and_then(|port| u16::try_from(port).ok());
@@ -88,7 +100,13 @@ pub fn of_list(containers: &Value) -> PublishedPorts {
 /// runs.
 #[must_use]
 pub fn of_request(container: &Value) -> PublishedPorts {
-    let mut all = PublishedPorts::new();
+    by_port(bindings_of_request(container))
+}
+
+/// [`of_request`] with all addresses.
+#[must_use]
+pub fn bindings_of_request(container: &Value) -> Bindings {
+    let mut all = Bindings::new();
     let name = container["Name"].as_str().unwrap_or_default().trim_start_matches('/');
     for (port, bindings) in container["HostConfig"]["PortBindings"].as_object().into_iter().flatten() {
         let protocol = port.split_once('/').map_or("tcp", |(_, protocol)| protocol);
@@ -105,7 +123,13 @@ pub fn of_request(container: &Value) -> PublishedPorts {
 /// What the services of `GET /_node/ports` publish through the routing mesh.
 #[must_use]
 pub fn of_ingress(ports: &Value) -> PublishedPorts {
-    let mut all = PublishedPorts::new();
+    by_port(bindings_of_ingress(ports))
+}
+
+/// [`of_ingress`] as bindings.
+#[must_use]
+pub fn bindings_of_ingress(ports: &Value) -> Bindings {
+    let mut all = Bindings::new();
     for port in ports.as_array().into_iter().flatten() {
         let protocol = if port["udp"] == true { "udp" } else { "tcp" };
         let number = port["published"].as_u64().and_then(|port| u16::try_from(port).ok());
@@ -114,9 +138,8 @@ pub fn of_ingress(ports: &Value) -> PublishedPorts {
     all
 }
 
-/// Adds a port, unless it has no number or cannot be forwarded. Of several addresses the one that is easiest to reach
-/// counts.
-fn add(all: &mut PublishedPorts, protocol: &str, port: u16, address: &str, container: &str) {
+/// Adds a port, unless it has no number or cannot be forwarded. One that is open on all addresses needs no other.
+fn add(all: &mut Bindings, protocol: &str, port: u16, address: &str, container: &str) {
     let protocol = match protocol {
         "tcp" => Protocol::Tcp,
         "udp" => Protocol::Udp,
@@ -130,18 +153,31 @@ fn add(all: &mut PublishedPorts, protocol: &str, port: u16, address: &str, conta
             Err(_) => return,
         },
     };
-    if port == 0 {
+    let port = MachinePort { protocol, port };
+    if port.port == 0 || all.contains_key(&(port, None)) {
         return;
     }
-    let effort = |only_at: Option<IpAddr>| only_at.map(|at| (at.is_ipv6(), !at.is_loopback()));
-    let published = Published { only_at, container: container.to_owned() };
-    match all.entry(MachinePort { protocol, port }) {
-        Entry::Vacant(free) => drop(free.insert(published)),
-        Entry::Occupied(mut known) if effort(only_at) < effort(known.get().only_at) => {
-            known.insert(published);
-        }
-        Entry::Occupied(_) => {}
+    if only_at.is_none() {
+        all.retain(|(other, _), _| *other != port);
     }
+    all.entry((port, only_at)).or_insert_with(|| container.to_owned());
+}
+
+/// Of several addresses the one that is easiest to reach counts.
+fn by_port(bindings: Bindings) -> PublishedPorts {
+    let effort = |only_at: Option<IpAddr>| only_at.map(|at| (at.is_ipv6(), !at.is_loopback()));
+    let mut all = PublishedPorts::new();
+    for ((port, only_at), container) in bindings {
+        let published = Published { only_at, container };
+        match all.entry(port) {
+            Entry::Vacant(free) => drop(free.insert(published)),
+            Entry::Occupied(mut known) if effort(only_at) < effort(known.get().only_at) => {
+                known.insert(published);
+            }
+            Entry::Occupied(_) => {}
+        }
+    }
+    all
 }
 
 fn first_name(names: &Value) -> String {
@@ -180,6 +216,8 @@ mod tests {
         ]);
         let all = ["54/tcp dns at 127.0.0.1", "55/tcp odd at ::1", "8080/tcp web", "53/udp dns"];
         assert_eq!(shown(&of_list(&list)), all);
+        let addresses = |number| bindings_of_list(&list).keys().filter(|(port, _)| port.port == number).count();
+        assert_eq!((addresses(54), addresses(8080)), (3, 1));
         assert_eq!(of_list(&json!({ "message": "no" })), PublishedPorts::new());
     }
 

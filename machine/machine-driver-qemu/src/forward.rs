@@ -1,12 +1,14 @@
 //! Ways in from this workstation, opened in a running QEMU. QEMU itself binds each port, so there is
-//! no moment between choosing and taking one.
+//! no moment between choosing and taking one. It cannot listen on IPv6: such a forward is only checked here, and served
+//! by the machine's companion.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::time::Duration;
 
 use machine_core::driver::{DriverError, Forward, Protocol};
 use uuid::Uuid;
 
+use crate::backlog;
 use crate::config::PortRange;
 use crate::qmp::Qmp;
 
@@ -19,6 +21,20 @@ const RUN: u16 = 16;
 ///
 /// With `pinned` only the given port will do.
 pub(crate) fn open(
+    qmp: &mut Qmp,
+    id: Uuid,
+    range: PortRange,
+    wanted: &Forward,
+    pinned: bool,
+) -> Result<Forward, DriverError> {
+    let opened = choose(qmp, id, range, wanted, pinned)?;
+    backlog::raise_descriptor_limit(qmp);
+    backlog::raise(qmp);
+    Ok(opened)
+}
+
+/// As [`open`], but the backlog stays 1.
+pub(crate) fn choose(
     qmp: &mut Qmp,
     id: Uuid,
     range: PortRange,
@@ -48,10 +64,13 @@ pub(crate) fn open(
 
 /// The ways in that a running QEMU has.
 pub(crate) fn existing(qmp: &mut Qmp) -> Result<Vec<Forward>, DriverError> {
-    let said = qmp
-        .human("info usernet", LIMIT)
-        .map_err(|error| DriverError::failed("could not list the machine's ports").source(error))?;
-    Ok(said.lines().filter_map(parse_usernet).collect())
+    Ok(table(qmp)?.lines().filter_map(parse_usernet).collect())
+}
+
+/// QEMU's own list of its sockets.
+pub(crate) fn table(qmp: &mut Qmp) -> Result<String, DriverError> {
+    qmp.human("info usernet", LIMIT)
+        .map_err(|error| DriverError::failed("could not list the machine's ports").source(error))
 }
 
 /// A line of `info usernet`: `TCP[HOST_FORWARD]  12  127.0.0.1 20022  10.0.2.15  22  0  0`.
@@ -75,13 +94,16 @@ fn parse_usernet(line: &str) -> Option<Forward> {
     })
 }
 
-/// Closes a way in.
+/// Closes a way in, unless the companion has it in QEMU's place.
 pub(crate) fn close(qmp: &mut Qmp, forward: &Forward) -> Result<(), DriverError> {
     let Forward { protocol, host_address, host_port, .. } = forward;
+    if host_address.is_ipv6() {
+        return Ok(());
+    }
     let said = qmp
         .human(&format!("hostfwd_remove net0 {protocol}:{host_address}:{host_port}"), LIMIT)
         .map_err(|error| DriverError::failed(format!("could not close {forward}")).source(error))?;
-    if said.contains("removed") || said.is_empty() {
+    if said.contains("removed") || said.contains("not found") || said.is_empty() {
         Ok(())
     } else {
         Err(DriverError::failed(format!("could not close {forward}: {said}")))
@@ -91,6 +113,12 @@ pub(crate) fn close(qmp: &mut Qmp, forward: &Forward) -> Result<(), DriverError>
 /// Opens exactly this one; says whether its port here was free.
 pub(crate) fn bind(qmp: &mut Qmp, forward: &Forward) -> Result<bool, DriverError> {
     let Forward { protocol, host_address, host_port, guest_port } = forward;
+    if host_address.is_ipv6() {
+        return Ok(match protocol {
+            Protocol::Tcp => TcpListener::bind((*host_address, *host_port)).is_ok(),
+            Protocol::Udp => UdpSocket::bind((*host_address, *host_port)).is_ok(),
+        });
+    }
     let command = format!("hostfwd_add net0 {protocol}:{host_address}:{host_port}-:{guest_port}");
     let said = qmp
         .human(&command, LIMIT)

@@ -200,4 +200,8 @@ impl PortTable for InRange<Ports> {
     fn close(&mut self, forward: &Forward) -> Result<(), DriverError> {
         self.inner.close(forward)
     }
+
+    fn raise_backlogs(&mut self) -> bool {
+        self.inner.raise_backlogs()
+    }
 }

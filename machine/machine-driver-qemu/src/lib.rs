@@ -7,6 +7,7 @@
 //! Deliberately not here: keys, certificates, ssh, the store's records.
 
 mod accel;
+mod backlog;
 mod boot;
 mod check;
 mod command;

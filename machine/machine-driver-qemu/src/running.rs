@@ -12,7 +12,7 @@ use crate::config::PortRange;
 use crate::control::connect;
 use crate::process::Process;
 use crate::qmp::Qmp;
-use crate::{files, forward};
+use crate::{backlog, files, forward};
 
 /// The QEMU that a machine has now. The machine's next start brings another one.
 #[derive(Debug)]
@@ -92,7 +92,12 @@ impl Ports {
     ) -> Result<Forward, DriverError> {
         let host_address = IpAddr::V4(Ipv4Addr::LOCALHOST);
         let wanted = Forward { protocol, host_address, host_port: 0, guest_port };
-        forward::open(&mut self.qmp, self.place.id, range, &wanted, false)
+        forward::choose(&mut self.qmp, self.place.id, range, &wanted, false)
+    }
+
+    /// Gives all open TCP ports a full backlog; `false` if the kernel does not allow it.
+    pub fn raise_backlogs(&mut self) -> bool {
+        backlog::raise(&mut self.qmp)
     }
 
     /// Closes one.

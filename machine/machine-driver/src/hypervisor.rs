@@ -90,4 +90,9 @@ pub trait PortTable: Send {
 
     /// Closes a forward.
     fn close(&mut self, forward: &Forward) -> Result<(), DriverError>;
+
+    /// Gives all open TCP forwards a full backlog. If it returns `false`, they may drop connections that arrive together.
+    fn raise_backlogs(&mut self) -> bool {
+        false
+    }
 }

@@ -61,6 +61,9 @@ impl Session {
         E: AsyncWrite + Unpin,
     {
         let mut channel = self.handle.channel_open_session().await?;
+        if self.routes.has_agent() {
+            channel.agent_forward(false).await?;
+        }
         if let Some(pty) = &pty {
             let (columns, rows) = pty.size;
             channel.request_pty(false, &pty.term, columns, rows, 0, 0, &[]).await?;

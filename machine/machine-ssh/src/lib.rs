@@ -7,6 +7,7 @@ mod command;
 mod files;
 mod keys;
 mod login;
+mod reverse;
 mod session;
 mod tunnel;
 
@@ -14,4 +15,5 @@ pub use command::{Exit, Pty};
 pub use files::{CopyError, Files};
 pub use keys::{HostKey, KeyError, KeyPair};
 pub use login::LoginKey;
+pub use reverse::Endpoint;
 pub use session::{Session, SshError, Target};

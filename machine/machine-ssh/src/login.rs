@@ -12,7 +12,7 @@ use russh::keys::ssh_key::{Algorithm, HashAlg};
 use russh::keys::{self, PrivateKey, PrivateKeyWithHashAlg, PublicKey, decode_secret_key};
 
 use crate::SshError;
-use crate::session::HostKeyVerifier;
+use crate::session::Client;
 
 /// Servers end a connection after six tries.
 const TRIES: usize = 5;
@@ -55,7 +55,7 @@ impl LoginKey {
     /// Logs in; answers whether the server accepted a key.
     pub(crate) async fn log_in(
         &self,
-        handle: &mut Handle<HostKeyVerifier>,
+        handle: &mut Handle<Client>,
         user: &str,
         agent: Option<&Path>,
     ) -> Result<bool, SshError> {
@@ -73,7 +73,7 @@ impl LoginKey {
 }
 
 async fn with_key(
-    handle: &mut Handle<HostKeyVerifier>,
+    handle: &mut Handle<Client>,
     user: &str,
     key: &PrivateKey,
 ) -> Result<bool, SshError> {
@@ -89,7 +89,7 @@ async fn with_key(
 /// The hashes to sign with. OpenSSH accepts RSA keys with SHA-2 only since 8.8; servers that do not say what they
 /// accept may be too old for it.
 async fn hashes(
-    handle: &Handle<HostKeyVerifier>,
+    handle: &Handle<Client>,
     algorithm: &Algorithm,
 ) -> Result<Vec<Option<HashAlg>>, SshError> {
     if !matches!(algorithm, Algorithm::Rsa { .. }) {
@@ -103,7 +103,7 @@ async fn hashes(
 
 /// Nothing if there is no agent, or it has no such key.
 async fn with_agent(
-    handle: &mut Handle<HostKeyVerifier>,
+    handle: &mut Handle<Client>,
     user: &str,
     agent: Option<&Path>,
     is_ours: impl Fn(&PublicKey) -> bool,

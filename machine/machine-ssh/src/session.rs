@@ -5,11 +5,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use russh::client::{self, Handle, Handler};
+use russh::Channel;
+use russh::client::{self, ChannelOpenHandle, Handle, Handler, Msg};
 use russh::keys::PublicKeyOrCertificate;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use crate::reverse::{Origin, Routes};
 use crate::{HostKey, LoginKey};
 
 /// Where to log in, as whom, and what proves both sides.
@@ -91,8 +93,9 @@ impl From<russh::Error> for SshError {
 
 /// A logged-in connection.
 pub struct Session {
-    pub(crate) handle: Handle<HostKeyVerifier>,
+    pub(crate) handle: Handle<Client>,
     seen: Arc<Mutex<Option<HostKey>>>,
+    pub(crate) routes: Arc<Routes>,
     /// Commands and file transfers go through `sudo`.
     pub(crate) sudo: bool,
 }
@@ -141,7 +144,8 @@ impl Session {
         // Without it a keystroke may wait for the last one's acknowledgement.
         let _ = stream.set_nodelay(true);
         let seen = Arc::new(Mutex::new(None));
-        let verifier = HostKeyVerifier { pinned: target.host_key.clone(), seen: Arc::clone(&seen) };
+        let routes = Arc::new(Routes::new());
+        let verifier = Client { pinned: target.host_key.clone(), seen: Arc::clone(&seen), routes: Arc::clone(&routes) };
         let config = client::Config {
             keepalive_interval: Some(Duration::from_secs(15)),
             nodelay: true,
@@ -156,17 +160,18 @@ impl Session {
         if !key.log_in(&mut handle, &target.user, agent).await? {
             return Err(SshError::Denied { address, user: target.user.clone() });
         }
-        Ok(Self { handle, seen, sudo: false })
+        Ok(Self { handle, seen, routes, sudo: false })
     }
 }
 
-/// Believes only the pinned key.
-pub(crate) struct HostKeyVerifier {
+/// Believes only the pinned key, and accepts only the channels that were requested.
+pub(crate) struct Client {
     pinned: Option<HostKey>,
     seen: Arc<Mutex<Option<HostKey>>>,
+    routes: Arc<Routes>,
 }
 
-impl Handler for HostKeyVerifier {
+impl Handler for Client {
     type Error = russh::Error;
 
     async fn check_server_key(&mut self, presented: &PublicKeyOrCertificate) -> Result<bool, russh::Error> {
@@ -176,5 +181,40 @@ impl Handler for HostKeyVerifier {
             *seen = HostKey::from_public(&line).ok();
         }
         Ok(believed)
+    }
+
+    async fn server_channel_open_forwarded_tcpip(
+        &mut self,
+        channel: Channel<Msg>,
+        address: &str,
+        port: u32,
+        _originator_address: &str,
+        _originator_port: u32,
+        reply: ChannelOpenHandle,
+        _session: &mut client::Session,
+    ) -> Result<(), russh::Error> {
+        self.routes.open(&Origin::Port(address.to_owned(), port), channel, reply);
+        Ok(())
+    }
+
+    async fn server_channel_open_forwarded_streamlocal(
+        &mut self,
+        channel: Channel<Msg>,
+        path: &str,
+        reply: ChannelOpenHandle,
+        _session: &mut client::Session,
+    ) -> Result<(), russh::Error> {
+        self.routes.open(&Origin::Socket(path.to_owned()), channel, reply);
+        Ok(())
+    }
+
+    async fn server_channel_open_agent_forward(
+        &mut self,
+        channel: Channel<Msg>,
+        reply: ChannelOpenHandle,
+        _session: &mut client::Session,
+    ) -> Result<(), russh::Error> {
+        self.routes.open(&Origin::Agent, channel, reply);
+        Ok(())
     }
 }

@@ -35,6 +35,7 @@ pub(crate) const GROUPS: Groups = &[
             "inspect",
             "ip",
             "url",
+            "ssh-config",
         ],
     ),
     ("Clusters", &["cluster", "fleetctl", "kvctl", "etcdctl", "monitoring", "pxe", "discovery", "swarm"]),
@@ -81,6 +82,7 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
         "rmachine ssh web
          rmachine ssh web journalctl -n 20",
     ),
+    ("ssh-config", "rmachine ssh-config web >> ~/.ssh/config    # then: ssh web"),
     ("rm", "rmachine rm web"),
     (
         "mount",

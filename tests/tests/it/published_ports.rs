@@ -1,6 +1,6 @@
 //! What containers publish, as the workstation sees it.
 
-use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -21,8 +21,11 @@ fn what_containers_publish_is_open_here_while_they_run() -> Result<()> {
     docker(&["run", "-d", "--name", "site", "-p", &format!("{plain}:80"), "app", "sh", "-c", SERVE])?;
     ensure!(is_open(plain), "closed although `docker run` has returned");
     eventually("the page is served", SOON, || says_hello(plain))?;
-    publish(&format!("127.0.0.1:{inner}:80"))?;
-    eventually("a port of the machine's loopback is served", SOON, || says_hello(inner))?;
+    ensure!(says_hello_at("[::1]", plain), "closed on ::1");
+    takes_a_burst(&here, (Ipv4Addr::LOCALHOST, plain).into())?;
+    publish(&format!("127.0.0.11:{inner}:80"))?;
+    eventually("a port of the machine's loopback is served", SOON, || says_hello_at("127.0.0.11", inner))?;
+    ensure!(!is_open(inner), "open on another address than the one that was given");
     docker(&[
         "run",
         "-d",
@@ -109,8 +112,23 @@ fn is_open(port: u16) -> bool {
     TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok()
 }
 
+/// While QEMU stands still nothing is accepted, so the backlog must hold them all.
+fn takes_a_burst(here: &Workstation, address: SocketAddr) -> Result<()> {
+    let qemu = here.qemu_pid("web")?.to_string();
+    let signal = |name| ran(std::process::Command::new("kill").args([name, &qemu]));
+    signal("-STOP")?;
+    let connect = |_| TcpStream::connect_timeout(&address, Duration::from_millis(950));
+    let connected: std::io::Result<Vec<_>> = (0..8).map(connect).collect();
+    signal("-CONT")?;
+    connected.map(drop).with_context(|| format!("a connection to {address} was dropped"))
+}
+
 fn says_hello(port: u16) -> bool {
-    let url = format!("http://127.0.0.1:{port}/");
+    says_hello_at("127.0.0.1", port)
+}
+
+fn says_hello_at(host: &str, port: u16) -> bool {
+    let url = format!("http://{host}:{port}/");
     let page =
         ran(std::process::Command::new("curl").args(["-s", "--noproxy", "*", "--max-time", "5", &url]));
     page.is_ok_and(|page| page.stdout == "hello\n")

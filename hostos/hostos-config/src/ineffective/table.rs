@@ -90,6 +90,7 @@ pub(super) const UNITS: &str = "*.target *.slice *.device -.mount init.scope dir
      afterburn.service coreos-metadata.service coreos-metadata-hostname.service coreos-metadata-sshkeys@*.service \
      docker.socket systemd-networkd-wait-online.service \
      etcd.service etcd2.service fleet.service hostos-install.service hostos-update.service kv.service sshd.service \
+     ssh-agent-relay.service ssh-agent-relay.socket \
      sshd.socket sudo.service sudo.socket systemd-fsck@*.service systemd-sysctl.service \
      systemd-tmpfiles-clean.service systemd-tmpfiles-clean.timer systemd-tmpfiles-setup.service";
 

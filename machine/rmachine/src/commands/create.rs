@@ -162,6 +162,9 @@ fn finish(
     save_progress(context, machine, Progress::Driver)?;
     machine.drive(context, printer, limit, |driver, session| driver.create(session, config.as_bytes()))?;
     let dir = machine.place.dir.clone();
+    if args.ssh_agent {
+        crate::ports::agent::allow(&dir)?;
+    }
     // The disk has time for the keys while the machine starts.
     let (up, synced) = thread::scope(|scope| {
         let sync = scope.spawn(|| sync_keys(context, &dir));

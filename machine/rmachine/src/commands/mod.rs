@@ -36,6 +36,7 @@ pub(crate) mod set;
 pub(crate) mod show;
 pub(crate) mod snapshot;
 pub(crate) mod ssh;
+pub(crate) mod ssh_config;
 pub(crate) mod status;
 pub(crate) mod swarm;
 pub(crate) mod tools;
@@ -178,6 +179,11 @@ commands! {
     ServeSocket(crate::socket::Serve) => crate::socket::run,
     /// Log in to a machine, or run a command on it
     Ssh(ssh::Ssh) => ssh::run,
+    /// Print entries for ~/.ssh/config, for OpenSSH and editors
+    SshConfig(ssh_config::SshConfig) => ssh_config::run,
+    /// Be the ProxyCommand of those entries
+    #[command(hide = true)]
+    SshProxy(ssh_config::Proxy) => ssh_config::proxy,
     /// Turn machines on
     Start(power::Power) => power::start,
     /// Print the state of a machine, or of a cluster

@@ -6,7 +6,6 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use machine_core::driver::{Forward, Protocol};
-use machine_core::ports::{ENGINE_PORT, FLEET_PORT, KV_PORT, SSH_PORT};
 use machine_core::published::MachinePort;
 use serde_json::{Value, json};
 
@@ -14,12 +13,9 @@ use crate::commands::power::locked;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::machine::{Machine, READY_LIMIT, known, name_or_default};
-use crate::ports::{ContainerPort, Request, call_companion};
+use crate::ports::{ContainerPort, OWN, Request, call_companion, here};
 use crate::progress::Printer;
 use crate::table::align;
-
-/// Ports of a machine that rmachine itself goes through.
-const OWN: [u16; 4] = [SSH_PORT, ENGINE_PORT, KV_PORT, FLEET_PORT];
 
 /// What to do with ports.
 #[derive(Debug, Args)]
@@ -84,11 +80,13 @@ fn add(context: &Context, change: &Change) -> Result<(), Failure> {
             Some(open) => open,
             None => open_beside_containers(context, &mut machine, &printer, wanted)?,
         };
-        let Forward { host_address, host_port, .. } = opened;
-        if host_port == 0 {
-            say!("{host_address}:(chosen at the next start)");
+        // The companion adds its listeners.
+        let port = MachinePort { protocol: opened.protocol, port: opened.guest_port };
+        call_companion(context, &machine, Request::Open(port))?;
+        if opened.host_port == 0 {
+            say!("{}:(chosen at the next start)", opened.host_address);
         } else {
-            say!("{host_address}:{host_port}");
+            say!("{}", here(&opened));
         }
     }
     Ok(())
@@ -147,9 +145,9 @@ fn open_inner(
     }
     let is_same = wanted.host_port == 0 || has_same_number(&opened.forward, wanted);
     if !is_same || wanted.host_address != opened.forward.host_address {
-        let Forward { host_address, host_port, .. } = opened.forward;
         return Err(refuse(&format!(
-            "is published on one address of `{name}` only, and opened as {host_address}:{host_port}"
+            "is published on one address of `{name}` only, and opened as {}",
+            here(&opened.forward)
         )));
     }
     Ok(opened.forward)
@@ -211,17 +209,16 @@ fn rm(context: &Context, change: &Change) -> Result<(), Failure> {
                 driver.remove_forward(session, &forward)
             })?;
         }
-        // Or else its container would open it again.
-        if let Some(port) = published.iter().map(ContainerPort::port).find(|port| port.is_behind(&forward)) {
-            call_companion(context, &machine, Request::Close(port))?;
-        }
+        // The companion closes its listeners, and does not open it again for a container.
+        let port = MachinePort { protocol: forward.protocol, port: forward.guest_port };
+        call_companion(context, &machine, Request::Close(port))?;
     }
     Ok(())
 }
 
 /// The open port that a word means: what stands under HERE or THERE in the list, or what opened it.
 fn chosen(open: &[Forward], text: &str) -> Result<Forward, Failure> {
-    let here = |it: &Forward| format!("{}:{}", it.host_address, it.host_port);
+    let here = |it: &Forward| here(it).to_string();
     let (place, protocol) = text.split_once('/').map_or((text, None), |(place, it)| (place, Some(it)));
     let has_protocol = |it: &Forward| protocol.is_none_or(|protocol| it.protocol.to_string() == protocol);
     if let Some(found) = open.iter().find(|it| here(it) == place && has_protocol(it)) {
@@ -296,10 +293,10 @@ impl Line<'_> {
     }
 
     fn cells(&self) -> Vec<String> {
-        let Forward { host_address, host_port, guest_port, protocol } = self.forward;
+        let Forward { host_port, guest_port, protocol, .. } = self.forward;
         let is_closed = *host_port == 0 && self.container.is_some();
         let mut cells = vec![
-            if is_closed { "-".to_owned() } else { format!("{host_address}:{host_port}") },
+            if is_closed { "-".to_owned() } else { here(self.forward).to_string() },
             format!("{guest_port}/{protocol}"),
             self.container.map_or("-", |it| &it.container).to_owned(),
         ];
@@ -331,6 +328,7 @@ fn parse(text: &str) -> Result<Forward, Failure> {
     let (rest, guest) = ports.rsplit_once(':').map_or((None, ports), |(rest, guest)| (Some(rest), guest));
     let (address, host) = match rest {
         None => (None, "0"),
+        Some(rest) if rest.ends_with(']') => (Some(rest), guest),
         Some(rest) => match rest.rsplit_once(':') {
             Some((address, host)) => (Some(address), host),
             // As `port ls` prints a port here.
@@ -345,8 +343,10 @@ fn parse(text: &str) -> Result<Forward, Failure> {
     Ok(Forward {
         protocol,
         host_address: match address {
-            // QEMU's own network forwards IPv4 only.
-            Some(address) => IpAddr::V4(address.parse::<Ipv4Addr>().map_err(|_| wrong())?),
+            Some(address) => match address.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
+                Some(address) => IpAddr::V6(address.parse().map_err(|_| wrong())?),
+                None => IpAddr::V4(address.parse().map_err(|_| wrong())?),
+            },
             None => IpAddr::V4(Ipv4Addr::LOCALHOST),
         },
         host_port: host.parse().map_err(|_| wrong())?,
@@ -365,7 +365,10 @@ mod tests {
         assert_eq!(shown("8080:80/udp").expect("a port"), "127.0.0.1:8080 -> 80/udp");
         assert_eq!(shown("0.0.0.0:8080:80/tcp").expect("a port"), "0.0.0.0:8080 -> 80/tcp");
         assert_eq!(shown("127.0.0.1:8080").expect("a port"), "127.0.0.1:8080 -> 8080/tcp");
-        for bad in ["", "0", "x", "80/sctp", "1:2:3:4", "70000", "host:1:2", ":80"] {
+        for (text, listens_on) in [("[::1]:81:80", "[::1]:81"), ("[::]:80", "[::]:80")] {
+            assert_eq!(here(&parse(text).expect(text)).to_string(), listens_on);
+        }
+        for bad in ["::1:81:80", "[1.2.3.4]:80", "", "0", "x", "80/sctp", "1:2:3:4", "70000", "host:1:2", ":80"] {
             assert!(shown(bad).is_err(), "{bad}");
         }
     }

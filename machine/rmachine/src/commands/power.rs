@@ -185,6 +185,7 @@ pub(crate) fn bring_up(
 ) -> Result<(), Failure> {
     switch::ensure_for(context, machine)?;
     crate::workstation::refresh(context, machine, observer)?;
+    ports::adopt_hypervisors();
     machine.drive(context, observer, limit, |driver, session| driver.start(session))?;
     directories::ensure_all(context, machine, observer)?;
     machine.drive(context, observer, limit, |driver, session| driver.wait_ready(session))?;

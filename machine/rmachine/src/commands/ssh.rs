@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use clap::Args;
 use futures_util::future::join_all;
-use machine_ssh::{HostKey, Pty, Session, SshError, Target};
+use machine_core::driver::SshEndpoint;
+use machine_ssh::{Endpoint, HostKey, Pty, Session, SshError, Target};
 use machine_types::{MachineName, State};
 use nix::sys::termios::{SetArg, Termios, cfmakeraw, tcgetattr, tcsetattr};
 use tokio::net::TcpListener;
@@ -29,7 +30,8 @@ use options::Options;
 pub(crate) struct Ssh {
     /// Name of the machine, or USER@NAME [default: default]
     name: Option<String>,
-    /// Options of ssh such as -t or -L, then the command; without one, a shell
+    /// Options of ssh such as -t, -A, -L or -R, then the command; without one,
+    /// a shell
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     command: Vec<String>,
 }
@@ -90,10 +92,7 @@ pub(crate) fn target(machine: &Machine) -> Result<Target, Failure> {
         State::Paused => return Err(paused(name)),
         _ => {}
     }
-    let endpoint = machine
-        .driver
-        .ssh()
-        .ok_or_else(|| Failure::new(format!("machine `{name}` has no ssh server that rmachine knows of")))?;
+    let endpoint = endpoint(machine)?;
     let dir = &machine.place.dir;
     let text = |path: &Path| {
         let bytes = machine_store::read(path)?;
@@ -103,7 +102,7 @@ pub(crate) fn target(machine: &Machine) -> Result<Target, Failure> {
     let mut target = Target {
         address: socket_address(&endpoint.host, endpoint.port)?,
         user: endpoint.user,
-        private_key: text(foreign.as_deref().unwrap_or(&dir.join("id_ed25519")))?,
+        private_key: text(&key_path(machine)?)?,
         host_key: None,
         limit: CONNECT,
     };
@@ -114,6 +113,18 @@ pub(crate) fn target(machine: &Machine) -> Result<Target, Failure> {
         .map_err(|error| Failure::because(format!("{} is unusable", known_hosts.display()), &error))?;
     target.host_key = Some(host_key);
     Ok(target)
+}
+
+/// Where a machine's ssh server is, or was when it last ran.
+pub(crate) fn endpoint(machine: &Machine) -> Result<SshEndpoint, Failure> {
+    let name = &machine.record.name;
+    let unknown = || Failure::new(format!("machine `{name}` has no ssh server that rmachine knows of"));
+    machine.driver.ssh().ok_or_else(unknown)
+}
+
+/// The file of the key to log in with.
+pub(crate) fn key_path(machine: &Machine) -> Result<PathBuf, Failure> {
+    Ok(foreign_key(machine)?.unwrap_or_else(|| machine.place.dir.join("id_ed25519")))
 }
 
 /// docker-machine believes any host key. So does the first connection here, and later ones insist on the same.
@@ -188,6 +199,23 @@ pub(crate) fn ssh_failure(error: &SshError) -> Failure {
 
 async fn run_session(target: &Target, options: &Options, command: Option<&str>) -> Result<u8, Failure> {
     let session = Session::connect(target).await.map_err(|error| ssh_failure(&error))?;
+    if options.agent {
+        match crate::ports::agent::of_environment() {
+            Ok(socket) => session.forward_agent(socket),
+            // As with OpenSSH, the command runs without it.
+            Err(failure) => eprintln!("warning: {}", failure.message),
+        }
+    }
+    for (remote, local) in &options.remote_tunnels {
+        let opened = session.listen(remote, local.clone()).await.map_err(|error| {
+            Failure::because(format!("the machine does not listen on {remote}"), &error)
+                .hint("it may be in use there; a port below 1024 needs `-l root`")
+                .code(255)
+        })?;
+        if let (Endpoint::Port(_, port), true) = (&opened, opened != *remote) {
+            eprintln!("Allocated port {port} for remote forward to {local}");
+        }
+    }
     let mut tunnels = Vec::new();
     for tunnel in &options.tunnels {
         let listener = TcpListener::bind(tunnel.listen).await.map_err(|error| {

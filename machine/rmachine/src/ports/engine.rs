@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use machine_core::published::{PublishedPorts, of_ingress, of_list, of_request};
+use machine_core::published::{Bindings, bindings_of_ingress, bindings_of_list, bindings_of_request};
 use reqwest::{Client, Response};
 use serde_json::Value;
 use tokio::sync::mpsc::Sender;
@@ -58,21 +58,21 @@ impl Engine {
     }
 
     /// What running containers and swarm services publish.
-    pub(super) async fn published(&self) -> reqwest::Result<PublishedPorts> {
-        let mut ports = of_list(&self.get_json("/containers/json").await?);
+    pub(super) async fn published(&self) -> reqwest::Result<Bindings> {
+        let mut ports = bindings_of_list(&self.get_json("/containers/json").await?);
         match self.get_json("/_node/ports").await {
             // An engine of an earlier release.
             Err(error) if error.is_status() => {}
-            ingress => ports.extend(of_ingress(&ingress?)),
+            ingress => ports.extend(bindings_of_ingress(&ingress?)),
         }
         Ok(ports)
     }
 
     /// What a container will publish that does not run yet.
-    pub(super) async fn requested(&self, id: &str) -> reqwest::Result<PublishedPorts> {
+    pub(super) async fn requested(&self, id: &str) -> reqwest::Result<Bindings> {
         let container = self.get_json(&format!("/containers/{id}/json")).await?;
         let runs = container["State"]["Running"] == true;
-        Ok(if runs { PublishedPorts::new() } else { of_request(&container) })
+        Ok(if runs { Bindings::new() } else { bindings_of_request(&container) })
     }
 
     async fn get_json(&self, path: &str) -> reqwest::Result<Value> {

@@ -3,14 +3,18 @@
 //!
 //! Here is what commands need of it; the companion itself is in `companion`.
 
+pub(crate) mod agent;
 mod companion;
 mod engine;
+mod front;
+mod listener;
+mod table;
 mod tunnel;
 mod watch;
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
-use std::net::Shutdown;
+use std::net::{Shutdown, SocketAddr};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::net::UnixStream;
@@ -19,17 +23,21 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use companion::CLOSED;
 pub(crate) use companion::{Companion, run};
 use machine_core::driver::Forward;
 use machine_core::files;
+use machine_core::ports::{ENGINE_PORT, FLEET_PORT, KV_PORT, SSH_PORT};
 use machine_core::published::MachinePort;
 use machine_types::{MachineName, State};
 use serde::{Deserialize, Serialize};
+use table::CLOSED;
 
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::machine::Machine;
+
+/// Ports of a machine that rmachine itself goes through.
+pub(crate) const OWN: [u16; 4] = [SSH_PORT, ENGINE_PORT, KV_PORT, FLEET_PORT];
 
 const SOCKET: &str = "ports.sock";
 /// From the start of a companion until it answers.
@@ -71,6 +79,18 @@ impl ContainerPort {
     pub(crate) fn port(&self) -> MachinePort {
         MachinePort { protocol: self.forward.protocol, port: self.forward.guest_port }
     }
+}
+
+/// Keeps the QEMUs that this process starts among its descendants, although they daemonize. Where only ancestors may
+/// trace a process, that lets it raise the backlog of their ports.
+pub(crate) fn adopt_hypervisors() {
+    // Otherwise ssh and the engine keep QEMU's backlog there.
+    let _ = nix::sys::prctl::set_child_subreaper(true);
+}
+
+/// The address of a forward on this workstation.
+pub(crate) fn here(forward: &Forward) -> SocketAddr {
+    SocketAddr::new(forward.host_address, forward.host_port)
 }
 
 /// Starts the companion of a machine that was just started.
@@ -139,16 +159,15 @@ pub(crate) fn known(machine: &Machine) -> Vec<ContainerPort> {
 }
 
 fn warning(machine: &MachineName, port: &ContainerPort) -> String {
-    let Forward { host_address, host_port, .. } = port.forward;
-    let place = match host_port {
+    let place = match port.forward.host_port {
         0 => "closed here".to_owned(),
-        number => format!("open at {host_address}:{number}"),
+        _ => format!("open at {}", here(&port.forward)),
     };
     format!("port {} of `{}` on `{machine}` is {place}: {}", port.port(), port.container, port.note)
 }
 
 fn is_wanted(machine: &Machine) -> bool {
-    machine.forwards_published_ports()
+    machine.kind.hypervisor().is_some()
 }
 
 fn request_from(dir: &Path, request: Request, limit: Duration) -> io::Result<Vec<ContainerPort>> {

@@ -39,6 +39,9 @@ pub(crate) struct Create {
     /// registry certificates when it starts [default: on]
     #[arg(long, value_name = "on|off", hide_possible_values = true)]
     pub(super) workstation_settings: Option<crate::workstation::Sharing>,
+    /// Let containers use your ssh agent, at /run/host-services/ssh-auth.sock
+    #[arg(long)]
+    pub(super) ssh_agent: bool,
     /// Seconds that the machine may take until it is ready
     #[arg(long, visible_alias = "qemu-ready-timeout", default_value_t = READY_LIMIT.as_secs())]
     #[arg(value_name = "SECONDS")]
@@ -184,6 +187,9 @@ impl Create {
         if kind.hypervisor().is_none() && !self.mount.is_empty() {
             return Err(Failure::new(format!("the driver `{}` has no `--mount`", self.driver))
                 .hint("copy the files with `rmachine scp -r`"));
+        }
+        if self.ssh_agent {
+            crate::ports::agent::check(kind)?;
         }
         let names: std::collections::BTreeSet<_> = self.names.iter().collect();
         if names.len() < self.names.len() {

@@ -3,6 +3,8 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use machine_ssh::Endpoint;
+
 use crate::failure::Failure;
 
 /// What the options ask for.
@@ -12,6 +14,10 @@ pub(crate) struct Options {
     pub(crate) terminal: Option<bool>,
     /// `-L`.
     pub(crate) tunnels: Vec<Tunnel>,
+    /// `-R`: where the machine listens, and where that leads here.
+    pub(crate) remote_tunnels: Vec<(Endpoint, Endpoint)>,
+    /// `-A`, `-a`.
+    pub(crate) agent: bool,
     /// `-l`.
     pub(crate) user: Option<String>,
     /// `-N`: tunnels only.
@@ -29,7 +35,7 @@ pub(crate) struct Tunnel {
 }
 
 /// Flags without a value that change nothing here: compression, verbosity, no forwarding, address families.
-const ACCEPTED: &str = "Cqvaxk46";
+const ACCEPTED: &str = "Cqvxk46";
 /// Settings for `-o` that hold anyway, or only concern the client's own files and timeouts.
 const SETTINGS: [&str; 14] = [
     "stricthostkeychecking",
@@ -63,10 +69,11 @@ pub(crate) fn parse(words: &[String]) -> Result<(Options, &[String]), Failure> {
             match flag {
                 't' => options.terminal = Some(true),
                 'T' => options.terminal = Some(false),
+                'A' | 'a' => options.agent = flag == 'A',
                 'N' => options.no_command = true,
                 'n' => options.no_input = true,
                 flag if ACCEPTED.contains(flag) => {}
-                'L' | 'l' | 'o' => {
+                'L' | 'R' | 'l' | 'o' => {
                     let attached: String = flags.by_ref().collect();
                     let value = if attached.is_empty() {
                         let (value, tail) = rest.split_first().ok_or_else(|| {
@@ -90,8 +97,8 @@ const EXAMPLE: &str = "as in `rmachine ssh NAME -t -L 8080:localhost:80 COMMAND`
 
 fn refuse(option: &str) -> Failure {
     Failure::new(format!("this ssh client has no `{option}`")).hint(
-        "leave it out; if the word belongs to the command, quote the command, or use the machine's key with OpenSSH: \
-         `rmachine inspect -f '{{.Driver.SSHKeyPath}}' NAME`",
+        "leave it out; if the word belongs to the command, quote the command, or use OpenSSH: \
+         `rmachine ssh-config NAME` prints its settings",
     )
 }
 
@@ -99,6 +106,7 @@ impl Options {
     fn set(&mut self, flag: char, value: &str) -> Result<(), Failure> {
         match flag {
             'L' => self.tunnels.push(tunnel(value)?),
+            'R' => self.remote_tunnels.push(remote_tunnel(value)?),
             'l' => self.user = Some(value.to_owned()),
             _ => self.set_by_name(value)?,
         }
@@ -119,6 +127,9 @@ impl Options {
             }
             "user" => self.user = Some(value.to_owned()),
             "localforward" => self.tunnels.push(tunnel(&value.replace(' ', ":"))?),
+            "remoteforward" => self.remote_tunnels.push(remote_tunnel(&value.replace(' ', ":"))?),
+            "forwardagent" if matches!(value, "yes" | "no") => self.agent = value == "yes",
+            "exitonforwardfailure" if value == "yes" => {}
             known if SETTINGS.contains(&known) => {}
             _ => return Err(refuse(&format!("-o {setting}"))),
         }
@@ -152,6 +163,27 @@ fn tunnel(text: &str) -> Result<Tunnel, Failure> {
         }
         _ => Err(wrong()),
     }
+}
+
+/// `[ADDRESS:]PORT:HOST:PORT`, where either end may be the path of a socket instead.
+fn remote_tunnel(text: &str) -> Result<(Endpoint, Endpoint), Failure> {
+    let endpoint = |parts: &[String]| match parts {
+        [path] if path.contains('/') => Some(Endpoint::Socket(path.into())),
+        [port] => Some(Endpoint::Port("localhost".into(), port.parse().ok()?)),
+        [host, port] => Some(Endpoint::Port(host.clone(), port.parse().ok()?)),
+        _ => None,
+    };
+    let both = || {
+        let parts = split(text)?;
+        let local_parts = if parts.last()?.contains('/') { 1 } else { 2 };
+        let (remote, local) = parts.split_at(parts.len().checked_sub(local_parts)?);
+        let local = endpoint(local).filter(|it| !matches!(it, Endpoint::Port(host, port) if host.is_empty() || *port == 0));
+        endpoint(remote).zip(local)
+    };
+    both().ok_or_else(|| {
+        Failure::new(format!("`-R {text}` is not a valid tunnel"))
+            .hint("write `-R [ADDRESS:]PORT-THERE:HOST:PORT-HERE`, as in `-R 9000:localhost:9000`")
+    })
 }
 
 /// At colons outside of brackets; the brackets go.
@@ -192,15 +224,34 @@ mod tests {
     #[test]
     fn what_this_client_cannot_do_is_refused_by_name() {
         for (line, named) in [
-            ("-A ls", "-A"),
+            ("-X ls", "-X"),
             ("-D 1080", "-D"),
-            ("-R 1:a:2", "-R"),
+            ("-R 1080", "-R"),
             ("-o ProxyJump=x ls", "-o ProxyJump=x"),
             ("-L", "-L"),
         ] {
             let failure = parse(&words(line)).expect_err(line);
             assert!(failure.message.contains(named) && !failure.hint.is_empty(), "{}", failure.message);
         }
+    }
+
+    #[test]
+    fn remote_tunnels_join_ports_and_sockets() {
+        let shown = |text: &str| remote_tunnel(text).map(|(remote, local)| format!("{remote} {local}")).ok();
+        for (text, expected) in [
+            ("9000:localhost:80", "localhost:9000 localhost:80"),
+            ("[::]:0:[::1]:80", "[::]:0 [::1]:80"),
+            ("9000:/run/s", "localhost:9000 /run/s"),
+            ("/tmp/a:db:5432", "/tmp/a db:5432"),
+            ("/tmp/a:./b", "/tmp/a ./b"),
+        ] {
+            assert_eq!(shown(text).as_deref(), Some(expected));
+        }
+        for bad in ["", "80", "80:80", "/a", "x:db:80", "1:db:0", "1::2", "a:1:2:db:3"] {
+            assert_eq!(shown(bad), None, "{bad}");
+        }
+        let agent = |line| parse(&words(line)).expect(line).0.agent;
+        assert_eq!(["-A", "-Aa", "-o ForwardAgent=yes", "-t"].map(agent), [true, false, true, false]);
     }
 
     #[test]

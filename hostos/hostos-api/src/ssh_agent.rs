@@ -1,0 +1,13 @@
+//! Where a local machine offers its user's ssh agent to containers.
+
+/// What containers mount; the path is Docker Desktop's.
+pub const SOCKET: &str = "/run/host-services/ssh-auth.sock";
+
+/// The socket unit that listens there, and the service that relays to [`UPSTREAM`].
+pub const UNIT: &str = "ssh-agent-relay";
+
+/// The socket unit starts only if this directory exists.
+pub const DIRECTORY: &str = "/run/ssh-agent-relay";
+
+/// The socket that the workstation forwards to the agent over ssh.
+pub const UPSTREAM: &str = "/run/ssh-agent-relay/upstream.sock";

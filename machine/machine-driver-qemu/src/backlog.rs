@@ -1,0 +1,94 @@
+//! Lets QEMU's forwarded ports take connections in bursts.
+//!
+//! QEMU listens with a backlog of 1 and has no setting for it. `listen` on a copy of its descriptor raises the backlog
+//! in place. The kernel hands out such a copy only to a process that may trace QEMU: under Yama's `ptrace_scope=1`, to
+//! its ancestors.
+
+use std::io;
+use std::os::fd::RawFd;
+
+use rustix::net::listen;
+use rustix::net::sockopt::socket_acceptconn;
+use rustix::process::{
+    Pid, PidfdFlags, PidfdGetfdFlags, Resource, Rlimit, getrlimit, pidfd_getfd, pidfd_open, prlimit,
+};
+
+use crate::forward;
+use crate::qmp::Qmp;
+
+/// The kernel caps it at `net.core.somaxconn`.
+const BACKLOG: i32 = 65_535;
+/// Each port and each connection is a descriptor, and QEMU 7 keeps the usual soft limit of 1,024.
+const DESCRIPTORS: u64 = 65_536;
+
+/// Raises the backlog of all forwarded TCP ports; `false` if the kernel does not allow it.
+pub(crate) fn raise(qmp: &mut Qmp) -> bool {
+    let raised = peer(qmp).and_then(|qemu| {
+        let table = forward::table(qmp).map_err(io::Error::other)?;
+        raise_in(qemu, table.lines().filter_map(tcp_listener))
+    });
+    raised.inspect_err(|error| tracing::debug!(%error, "QEMU keeps its backlog of 1")).is_ok()
+}
+
+/// Raises QEMU's limit of open files, as far as this user may.
+pub(crate) fn raise_descriptor_limit(qmp: &Qmp) {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let limit = Rlimit { current: Some(maximum.map_or(DESCRIPTORS, |it| it.min(DESCRIPTORS))), maximum };
+    if let Err(error) = peer(qmp).and_then(|qemu| Ok(prlimit(Some(qemu), Resource::Nofile, limit)?)) {
+        tracing::debug!(%error, "QEMU keeps its limit of open files");
+    }
+}
+
+fn peer(qmp: &Qmp) -> io::Result<Pid> {
+    // Not rustix's: the pid is 0 for a peer in another pid namespace, which its type cannot hold.
+    let peer = nix::sys::socket::getsockopt(qmp, nix::sys::socket::sockopt::PeerCredentials)?;
+    Pid::from_raw(peer.pid()).ok_or_else(|| io::Error::other("QEMU is in another pid namespace"))
+}
+
+fn raise_in(process: Pid, descriptors: impl Iterator<Item = RawFd>) -> io::Result<()> {
+    let process = pidfd_open(process, PidfdFlags::empty())?;
+    for descriptor in descriptors {
+        let socket = match pidfd_getfd(&process, descriptor, PidfdGetfdFlags::empty()) {
+            Err(rustix::io::Errno::BADF) => continue,
+            result => result?,
+        };
+        // Another command may have closed the port, and its number may be another socket's by now.
+        if socket_acceptconn(&socket) == Ok(true) {
+            listen(&socket, BACKLOG)?;
+        }
+    }
+    Ok(())
+}
+
+/// The descriptor in a line of `info usernet`.
+fn tcp_listener(line: &str) -> Option<RawFd> {
+    line.trim_start().strip_prefix("TCP[HOST_FORWARD]")?.split_whitespace().next()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+    use std::os::fd::AsRawFd as _;
+    use std::time::Duration;
+
+    use rustix::net::{AddressFamily, SocketType, socket};
+
+    use super::*;
+
+    #[test]
+    fn a_listener_takes_a_burst_and_other_sockets_stay_as_they_are() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        listen(&listener, 1).unwrap();
+        let other = socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
+        let table = format!(
+            "  TCP[HOST_FORWARD] {} 127.0.0.1 1 10.0.2.15 22 0 0\n  TCP[HOST_FORWARD] {} * 2 10.0.2.15 23 0 0",
+            listener.as_raw_fd(),
+            other.as_raw_fd()
+        );
+        raise_in(rustix::process::getpid(), table.lines().filter_map(tcp_listener)).unwrap();
+        let address = listener.local_addr().unwrap();
+        let connect = |_| TcpStream::connect_timeout(&address, Duration::from_millis(900)).unwrap();
+        drop((0..100).map(connect).collect::<Vec<_>>());
+        assert_eq!(socket_acceptconn(&other), Ok(false));
+    }
+}

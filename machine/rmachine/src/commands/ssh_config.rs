@@ -1,0 +1,161 @@
+//! `rmachine ssh-config`: entries for `~/.ssh/config`, so that OpenSSH and editors reach machines by name.
+//!
+//! An entry names no port, since ports and addresses change: its `ProxyCommand` looks them up for each connection.
+
+use std::path::Path;
+use std::process::ExitCode;
+
+use clap::Args;
+use machine_types::MachineName;
+use tokio::io::{AsyncWriteExt as _, copy, stdin, stdout};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::commands::ssh;
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::machine::{Machine, all_known};
+
+/// Flags of `ssh-config`.
+#[derive(Debug, Args)]
+pub(crate) struct SshConfig {
+    /// Names of the machines [default: default]
+    #[arg(value_name = "NAME")]
+    names: Vec<String>,
+}
+
+/// Words of the hidden command that is the `ProxyCommand`.
+#[derive(Debug, Args)]
+pub(crate) struct Proxy {
+    /// Name of the machine
+    name: MachineName,
+}
+
+pub(crate) fn run(context: &Context, args: &SshConfig) -> Result<ExitCode, Failure> {
+    let program =
+        std::env::current_exe().map_err(|error| Failure::because("could not find this program", &error))?;
+    let of_machine = |name| entry_of(&Machine::load(context, name)?, &program);
+    let names = all_known(context, &args.names)?;
+    put!("{}", names.iter().map(of_machine).collect::<Result<Vec<_>, _>>()?.join("\n"));
+    Ok(ExitCode::SUCCESS)
+}
+
+fn entry_of(machine: &Machine, program: &Path) -> Result<String, Failure> {
+    let user = ssh::endpoint(machine)?.user;
+    let known_hosts = machine.place.dir.join("known_hosts");
+    if !machine_store::is_there(&known_hosts)? {
+        // The first connection pins the key of a machine that docker-machine made.
+        ssh::target(machine)?;
+    }
+    let key = ssh::key_path(machine)?;
+    let has_key = !machine_store::read(&key)?.is_empty();
+    let entry = Entry {
+        name: machine.record.name.as_str(),
+        user: &user,
+        key: has_key.then_some(&key),
+        known_hosts: &known_hosts,
+        program,
+        store: &machine.place.store,
+    };
+    entry.text()
+}
+
+struct Entry<'a> {
+    name: &'a str,
+    user: &'a str,
+    /// Without one, the keys of the user's agent are tried.
+    key: Option<&'a Path>,
+    known_hosts: &'a Path,
+    program: &'a Path,
+    store: &'a Path,
+}
+
+impl Entry<'_> {
+    fn text(&self) -> Result<String, Failure> {
+        let Self { name, user, .. } = self;
+        let quoted = |path| Ok::<_, Failure>(format!("\"{}\"", escape(path)?.replace('\\', r"\\").replace('"', "\\\"")));
+        let for_shell = |path| Ok::<_, Failure>(format!("'{}'", escape(path)?.replace('\'', r"'\''")));
+        let mut lines = vec![
+            format!("Host {name}"),
+            format!("User {user}"),
+            format!("ProxyCommand {} -s {} ssh-proxy {name}", for_shell(self.program)?, for_shell(self.store)?),
+            format!("UserKnownHostsFile {}", quoted(self.known_hosts)?),
+            "GlobalKnownHostsFile none".to_owned(),
+            "StrictHostKeyChecking yes".to_owned(),
+            "UpdateHostKeys no".to_owned(),
+        ];
+        if let Some(key) = self.key {
+            lines.extend([format!("IdentityFile {}", quoted(key)?), "IdentitiesOnly yes".to_owned()]);
+        }
+        Ok(lines.join("\n  ") + "\n")
+    }
+}
+
+/// OpenSSH expands `%` tokens and `${VARIABLE}`, and has no escape for the latter.
+fn escape(path: &Path) -> Result<String, Failure> {
+    let text = path.to_str().filter(|text| !text.contains(char::is_control) && !text.contains("${"));
+    text.map(|text| text.replace('%', "%%")).ok_or_else(|| {
+        Failure::new(format!("OpenSSH's configuration cannot hold the path {path:?}"))
+            .hint("move it to a UTF-8 path without control characters and `${`")
+    })
+}
+
+/// Connects standard input and output to the machine's ssh server.
+pub(crate) fn proxy(context: &Context, args: &Proxy) -> Result<ExitCode, Failure> {
+    let target = ssh::target(&Machine::load(context, &args.name)?)?;
+    let runtime = ssh::runtime()?;
+    let relayed = runtime.block_on(async {
+        let mut stream = timeout(target.limit, TcpStream::connect(target.address)).await??;
+        stream.set_nodelay(true)?;
+        let (mut from_machine, mut to_machine) = stream.split();
+        let send = async {
+            copy(&mut stdin(), &mut to_machine).await?;
+            to_machine.shutdown().await?;
+            std::future::pending().await
+        };
+        let mut output = stdout();
+        tokio::select! {
+            result = send => result,
+            result = copy(&mut from_machine, &mut output) => result.map(drop),
+        }
+    });
+    // A thread may still wait for our stdin.
+    runtime.shutdown_background();
+    match relayed {
+        // ssh has left.
+        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {}
+        other => other.map_err(|error| {
+            Failure::because(format!("no ssh connection to `{}` at {}", args.name, target.address), &error)
+        })?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn openssh_reads_awkward_paths_back() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = dir.path().join(r#"it's 100% "my" #store"#);
+        std::fs::create_dir(&store).unwrap();
+        let [program, known_hosts, config] = ["rmachine", "known_hosts", "config"].map(|name| store.join(name));
+        std::fs::write(&program, "#!/bin/sh\nprintf '%s\\n' \"$@\" > \"$2/called\"\n").unwrap();
+        std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
+        let mut entry =
+            Entry { name: "dev", user: "core", key: None, known_hosts: &known_hosts, program: &program, store: &store };
+        std::fs::write(&config, entry.text().unwrap()).unwrap();
+        let ssh = |words: &[&str]| Command::new("ssh").arg("-F").arg(&config).args(words).output().unwrap();
+        let settings = String::from_utf8(ssh(&["-G", "dev"]).stdout).unwrap();
+        assert!(settings.contains(&format!("userknownhostsfile {}\n", known_hosts.display())), "{settings}");
+        ssh(&["dev"]);
+        let called = std::fs::read_to_string(store.join("called")).unwrap();
+        assert_eq!(called, format!("-s\n{}\nssh-proxy\ndev\n", store.display()));
+        entry.store = Path::new("/a\nProxyCommand b");
+        entry.text().expect_err("a line of its own");
+    }
+}
