@@ -7,6 +7,7 @@
 pub mod changes;
 pub mod directories;
 pub mod manifest;
+pub mod names;
 pub mod shares;
 pub mod ssh_agent;
 pub mod state_format;

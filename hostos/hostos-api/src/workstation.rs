@@ -29,6 +29,10 @@ pub struct Settings {
     pub ca_certificates: String,
     /// The contents of `certs.d`, by registry (`HOST[:PORT]`) and file name.
     pub registry_certificates: BTreeMap<String, BTreeMap<String, String>>,
+    /// Its search domains and hosts file.
+    pub names: crate::names::Names,
+    /// Whether containers may use its ssh agent.
+    pub ssh_agent: bool,
 }
 
 /// Proxy settings, with addresses as the machine sees them. Empty means not set.

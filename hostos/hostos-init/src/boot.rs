@@ -147,7 +147,7 @@ async fn prepare(reporter: &Reporter) -> Result<(Network, bool), Failure> {
     if let Some(online) = network.online() {
         remember_address(reporter, online);
     }
-    workstation::apply(reporter);
+    workstation::apply(reporter, &network);
     late.await
         .map_err(|error| failure(Stage::Modules, &error, ""))?
         .map_err(|error| failure(Stage::Modules, &error, DAMAGED))?;

@@ -2,10 +2,11 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 use hostos_api::workstation::{FW_CFG, PATH, Settings};
+use hostos_net::Network;
 use hostos_trust::{WORKSTATION_CERTS, WORKSTATION_CERTS_D};
 
 use crate::config::FIRMWARE;
@@ -15,19 +16,24 @@ use crate::report::Reporter;
 const ENGINE_ENVIRONMENT: &str = "/run/hostos/engine.env";
 
 /// After the config and the network, before the first unit starts.
-pub(crate) fn apply(reporter: &Reporter) {
-    if let Err(error) = receive() {
+pub(crate) fn apply(reporter: &Reporter, network: &Network) {
+    if let Err(error) = receive(network) {
         reporter.warn(format!("the workstation's settings are not applied: {error}"));
     }
 }
 
-fn receive() -> io::Result<()> {
+fn receive(network: &Network) -> io::Result<()> {
     let message = match fs::read(Path::new(FIRMWARE).join(FW_CFG).join("raw")) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         result => result?,
     };
     let settings = Settings::parse(&message)?;
     write(Path::new(PATH), &message, 0o600)?;
+    network.search_as_workstation(&settings.names.search);
+    write(Path::new(hostos_names::workstation::HOSTS), settings.names.hosts_file().as_bytes(), 0o644)?;
+    if settings.ssh_agent {
+        fs::DirBuilder::new().mode(0o700).create(hostos_api::ssh_agent::DIRECTORY)?;
+    }
     for (path, contents, mode) in files(&settings) {
         write(Path::new(&path), contents.as_bytes(), mode)?;
     }

@@ -69,7 +69,9 @@ async fn on_thread<T: Send + 'static>(
 fn without_dns(host: &str) -> Option<Vec<IpAddr>> {
     match host.trim_matches(['[', ']']).parse() {
         Ok(literal) => Some(vec![literal]),
-        Err(_) => local_addresses(&resolv_conf::read("/etc/hosts"), host).or_else(|| workstation::addresses(host)),
+        Err(_) => {
+            local_addresses(&resolv_conf::read("/etc/hosts"), host).or_else(|| workstation::addresses(host))
+        }
     }
 }
 

@@ -54,7 +54,9 @@ async fn serve(listener: UnixListener, upstream: PathBuf) -> io::Result<std::con
         connections.spawn(async move {
             match timeout(UPSTREAM_LIMIT, connect(&upstream)).await {
                 Ok(mut agent) => drop(copy_bidirectional(&mut client, &mut agent).await),
-                Err(_) => eprintln!("the workstation does not forward its agent: see `rmachine logs --log ports`"),
+                Err(_) => {
+                    eprintln!("the workstation does not forward its agent: see `rmachine logs --log ports`")
+                }
             }
             drop(permit);
         });

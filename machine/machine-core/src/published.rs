@@ -216,7 +216,8 @@ mod tests {
         ]);
         let all = ["54/tcp dns at 127.0.0.1", "55/tcp odd at ::1", "8080/tcp web", "53/udp dns"];
         assert_eq!(shown(&of_list(&list)), all);
-        let addresses = |number| bindings_of_list(&list).keys().filter(|(port, _)| port.port == number).count();
+        let addresses =
+            |number| bindings_of_list(&list).keys().filter(|(port, _)| port.port == number).count();
         assert_eq!((addresses(54), addresses(8080)), (3, 1));
         assert_eq!(of_list(&json!({ "message": "no" })), PublishedPorts::new());
     }

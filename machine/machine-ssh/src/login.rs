@@ -72,11 +72,7 @@ impl LoginKey {
     }
 }
 
-async fn with_key(
-    handle: &mut Handle<Client>,
-    user: &str,
-    key: &PrivateKey,
-) -> Result<bool, SshError> {
+async fn with_key(handle: &mut Handle<Client>, user: &str, key: &PrivateKey) -> Result<bool, SshError> {
     for hash in hashes(handle, &key.algorithm()).await? {
         let key = PrivateKeyWithHashAlg::new(Arc::new(key.clone()), hash);
         if handle.authenticate_publickey(user, key).await?.success() {
@@ -88,10 +84,7 @@ async fn with_key(
 
 /// The hashes to sign with. OpenSSH accepts RSA keys with SHA-2 only since 8.8; servers that do not say what they
 /// accept may be too old for it.
-async fn hashes(
-    handle: &Handle<Client>,
-    algorithm: &Algorithm,
-) -> Result<Vec<Option<HashAlg>>, SshError> {
+async fn hashes(handle: &Handle<Client>, algorithm: &Algorithm) -> Result<Vec<Option<HashAlg>>, SshError> {
     if !matches!(algorithm, Algorithm::Rsa { .. }) {
         return Ok(vec![None]);
     }

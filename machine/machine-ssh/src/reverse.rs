@@ -7,8 +7,8 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use russh::Channel;
-use russh::client::{ChannelOpenHandle, Msg};
 use russh::ChannelOpenFailure::{AdministrativelyProhibited, ConnectFailed};
+use russh::client::{ChannelOpenHandle, Msg};
 use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::Semaphore;
@@ -153,7 +153,12 @@ mod tests {
             Ok(Auth::Accept)
         }
 
-        async fn tcpip_forward(&mut self, _: &str, port: &mut u32, _: &mut server::Session) -> Result<bool, russh::Error> {
+        async fn tcpip_forward(
+            &mut self,
+            _: &str,
+            port: &mut u32,
+            _: &mut server::Session,
+        ) -> Result<bool, russh::Error> {
             Ok(std::mem::replace(port, 4000) == 0)
         }
     }
@@ -162,7 +167,8 @@ mod tests {
     async fn a_server_reaches_only_what_was_requested() {
         let private_key = KeyPair::generate("").unwrap().private;
         let keys = vec![PrivateKey::from_openssh(&private_key).unwrap()];
-        let config = Arc::new(server::Config { keys, auth_rejection_time: Duration::ZERO, ..Default::default() });
+        let config =
+            Arc::new(server::Config { keys, auth_rejection_time: Duration::ZERO, ..Default::default() });
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let target = Target { address, user: "u".into(), private_key, host_key: None, limit: CONNECT_LIMIT };

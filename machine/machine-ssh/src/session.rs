@@ -145,7 +145,8 @@ impl Session {
         let _ = stream.set_nodelay(true);
         let seen = Arc::new(Mutex::new(None));
         let routes = Arc::new(Routes::new());
-        let verifier = Client { pinned: target.host_key.clone(), seen: Arc::clone(&seen), routes: Arc::clone(&routes) };
+        let verifier =
+            Client { pinned: target.host_key.clone(), seen: Arc::clone(&seen), routes: Arc::clone(&routes) };
         let config = client::Config {
             keepalive_interval: Some(Duration::from_secs(15)),
             nodelay: true,

@@ -28,4 +28,5 @@ mod store;
 mod swarm;
 mod updates;
 mod workstation;
+mod workstation_network;
 mod wrong_clock;

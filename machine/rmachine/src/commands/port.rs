@@ -368,7 +368,9 @@ mod tests {
         for (text, listens_on) in [("[::1]:81:80", "[::1]:81"), ("[::]:80", "[::]:80")] {
             assert_eq!(here(&parse(text).expect(text)).to_string(), listens_on);
         }
-        for bad in ["::1:81:80", "[1.2.3.4]:80", "", "0", "x", "80/sctp", "1:2:3:4", "70000", "host:1:2", ":80"] {
+        for bad in
+            ["::1:81:80", "[1.2.3.4]:80", "", "0", "x", "80/sctp", "1:2:3:4", "70000", "host:1:2", ":80"]
+        {
             assert!(shown(bad).is_err(), "{bad}");
         }
     }

@@ -31,6 +31,10 @@ pub(crate) struct Set {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(value_parser = crate::cli::go_bool)]
     autostart: Option<bool>,
+    /// Let containers use your ssh agent, at /run/host-services/ssh-auth.sock
+    #[arg(long, value_name = "false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(hide_possible_values = true)]
+    ssh_agent: Option<bool>,
     /// Restart the machine now, so that it has the new values
     #[arg(long)]
     restart: bool,
@@ -48,6 +52,7 @@ impl Set {
             !self.engine.is_empty(),
             self.workstation_settings.is_some(),
             self.autostart.is_some(),
+            self.ssh_agent.is_some(),
             self.restart,
         ];
         !changes.contains(&true)
@@ -80,10 +85,14 @@ fn change(context: &Context, machine: &mut Machine, args: &Set) -> Result<bool, 
     args.resources.check(context, machine)?;
     args.workstation_settings.map_or(Ok(()), |sharing| sharing.check(machine.kind))?;
     args.autostart.map_or(Ok(()), |enabled| autostart::check(context, machine, enabled))?;
+    if args.ssh_agent == Some(true) {
+        crate::ports::agent::check(machine.kind)?;
+    }
     let engine = args.engine.check(machine, args.force.answer())?;
 
     // First, because it alone may still fail for a reason of its own; it is then rolled back.
     engine.map_or(Ok(()), |plan| plan.apply(context, machine))?;
+    args.ssh_agent.map_or(Ok(()), |is_wanted| crate::ports::agent::set(context, machine, is_wanted))?;
     let mut waits_for_restart = args.resources.apply(context, machine)?;
     if let Some(sharing) = args.workstation_settings {
         waits_for_restart |= sharing != Sharing::of(&machine.place.dir);
@@ -104,6 +113,9 @@ fn print(machine: &Machine) -> Result<(), Failure> {
     }
     for line in engine {
         say!("{line}");
+    }
+    if let Some(socket) = crate::ports::agent::recorded(&machine.place.dir) {
+        say!("ssh-agent: {}", socket.display());
     }
     if Sharing::of(&machine.place.dir) == Sharing::Off {
         say!("workstation-settings: off");

@@ -73,12 +73,18 @@ struct Entry<'a> {
 impl Entry<'_> {
     fn text(&self) -> Result<String, Failure> {
         let Self { name, user, .. } = self;
-        let quoted = |path| Ok::<_, Failure>(format!("\"{}\"", escape(path)?.replace('\\', r"\\").replace('"', "\\\"")));
+        let quoted = |path| {
+            Ok::<_, Failure>(format!("\"{}\"", escape(path)?.replace('\\', r"\\").replace('"', "\\\"")))
+        };
         let for_shell = |path| Ok::<_, Failure>(format!("'{}'", escape(path)?.replace('\'', r"'\''")));
         let mut lines = vec![
             format!("Host {name}"),
             format!("User {user}"),
-            format!("ProxyCommand {} -s {} ssh-proxy {name}", for_shell(self.program)?, for_shell(self.store)?),
+            format!(
+                "ProxyCommand {} -s {} ssh-proxy {name}",
+                for_shell(self.program)?,
+                for_shell(self.store)?
+            ),
             format!("UserKnownHostsFile {}", quoted(self.known_hosts)?),
             "GlobalKnownHostsFile none".to_owned(),
             "StrictHostKeyChecking yes".to_owned(),
@@ -143,11 +149,18 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let store = dir.path().join(r#"it's 100% "my" #store"#);
         std::fs::create_dir(&store).unwrap();
-        let [program, known_hosts, config] = ["rmachine", "known_hosts", "config"].map(|name| store.join(name));
+        let [program, known_hosts, config] =
+            ["rmachine", "known_hosts", "config"].map(|name| store.join(name));
         std::fs::write(&program, "#!/bin/sh\nprintf '%s\\n' \"$@\" > \"$2/called\"\n").unwrap();
         std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
-        let mut entry =
-            Entry { name: "dev", user: "core", key: None, known_hosts: &known_hosts, program: &program, store: &store };
+        let mut entry = Entry {
+            name: "dev",
+            user: "core",
+            key: None,
+            known_hosts: &known_hosts,
+            program: &program,
+            store: &store,
+        };
         std::fs::write(&config, entry.text().unwrap()).unwrap();
         let ssh = |words: &[&str]| Command::new("ssh").arg("-F").arg(&config).args(words).output().unwrap();
         let settings = String::from_utf8(ssh(&["-G", "dev"]).stdout).unwrap();

@@ -33,10 +33,12 @@ const MAX_PAUSE: Duration = Duration::from_secs(60);
 pub(crate) fn of_environment() -> Result<PathBuf, Failure> {
     let hint = "start one with `eval $(ssh-agent)`, and add a key with `ssh-add`";
     let path = std::env::var_os("SSH_AUTH_SOCK").filter(|path| !path.is_empty());
-    let path = path.ok_or_else(|| Failure::new("there is no ssh agent: SSH_AUTH_SOCK is not set").hint(hint))?;
+    let path =
+        path.ok_or_else(|| Failure::new("there is no ssh agent: SSH_AUTH_SOCK is not set").hint(hint))?;
     let path = std::path::absolute(&path).unwrap_or_else(|_| path.into());
     if !path.metadata().is_ok_and(|it| it.file_type().is_socket()) {
-        let message = format!("there is no ssh agent: SSH_AUTH_SOCK is {}, which is not a socket", path.display());
+        let message =
+            format!("there is no ssh agent: SSH_AUTH_SOCK is {}, which is not a socket", path.display());
         return Err(Failure::new(message).hint(hint));
     }
     Ok(path)
@@ -71,15 +73,15 @@ pub(crate) fn recorded(dir: &Path) -> Option<PathBuf> {
     std::fs::read(dir.join(FILE)).ok().map(|path| OsString::from_vec(path).into())
 }
 
-/// `set --ssh-agent[=false]`, which takes effect at once.
+/// `set --ssh-agent[=false]`, which takes effect at once. [`check`] comes first.
 pub(crate) fn set(context: &Context, machine: &Machine, is_wanted: bool) -> Result<(), Failure> {
     let (name, dir) = (&machine.record.name, &machine.place.dir);
     let runs = machine.state(LIMIT)? == State::Running;
     if is_wanted {
-        check(machine.kind)?;
         if runs {
-            run_as_root(machine, &start_command())
-                .map_err(|failure| failure.hint(format!("its image may be too old: `rmachine upgrade {name}`")))?;
+            run_as_root(machine, &start_command()).map_err(|failure| {
+                failure.hint(format!("its image may be too old: `rmachine upgrade {name}`"))
+            })?;
         }
         allow(dir)?;
         call_companion(context, machine, Request::Known)?;
@@ -138,7 +140,9 @@ async fn forward(target: &Target, agent: Option<&Path>) {
                 session.closed().await;
                 pause = FIRST_PAUSE;
             }
-            Err(failure) if pause == FIRST_PAUSE => eprintln!("the ssh agent is not forwarded: {}", failure.message),
+            Err(failure) if pause == FIRST_PAUSE => {
+                eprintln!("the ssh agent is not forwarded: {}", failure.message)
+            }
             Err(_) => {}
         }
         sleep(pause).await;
@@ -149,11 +153,15 @@ async fn forward(target: &Target, agent: Option<&Path>) {
 async fn connect(target: &Target, agent: &Path) -> Result<Session, Failure> {
     let failed = |error| ssh_failure(&error);
     let session = Session::connect_as_root(target).await.map_err(failed)?;
-    let prepare = format!("{} && chown ${{SUDO_USER:-root}} {DIRECTORY} && rm -f {UPSTREAM}", start_command());
+    let prepare =
+        format!("{} && chown ${{SUDO_USER:-root}} {DIRECTORY} && rm -f {UPSTREAM}", start_command());
     let (exit, _, errors) = session.output(&prepare).await.map_err(failed)?;
     if exit.code() != 0 {
         return Err(Failure::new(String::from_utf8_lossy(&errors).trim()));
     }
-    session.listen(&Endpoint::Socket(UPSTREAM.into()), Endpoint::Socket(agent.into())).await.map_err(failed)?;
+    session
+        .listen(&Endpoint::Socket(UPSTREAM.into()), Endpoint::Socket(agent.into()))
+        .await
+        .map_err(failed)?;
     Ok(session)
 }

@@ -71,7 +71,9 @@ pub(crate) fn run(context: &Context, args: &Companion) -> Result<ExitCode, Failu
     };
     // Connections are relayed on the worker, also while this thread waits for QEMU.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    runtime.map_err(|error| Failure::because("could not start", &error))?.block_on(companion.serve(url, target))
+    runtime
+        .map_err(|error| Failure::because("could not start", &error))?
+        .block_on(companion.serve(url, target))
 }
 
 struct State {
@@ -195,7 +197,9 @@ impl State {
             published.entry(*binding).or_insert_with(|| container.clone());
         }
         let is_complete = self.running.is_some();
-        if let Err(error) = self.table.reconcile(self.vm.as_ref(), &self.recorded, published, is_complete).await {
+        if let Err(error) =
+            self.table.reconcile(self.vm.as_ref(), &self.recorded, published, is_complete).await
+        {
             eprintln!("{}", chain(&error));
         }
     }

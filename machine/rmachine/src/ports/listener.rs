@@ -73,7 +73,10 @@ impl Listener {
     }
 }
 
-async fn accept<F: Future<Output = ()> + Send + 'static>(listener: TcpListener, serve: impl Fn(TcpStream) -> F) {
+async fn accept<F: Future<Output = ()> + Send + 'static>(
+    listener: TcpListener,
+    serve: impl Fn(TcpStream) -> F,
+) {
     loop {
         let Ok((client, _)) = listener.accept().await else {
             sleep(PAUSE).await;

@@ -48,7 +48,11 @@ enum Way {
 }
 
 impl Table {
-    pub(super) fn new(ports: &mut dyn PortTable, recorded: &[Forward], login: Login) -> Result<Self, DriverError> {
+    pub(super) fn new(
+        ports: &mut dyn PortTable,
+        recorded: &[Forward],
+        login: Login,
+    ) -> Result<Self, DriverError> {
         let mut left = ports.all()?;
         left.retain(|forward| !recorded.contains(forward));
         let (published, added, closed) = Default::default();
@@ -90,7 +94,9 @@ impl Table {
                 Way::Users(forward) => recorded.contains(forward),
                 Way::Closed => false,
             };
-            if let Some(container) = wanted.get(&binding).filter(|_| works && !self.closed.contains(&binding.0)) {
+            if let Some(container) =
+                wanted.get(&binding).filter(|_| works && !self.closed.contains(&binding.0))
+            {
                 self.published.insert(binding, Opened { container: container.clone(), ..opened });
             } else {
                 opened.front.close().await;
@@ -144,7 +150,8 @@ impl Table {
                     let Way::Hypervisor(forward) = &way else { return Ok((way, Front::default(), note)) };
                     let is_served = forward.protocol == Protocol::Udp
                         || *has_backlog.get_or_insert_with(|| ports.raise_backlogs());
-                    let front = front(ports, forward, is_served).inspect_err(|_| self.left.push(forward.clone()))?;
+                    let front =
+                        front(ports, forward, is_served).inspect_err(|_| self.left.push(forward.clone()))?;
                     Ok((way, front, note))
                 }),
             };
@@ -211,7 +218,8 @@ impl Table {
     /// A loopback address of the machine is the same address here; its other addresses are `localhost`.
     fn open_tunnel(&self, port: MachinePort, address: IpAddr) -> (Way, Front, String) {
         if port.protocol == Protocol::Udp {
-            let note = format!("it is published on {address} of the machine only, where UDP from here does not get");
+            let note =
+                format!("it is published on {address} of the machine only, where UDP from here does not get");
             return (Way::Closed, Front::default(), note);
         }
         let listen = |here| self.login.listen(here, SocketAddr::new(address, port.port));
@@ -226,7 +234,8 @@ impl Table {
             match listen(SocketAddr::new(host_address, number)) {
                 Ok(listener) => {
                     let host_port = listener.address.port();
-                    let forward = Forward { protocol: port.protocol, host_address, host_port, guest_port: port.port };
+                    let forward =
+                        Forward { protocol: port.protocol, host_address, host_port, guest_port: port.port };
                     let mut front = Front::of(listener);
                     if !is_here {
                         front.listen_on_ipv6(&forward, &listen);
@@ -267,7 +276,11 @@ impl Opened {
     }
 }
 
-fn front(ports: &mut dyn PortTable, forward: &Forward, is_served_by_qemu: bool) -> Result<Front, DriverError> {
+fn front(
+    ports: &mut dyn PortTable,
+    forward: &Forward,
+    is_served_by_qemu: bool,
+) -> Result<Front, DriverError> {
     if is_served_by_qemu { Ok(Front::beside(forward)) } else { Front::instead(ports, forward) }
 }
 

@@ -4,6 +4,7 @@
 //! A setting that cannot be passed on is a warning; it never keeps a machine from starting.
 
 mod certificates;
+mod names;
 mod proxy;
 
 use std::path::{Path, PathBuf};
@@ -75,6 +76,8 @@ pub(crate) fn refresh(context: &Context, machine: &Machine, observer: &dyn Obser
 
 fn collect(context: &Context, machine: &Machine, warnings: &mut Vec<String>) -> Settings {
     let mut settings = Settings::default();
+    settings.names = names::collect(&machine.record.name.host_name(), warnings);
+    settings.ssh_agent = crate::ports::agent::renew(&machine.place.dir);
     if Sharing::of(&machine.place.dir) == Sharing::On {
         let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.trim().is_empty());
         settings.proxy = proxy::read(&variable, &neighbours(context, machine), warnings);

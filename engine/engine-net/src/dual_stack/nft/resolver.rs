@@ -31,7 +31,10 @@ pub(crate) fn redirect(
 }
 
 /// Redirects queries for a name server to local ports, for as long as the returned socket is open.
-pub(crate) fn intercept(addresses: Interception, targets: [(model::Protocol, u16); 2]) -> Result<Socket, NetError> {
+pub(crate) fn intercept(
+    addresses: Interception,
+    targets: [(model::Protocol, u16); 2],
+) -> Result<Socket, NetError> {
     let Interception { server, local, bypass } = addresses;
     let rule = |address, protocol, action| {
         vec![DestinationIn(Subnet::new(address, 32), true), Protocol(protocol), DestinationPort(53), action]
@@ -39,8 +42,11 @@ pub(crate) fn intercept(addresses: Interception, targets: [(model::Protocol, u16
     let inward = targets.map(|(protocol, port)| rule(server, protocol, RedirectTo(local, Some(port))));
     // A connection is translated once, so these do not come back.
     let outward = targets.map(|(protocol, _)| rule(bypass, protocol, RedirectTo(server, None)));
-    let chain = |name, number, rules| Chain { family: Family::Ip, name, hook: hook("nat", number, -110), rules };
-    let chains =
-        [chain("prerouting", PREROUTING, inward.to_vec()), chain("output", OUTPUT, [inward, outward].concat())];
+    let chain =
+        |name, number, rules| Chain { family: Family::Ip, name, hook: hook("nat", number, -110), rules };
+    let chains = [
+        chain("prerouting", PREROUTING, inward.to_vec()),
+        chain("output", OUTPUT, [inward, outward].concat()),
+    ];
     transaction::commit_owned(HOST_TABLE, Family::Ip, transaction::write_chains_in(HOST_TABLE, chains.iter()))
 }

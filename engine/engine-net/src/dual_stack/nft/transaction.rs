@@ -119,7 +119,8 @@ pub(super) fn commit(mut batch: Vec<Message>) -> Result<(), NetError> {
 /// cannot change or flush it.
 pub(super) fn commit_owned(name: &str, family: Family, contents: Vec<Message>) -> Result<Socket, NetError> {
     const OWNER: u32 = 2;
-    let mut table = Message::new(NEW_TABLE, CREATE, &header(family.number()), format!("create the table {name}"));
+    let mut table =
+        Message::new(NEW_TABLE, CREATE, &header(family.number()), format!("create the table {name}"));
     table.text(1, name).big(2, OWNER);
     let mut socket = open()?;
     socket.transaction(&mut [vec![mark(BEGIN), table], contents, vec![mark(END)]].concat())?;

@@ -177,7 +177,8 @@ fn remote_tunnel(text: &str) -> Result<(Endpoint, Endpoint), Failure> {
         let parts = split(text)?;
         let local_parts = if parts.last()?.contains('/') { 1 } else { 2 };
         let (remote, local) = parts.split_at(parts.len().checked_sub(local_parts)?);
-        let local = endpoint(local).filter(|it| !matches!(it, Endpoint::Port(host, port) if host.is_empty() || *port == 0));
+        let local = endpoint(local)
+            .filter(|it| !matches!(it, Endpoint::Port(host, port) if host.is_empty() || *port == 0));
         endpoint(remote).zip(local)
     };
     both().ok_or_else(|| {

@@ -72,7 +72,8 @@ impl Hypervisor {
     async fn arrival(&self, address: impl Into<SocketAddr>) -> Option<u16> {
         let mut client = TcpStream::connect(address.into()).await.ok()?;
         for _ in 0..5000 {
-            let accept = |(it, listener): &(Forward, TcpListener)| Some((it.guest_port, listener.accept().ok()?.0));
+            let accept =
+                |(it, listener): &(Forward, TcpListener)| Some((it.guest_port, listener.accept().ok()?.0));
             let accepted = self.open.lock().unwrap().iter().find_map(accept);
             if let Some((port, server)) = accepted {
                 server.set_nonblocking(true).unwrap();
@@ -94,7 +95,12 @@ fn tcp(port: u16) -> MachinePort {
 }
 
 fn forward(address: &str, guest_port: u16) -> Forward {
-    Forward { protocol: Protocol::Tcp, host_address: address.parse().unwrap(), host_port: free_port(), guest_port }
+    Forward {
+        protocol: Protocol::Tcp,
+        host_address: address.parse().unwrap(),
+        host_port: free_port(),
+        guest_port,
+    }
 }
 
 #[tokio::test]
