@@ -188,7 +188,7 @@ fn assemble(
         kernel: KERNEL_FILE.to_owned(),
         initramfs: INITRAMFS_FILE.to_owned(),
         files: contents.iter().map(|(name, bytes)| (name.clone(), describe(bytes))).collect(),
-        features: vec![NEW_IDENTITY.to_owned()],
+        features: vec![NEW_IDENTITY.to_owned(), hostos_api::shares::FEATURE.to_owned()],
     };
     progress("writing the release");
     write(&options.output, &contents, &manifest, &key)

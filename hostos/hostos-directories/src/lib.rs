@@ -1,12 +1,15 @@
-//! Mounts directories of the workstation on a machine: finds the ports that carry them, also those that are plugged in
-//! later, and looks after each in a thread. What travels there is described in `hostos_api::directories`.
+//! Mounts directories of the workstation on a machine. With a virtiofs device it follows the orders of
+//! `hostos_api::shares`. Otherwise it finds the ports that carry them, also those that are plugged in later, and looks
+//! after each in a thread, as `hostos_api::directories` describes.
 //!
 //! The files are the business of the machine's kernel and of a server on the workstation; nothing is known of them here.
 
+mod binds;
 mod changes;
 mod mount;
 mod port;
 mod session;
+mod shares;
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -31,6 +34,8 @@ const START_LIMIT: Duration = Duration::from_secs(10);
 const NAME_LOOKS: u32 = 20;
 const NAME_PAUSE: Duration = Duration::from_millis(50);
 
+const PORTS: &str = "/sys/class/virtio-ports";
+
 /// Runs until the machine goes down.
 #[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
@@ -42,7 +47,10 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
         eprintln!("hostos-directories: unexpected argument `{}`\n{USAGE}", argument.display());
         return ExitCode::from(2);
     }
-    match watch() {
+    let command_line = fs::read_to_string("/proc/cmdline").unwrap_or_default();
+    let has_device = announced(&command_line) == Some(hostos_api::shares::FEATURE);
+    let result = if has_device { shares::follow() } else { watch(&command_line) };
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("hostos-directories: {error}");
@@ -51,13 +59,13 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-fn watch() -> io::Result<()> {
+fn watch(command_line: &str) -> io::Result<()> {
     let events = Inotify::init(InitFlags::IN_CLOEXEC)?;
     events.add_watch("/dev", AddWatchFlags::IN_CREATE | AddWatchFlags::IN_DELETE)?;
     let (decided, decisions) = channel();
     let mut served = BTreeSet::new();
     look_after_new(&mut served, &decided);
-    let expected = expected(&fs::read_to_string("/proc/cmdline").unwrap_or_default()).max(served.len());
+    let expected = expected(command_line).max(served.len());
     let deadline = Instant::now() + START_LIMIT;
     for _ in 0..expected {
         if decisions.recv_timeout(deadline.saturating_duration_since(Instant::now())).is_err() {
@@ -80,12 +88,15 @@ fn watch() -> io::Result<()> {
 
 /// How many directories the machine is started with.
 fn expected(command_line: &str) -> usize {
-    let value = |word: &str| word.strip_prefix(KERNEL_ARGUMENT)?.strip_prefix('=')?.parse().ok();
-    command_line.split_whitespace().find_map(value).unwrap_or(0)
+    announced(command_line).and_then(|count| count.parse().ok()).unwrap_or(0)
+}
+
+fn announced(command_line: &str) -> Option<&str> {
+    command_line.split_whitespace().find_map(|word| word.strip_prefix(KERNEL_ARGUMENT)?.strip_prefix('='))
 }
 
 fn look_after_new(served: &mut BTreeSet<PathBuf>, decided: &Sender<()>) {
-    let ports = ports(Path::new("/sys/class/virtio-ports"));
+    let ports = ports(Path::new(PORTS), PORT_PREFIX);
     // A port that was unplugged may come again under the same name.
     served.retain(|port| ports.contains(port));
     for port in ports {
@@ -96,11 +107,11 @@ fn look_after_new(served: &mut BTreeSet<PathBuf>, decided: &Sender<()>) {
     }
 }
 
-/// The devices of all ports that carry a directory.
-fn ports(class: &Path) -> BTreeSet<PathBuf> {
+/// The devices of all ports whose names begin with `prefix`.
+fn ports(class: &Path, prefix: &str) -> BTreeSet<PathBuf> {
     let Ok(entries) = fs::read_dir(class) else { return BTreeSet::new() };
     let carries = |entry: &fs::DirEntry| {
-        fs::read_to_string(entry.path().join("name")).is_ok_and(|name| name.starts_with(PORT_PREFIX))
+        fs::read_to_string(entry.path().join("name")).is_ok_and(|name| name.starts_with(prefix))
     };
     entries.flatten().filter(carries).map(|entry| Path::new("/dev").join(entry.file_name())).collect()
 }
@@ -118,8 +129,8 @@ mod tests {
             fs::create_dir(dir.path().join(port)).expect("made");
             fs::write(dir.path().join(port).join("name"), name).expect("written");
         }
-        assert_eq!(ports(dir.path()), BTreeSet::from([PathBuf::from("/dev/vport1p2")]));
-        assert_eq!(ports(&dir.path().join("none")), BTreeSet::new());
+        assert_eq!(ports(dir.path(), PORT_PREFIX), BTreeSet::from([PathBuf::from("/dev/vport1p2")]));
+        assert_eq!(ports(&dir.path().join("none"), PORT_PREFIX), BTreeSet::new());
     }
 
     #[test]

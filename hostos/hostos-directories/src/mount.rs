@@ -21,18 +21,23 @@ pub(crate) fn attach(wanted: &Mount) -> Result<File, String> {
     let fuse = open_fuse().map_err(|error| format!("this machine's kernel has no FUSE: {error}"))?;
     let target = Path::new(&wanted.target);
     detach(&wanted.target);
-    make_mount_point(target).map_err(|error| match error.kind() {
-        ErrorKind::ReadOnlyFilesystem => {
-            format!("the machine's root is read-only, so {} cannot be made there", target.display())
-        }
-        _ => format!("{} cannot be made on the machine: {error}", target.display()),
-    })?;
+    make_mount_point(target).map_err(|error| not_created(target, &error))?;
     // The server refuses writes to a read-only one. The kernel would refuse the notices of changes too.
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOATIME;
     let options = format!("fd={},rootmode=40000,user_id=0,group_id=0,allow_other", fuse.as_raw_fd());
     mount(Some(wanted.source.as_str()), target, Some(KIND), flags, Some(options.as_str()))
         .map_err(|error| format!("{} cannot be mounted on: {error}", target.display()))?;
     Ok(fuse)
+}
+
+/// Why a mount point could not be created, for the user.
+pub(crate) fn not_created(target: &Path, error: &io::Error) -> String {
+    match error.kind() {
+        ErrorKind::ReadOnlyFilesystem => {
+            format!("{} cannot be created: that part of the machine is read-only", target.display())
+        }
+        _ => format!("{} cannot be created on the machine: {error}", target.display()),
+    }
 }
 
 /// Takes every mount of ours off a directory, also those whose server is gone. Containers keep what they have.
@@ -65,7 +70,7 @@ fn resolve(target: &Path) -> PathBuf {
 }
 
 /// The kernel writes spaces and the like as `\040`.
-fn unescape(mount_point: &str) -> String {
+pub(crate) fn unescape(mount_point: &str) -> String {
     let mut bytes = Vec::new();
     let mut rest = mount_point.as_bytes();
     while let Some((first, tail)) = rest.split_first() {
@@ -84,7 +89,7 @@ fn unescape(mount_point: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-fn make_mount_point(target: &Path) -> io::Result<()> {
+pub(crate) fn make_mount_point(target: &Path) -> io::Result<()> {
     // A link of the image's root may lead to where nothing is yet.
     if let Some(Component::Normal(first)) = target.components().nth(1) {
         let first = Path::new("/").join(first);

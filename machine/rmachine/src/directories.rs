@@ -1,8 +1,10 @@
 //! Shares files and directories of this workstation with a machine. The machine's record lists them; a file server
 //! serves them, over virtiofs where the machine has it ([`server`]) and otherwise over serial ports ([`serial`]).
 
+mod channel;
 mod client;
 mod serial;
+mod server;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -68,7 +70,7 @@ pub(crate) fn run(context: &Context, args: &Serve) -> Result<ExitCode, Failure> 
     let _ = nix::unistd::setsid();
     match args.number {
         Some(number) => serial::run(context, &args.machine, number),
-        None => Err(Failure::new("name the number of a directory")),
+        None => server::run(context, &args.machine),
     }
 }
 
