@@ -8,6 +8,7 @@ mod create;
 mod footprint;
 mod guest;
 mod parts;
+mod shares;
 mod socket;
 mod targets;
 
@@ -43,6 +44,8 @@ enum Name {
     Footprint,
     /// `rmachine create` beside a bare boot of the same kernel, and beside a Debian guest with docker.io
     Create,
+    /// Shared directories beside QEMU's virtiofsd and 9p
+    Shares,
     /// The key-value store beside etcd
     Kv,
     /// A thousand simulated machines on a store of three members
@@ -70,6 +73,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
             let release = image::build(&image::Args::default(), &mut Progress::new())?;
             footprint::run(&release, args.json)
         }
+        Name::Shares => shares::run(args.json, &args.rest),
         Name::Kv => pass_on(program("kv-bench")?, args),
         Name::Fleet => pass_on(program("fleet-sim")?, args),
         Name::Engine => pass_on(program("engine-bench")?, args),

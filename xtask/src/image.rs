@@ -27,6 +27,12 @@ enum FlavorArg {
     Metal,
 }
 
+impl Args {
+    pub(crate) fn metal() -> Self {
+        Self { flavor: FlavorArg::Metal }
+    }
+}
+
 impl Default for Args {
     fn default() -> Self {
         Self { flavor: FlavorArg::Vm }

@@ -102,7 +102,8 @@ impl Binds {
 fn undisturbed(mounted: &[Bind], wanted: &[Bind]) -> Vec<Bind> {
     let going = mounted.iter().filter(|bind| !wanted.contains(bind));
     let changing: Vec<_> = going.chain(wanted.iter().filter(|bind| !mounted.contains(bind))).collect();
-    let is_disturbed = |bind: &Bind| changing.iter().any(|other| Path::new(&bind.target).starts_with(&other.target));
+    let is_disturbed =
+        |bind: &Bind| changing.iter().any(|other| Path::new(&bind.target).starts_with(&other.target));
     mounted.iter().filter(|bind| !is_disturbed(bind)).cloned().collect()
 }
 

@@ -30,7 +30,8 @@ fn containers_see_the_files_that_their_user_edits() -> Result<()> {
     ensure!(fs::metadata(site.join("made"))?.uid() == here.uid());
 
     // It is there before the engine starts what it ran before, and one that is gone does not matter.
-    let server = ["run", "-d", "--restart", "always", "--stop-timeout", "0", "-v", &volume, "box", "/hostbox"];
+    let server =
+        ["run", "-d", "--restart", "always", "--stop-timeout", "0", "-v", &volume, "box", "/hostbox"];
     let script = "/hostbox cat /www/index.html >> /www/starts; /hostbox sleep 1000";
     here.docker("web", &[&server[..], &["sh", "-c", script]].concat())?;
     let has_started = |times: usize| {
@@ -84,13 +85,11 @@ fn containers_see_the_files_that_their_user_edits() -> Result<()> {
 #[test]
 fn a_qemu_without_virtiofs_shares_directories_over_serial_ports() -> Result<()> {
     let here = Workstation::unprivileged()?;
-    here.sh(
-        r#"mkdir early late; echo early > early/file; echo late > late/file
+    here.sh(r#"mkdir early late; echo early > early/file; echo late > late/file
         echo '#!/bin/bash
         exec qemu-system-x86_64 "${@/vhost-user-fs-pci/vhost-user-fs-missing}"' > qemu; chmod +x qemu
         rmachine create --qemu-program ~/qemu --mount ~/early:/mnt/early web
-        rmachine mount ~/late:/mnt/late web"#,
-    )?;
+        rmachine mount ~/late:/mnt/late web"#)?;
     ensure!(here.as_root("web", "cat /mnt/early/file /mnt/late/file")? == "early\nlate\n");
     ensure!(here.as_root("web", "grep -c fuse.rmachine /proc/mounts")? == "2\n");
     let nested = here.sh("rmachine mount ~/late:/mnt/early/in web");

@@ -108,7 +108,7 @@ fn scratch() -> Result<PathBuf> {
     Ok(scratch)
 }
 
-fn median(values: &[f64]) -> f64 {
+pub(super) fn median(values: &[f64]) -> f64 {
     let mut values = values.to_vec();
     values.sort_by(f64::total_cmp);
     values[values.len() / 2]

@@ -9,7 +9,7 @@ use hostos_api::{Report, Stage};
 
 use crate::{cargo, image};
 
-const NAME: &str = "bench";
+pub(super) const NAME: &str = "bench";
 
 /// Dropping it removes the machine.
 pub(super) struct Guest {
@@ -69,7 +69,7 @@ impl Guest {
         Ok(path)
     }
 
-    fn rmachine(&self, words: &[&str]) -> Result<String> {
+    pub(super) fn rmachine(&self, words: &[&str]) -> Result<String> {
         cargo::output(Command::new(image::rmachine()).arg("-s").arg(self.dir.join("store")).args(words))
     }
 }

@@ -20,6 +20,7 @@ pub(super) enum Part {
     Fleet,
     Socket,
     Machine,
+    Shares,
     Demo,
 }
 
@@ -35,6 +36,7 @@ impl Part {
             Self::Fleet => figures_of("fleet-sim", "--machines=5000")?,
             Self::Socket => super::socket::figures()?,
             Self::Machine => machine()?,
+            Self::Shares => super::shares::for_targets()?,
             Self::Demo => demo()?,
         };
         Ok(fs::write(self.file(), figures.to_string())?)

@@ -63,9 +63,9 @@ impl Dialogue {
         match self.failures.as_ref().map(|failures| failures.get(&entry)) {
             None => State::Connected,
             Some(None) => State::Mounted,
-            Some(Some(reason)) => {
-                State::Refused(reason.chars().filter(|letter| !letter.is_control()).take(MAX_REASON).collect())
-            }
+            Some(Some(reason)) => State::Refused(
+                reason.chars().filter(|letter| !letter.is_control()).take(MAX_REASON).collect(),
+            ),
         }
     }
 }
@@ -75,7 +75,8 @@ impl Channel {
     pub(super) fn connect(self: &Arc<Self>, mut stream: UnixStream) -> io::Result<()> {
         self.change(|dialogue| dialogue.outbox.push_front(Order::Greet));
         let (this, reports) = (Arc::clone(self), messages(BufReader::new(stream.try_clone()?)));
-        thread::Builder::new().spawn(move || reports.for_each(|report| this.change(|it| it.receive(report))))?;
+        thread::Builder::new()
+            .spawn(move || reports.for_each(|report| this.change(|it| it.receive(report))))?;
         let this = Arc::clone(self);
         thread::Builder::new().spawn(move || while stream.write_all(&line(&this.next_order())).is_ok() {})?;
         Ok(())
@@ -98,7 +99,8 @@ impl Channel {
 
     /// The state of an entry once the machine has answered the latest order, or after `limit`.
     pub(super) fn wait(&self, entry: u32, limit: Duration) -> State {
-        let waited = self.changed.wait_timeout_while(self.lock(), limit, |dialogue| dialogue.failures.is_none());
+        let waited =
+            self.changed.wait_timeout_while(self.lock(), limit, |dialogue| dialogue.failures.is_none());
         waited.unwrap_or_else(PoisonError::into_inner).0.state(entry)
     }
 

@@ -39,7 +39,8 @@ const MAX_CLIENTS: usize = 32;
 
 /// Is the server, until QEMU ends.
 pub(super) fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
-    let failed = |error: io::Error| Failure::because(format!("the file server of machine `{name}` failed"), &error);
+    let failed =
+        |error: io::Error| Failure::because(format!("the file server of machine `{name}` failed"), &error);
     let listener = UnixListener::from(io::stdin().as_fd().try_clone_to_owned().map_err(failed)?);
     listener.local_addr().map_err(|_| Failure::new("this command is started by `rmachine start`"))?;
     machine_directories::prepare_process();
@@ -103,7 +104,8 @@ impl Entry {
     }
 
     fn serves(&self, share: &Directory) -> bool {
-        (&self.share.source, &self.share.target, self.share.read_only) == (&share.source, &share.target, share.read_only)
+        (&self.share.source, &self.share.target, self.share.read_only)
+            == (&share.source, &share.target, share.read_only)
     }
 }
 
@@ -124,7 +126,8 @@ impl Shares {
                     let _ = clients.remove(0).join();
                 }
                 // A client that has gone needs no reply.
-                let answer = |stream| thread::Builder::new().spawn_scoped(scope, move || drop(self.answer(stream)));
+                let answer =
+                    |stream| thread::Builder::new().spawn_scoped(scope, move || drop(self.answer(stream)));
                 match stream.and_then(answer) {
                     Ok(client) => clients.push(client),
                     // Out of descriptors or threads, for now.
@@ -171,7 +174,8 @@ impl Shares {
     /// Serves what the record lists, and has the machine try the share `number` again if it failed.
     fn sync(&self, store: &Path, number: u32) -> Result<(), Failure> {
         let mut table = self.table();
-        let store = store.canonicalize().map_err(|error| Failure::because("the store is not readable", &error))?;
+        let store =
+            store.canonicalize().map_err(|error| Failure::because("the store is not readable", &error))?;
         let (closed, store) = (closed(&store), Store::at(&store)?);
         let mut listed = Machine::in_store(&store, store.load(&self.name)?)?.driver.directories();
         listed.sort_by(|a, b| Path::new(&a.target).cmp(Path::new(&b.target)));

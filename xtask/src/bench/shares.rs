@@ -1,0 +1,150 @@
+//! Shared directories beside QEMU's virtiofsd and 9p, all three in one machine, taking turns. The machine runs the
+//! metal image, because Debian's cloud kernel has no 9p. virtiofsd needs root.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::Instant;
+
+use anyhow::{Context, Result, bail, ensure};
+use serde_json::{Value, json};
+
+use super::create::median;
+use super::guest::Guest;
+use crate::progress::Progress;
+use crate::{cargo, image, setup};
+
+const ROUNDS: usize = 5;
+const SERVERS: [&str; 3] = ["ours", "virtiofsd", "9p"];
+
+/// Each row with its command, in the order in which they run. The caches are empty at each `cold`.
+const WORK: [(&str, &str); 8] = [
+    ("list", "cold; begin; find tree -size +9k"),
+    ("list again", "begin; find tree -size +9k"),
+    ("read all", "cold; begin; find tree -type f | xargs cat >/dev/null"),
+    ("read again", "begin; find tree -type f | xargs cat >/dev/null"),
+    ("unpack a tar", "mkdir new; begin; tar -xf /tmp/tree.tar -C new"),
+    ("remove the tree", "begin; rm -r new"),
+    ("read 64 MB", "cold; begin; dd if=large of=/dev/null bs=1M status=none"),
+    ("write 64 MB", "rm -f written; begin; dd if=/dev/zero of=written bs=1M count=64 status=none"),
+];
+
+/// Prints the table. A directory among `rest` is a metal release to measure instead of this checkout's.
+pub(super) fn run(json: bool, rest: &[String]) -> Result<()> {
+    let figures = match rest {
+        [] => for_targets()?,
+        [release] => measure(Path::new(release))?,
+        _ => bail!("the benchmark takes one argument: the directory of a metal release"),
+    };
+    if json {
+        println!("{figures}");
+        return Ok(());
+    }
+    let number = |value: &Value| value.as_f64().unwrap_or(f64::NAN);
+    println!("{:<18}{:>10}{:>10}{:>10}{:>8}", "ms", SERVERS[0], SERVERS[1], SERVERS[2], "ratio");
+    for (row, _) in WORK {
+        let [ours, virtiofsd, nine] = SERVERS.map(|server| number(&figures[row][server]));
+        println!("{row:<18}{ours:>10.0}{virtiofsd:>10.0}{nine:>10.0}{:>8.2}", number(&figures[row]["ratio"]));
+    }
+    println!("{:<18}{:>10.0}", "one more share", number(&figures["mount_ms"]));
+    Ok(())
+}
+
+pub(super) fn for_targets() -> Result<Value> {
+    setup::run(&setup::Args::default())?;
+    measure(&image::build(&image::Args::metal(), &mut Progress::new())?.dir)
+}
+
+fn measure(release: &Path) -> Result<Value> {
+    let files = cargo::target_dir().join("bench/shares-files");
+    create_files(&files).with_context(|| format!("could not fill {}", files.display()))?;
+    let qemu = Guest::script("shares-qemu", &qemu_with_references(&files))?;
+    let (qemu, release) = (qemu.to_string_lossy(), release.to_string_lossy());
+    let mount = format!("{}/ours:/mnt/ours", files.display());
+    let guest = Guest::create(
+        "shares",
+        &[],
+        &["--qemu-image", &release, "--qemu-program", &qemu, "--mount", &mount],
+    )?;
+    guest.ssh(
+        "mkdir -p /mnt/virtiofsd /mnt/9p && mount -t virtiofs virtiofsd /mnt/virtiofsd && modprobe -a 9pnet_virtio 9p && \
+         mount -t 9p -o trans=virtio,version=9p2000.L,msize=512000,cache=mmap 9p /mnt/9p && cp /mnt/ours/tree.tar /tmp",
+    )?;
+    let mut times: BTreeMap<(&str, &str), Vec<f64>> = BTreeMap::new();
+    for round in 0..ROUNDS {
+        for server in SERVERS.iter().cycle().skip(round).take(SERVERS.len()) {
+            let output = guest.ssh(&script(server))?;
+            let measured: Vec<f64> = output.lines().map(milliseconds).collect::<Result<_>>()?;
+            ensure!(measured.len() == WORK.len(), "unexpected output from {server}: {output}");
+            for ((row, _), time) in WORK.iter().zip(measured) {
+                times.entry((row, server)).or_default().push(time);
+            }
+        }
+    }
+    let mut figures = json!({ "mount_ms": one_more_share(&guest, &files)? });
+    for (row, _) in WORK {
+        let [ours, virtiofsd, nine] = SERVERS.map(|server| median(&times[&(row, server)]));
+        figures[row] =
+            json!({ "ours": ours, "virtiofsd": virtiofsd, "9p": nine, "ratio": ours / virtiofsd.min(nine) });
+    }
+    drop(guest);
+    fs::remove_dir_all(&files)?;
+    Ok(figures)
+}
+
+/// For each server 2,000 files of 1 kB, and a large one.
+fn create_files(files: &Path) -> Result<()> {
+    let _ = fs::remove_dir_all(files);
+    for dir in SERVERS.map(|server| files.join(server)) {
+        for number in 0..2000 {
+            let parent = dir.join(format!("tree/{}", number / 50));
+            fs::create_dir_all(&parent)?;
+            fs::write(parent.join(format!("file-{number}")), [b'x'; 1000])?;
+        }
+        fs::write(dir.join("large"), vec![b'x'; 64 << 20])?;
+    }
+    cargo::run(Command::new("tar").args(["-cf", "tree.tar", "tree"]).current_dir(files.join("ours")))
+}
+
+/// QEMU with two more devices. virtiofsd has its defaults, and ends with QEMU.
+fn qemu_with_references(files: &Path) -> String {
+    let files = files.display();
+    format!(
+        r#"#!/bin/sh
+case "$*" in *-daemonize*) ;; *) exec qemu-system-x86_64 "$@" ;; esac
+/usr/lib/qemu/virtiofsd --socket-path=virtiofsd.sock -o 'source={files}/virtiofsd' &
+for _ in $(seq 100); do [ -S virtiofsd.sock ] || sleep 0.05; done
+exec qemu-system-x86_64 "$@" -chardev socket,id=reference,path=virtiofsd.sock \
+  -device vhost-user-fs-pci,chardev=reference,tag=virtiofsd,queue-size=1024 \
+  -virtfs 'local,path={files}/9p,mount_tag=9p,security_model=none'
+"#
+    )
+}
+
+/// Prints the start and the end of each row.
+fn script(server: &str) -> String {
+    let rows: String =
+        WORK.iter().flat_map(|(_, command)| [command, "; echo $began $EPOCHREALTIME; "]).collect();
+    format!(
+        "set -e; cold() {{ sync; echo 2 >/proc/sys/vm/drop_caches; sleep 0.3; }}; begin() {{ began=$EPOCHREALTIME; }}; \
+         cd /mnt/{server}; {rows}"
+    )
+}
+
+fn milliseconds(line: &str) -> Result<f64> {
+    let (began, ended) = line.split_once(' ').with_context(|| format!("unexpected output: {line}"))?;
+    Ok((ended.parse::<f64>()? - began.parse::<f64>()?) * 1000.0)
+}
+
+/// The whole `rmachine mount` command, on a running machine.
+fn one_more_share(guest: &Guest, files: &Path) -> Result<f64> {
+    let mut times = Vec::new();
+    for number in 0..20 {
+        let share = format!("{}/ours/tree/{number}:/mnt/more/{number}", files.display());
+        let began = Instant::now();
+        guest.rmachine(&["mount", &share, super::guest::NAME])?;
+        times.push(began.elapsed().as_secs_f64() * 1000.0);
+    }
+    Ok(median(&times))
+}
