@@ -9,7 +9,7 @@ use machine_core::driver::Protocol;
 use machine_store::Store;
 
 use crate::machine::Machine;
-use crate::{engine, ports};
+use crate::ports;
 
 pub(super) struct Machines(pub(super) Store);
 
@@ -17,8 +17,8 @@ impl Machines {
     fn access(&self, name: &str) -> Option<PortAccess> {
         let machine = Machine::in_store(&self.0, self.0.load(&name.parse().ok()?).ok()?).ok()?;
         if machine.kind.hypervisor().is_none() {
-            let url = machine.driver.engine_url()?;
-            return Some(PortAccess::Direct(engine::host_and_port(&url)?.0.to_owned()));
+            let url: http::Uri = machine.driver.engine_url()?.parse().ok()?;
+            return Some(PortAccess::Direct(url.host()?.to_owned()));
         }
         let all = ports::known(&machine).into_iter().map(|it| it.forward).chain(machine.driver.forwards());
         let open = all.filter(|it| it.protocol == Protocol::Tcp && it.host_port != 0);
