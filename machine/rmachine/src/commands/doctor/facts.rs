@@ -185,13 +185,13 @@ fn stored(store: &Store) -> Result<Stored, String> {
 fn machine(store: &Store, name: &MachineName) -> Result<MachineFacts, Failure> {
     let machine = Machine::in_store(store, store.load(name)?)?;
     let state = machine.state(STEP_LIMIT)?;
-    let (url, socket) = (machine.driver.engine_url(), machine.place.dir.join("docker.sock"));
+    let (url, socket) = (machine.driver.engine_url(), crate::socket::path(&machine.place.dir));
     let runs = state == State::Running;
     Ok(MachineFacts {
         state,
         is_local: machine.kind.hypervisor().is_some(),
         engine: url.as_ref().filter(|_| runs).map(|url| clock_offset(url, &machine.place.dir)),
-        urls: url.into_iter().chain([format!("unix://{}", socket.display())]).collect(),
+        urls: url.into_iter().chain([crate::socket::url(&socket)]).collect(),
         problem: diagnosis::problem(&machine, state),
         serves_socket: runs && UnixStream::connect(&socket).is_ok(),
         port_warnings: if runs { ports::warnings(&machine) } else { Vec::new() },
