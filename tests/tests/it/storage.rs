@@ -20,7 +20,7 @@ const PREPARE: &str = r#"
     for name in sh cat ip sleep; do ln -s busybox root/bin/$name; done
     programs="/usr/sbin/nft /usr/sbin/xtables-nft-multi /usr/sbin/xtables-legacy-multi"
     cp -L --parents $programs $(ldd $programs | grep -o '/[^ :]*\.so[^ ]*' | sort -u) /etc/protocols root
-    cp -a --parents /usr/lib/x86_64-linux-gnu/xtables root
+    cp -r --parents /usr/lib/x86_64-linux-gnu/xtables root
     tar -C root -cf sent/tools.tar ."#;
 
 #[test]
