@@ -94,10 +94,10 @@ mod tests {
             .unwrap();
         assert_eq!(point(home.path(), Some(Path::new(SOCKET))), [""; 0]);
         let ours = format!("tc.host=unix://{SOCKET}\ndocker.host=unix://{SOCKET}\n");
-        assert_eq!(fs::read_to_string(&file).unwrap(), format!("docker.hostile=1\r\nreuse=true\n{ours}"));
+        assert_eq!(fs::read_to_string(&file).unwrap(), format!("docker.hostile=1\nreuse=true\n{ours}"));
         assert!(points_to(home.path(), Path::new(SOCKET)));
         assert_eq!(point(home.path(), None), [""; 0]);
-        assert_eq!(fs::read_to_string(&file).unwrap(), "docker.hostile=1\r\nreuse=true\n");
+        assert_eq!(fs::read_to_string(&file).unwrap(), "docker.hostile=1\nreuse=true\n");
         assert!(!home.path().join(LINK).is_symlink());
     }
 
