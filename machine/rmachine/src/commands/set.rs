@@ -32,8 +32,8 @@ pub(crate) struct Set {
     #[arg(value_parser = crate::cli::go_bool)]
     autostart: Option<bool>,
     /// Let containers use your ssh agent, at /run/host-services/ssh-auth.sock
-    #[arg(long, value_name = "false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    #[arg(hide_possible_values = true)]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(value_parser = crate::cli::go_bool)]
     ssh_agent: Option<bool>,
     /// Restart the machine now, so that it has the new values
     #[arg(long)]
