@@ -8,6 +8,7 @@ mod create;
 mod footprint;
 mod guest;
 mod parts;
+mod ports;
 mod shares;
 mod socket;
 mod targets;
@@ -48,6 +49,8 @@ enum Name {
     Shares,
     /// The key-value store beside etcd
     Kv,
+    /// Forwarded ports beside QEMU's own forwarding
+    Ports,
     /// A thousand simulated machines on a store of three members
     Fleet,
     /// The container engine beside Debian's Docker
@@ -76,6 +79,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         Name::Shares => shares::run(args.json, &args.rest),
         Name::Kv => pass_on(program("kv-bench")?, args),
         Name::Fleet => pass_on(program("fleet-sim")?, args),
+        Name::Ports => ports::run(args.json, &args.rest),
         Name::Engine => pass_on(program("engine-bench")?, args),
         Name::Buildx => pass_on(buildx()?, args),
     }

@@ -16,6 +16,7 @@ use crate::{cargo, image, setup};
 pub(super) enum Part {
     Engine,
     Buildx,
+    Ports,
     Kv,
     Fleet,
     Socket,
@@ -32,6 +33,7 @@ impl Part {
         let figures = match self {
             Self::Engine => by_name(&figures_of("engine-bench", "--only=life,many,image,logs,growth")?),
             Self::Buildx => by_name(&serde_json::from_str(&cargo::output(buildx()?.arg("--json"))?)?),
+            Self::Ports => super::ports::for_targets()?,
             Self::Kv => figures_of("kv-bench", "--writes")?,
             Self::Fleet => figures_of("fleet-sim", "--machines=5000")?,
             Self::Socket => super::socket::figures()?,
