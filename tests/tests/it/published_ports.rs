@@ -11,7 +11,7 @@ const SERVE: &str = "echo hello > /tmp/index.html; exec httpd -f -h /tmp";
 
 #[test]
 fn what_containers_publish_is_open_here_while_they_run() -> Result<()> {
-    let here = Workstation::new()?;
+    let here = Workstation::unprivileged()?;
     here.rmachine(&["create", "-d", "qemu", "--qemu-memory", "512", "web"])?;
     let docker = |words: &[&str]| here.docker("web", words);
     docker(&["import", &busybox(here.store())?.to_string_lossy(), "app"])?;
@@ -115,7 +115,7 @@ fn is_open(port: u16) -> bool {
 /// While QEMU stands still nothing is accepted, so the backlog must hold them all.
 fn takes_a_burst(here: &Workstation, address: SocketAddr) -> Result<()> {
     let qemu = here.qemu_pid("web")?.to_string();
-    let signal = |name| ran(std::process::Command::new("kill").args([name, &qemu]));
+    let signal = |name: &str| ran(std::process::Command::new("kill").args([name, &qemu]));
     signal("-STOP")?;
     let connect = |_| TcpStream::connect_timeout(&address, Duration::from_millis(950));
     let connected: std::io::Result<Vec<_>> = (0..8).map(connect).collect();
