@@ -60,7 +60,10 @@ impl Session {
             return self.noticed(id, reply);
         }
         let object = match has(set::FH) {
-            true => self.tree.by_handle(handle),
+            true if self.tree.handles.get(&handle).is_some_and(|open| open.node == id) => {
+                self.tree.by_handle(handle)
+            }
+            true => Err(Errno::BADF),
             false => self.tree.resolve(id).or_else(|error| self.tree.successor(id).ok_or(error)),
         };
         let mut object = object?.writable()?;

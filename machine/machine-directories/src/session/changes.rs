@@ -288,10 +288,8 @@ impl Session {
                 self.refresh(id);
             }
         }
-        // A server that replaces another has yet to meet the replaying thread.
-        let is_unattended = is_tick && self.replayer.is_none() && !self.is_serial();
-        let must_ring = is_unattended || (self.queue.is_busy() && (is_tick || !self.queue.has_rung));
-        self.queue.has_rung |= must_ring && self.queue.is_busy();
+        let must_ring = self.queue.is_busy() && (is_tick || !self.queue.has_rung);
+        self.queue.has_rung |= must_ring;
         must_ring
     }
 

@@ -71,8 +71,15 @@ impl Session {
             // Only now: later a pending read may hold a page, and the machine would wait for it before passing that read on.
             small_content(&file, before.size).inspect(|content| self.notices.store(id, content));
         }
-        reply
-            .opened(self.tree.add_handle(id, file, object.export), if keep { opened::KEEP_CACHE } else { 0 });
+        let caching = match keep {
+            // The kernel's pages and size are those of the file that this one replaces.
+            _ if before.identity != shown.identity && !object.is_named() && !self.is_serial() => {
+                opened::DIRECT_IO
+            }
+            true => opened::KEEP_CACHE,
+            false => 0,
+        };
+        reply.opened(self.tree.add_handle(id, file, object.export), caching);
         Ok(Done::Answered)
     }
 

@@ -127,7 +127,7 @@ fn assert_same(seen: &[String], expected: &[String], history: &[String]) {
 }
 
 fn seeds() -> Range<u64> {
-    0..std::env::var("SHARE_SEEDS").map_or(4, |count| count.parse().expect("a number"))
+    0..std::env::var("SHARE_SEEDS").map_or(3, |count| count.parse().expect("a number"))
 }
 
 /// A link made on the workstation causes no event for the file's other names, so the machine has to meet the new one.

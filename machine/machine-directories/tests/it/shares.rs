@@ -1,10 +1,10 @@
 //! Shares that come and go, single files, and sources that are replaced.
 
 use std::fs::{self, File};
-use std::io::Write as _;
+use std::io::{Read as _, Write as _};
 use std::os::unix::fs::symlink;
 
-use crate::mounted::{Mounted, as_user, sh};
+use crate::mounted::{Mounted, as_user, bind, sh};
 
 #[test]
 fn a_source_that_is_made_again_is_served_again() {
@@ -67,4 +67,20 @@ fn overlapping_shares_agree_and_a_removed_one_is_closed() {
     server.remove(2);
     assert!(alone.write_all(b"x").is_err());
     assert!(!as_user(0, || inner.exists()));
+}
+
+#[test]
+fn a_file_that_is_mounted_out_of_a_share_follows_an_editors_saves() {
+    let Some(dir) = Mounted::virtiofs() else { return };
+    let bound = dir.there.with_file_name("bound");
+    dir.change("echo 1 > f; touch ../bound");
+    bind(&dir.there("f"), &bound);
+    assert_eq!(fs::read_to_string(&bound).expect("read"), "1\n");
+    for script in ["rm f; echo longer > f", "echo longer still > g; mv g f", "echo 2 > f"] {
+        dir.change(script);
+        // Without a stat, which would refresh the size.
+        let mut bytes = [0; 100];
+        let length = File::open(&bound).and_then(|mut file| file.read(&mut bytes)).expect("read");
+        assert_eq!(bytes[..length], fs::read(dir.here("f")).expect("read"), "{script}");
+    }
 }

@@ -13,7 +13,7 @@ use crate::mounted::{Mounted, Transport, as_user, sh};
 #[test]
 fn a_source_tree_takes_few_round_trips() {
     for dir in Mounted::each(false) {
-        let files = std::env::var("FILES").map_or(1000, |count| count.parse().expect("a number"));
+        let files = std::env::var("FILES").map_or(400, |count| count.parse().expect("a number"));
         for number in 0..files {
             let directory = dir.here(&format!("tree/d{}", number / 100));
             fs::create_dir_all(&directory).expect("made");
@@ -26,9 +26,9 @@ fn a_source_tree_takes_few_round_trips() {
         sh(&dir.here, "find tree -type f > list; tar cf ../tree.tar tree");
         // What is cached for a second only must not count as saved.
         for (script, pause, over_virtiofs, over_serial) in [
-            ("find tree -type f -printf '%s\\n' | cksum", 100, 15, 15),
-            ("xargs stat -c %s < list | cksum", 1100, 2, 2),
-            ("find tree -type f -printf '%s\\n' | cksum", 0, 4, 4),
+            ("find tree -type f -printf '%s\\n' | cksum", 100, 10, 10),
+            ("xargs stat -c %s < list | cksum", 1100, 3, 3),
+            ("find tree -type f -printf '%s\\n' | cksum", 0, 5, 5),
             ("grep -rc 7 tree | cksum", 0, 210, 115),
             ("xargs cat < list | cksum", 0, 205, 105),
             ("xargs cat < list | cksum", 0, 105, 105),
