@@ -26,5 +26,6 @@ mod seccomp;
 mod settings;
 mod shutdown;
 mod storage;
+mod version;
 mod volume_mounts;
 mod wire;

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use machine_driver_qemu::QemuConfig;
+use machine_driver_qemu::{Network, QemuConfig};
 use machine_types::{CONFIG_VERSION, HostOptions, Progress, Record};
 use serde_json::Value;
 use uuid::Uuid;
@@ -44,6 +44,8 @@ impl User {
     /// A stopped QEMU machine that cannot start: it has no image.
     fn add_machine(&self, name: &str, cluster: Option<&str>) {
         let id = Uuid::new_v4();
+        let mut config = QemuConfig::new(name, id, "none");
+        config.network = cluster.map_or(Network::User, |_| Network::Cluster);
         let record = Record {
             config_version: CONFIG_VERSION,
             name: name.parse().expect("a name"),
@@ -51,7 +53,7 @@ impl User {
             created: String::new(),
             progress: Progress::Done,
             driver_name: "qemu".into(),
-            driver: serde_json::to_value(QemuConfig::new(name, id, "none")).expect("JSON"),
+            driver: serde_json::to_value(config).expect("JSON"),
             host_options: HostOptions {
                 cluster: cluster.map(|it| it.parse().expect("a name")),
                 ..HostOptions::default()
@@ -143,6 +145,17 @@ fn a_login_starts_the_marked_machines_with_their_clusters() {
     assert_eq!((user.started_at_login(), user.login_entries().len()), (vec!["dev".to_owned()], 1));
     user.ok("rm -y dev");
     assert!(user.login_entries().is_empty());
+
+    // The attempt to start them has started their switch, which by itself waits a minute.
+    let switch = user.here.store().join("clusters/demo/switch.sock");
+    user.ok("rm -f a b");
+    assert!(switch.exists());
+    user.ok("rm -f c");
+    let deadline = Instant::now() + Duration::from_secs(20);
+    while switch.exists() {
+        assert!(Instant::now() < deadline, "the switch outlives its last machine");
+        std::thread::sleep(Duration::from_millis(20));
+    }
 }
 
 #[test]

@@ -68,10 +68,29 @@ fn a_machine_without_a_cluster_is_shown() {
     tab.call("Page.bringToFront", json!({}));
     site.write("store/machines/damaged/config.json", "{");
     tab.sees(".problems li", "damaged.*config.json");
+    add_killed_machine(&site, "dev");
+    tab.sees(".problems li", r"^dev.*It was killed, or it crashed\.\s+rmachine start dev");
     site.nodes[0].kill("rmachine");
     tab.sees("#banner", r"Connection lost.*\d\d:\d\d:\d\d");
     tab.sees("tr", "node1");
     tab.audit();
+}
+
+/// The files of a QEMU machine that was ready, had a warning, and never shut down.
+fn add_killed_machine(site: &Site, name: &str) {
+    let record = std::fs::read(site.path("store/machines/node1/config.json")).unwrap();
+    let mut record: serde_json::Value = serde_json::from_slice(&record).unwrap();
+    (record["Name"], record["DriverName"]) = (json!(name), json!("qemu"));
+    record["Driver"] = json!({
+        "IPAddress": "127.0.0.1", "MachineName": name, "SSHUser": "core", "SSHPort": 0, "SSHKeyPath": "",
+        "EnginePort": 0, "Memory": 512, "CPU": 1, "DiskSize": 200, "Program": "qemu", "Network": "user",
+        "Accel": "tcg", "AccelUsed": "", "AccelReason": "", "Image": "", "Mac": "", "Forwards": [], "Pinned": [],
+    });
+    let reports = r#"{"type":"ready","uptime_ms":1,"version":"1","addresses":[]}
+{"type":"warning","message":"report.service failed"}"#;
+    for (file, text) in [("report.log", reports), ("disk.qcow2", ""), ("config.json", &record.to_string())] {
+        site.write(&format!("store/machines/{name}/{file}"), text);
+    }
 }
 
 fn a_long_log_can_be_paused(site: &Site, tab: &Tab<'_>) {

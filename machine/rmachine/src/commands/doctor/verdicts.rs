@@ -225,9 +225,12 @@ fn ports(facts: &Facts) -> Vec<Verdict> {
     let warnings =
         machines(facts).flat_map(|(name, it)| it.port_warnings.iter().map(move |text| (name, text)));
     let warning = |(name, text): (&MachineName, &String)| {
-        let remedy = format!(
-            "publish another port, or free this one (`ss -ltnp` names its owner); `rmachine port ls {name}` lists all"
-        );
+        let otherwise = if text.contains("only root") {
+            "allow low ports with `sudo sysctl net.ipv4.ip_unprivileged_port_start=0`"
+        } else {
+            "free this one (`ss -ltnp` names its owner)"
+        };
+        let remedy = format!("publish another port, or {otherwise}; `rmachine port ls {name}` lists all");
         verdict(Level::Warning, "ports", text, remedy)
     };
     let all: Vec<_> = warnings.map(warning).collect();

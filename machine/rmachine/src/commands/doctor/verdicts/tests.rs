@@ -97,6 +97,7 @@ fn each_fault_is_one_verdict_with_its_remedy() {
         ),
         (|it| dev(it).engine = Some(Err("refused".into())), "machine", Error, "restart dev"),
         (|it| dev(it).port_warnings.push("port 80 is closed".into()), "ports", Warning, "port ls dev"),
+        (|it| dev(it).port_warnings.push("only root may open port 80".into()), "ports", Warning, "sysctl"),
         (|it| dev(it).engine = Some(Ok(-3600)), "clock", Warning, "restart dev"),
         (|it| it.now -= Duration::days(400), "clock", Error, "set-ntp"),
         (|it| stored(it).free_bytes = 5 * GB - 1, "disk", Warning, "rmachine prune"),
