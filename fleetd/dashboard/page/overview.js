@@ -33,7 +33,7 @@ function problem(row) {
     'li',
     h('div.subject', nameLink(row), h('small', kindName(row), machine && [' on ', machine])),
     h('div.condition', badge(row), row.since && h('small', 'for ', age(row))),
-    h('div.cause', cureOf(row), explanation(row)),
+    h('div.cause', explanation(row), cureOf(row)),
     log,
     effects(row),
   );
