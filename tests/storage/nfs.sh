@@ -11,7 +11,7 @@ serve() {
 is_mounted() { grep -q "volumes/$1/_data nfs4" /proc/mounts; }
 soon() { for _ in $(seq 100); do "$@" && return; sleep 0.5; done; return 1; }
 runs() { test "$(docker inspect -f '{{.State.Status}}' "$1")" = running; }
-mkdir -p /srv/export/data /mnt/nfs
+mkdir -p /srv/export/data /mnt/nfs /var/lib/nfs/v4recovery
 modprobe nfsd; mount -t nfsd nfsd /proc/fs/nfsd; serve
 
 mount localhost:/data /mnt/nfs; echo host >/mnt/nfs/file; umount /mnt/nfs

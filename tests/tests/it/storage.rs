@@ -19,7 +19,8 @@ const PREPARE: &str = r#"
     cp "$(command -v busybox)" root/bin
     for name in sh cat ip sleep; do ln -s busybox root/bin/$name; done
     programs="/usr/sbin/nft /usr/sbin/xtables-nft-multi /usr/sbin/xtables-legacy-multi"
-    cp -L --parents $programs $(ldd $programs | grep -o '/[^ :]*\.so[^ ]*' | sort -u) /etc/protocols root
+    libraries=$(ldd $programs /usr/lib/x86_64-linux-gnu/xtables/* | grep -o '/[^ ]* (0x' | cut -d ' ' -f 1 | sort -u)
+    cp -L --parents $programs $libraries /etc/protocols root
     cp -r --parents /usr/lib/x86_64-linux-gnu/xtables root
     tar -C root -cf sent/tools.tar ."#;
 

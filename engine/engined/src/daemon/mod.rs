@@ -20,6 +20,7 @@ mod health;
 pub(crate) mod image_mounts;
 mod info;
 mod inspect;
+mod legacy_tables;
 mod links;
 pub(crate) mod list;
 mod metrics;
