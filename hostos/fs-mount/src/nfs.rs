@@ -50,13 +50,17 @@ pub(crate) fn mount(
         }
     }
     let (errno, version) = first.unwrap_or((Errno::EINVAL, ""));
+    let needs_nolock = mount.options.value(&["nolock"]).is_none();
     let hint = match errno {
+        Errno::ENOENT if needs_nolock && versions(mount).contains(&"3") => {
+            "the server does not export this path; if it is one of NFS version 3, add the option `nolock`"
+        }
         Errno::ENOENT => "the server does not export this path",
         Errno::EACCES | Errno::EPERM => {
             "the server does not export this path to this machine; behind NAT it needs the export option `insecure`"
         }
         Errno::EPROTONOSUPPORT => "the server does not offer this version of NFS, or not on this port",
-        Errno::ECONNREFUSED if version == "3" && mount.options.value(&["nolock"]).is_none() => {
+        Errno::ECONNREFUSED if version == "3" && needs_nolock => {
             "NFS version 3 needs the option `nolock` where rpc.statd does not run"
         }
         Errno::EINVAL => "check the options; `dmesg` may have the reason",
@@ -113,7 +117,7 @@ mod tests {
         assert_eq!(negotiate("nfsvers=4", &[Errno::EPROTONOSUPPORT; 3]).0, "4.2 4.1 4.0");
         assert_eq!(negotiate("vers=4.1", &[Errno::EPROTONOSUPPORT]).0, "4.1");
         let (_, outcome) = negotiate("", &[Errno::ENOENT, Errno::ECONNREFUSED]);
-        assert!(outcome.unwrap_err().ends_with("the server does not export this path"));
+        assert!(outcome.unwrap_err().contains("the server does not export this path"));
     }
 
     #[test]
