@@ -129,8 +129,11 @@ impl QemuDriver {
             Err(error)
                 if transport == Transport::Virtiofs && file_server::is_unsupported(&error.evidence) =>
             {
-                tracing::debug!(output = ?error.evidence, "QEMU has no virtiofs");
                 run(Transport::Serial)?;
+                session.observer.notice(Event::Warning(format!(
+                    "virtiofs is not available, so directories are shared over slower serial ports: {}",
+                    error.evidence.join("; ")
+                )));
             }
             result => result?,
         }

@@ -18,6 +18,8 @@ use crate::ring::{Chain, Ring};
 
 const INDIRECT_DESCRIPTORS: u64 = 1 << 28;
 const EVENT_INDEX: u64 = 1 << 29;
+/// We offer none, but QEMU 7.2 allows no memory regions to a back end that cannot be asked for them.
+const PROTOCOL_FEATURES: u64 = 1 << 30;
 const VERSION_1: u64 = 1 << 32;
 
 /// One for `FORGET` and one for all other requests.
@@ -164,12 +166,18 @@ impl<H: FnMut(&[IoSlice<'_>], &mut [IoSliceMut<'_>]) -> Reply> Device<H> {
     fn configure(&mut self, mut message: Message, qemu: &UnixStream) -> io::Result<()> {
         match message.request {
             message::GET_FEATURES => {
-                message.reply(qemu, &(VERSION_1 | INDIRECT_DESCRIPTORS | EVENT_INDEX).to_ne_bytes())?;
+                message.reply(
+                    qemu,
+                    &(VERSION_1 | PROTOCOL_FEATURES | INDIRECT_DESCRIPTORS | EVENT_INDEX).to_ne_bytes(),
+                )?;
             }
             message::SET_FEATURES => {
                 let has_event_index = message.u64(0)? & EVENT_INDEX != 0;
                 self.rings.iter_mut().for_each(|ring| ring.queue.set_event_idx(has_event_index));
             }
+            message::GET_PROTOCOL_FEATURES => message.reply(qemu, &[0; 8])?,
+            // A ring runs from its `SET_VRING_KICK` to its `GET_VRING_BASE`: not every QEMU enables it.
+            message::SET_VRING_ENABLE | message::SET_PROTOCOL_FEATURES => {}
             message::SET_OWNER | message::RESET_OWNER | message::SET_VRING_ERR => {}
             message::SET_MEM_TABLE => self.memory = Memory::map(&mut message)?,
             message::GET_VRING_BASE => {

@@ -1,6 +1,6 @@
 //! The vhost-user messages by which QEMU hands over a device's queues.
 //!
-//! Only the base protocol is offered. It has no state beyond what QEMU repeats whenever the machine resumes, so a new
+//! No extension is offered. So there is no state beyond what QEMU repeats whenever the machine resumes, so a new
 //! back end can take over from one that was killed.
 
 use std::fs::File;
@@ -23,6 +23,9 @@ pub(crate) const GET_VRING_BASE: u32 = 11;
 pub(crate) const SET_VRING_KICK: u32 = 12;
 pub(crate) const SET_VRING_CALL: u32 = 13;
 pub(crate) const SET_VRING_ERR: u32 = 14;
+pub(crate) const GET_PROTOCOL_FEATURES: u32 = 15;
+pub(crate) const SET_PROTOCOL_FEATURES: u32 = 16;
+pub(crate) const SET_VRING_ENABLE: u32 = 18;
 
 /// Request, flags and the size of the payload.
 const HEADER: usize = 12;

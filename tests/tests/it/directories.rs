@@ -16,6 +16,7 @@ fn containers_see_the_files_that_their_user_edits() -> Result<()> {
     let site = here.home().join("my site");
     here.sh("mkdir 'my site' gone late outer inner; echo first > 'my site/index.html'")?;
     here.sh("rmachine create --mount ~/'my site' --mount ~/gone:/mnt/gone web")?;
+    here.as_root("web", "grep 'mnt/gone virtiofs' /proc/mounts")?;
     let read = |path: &str| here.as_root("web", &format!("cat {path}"));
 
     // A container of nothing but the machine's own programs, which are one static file.
