@@ -71,8 +71,7 @@ fn filters_disks_and_nfs_load_their_modules_on_demand() -> Result<()> {
     running.as_root("sync")?;
     running.cut_power()?;
 
-    // Half of the mirror is lost.
-    std::fs::write(machine.path("blank-1.img"), vec![0; 1 << 20])?;
+    // Without the config, from /etc/mdadm.conf.
     let mut running = machine.start()?;
     running.reached("ready")?;
     ensure!(running.ssh("cat /mnt/mirror/file")? == "mirror");
