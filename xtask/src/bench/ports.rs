@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::guest::{Guest, NAME};
 use crate::{cargo, image};
 
-const ROUNDS: usize = 7;
+const ROUNDS: usize = 5;
 const BYTES: usize = 32 << 20;
 const BURST: usize = 500;
 /// The kernel repeats a dropped SYN after a second.
@@ -81,7 +81,7 @@ fn measure() -> Result<Value> {
 fn serve(guest: &Guest, port: u16, command: &str) -> Result<String> {
     guest.ssh(&format!(
         "cd /etc/systemd/system && printf '[Socket]\\nListenStream={port}\\nAccept=yes\\n' > p{port}.socket && \
-         printf '[Service]\\nExecStart=/usr/bin/{command}\\nStandardInput=socket\\n' > p{port}@.service && \
+         printf '[Service]\\nExecStart=/usr/bin/{command}\\nStandardInput=socket\\nStandardOutput=socket\\n' > p{port}@.service && \
          systemctl daemon-reload && systemctl start p{port}.socket"
     ))
 }
