@@ -109,7 +109,7 @@ pub(crate) fn set(context: &Context, machine: &Machine, is_wanted: bool) -> Resu
 fn start_command() -> String {
     format!(
         "if [ -d {SOCKET} ]; then rmdir {SOCKET} $(dirname {SOCKET}); fi; \
-         mkdir -p -m 700 {DIRECTORY} && systemctl start {UNIT}.socket"
+         mkdir -p -m 700 {DIRECTORY} && systemctl start {UNIT}.socket && test -S {SOCKET}"
     )
 }
 
