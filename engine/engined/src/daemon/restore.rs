@@ -36,6 +36,11 @@ impl Daemon {
         for container in self.containers.all() {
             self.add_in_order(container, &mut order, &mut seen);
         }
+        // Now that the ports of running containers are known, and before any other starts: a connection that begins
+        // without the rules is never masqueraded, and networks would not be isolated.
+        if !order.is_empty() {
+            self.make_firewall();
+        }
         let mut waiting = Waiting::new();
         for container in order {
             if self.resume_later(&container, &mut waiting) {
