@@ -69,7 +69,7 @@ fn measure(release: &Path) -> Result<Value> {
     )?;
     guest.ssh(
         "mkdir -p /mnt/virtiofsd /mnt/9p && mount -t virtiofs virtiofsd /mnt/virtiofsd && modprobe -a 9pnet_virtio 9p && \
-         mount -t 9p -o trans=virtio,version=9p2000.L,msize=512000,cache=mmap 9p /mnt/9p && cp /mnt/ours/tree.tar /tmp",
+         mount -t 9p -o trans=virtio,version=9p2000.L,msize=512000,cache=mmap plan9 /mnt/9p && cp /mnt/ours/tree.tar /tmp",
     )?;
     let mut times: BTreeMap<(&str, &str), Vec<f64>> = BTreeMap::new();
     for round in 0..ROUNDS {
@@ -117,7 +117,7 @@ case "$*" in *-daemonize*) ;; *) exec qemu-system-x86_64 "$@" ;; esac
 for _ in $(seq 100); do [ -S virtiofsd.sock ] || sleep 0.05; done
 exec qemu-system-x86_64 "$@" -chardev socket,id=reference,path=virtiofsd.sock \
   -device vhost-user-fs-pci,chardev=reference,tag=virtiofsd,queue-size=1024 \
-  -virtfs 'local,path={files}/9p,mount_tag=9p,security_model=none'
+  -virtfs 'local,path={files}/9p,mount_tag=plan9,security_model=none'
 "#
     )
 }
