@@ -21,8 +21,8 @@ const BURST: usize = 500;
 /// The kernel repeats a dropped SYN after a second.
 const NOT_DROPPED: Duration = Duration::from_millis(950);
 const LIMIT: Duration = Duration::from_secs(120);
-/// On the machine: one sends, one receives, and the engine answers a burst.
-const PORTS: [u16; 3] = [7001, 7002, 2376];
+/// On the machine: one sends, one receives, and kvd, whose own backlog is long enough, answers a burst.
+const PORTS: [u16; 3] = [7001, 7002, 7003];
 
 /// Prints the figures. With `--no-build` the last image is measured.
 pub(super) fn run(json: bool, rest: &[String]) -> Result<()> {
@@ -50,6 +50,12 @@ fn measure() -> Result<Value> {
     let guest = Guest::create("ports", &[], &[])?;
     serve(&guest, PORTS[0], &format!("dd if=/dev/zero bs=64K count={} status=none", BYTES >> 16))?;
     serve(&guest, PORTS[1], "dd of=/dev/null bs=64K status=none")?;
+    guest.ssh(&format!(
+        "printf '[Service]\\nExecStart=/usr/bin/kvd --data-dir /tmp/kv --listen-client-urls {url} \
+         --advertise-client-urls {url}\\n' > /etc/systemd/system/burst.service && \
+         systemctl daemon-reload && systemctl start burst",
+        url = format_args!("http://0.0.0.0:{}", PORTS[2])
+    ))?;
     let added = |port: &u16| Ok(guest.rmachine(&["port", "add", NAME, &port.to_string()])?.trim().parse()?);
     let ours: Vec<SocketAddr> = PORTS.iter().map(added).collect::<Result<_>>()?;
     let relayed = ours.iter().map(|it| (Ipv6Addr::LOCALHOST, it.port()).into()).collect();
@@ -115,14 +121,14 @@ fn transfer(address: SocketAddr, send: usize, expect: usize) -> Result<f64> {
     Ok((send + expect) as f64 / 1e6 / began.elapsed().as_secs_f64())
 }
 
-/// How many of a burst had their SYN dropped, or got no answer from the engine.
+/// How many of a burst had their SYN dropped, or got no answer.
 fn dropped(address: SocketAddr) -> usize {
     let start = Barrier::new(BURST);
     let call = || {
         start.wait();
         let mut stream = TcpStream::connect_timeout(&address, NOT_DROPPED)?;
         stream.set_read_timeout(Some(LIMIT))?;
-        stream.write_all(b"GET /_ping HTTP/1.0\r\n\r\n")?;
+        stream.write_all(b"GET /version HTTP/1.0\r\n\r\n")?;
         stream.read_exact(&mut [0])
     };
     thread::scope(|scope| {
