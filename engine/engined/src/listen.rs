@@ -173,6 +173,8 @@ fn open_tcp(address: &str, tls: bool) -> anyhow::Result<TcpListener> {
     }
     let socket = std::net::TcpListener::bind(address)
         .with_context(|| format!("could not listen on tcp://{address}"))?;
+    // The standard library asks for a backlog of 128. The kernel cuts this one to `somaxconn`.
+    rustix::net::listen(&socket, i32::MAX)?;
     socket.set_nonblocking(true)?;
     Ok(TcpListener::from_std(socket)?)
 }
@@ -313,5 +315,19 @@ async fn talk<H: Handler>(
 ) {
     if let Err(error) = serve_connection(read, write, api, Limits::default(), drained).await {
         tracing::debug!(%error, "connection ended");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_burst_of_connections_waits_in_the_backlog() {
+        let listener = open_tcp("127.0.0.1:0", true).expect("a listener");
+        let address = listener.local_addr().expect("its address");
+        let limit = std::time::Duration::from_secs(5);
+        let burst: Vec<_> = (0..300).map_while(|_| std::net::TcpStream::connect_timeout(&address, limit).ok()).collect();
+        assert_eq!(burst.len(), 300);
     }
 }
