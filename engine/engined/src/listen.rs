@@ -327,7 +327,8 @@ mod tests {
         let listener = open_tcp("127.0.0.1:0", true).expect("a listener");
         let address = listener.local_addr().expect("its address");
         let limit = std::time::Duration::from_secs(5);
-        let burst: Vec<_> = (0..300).map_while(|_| std::net::TcpStream::connect_timeout(&address, limit).ok()).collect();
+        let burst: Vec<_> =
+            (0..300).map_while(|_| std::net::TcpStream::connect_timeout(&address, limit).ok()).collect();
         assert_eq!(burst.len(), 300);
     }
 }

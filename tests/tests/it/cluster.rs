@@ -224,10 +224,13 @@ fn no_port_is_open_without_a_certificate(cluster: &Cluster) -> Result<()> {
         let table = cluster.here.rmachine(&["ssh", machine, "cat /proc/net/tcp /proc/net/tcp6"])?;
         let listening = table.lines().filter_map(|line| {
             let words: Vec<&str> = line.split_whitespace().collect();
-            (words.get(3) == Some(&"0A"))
-                .then(|| u16::from_str_radix(words[1].rsplit_once(':')?.1, 16).ok())?
+            let (address, port) = words.get(1)?.rsplit_once(':')?;
+            (words.get(3) == Some(&"0A")).then_some((address, u16::from_str_radix(port, 16).ok()?))
         });
-        let open: std::collections::BTreeSet<u16> = listening.collect();
+        // The workstation's names are served on 10.0.2.15, the machine's address on its private link to QEMU.
+        let (private, open): (Vec<_>, Vec<_>) = listening.partition(|(address, _)| *address == "0F02000A");
+        ensure!(private.len() <= 1, "{machine}: {private:?}");
+        let open: std::collections::BTreeSet<u16> = open.into_iter().map(|(_, port)| port).collect();
         ensure!(
             open.iter().all(|port| [22, 2376, 2377, 2379, 2380, 49153].contains(port)),
             "{machine}: {open:?}"
