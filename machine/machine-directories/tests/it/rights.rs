@@ -40,6 +40,8 @@ fn owners_outlast_the_server() {
 fn the_users_files_are_the_users_and_open_to_every_container() {
     for dir in Mounted::each(false) {
         sh(&dir.here, "echo 1 > f; chmod 600 f");
+        // A known limit (docs/directories.md): while a change is replayed, another uid may be denied access.
+        dir.server.iter().for_each(|_| dir.settle());
         assert_eq!(as_user(0, || sh(&dir.there, "stat -c %u:%g . f")), "1000:1000\n1000:1000\n");
         let script = "echo 2 >> f; cat f; mkdir d; echo x > d/new; stat -c %u:%g d/new";
         assert_eq!(as_user(33, || sh(&dir.there, script)), "1\n2\n33:33\n");
