@@ -3,6 +3,7 @@
 //! Each object ends with CRLF and is sent at once; a failure after the head is the last object.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use engine_core::Error;
 use engine_image::{Event, Sink};
@@ -11,8 +12,9 @@ use tokio::sync::mpsc;
 
 use super::call::{ApiResult, Call};
 
-/// Events on their way to the client.
-const QUEUE: usize = 256;
+/// Bytes on their way to a slow client, beyond which progress bars are dropped, and then what build steps print.
+const MOST_BEFORE_BARS: usize = 64 << 10;
+const MOST_BEFORE_OUTPUT: usize = 64 << 20;
 
 /// A failure in both its forms: as a status before the stream has begun, as its last object afterwards.
 pub(super) struct StreamError {
@@ -27,24 +29,48 @@ impl<E: Into<Error>> From<E> for StreamError {
     }
 }
 
-/// Collects events for the client. Cheap to clone.
-#[derive(Clone)]
-pub(super) struct Reporter(mpsc::Sender<Event>);
+/// Collects events for the client, in order and without waiting for it.
+pub(super) struct Reporter {
+    lines: mpsc::UnboundedSender<Queued>,
+    waiting: Arc<AtomicUsize>,
+    is_clipping: AtomicBool,
+}
+
+/// A line, counted as waiting until it is dropped.
+struct Queued(Vec<u8>, Arc<AtomicUsize>);
+
+impl Drop for Queued {
+    fn drop(&mut self) {
+        self.1.fetch_sub(self.0.len(), Relaxed);
+    }
+}
+
+impl Reporter {
+    fn new() -> (Reporter, mpsc::UnboundedReceiver<Queued>) {
+        let (lines, receiver) = mpsc::unbounded_channel();
+        (Reporter { lines, waiting: Arc::default(), is_clipping: AtomicBool::new(false) }, receiver)
+    }
+}
 
 impl Sink for Reporter {
     fn event(&self, event: Event) {
-        // Progress bars may be lost to a slow client; words may not.
-        if matches!(event, Event::Progress { .. }) || tokio::runtime::Handle::try_current().is_ok() {
-            if let Err(mpsc::error::TrySendError::Full(event)) = self.0.try_send(event)
-                && !matches!(event, Event::Progress { .. })
-            {
-                let sender = self.0.clone();
-                tokio::spawn(async move { sender.send(event).await });
+        let waiting = self.waiting.load(Relaxed);
+        let event = match event {
+            Event::Progress { .. } if waiting > MOST_BEFORE_BARS => return,
+            Event::Stream(text) => {
+                let clips = waiting > MOST_BEFORE_OUTPUT;
+                match (self.is_clipping.swap(clips, Relaxed), clips) {
+                    (true, true) => return,
+                    (false, true) => Event::stream("\n[output clipped: the client is 64 MiB behind]\n"),
+                    (_, false) => Event::Stream(text),
+                }
             }
-        } else {
-            // The client may be gone.
-            let _ = self.0.blocking_send(event);
-        }
+            other => other,
+        };
+        let line = line(&event);
+        self.waiting.fetch_add(line.len(), Relaxed);
+        // The client may be gone.
+        let _ = self.lines.send(Queued(line, self.waiting.clone()));
     }
 }
 
@@ -58,8 +84,8 @@ pub(super) async fn stream<F>(
 where
     F: Future<Output = Result<(), StreamError>> + Send + 'static,
 {
-    let (sender, mut events) = mpsc::channel(QUEUE);
-    let mut task = tokio::spawn(work(Arc::new(Reporter(sender))));
+    let (reporter, mut events) = Reporter::new();
+    let mut task = tokio::spawn(work(Arc::new(reporter)));
     let first = tokio::select! {
         event = events.recv() => event,
         () = call.ex.closed(), if cancel => {
@@ -74,12 +100,12 @@ where
     let mut reply = call.ex.stream(StatusCode::OK, "application/json").await?;
     let mut next = Some(first);
     while let Some(event) = next {
-        let mut piece = line(&event);
+        let mut piece = event.0.clone();
         // What is ready goes out together.
         while piece.len() < 32 * 1024
             && let Ok(more) = events.try_recv()
         {
-            piece.extend(line(&more));
+            piece.extend(&more.0);
         }
         reply.send(&piece).await?;
         next = tokio::select! {
@@ -107,4 +133,23 @@ fn line(event: &Event) -> Vec<u8> {
     let mut bytes = serde_json::to_vec(event).unwrap_or_default();
     bytes.extend_from_slice(b"\r\n");
     bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_that_does_not_read_keeps_the_order_and_a_bounded_backlog() {
+        let (reporter, mut lines) = Reporter::new();
+        let words = (0..5000).map(|number| Event::stream(format!("{number}\n")));
+        words.clone().for_each(|event| reporter.event(event));
+        reporter.event(Event::Progress { id: None, status: "Downloading", current: 1, total: 2 });
+        assert!(std::iter::from_fn(|| lines.try_recv().ok()).map(|it| it.0.clone()).eq(words.map(|it| line(&it))));
+
+        reporter.waiting.store(MOST_BEFORE_OUTPUT + 1, Relaxed);
+        (0..3).for_each(|_| reporter.event(Event::stream("lost")));
+        assert!(String::from_utf8_lossy(&lines.try_recv().unwrap().0).contains("output clipped"));
+        assert!(lines.is_empty());
+    }
 }
