@@ -40,12 +40,13 @@ impl Arguments {
     }
 
     /// A new `FROM`: earlier stages' arguments are unknown again.
-    pub(crate) fn take_stage(&mut self) -> Values {
-        std::mem::take(&mut self.stage)
+    pub(crate) fn begin_stage(&mut self) {
+        self.stage.clear();
     }
 
-    pub(crate) fn resume_stage(&mut self, stage: Values) {
-        self.stage = stage;
+    /// Those that another stage has declared.
+    pub(crate) fn mention_all_of(&mut self, other: &Self) {
+        self.referenced.extend(other.referenced.iter().cloned());
     }
 
     /// An `ARG` of a stage that may not be built.
@@ -128,7 +129,7 @@ mod tests {
         assert_eq!(environment, ["A=given", "M=meta", "N=n", "all_proxy=p"]);
         assert_eq!(arguments.cached(&environment), ["A=given", "M=meta", "N=n"]);
         assert_eq!(arguments.unused(), ["Z"]);
-        arguments.take_stage();
+        arguments.begin_stage();
         assert_eq!(arguments.environment(&[]), ["all_proxy=p"]);
     }
 }

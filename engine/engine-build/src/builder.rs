@@ -1,11 +1,10 @@
-//! One classic build: the needed stages in order, each step from the cache, by copying, or in a container of the host's.
+//! One classic build: each step of the needed stages from the cache, by copying, or in a container of the host's.
 //!
-//! Runs on a blocking thread; only running a step and pulling wait on async work. Nothing outlives a build but
+//! Runs on blocking threads; only running a step and pulling wait on async work. Nothing outlives a build but
 //! finished images: step layers are held by guards.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::AsFd;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use engine_image::digest::Hasher;
 use engine_image::{Event, ImageId, Platform, Reference, RunConfig, Sink, Store, Writable};
@@ -20,15 +19,19 @@ use crate::dockerfile::expand::Expander;
 use crate::error::BuildError;
 use crate::host::{Host, KeptStep, RunStep, StepOutput, StepStream};
 use crate::options::BuildOptions;
+use crate::schedule::{Line, Schedule};
 
 pub(crate) const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Everything one build knows.
+/// Everything one build knows. Each stage works on a copy.
+#[derive(Clone)]
 pub(crate) struct Builder {
     pub store: Store,
     pub host: Arc<dyn Host>,
     pub options: Arc<BuildOptions>,
-    pub sink: Arc<dyn Sink>,
+    pub schedule: Arc<Schedule>,
+    /// The needed stage whose output this is.
+    pub lane: usize,
     pub context: Arc<Context>,
     /// Its last stage is the target.
     pub document: Arc<Document>,
@@ -40,16 +43,15 @@ pub(crate) struct Builder {
     pub cache_sources: Option<Vec<Arc<engine_image::Image>>>,
     /// A step was not in the cache, so none after it is.
     pub cache_missed: bool,
-    /// The images of finished stages, by index.
-    pub finished: BTreeMap<usize, ImageId>,
-    pub steps: Steps,
+    /// Stages that are being built within that of `lane`.
+    pub nested: usize,
     /// For the steps that the solver performs; made for the first of them.
-    pub runner: Option<Arc<crate::solve::Runner>>,
+    pub runner: Arc<OnceLock<Arc<crate::solve::Runner>>>,
     pub stage: Current,
 }
 
 /// The stage being built.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Current {
     pub index: usize,
     /// None until something was made from scratch.
@@ -69,21 +71,13 @@ impl Builder {
         if !document.warnings.is_empty() {
             self.print_error(&format!("{}\n", document.warnings.join("\n")));
         }
-        let target = Platform::parse(&self.options.platform).unwrap_or_else(|_| Platform::here());
-        let last = document.stages.last().map_or("", |stage| &stage.name);
-        self.arguments.predefine(crate::plan::platform_arguments(&Platform::here(), &target, last));
-        let needed = self.needed_stages();
-        let commands: usize = needed.iter().map(|index| document.stages[*index].statements.len() + 1).sum();
-        self.steps.all = commands + document.global_args.len();
+        let steps = self.schedule.needed.iter().map(|index| document.stages[*index].statements.len() + 1);
+        self.schedule.tell(self.lane, Line::MoreSteps(steps.sum::<usize>() + document.global_args.len()));
         for argument in &document.global_args {
             self.announce(&argument.text);
             meta_argument(&mut self.arguments, argument, self.escape)?;
         }
-        for index in needed {
-            if !self.finished.contains_key(&index) {
-                self.build_stage(index)?;
-            }
-        }
+        self.build_stages()?;
         for statement in document.stages.iter().flat_map(|stage| &stage.statements) {
             if let Command::Arg(arguments) = &statement.command {
                 arguments.iter().for_each(|(name, _)| self.arguments.mention(name));
@@ -99,55 +93,16 @@ impl Builder {
             .ok_or_else(|| BuildError::failed("No image was generated. Is your Dockerfile empty?"))
     }
 
-    /// The target and what it reaches by `FROM`, `--from` and `from=`, as far as that is known before it runs.
-    fn needed_stages(&self) -> BTreeSet<usize> {
-        let mut arguments = self.arguments.clone();
-        for argument in &self.document.global_args {
-            // It is reported when its step comes.
-            let _ = meta_argument(&mut arguments, argument, self.escape);
-        }
-        let expander = Expander { escape: self.escape, environment: &arguments.meta_environment() };
-        let mut needed = BTreeSet::from_iter(self.document.stages.len().checked_sub(1));
-        for (index, stage) in self.document.stages.iter().enumerate().rev() {
-            if !needed.contains(&index) {
-                continue;
-            }
-            let base = expander.word(&stage.from).unwrap_or_default();
-            let sources = stage.statements.iter().flat_map(Statement::sources);
-            needed.extend(sources.filter_map(|name| self.earlier_stage(&name, index)));
-            // A name that is used twice is an error once both have begun.
-            needed
-                .extend([&base, &stage.name].into_iter().filter_map(|name| self.document.named(name, index)));
-        }
-        needed
+    pub(crate) fn for_stage(&self, lane: usize) -> Self {
+        Self { lane, stage: Current::default(), ..self.clone() }
     }
 
-    /// A stage before the one at `index`, by name or number.
-    pub(crate) fn earlier_stage(&self, name: &str, index: usize) -> Option<usize> {
-        self.document.named(name, index).or_else(|| name.parse().ok().filter(|number| *number < index))
+    /// A stage before the current one, by name or number.
+    pub(crate) fn earlier_stage(&self, name: &str) -> Option<usize> {
+        crate::stages::earlier(&self.document, name, self.stage.index)
     }
 
-    /// The image of an earlier stage. One that only a variable or a trigger names is built now.
-    pub(crate) fn stage_image(&mut self, index: usize) -> Result<Option<ImageId>, BuildError> {
-        if !self.finished.contains_key(&index) {
-            if self.steps.nested == MOST_NESTED {
-                return Err(BuildError::failed(format!(
-                    "more than {MOST_NESTED} stages name each other by variables"
-                )));
-            }
-            self.steps.all += self.document.stages[index].statements.len() + 1;
-            self.steps.nested += 1;
-            let (stage, missed) = (std::mem::take(&mut self.stage), self.cache_missed);
-            let arguments = self.arguments.take_stage();
-            self.build_stage(index)?;
-            self.arguments.resume_stage(arguments);
-            (self.stage, self.cache_missed) = (stage, missed);
-            self.steps.nested -= 1;
-        }
-        Ok(self.finished.get(&index).copied())
-    }
-
-    fn build_stage(&mut self, index: usize) -> Result<(), BuildError> {
+    pub(crate) fn build_stage(&mut self, index: usize) -> Result<(), BuildError> {
         self.check_cancelled()?;
         let document = self.document.clone();
         let stage = &document.stages[index];
@@ -156,26 +111,26 @@ impl Builder {
         }
         self.announce(&stage.text);
         self.begin_stage(stage, index)?;
-        self.print_image();
+        self.end_step();
         for statement in &stage.statements {
             self.check_cancelled()?;
             self.announce(&statement.text);
             self.dispatch(statement)?;
-            self.print_image();
+            self.end_step();
         }
         if let Some(image) = self.stage.image {
             let value = serde_json::json!({"ID": image});
             if !self.options.quiet {
-                self.sink.event(Event::Aux { push: false, value });
+                self.schedule.tell(self.lane, Line::Event(Event::Aux { push: false, value }));
             }
-            self.finished.insert(index, image);
+            self.schedule.set_image(index, image);
         }
         Ok(())
     }
 
     fn begin_stage(&mut self, stage: &Stage, index: usize) -> Result<(), BuildError> {
         self.cache_missed = false;
-        self.arguments.take_stage();
+        self.arguments.begin_stage();
         let environment = self.arguments.meta_environment();
         let expander = Expander { escape: self.escape, environment: &environment };
         let name = expander.word(&stage.from).map_err(BuildError::bad_request)?;
@@ -270,7 +225,11 @@ impl Builder {
     }
 
     pub(crate) fn quiet_sink(&self) -> Arc<dyn Sink> {
-        if self.options.quiet { Arc::new(|_: Event| {}) } else { self.sink.clone() }
+        let (schedule, lane) = (self.schedule.clone(), self.lane);
+        match self.options.quiet {
+            true => Arc::new(|_: Event| {}),
+            false => Arc::new(move |event: Event| schedule.tell(lane, Line::Event(event))),
+        }
     }
 
     /// A step finds the volumes that were declared before it, also where the image has no such directory.
@@ -301,7 +260,8 @@ impl Builder {
         let host = self.host.clone();
         let code = self.wait(async move { host.run(step, output).await })?.map_err(BuildError::failed)?;
         if code != 0 {
-            if self.options.force_remove {
+            // If an earlier stage fails too, nobody learns of this container.
+            if self.options.force_remove || self.wait_for_turn().is_err() {
                 self.host.container_event("destroy", id, config);
             } else {
                 // The layer goes over to the host.
@@ -336,38 +296,42 @@ impl Builder {
         self.host.keep(step).map_err(BuildError::failed)
     }
 
-    /// Waits for async work, or for the client to go away.
+    /// Waits for async work, or until the client goes away or an earlier stage fails.
     pub(crate) fn wait<T>(&self, work: impl Future<Output = T>) -> Result<T, BuildError> {
         let mut cancelled = self.cancelled.clone();
+        let mut progress = self.schedule.progress.subscribe();
         self.runtime.block_on(async move {
             tokio::select! {
                 done = work => Ok(done),
                 _ = cancelled.wait_for(|cancelled| *cancelled) => Err(BuildError::Cancelled),
+                _ = progress.wait_for(|progress| progress.is_cancelled(self.lane)) => Err(BuildError::Cancelled),
             }
         })
     }
 
     fn check_cancelled(&self) -> Result<(), BuildError> {
-        if *self.cancelled.borrow() || self.cancelled.has_changed().is_err() {
+        let client_left = *self.cancelled.borrow() || self.cancelled.has_changed().is_err();
+        if client_left || self.schedule.progress.borrow().is_cancelled(self.lane) {
             return Err(BuildError::Cancelled);
         }
         Ok(())
     }
 
-    fn announce(&mut self, text: &str) {
-        self.steps.done += 1;
-        self.print(&format!("Step {}/{} : {text}", self.steps.done, self.steps.all));
-        self.print("\n");
+    fn announce(&self, text: &str) {
+        if !self.options.quiet {
+            self.schedule.tell(self.lane, Line::Step(text.to_owned()));
+        }
     }
 
-    fn print_image(&self) {
+    fn end_step(&self) {
+        self.schedule.count_step(self.stage.index);
         let id = self.stage.image.map(|image| image.short()).unwrap_or_default();
         self.print(&format!(" ---> {id}\n"));
     }
 
     pub(crate) fn print(&self, text: &str) {
         if !self.options.quiet {
-            self.sink.event(Event::stream(text));
+            self.schedule.tell(self.lane, Line::Event(Event::stream(text)));
         }
     }
 
@@ -392,6 +356,20 @@ pub(crate) fn cut_to_target(document: &mut Document, options: &BuildOptions) -> 
     Ok(())
 }
 
+/// The arguments before the first `ARG`, and the variables that `FROM` lines will see after the last.
+pub(crate) fn first_arguments(document: &Document, options: &BuildOptions) -> (Arguments, Vec<String>) {
+    let target = Platform::parse(&options.platform).unwrap_or_else(|_| Platform::here());
+    let last = document.stages.last().map_or("", |stage| &stage.name);
+    let mut arguments = Arguments::new(&options.build_args);
+    arguments.predefine(crate::plan::platform_arguments(&Platform::here(), &target, last));
+    let mut later = arguments.clone();
+    for argument in &document.global_args {
+        // It is reported when its step comes.
+        let _ = meta_argument(&mut later, argument, document.escape);
+    }
+    (arguments, later.meta_environment())
+}
+
 fn meta_argument(arguments: &mut Arguments, statement: &Statement, escape: char) -> Result<(), BuildError> {
     let Command::Arg(declared) = &statement.command else { return Ok(()) };
     for (name, value) in declared {
@@ -412,16 +390,6 @@ pub(crate) fn random_id() -> engine_image::Digest {
     }
     engine_image::Digest::from_bytes(random)
 }
-
-#[derive(Default)]
-pub(crate) struct Steps {
-    done: usize,
-    all: usize,
-    /// Stages that are being built within another.
-    nested: usize,
-}
-
-const MOST_NESTED: usize = 20;
 
 /// A step's writable layer; goes with the guard unless it was taken.
 pub(crate) struct StepLayer {

@@ -334,7 +334,7 @@ impl Builder {
     /// The image that `--from` names: a stage by name or number, or any image.
     pub(crate) fn copy_from(&mut self, from: &str) -> Result<ImageId, BuildError> {
         let invalid = |reason: &str| BuildError::failed(format!("invalid from flag value {from}: {reason}"));
-        if let Some(index) = self.earlier_stage(from, self.stage.index) {
+        if let Some(index) = self.earlier_stage(from) {
             return self.stage_image(index)?.ok_or_else(|| invalid("the stage is empty"));
         }
         match from.parse::<usize>() {

@@ -1,7 +1,7 @@
 //! Builds images from Dockerfiles, in two ways that read one dialect.
 //!
 //! [`build`] is the classic builder behind `POST /build`: a context in, Docker's lines and an image per instruction out.
-//! [`solve`] is the builder behind BuildKit's protocol, with parallel stages and a cache of its own; the classic
+//! [`solve`] is the builder behind BuildKit's protocol, with a cache of its own; the classic
 //! builder hands it the steps that use mounts, here-documents or BuildKit's flags. Both work on the image store
 //! directly, and leave running containers and pulling images to the engine around them.
 
@@ -22,10 +22,12 @@ mod ignore;
 mod options;
 mod plan;
 mod ports;
+mod schedule;
 mod signals;
 pub mod solve;
 mod solved_step;
 mod squash;
+mod stages;
 mod text;
 mod users;
 
@@ -90,21 +92,23 @@ fn build_blocking(
     let sources = options.cache_from.iter().filter_map(|name| store.lookup(name).ok()).collect();
     let cache_sources = Some(sources).filter(|_| !options.cache_from.is_empty());
     let options = Arc::new(options);
+    let (arguments, from_environment) = builder::first_arguments(&document, &options);
+    let needed = stages::needed(&document, &from_environment);
     let mut builder = builder::Builder {
         store: store.clone(),
         host: host.clone(),
-        sink: sink.clone(),
+        lane: needed.first().copied().unwrap_or_default(),
+        schedule: Arc::new(schedule::Schedule::new(needed, sink.clone())),
         context: Arc::new(context),
         runtime,
         cancelled,
         escape: document.escape,
         document: Arc::new(document),
-        arguments: arguments::Arguments::new(&options.build_args),
+        arguments,
         cache_sources,
         cache_missed: false,
-        finished: std::collections::BTreeMap::new(),
-        steps: builder::Steps::default(),
-        runner: None,
+        nested: 0,
+        runner: Arc::default(),
         stage: builder::Current::default(),
         options: options.clone(),
     };

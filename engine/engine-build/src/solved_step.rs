@@ -21,11 +21,11 @@ impl Builder {
         };
         let solver = self.host.solver().ok_or_else(unable)?;
         let new = || Arc::new(Runner::new(solver, Arc::new(NoSession), self.options.clone()));
-        let runner = self.runner.get_or_insert_with(new).clone();
+        let runner = self.runner.get_or_init(new).clone();
         let (op, inputs) = self.translate(statement)?;
         let mut trees = Vec::new();
         for name in inputs {
-            let image = match self.earlier_stage(&name, self.stage.index) {
+            let image = match self.earlier_stage(&name) {
                 _ if name.is_empty() => {
                     trees.push(Tree::Directory(Directory::of_context(self.context.clone())));
                     continue;

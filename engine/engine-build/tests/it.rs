@@ -388,6 +388,39 @@ fn containers_stay_on_request_or_when_their_step_fails() {
 }
 
 #[test]
+fn independent_stages_run_in_parallel_and_read_in_order() {
+    let Some(fixture) = fixture() else { return };
+    let stage = |name: &str| {
+        format!(
+            "FROM bb AS {name}\nRUN echo shared\nRUN echo > /{name}; sleep 2; echo > /end; echo said {name}\n"
+        )
+    };
+    let last =
+        "FROM bb\nCOPY --from=a /a /end /a/\nCOPY --from=b /b /end /b/\nRUN stat -c 'at %Y' /b/b /a/end\n";
+    let dockerfile = stage("a") + &stage("b") + last;
+    let (built, printed) = fixture.build(&[("Dockerfile", &dockerfile)], BuildOptions::default());
+    built.expect("built");
+    let after = |word: &str| printed.lines().filter_map(|line| line.strip_prefix(word)).collect::<Vec<_>>();
+    let times = after("at ");
+    assert!(times[0] < times[1], "b began after a had ended: {printed}");
+    assert_eq!((after("said "), after("shared").len()), (vec!["a", "b"], 1), "{printed}");
+    let numbers: Vec<_> = after("Step ").into_iter().filter_map(|step| step.split('/').next()).collect();
+    assert_eq!(numbers.join(" "), "1 2 3 4 5 6 7 8 9 10");
+}
+
+#[test]
+fn the_earliest_failing_stage_is_reported_and_cancels_later_ones() {
+    let Some(fixture) = fixture() else { return };
+    let dockerfile = "FROM bb AS a\nRUN sleep 1; exit 3\nFROM bb AS b\nRUN exit 4\nFROM bb AS c\nRUN sleep 600\n\
+        FROM a\nCOPY --from=b /tmp /b\nCOPY --from=c /tmp /c\n";
+    let (built, printed) = fixture.build(&[("Dockerfile", dockerfile)], BuildOptions::default());
+    assert!(matches!(built, Err(BuildError::Command { code: 3, .. })), "{built:?}");
+    assert!(!printed.contains("AS b"), "{printed}");
+    assert_eq!(*fixture.kept.lock().expect("not poisoned"), [Some(3)]);
+    assert!(fixture.leftovers().is_empty(), "{:?}", fixture.leftovers());
+}
+
+#[test]
 fn the_same_layer_may_come_twice() {
     let Some(fixture) = fixture() else { return };
     let dockerfile = "FROM bb\nCOPY 1/ /t/\nCOPY 2/ /t/\nCOPY 3/ /t/\nRUN cat /t/a\n";

@@ -1,0 +1,124 @@
+//! Which stages a classic build needs, and the threads that build them.
+
+use std::collections::BTreeSet;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Mutex;
+
+use engine_image::ImageId;
+
+use crate::builder::Builder;
+use crate::dockerfile::document::{Document, Stage, Statement};
+use crate::dockerfile::expand::Expander;
+use crate::error::BuildError;
+use crate::schedule::{Line, Progress};
+
+const MOST_AT_ONCE: usize = 8;
+const MOST_NESTED: usize = 20;
+
+/// The target and what it reaches by `FROM`, `--from` and `from=`, as far as that is known before it runs.
+pub(crate) fn needed(document: &Document, environment: &[String]) -> BTreeSet<usize> {
+    let expander = Expander { escape: document.escape, environment };
+    let mut needed = BTreeSet::from_iter(document.stages.len().checked_sub(1));
+    for (index, stage) in document.stages.iter().enumerate().rev() {
+        if !needed.contains(&index) {
+            continue;
+        }
+        let base = expander.word(&stage.from).unwrap_or_default();
+        let sources = stage.statements.iter().flat_map(Statement::sources);
+        needed.extend(sources.filter_map(|name| earlier(document, &name, index)));
+        // A name that is used twice is an error once both have begun.
+        needed.extend([&base, &stage.name].into_iter().filter_map(|name| document.named(name, index)));
+    }
+    needed
+}
+
+/// A stage before the one at `index`, by name or number.
+pub(crate) fn earlier(document: &Document, name: &str, index: usize) -> Option<usize> {
+    document.named(name, index).or_else(|| name.parse().ok().filter(|number| *number < index))
+}
+
+/// How many steps two stages begin with alike, `FROM` included.
+fn common_steps(one: &Stage, other: &Stage) -> usize {
+    let pairs = one.statements.iter().zip(&other.statements);
+    if one.from == other.from { 1 + pairs.take_while(|(a, b)| a.text == b.text).count() } else { 0 }
+}
+
+impl Builder {
+    /// Builds the needed stages, and takes over the state of the last. Each waits for earlier ones only, and they
+    /// begin in order, so a few threads suffice.
+    pub(crate) fn build_stages(&mut self) -> Result<(), BuildError> {
+        let needed = &self.schedule.needed;
+        // The containers of a cancelled stage would stay, although its output never names them.
+        let keeps_containers = !self.options.remove && !self.options.force_remove;
+        let threads = if keeps_containers { 1 } else { needed.len().min(MOST_AT_ONCE) };
+        let (queue, ended) = (Mutex::new(needed.iter().copied()), Mutex::new(Vec::new()));
+        let next = || queue.lock().expect("no code panics holding it").next();
+        let work = || {
+            let _runtime = self.runtime.enter();
+            while let Some(index) = next() {
+                let mut builder = self.for_stage(index);
+                let built = catch_unwind(AssertUnwindSafe(|| builder.build_needed_stage()))
+                    .unwrap_or_else(|_| Err(BuildError::failed("the builder panicked")));
+                self.schedule.end(index, built.is_ok());
+                ended.lock().expect("no code panics holding it").push((builder, built));
+            }
+        };
+        std::thread::scope(|scope| {
+            // If there is no thread to be had, this one does its work.
+            (1..threads).for_each(|_| _ = std::thread::Builder::new().spawn_scoped(scope, work));
+            work();
+        });
+        let mut ended = ended.into_inner().expect("no code panics holding it");
+        ended.sort_by_key(|(builder, _)| builder.lane);
+        for (builder, built) in ended {
+            built?;
+            self.arguments.mention_all_of(&builder.arguments);
+            self.stage = builder.stage;
+        }
+        Ok(())
+    }
+
+    fn build_needed_stage(&mut self) -> Result<(), BuildError> {
+        // What an earlier stage pulls or builds alike is then here, or in the cache.
+        let stages = &self.document.stages;
+        for &other in self.schedule.needed.range(..self.lane) {
+            let common = common_steps(&stages[other], &stages[self.lane]);
+            let steps = if self.options.no_cache { common.min(1) } else { common };
+            self.wait_until(|progress| progress.has_done(other, steps))?;
+        }
+        self.build_stage(self.lane)
+    }
+
+    /// The image of an earlier stage. One that only a variable or a trigger names is built now.
+    pub(crate) fn stage_image(&mut self, index: usize) -> Result<Option<ImageId>, BuildError> {
+        if self.schedule.needed.contains(&index) {
+            self.wait_until(|progress| progress.has_done(index, usize::MAX))?;
+            return Ok(self.schedule.image(index));
+        }
+        // So that no two threads build it.
+        self.wait_for_turn()?;
+        if self.schedule.image(index).is_none() {
+            if self.nested == MOST_NESTED {
+                return Err(BuildError::failed(format!(
+                    "more than {MOST_NESTED} stages name each other by variables"
+                )));
+            }
+            self.schedule.tell(self.lane, Line::MoreSteps(self.document.stages[index].statements.len() + 1));
+            let mut inner = self.for_stage(self.lane);
+            inner.nested += 1;
+            inner.build_stage(index)?;
+            self.arguments.mention_all_of(&inner.arguments);
+        }
+        Ok(self.schedule.image(index))
+    }
+
+    /// Waits until all earlier stages have succeeded.
+    pub(crate) fn wait_for_turn(&self) -> Result<(), BuildError> {
+        self.wait_until(|progress| progress.has_turn(self.lane))
+    }
+
+    fn wait_until(&self, reached: impl FnMut(&Progress) -> bool) -> Result<(), BuildError> {
+        let mut progress = self.schedule.progress.subscribe();
+        self.wait(async { _ = progress.wait_for(reached).await })
+    }
+}
