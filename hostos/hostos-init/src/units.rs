@@ -13,7 +13,7 @@ use crate::keep;
 use crate::report::Reporter;
 
 /// What the machine is started for.
-const TARGET: &str = "multi-user.target";
+const TARGET: &str = "default.target";
 
 pub(crate) const ENGINE: &str = "docker.service";
 /// Its service starts with the first client, and takes none of a boot's time.
