@@ -319,7 +319,7 @@ impl Running<'_> {
     /// # Errors
     /// There is no ssh client.
     pub fn try_ssh(&self, command: &str) -> Result<Outcome> {
-        ran(self.client("ssh").args(["-p", &self.ssh.to_string(), "core@127.0.0.1", command]))
+        self.as_user("core", command)
     }
 
     /// Runs a command as `root`.
@@ -327,7 +327,15 @@ impl Running<'_> {
     /// # Errors
     /// There is no ssh client.
     pub fn as_root(&self, command: &str) -> Result<Outcome> {
-        ran(self.client("ssh").args(["-p", &self.ssh.to_string(), "root@127.0.0.1", command]))
+        self.as_user("root", command)
+    }
+
+    /// Runs a command as this user.
+    ///
+    /// # Errors
+    /// There is no ssh client.
+    pub fn as_user(&self, user: &str, command: &str) -> Result<Outcome> {
+        ran(self.client("ssh").args(["-p", &self.ssh.to_string(), "-l", user, "127.0.0.1", command]))
     }
 
     /// Types these lines into a login shell at a terminal of its own, and returns what it showed.

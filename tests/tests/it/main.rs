@@ -15,6 +15,7 @@ mod generic;
 mod install;
 mod kernel_arguments;
 mod life;
+mod manual;
 mod network_boot;
 mod options;
 mod power_cut;

@@ -145,7 +145,9 @@ mod tests {
         let words = (0..5000).map(|number| Event::stream(format!("{number}\n")));
         words.clone().for_each(|event| reporter.event(event));
         reporter.event(Event::Progress { id: None, status: "Downloading", current: 1, total: 2 });
-        assert!(std::iter::from_fn(|| lines.try_recv().ok()).map(|it| it.0.clone()).eq(words.map(|it| line(&it))));
+        assert!(
+            std::iter::from_fn(|| lines.try_recv().ok()).map(|it| it.0.clone()).eq(words.map(|it| line(&it)))
+        );
 
         reporter.waiting.store(MOST_BEFORE_OUTPUT + 1, Relaxed);
         (0..3).for_each(|_| reporter.event(Event::stream("lost")));
