@@ -12,6 +12,7 @@ pub mod health;
 pub mod inspect;
 pub mod lifecycle;
 pub mod list;
+pub mod log_driver;
 pub mod mounts;
 pub mod names;
 pub mod network;

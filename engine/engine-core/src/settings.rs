@@ -8,6 +8,7 @@ use engine_api::host_config::HostConfig;
 use engine_options::Config;
 use engine_types::RunConfig;
 
+use crate::log_driver;
 use crate::system::System;
 
 /// Less memory than this no container can start in.
@@ -165,7 +166,7 @@ pub fn check_host(host: &HostConfig, system: &dyn System) -> Result<(), String> 
         check_blkio(host)?;
     }
     check_restart(host)?;
-    if !matches!(host.log_config.kind.as_str(), "json-file" | "local" | "none" | "") {
+    if !matches!(host.log_config.kind.as_str(), "json-file" | "local" | "journald" | "syslog" | "none" | "") {
         return Err(format!(
             "error looking up logging plugin {0}: plugin \"{0}\" not found",
             host.log_config.kind
@@ -321,7 +322,9 @@ pub fn check_log(driver: &str, options: &BTreeMap<String, String>) -> Result<(),
             "mode" if !matches!(value.as_str(), "" | "blocking" | "non-blocking") => {
                 return Err(format!("logger: logging mode not supported: {value}"));
             }
-            "max-size" | "max-file" | "compress" | "mode" | "max-buffer-size" => {}
+            "mode" | "max-buffer-size" => {}
+            _ if log_driver::forwards(driver) => log_driver::check_option(driver, key, value)?,
+            "max-size" | "max-file" | "compress" => {}
             "labels" | "labels-regex" | "env" | "env-regex" | "tag" if !local => {}
             _ if local => return Err(format!("unknown log opt '{key}' for local log driver")),
             _ => return Err(format!("unknown log opt '{key}' for json-file log driver")),

@@ -8,6 +8,7 @@ mod api;
 mod daemon;
 mod in_flight;
 mod listen;
+mod log_forwarder;
 mod options;
 mod signals;
 mod supervisor;
@@ -39,6 +40,9 @@ const BLOCKING: usize = 2 * listen::CONNECTIONS + 512;
 
 /// Runs the engine until it is signalled to stop.
 pub fn run(args: Vec<OsString>) -> ExitCode {
+    if args.get(1).is_some_and(|first| first == log_forwarder::ARGUMENT) {
+        return log_forwarder::run();
+    }
     let (config, builder) = match options::load(args.clone()) {
         Ok(loaded) => loaded,
         Err(OptionsError::Usage(usage)) if usage.kind() == ErrorKind::DisplayVersion && is_dockerd(&args) => {

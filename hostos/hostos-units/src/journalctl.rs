@@ -68,7 +68,7 @@ const HELP: &str = "\
 journalctl [OPTION...]
 
   -u --unit=UNIT  -t --identifier=NAME  -k --dmesg  -b[=ID|OFFSET]  -p --priority=LEVEL
-  -S --since=TIME  -U --until=TIME  -g PATTERN  _PID=N
+  -S --since=TIME  -U --until=TIME  -g PATTERN  _PID=N  CONTAINER_NAME=NAME
   -n --lines=N  -f --follow  -r --reverse  -q --quiet  --utc
   -o --output=short|short-full|short-iso|short-precise|short-monotonic|json|cat
   --list-boots  --disk-usage  -D --directory=DIR
@@ -222,9 +222,12 @@ impl Call {
             Some(("PRIORITY", value)) => {
                 self.filter.priority = Some(priorities(&format!("{value}..{value}"))?);
             }
+            Some((name, value)) if name != "MESSAGE" && crate::journal::native::is_field_name(name) => {
+                self.filter.fields.entry(name.to_owned()).or_default().push(value.to_owned());
+            }
             _ => {
                 return Err(format!(
-                    "Failed to add match '{word}': known are _SYSTEMD_UNIT, SYSLOG_IDENTIFIER, _PID, _BOOT_ID and PRIORITY"
+                    "Failed to add match '{word}': known are _SYSTEMD_UNIT, SYSLOG_IDENTIFIER, _PID, _BOOT_ID, PRIORITY and the fields that programs send, such as CONTAINER_NAME"
                 ));
             }
         }
@@ -378,6 +381,9 @@ fn json(stored: &Stored, host: &str) -> String {
         "SYSLOG_IDENTIFIER": entry.identifier,
         "MESSAGE": entry.message,
     });
+    for (name, value) in &entry.fields {
+        fields[name] = value.clone().into();
+    }
     if entry.pid != 0 {
         fields["_PID"] = entry.pid.to_string().into();
     }

@@ -50,6 +50,27 @@ impl Log {
             unit: unit.to_owned(),
             identifier: identifier.to_owned(),
             message: message.to_owned(),
+            fields: Vec::new(),
+        });
+    }
+
+    /// A datagram of journald's native protocol.
+    pub(crate) fn append_native(&mut self, pid: u32, unit: String, datagram: &[u8]) {
+        let mut fields = crate::journal::native::parse(datagram);
+        let mut take = |name: &str| Some(fields.remove(fields.iter().position(|field| field.0 == name)?).1);
+        let Some(message) = take("MESSAGE") else { return };
+        let priority = take("PRIORITY").and_then(|text| text.parse::<u8>().ok()).filter(|level| *level < 8);
+        let identifier = take("SYSLOG_IDENTIFIER").unwrap_or_else(|| "unknown".into());
+        self.journal.append(&Entry {
+            realtime: wall_clock(),
+            monotonic: crate::clock::now().0,
+            priority: priority.unwrap_or(6),
+            transport: Transport::Native,
+            pid,
+            unit,
+            identifier,
+            message,
+            fields,
         });
     }
 

@@ -5,9 +5,12 @@ use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd};
 use std::path::Path;
 
 use nix::sys::socket::{
-    AddressFamily, ControlMessageOwned, MsgFlags, SockFlag, SockType, UnixAddr, bind, recvmsg, setsockopt,
-    socket, sockopt::PassCred,
+    AddressFamily, ControlMessageOwned, MsgFlags, SockFlag, SockType, UnixAddr, bind, recv, recvmsg,
+    setsockopt, socket, sockopt::PassCred,
 };
+
+/// A longer message is cut.
+const LONGEST: usize = 128 * 1024;
 
 #[derive(Debug)]
 pub(crate) struct NotifySocket {
@@ -31,7 +34,14 @@ impl NotifySocket {
 
     /// The next message and who sent it. Descriptors that come with it are closed.
     pub(crate) fn receive(&self) -> Option<(i32, String)> {
-        let mut buffer = [0; 4096];
+        let (pid, bytes) = self.receive_bytes()?;
+        Some((pid, String::from_utf8_lossy(&bytes).into_owned()))
+    }
+
+    /// The same for a message that need not be text.
+    pub(crate) fn receive_bytes(&self) -> Option<(i32, Vec<u8>)> {
+        let peek = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_PEEK | MsgFlags::MSG_TRUNC;
+        let mut buffer = vec![0; recv(self.fd.as_raw_fd(), &mut [], peek).ok()?.min(LONGEST)];
         let mut space = nix::cmsg_space!(nix::libc::ucred, [std::os::fd::RawFd; 16]);
         let mut slices = [io::IoSliceMut::new(&mut buffer)];
         let flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_CMSG_CLOEXEC;
@@ -44,8 +54,7 @@ impl NotifySocket {
                 _ => {}
             }
         }
-        let length = message.bytes;
-        Some((pid, String::from_utf8_lossy(&buffer[..length]).into_owned()))
+        Some((pid, buffer))
     }
 }
 

@@ -14,6 +14,7 @@ pub(crate) enum Source {
     Children,
     Notify,
     Syslog,
+    Journal,
     Control,
     /// A client, by its descriptor.
     Connection,

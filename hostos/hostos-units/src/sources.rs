@@ -22,6 +22,7 @@ impl Supervisor {
             }
             Source::Notify => self.read_notifications(),
             Source::Syslog => self.read_syslog(),
+            Source::Journal => self.read_journal(),
             Source::Control => {
                 system.control.accept_clients(&mut system.poller, &system.options.admin_groups)
             }
@@ -144,6 +145,17 @@ impl Supervisor {
                 priority,
                 &message,
             );
+        }
+    }
+
+    fn read_journal(&mut self) {
+        for _ in 0..256 {
+            let Some((pid, bytes)) = self.journal.as_ref().and_then(NotifySocket::receive_bytes) else {
+                return;
+            };
+            let owner = self.units.unit_of_process(pid);
+            let unit = owner.map(|id| self.units.name(id).to_string()).unwrap_or_default();
+            self.units.host.log.append_native(pid.unsigned_abs(), unit, &bytes);
         }
     }
 

@@ -26,6 +26,7 @@ pub struct Supervisor {
     pub(crate) children: OwnedFd,
     pub(crate) notify: NotifySocket,
     pub(crate) syslog: Option<NotifySocket>,
+    pub(crate) journal: Option<NotifySocket>,
     pub(crate) remote: Remote,
     pub(crate) clock_change: Option<OwnedFd>,
     pub(crate) kernel_log: Option<std::fs::File>,
@@ -67,6 +68,9 @@ impl Supervisor {
         let remote = Remote::new().map_err(setup("remote orders"))?;
         let clock_change = crate::wall::watch_changes();
         let syslog = options.syslog_socket.as_deref().and_then(|path| NotifySocket::bind(path).ok());
+        let is_host_log = options.pid1 && syslog.is_some();
+        let journal = is_host_log.then(|| NotifySocket::bind(crate::journal::native::SOCKET.as_ref()).ok());
+        let journal = journal.flatten();
         let kernel_log = if options.kernel_log { crate::journal::open_kernel_log() } else { None };
         let mut add =
             |fd: std::os::fd::BorrowedFd<'_>, source| poller.add(fd, source).map_err(setup("waiting"));
@@ -82,6 +86,9 @@ impl Supervisor {
         }
         if let Some(socket) = &syslog {
             add(socket.as_fd(), Source::Syslog)?;
+        }
+        if let Some(socket) = &journal {
+            add(socket.as_fd(), Source::Journal)?;
         }
         if let Some(file) = &kernel_log {
             add(file.as_fd(), Source::KernelLog)?;
@@ -99,6 +106,7 @@ impl Supervisor {
             children,
             notify,
             syslog,
+            journal,
             remote,
             clock_change,
             kernel_log,

@@ -3,7 +3,7 @@
 mod cgroup;
 mod mount;
 mod process;
-mod stdio;
+pub(crate) mod stdio;
 mod sysctl;
 
 use std::collections::BTreeSet;

@@ -9,8 +9,8 @@ use go_template::{Missing, Template, TemplateError};
 use regex::Regex;
 use serde_json::json;
 
-use crate::names;
 use crate::record::Record;
+use crate::{log_driver, names};
 
 pub(super) fn log(record: &Record, path: PathBuf) -> Result<Log> {
     let config = &record.host.log_config;
@@ -18,8 +18,19 @@ pub(super) fn log(record: &Record, path: PathBuf) -> Result<Log> {
         return Ok(Log::None);
     }
     let option = |key: &str| config.config.get(key).map(String::as_str);
-    let attrs = attributes(record)
-        .map_err(|reason| Error::internal(format!("failed to initialize logging driver: {reason}")))?;
+    let failed = |reason: String| Error::internal(format!("failed to initialize logging driver: {reason}"));
+    let mut attrs = attributes(record).map_err(failed)?;
+    if log_driver::forwards(&config.kind) {
+        let size: u64 = option("cache-max-size").and_then(engine_api::size::parse).unwrap_or(20 << 20);
+        let files = option("cache-max-file").and_then(|n| n.parse().ok()).unwrap_or(5);
+        // A single file would be emptied under the process that forwards it.
+        let (max_size, max_file) = if files < 2 { (size.div_ceil(2), 2) } else { (size, files) };
+        return Ok(Log::JsonFile { path, max_size, max_file, attrs });
+    }
+    if let Some(template) = option("tag") {
+        let tag = tag(record, template).map_err(|error| failed(format!("tag: {error}")))?;
+        attrs.extend((!tag.is_empty()).then(|| ("tag".to_owned(), tag)));
+    }
     // The local driver is for those who want bounds without setting them; its files are private.
     let (size, files) = if config.kind == "local" { (20 << 20, 5) } else { (0, 1) };
     Ok(Log::JsonFile {
@@ -30,8 +41,8 @@ pub(super) fn log(record: &Record, path: PathBuf) -> Result<Log> {
     })
 }
 
-/// What every line of the log carries: the chosen labels and variables, and the tag.
-fn attributes(record: &Record) -> Result<BTreeMap<String, String>, String> {
+/// What every line of the log carries: the chosen labels and variables.
+pub(crate) fn attributes(record: &Record) -> Result<BTreeMap<String, String>, String> {
     let option = |key: &str| record.host.log_config.config.get(key).filter(|value| !value.is_empty());
     let labels = record.config.labels.iter().flatten().map(|(key, value)| (key.as_str(), value.as_str()));
     let env = record.config.env.iter().flatten().filter_map(|entry| entry.split_once('='));
@@ -46,14 +57,10 @@ fn attributes(record: &Record) -> Result<BTreeMap<String, String>, String> {
         let chosen = pairs.into_iter().filter(|(key, _)| is_chosen(key));
         attrs.extend(chosen.map(|(key, value)| (key.to_owned(), value.to_owned())));
     }
-    if let Some(template) = option("tag") {
-        let tag = tag(record, template).map_err(|error| format!("tag: {error}"))?;
-        attrs.extend((!tag.is_empty()).then(|| ("tag".to_owned(), tag)));
-    }
     Ok(attrs)
 }
 
-fn tag(record: &Record, template: &str) -> Result<String, TemplateError> {
+pub(crate) fn tag(record: &Record, template: &str) -> Result<String, TemplateError> {
     let fields = json!({
         "ID": names::short(&record.id),
         "FullID": record.id,

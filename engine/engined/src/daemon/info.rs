@@ -38,7 +38,7 @@ impl Daemon {
                 "Volume": ["local"],
                 "Network": ["bridge", "host", "null"],
                 "Authorization": null,
-                "Log": ["json-file", "local"],
+                "Log": ["journald", "json-file", "local", "syslog"],
             },
         });
         let host = json!({

@@ -13,6 +13,7 @@ use engine_types::spec::Spec;
 use super::Daemon;
 use super::container::Container;
 use super::effects::{Task, detached};
+use crate::log_forwarder;
 
 impl Daemon {
     /// Starts a container for a user. `Ok(false)`: it runs already.
@@ -67,6 +68,12 @@ impl Daemon {
         let program = self.runtime.prepare(&spec).await.map_err(start_error)?;
         for warning in program.warnings() {
             tracing::warn!(container = %container.id, "{warning}");
+        }
+        if let Err(error) = log_forwarder::start(&record, &spec, program.pid()).await {
+            // Its shim may have ended already.
+            let _ = program.abandon().await;
+            program.wait().await;
+            return Err(Error::internal(format!("failed to initialize logging driver: {error}")).into());
         }
         self.refresh_linked(container);
         container.set_program(Some(program.clone()));

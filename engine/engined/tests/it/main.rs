@@ -13,6 +13,7 @@ mod dialect;
 mod engine;
 mod golden;
 mod killed;
+mod log_drivers;
 mod mirrors;
 mod networks;
 mod normal;

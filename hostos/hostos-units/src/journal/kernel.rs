@@ -44,6 +44,7 @@ fn parse(text: &str) -> Option<Entry> {
     Some(Entry {
         realtime: wall_clock().saturating_sub(age),
         monotonic,
+        fields: Vec::new(),
         priority: u8::try_from(level & 7).unwrap_or(6),
         transport: Transport::Kernel,
         pid: 0,

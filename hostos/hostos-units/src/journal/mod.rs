@@ -8,13 +8,15 @@
 //! ```text
 //! u32 length of the body   u32 CRC-32 of the body
 //! body: u64 realtime µs, u64 monotonic µs, u8 priority, u8 transport, u32 pid,
-//!       u16 length + unit, u16 length + identifier, u32 length + message (UTF-8)
+//!       u16 length + unit, u16 length + identifier, u32 length + message (UTF-8),
+//!       further fields, if any, as in [`native`]
 //! ```
 //!
 //! A torn or broken record at the end of a file ends it; the writer cuts it off when it goes on in
 //! that file. The oldest files go when all together are over the limit.
 
 mod kernel;
+pub(crate) mod native;
 mod reader;
 mod record;
 mod writer;

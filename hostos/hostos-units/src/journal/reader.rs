@@ -36,6 +36,8 @@ pub(crate) struct Filter {
     /// The message matches this.
     pub(crate) pattern: Option<regex::Regex>,
     pub(crate) pid: Option<u32>,
+    /// Each of these fields has one of its values.
+    pub(crate) fields: BTreeMap<String, Vec<String>>,
 }
 
 impl Filter {
@@ -52,6 +54,9 @@ impl Filter {
             && self.priority.is_none_or(|(from, to)| (from..=to).contains(&entry.priority))
             && self.pattern.as_ref().is_none_or(|pattern| pattern.is_match(&entry.message))
             && self.pid.is_none_or(|pid| entry.pid == pid)
+            && self.fields.iter().all(|(wanted, values)| {
+                entry.fields.iter().any(|(name, value)| name == wanted && values.contains(value))
+            })
     }
 }
 

@@ -7,6 +7,7 @@ pub(crate) enum Transport {
     Kernel,
     Supervisor,
     Syslog,
+    Native,
 }
 
 impl Transport {
@@ -14,7 +15,7 @@ impl Transport {
         match self {
             Self::Stdout => "stdout",
             Self::Kernel => "kernel",
-            Self::Supervisor => "journal",
+            Self::Supervisor | Self::Native => "journal",
             Self::Syslog => "syslog",
         }
     }
@@ -35,6 +36,8 @@ pub(crate) struct Entry {
     /// Program that said it.
     pub(crate) identifier: String,
     pub(crate) message: String,
+    /// What else a client of the native protocol sent, such as `CONTAINER_NAME`.
+    pub(crate) fields: Vec<(String, String)>,
 }
 
 /// Bytes before a body.
@@ -54,6 +57,7 @@ impl Entry {
             Transport::Kernel => 1,
             Transport::Supervisor => 2,
             Transport::Syslog => 3,
+            Transport::Native => 4,
         };
         buffer.extend_from_slice(&[self.priority, transport]);
         buffer.extend_from_slice(&self.pid.to_le_bytes());
@@ -65,6 +69,7 @@ impl Entry {
         let message = cut(&self.message, LONGEST - 4096);
         buffer.extend_from_slice(&u32::try_from(message.len()).unwrap_or(0).to_le_bytes());
         buffer.extend_from_slice(message.as_bytes());
+        super::native::encode(&self.fields, buffer);
         let body = &buffer[start + PREFIX..];
         let (length, sum) = (u32::try_from(body.len()).unwrap_or(0), crc32fast::hash(body));
         buffer[start..start + 4].copy_from_slice(&length.to_le_bytes());
@@ -102,9 +107,11 @@ impl Entry {
             0 => Transport::Stdout,
             1 => Transport::Kernel,
             3 => Transport::Syslog,
+            4 => Transport::Native,
             _ => Transport::Supervisor,
         };
-        let entry = Self { realtime, monotonic, priority, transport, pid, unit, identifier, message };
+        let fields = super::native::parse(rest);
+        let entry = Self { realtime, monotonic, priority, transport, pid, unit, identifier, message, fields };
         Some((entry, PREFIX + body.len()))
     }
 }

@@ -7,6 +7,7 @@ fn entry(number: u64, message: &str) -> Entry {
     Entry {
         realtime: 1_000_000 * number,
         monotonic: number,
+        fields: Vec::new(),
         priority: 6,
         transport: Transport::Stdout,
         pid: 7,
@@ -114,7 +115,7 @@ proptest::proptest! {
 
     #[test]
     fn any_entry_comes_back(unit in "\\PC{0,20}", message in "\\PC{0,100}", priority in 0u8..8) {
-        let entry = Entry { unit, message, priority, ..entry(5, "") };
+        let entry = Entry { fields: vec![("A".into(), message.clone())], unit, message, priority, ..entry(5, "") };
         let mut buffer = Vec::new();
         entry.encode(&mut buffer);
         proptest::prop_assert_eq!(Entry::decode(&buffer), Some((entry, buffer.len())));
