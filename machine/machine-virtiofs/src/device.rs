@@ -6,6 +6,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -24,6 +25,10 @@ const VERSION_1: u64 = 1 << 32;
 
 /// One for `FORGET` and one for all other requests.
 const RINGS: usize = 2;
+const FORGETS: usize = 0;
+/// No program waits for a `FORGET`, and each removed file causes one. While they collect, the guest neither kicks nor is
+/// interrupted for them.
+const FORGET_DELAY: Duration = Duration::from_millis(20);
 /// Requests of one ring that are served before the others get a turn.
 const BATCH: usize = 64;
 /// Threads for deferred replies. Further work is done on the spot.
@@ -42,6 +47,8 @@ pub(crate) struct Device<H> {
     rings: [Ring; RINGS],
     /// Which rings may hold requests although the guest will not kick again.
     busy: [bool; RINGS],
+    /// When the waiting `FORGET`s are served.
+    forgets_due: Option<Instant>,
     deferred: usize,
     finished: (Sender<Finished>, Receiver<Finished>),
     /// Carries one byte for each of `finished`.
@@ -56,6 +63,7 @@ impl<H: FnMut(&[IoSlice<'_>], &mut [IoSliceMut<'_>]) -> Reply> Device<H> {
             memory: Memory::default(),
             rings: [Ring::new()?, Ring::new()?],
             busy: [false; RINGS],
+            forgets_due: None,
             deferred: 0,
             finished: channel(),
             wake: (Arc::new(writer), reader),
@@ -88,7 +96,11 @@ impl<H: FnMut(&[IoSlice<'_>], &mut [IoSliceMut<'_>]) -> Reply> Device<H> {
         let fds =
             [qemu.as_fd(), self.wake.1.as_fd()].into_iter().chain(kicks().map(|(_, kick)| kick.as_fd()));
         let mut fds: Vec<_> = fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
-        let timeout = if self.busy.contains(&true) { PollTimeout::ZERO } else { PollTimeout::NONE };
+        let timeout = match self.forgets_due {
+            _ if self.busy.contains(&true) => PollTimeout::ZERO,
+            Some(due) => PollTimeout::from(due.saturating_duration_since(Instant::now()).as_millis() as u16 + 1),
+            None => PollTimeout::NONE,
+        };
         match poll(&mut fds, timeout) {
             Ok(_) | Err(Errno::EINTR) => {}
             Err(error) => return Err(error.into()),
@@ -98,8 +110,15 @@ impl<H: FnMut(&[IoSlice<'_>], &mut [IoSliceMut<'_>]) -> Reply> Device<H> {
             if is_ready(2 + position) {
                 // It only resets the counter.
                 let _ = kick.read(&mut [0; 8]);
-                self.busy[index] = true;
+                if index == FORGETS {
+                    self.forgets_due.get_or_insert_with(|| Instant::now() + FORGET_DELAY);
+                } else {
+                    self.busy[index] = true;
+                }
             }
+        }
+        if self.forgets_due.take_if(|due| *due <= Instant::now()).is_some() {
+            self.busy[FORGETS] = self.rings[FORGETS].kick.is_some();
         }
         Ok((is_ready(0), is_ready(1)))
     }
