@@ -1,4 +1,5 @@
-//! Real programs, as the user and as root.
+//! Real programs, as the user and as root. With Debian's `npm` and `postgresql` installed, the ignored ones run too:
+//! `cargo nextest run -p machine-directories --run-ignored all work::`.
 
 use crate::mounted::{Mounted, USER, as_user, sh};
 
@@ -61,7 +62,7 @@ done"#;
 }
 
 #[test]
-#[ignore = "needs npm in /usr/bin or /usr/local/bin"]
+#[ignore = "needs the package npm"]
 fn npm_ci_works() {
     let script = r#"mkdir tool app; cd tool; printf '#!/usr/bin/env node\nconsole.log("ran")\n' > cli.js
         echo '{"name":"tool","version":"1.0.0","bin":"cli.js"}' > package.json; npm pack -s > /dev/null; cd ../app
@@ -71,14 +72,14 @@ fn npm_ci_works() {
 }
 
 #[test]
-#[ignore = "needs PostgreSQL's initdb in /usr/bin or /usr/local/bin"]
+#[ignore = "needs the package postgresql"]
 fn postgresql_initialises_a_directory_that_root_gave_it() {
     for dir in Mounted::each(false) {
         sh(&dir.here, "mkdir data");
         // initdb refuses root, and a uid without a name.
         as_user(0, || sh(&dir.there, "chown -R 65534:65534 data"));
-        let script = "initdb -D data > /dev/null; postgres=$(dirname $(readlink -f $(command -v initdb)))/postgres
-            echo 'select 6 * 7' | $postgres --single -D $PWD/data postgres | grep -c '\"42\"'; stat -c '%u %a' data";
+        let script = "for bin in /usr/lib/postgresql/*/bin; do PATH=$bin:$PATH; done; initdb -D data > /dev/null
+            echo 'select 6 * 7' | postgres --single -D $PWD/data postgres | grep -c '\"42\"'; stat -c '%u %a' data";
         assert_eq!(as_user(65534, || sh(&dir.there, script)), "1\n65534 700\n");
     }
 }
