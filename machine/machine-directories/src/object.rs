@@ -40,6 +40,8 @@ pub(crate) struct Stat {
     pub(crate) links: u32,
     pub(crate) uid: u32,
     pub(crate) gid: u32,
+    /// A container created it or set its owner.
+    pub(crate) has_recorded_owner: bool,
 }
 
 impl Stat {
@@ -60,6 +62,7 @@ impl Stat {
             links: stat.stx_nlink,
             uid: stat.stx_uid,
             gid: stat.stx_gid,
+            has_recorded_owner: false,
         })
     }
 

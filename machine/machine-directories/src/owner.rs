@@ -35,7 +35,7 @@ impl Record {
 
     /// A `chmod` on the workstation overrides the recorded mode.
     pub(crate) fn apply(self, stat: &mut Stat) {
-        (stat.uid, stat.gid) = (self.uid, self.gid);
+        (stat.uid, stat.gid, stat.has_recorded_owner) = (self.uid, self.gid, true);
         if let Some(mode) = self.mode.filter(|mode| real_mode(stat.kind(), *mode) == stat.mode & 0o1777) {
             stat.mode = stat.mode & !0o7777 | mode & 0o7777;
         }

@@ -6,11 +6,12 @@
 mod attributes;
 mod changes;
 mod files;
+mod loans;
 mod names;
 mod notices;
 mod replay;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::io::{IoSlice, IoSliceMut};
 use std::os::unix::net::UnixStream;
 use std::time::Instant;
@@ -18,6 +19,7 @@ use std::time::Instant;
 pub(crate) use changes::PAUSE;
 use changes::{Own, Queue};
 use hostos_api::directories::{self, OPCODE_CAN_INVALIDATE};
+use loans::{Caller, Loans};
 use replay::Replayer;
 use rustix::fs::AtFlags;
 use rustix::io::Errno;
@@ -68,8 +70,9 @@ pub(crate) struct Session {
     pub(crate) notices: Notices,
     /// Threads whose `open` was sent back to look its path up again.
     retrying: HashMap<u32, Instant>,
-    /// Nodes that were shown as another user's.
-    lent: HashSet<u64>,
+    /// Of the current request.
+    caller: Caller,
+    loans: Loans,
     uid: u32,
 }
 
@@ -84,17 +87,27 @@ impl Session {
             can_invalidate: false,
             notices: Notices::default(),
             retrying: HashMap::new(),
-            lent: HashSet::new(),
+            caller: Caller::User,
+            loans: Loans::default(),
             uid: rustix::process::geteuid().as_raw(),
         }
     }
 
     pub(crate) fn handle(&mut self, request: Request<'_>, data: Data<'_, '_>, reply: &mut Reply) -> Outcome {
         self.read_events();
+        self.caller = match request.uid {
+            0 if self.replayer.as_ref().is_some_and(|it| it.thread == request.pid) => Caller::Replayer,
+            uid if uid == self.uid => Caller::User,
+            0 => Caller::Root,
+            uid => Caller::Stranger(uid),
+        };
         if let Some(outcome) = self.answer_replayer(request, reply) {
             return outcome;
         }
         let outcome = self.answer(request, data, reply);
+        if matches!(self.caller, Caller::Stranger(_)) {
+            self.own.nodes.iter().for_each(|id| self.loans.renew(*id));
+        }
         // inotify queues an event during the call that causes it, so the request's own are there now.
         if !self.own.is_empty() {
             self.read_events();
@@ -188,6 +201,20 @@ impl Session {
             self.tree.nodes.forget(node, count);
         }
         Done::Silent
+    }
+
+    /// What the caller is shown of a node's attributes.
+    fn for_caller(
+        &mut self,
+        id: u64,
+        is_getattr: bool,
+        (mut stat, mut validity): (Stat, Validity),
+    ) -> (Stat, Validity) {
+        let is_real = self.tree.nodes.get(id).is_some_and(|node| matches!(node.role, Role::File | Role::Source));
+        if is_real && !self.is_serial() && stat.uid == self.uid && !stat.has_recorded_owner {
+            self.loans.adapt(id, self.caller, is_getattr, &mut stat, &mut validity);
+        }
+        (stat, validity)
     }
 
     /// For a node that was just found under one of its names.

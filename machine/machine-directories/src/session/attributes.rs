@@ -33,17 +33,8 @@ impl Session {
 
     pub(super) fn getattr(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
         let object = self.tree.resolve(request.node).ok().or_else(|| self.tree.successor(request.node));
-        let (mut stat, mut validity) = self.current(request.node, object.as_ref())?;
-        // Before the kernel denies access it fetches the attributes again. So a container may use the user's files
-        // whatever its uid is, while the cache keeps showing them as the user's.
-        let is_stranger = !self.is_serial() && request.uid != 0 && request.uid != self.uid;
-        if is_stranger
-            && stat.uid == self.uid
-            && object.is_some_and(|it| self.tree.owners.read(&it).is_none())
-        {
-            (stat.uid, validity.attributes) = (request.uid, 0);
-            self.lent.insert(request.node);
-        }
+        let current = self.current(request.node, object.as_ref())?;
+        let (stat, validity) = self.for_caller(request.node, true, current);
         reply.attributes(validity.attributes, &stat);
         Ok(Done::Answered)
     }
@@ -102,7 +93,8 @@ impl Session {
         }
         object.refresh()?;
         self.changed_by_machine(id, &before, &object.stat);
-        let (stat, validity) = self.current(id, Some(&object))?;
+        let current = self.current(id, Some(&object))?;
+        let (stat, validity) = self.for_caller(id, false, current);
         reply.attributes(validity.attributes, &stat);
         Ok(Done::Answered)
     }

@@ -284,7 +284,7 @@ impl Session {
         self.read_events();
         if is_tick {
             self.follow_sources();
-            for id in std::mem::take(&mut self.lent) {
+            for id in self.loans.expire() {
                 self.refresh(id);
             }
         }

@@ -13,6 +13,7 @@ use rustix::io::{Errno, ReadWriteFlags, pread, preadv, pwritev2};
 
 use super::attributes::drop_privileges;
 use super::changes::What;
+use super::loans::Caller;
 use super::{Data, Done, Outcome, Session};
 use crate::object::{Object, Stat, overriding};
 use crate::owner::real_mode;
@@ -52,6 +53,9 @@ impl Session {
         }
         if !flags.is_empty() {
             object = object.writable()?;
+            if matches!(self.caller, Caller::Stranger(_)) {
+                self.loans.renew(id);
+            }
         }
         self.own.nodes.extend(flags.contains(OFlags::TRUNC).then_some(id));
         let (before, file) = (object.stat, object.open(flags)?);

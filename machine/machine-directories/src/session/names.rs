@@ -71,13 +71,15 @@ impl Session {
     /// Replies with a file that was found under a name.
     pub(super) fn entry(&mut self, name: &Name, object: Object, reply: &mut Reply) -> Result<u64, Errno> {
         let (id, stat) = self.tree.enter(name, object)?;
-        reply.entry(id, self.validity(id, &stat), &stat);
+        let (stat, validity) = self.for_caller(id, false, (stat, self.validity(id, &stat)));
+        reply.entry(id, validity, &stat);
         Ok(id)
     }
 
     /// Replies with a node of the mirror, whether or not it still has its name.
     pub(super) fn known_entry(&mut self, id: u64, reply: &mut Reply) -> Outcome {
-        let (stat, validity) = self.current(id, self.tree.resolve(id).ok().as_ref())?;
+        let current = self.current(id, self.tree.resolve(id).ok().as_ref())?;
+        let (stat, validity) = self.for_caller(id, false, current);
         let is_right = self
             .tree
             .nodes

@@ -12,6 +12,7 @@ use rustix::fs::FileType;
 use rustix::io::Errno;
 
 use super::changes::{PAUSE, Pending, What};
+use super::loans::Caller;
 use super::{Done, Outcome, Session};
 use crate::nodes::{Name, Node, ROOT, Role};
 use crate::object::Stat;
@@ -20,7 +21,7 @@ use crate::wire::{Reply, Request, Validity, opcode, opened};
 
 #[derive(Debug)]
 pub(super) struct Replayer {
-    thread: u32,
+    pub(super) thread: u32,
     step: Option<Step>,
 }
 
@@ -55,9 +56,7 @@ impl Session {
             }
             return Some(Ok(Done::Answered));
         }
-        let replayer =
-            self.replayer.as_ref().filter(|replayer| replayer.thread == request.pid && request.uid == 0)?;
-        let step = replayer.step.as_ref();
+        let step = self.replayer.as_ref().filter(|_| self.caller == Caller::Replayer)?.step.as_ref();
         let pending = step.filter(|step| !step.is_search).map(|step| step.pending.clone());
         let outcome = match (request.opcode, pending) {
             (opcode::LOOKUP, Some(pending)) if request.node != ROOT => {

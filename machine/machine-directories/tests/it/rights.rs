@@ -1,5 +1,9 @@
 //! Modes and owners, with a server that has only its user's rights.
 
+use std::fs::{self, File};
+use std::thread;
+use std::time::{Duration, Instant};
+
 use crate::mounted::{Mounted, USER, as_user, sh};
 
 #[test]
@@ -40,13 +44,46 @@ fn owners_outlast_the_server() {
 fn the_users_files_are_the_users_and_open_to_every_container() {
     for dir in Mounted::each(false) {
         sh(&dir.here, "echo 1 > f; chmod 600 f");
-        // A known limit (docs/directories.md): while a change is replayed, another uid may be denied access.
-        dir.server.iter().for_each(|_| dir.settle());
         assert_eq!(as_user(0, || sh(&dir.there, "stat -c %u:%g . f")), "1000:1000\n1000:1000\n");
         let script = "echo 2 >> f; cat f; mkdir d; echo x > d/new; stat -c %u:%g d/new";
         assert_eq!(as_user(33, || sh(&dir.there, script)), "1\n2\n33:33\n");
         assert_eq!(sh(&dir.there, "stat -c %u . f"), "1000\n1000\n");
     }
+}
+
+/// Long enough for loans to come up for expiry.
+#[test]
+fn another_uid_is_never_denied_while_changes_are_replayed_and_root_looks() {
+    let Some(dir) = Mounted::virtiofs() else { return };
+    dir.change("mkdir d; echo 1 | tee d/shared d/private; chmod 600 d/private");
+    let (here, there) = (&dir.here, &dir.there);
+    let use_files = || {
+        for name in ["d/shared", "d/private"] {
+            File::options().append(true).open(there.join(name)).expect(name);
+        }
+        fs::create_dir(there.join("d/own")).and_then(|()| fs::remove_dir(there.join("d/own"))).expect("d/own");
+    };
+    as_user(33, use_files);
+    let start = Instant::now();
+    let repeat = |uid, work: &dyn Fn()| {
+        while start.elapsed() < Duration::from_millis(2500) {
+            as_user(uid, work);
+        }
+    };
+    let edit = || {
+        for name in ["d/shared", "d/private", "d/new"] {
+            fs::write(here.join(name), "2").expect("written");
+        }
+        fs::remove_file(here.join("d/new")).expect("removed");
+        thread::sleep(Duration::from_millis(2));
+    };
+    thread::scope(|scope| {
+        scope.spawn(|| repeat(USER, &edit));
+        scope.spawn(|| repeat(0, &|| drop(there.join("d/shared").metadata())));
+        repeat(33, &use_files);
+    });
+    dir.settle();
+    assert_eq!(sh(&dir.there, "stat -c '%u %a' d d/shared d/private"), "1000 755\n1000 644\n1000 600\n");
 }
 
 #[test]

@@ -1,0 +1,135 @@
+//! Lets a container use the user's files whatever its uid is.
+//!
+//! The machine's kernel checks permissions against one cached owner and mode for each file, and fetches them once more
+//! before it denies access. So a stranger (neither root nor the user) is shown such a file as its own: a loan. The
+//! kernel may apply another thread's reply between that fetch and the check. Replies that can arrive at that moment
+//! therefore grant the stranger access too. None of them is cached, so `stat` does not show them.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use crate::object::Stat;
+use crate::wire::Validity;
+
+/// A loan lasts so long after the stranger last depended on it.
+const TERM: Duration = Duration::from_secs(2);
+
+/// Who sent a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Caller {
+    User,
+    Root,
+    Stranger(u32),
+    Replayer,
+}
+
+#[derive(Debug)]
+struct Loan {
+    uid: u32,
+    /// When the stranger last did what the mode allows only to the owner.
+    needed: Option<Instant>,
+    /// The next reply to the replaying thread puts the true attributes back into the cache.
+    is_due: bool,
+}
+
+impl Loan {
+    fn is_needed(&self) -> bool {
+        self.needed.is_some_and(|since| since.elapsed() < TERM)
+    }
+}
+
+/// The loans, by node.
+#[derive(Debug, Default)]
+pub(super) struct Loans(HashMap<u64, Loan>);
+
+impl Loans {
+    /// Adapts the attributes of one of the user's files to the caller. Only those of a `GETATTR` reach a program directly.
+    pub(super) fn adapt(
+        &mut self,
+        id: u64,
+        caller: Caller,
+        is_getattr: bool,
+        stat: &mut Stat,
+        validity: &mut Validity,
+    ) {
+        let owners_rights = (stat.mode >> 6) & 0o7;
+        match (caller, self.0.get(&id), is_getattr) {
+            (Caller::Replayer, Some(Loan { is_due: true, .. }), _) => {
+                self.0.remove(&id);
+                return;
+            }
+            // A first loan can begin at any moment of a replay.
+            (Caller::Replayer, ..) => stat.mode |= owners_rights * 0o11,
+            (Caller::Stranger(uid), _, true) => {
+                let loan = self.0.entry(id).or_insert(Loan { uid, needed: None, is_due: false });
+                (loan.uid, stat.uid) = (uid, uid);
+                // No request shows that it searches a private directory.
+                if owners_rights & !stat.mode & 0o5 != 0 {
+                    self.renew(id);
+                }
+            }
+            (Caller::Stranger(uid), Some(_), false) => stat.uid = uid,
+            (Caller::Root, Some(loan), _) if loan.is_needed() => stat.uid = loan.uid,
+            (Caller::User, Some(loan), false) if loan.is_needed() => {
+                stat.mode |= owners_rights * 0o11;
+            }
+            (Caller::Stranger(_) | Caller::Root | Caller::User, ..) => return,
+        }
+        validity.attributes = 0;
+    }
+
+    /// A stranger has depended on the loan of this node, if there is one.
+    pub(super) fn renew(&mut self, id: u64) {
+        if let Some(loan) = self.0.get_mut(&id) {
+            (loan.needed, loan.is_due) = (Some(Instant::now()), false);
+        }
+    }
+
+    /// The nodes whose loans end now. The kernel must fetch their attributes again: it caches nothing of a lent file,
+    /// and does not let the user change its mode.
+    pub(super) fn expire(&mut self) -> Vec<u64> {
+        self.0.retain(|_, loan| !loan.is_due);
+        let unneeded = self.0.iter_mut().filter(|(_, loan)| !loan.is_needed());
+        unneeded
+            .map(|(id, loan)| {
+                loan.is_due = true;
+                *id
+            })
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The owner, the mode and whether they are cached, for a file of uid 1000.
+    fn shown(loans: &mut Loans, caller: Caller, is_getattr: bool, mode: u32) -> (u32, u32, bool) {
+        let mut stat = Stat { uid: 1000, mode, ..Stat::default() };
+        let mut validity = Validity { name: 9, attributes: 9 };
+        loans.adapt(7, caller, is_getattr, &mut stat, &mut validity);
+        (stat.uid, stat.mode, validity.attributes > 0)
+    }
+
+    #[test]
+    fn a_replay_denies_no_stranger_and_ends_a_loan_that_was_not_needed() {
+        let loans = &mut Loans::default();
+        assert_eq!(shown(loans, Caller::Replayer, false, 0o640), (1000, 0o666, false));
+        assert_eq!(shown(loans, Caller::Stranger(33), false, 0o644), (1000, 0o644, true));
+        assert_eq!(shown(loans, Caller::Stranger(33), true, 0o644), (33, 0o644, false));
+        assert_eq!(shown(loans, Caller::Root, true, 0o644), (1000, 0o644, true));
+        assert_eq!(loans.expire(), [7]);
+        assert_eq!(shown(loans, Caller::Replayer, false, 0o644), (1000, 0o644, true));
+        assert!(loans.0.is_empty());
+    }
+
+    #[test]
+    fn a_needed_loan_is_kept_and_the_user_still_sees_the_truth() {
+        let loans = &mut Loans::default();
+        assert_eq!(shown(loans, Caller::Stranger(33), true, 0o700), (33, 0o700, false));
+        assert!(loans.expire().is_empty());
+        assert_eq!(shown(loans, Caller::Root, true, 0o700), (33, 0o700, false));
+        assert_eq!(shown(loans, Caller::User, false, 0o700), (1000, 0o777, false));
+        assert_eq!(shown(loans, Caller::User, true, 0o700), (1000, 0o700, true));
+    }
+}
