@@ -16,7 +16,7 @@
 //! Overlay::create(path, settings)?.update(&topology)    a network across machines, with its load balancer
 //! SenderFilter::install()                               which hosts may send into overlays
 //! DnsServer::start(&ns, Arc<dyn Names>)                 127.0.0.11:53 inside the namespace
-//! DnsServer::intercept(addresses, Arc<dyn Names>)       the host's name server, for the host and all it routes
+//! DnsServer::intercept(addresses, Arc<dyn Names>)       the host's name server, for the host and its containers
 //! files::{hosts, hostname, Resolver}                    contents of the three files
 //! ```
 //!

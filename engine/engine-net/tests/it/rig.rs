@@ -18,7 +18,7 @@ pub(crate) const HOST6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1
 pub(crate) const WORLD6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 9);
 /// Both ways out.
 pub(crate) const OUT: DefaultRoutes = DefaultRoutes { ipv4: true, ipv6: true };
-const TIMEOUT: Duration = Duration::from_millis(700);
+pub(crate) const TIMEOUT: Duration = Duration::from_millis(700);
 
 pub(crate) struct Rig {
     pub(crate) dir: tempfile::TempDir,

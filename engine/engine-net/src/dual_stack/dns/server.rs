@@ -85,7 +85,7 @@ impl DnsServer {
         Self::serve(UdpSocket::from_std(udp)?, TcpListener::from_std(tcp)?, names, namespace.path())
     }
 
-    /// Answers in place of a name server, for this host and all that it routes. Port 53 stays free for containers to
+    /// Answers in place of a name server, for this host and its containers. Port 53 stays free for containers to
     /// publish. Once this is dropped, or the process dies, queries reach the server again. Needs a tokio runtime.
     pub fn intercept(addresses: Interception, names: Arc<dyn Names>) -> io::Result<Self> {
         let udp = std::net::UdpSocket::bind((addresses.local, 0))?;

@@ -15,6 +15,8 @@ pub(super) enum Expression {
     /// The interface it came in by is (not) this one.
     InputIs(String, bool),
     OutputIs(String, bool),
+    /// It came in by a bridge, as the packets of containers do.
+    InputIsBridge,
     /// The frame carries packets of a family; for the bridge family, which sees all frames.
     Carries(Family),
     SourceIn(Subnet, bool),
@@ -72,6 +74,7 @@ const WORDS: u32 = 8;
 
 const META_INPUT_NAME: u32 = 6;
 const META_OUTPUT_NAME: u32 = 7;
+const META_INPUT_KIND: u32 = 26;
 const META_PROTOCOL: u32 = 16;
 const META_ETHERTYPE: u32 = 1;
 const NETWORK_HEADER: u32 = 1;
@@ -91,6 +94,7 @@ impl Expression {
         match self {
             InputIs(name, yes) => interface(list, META_INPUT_NAME, name, *yes),
             OutputIs(name, yes) => interface(list, META_OUTPUT_NAME, name, *yes),
+            InputIsBridge => interface(list, META_INPUT_KIND, "bridge", true),
             Carries(family) => {
                 let kind = if *family == Family::Ip6 { libc::ETH_P_IPV6 } else { libc::ETH_P_IP };
                 meta(list, META_ETHERTYPE, FIRST);

@@ -2,8 +2,8 @@
 
 use std::net::Ipv4Addr;
 
-use super::expression::Expression::{DestinationIn, DestinationPort, Protocol, RedirectTo};
-use super::rules::{Chain, Family, OUTPUT, PREROUTING, hook};
+use super::expression::Expression::{Accept, DestinationIn, DestinationPort, Drop, InputIsBridge, Protocol, RedirectTo, Redirected};
+use super::rules::{Chain, Family, INPUT, OUTPUT, PREROUTING, hook};
 use super::transaction;
 use crate::dual_stack::netlink::Socket;
 use crate::dual_stack::{Interception, NetError, Subnet, model};
@@ -30,7 +30,8 @@ pub(crate) fn redirect(
     transaction::commit(batch)
 }
 
-/// Redirects queries for a name server to local ports, for as long as the returned socket is open.
+/// Redirects queries for a name server to local ports, for as long as the returned socket is open. Only this host and
+/// its containers get there: a neighbour could otherwise route to either address.
 pub(crate) fn intercept(
     addresses: Interception,
     targets: [(model::Protocol, u16); 2],
@@ -42,11 +43,17 @@ pub(crate) fn intercept(
     let inward = targets.map(|(protocol, port)| rule(server, protocol, RedirectTo(local, Some(port))));
     // A connection is translated once, so these do not come back.
     let outward = targets.map(|(protocol, _)| rule(bypass, protocol, RedirectTo(server, None)));
+    let of_containers = inward.iter().map(|rule| [&[InputIsBridge], &rule[..]].concat()).collect();
+    let guard = targets.into_iter().flat_map(|(protocol, port)| {
+        let to = [DestinationIn(Subnet::new(local, 32), true), Protocol(protocol), DestinationPort(port)];
+        [[&to[..], &[Redirected, Accept]].concat(), [&to[..], &[Drop]].concat()]
+    });
     let chain =
         |name, number, rules| Chain { family: Family::Ip, name, hook: hook("nat", number, -110), rules };
     let chains = [
-        chain("prerouting", PREROUTING, inward.to_vec()),
+        chain("prerouting", PREROUTING, of_containers),
         chain("output", OUTPUT, [inward, outward].concat()),
+        Chain { family: Family::Ip, name: "input", hook: hook("filter", INPUT, 0), rules: guard.collect() },
     ];
     transaction::commit_owned(HOST_TABLE, Family::Ip, transaction::write_chains_in(HOST_TABLE, chains.iter()))
 }
