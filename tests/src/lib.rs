@@ -147,7 +147,7 @@ impl Workstation {
     /// Any exit code but 0, with what it said.
     pub fn docker(&self, machine: &str, words: &[&str]) -> Result<String> {
         let env = self.rmachine(&["env", "--shell", "sh", machine])?;
-        let mut command = Command::new("sh");
+        let mut command = self.user.as_ref().map_or_else(|| Command::new("sh"), |user| user.command("sh"));
         command
             .arg("-c")
             .arg(format!("{env}\nexec docker \"$@\""))

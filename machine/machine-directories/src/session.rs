@@ -210,7 +210,8 @@ impl Session {
         is_getattr: bool,
         (mut stat, mut validity): (Stat, Validity),
     ) -> (Stat, Validity) {
-        let is_real = self.tree.nodes.get(id).is_some_and(|node| matches!(node.role, Role::File | Role::Source));
+        let is_real =
+            self.tree.nodes.get(id).is_some_and(|node| matches!(node.role, Role::File | Role::Source));
         if is_real && !self.is_serial() && stat.uid == self.uid && !stat.has_recorded_owner {
             self.loans.adapt(id, self.caller, is_getattr, &mut stat, &mut validity);
         }

@@ -98,7 +98,9 @@ impl<H: FnMut(&[IoSlice<'_>], &mut [IoSliceMut<'_>]) -> Reply> Device<H> {
         let mut fds: Vec<_> = fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
         let timeout = match self.forgets_due {
             _ if self.busy.contains(&true) => PollTimeout::ZERO,
-            Some(due) => PollTimeout::from(due.saturating_duration_since(Instant::now()).as_millis() as u16 + 1),
+            Some(due) => {
+                PollTimeout::from(due.saturating_duration_since(Instant::now()).as_millis() as u16 + 1)
+            }
             None => PollTimeout::NONE,
         };
         match poll(&mut fds, timeout) {

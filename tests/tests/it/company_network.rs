@@ -4,7 +4,6 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 use std::{fs, io, thread};
 
@@ -16,13 +15,12 @@ const REGISTRY: &str = "registry.corp.test";
 
 #[test]
 fn a_machine_uses_the_company_network_changes_its_engine_and_returns_space() -> Result<()> {
-    let here = Workstation::new()?;
-    let home = tempfile::tempdir()?;
-    let certs_d = home.path().join("certs.d").join(REGISTRY);
-    fs::create_dir_all(&certs_d)?;
-    let (ca, key) = (home.path().join("corp.pem"), home.path().join("corp.key"));
-    self_signed(&ca, &key)?;
-    self_signed(&certs_d.join("client.cert"), &certs_d.join("client.key"))?;
+    let here = Workstation::unprivileged()?;
+    let certs_d = here.home().join(".docker/certs.d").join(REGISTRY);
+    here.sh(&format!("mkdir -p .docker/certs.d/{REGISTRY}"))?;
+    let (ca, key) = (here.home().join("corp.pem"), here.home().join("corp.key"));
+    self_signed(&here, &ca, &key)?;
+    self_signed(&here, &certs_d.join("client.cert"), &certs_d.join("client.key"))?;
     let registry = Registry::start_with(&format!(
         "  tls: {{certificate: {}, key: {}, clientcas: [{}/client.cert]}}\n",
         ca.display(),
@@ -32,9 +30,9 @@ fn a_machine_uses_the_company_network_changes_its_engine_and_returns_space() -> 
     let proxy = proxy_to(registry.port())?;
 
     let mut create = here.command(&["create", "--engine-env", "http_proxy=http://own.test:1", "dev"]);
-    create.env_remove("HTTPS_PROXY").env("https_proxy", format!("http://ada:secret@localhost:{proxy}"));
+    create.env("https_proxy", format!("http://ada:secret@localhost:{proxy}"));
     create.env("HTTP_PROXY", "http://other.test:1").env("NO_PROXY", "*.internal.test");
-    ran(create.env("SSL_CERT_FILE", &ca).env("DOCKER_CONFIG", home.path()))?.stdout_if_ok("create")?;
+    ran(create.env("SSL_CERT_FILE", &ca))?.stdout_if_ok("create")?;
     let megabytes =
         || fs::metadata(here.machine_dir("dev").join("disk.qcow2")).map_or(0, |it| it.blocks() >> 11);
     here.as_root("dev", "yes | head -c 150000000 > /var/junk && sync")?;
@@ -42,7 +40,7 @@ fn a_machine_uses_the_company_network_changes_its_engine_and_returns_space() -> 
     here.as_root("dev", "rm /var/junk")?;
 
     let image = format!("{REGISTRY}/tools/busybox");
-    here.docker("dev", &["import", &busybox(home.path())?.to_string_lossy(), &image])?;
+    here.docker("dev", &["import", &busybox(here.home())?.to_string_lossy(), &image])?;
     here.docker("dev", &["push", &image])?;
     let info = || here.docker("dev", &["info", "--format", "{{.HTTPProxy}} {{.Labels}}"]);
     ensure!(info()?.trim() == "http://own.test:1 [provider=qemu]", "{:?}", info());
@@ -70,8 +68,8 @@ fn a_machine_uses_the_company_network_changes_its_engine_and_returns_space() -> 
     Ok(())
 }
 
-fn self_signed(certificate: &Path, key: &Path) -> Result<()> {
-    let mut openssl = Command::new("openssl");
+fn self_signed(here: &Workstation, certificate: &Path, key: &Path) -> Result<()> {
+    let mut openssl = here.as_user("openssl");
     openssl.args(
         "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=corp".split(' '),
     );

@@ -15,26 +15,27 @@ const AGENT: &str = "/run/host-services/ssh-auth.sock";
 
 #[test]
 fn containers_reach_the_workstation_by_name_and_its_agent_when_allowed() -> Result<()> {
-    let here = Workstation::new()?;
-    let dir = tempfile::tempdir()?;
-    let file = |name: &str| dir.path().join(name).to_string_lossy().into_owned();
+    let here = Workstation::unprivileged()?;
+    let file = |name: &str| here.home().join(name).to_string_lossy().into_owned();
     let web = Web::serve(BTreeMap::from([("/page".to_owned(), "hello\n".to_owned())]))?;
     let url = |host: &str| format!("http://{host}:{}/page", web.port());
     serve_names()?;
     fs::write(file("hosts"), "127.0.0.1 localhost app.test db\n")?;
     fs::write(file("resolv.conf"), format!("nameserver {NAME_SERVER}\nsearch corp.test\n"))?;
     let create = here.command(&["create", "-d", "qemu", "--qemu-memory", "512", "dev"]);
-    let with_files = "for f in hosts resolv.conf; do mount --bind \"$0/$f\" /etc/$f; done; exec \"$@\"";
+    // Root replaces the files, and hands over to the user.
+    let with_files = format!(
+        "for f in hosts resolv.conf; do mount --bind $f /etc/$f; done
+        exec setpriv --reuid={0} --regid={0} --clear-groups \"$@\"",
+        here.uid()
+    );
     let mut private = Command::new("unshare");
-    private
-        .args(["-m", "sh", "-ec", with_files, &file("")])
-        .arg(create.get_program())
-        .args(create.get_args());
-    ran(private.envs(create.get_envs().filter_map(|(name, value)| Some((name, value?)))))?
-        .stdout_if_ok("create")?;
+    private.args(["-m", "sh", "-ec", &with_files, "sh"]).arg(create.get_program()).args(create.get_args());
+    private.env_clear().envs(create.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    ran(private.current_dir(here.home()))?.stdout_if_ok("create")?;
 
     let docker = |words: &[&str]| here.docker("dev", words);
-    docker(&["import", &busybox(here.store())?.to_string_lossy(), "app"])?;
+    docker(&["import", &busybox(here.home())?.to_string_lossy(), "app"])?;
     docker(&["network", "create", "own"])?;
     let urls = ["host.docker.internal", "gateway.docker.internal", "app.test", "up"].map(url).join(" ");
     let script = format!("wget -qO- {urls} {}; timeout 1 ping -c1 db | head -1", url("git"));
@@ -47,7 +48,7 @@ fn containers_reach_the_workstation_by_name_and_its_agent_when_allowed() -> Resu
         );
     }
 
-    let _agent = start_agent(&file("agent"))?;
+    let _agent = start_agent(&here, &file("agent"))?;
     let rmachine = |words: &[&str]| {
         ran(here.command(words).env("SSH_AUTH_SOCK", file("agent")))?.stdout_if_ok("rmachine")
     };
@@ -66,7 +67,7 @@ fn containers_reach_the_workstation_by_name_and_its_agent_when_allowed() -> Resu
     let forward = format!("{}:{AGENT}", file("through"));
     let mut ssh = Command::new("ssh");
     let _ssh = Background(ssh.args(["-F", &file("config"), "-l", "root", "-NL", &forward, "dev"]).spawn()?);
-    eventually("ssh listens", Duration::from_secs(20), || dir.path().join("through").exists())?;
+    eventually("ssh listens", Duration::from_secs(20), || here.home().join("through").exists())?;
     let listed = ran(Command::new("ssh-add").arg("-l").env("SSH_AUTH_SOCK", file("through")))?;
     ensure!(listed.stdout == "The agent has no identities.\n", "{listed:?}");
     rmachine(&["set", "dev", "--ssh-agent=false"])?;
@@ -76,9 +77,9 @@ fn containers_reach_the_workstation_by_name_and_its_agent_when_allowed() -> Resu
 /// Ended when dropped.
 struct Background(Child);
 
-fn start_agent(socket: &str) -> Result<Background> {
+fn start_agent(here: &Workstation, socket: &str) -> Result<Background> {
     let agent =
-        Background(Command::new("ssh-agent").args(["-D", "-a", socket]).stdout(Stdio::null()).spawn()?);
+        Background(here.as_user("ssh-agent").args(["-D", "-a", socket]).stdout(Stdio::null()).spawn()?);
     eventually("ssh-agent listens", Duration::from_secs(10), || fs::metadata(socket).is_ok())?;
     Ok(agent)
 }

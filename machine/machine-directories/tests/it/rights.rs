@@ -61,7 +61,9 @@ fn another_uid_is_never_denied_while_changes_are_replayed_and_root_looks() {
         for name in ["d/shared", "d/private"] {
             File::options().append(true).open(there.join(name)).expect(name);
         }
-        fs::create_dir(there.join("d/own")).and_then(|()| fs::remove_dir(there.join("d/own"))).expect("d/own");
+        fs::create_dir(there.join("d/own"))
+            .and_then(|()| fs::remove_dir(there.join("d/own")))
+            .expect("d/own");
     };
     as_user(33, use_files);
     let start = Instant::now();

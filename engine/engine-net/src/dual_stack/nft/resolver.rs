@@ -2,7 +2,9 @@
 
 use std::net::Ipv4Addr;
 
-use super::expression::Expression::{Accept, DestinationIn, DestinationPort, Drop, InputIsBridge, Protocol, RedirectTo, Redirected};
+use super::expression::Expression::{
+    Accept, DestinationIn, DestinationPort, Drop, InputIsBridge, Protocol, RedirectTo, Redirected,
+};
 use super::rules::{Chain, Family, INPUT, OUTPUT, PREROUTING, hook};
 use super::transaction;
 use crate::dual_stack::netlink::Socket;
