@@ -1,10 +1,11 @@
 //! Builds a release of this checkout (`vm`, or `metal` if named) as `cargo xtask image` does, for work
-//! on the image itself. A second argument names a directory of static programs to use instead of building them.
+//! on the image itself. A second argument names a directory of static programs to use instead of building them,
+//! and a third the kernel series.
 
 use std::path::{Path, PathBuf};
 
 use hostos_api::manifest::Flavor;
-use images::{Options, build, programs};
+use images::{Options, Series, build_with, programs};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).parent().ok_or("images/ has no parent")?;
@@ -20,7 +21,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     };
     let metal = std::env::args().nth(1).is_some_and(|flavor| flavor == "metal");
     let flavor = if metal { Flavor::Metal } else { Flavor::Vm };
-    let release = build(&Options::for_workspace(workspace, &target, flavor, programs), &progress)?;
+    let series = std::env::args().nth(3).map(|name| name.parse::<Series>()).transpose()?.unwrap_or_default();
+    let release = build_with(&Options::for_workspace(workspace, &target, flavor, programs), series, &progress)?;
     println!("{}", release.dir.display());
     for (name, file) in &release.manifest.files {
         println!("{name:20} {:>10}", file.size);

@@ -36,6 +36,35 @@ pub(crate) fn write_aligned(name: &str, content: &[u8], offset: usize) -> Vec<u8
     out
 }
 
+/// The content of the file `name` in the archive that `archive` begins with; nothing if it is damaged.
+pub(crate) fn find<'a>(mut archive: &'a [u8], name: &str) -> Option<&'a [u8]> {
+    loop {
+        let (found, content, rest) = next(archive)?;
+        if found == name.as_bytes() {
+            return Some(content);
+        }
+        archive = rest;
+    }
+}
+
+/// What follows the archives and padding that `bytes` begins with.
+pub(crate) fn skip(mut bytes: &[u8]) -> &[u8] {
+    while let Some((_, _, rest)) = next(bytes) {
+        bytes = &rest[rest.iter().take_while(|byte| **byte == 0).count()..];
+    }
+    bytes
+}
+
+/// The name and content of the first member, and the bytes after it.
+fn next(archive: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
+    let fields = std::str::from_utf8(archive.get(..HEADER)?.strip_prefix(b"070701")?).ok()?;
+    let field = |index: usize| usize::from_str_radix(fields.get(index * 8..index * 8 + 8)?, 16).ok();
+    let name_end = HEADER + field(11)?;
+    let start = name_end.next_multiple_of(4);
+    let end = start + field(6)?;
+    Some((archive.get(HEADER..name_end - 1)?, archive.get(start..end)?, archive.get(end.next_multiple_of(4)..)?))
+}
+
 fn member(out: &mut Vec<u8>, inode: u32, mode: u32, device: (u32, u32), name: &str, data: &[u8]) {
     let size = u32::try_from(data.len()).expect("a file of an initramfs is smaller than 4 GiB");
     let name_size = u32::try_from(name.len() + 1).expect("a path is short");
@@ -71,6 +100,8 @@ mod tests {
         let text = String::from_utf8_lossy(&bytes);
         assert!(text.contains("TRAILER!!!"));
         assert_eq!(text.matches("070701").count(), 4);
+        assert_eq!((find(&bytes, "init"), find(&bytes, "absent")), (Some(&b"#!x"[..]), None));
+        assert_eq!(skip(&[write_aligned("a", b"b", 128), vec![0; 8], bytes.clone(), b"rest".to_vec()].concat()), b"rest");
         // init: inode 3, regular file 0755
         assert!(text.contains("07070100000003000081ED"), "{text}");
     }

@@ -27,12 +27,13 @@ impl Firmware {
         progress: Progress<'_>,
     ) -> Result<Self, PackageError> {
         let mut dirs = Vec::new();
-        if !names.is_empty() {
-            let cache = package::with_component("non-free-firmware", cache)?;
-            for name in names {
-                let dir = package::unpacked(&package::candidate(name, &cache)?, &cache, progress)?;
-                dirs.extend([dir.join("usr/lib/firmware"), dir.join("lib/firmware")]);
-            }
+        for name in names {
+            let package = match package::candidate(name.trim_start_matches('?'), cache) {
+                Err(PackageError::Unknown { .. }) if name.starts_with('?') => continue,
+                found => found?,
+            };
+            let dir = package::unpacked(&package, cache, progress)?;
+            dirs.extend([dir.join("usr/lib/firmware"), dir.join("lib/firmware")]);
         }
         Ok(Self(dirs))
     }

@@ -1,8 +1,9 @@
 //! The two initramfs files of a release. Both hold stage 1 and the modules that mount the root.
 
+use std::collections::BTreeMap;
 use std::io;
 
-use hostos_api::manifest::ROOT_OFFSET;
+use hostos_api::manifest::{DISK_INITRAMFS_FILE, ROOT_OFFSET};
 
 use crate::kernel::Kernel;
 use crate::modules::{Module, device_table};
@@ -24,6 +25,12 @@ pub(crate) fn for_disks(kernel: &Kernel, stage1: &[u8]) -> io::Result<Vec<u8>> {
     let table = device_table(&kernel.disk, &kernel.disk.iter().collect::<Vec<_>>());
     add_modules(&mut tree, "load.devices", table, &kernel.disk);
     Ok([kernel.microcode.clone(), compress(&tree)?].concat())
+}
+
+/// Stage 1, from the files of a release.
+pub(crate) fn stage1_of(files: &BTreeMap<String, Vec<u8>>) -> Option<Vec<u8>> {
+    let archive = zstd::decode_all(cpio::skip(files.get(DISK_INITRAMFS_FILE)?)).ok()?;
+    cpio::find(&archive, "init").map(<[u8]>::to_vec)
 }
 
 fn base(kernel: &Kernel, stage1: &[u8]) -> Tree {

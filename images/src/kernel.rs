@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 
 use hostos_api::manifest::Flavor;
 
-use crate::Progress;
 use crate::firmware::Firmware;
 use crate::module_list::Wanted;
 use crate::modules::{Module, Modules, ModulesError};
-use crate::package::{self, PackageError};
+use crate::package::{self, Lists, PackageError};
+use crate::{Progress, Series, series};
 
 /// Why there is no kernel.
 #[derive(Debug, thiserror::Error)]
@@ -35,7 +35,11 @@ pub enum KernelError {
 pub(crate) struct Kernel {
     /// `uname -r`.
     pub(crate) release: String,
+    /// Its part of the release's version.
+    pub(crate) stamp: String,
     pub(crate) image: Vec<u8>,
+    /// The text that the modules were chosen by.
+    pub(crate) list: String,
     /// For the initramfs, in load order.
     pub(crate) root: Vec<Module>,
     /// For the initramfs too, loaded when an update is on trial.
@@ -60,10 +64,22 @@ pub(crate) struct Kernel {
     pub(crate) microcode: Vec<u8>,
 }
 
-/// The kernel of `flavor`, its modules chosen by the lists in the directory `lists`.
+/// What the lists in the directory `lists` request for `flavor`.
+pub(crate) fn wanted(flavor: Flavor, lists: &Path) -> Result<Wanted, KernelError> {
+    let mut wanted = Wanted::default();
+    if flavor == Flavor::Metal {
+        wanted.read(&lists.join("metal.list"))?;
+    }
+    wanted.read(&lists.join("common.list"))?;
+    Ok(wanted)
+}
+
+/// The newest kernel of `series` for `flavor`.
 pub(crate) fn take(
     flavor: Flavor,
-    lists: &Path,
+    series: Series,
+    lists: Lists,
+    wanted: &Wanted,
     cache: &Path,
     progress: Progress<'_>,
 ) -> Result<Kernel, KernelError> {
@@ -71,12 +87,15 @@ pub(crate) fn take(
         Flavor::Vm => "linux-image-cloud-amd64",
         Flavor::Metal => "linux-image-amd64",
     };
+    progress(&format!("refreshing the package lists of {}", series.suite));
+    let cache = &package::of_suite(series.suite, lists, cache)?;
     let package = package::resolve(meta, "linux-image-", cache)?;
     let dir = package::unpacked(&package, cache, progress)?;
     let release = package.name.trim_start_matches("linux-image-").to_owned();
     let shape = |what| KernelError::Shape { dir: dir.clone(), what };
     let image =
         fs::read(dir.join("boot").join(format!("vmlinuz-{release}"))).map_err(|_| shape("boot/vmlinuz"))?;
+    let stamp = series::stamp(&image).ok_or_else(|| shape("version and date in its boot header"))?;
     let base = ["usr/lib/modules", "lib/modules"]
         .iter()
         .map(|parent| dir.join(parent).join(&release))
@@ -85,11 +104,6 @@ pub(crate) fn take(
     progress("choosing kernel modules");
     let modules = Modules::find(&base)?;
     let built_in = fs::read_to_string(base.join("modules.builtin")).map_err(|_| shape("modules.builtin"))?;
-    let mut wanted = Wanted::default();
-    if flavor == Flavor::Metal {
-        wanted.read(&lists.join("metal.list"))?;
-    }
-    wanted.read(&lists.join("common.list"))?;
     let mut loaded = names(&built_in);
     // Under Secure Boot the kernel insists on Debian's signatures, so metal's modules stay as they are.
     let fit = |mut module: Module| {
@@ -118,7 +132,9 @@ pub(crate) fn take(
     let microcode = packages.microcode()?;
     Ok(Kernel {
         release,
+        stamp,
         image,
+        list: wanted.text.clone(),
         root,
         trial,
         disk,

@@ -18,8 +18,10 @@ mod modules;
 mod package;
 mod packed;
 pub mod programs;
+mod rebuild;
 mod release;
 mod rootfs;
+mod series;
 mod sign;
 mod squashfs;
 mod tree;
@@ -27,7 +29,9 @@ mod zones;
 
 pub use facts::Facts;
 pub use package::PackageError;
-pub use release::{BuildError, Options, Release, build, signing_key};
+pub use rebuild::{Rebuild, RebuildError};
+pub use release::{BuildError, Options, Release, build, build_with, signing_key};
+pub use series::Series;
 pub use sign::{SignError, Signer, VerifyError, verify};
 
 /// Receives what happens next, in a few words, as often as something starts.

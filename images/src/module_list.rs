@@ -21,6 +21,8 @@ pub(crate) struct Wanted {
     pub(crate) excluded: Vec<String>,
     /// Names of Debian's packages.
     pub(crate) firmware: Vec<String>,
+    /// All lists, as they were read.
+    pub(crate) text: String,
 }
 
 impl Wanted {
@@ -28,7 +30,13 @@ impl Wanted {
     pub(crate) fn read(&mut self, path: &Path) -> Result<(), ModulesError> {
         let text = fs::read_to_string(path)
             .map_err(|source| ModulesError::Read { path: path.to_owned(), source })?;
-        self.parse(&text).map_err(|(line, problem)| ModulesError::List {
+        self.add(&text, path)
+    }
+
+    /// The same for a list that was read from `path`.
+    pub(crate) fn add(&mut self, text: &str, path: &Path) -> Result<(), ModulesError> {
+        self.text += text;
+        self.parse(text).map_err(|(line, problem)| ModulesError::List {
             path: path.to_owned(),
             line,
             problem,

@@ -71,6 +71,10 @@ impl Modules {
         };
         let mut names = Vec::new();
         for word in words {
+            if let Some(optional) = word.strip_prefix('?') {
+                names.extend(self.files.contains_key(optional).then(|| optional.to_owned()));
+                continue;
+            }
             if !word.ends_with('/') {
                 names.push(word.clone());
                 continue;
@@ -245,6 +249,7 @@ mod tests {
         let modules = Modules::find(base.path()).unwrap();
         let names = modules.expand(&["z".into(), "net/".into()], &["b".into(), "net/old/".into()]);
         assert_eq!(names.unwrap(), ["z", "a_1", "c"]);
+        assert_eq!(modules.expand(&["?b".into(), "?z".into()], &[]).unwrap(), ["b"]);
         assert!(modules.expand(&["nett/".into()], &[]).is_err());
     }
 

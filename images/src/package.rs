@@ -1,6 +1,5 @@
 //! Fetches a Debian package with `apt-get download` and unpacks it with `dpkg-deb`, installing nothing.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,7 +7,27 @@ use std::process::{Command, Output};
 
 const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
 /// In a cache that does not use the host's sources.
-const SOURCES: &str = "sources.list";
+const SETTINGS: &str = "apt.conf";
+/// Whatever the host allows itself, signatures and their dates are checked. Its hooks, pins and installed packages
+/// play no part.
+const OWN_STATE: &str = r#"
+Dir::Etc::sourcelist "CACHE/sources.list";
+Dir::Etc::sourceparts "-";
+Dir::Etc::preferences "CACHE/no-pins";
+Dir::Etc::preferencesparts "/dev/null";
+Dir::State::lists "CACHE/lists";
+Dir::State::status "/dev/null";
+Dir::Cache::srcpkgcache "";
+Acquire::AllowInsecureRepositories "false";
+Acquire::AllowDowngradeToInsecureRepositories "false";
+Acquire::Check-Date "true";
+Acquire::Check-Valid-Until "true";
+Acquire::Languages "none";
+APT::Get::AllowUnauthenticated "false";
+#clear APT::Default-Release;
+#clear APT::Update;
+#clear Acquire::IndexTargets::deb::DEP-11;
+"#;
 const FETCHING: [&str; 5] = ["-q", "-o", "APT::Sandbox::User=root", "-o", "Acquire::http::Timeout=30"];
 
 /// Why a package is not at hand.
@@ -110,27 +129,47 @@ pub(crate) fn unpacked(
     Ok(dir)
 }
 
-/// A cache whose packages come from another component of the Debian archives that this host uses. It has sources and
-/// package lists of its own, so the host's configuration stays as it is.
-pub(crate) fn with_component(component: &str, cache: &Path) -> Result<PathBuf, PackageError> {
-    let format =
-        ["indextargets", "--format", "$(REPO_URI) $(RELEASE)", "Origin: Debian", "Identifier: Packages"];
-    let archives = run(apt("apt-get", cache)?.args(format))?;
-    let sources: BTreeSet<String> = String::from_utf8_lossy(&archives.stdout)
-        .lines()
-        .map(|archive| format!("deb [signed-by={KEYRING}] {archive} {component}\n"))
-        .collect();
-    let fail = |reason| PackageError::Download { name: component.to_owned(), reason };
-    if sources.is_empty() {
-        return Err(fail("this host's apt uses no archive of Debian's".to_owned()));
+/// What to do if package lists cannot be refreshed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Lists {
+    /// Use those of the last build.
+    MayBeOld,
+    /// Fail.
+    Current,
+}
+
+/// A cache for the packages of one release of Debian, from the mirrors that this host uses. It has sources and package
+/// lists of its own, which this call refreshes, so the host's stay as they are.
+pub(crate) fn of_suite(suite: &str, lists: Lists, cache: &Path) -> Result<PathBuf, PackageError> {
+    let fail = |reason| PackageError::Download { name: format!("package lists of {suite}"), reason };
+    let format = ["indextargets", "--format", "$(REPO_URI) $(LABEL)", "Origin: Debian", "Identifier: Packages"];
+    let mirrors = run(apt("apt-get", cache)?.args(format))?;
+    let sources = sources(&String::from_utf8_lossy(&mirrors.stdout), suite)
+        .ok_or_else(|| fail("this host's apt must use both Debian's archive and its security archive".to_owned()))?;
+    let cache = cache.join(suite);
+    let write = || {
+        fs::create_dir_all(cache.join("lists/partial"))?;
+        fs::write(cache.join("sources.list"), sources)?;
+        fs::write(cache.join(SETTINGS), OWN_STATE.replace("CACHE", &cache.canonicalize()?.to_string_lossy()))
+    };
+    write().map_err(|source| PackageError::Cache { path: cache.clone(), source })?;
+    let strict = (lists == Lists::Current).then_some("--error-on=any");
+    let updated = run(apt("apt-get", &cache)?.args(FETCHING).args(strict).arg("update"))?;
+    if updated.status.success() {
+        return Ok(cache);
     }
-    let cache = cache.join(component);
-    fs::create_dir_all(cache.join("lists/partial"))
-        .and_then(|()| fs::write(cache.join(SOURCES), String::from_iter(sources)))
-        .map_err(|source| PackageError::Cache { path: cache.clone(), source })?;
-    // Without a network apt only warns, and the lists of the last build stay.
-    let updated = run(apt("apt-get", &cache)?.args(FETCHING).arg("update"))?;
-    if updated.status.success() { Ok(cache) } else { Err(fail(last_line(&updated.stderr))) }
+    // Its last line only says that something failed.
+    let errors = String::from_utf8_lossy(&updated.stderr);
+    Err(fail(errors.lines().collect::<Vec<_>>().join(" ")))
+}
+
+/// The sources of `suite`. Each line of `mirrors` has an address and the label of its archive.
+fn sources(mirrors: &str, suite: &str) -> Option<String> {
+    let line = |label: &str, suffix: &str| {
+        let (address, _) = mirrors.lines().filter_map(|line| line.split_once(' ')).find(|it| it.1 == label)?;
+        Some(format!("deb [arch=amd64 signed-by={KEYRING}] {address} {suite}{suffix} main non-free-firmware\n"))
+    };
+    Some(line("Debian", "")? + &line("Debian-Security", "-security")?)
 }
 
 fn download(package: &Package, cache: &Path, into: &Path) -> Result<PathBuf, PackageError> {
@@ -156,10 +195,8 @@ fn apt(tool: &str, cache: &Path) -> Result<Command, PackageError> {
         .map_err(|source| PackageError::Cache { path: cache.to_owned(), source })?;
     let mut command = Command::new(tool);
     command.arg("-o").arg(format!("Dir::Cache::pkgcache={}/apt-index.bin", cache.display()));
-    if cache.join(SOURCES).exists() {
-        command.args(["-o", "Dir::Etc::sourceparts=-", "-o", "Dir::Cache::srcpkgcache="]);
-        command.arg("-o").arg(format!("Dir::Etc::sourcelist={}/{SOURCES}", cache.display()));
-        command.arg("-o").arg(format!("Dir::State::lists={}/lists", cache.display()));
+    if cache.join(SETTINGS).exists() {
+        command.arg("-c").arg(cache.join(SETTINGS));
     }
     Ok(command)
 }
@@ -192,5 +229,13 @@ mod tests {
         let depends = "linux-base (>= 4), linux-image-6.1.0-56-cloud-amd64 (= 6.1.192-2)";
         assert_eq!(first_with(depends, "linux-image-").as_deref(), Some("linux-image-6.1.0-56-cloud-amd64"));
         assert_eq!(field("Package: a\nVersion: 6.1-2\n", "Version"), Some("6.1-2"));
+    }
+
+    #[test]
+    fn a_suite_comes_from_the_hosts_mirrors_and_never_without_security_fixes() {
+        let mirrors = "http://a/ Debian Backports\nhttp://b/ Debian\nhttp://c/ Debian-Security\n";
+        let text = sources(mirrors, "trixie").unwrap();
+        assert!(text.contains("] http://b/ trixie main") && text.contains("] http://c/ trixie-security main"));
+        assert_eq!(sources("http://b/ Debian\n", "trixie"), None);
     }
 }

@@ -13,13 +13,13 @@ use hostos_api::manifest::{
 };
 use sha2::{Digest, Sha256};
 
-use crate::Progress;
 use crate::kernel::{self, Kernel, KernelError};
+use crate::package::Lists;
 use crate::programs::Programs;
 use crate::rootfs::{self, Identity, RootError};
 use crate::sign::{self, SignError};
 use crate::tree::{Node, Tree};
-use crate::{initramfs, loader, squashfs};
+use crate::{Progress, Series, initramfs, loader, series, squashfs};
 
 /// What every boot needs: a console for the last words, an end instead of a hang after a panic, and
 /// no timer check, which fails at times under an emulated CPU.
@@ -45,7 +45,7 @@ pub struct Options {
     pub cache: PathBuf,
     /// The directory of the release; replaced as a whole.
     pub output: PathBuf,
-    /// Version of the userland.
+    /// Version of the userland. That of the release names the kernel too.
     pub version: String,
     /// Seconds since 1970 that the release is dated at; no clock of a machine may show less.
     pub date: u32,
@@ -144,56 +144,85 @@ pub enum BuildError {
 
 /// Builds the release that `options` describe and replaces the one in `options.output`.
 pub fn build(options: &Options, progress: Progress<'_>) -> Result<Release, BuildError> {
-    let kernel = kernel::take(options.flavor, &options.recipes.join("modules"), &options.cache, progress)?;
+    build_with(options, Series::default(), progress)
+}
+
+/// The same with the newest kernel of `series`.
+pub fn build_with(options: &Options, series: Series, progress: Progress<'_>) -> Result<Release, BuildError> {
+    let wanted = kernel::wanted(options.flavor, &options.recipes.join("modules"))?;
+    let kernel = kernel::take(options.flavor, series, Lists::MayBeOld, &wanted, &options.cache, progress)?;
     assemble(options, kernel, loader::take(&options.cache, progress)?, progress)
 }
 
 /// Everything of [`build`] that does not come from outside: the same kernel, programs, recipes, date
 /// and key give the same bytes.
-fn assemble(
+pub(crate) fn assemble(
     options: &Options,
     kernel: Kernel,
     loader: Vec<(String, Vec<u8>)>,
     progress: Progress<'_>,
 ) -> Result<Release, BuildError> {
     progress("assembling the root");
-    let identity = Identity { version: &options.version, date: options.date };
+    let version = series::with_kernel(&options.version, &kernel.stamp);
+    let identity = Identity { version: &version, date: options.date };
     let mut root = rootfs::assemble(&options.recipes.join("rootfs"), &kernel, &options.programs, &identity)?;
     let key = sign::load_or_make(&options.signing_key)?;
     root.file("usr/lib/rmachine/release.pub", 0o644, sign::public_pem(&key)?.into_bytes());
     if let Some(spare) = sign::spare_public_pem(&options.signing_key)? {
         root.file("usr/lib/rmachine/spare.pub", 0o644, spare.into_bytes());
     }
-    let components = components(&root);
-    progress("compressing the root");
-    let root = squashfs::write(&root, options.date).map_err(BuildError::Squashfs)?;
-    progress("compressing the initramfs");
     let path = &options.programs.stage1;
     let stage1 = fs::read(path).map_err(|source| BuildError::Read { path: path.clone(), source })?;
-    let initramfs = initramfs::with_root(&kernel, &stage1, root).map_err(BuildError::Compress)?;
-    let for_disks = initramfs::for_disks(&kernel, &stage1).map_err(BuildError::Compress)?;
-    let mut contents = BTreeMap::from([
-        (PXE_SCRIPT.to_owned(), pxe_script().into_bytes()),
-        (KERNEL_FILE.to_owned(), kernel.image),
-        (INITRAMFS_FILE.to_owned(), initramfs),
-        (DISK_INITRAMFS_FILE.to_owned(), for_disks),
-    ]);
-    contents.extend(loader);
+    let files = loader.into_iter().chain([(PXE_SCRIPT.to_owned(), pxe_script().into_bytes())]).collect();
     let manifest = Manifest {
         format: FORMAT,
-        version: options.version.clone(),
+        version,
         flavor: options.flavor,
-        kernel_version: kernel.release,
+        kernel_version: kernel.release.clone(),
         cmdline: CMDLINE.to_owned(),
         kernel: KERNEL_FILE.to_owned(),
         initramfs: INITRAMFS_FILE.to_owned(),
-        files: contents.iter().map(|(name, bytes)| (name.clone(), describe(bytes))).collect(),
+        files: BTreeMap::new(),
         features: vec![NEW_IDENTITY.to_owned(), hostos_api::shares::FEATURE.to_owned()],
     };
+    finish(Parts { manifest, files, root, date: options.date, stage1, kernel }, &options.output, &key, progress)
+}
+
+/// A release before it is compressed.
+pub(crate) struct Parts {
+    /// Complete but for its list of files.
+    pub(crate) manifest: Manifest,
+    /// Finished files; kernel and initramfs are added or replaced.
+    pub(crate) files: BTreeMap<String, Vec<u8>>,
+    pub(crate) root: Tree,
+    pub(crate) date: u32,
+    pub(crate) stage1: Vec<u8>,
+    pub(crate) kernel: Kernel,
+}
+
+/// Compresses and signs a release, and replaces the one in `output`.
+pub(crate) fn finish(
+    parts: Parts,
+    output: &Path,
+    key: &SigningKey,
+    progress: Progress<'_>,
+) -> Result<Release, BuildError> {
+    let Parts { mut manifest, mut files, root, date, stage1, kernel } = parts;
+    let components = components(&root);
+    progress("compressing the root");
+    let root = squashfs::write(&root, date).map_err(BuildError::Squashfs)?;
+    progress("compressing the initramfs");
+    let initramfs = initramfs::with_root(&kernel, &stage1, root).map_err(BuildError::Compress)?;
+    let for_disks = initramfs::for_disks(&kernel, &stage1).map_err(BuildError::Compress)?;
+    files.extend([
+        (manifest.kernel.clone(), kernel.image),
+        (manifest.initramfs.clone(), initramfs),
+        (DISK_INITRAMFS_FILE.to_owned(), for_disks),
+    ]);
+    manifest.files = files.iter().map(|(name, bytes)| (name.clone(), describe(bytes))).collect();
     progress("writing the release");
-    write(&options.output, &contents, &manifest, &key)
-        .map_err(|source| BuildError::Write { path: options.output.clone(), source })?;
-    Ok(Release { dir: options.output.clone(), manifest, components })
+    write(output, &files, &manifest, key).map_err(|source| BuildError::Write { path: output.to_owned(), source })?;
+    Ok(Release { dir: output.to_owned(), manifest, components })
 }
 
 /// How much each file of programs, and all modules together, contribute to the root.
@@ -226,7 +255,7 @@ fn pxe_script() -> String {
     )
 }
 
-fn describe(bytes: &[u8]) -> ReleaseFile {
+pub(crate) fn describe(bytes: &[u8]) -> ReleaseFile {
     ReleaseFile { sha256: hex::encode(Sha256::digest(bytes)), size: bytes.len() as u64 }
 }
 
@@ -271,11 +300,11 @@ fn write_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use crate::modules::Module;
 
-    fn module(name: &str) -> Module {
+    pub(crate) fn module(name: &str) -> Module {
         Module {
             name: name.to_owned(),
             path: format!("kernel/{name}.ko"),
@@ -284,10 +313,12 @@ mod tests {
         }
     }
 
-    fn kernel() -> Kernel {
+    pub(crate) fn kernel() -> Kernel {
         Kernel {
             release: "6.1.0-test".into(),
+            stamp: "6.1.9.1.20261216".into(),
             image: vec![7; 100_000],
+            list: "[root]\nloop\n".into(),
             root: vec![module("loop"), module("squashfs")],
             trial: vec![module("softdog")],
             disk: vec![module("virtio_blk")],
@@ -303,7 +334,7 @@ mod tests {
     }
 
     /// What a build in `dir` finds, made in an order and at a time of its own.
-    fn options(dir: &Path, key: &Path, files: &[&str]) -> Options {
+    pub(crate) fn options(dir: &Path, key: &Path, files: &[&str]) -> Options {
         let program = |name: &str, text: &str| {
             let path = dir.join(name);
             fs::write(&path, text).unwrap();

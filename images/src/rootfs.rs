@@ -75,6 +75,9 @@ const LINKS: &[(&str, &str)] = &[
 /// Files of the recipes that not everyone may read.
 const SECRET: &[&str] = &["etc/shadow", "etc/gshadow"];
 
+/// The lists that the modules were chosen by, for a rebuild with another kernel.
+pub(crate) const MODULE_LIST: &str = "usr/lib/rmachine/modules.list";
+
 /// What the root says about itself.
 pub(crate) struct Identity<'a> {
     pub(crate) version: &'a str,
@@ -98,12 +101,19 @@ pub(crate) fn assemble(
     }
     copy_recipes(recipes, recipes, &mut tree)?;
     add_programs(programs, &mut tree)?;
-    add_modules(kernel, &mut tree);
+    set_kernel(&mut tree, kernel, identity.version);
     zones::add(&mut tree);
-    let id = identity;
-    tree.file("usr/lib/os-release", 0o644, os_release(id.version).into_bytes());
-    tree.file("usr/lib/build-date", 0o644, format!("{}\n", id.date).into_bytes());
+    tree.file("usr/lib/build-date", 0o644, format!("{}\n", identity.date).into_bytes());
     Ok(tree)
+}
+
+/// Replaces all of a root that depends on its kernel.
+pub(crate) fn set_kernel(tree: &mut Tree, kernel: &Kernel, version: &str) {
+    tree.remove("usr/lib/modules");
+    tree.remove("usr/lib/firmware");
+    add_modules(kernel, tree);
+    tree.file(MODULE_LIST, 0o644, kernel.list.clone().into_bytes());
+    tree.file("usr/lib/os-release", 0o644, os_release(version).into_bytes());
 }
 
 fn os_release(version: &str) -> String {

@@ -1,10 +1,10 @@
-//! Writes a tree as a squashfs image: zstd, owned by root, dated at the release's own date.
+//! Writes a tree as a squashfs image (zstd, owned by root, dated at the release's own date), and reads it back.
 
-use std::io::Cursor;
+use std::io::{self, Cursor, Read as _};
 
 use backhand::compression::{CompressionOptions, Compressor, Zstd};
 use backhand::kind::Kind;
-use backhand::{BackhandError, FilesystemCompressor, FilesystemWriter, NodeHeader};
+use backhand::{BackhandError, FilesystemCompressor, FilesystemReader, FilesystemWriter, InnerNode, NodeHeader};
 
 use crate::blocks::Blocks;
 use crate::tree::{Node, Tree};
@@ -37,6 +37,28 @@ pub(crate) fn write(tree: &Tree, date: u32) -> Result<Vec<u8>, BackhandError> {
     writer.write(&mut out)?;
     blocks.clear();
     Ok(out.into_inner())
+}
+
+/// The tree and the date of a root that [`write`] made.
+pub(crate) fn read(image: &[u8]) -> Result<(Tree, u32), BackhandError> {
+    let reader = FilesystemReader::from_reader(Cursor::new(image))?;
+    let mut tree = Tree::default();
+    for node in reader.files() {
+        let path = node.fullpath.to_string_lossy();
+        let (path, mode) = (path.trim_start_matches('/'), u32::from(node.header.permissions));
+        match &node.inner {
+            InnerNode::Dir(_) if path.is_empty() => {}
+            InnerNode::Dir(_) => tree.dir(path, mode),
+            InnerNode::Symlink(symlink) => tree.link(path, &symlink.link.to_string_lossy()),
+            InnerNode::File(file) => {
+                let mut content = Vec::new();
+                reader.file(file).reader_checked()?.read_to_end(&mut content)?;
+                tree.file(path, mode, content);
+            }
+            _ => return Err(io::Error::other(format!("/{path} is a special file")).into()),
+        }
+    }
+    Ok((tree, reader.mod_time))
 }
 
 /// The blocks of the files that have their own, each with its zstd level. Smaller files share blocks.

@@ -46,6 +46,15 @@ impl Tree {
         self.entries.insert(path.to_owned(), Entry { node: Node::CharDevice(major, minor), mode });
     }
 
+    pub(crate) fn get(&self, path: &str) -> Option<&Node> {
+        self.entries.get(path).map(|entry| &entry.node)
+    }
+
+    /// Removes a directory with all that is below it.
+    pub(crate) fn remove(&mut self, dir: &str) {
+        self.entries.retain(|path, _| !std::path::Path::new(path).starts_with(dir));
+    }
+
     /// In byte order of their paths, so that a parent always comes before its children.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &Entry)> {
         self.entries.iter().map(|(path, entry)| (path.as_str(), entry))

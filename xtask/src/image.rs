@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use hostos_api::manifest::Flavor;
 use images::programs;
-use images::{Options, Release};
+use images::{Options, Release, Series};
 
 use crate::progress::Progress;
 use crate::{cargo, setup};
@@ -17,6 +17,9 @@ pub(crate) struct Args {
     /// Which computers it is for
     #[arg(long, value_enum, default_value_t = FlavorArg::Vm)]
     flavor: FlavorArg,
+    /// Kernel series: 6.1 of Debian 12, or 6.12 of Debian 13 [default: 6.1]
+    #[arg(long, value_name = "SERIES")]
+    kernel: Option<Series>,
 }
 
 #[derive(Clone, Copy, clap::ValueEnum)]
@@ -28,14 +31,18 @@ enum FlavorArg {
 }
 
 impl Args {
+    pub(crate) fn vm(kernel: Option<Series>) -> Self {
+        Self { flavor: FlavorArg::Vm, kernel }
+    }
+
     pub(crate) fn metal() -> Self {
-        Self { flavor: FlavorArg::Metal }
+        Self { flavor: FlavorArg::Metal, kernel: None }
     }
 }
 
 impl Default for Args {
     fn default() -> Self {
-        Self { flavor: FlavorArg::Vm }
+        Self { flavor: FlavorArg::Vm, kernel: None }
     }
 }
 
@@ -60,12 +67,12 @@ pub(crate) fn build(args: &Args, progress: &mut Progress) -> Result<Release> {
     })?;
     let release = progress.stage("release", || {
         let options = Options::for_workspace(&cargo::root(), &cargo::target_dir(), flavor, built);
-        images::build(&options, &report).context("could not assemble the release")
+        images::build_with(&options, args.kernel.unwrap_or_default(), &report).context("could not assemble the release")
     })?;
     let size: u64 = release.manifest.files.values().map(|file| file.size).sum();
     eprintln!(
-        "    kernel {}, {:.1} MB, in {}",
-        release.manifest.kernel_version,
+        "    release {}, {:.1} MB, in {}",
+        release.manifest.version,
         size as f64 / 1e6,
         release.dir.display()
     );

@@ -12,6 +12,7 @@ mod image;
 #[cfg(any(feature = "docs", test))]
 mod interface;
 mod moto;
+mod new_kernel;
 mod previous_release;
 mod progress;
 mod release;
@@ -34,6 +35,8 @@ enum Task {
     Setup(setup::Args),
     /// Build the programs of the image and assemble a release
     Image(image::Args),
+    /// Give a finished release Debian's newest kernel, and publish it
+    NewKernel(new_kernel::Args),
     /// Make what users install: packages, an archive, the image, digests and a signature
     Release(release::Args),
     /// Show the product: make a machine, use it, remove it
@@ -58,6 +61,7 @@ fn main() -> std::process::ExitCode {
     let outcome = match Cli::parse().task {
         Task::Setup(args) => setup::run(&args),
         Task::Image(args) => image::run(&args),
+        Task::NewKernel(args) => new_kernel::run(&args),
         Task::Release(args) => release::run(&args),
         Task::Demo(args) => demo::run(&args),
         Task::Test(args) | Task::Ci(args) => ci::run(&args),

@@ -33,12 +33,15 @@ pub(crate) struct Args {
     /// Where it goes, in a directory named by its version [default: target/dist]
     #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
+    /// Kernel series, as for `image`
+    #[arg(long, value_name = "SERIES")]
+    kernel: Option<images::Series>,
 }
 
 /// Builds everything, and replaces the release of this version.
 pub(crate) fn run(args: &Args) -> Result<()> {
     let mut progress = Progress::new();
-    image::build(&image::Args::default(), &mut progress)?;
+    image::build(&image::Args::vm(args.kernel), &mut progress)?;
     progress.stage("manual pages and completions", || docs::run(&docs::Args { check: false }))?;
     let output = args.output.clone().unwrap_or_else(|| cargo::target_dir().join("dist")).join(VERSION);
     progress.stage("packages", || pack(&output))?;

@@ -111,14 +111,14 @@ fn document(metadata: &Metadata, lock: &Lock, manifest: &Manifest, date: &str) -
         packages.extend(manifest.files.get(file).map(|file| entry(name, &file.sha256, Some(license))));
     }
     packages.sort_by_key(|package| package["SPDXID"].to_string());
-    let described: Vec<String> = ROOTS.map(|name| id(name, &manifest.version)).to_vec();
+    let described: Vec<String> = ROOTS.map(|name| id(name, env!("CARGO_PKG_VERSION"))).to_vec();
     let created =
         cargo::output(std::process::Command::new("date").args(["-u", "-d", &format!("@{date}"), "+%FT%TZ"]))?;
     Ok(json!({
         "spdxVersion": "SPDX-2.3",
         "dataLicense": "CC0-1.0",
         "SPDXID": "SPDXRef-DOCUMENT",
-        "name": format!("rmachine-{}", manifest.version),
+        "name": concat!("rmachine-", env!("CARGO_PKG_VERSION")),
         "documentNamespace": format!("https://github.com/rmachine/rmachine/releases/{}/{date}", manifest.version),
         "creationInfo": { "created": created.trim(), "creators": ["Tool: cargo-xtask-release"] },
         "documentDescribes": described,

@@ -1,0 +1,151 @@
+//! Gives a finished release Debian's newest kernel. Programs, files, trusted keys and boot loader stay as they are.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use hostos_api::manifest::{FORMAT, MANIFEST_FILE, Manifest, ROOT_OFFSET};
+
+use crate::kernel::{self, Kernel, KernelError};
+use crate::module_list::Wanted;
+use crate::package::Lists;
+use crate::release::{self, Parts};
+use crate::tree::{Node, Tree};
+use crate::{BuildError, Progress, Release, Series, initramfs, rootfs, series, sign, squashfs};
+
+/// What `image publish --version` adds to the command line.
+const OTHER_VERSION: &str = " rmachine.version=";
+
+/// Why a release cannot get another kernel.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RebuildError {
+    /// A file of the release.
+    #[error("cannot read {}", .0.display())]
+    Read(PathBuf, #[source] io::Error),
+    /// Damaged, or of another time.
+    #[error("the release in {} cannot be rebuilt: {}", .0.display(), .1)]
+    Unusable(PathBuf, String),
+    /// The new kernel.
+    #[error(transparent)]
+    Kernel(#[from] KernelError),
+}
+
+/// A release that was taken apart, and the kernel that it is to get.
+pub struct Rebuild {
+    parts: Parts,
+}
+
+/// A release without its kernel.
+struct Original {
+    manifest: Manifest,
+    files: BTreeMap<String, Vec<u8>>,
+    root: Tree,
+    date: u32,
+    stage1: Vec<u8>,
+    wanted: Wanted,
+}
+
+impl Rebuild {
+    /// Reads the release in `dir`, refreshes the package lists in `cache`, and fetches the newest kernel of `series`,
+    /// by default of the release's own. Lists that cannot be refreshed are an error.
+    pub fn prepare(
+        dir: &Path,
+        series: Option<Series>,
+        cache: &Path,
+        progress: Progress<'_>,
+    ) -> Result<Self, RebuildError> {
+        let original = Original::read(dir)?;
+        let series = series.map_or_else(|| original.manifest.kernel_version.parse(), Ok);
+        let series = series.map_err(|reason| RebuildError::Unusable(dir.to_owned(), reason))?;
+        let kernel =
+            kernel::take(original.manifest.flavor, series, Lists::Current, &original.wanted, cache, progress)?;
+        Ok(original.with(kernel))
+    }
+
+    /// The version and flavour that the new release will have. Its list of files is still the old one.
+    #[must_use]
+    pub fn manifest(&self) -> &Manifest {
+        &self.parts.manifest
+    }
+
+    /// Replaces `output` with the new release. The key signs its manifest; it is made if there is none.
+    pub fn write(self, output: &Path, key: &Path, progress: Progress<'_>) -> Result<Release, BuildError> {
+        release::finish(self.parts, output, &sign::load_or_make(key)?, progress)
+    }
+}
+
+impl Original {
+    fn read(dir: &Path) -> Result<Self, RebuildError> {
+        let unusable = |reason: String| RebuildError::Unusable(dir.to_owned(), reason);
+        let read = |name: &str| fs::read(dir.join(name)).map_err(|error| RebuildError::Read(dir.join(name), error));
+        let manifest: Manifest = serde_json::from_slice(&read(MANIFEST_FILE)?)
+            .map_err(|error| unusable(format!("its manifest is not valid: {error}")))?;
+        if manifest.format != FORMAT {
+            return Err(unusable(format!("it has format {}; use the source of its version", manifest.format)));
+        }
+        let mut files = BTreeMap::new();
+        for (name, expected) in &manifest.files {
+            let bytes = read(name)?;
+            if name.contains('/') || release::describe(&bytes) != *expected {
+                return Err(unusable(format!("{name} differs from the manifest; fetch the release again")));
+            }
+            files.insert(name.clone(), bytes);
+        }
+        let too_old = || unusable("it does not list its modules; start from a later release".to_owned());
+        let stage1 = initramfs::stage1_of(&files).ok_or_else(too_old)?;
+        let packed = files.get(&manifest.initramfs).and_then(|file| file.get(ROOT_OFFSET as usize..));
+        let (root, date) = squashfs::read(packed.ok_or_else(too_old)?)
+            .map_err(|error| unusable(format!("its root is not valid: {error}")))?;
+        let Some(Node::File(list)) = root.get(rootfs::MODULE_LIST) else { return Err(too_old()) };
+        let mut wanted = Wanted::default();
+        wanted.add(&String::from_utf8_lossy(list), rootfs::MODULE_LIST.as_ref()).map_err(KernelError::from)?;
+        Ok(Self { manifest, files, root, date, stage1, wanted })
+    }
+
+    fn with(self, kernel: Kernel) -> Rebuild {
+        let Self { mut manifest, files, mut root, date, stage1, .. } = self;
+        manifest.version = series::with_kernel(&manifest.version, &kernel.stamp);
+        manifest.kernel_version.clone_from(&kernel.release);
+        manifest.cmdline.truncate(manifest.cmdline.find(OTHER_VERSION).unwrap_or(manifest.cmdline.len()));
+        rootfs::set_kernel(&mut root, &kernel, &manifest.version);
+        Rebuild { parts: Parts { manifest, files, root, date, stage1, kernel } }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::release::tests::{kernel, module, options};
+
+    fn newer() -> Kernel {
+        Kernel {
+            release: "6.1.0-next".into(),
+            stamp: "6.1.10.1.20270101".into(),
+            image: vec![8; 100_000],
+            late: vec![module("other")],
+            ..kernel()
+        }
+    }
+
+    #[test]
+    fn a_rebuild_has_the_bytes_of_a_build_with_that_kernel() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = options(dir.path(), &dir.path().join("key.pem"), &["etc/shadow", "usr/lib/a"]);
+        let loader = || vec![("loader".to_owned(), b"grub".to_vec())];
+        let old = release::assemble(&options, kernel(), loader(), &|_| {}).unwrap();
+        let rebuild = Original::read(&old.dir).unwrap().with(newer());
+        let rebuilt = rebuild.write(&dir.path().join("new"), &options.signing_key, &|_| {}).unwrap();
+        assert_eq!(rebuilt.manifest, release::assemble(&options, newer(), loader(), &|_| {}).unwrap().manifest);
+
+        assert_eq!(rebuilt.manifest.version, "1.2.3+6.1.10.1.20270101");
+        let root = Original::read(&rebuilt.dir).unwrap().root;
+        let Some(Node::File(text)) = root.get("usr/lib/os-release") else { panic!("no os-release") };
+        assert!(String::from_utf8_lossy(text).contains("VERSION_ID=\"1.2.3+6.1.10.1.20270101\"\n"));
+
+        fs::write(rebuilt.dir.join("loader"), "other").unwrap();
+        let error = Original::read(&rebuilt.dir).err().unwrap().to_string();
+        assert!(error.contains("loader differs from the manifest"), "{error}");
+    }
+}

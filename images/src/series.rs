@@ -1,0 +1,90 @@
+//! Which kernel a release has, and how that becomes part of its version.
+//!
+//! ```text
+//! 0.1.0+6.1.195.1.20261216     the programs 0.1.0 with Debian's kernel 6.1.195-1 of 2026-12-16
+//! ```
+//!
+//! Machines order versions with the crate `semver`, which compares what follows the `+` number by number.
+
+use std::str::FromStr;
+
+/// The first is the default.
+const KNOWN: [Series; 2] =
+    [Series { linux: "6.1", suite: "bookworm" }, Series { linux: "6.12", suite: "trixie" }];
+
+/// Where the boot header of a kernel has the offset of its description, and what that counts from.
+const DESCRIPTION_POINTER: usize = 0x20e;
+const HEADER_START: usize = 0x200;
+
+/// A series of Linux, such as `6.12`, with the release of Debian that maintains it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Series {
+    linux: &'static str,
+    pub(crate) suite: &'static str,
+}
+
+impl Default for Series {
+    fn default() -> Self {
+        KNOWN[0]
+    }
+}
+
+/// From its name, or from the `uname -r` of one of its kernels.
+impl FromStr for Series {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let found = KNOWN.into_iter().find(|series| text.split('.').take(2).eq(series.linux.split('.')));
+        let names = KNOWN.map(|series| series.linux).join(" or ");
+        found.ok_or_else(|| format!("`{text}` is not a supported kernel series; use {names}"))
+    }
+}
+
+/// The kernel's part of a release's version, from the description that Debian's build leaves in `image`.
+pub(crate) fn stamp(image: &[u8]) -> Option<String> {
+    let offset = u16::from_le_bytes(*image.get(DESCRIPTION_POINTER..)?.first_chunk()?);
+    let description = image.get(HEADER_START + usize::from(offset)..)?.split(|byte| *byte == 0).next()?;
+    let (_, ending) = std::str::from_utf8(description).ok()?.rsplit_once(" Debian ")?;
+    let (version, date) = ending.split_once(' ')?;
+    // A suffix such as `+deb12u1` is left out: the date orders those.
+    let numbers: Vec<&str> = version.split(|c: char| !c.is_ascii_digit()).take(4).collect();
+    let date = date.replace(['(', '-', ')'], "");
+    let is_valid = numbers.len() == 4 && !numbers.contains(&"") && date.len() == 8 && date.parse::<u32>().is_ok();
+    is_valid.then(|| format!("{}.{date}", numbers.join(".")))
+}
+
+/// `version` with `stamp` in place of the kernel that it names, if any.
+pub(crate) fn with_kernel(version: &str, stamp: &str) -> String {
+    format!("{}+{stamp}", version.split_once('+').map_or(version, |(programs, _)| programs))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn stamp_of(ending: &str) -> Option<String> {
+        let mut image = vec![0; 0x300];
+        image[DESCRIPTION_POINTER + 1] = 1;
+        image.extend(format!("6.1.0-59-amd64 (a@b) #1 SMP PREEMPT_DYNAMIC {ending}\0code").bytes());
+        stamp(&image)
+    }
+
+    #[test]
+    fn a_kernel_states_its_version_and_date() {
+        assert_eq!(stamp_of("Debian 6.1.195-1 (2026-12-16)").unwrap(), "6.1.195.1.20261216");
+        assert_eq!(stamp_of("Debian 6.12.9-2~deb12u1 (2027-01-02)").unwrap(), "6.12.9.2.20270102");
+        for ending in ["Debian 6.1-1 (2026-12-16)", "Debian 6.1.2-1 (today)", "Wed Dec 16 2026"] {
+            assert_eq!(stamp_of(ending), None, "{ending}");
+        }
+        assert_eq!(stamp(b"short"), None);
+        assert_eq!(with_kernel("1.2.3-rc.1+6.1", "6.2"), "1.2.3-rc.1+6.2");
+    }
+
+    #[test]
+    fn a_series_is_found_by_its_name_or_by_a_kernel() {
+        let suite = |text: &str| text.parse::<Series>().map(|series| series.suite);
+        assert_eq!(["6.1", "6.1.0-59-amd64"].map(suite), [Ok("bookworm"), Ok("bookworm")]);
+        assert_eq!(suite("6.12.122+deb13-cloud-amd64"), Ok("trixie"));
+        assert!(suite("6.18").unwrap_err().ends_with("use 6.1 or 6.12"));
+    }
+}

@@ -1,0 +1,58 @@
+//! `cargo xtask new-kernel`: gives a finished release Debian's newest kernel, and publishes it. No program of the
+//! product is compiled, and a run that finds nothing new changes nothing, so a timer may call it.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Context, Result};
+use hostos_api::manifest::MANIFEST_FILE;
+use images::{Rebuild, Series};
+
+use crate::{cargo, image};
+
+/// Where the package `rmachine` has its image.
+const INSTALLED: &str = "/usr/lib/rmachine/image/vm";
+
+/// Flags of `new-kernel`.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// Directory of the release [default: this checkout's image, else the installed one]
+    #[arg(long, value_name = "DIR")]
+    from: Option<PathBuf>,
+    /// Kernel series, 6.1 or 6.12 [default: that of the release]
+    #[arg(long, value_name = "SERIES")]
+    kernel: Option<Series>,
+    /// Add it to this release source, unless that has its version
+    #[arg(long, value_name = "DIR")]
+    publish: Option<PathBuf>,
+    /// Further flags of `rmachine image publish`
+    #[arg(last = true, requires = "publish")]
+    publish_flags: Vec<OsString>,
+}
+
+pub(crate) fn run(args: &Args) -> Result<()> {
+    let target = cargo::target_dir();
+    let built = Some(target.join("image/vm")).filter(|dir| dir.exists());
+    let from = args.from.clone().or(built).unwrap_or_else(|| INSTALLED.into());
+    let report = |what: &str| eprintln!("    {what}");
+    let rebuild = Rebuild::prepare(&from, args.kernel, &target.join("image/cache"), &report)?;
+    let (version, flavor) = (&rebuild.manifest().version, rebuild.manifest().flavor.name());
+    // The files of a withdrawn release stay, so it is not offered again.
+    if let Some(source) = &args.publish
+        && source.join(version).join(flavor).join(MANIFEST_FILE).exists()
+    {
+        eprintln!("{version} has the newest kernel, and {} has it already", source.display());
+        return Ok(());
+    }
+    let output = target.join(format!("image/{flavor}-new-kernel"));
+    let release = rebuild.write(&output, &images::signing_key(&target), &report)?;
+    let Some(source) = &args.publish else {
+        eprintln!("    release {}", release.manifest.version);
+        println!("{}", output.display());
+        return Ok(());
+    };
+    let mut publish = Command::new(Some(image::rmachine()).filter(|it| it.exists()).unwrap_or("rmachine".into()));
+    publish.args(["image", "publish"]).arg(source).arg("--image").arg(&output).args(&args.publish_flags);
+    cargo::run(&mut publish).with_context(|| format!("could not publish the release in {}", output.display()))
+}
