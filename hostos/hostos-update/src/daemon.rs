@@ -13,6 +13,7 @@ use update_core::health::{self, Check, Verdict};
 use update_core::{Settings, paths};
 
 use crate::host::{Host, OWN_KEYS, SETTINGS, now};
+use crate::logins::{self, Countdown};
 use crate::record::{Pending, Urgency};
 use crate::source::{self, Lookup};
 use crate::updater::{Phase, Updater};
@@ -37,6 +38,9 @@ pub(crate) struct Daemon<'a> {
     shared: Option<Status>,
     busy_since: Option<Instant>,
     watchdog_runs: bool,
+    /// From the moment at which only logins hold an automatic restart back.
+    countdown: Option<Countdown>,
+    pub(crate) login_limit: Duration,
 }
 
 struct LastCheck {
@@ -50,7 +54,7 @@ struct LastCheck {
 impl<'a> Daemon<'a> {
     pub(crate) fn new(host: &'a Host) -> Self {
         let watchdog_runs = host.boot().is_ok_and(|boot| boot.on_trial);
-        Self { host, last_check: None, shown: None, shared: None, busy_since: None, watchdog_runs }
+        Self { host, last_check: None, shown: None, shared: None, busy_since: None, watchdog_runs, countdown: None, login_limit: logins::LIMIT }
     }
 
     pub(crate) fn run(mut self) -> Result<()> {
@@ -116,7 +120,10 @@ impl<'a> Daemon<'a> {
         let note = self.check_if_due(updater, &settings)?;
         match updater.record().pending.clone() {
             Some(pending) => self.restart_if_allowed(updater, &settings, &pending),
-            None => Ok(note),
+            None => {
+                self.countdown = None;
+                Ok(note)
+            }
         }
     }
 
@@ -154,15 +161,23 @@ impl<'a> Daemon<'a> {
         settings: &Settings,
         pending: &Pending,
     ) -> Result<Option<String>> {
+        self.countdown.take_if(|countdown| countdown.is_stale());
         if pending.urgency == Urgency::Automatic
-            && let Some(reason) = postponement(self.host, settings)
+            && let Some(reason) = postponement(self.host, settings, self.countdown.is_some())
         {
+            self.countdown = None;
             return cluster::unlock(updater).map(|()| Some(reason));
         }
         // Before the lock, not to be drained in vain; after it, because its last holder may have just rolled back.
         drop_if_rejected(updater, pending)?;
         cluster::lock(updater, settings)?;
         drop_if_rejected(updater, pending)?;
+        if pending.urgency == Urgency::Automatic {
+            let countdown = self.countdown.get_or_insert_with(|| Countdown::start(self.login_limit));
+            if countdown.waits(self.host, &pending.release) {
+                bail!("waiting up to {} minutes for users to log out", logins::LIMIT.as_secs() / 60);
+            }
+        }
         let start = Instant::now();
         while containers::has_tasks(self.host) && start.elapsed() < TASK_TIMEOUT {
             std::thread::sleep(BUSY_INTERVAL);
@@ -252,12 +267,12 @@ fn follow(updater: &mut Updater<'_>, found: Lookup) -> Result<Option<String>> {
     updater.change(|record| record.pending = None).map(|()| note)
 }
 
-/// Why the machine does not restart by itself now.
-fn postponement(host: &Host, settings: &Settings) -> Option<String> {
+/// Why the machine does not restart by itself now. A restart that was announced in the window may happen after it.
+fn postponement(host: &Host, settings: &Settings, is_announced: bool) -> Option<String> {
     if !settings.restarts {
         return Some("waiting for `hostos update apply`".into());
     }
-    let closed = settings.window.as_ref().filter(|window| !window.is_open_in(now(), &host.time_zone()));
+    let closed = settings.window.as_ref().filter(|window| !is_announced && !window.is_open_in(now(), &host.time_zone()));
     closed.map(|window| format!("waiting for the window {window}"))
 }
 

@@ -12,6 +12,7 @@ mod host;
 mod http;
 mod install;
 mod lock_server;
+mod logins;
 mod observe;
 mod record;
 mod source;

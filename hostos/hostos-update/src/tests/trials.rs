@@ -145,3 +145,51 @@ fn the_window_is_in_the_zone_of_the_machine() {
     machine.round();
     assert_eq!(machine.boot(), Slot::B);
 }
+
+#[test]
+fn an_automatic_restart_warns_each_login_once_and_waits_until_all_have_left() {
+    let machine = Machine::new();
+    for terminal in ["/dev/pts/ptmx", "/dev/pts/0", "/dev/tty1", "/dev/tty2"] {
+        machine.write(terminal, "");
+    }
+    for (process, command, input) in [("/proc/7", "-bash", "/dev/tty1"), ("/proc/8", "login", "/dev/tty2")] {
+        machine.write(&format!("{process}/cmdline"), command);
+        std::fs::create_dir(machine.host.path(process).join("fd")).unwrap();
+        std::os::unix::fs::symlink(input, machine.host.path(process).join("fd/0")).unwrap();
+    }
+    machine.publish("2.0.0");
+    let mut daemon = crate::daemon::Daemon::new(&machine.host);
+    let mut round = || daemon.round().map(|_| machine.host.status().unwrap().to_string()).unwrap();
+    let warnings = |terminal| machine.host.read(terminal).matches("within 5 min").count();
+    assert!(round().ends_with("waiting up to 5 minutes for users to log out"));
+    machine.configure("REBOOT_WINDOW_START=2001-01-01\nREBOOT_WINDOW_LENGTH=1h");
+    assert!(round().ends_with("for users to log out"));
+    assert_eq!(["/dev/pts/ptmx", "/dev/pts/0", "/dev/tty1", "/dev/tty2"].map(warnings), [0, 1, 1, 0]);
+
+    machine.configure("REBOOT_STRATEGY=off");
+    assert!(round().ends_with("waiting for `hostos update apply`"));
+    machine.configure("");
+    std::fs::remove_file(machine.host.path("/dev/pts/0")).unwrap();
+    round();
+    assert_eq!((warnings("/dev/tty1"), machine.next_slot()), (2, Slot::A));
+    std::fs::remove_dir_all(machine.host.path("/proc/7")).unwrap();
+    round();
+    assert_eq!(machine.next_slot(), Slot::B);
+}
+
+#[test]
+fn a_login_holds_back_neither_an_update_by_hand_nor_any_for_ever() {
+    for by_hand in [true, false] {
+        let machine = Machine::new();
+        machine.write("/dev/pts/0", "");
+        machine.publish("2.0.0");
+        let mut daemon = crate::daemon::Daemon::new(&machine.host);
+        if by_hand {
+            commands::apply(&machine.host, &Apply::default()).unwrap();
+        } else {
+            daemon.login_limit = std::time::Duration::ZERO;
+        }
+        daemon.round().unwrap();
+        assert_eq!(machine.next_slot(), Slot::B);
+    }
+}
