@@ -23,6 +23,7 @@ mod guide;
 mod identity;
 mod image;
 mod interrupt;
+mod kernel_age;
 mod keys;
 mod machine;
 mod misuse;

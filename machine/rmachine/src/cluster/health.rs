@@ -99,10 +99,15 @@ fn expiry(name: &MachineName, error: &str) -> Option<String> {
     error.to_lowercase().contains("expired").then(|| format!("{whose} for the cluster has expired; {remedy}"))
 }
 
+/// Null if the engine does not answer.
+pub(crate) fn engine_info(machine: &Machine) -> Value {
+    let info = machine.url().and_then(|url| engine::get(&url, &machine.place.dir, "/info", INFO_TIMEOUT));
+    info.ok().and_then(|body| serde_json::from_slice(&body).ok()).unwrap_or_default()
+}
+
 /// The error of a machine's swarm node, and the warning of a full disk. Nothing if its engine does not answer.
 fn of_engine(machine: &Machine) -> Vec<String> {
-    let info = machine.url().and_then(|url| engine::get(&url, &machine.place.dir, "/info", INFO_TIMEOUT));
-    let info: Value = info.ok().and_then(|body| serde_json::from_slice(&body).ok()).unwrap_or_default();
+    let info = engine_info(machine);
     let warnings = info["Warnings"].as_array().into_iter().flatten().filter_map(Value::as_str);
     let disks =
         warnings.filter_map(|it| it.strip_prefix("WARNING: ")).filter(|it| it.starts_with("The disk of "));

@@ -1,5 +1,6 @@
 //! `rmachine status`: one machine's state as one word, or a cluster at a glance.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use crate::colour::red;
 use crate::commands::upgrade::status::Updates;
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::kernel_age::{self, Kernel};
 use crate::machine::{Machine, name_or_default};
 use crate::table::align;
 use crate::{diagnosis, ports, switch};
@@ -45,6 +47,11 @@ pub(crate) fn run(context: &Context, args: &Status) -> Result<ExitCode, Failure>
         let machine = Machine::load(context, &name)?;
         let state = machine.state(LIMIT)?;
         say!("{state}");
+        if kernel_age::is_shown()
+            && let Some(kernel) = kernel_of(&machine, state)
+        {
+            eprintln!("{kernel}");
+        }
         let mut problems = Vec::from_iter(diagnosis::problem(&machine, state));
         if problems.is_empty() && state == State::Running {
             problems = health::of_machine(context, &machine);
@@ -63,6 +70,15 @@ pub(crate) fn run(context: &Context, args: &Status) -> Result<ExitCode, Failure>
         }
     }
     Ok(if seen["Healthy"] == true { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// A machine with a boot disk may have updated itself, so its engine knows better than its record.
+fn kernel_of(machine: &Machine, state: State) -> Option<Kernel> {
+    if state == State::Running {
+        Kernel::of(health::engine_info(machine)["OSVersion"].as_str()?)
+    } else {
+        Kernel::of(&machine.driver.image().filter(|_| !machine.record.driver["Boot"].is_string())?)
+    }
 }
 
 /// Everything that is worth knowing of a cluster, as it is now.
@@ -137,6 +153,8 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
         }
         let errors = status.iter().flat_map(|status| &status.errors).filter(|it| !it.contains("no leader"));
         problems.extend(errors.map(|error| format!("the kv of `{machine}` reports: {}", error.trim())));
+        let release = updates.release(&id, own);
+        let kernel = release.as_deref().and_then(Kernel::of);
         machines.push(json!({
             "Name": machine,
             "Id": id,
@@ -151,7 +169,9 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
             "Revision": status.map(|status| status.revision),
             "Fleet": in_fleet,
             "Draining": registered.is_some_and(|it| it["draining"] == true),
-            "Release": updates.release(&id, own),
+            "Release": release,
+            "Kernel": kernel.as_ref().map(|kernel| &kernel.version),
+            "KernelDays": kernel.as_ref().map(|kernel| kernel.days),
             "Update": updates.activity(&id),
             "Units": units.iter().filter(|unit| unit["machineID"] == *id).count(),
             "CertificateDays": own.and_then(|machine| days_left(context, &kept.name, machine)),
@@ -293,6 +313,15 @@ fn print(seen: &Value) {
     }
     for problem in seen["Problems"].as_array().into_iter().flatten() {
         say!("{} {}", red("problem:"), text(problem));
+    }
+    if kernel_age::is_shown() {
+        let mut kernels: BTreeMap<Kernel, Vec<String>> = BTreeMap::new();
+        for machine in seen["Machines"].as_array().into_iter().flatten() {
+            if let Some(kernel) = machine["Release"].as_str().and_then(Kernel::of) {
+                kernels.entry(kernel).or_default().push(text(&machine["Name"]));
+            }
+        }
+        kernels.iter().for_each(|(kernel, names)| eprintln!("{}: {kernel}", names.join(", ")));
     }
 }
 
