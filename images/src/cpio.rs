@@ -62,7 +62,11 @@ fn next(archive: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let name_end = HEADER + field(11)?;
     let start = name_end.next_multiple_of(4);
     let end = start + field(6)?;
-    Some((archive.get(HEADER..name_end - 1)?, archive.get(start..end)?, archive.get(end.next_multiple_of(4)..)?))
+    Some((
+        archive.get(HEADER..name_end - 1)?,
+        archive.get(start..end)?,
+        archive.get(end.next_multiple_of(4)..)?,
+    ))
 }
 
 fn member(out: &mut Vec<u8>, inode: u32, mode: u32, device: (u32, u32), name: &str, data: &[u8]) {
@@ -101,7 +105,10 @@ mod tests {
         assert!(text.contains("TRAILER!!!"));
         assert_eq!(text.matches("070701").count(), 4);
         assert_eq!((find(&bytes, "init"), find(&bytes, "absent")), (Some(&b"#!x"[..]), None));
-        assert_eq!(skip(&[write_aligned("a", b"b", 128), vec![0; 8], bytes.clone(), b"rest".to_vec()].concat()), b"rest");
+        assert_eq!(
+            skip(&[write_aligned("a", b"b", 128), vec![0; 8], bytes.clone(), b"rest".to_vec()].concat()),
+            b"rest"
+        );
         // init: inode 3, regular file 0755
         assert!(text.contains("07070100000003000081ED"), "{text}");
     }

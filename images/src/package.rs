@@ -142,10 +142,12 @@ pub(crate) enum Lists {
 /// lists of its own, which this call refreshes, so the host's stay as they are.
 pub(crate) fn of_suite(suite: &str, lists: Lists, cache: &Path) -> Result<PathBuf, PackageError> {
     let fail = |reason| PackageError::Download { name: format!("package lists of {suite}"), reason };
-    let format = ["indextargets", "--format", "$(REPO_URI) $(LABEL)", "Origin: Debian", "Identifier: Packages"];
+    let format =
+        ["indextargets", "--format", "$(REPO_URI) $(LABEL)", "Origin: Debian", "Identifier: Packages"];
     let mirrors = run(apt("apt-get", cache)?.args(format))?;
-    let sources = sources(&String::from_utf8_lossy(&mirrors.stdout), suite)
-        .ok_or_else(|| fail("this host's apt must use both Debian's archive and its security archive".to_owned()))?;
+    let sources = sources(&String::from_utf8_lossy(&mirrors.stdout), suite).ok_or_else(|| {
+        fail("this host's apt must use both Debian's archive and its security archive".to_owned())
+    })?;
     let cache = cache.join(suite);
     let write = || {
         fs::create_dir_all(cache.join("lists/partial"))?;
@@ -166,8 +168,11 @@ pub(crate) fn of_suite(suite: &str, lists: Lists, cache: &Path) -> Result<PathBu
 /// The sources of `suite`. Each line of `mirrors` has an address and the label of its archive.
 fn sources(mirrors: &str, suite: &str) -> Option<String> {
     let line = |label: &str, suffix: &str| {
-        let (address, _) = mirrors.lines().filter_map(|line| line.split_once(' ')).find(|it| it.1 == label)?;
-        Some(format!("deb [arch=amd64 signed-by={KEYRING}] {address} {suite}{suffix} main non-free-firmware\n"))
+        let (address, _) =
+            mirrors.lines().filter_map(|line| line.split_once(' ')).find(|it| it.1 == label)?;
+        Some(format!(
+            "deb [arch=amd64 signed-by={KEYRING}] {address} {suite}{suffix} main non-free-firmware\n"
+        ))
     };
     Some(line("Debian", "")? + &line("Debian-Security", "-security")?)
 }
@@ -235,7 +240,9 @@ mod tests {
     fn a_suite_comes_from_the_hosts_mirrors_and_never_without_security_fixes() {
         let mirrors = "http://a/ Debian Backports\nhttp://b/ Debian\nhttp://c/ Debian-Security\n";
         let text = sources(mirrors, "trixie").unwrap();
-        assert!(text.contains("] http://b/ trixie main") && text.contains("] http://c/ trixie-security main"));
+        assert!(
+            text.contains("] http://b/ trixie main") && text.contains("] http://c/ trixie-security main")
+        );
         assert_eq!(sources("http://b/ Debian\n", "trixie"), None);
     }
 }

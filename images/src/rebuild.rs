@@ -59,8 +59,14 @@ impl Rebuild {
         let original = Original::read(dir)?;
         let series = series.map_or_else(|| original.manifest.kernel_version.parse(), Ok);
         let series = series.map_err(|reason| RebuildError::Unusable(dir.to_owned(), reason))?;
-        let kernel =
-            kernel::take(original.manifest.flavor, series, Lists::Current, &original.wanted, cache, progress)?;
+        let kernel = kernel::take(
+            original.manifest.flavor,
+            series,
+            Lists::Current,
+            &original.wanted,
+            cache,
+            progress,
+        )?;
         Ok(original.with(kernel))
     }
 
@@ -79,11 +85,15 @@ impl Rebuild {
 impl Original {
     fn read(dir: &Path) -> Result<Self, RebuildError> {
         let unusable = |reason: String| RebuildError::Unusable(dir.to_owned(), reason);
-        let read = |name: &str| fs::read(dir.join(name)).map_err(|error| RebuildError::Read(dir.join(name), error));
+        let read =
+            |name: &str| fs::read(dir.join(name)).map_err(|error| RebuildError::Read(dir.join(name), error));
         let manifest: Manifest = serde_json::from_slice(&read(MANIFEST_FILE)?)
             .map_err(|error| unusable(format!("its manifest is not valid: {error}")))?;
         if manifest.format != FORMAT {
-            return Err(unusable(format!("it has format {}; use the source of its version", manifest.format)));
+            return Err(unusable(format!(
+                "it has format {}; use the source of its version",
+                manifest.format
+            )));
         }
         let mut files = BTreeMap::new();
         for (name, expected) in &manifest.files {
@@ -100,7 +110,9 @@ impl Original {
             .map_err(|error| unusable(format!("its root is not valid: {error}")))?;
         let Some(Node::File(list)) = root.get(rootfs::MODULE_LIST) else { return Err(too_old()) };
         let mut wanted = Wanted::default();
-        wanted.add(&String::from_utf8_lossy(list), rootfs::MODULE_LIST.as_ref()).map_err(KernelError::from)?;
+        wanted
+            .add(&String::from_utf8_lossy(list), rootfs::MODULE_LIST.as_ref())
+            .map_err(KernelError::from)?;
         Ok(Self { manifest, files, root, date, stage1, wanted })
     }
 
@@ -137,7 +149,10 @@ mod tests {
         let old = release::assemble(&options, kernel(), loader(), &|_| {}).unwrap();
         let rebuild = Original::read(&old.dir).unwrap().with(newer());
         let rebuilt = rebuild.write(&dir.path().join("new"), &options.signing_key, &|_| {}).unwrap();
-        assert_eq!(rebuilt.manifest, release::assemble(&options, newer(), loader(), &|_| {}).unwrap().manifest);
+        assert_eq!(
+            rebuilt.manifest,
+            release::assemble(&options, newer(), loader(), &|_| {}).unwrap().manifest
+        );
 
         assert_eq!(rebuilt.manifest.version, "1.2.3+6.1.10.1.20270101");
         let root = Original::read(&rebuilt.dir).unwrap().root;

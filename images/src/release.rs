@@ -185,7 +185,12 @@ pub(crate) fn assemble(
         files: BTreeMap::new(),
         features: vec![NEW_IDENTITY.to_owned(), hostos_api::shares::FEATURE.to_owned()],
     };
-    finish(Parts { manifest, files, root, date: options.date, stage1, kernel }, &options.output, &key, progress)
+    finish(
+        Parts { manifest, files, root, date: options.date, stage1, kernel },
+        &options.output,
+        &key,
+        progress,
+    )
 }
 
 /// A release before it is compressed.
@@ -221,7 +226,8 @@ pub(crate) fn finish(
     ]);
     manifest.files = files.iter().map(|(name, bytes)| (name.clone(), describe(bytes))).collect();
     progress("writing the release");
-    write(output, &files, &manifest, key).map_err(|source| BuildError::Write { path: output.to_owned(), source })?;
+    write(output, &files, &manifest, key)
+        .map_err(|source| BuildError::Write { path: output.to_owned(), source })?;
     Ok(Release { dir: output.to_owned(), manifest, components })
 }
 

@@ -49,7 +49,8 @@ pub(crate) fn stamp(image: &[u8]) -> Option<String> {
     // A suffix such as `+deb12u1` is left out: the date orders those.
     let numbers: Vec<&str> = version.split(|c: char| !c.is_ascii_digit()).take(4).collect();
     let date = date.replace(['(', '-', ')'], "");
-    let is_valid = numbers.len() == 4 && !numbers.contains(&"") && date.len() == 8 && date.parse::<u32>().is_ok();
+    let is_valid =
+        numbers.len() == 4 && !numbers.contains(&"") && date.len() == 8 && date.parse::<u32>().is_ok();
     is_valid.then(|| format!("{}.{date}", numbers.join(".")))
 }
 

@@ -4,7 +4,9 @@ use std::io::{self, Cursor, Read as _};
 
 use backhand::compression::{CompressionOptions, Compressor, Zstd};
 use backhand::kind::Kind;
-use backhand::{BackhandError, FilesystemCompressor, FilesystemReader, FilesystemWriter, InnerNode, NodeHeader};
+use backhand::{
+    BackhandError, FilesystemCompressor, FilesystemReader, FilesystemWriter, InnerNode, NodeHeader,
+};
 
 use crate::blocks::Blocks;
 use crate::tree::{Node, Tree};

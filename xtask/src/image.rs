@@ -67,7 +67,8 @@ pub(crate) fn build(args: &Args, progress: &mut Progress) -> Result<Release> {
     })?;
     let release = progress.stage("release", || {
         let options = Options::for_workspace(&cargo::root(), &cargo::target_dir(), flavor, built);
-        images::build_with(&options, args.kernel.unwrap_or_default(), &report).context("could not assemble the release")
+        images::build_with(&options, args.kernel.unwrap_or_default(), &report)
+            .context("could not assemble the release")
     })?;
     let size: u64 = release.manifest.files.values().map(|file| file.size).sum();
     eprintln!(

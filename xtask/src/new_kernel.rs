@@ -52,7 +52,8 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         println!("{}", output.display());
         return Ok(());
     };
-    let mut publish = Command::new(Some(image::rmachine()).filter(|it| it.exists()).unwrap_or("rmachine".into()));
+    let mut publish =
+        Command::new(Some(image::rmachine()).filter(|it| it.exists()).unwrap_or("rmachine".into()));
     publish.args(["image", "publish"]).arg(source).arg("--image").arg(&output).args(&args.publish_flags);
     cargo::run(&mut publish).with_context(|| format!("could not publish the release in {}", output.display()))
 }

@@ -28,6 +28,9 @@ pub(crate) fn mount_all() -> Result<(), MountError> {
     mount_virtual("mqueue", "/dev/mqueue", inert, "")?;
     mount_virtual("cgroup2", CGROUP, inert, "nsdelegate,memory_recursiveprot")?;
     make_links();
+    if let Err(error) = crate::os_release::correct() {
+        tracing::warn!(%error, "os-release keeps the version of the build");
+    }
     Ok(())
 }
 

@@ -14,6 +14,7 @@ mod keep;
 mod kernel_arguments;
 mod kernel_log;
 mod network;
+mod os_release;
 mod own_disk;
 mod power;
 mod ready;

@@ -95,7 +95,12 @@ pub(crate) fn cancel(host: &Host) -> Result<String> {
 pub(crate) fn allow(host: &Host, name: &str) -> Result<String> {
     let mut updater = Updater::open_steady(host)?;
     let mut meant = cluster::rejections(&updater)?;
-    meant.retain(|Rejection { release, .. }| release.version == name || release.to_string() == name);
+    meant.retain(|Rejection { release, .. }| {
+        // A version without a kernel stands for all of its builds.
+        release.version == name
+            || release.version.split('+').next() == Some(name)
+            || release.to_string() == name
+    });
     ensure!(!meant.is_empty(), "`{name}` is not a rejected release; see `hostos update status`");
     if let Some(fleet) = cluster::fleet(host)? {
         for rejection in &meant {

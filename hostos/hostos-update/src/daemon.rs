@@ -54,7 +54,16 @@ struct LastCheck {
 impl<'a> Daemon<'a> {
     pub(crate) fn new(host: &'a Host) -> Self {
         let watchdog_runs = host.boot().is_ok_and(|boot| boot.on_trial);
-        Self { host, last_check: None, shown: None, shared: None, busy_since: None, watchdog_runs, countdown: None, login_limit: logins::LIMIT }
+        Self {
+            host,
+            last_check: None,
+            shown: None,
+            shared: None,
+            busy_since: None,
+            watchdog_runs,
+            countdown: None,
+            login_limit: logins::LIMIT,
+        }
     }
 
     pub(crate) fn run(mut self) -> Result<()> {
@@ -272,7 +281,10 @@ fn postponement(host: &Host, settings: &Settings, is_announced: bool) -> Option<
     if !settings.restarts {
         return Some("waiting for `hostos update apply`".into());
     }
-    let closed = settings.window.as_ref().filter(|window| !is_announced && !window.is_open_in(now(), &host.time_zone()));
+    let closed = settings
+        .window
+        .as_ref()
+        .filter(|window| !is_announced && !window.is_open_in(now(), &host.time_zone()));
     closed.map(|window| format!("waiting for the window {window}"))
 }
 

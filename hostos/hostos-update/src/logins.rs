@@ -55,7 +55,9 @@ impl Countdown {
 fn terminals(host: &Host) -> BTreeSet<String> {
     let numbered = |dir: &'static str| {
         let entries = fs::read_dir(host.path(dir)).into_iter().flatten().flatten();
-        entries.filter_map(move |entry| Some(format!("{dir}/{}", entry.file_name().to_str()?.parse::<u32>().ok()?)))
+        entries.filter_map(move |entry| {
+            Some(format!("{dir}/{}", entry.file_name().to_str()?.parse::<u32>().ok()?))
+        })
     };
     let consoles = numbered("/proc").filter_map(|process| {
         let input = fs::read_link(host.path(&process).join("fd/0")).ok()?.to_str()?.to_owned();

@@ -116,7 +116,9 @@ pub(crate) fn look_up(
     Ok(match channel.choose(&machine) {
         Choice::UpToDate => Lookup::UpToDate,
         Choice::Take(entry) => {
-            Lookup::Available(Offer::open(host, &join(source, &entry.path()), Some(&entry.digest))?.into())
+            // Object stores read a plus as a space.
+            let path = if is_url(source) { entry.path().replace('+', "%2B") } else { entry.path() };
+            Lookup::Available(Offer::open(host, &join(source, &path), Some(&entry.digest))?.into())
         }
         Choice::NotYet(entry) => {
             Lookup::HeldBack(format!("the rollout of {} has not reached this machine", entry.id()))

@@ -209,6 +209,25 @@ mod tests {
         assert_eq!(channel.choose(&machine()), Choice::Take(&channel.releases[2]));
     }
 
+    /// The specification of semver ignores what follows the plus; machines rely on the crate not doing so.
+    #[test]
+    fn a_newer_kernel_makes_a_newer_release() {
+        let versions = [
+            "1.2.0",
+            "1.2.0+6.1.99.1.20261201",
+            "1.2.0+6.1.100.1.20261216",
+            "1.2.0+6.1.100.2.20261216",
+            "1.2.0+6.12.9.1.20261215",
+            "1.2.1+6.1.99.1.20261201",
+        ];
+        for pair in versions.map(|text| Version::parse(text).unwrap()).windows(2) {
+            let mut channel = channel(&[0]);
+            channel.releases[0].version = pair[1].clone();
+            let choice = channel.choose(&Subscriber { version: &pair[0], ..machine() });
+            assert_eq!(choice, Choice::Take(&channel.releases[0]));
+        }
+    }
+
     #[test]
     fn a_rejected_release_is_skipped_but_not_for_one_below_the_minimum() {
         let mut channel = channel(&[3, 4]);

@@ -93,6 +93,7 @@ impl Publisher {
             barrier: false,
         };
         copy(release, &self.dir.join(entry.path()), key)?;
+        link_without_kernel(&self.dir, &entry)?;
         let releases = &mut self.channel.releases;
         releases.retain(|other| other.path() != entry.path() || other.digest == entry.digest);
         let index = releases.iter().position(|other| other.digest == entry.digest).unwrap_or_else(|| {
@@ -102,9 +103,14 @@ impl Publisher {
         Ok(&mut releases[index])
     }
 
-    /// Stops offering a version. Its files stay, since other channels may list them.
+    /// Stops offering a version. Its files stay, since other channels may list them. A version without a kernel
+    /// that is not listed as such stands for all of its builds.
     pub fn withdraw(&mut self, version: &Version) -> Result<(), PublishError> {
-        let removed = self.channel.releases.extract_if(.., |entry| entry.version == *version).count();
+        let is_listed = self.channel.releases.iter().any(|entry| entry.version == *version);
+        let is_meant = |entry: &mut Entry| {
+            entry.version == *version || (!is_listed && without_kernel(entry) == version.to_string())
+        };
+        let removed = self.channel.releases.extract_if(.., is_meant).count();
         if removed == 0 { Err(PublishError::Unknown(version.clone())) } else { Ok(()) }
     }
 
@@ -150,6 +156,23 @@ fn copy(release: &Release, target: &Path, key: &SigningKey) -> Result<(), Publis
     replace(&target.join(MANIFEST_FILE), manifest)
 }
 
+fn without_kernel(entry: &Entry) -> String {
+    entry.version.to_string().split('+').next().unwrap_or_default().to_owned()
+}
+
+/// `rmachine` looks for its image and for cloud disks under its own version, which names no kernel. That name leads to
+/// the first build for good, since caches take these files for immutable.
+fn link_without_kernel(source: &Path, entry: &Entry) -> Result<(), PublishError> {
+    let dir = source.join(without_kernel(entry));
+    let link = dir.join(entry.flavor.name());
+    if link.symlink_metadata().is_ok() {
+        return Ok(());
+    }
+    fs::create_dir_all(&dir)
+        .and_then(|()| std::os::unix::fs::symlink(format!("../{}", entry.path()), &link))
+        .map_err(at(&link))
+}
+
 /// Replaces a file atomically with one that a web server may read.
 fn replace(path: &Path, mut content: impl Read) -> Result<(), PublishError> {
     let mut write = || {
@@ -169,6 +192,23 @@ fn at(path: &Path) -> impl FnOnce(io::Error) -> PublishError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn builds_with_different_kernels_are_different_releases() {
+        let dir = tempfile::tempdir().unwrap();
+        let key = SigningKey::parse(&SigningKey::generate_pem().unwrap()).unwrap();
+        let mut publisher = Publisher::open(dir.path(), "stable", 100).unwrap();
+        for version in ["1.0.0+6.1.9", "1.0.0+6.1.10", "1.0.0+6.1.11", "1.0.1+6.1.11"] {
+            let release =
+                boot_disk::testing::release(&dir.path().join("builds").join(version), version).unwrap();
+            publisher.add(&release, &key).unwrap();
+        }
+        assert_eq!(Release::open(&dir.path().join("1.0.0/vm")).unwrap().id().version, "1.0.0+6.1.9");
+        for (version, left) in [("1.0.0+6.1.10", 3), ("1.0.0", 1)] {
+            publisher.withdraw(&version.parse().unwrap()).unwrap();
+            assert_eq!(publisher.channel.releases.len(), left);
+        }
+    }
 
     #[test]
     fn publishing_again_renews_the_index_and_never_replaces_a_build() {

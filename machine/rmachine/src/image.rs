@@ -37,6 +37,11 @@ pub(crate) fn choose(context: &Context, wanted: Option<&str>) -> Result<Image, F
     Ok(image)
 }
 
+/// A version that names no kernel stands for all of its builds.
+pub(crate) fn has_version(image: &Image, version: &str) -> bool {
+    image.manifest.version == version || image.manifest.version.split('+').next() == Some(version)
+}
+
 /// Whether another rmachine has chosen this image and is still running.
 pub(crate) fn is_held(image: &Image) -> bool {
     let manifest = std::fs::File::open(image.dir.join(MANIFEST_FILE));
@@ -48,7 +53,7 @@ pub(crate) fn only_copy_for_new_machines(images: &[Image]) -> Option<String> {
     let found = match std::env::var("RMACHINE_IMAGE").ok().filter(|value| !value.is_empty()) {
         Some(wanted) => images.iter().rfind(|image| image.id.starts_with(&wanted)),
         None if came_with(std::env::current_exe().ok().as_deref()).is_some() || server().is_some() => None,
-        None => images.iter().rfind(|image| image.manifest.version == VERSION).or(images.last()),
+        None => images.iter().rfind(|image| has_version(image, VERSION)).or(images.last()),
     };
     found.map(|image| image.id.clone())
 }
@@ -70,7 +75,7 @@ fn find(context: &Context, wanted: Option<&str>) -> Result<Image, Failure> {
         return Ok(Image::add(&context.store, &dir)?);
     }
     let mut images = Image::list(&context.store)?;
-    if let Some(same) = images.iter().rfind(|image| image.manifest.version == VERSION) {
+    if let Some(same) = images.iter().rfind(|image| has_version(image, VERSION)) {
         return Ok(Image::find(&context.store, &same.id)?);
     }
     if let Some(server) = server() {

@@ -29,13 +29,22 @@ impl Kernel {
         let numbers: Vec<&str> = release.split_once('+')?.1.split('-').next()?.split('.').collect();
         let [major, minor, patch, revision, date] = numbers[..] else { return None };
         let built = Date::parse(date, format_description!("[year][month][day]")).ok()?;
-        Some(Self { days: (today - built).whole_days().max(0), version: format!("{major}.{minor}.{patch}-{revision}") })
+        Some(Self {
+            days: (today - built).whole_days().max(0),
+            version: format!("{major}.{minor}.{patch}-{revision}"),
+        })
     }
 }
 
 impl fmt::Display for Kernel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "kernel {}, {} {} old", self.version, self.days, if self.days == 1 { "day" } else { "days" })?;
+        write!(
+            f,
+            "kernel {}, {} {} old",
+            self.version,
+            self.days,
+            if self.days == 1 { "day" } else { "days" }
+        )?;
         if self.days > OUTDATED_DAYS {
             write!(f, ": it probably lacks security fixes; upgrade to a release with a newer one")?;
         }

@@ -143,7 +143,7 @@ fn removable(context: &Context, wanted: &str, force: bool) -> Result<Image, Fail
         return Err(newer.into());
     }
     let images = Image::list(&context.store)?;
-    let matches = |image: &Image| image.id == wanted || image.manifest.version == wanted;
+    let matches = |image: &Image| image.id == wanted || image::has_version(image, wanted);
     let found: Vec<Image> = images.into_iter().filter(matches).collect();
     let [image] = <[Image; 1]>::try_from(found).map_err(|found| match found.len() {
         0 => Failure::new(format!("there is no image `{wanted}` in the store"))

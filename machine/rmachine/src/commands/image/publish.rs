@@ -117,7 +117,9 @@ pub(super) fn print_keys(context: &Context) -> Result<(), Failure> {
 fn release(context: &Context, args: &Addition) -> Result<Release, Failure> {
     let image = image::choose(context, args.image.as_deref())?;
     let Some(version) = &args.as_version else { return release_of(&image) };
-    let manifest = Manifest { version: version.to_string(), ..image.manifest };
+    // For /etc/os-release, which is part of the root.
+    let cmdline = format!("{} rmachine.version={version}", image.manifest.cmdline);
+    let manifest = Manifest { version: version.to_string(), cmdline, ..image.manifest };
     let text = serde_json::to_string_pretty(&manifest).expect("a manifest is plain JSON") + "\n";
     Ok(Release::new(&image.dir, text.into_bytes()).map_err(PublishError::Release)?)
 }
