@@ -56,7 +56,8 @@ pub(crate) fn of_cluster(members: &[IpAddr], workstation: Option<IpAddr>) -> Vec
     for member in members.iter().filter(|member| member.is_ipv4()) {
         rules.push(rule("tcp", SWARM_PORT..=KV_PEER_PORT, member, MEMBER));
         rules.push(rule("tcp", FLEET_PORT..=FLEET_PORT, member, MEMBER));
-        rules.push(rule("udp", OVERLAY_PORT..=OVERLAY_PORT, member, MEMBER));
+        // Encrypted overlay networks use the next port.
+        rules.push(rule("udp", OVERLAY_PORT..=OVERLAY_PORT + 1, member, MEMBER));
     }
     if let Some(workstation) = workstation.filter(|it| it.is_ipv4() && !members.contains(it)) {
         rules.extend([KV_PORT, FLEET_PORT].map(|port| rule("tcp", port..=port, &workstation, WORKSTATION)));
