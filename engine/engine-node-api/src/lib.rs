@@ -3,12 +3,15 @@
 //! | call on the engine's socket | body | response |
 //! | --- | --- | --- |
 //! | `PUT /_node/networks` | [`Networks`] | [`NetworkErrors`] |
+//! | `PUT /_node/keys` | [`encryption::PublicKeys`], after each change of either | this node's public key, or `null` |
 //! | `DELETE /_node/networks` | | the machine has left its swarm |
 //! | `GET /_node/attachments` | | a line of [`Attachments`] now and after each change |
 //! | `PUT /_node/containers/{id}/files` | a list of [`File`] | they are mounted at the next start |
 //! | `GET /_node/ports` | | a list of [`IngressPort`] |
 //!
 //! Each message is the whole state, so either side may restart at any moment.
+
+pub mod encryption;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -46,7 +49,7 @@ pub struct Network {
     pub spec: NetworkCreate,
     /// Nanoseconds since 1970.
     pub created: i64,
-    /// The VXLAN network identifier.
+    /// The VXLAN network identifier, with [`encryption::MARK`] if the network is encrypted.
     pub vni: u32,
     /// The UDP port of VXLAN.
     pub port: u16,

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use engine_node_api::DISK_FULL;
+use engine_node_api::{DISK_FULL, encryption};
 use kv_client::{Client, Txn, op};
 use serde::Deserialize;
 use swarm_api::agent::Presence;
@@ -15,6 +15,7 @@ use swarm_store::{encode, keys};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use crate::network::encryption::has_wireguard;
 use crate::{Agent, RETRY, retry};
 
 const LEASE: Duration = Duration::from_secs(5);
@@ -136,7 +137,9 @@ impl Info {
     }
 
     fn into_description(self) -> NodeDescription {
-        let mut plugins = vec![Plugin { kind: "Network".into(), name: "overlay".into() }];
+        let overlays = ["overlay"].into_iter().chain(has_wireguard().then_some(encryption::PLUGIN));
+        let mut plugins: Vec<_> =
+            overlays.map(|name| Plugin { kind: "Network".into(), name: name.into() }).collect();
         for (kind, names) in self.plugins {
             plugins.extend(names.into_iter().flatten().map(|name| Plugin { kind: kind.clone(), name }));
         }

@@ -17,7 +17,7 @@ pub(crate) struct Write {
 }
 
 impl Write {
-    fn new(key: String, record: &Option<impl Serialize>) -> Self {
+    pub(crate) fn new(key: String, record: &Option<impl Serialize>) -> Self {
         Self { key, value: record.as_ref().map(encode) }
     }
 

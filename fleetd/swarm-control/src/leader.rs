@@ -135,7 +135,10 @@ impl Leader {
         // Reports that arrive meanwhile share a pass, and planning takes at most a third of a processor.
         self.rest_until = began + 3 * began.elapsed();
         self.reserved = plan.reserved;
-        (batches(&mirror.state, plan.steps), mirror.serial)
+        // Keys go first: a task that starts may need them.
+        let mut all = key_batches(&mirror);
+        all.extend(batches(&mirror.state, plan.steps));
+        (all, mirror.serial)
     }
 
     async fn commit(&mut self, batch: Batch, serial: &mut i64) -> Result<i64, PassError> {
@@ -162,6 +165,14 @@ impl Leader {
 
 fn nanos(duration: Duration) -> Nanos {
     duration.as_nanos().try_into().unwrap_or(Nanos::MAX)
+}
+
+fn key_batches(mirror: &Mirror) -> Vec<Batch> {
+    let batch = |changes: &[(&str, Option<&String>)]| Batch {
+        writes: changes.iter().map(|(machine, key)| Write::new(keys::published_key(machine), key)).collect(),
+        ..Batch::default()
+    };
+    mirror.public_keys.changes(&mirror.state).chunks(OPS_PER_TXN).map(batch).collect()
 }
 
 fn batches(state: &State, steps: Vec<Vec<Change>>) -> Vec<Batch> {

@@ -9,6 +9,7 @@ mod events;
 mod leader;
 mod membership;
 mod mirror;
+mod public_keys;
 mod transaction;
 
 use std::collections::BTreeMap;

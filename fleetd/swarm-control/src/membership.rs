@@ -3,21 +3,26 @@
 use std::collections::BTreeMap;
 
 use swarm_api::{Availability, Node, NodeRole, NodeSpec, NodeState, Swarm};
-use swarm_core::{Change, NodeRecord, admit, render};
+use swarm_core::{Change, NodeRecord, admit, encryption, render};
 use tokio::sync::watch;
 
 use crate::{Control, Result, new_id, now};
 
 impl Control {
     /// Stores the swarm's settings. The first call creates the ingress network.
-    pub async fn configure(&self, mut swarm: Swarm) -> Result<()> {
+    pub async fn configure(&self, swarm: Swarm) -> Result<()> {
+        self.configure_with(swarm, false).await
+    }
+
+    /// The same, and says whether a new swarm encrypts its overlay networks by default.
+    pub async fn configure_with(&self, mut swarm: Swarm, encrypted: bool) -> Result<()> {
         swarm.join_tokens = None;
         swarm.spec.ca_config.signing_ca_key.clear();
         self.write(&mut |state| {
             let mut changes = match &state.cluster {
                 Some(stored) if *stored == swarm => return Ok(Vec::new()),
                 Some(_) => Vec::new(),
-                None => admit::networks::initial(&swarm, &mut new_id, now())?,
+                None => admit::networks::initial_with(&swarm, encrypted, &mut new_id, now())?,
             };
             changes.push(Change::Cluster(Some(Box::new(swarm.clone()))));
             Ok(changes)
@@ -80,7 +85,8 @@ impl Control {
 
     /// What a machine in contact reports as wrong with itself, as last seen: the cause, and what helps.
     pub fn problem(&self, machine: &str) -> Option<String> {
-        self.mirror.borrow().problems.get(machine).cloned()
+        let mirror = self.mirror.borrow();
+        mirror.problems.get(machine).cloned().or_else(|| encryption::problem(&mirror.state, machine))
     }
 
     pub(crate) fn with_problem(&self, machine: &str, mut node: Node) -> Node {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use swarm_core::{Change, State};
 use swarm_store::{Batch, Feed, keys};
 
+use crate::public_keys::PublicKeys;
 use crate::{Control, codec, events};
 
 #[derive(Default)]
@@ -16,6 +17,7 @@ pub(crate) struct Mirror {
     pub(crate) serial: i64,
     /// What machines report as wrong with themselves.
     pub(crate) problems: BTreeMap<String, String>,
+    pub(crate) public_keys: PublicKeys,
 }
 
 impl Control {
@@ -44,6 +46,7 @@ impl Control {
                 entry.apply_to(&mut mirror.problems, machine);
                 self.nodes_changed.send_replace(());
             }
+            mirror.public_keys.absorb(entry);
             let Some(change) = codec::change(entry) else { continue };
             if !batch.is_snapshot
                 && let Some(event) = events::of(&mirror.state, &change)

@@ -73,7 +73,7 @@ impl<'a> Report<'a> {
         let reached = self.state.status(task).state;
         let kind = (task.generation, task.bound_machine());
         if reached == TaskState::Pending && self.detailed.replace(kind) != Some(kind) {
-            self.add_obstacles("  ", &Request::of(task), task.bound_machine());
+            self.add_obstacles("  ", &Request::of(self.state, task), task.bound_machine());
         }
         self.lines.extend(self.hold_up(task, earlier).map(|reason| format!("  {reason}")));
         if let Some(previous) = earlier.last().filter(|_| reached < TaskState::Running) {

@@ -7,6 +7,7 @@ mod addresses;
 pub mod admit;
 mod assignment;
 pub mod defaults;
+pub mod encryption;
 pub mod explain;
 mod leftovers;
 mod orchestrator;

@@ -11,6 +11,8 @@
 //! | [`SERIAL`], [`PASS`] | empty: only their revisions count | API, leader | |
 //! | `state/mesh/{network,frontend,endpoint}/..` | `swarm_api::mesh` | API, leader | read |
 //! | `state/machine/M/{presence,report/ID,attach/KEY}` | `Presence`, `TaskStatus`, `AttachRequest` | M | read and write its own |
+//! | `state/machine/M/key` | its public key for encrypted networks | M | read and write its own |
+//! | `state/mesh/key/M` | a copy of that key, while M is a node | leader | read |
 //!
 //! Managers keep `state/` in memory; the content of secrets is outside it.
 
@@ -55,6 +57,16 @@ pub fn written_by(machine: &str) -> String {
 /// Exists while the machine's lease does.
 pub fn presence(machine: &str) -> String {
     format!("{}presence", written_by(machine))
+}
+
+/// The machine's public key for encrypted networks. It outlives the lease, as the machine's traffic does.
+pub fn announced_key(machine: &str) -> String {
+    format!("{}key", written_by(machine))
+}
+
+/// The copy of [`announced_key`] that other machines read.
+pub fn published_key(machine: &str) -> String {
+    format!("{MESH}key/{machine}")
 }
 
 /// The status of a task.

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use swarm_api::TaskStatus;
 use swarm_api::agent::{Assignment, AttachRequest, Presence};
 
-use crate::{Assignments, Batch, Entry, Feed, Mesh, OPS_PER_TXN, Replica, encode, keys};
+use crate::{Assignments, Batch, Entry, Feed, KeyedMesh, Mesh, OPS_PER_TXN, Replica, encode, keys};
 
 /// Reads a machine's assignments and writes its reports. Clones share their connections.
 #[derive(Clone)]
@@ -45,6 +45,16 @@ impl MachineStore {
     /// Follows the networks of the cluster.
     pub fn mesh(&self) -> Replica<Mesh> {
         Replica::new(Feed::new(self.client.clone(), keys::MESH))
+    }
+
+    /// Follows the networks of the cluster and the public keys of its nodes.
+    pub fn keyed_mesh(&self) -> Replica<KeyedMesh> {
+        Replica::new(Feed::new(self.client.clone(), keys::MESH))
+    }
+
+    /// Stores the machine's public key for encrypted networks.
+    pub async fn announce_key(&self, key: &str) -> Result<()> {
+        self.client.put(keys::announced_key(&self.machine), encode(&key)).await.map(drop)
     }
 
     /// One assignment as a quorum has it now. Read it right before starting a container.

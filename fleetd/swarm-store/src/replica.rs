@@ -81,3 +81,21 @@ impl Table for Mesh {
         }
     }
 }
+
+/// A [`Mesh`] with the nodes' keys for encrypted networks.
+#[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct KeyedMesh {
+    pub mesh: Mesh,
+    /// In hexadecimal, by machine id.
+    pub public_keys: BTreeMap<String, String>,
+}
+
+impl Table for KeyedMesh {
+    fn apply(&mut self, entry: &Entry) {
+        match entry.key.strip_prefix("key/") {
+            Some(machine) => entry.apply_to(&mut self.public_keys, machine),
+            None => self.mesh.apply(entry),
+        }
+    }
+}

@@ -14,6 +14,7 @@
 //! Ports::new().reserve(protocol, ips, range)            holds the host port against other programs
 //! ports.relay(protocol, ip, port, target)               serves clients that the firewall cannot redirect
 //! Overlay::create(path, settings)?.update(&topology)    a network across machines, with its load balancer
+//! Underlay::ensure(path, port)?.set_peers(own, &peers)  WireGuard, below the overlays that are encrypted
 //! SenderFilter::install()                               which hosts may send into overlays
 //! DnsServer::start(&ns, Arc<dyn Names>)                 127.0.0.11:53 inside the namespace
 //! DnsServer::intercept(addresses, Arc<dyn Names>)       the host's name server, for the host and its containers

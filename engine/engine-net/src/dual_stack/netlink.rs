@@ -10,7 +10,7 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 
 pub(crate) const HEADER: usize = 16;
 const REQUEST: u16 = 0x1;
-const ACK: u16 = 0x4;
+pub(crate) const ACK: u16 = 0x4;
 pub(crate) const CREATE: u16 = 0x400;
 pub(crate) const EXCLUSIVE: u16 = 0x200;
 pub(crate) const REPLACE: u16 = 0x100;
@@ -78,7 +78,7 @@ impl Message {
         self
     }
 
-    fn finish(&mut self, sequence: u32, acknowledge: bool) -> &[u8] {
+    pub(crate) fn finish(&mut self, sequence: u32, acknowledge: bool) -> &[u8] {
         let length = self.bytes.len() as u32;
         self.bytes[0..4].copy_from_slice(&length.to_ne_bytes());
         self.bytes[8..12].copy_from_slice(&sequence.to_ne_bytes());
@@ -118,7 +118,7 @@ pub(crate) struct Socket {
 }
 
 impl Socket {
-    /// `libc::NETLINK_ROUTE` or `libc::NETLINK_NETFILTER`.
+    /// `libc::NETLINK_ROUTE`, `libc::NETLINK_NETFILTER` or `libc::NETLINK_GENERIC`.
     pub(crate) fn open(protocol: i32) -> io::Result<Self> {
         // SAFETY: no pointers.
         let fd = unsafe { libc::socket(libc::AF_NETLINK, libc::SOCK_RAW | libc::SOCK_CLOEXEC, protocol) };

@@ -4,7 +4,9 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-use crate::dual_stack::netlink::{CREATE, DUMP, EXCLUSIVE, Message, NetlinkError, Socket, attributes};
+use crate::dual_stack::netlink::{
+    CREATE, DUMP, EXCLUSIVE, Message, NetlinkError, REPLACE, Socket, attributes,
+};
 
 const IFF_UP: u32 = 1;
 const VETH_INFO_PEER: u16 = 1;
@@ -100,7 +102,7 @@ pub(crate) fn delete_link(name: &str) -> Message {
     message
 }
 
-fn family(address: IpAddr) -> u8 {
+pub(crate) fn family(address: IpAddr) -> u8 {
     (if address.is_ipv4() { libc::AF_INET } else { libc::AF_INET6 }) as u8
 }
 
@@ -157,6 +159,15 @@ pub(crate) fn add_default_route(gateway: IpAddr) -> Message {
     let header = default_route(gateway.is_ipv6());
     let mut message = Message::new(libc::RTM_NEWROUTE, CREATE | EXCLUSIVE, &header, purpose);
     message.attribute(libc::RTA_GATEWAY, &bytes(gateway));
+    message
+}
+
+/// Sets a default route without a gateway.
+pub(crate) fn route_all_by(index: u32, ipv6: bool) -> Message {
+    let mut header = default_route(ipv6);
+    header[6] = libc::RT_SCOPE_LINK;
+    let mut message = Message::new(libc::RTM_NEWROUTE, CREATE | REPLACE, &header, "set the default route");
+    message.attribute(libc::RTA_OIF, &index.to_ne_bytes());
     message
 }
 

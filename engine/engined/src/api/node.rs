@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use engine_node_api::File;
+use engine_node_api::encryption::PublicKeys;
 use http::StatusCode;
 use serde::de::DeserializeOwned;
 
@@ -23,6 +24,12 @@ pub(super) async fn set_networks(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiRes
     let errors = blocking(move || Ok(daemon.set_swarm_networks(desired))).await?;
     d.start_deferred();
     call.ok_json(&errors).await
+}
+
+pub(super) async fn set_keys(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
+    let (daemon, keys) = (d.clone(), body::<PublicKeys>(call).await?);
+    let own = blocking(move || daemon.networks.overlays.set_public_keys(&keys)).await?;
+    call.ok_json(&own).await
 }
 
 pub(super) async fn clear_networks(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {

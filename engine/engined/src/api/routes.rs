@@ -102,6 +102,7 @@ static ROUTES: &[Route] = &[
     route!("POST", "/networks/{name}/connect", networks::connect(name)),
     route!("POST", "/networks/{name}/disconnect", networks::disconnect(name)),
     route!("PUT", "/_node/networks", node::set_networks),
+    route!("PUT", "/_node/keys", node::set_keys),
     route!("DELETE", "/_node/networks", node::clear_networks),
     route!("GET", "/_node/attachments", node::attachments),
     route!("PUT", "/_node/containers/{name}/files", node::set_files(name)),

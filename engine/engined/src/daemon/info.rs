@@ -18,6 +18,7 @@ impl Daemon {
         let has = |controller: &str| host::has_controller(controller);
         let mut warnings = warnings(config, cgroup2);
         warnings.extend(self.networks.overlays.filter.warning());
+        warnings.extend(self.networks.overlays.encryption_warning());
         let counts = self.count_containers();
         let mut body = json!({
             "ID": self.id,

@@ -37,7 +37,8 @@ impl Node {
         }
         let record = self.record().await?;
         let _ = self.membership.data_key.set(record.data_key(&authority)?);
-        self.control.configure(record.swarm).await?;
+        let encrypted = swarm_agent::encrypts_by_default(setup.data_address);
+        self.control.configure_with(record.swarm, encrypted).await?;
         self.control.register_node(self.machine(), NodeRole::Manager, availability).await?;
         if cluster.role(self.machine()).await?.is_none() {
             // The leader takes a machine that it sees first for a worker.

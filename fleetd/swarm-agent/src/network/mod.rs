@@ -1,18 +1,20 @@
 //! Keeps the engine's swarm networks in step with the store, and the store in step with the engine's attachments.
 
+pub(crate) mod encryption;
 mod view;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use engine_node_api::encryption::{PublicKeys, is_encrypted};
 use engine_node_api::{Attachments, NETWORK_PENDING, NetworkErrors, Networks, Owner};
 use http::{Method, Request};
 use swarm_api::agent::{Assignment, AttachRequest, Interface};
-use swarm_store::{MachineStore, Mesh, Replica};
+use swarm_store::{KeyedMesh, MachineStore, Replica};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::engine::{JsonLines, Result, invalid, unavailable};
+use crate::engine::{EngineError, JsonLines, Result, invalid, unavailable};
 use crate::{Agent, RETRY, retry};
 
 /// Changes within this time reach the engine together.
@@ -31,6 +33,7 @@ pub(crate) struct Applied {
     /// `None` while the engine is away.
     networks: Option<Networks>,
     errors: NetworkErrors,
+    public_keys: PublicKeys,
     /// The names of the engine's own networks, `host` and `bridge`, by their swarm ids.
     predefined: BTreeMap<String, String>,
 }
@@ -79,31 +82,37 @@ pub(crate) async fn wait_for(agent: &Agent, assignment: &Assignment) -> Result<V
 /// Never returns.
 pub(crate) async fn run(agent: &Agent) {
     let (requests, desired) = watch::channel(AttachRequests::new());
+    let (own_key, latest_key) = watch::channel(None);
     let to_engine = async {
-        let mut mesh = agent.store.mesh();
+        let mut mesh = agent.store.keyed_mesh();
         loop {
-            if let Err(error) = follow_engine(agent, &mut mesh, &requests).await {
+            if let Err(error) = follow_engine(agent, &mut mesh, &requests, &own_key).await {
                 tracing::debug!(%error, "could not update the engine's networks");
             }
             agent.networks.send_replace(Applied::default());
             sleep(RETRY).await;
         }
     };
-    tokio::join!(to_engine, store_requests(&agent.store, desired));
+    tokio::join!(
+        to_engine,
+        store_requests(&agent.store, desired),
+        encryption::store_key(&agent.store, latest_key)
+    );
 }
 
 /// Returns when the engine is gone.
 async fn follow_engine(
     agent: &Agent,
-    mesh: &mut Replica<Mesh>,
+    mesh: &mut Replica<KeyedMesh>,
     requests: &watch::Sender<AttachRequests>,
+    own_key: &watch::Sender<Option<String>>,
 ) -> Result<()> {
     let mut lines = JsonLines::new(agent.engine.stream(Request::get("/_node/attachments")).await?);
     let (mut assignments, mut ended) = (agent.assignments.subscribe(), agent.reports.ended.subscribe());
     let mut latest: Option<Attachments> = lines.next().await?;
     while let Some(attachments) = &latest {
         let _ = timeout(BATCH, absorb(mesh)).await;
-        if let Some(mesh) = mesh.current() {
+        if let Some(all @ KeyedMesh { mesh, .. }) = mesh.current() {
             requests.send_replace(view::attach_requests(mesh, attachments));
             let desired = assignments.borrow_and_update().as_ref().map(|assignments| {
                 let ended = &ended.borrow_and_update();
@@ -111,7 +120,7 @@ async fn follow_engine(
                     .networks()
             });
             if let Some(desired) = desired {
-                apply(agent, mesh, desired?).await?;
+                apply(agent, all, desired?, own_key).await?;
             }
         }
         let incomplete = !agent.networks.borrow().errors.is_empty();
@@ -126,23 +135,48 @@ async fn follow_engine(
     Ok(())
 }
 
-async fn absorb(mesh: &mut Replica<Mesh>) {
+async fn absorb(mesh: &mut Replica<KeyedMesh>) {
     loop {
         mesh.next().await;
     }
 }
 
-async fn apply(agent: &Agent, mesh: &Mesh, desired: Networks) -> Result<()> {
-    let is_current =
-        |applied: &Applied| applied.errors.is_empty() && applied.networks.as_ref() == Some(&desired);
+async fn apply(
+    agent: &Agent,
+    all: &KeyedMesh,
+    desired: Networks,
+    own_key: &watch::Sender<Option<String>>,
+) -> Result<()> {
+    let public_keys = encryption::public_keys(all, &agent.config.machine);
+    let (is_current, has_keys) = {
+        let applied = agent.networks.borrow();
+        let is_current = applied.errors.is_empty() && applied.networks.as_ref() == Some(&desired);
+        (is_current, applied.public_keys == public_keys)
+    };
     let mut errors = NetworkErrors::new();
-    if !is_current(&agent.networks.borrow()) {
+    if !is_current {
         let response = agent.engine.send(Method::PUT, "/_node/networks", &desired).await?;
         errors = serde_json::from_slice(&response).map_err(unavailable)?;
     }
-    let predefined = mesh.networks.values().filter(|network| network.predefined);
+    let encrypted: Vec<_> = desired.networks.iter().filter(|(_, it)| is_encrypted(it.vni)).collect();
+    let is_unaffected = is_current || encrypted.is_empty();
+    if !(has_keys && is_unaffected) {
+        match agent.engine.send(Method::PUT, "/_node/keys", &public_keys).await {
+            Ok(response) => {
+                let key = serde_json::from_slice(&response).map_err(unavailable)?;
+                own_key.send_if_modified(|known| std::mem::replace(known, key) != *known);
+            }
+            Err(EngineError::Status(_, error)) => {
+                for (id, _) in encrypted {
+                    errors.entry(id.clone()).or_insert_with(|| error.clone());
+                }
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    let predefined = all.mesh.networks.values().filter(|network| network.predefined);
     let predefined = predefined.map(|network| (network.id.clone(), network.spec.name.clone())).collect();
-    agent.networks.send_replace(Applied { networks: Some(desired), errors, predefined });
+    agent.networks.send_replace(Applied { networks: Some(desired), errors, public_keys, predefined });
     Ok(())
 }
 

@@ -2,23 +2,34 @@
 
 use std::net::Ipv4Addr;
 
+use engine_node_api::encryption::{MARK, OPTION};
 use ipnet::Ipv4Net;
 use swarm_api::mesh::Network;
 use swarm_api::{ApiError, IpamConfig, NetworkSpec, Swarm, Timestamp};
 
 use super::{Result, check_dns_name, require};
 use crate::addresses::{is_overlay, subnets};
-use crate::{Change, State, networks_of};
+use crate::{Change, State, encryption, networks_of};
 
 const VNI_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
 const FIRST_VNI: u32 = 4096;
 const LAST_VNI: u32 = (1 << 24) - 1;
-const LOCAL_DRIVERS: [&str; 3] = ["bridge", "macvlan", "ipvlan"];
 
 /// The networks of a new swarm: `ingress`, and those that stand for each engine's `host` and `bridge`.
 pub fn initial(cluster: &Swarm, new_id: &mut dyn FnMut() -> String, now: Timestamp) -> Result<Vec<Change>> {
+    initial_with(cluster, false, new_id, now)
+}
+
+/// The same with an `ingress` that may be encrypted, which makes that the default of later overlays.
+pub fn initial_with(
+    cluster: &Swarm,
+    encrypted: bool,
+    new_id: &mut dyn FnMut() -> String,
+    now: Timestamp,
+) -> Result<Vec<Change>> {
     let state = State { cluster: Some(cluster.clone()), ..State::default() };
-    let ingress = NetworkSpec { name: "ingress".to_owned(), ingress: true, ..NetworkSpec::default() };
+    let mut ingress = NetworkSpec { name: "ingress".to_owned(), ingress: true, ..NetworkSpec::default() };
+    ingress.options.extend(encrypted.then(|| (OPTION.to_owned(), String::new())));
     let mut changes = create(&state, new_id(), ingress, now)?;
     for name in ["host", "bridge"] {
         let spec = NetworkSpec {
@@ -52,6 +63,9 @@ pub fn create(state: &State, id: String, mut spec: NetworkSpec, now: Timestamp) 
         network.vni = vni(state, requested)?;
         changes.extend(requested.is_none().then_some(Change::LastVni(Some(network.vni))));
         network.spec.options.insert(VNI_OPTION.to_owned(), network.vni.to_string());
+        if encryption::decide(state, &mut network.spec)? {
+            network.vni |= MARK;
+        }
         let port = state.cluster.as_ref().and_then(|cluster| u16::try_from(cluster.data_path_port).ok());
         network.data_path_port = port.filter(|port| *port != 0).unwrap_or(4789);
     }
@@ -111,17 +125,18 @@ fn check_name(state: &State, spec: &NetworkSpec) -> Result<()> {
 fn check_support(spec: &NetworkSpec) -> Result<()> {
     let is_overlay = spec.driver == "overlay";
     require(
-        is_overlay || LOCAL_DRIVERS.contains(&spec.driver.as_str()),
-        format_args!("plugin {:?} not found", spec.driver),
+        !["macvlan", "ipvlan"].contains(&spec.driver.as_str()),
+        format_args!("no node has the network driver {:?}: use overlay or bridge", spec.driver),
     )?;
+    require(is_overlay || spec.driver == "bridge", format_args!("plugin {:?} not found", spec.driver))?;
     require(spec.ipam.driver == "default", format_args!("plugin {:?} not found", spec.ipam.driver))?;
     require(!(spec.ingress && spec.attachable), "ingress network cannot be attachable")?;
     let unsupported = [
         (spec.ingress && !is_overlay, "only overlay driver is currently supported for ingress network"),
         (is_overlay && spec.enable_ipv6, "overlay networks carry IPv4 only: leave out --ipv6"),
         (
-            is_overlay && spec.options.get("encrypted").is_some_and(|value| !is_false(value)),
-            "encrypted overlay networks are not supported: use TLS between the services",
+            spec.config_only || !spec.config_from.network.is_empty(),
+            "--config-from and --config-only are not supported: give the options to the network itself",
         ),
     ];
     unsupported
@@ -130,13 +145,8 @@ fn check_support(spec: &NetworkSpec) -> Result<()> {
         .map_or(Ok(()), |(_, message)| Err(ApiError::unsupported(message)))
 }
 
-/// As Go's `ParseBool`. An option without a value is on.
-fn is_false(value: &str) -> bool {
-    ["0", "f", "F", "false", "False", "FALSE"].contains(&value)
-}
-
 fn vni(state: &State, requested: Option<&String>) -> Result<u32> {
-    let is_free = |vni: &u32| state.networks.values().all(|network| network.vni != *vni);
+    let is_free = |vni: &u32| state.networks.values().all(|network| (network.vni & !MARK) != *vni);
     let Some(text) = requested else {
         let next = state.last_vni.map_or(FIRST_VNI, |last| last + 1);
         return (next..=LAST_VNI)

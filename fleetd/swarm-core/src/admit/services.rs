@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use swarm_api::{ApiError, NetworkAttachmentConfig, ServiceSpec, Timestamp};
+use swarm_api::{ApiError, NetworkAttachmentConfig, Plugin, ServiceSpec, Timestamp};
 
 use super::{Result, endpoint, files, find, require, spec};
+use crate::placement::drivers;
 use crate::{Mode, ServiceRecord, State, defaults};
 
 /// A new service. One without a name is named after its id.
@@ -18,6 +19,7 @@ pub fn create(
     if spec.name.is_empty() {
         spec.name = format!("service_{id:.8}");
     }
+    check_drivers(state, &spec, &[])?;
     let service = complete(
         state,
         ServiceRecord { id, spec, registry_auth, created_at: now, updated_at: now, ..Default::default() },
@@ -45,6 +47,7 @@ pub fn update(
     if Mode::of(&spec).name() != old.mode().name() {
         return Err(ApiError::unsupported("service mode change is not allowed"));
     }
+    check_drivers(state, &spec, &drivers(&old.spec.task_template))?;
     let service = ServiceRecord {
         spec,
         registry_auth,
@@ -86,6 +89,24 @@ fn complete(state: &State, mut service: ServiceRecord) -> Result<ServiceRecord> 
     service.fingerprint = defaults::fingerprint(spec);
     service.endpoint = endpoint::allocate(state, &service)?;
     Ok(service)
+}
+
+/// Rejects a driver that no node reports, unless the service has it already. Nodes that are down count too.
+fn check_drivers(state: &State, spec: &ServiceSpec, existing: &[Plugin]) -> Result<()> {
+    let nodes: Vec<_> = state.nodes.keys().filter_map(|machine| state.presence(machine)).collect();
+    for Plugin { kind, name } in drivers(&spec.task_template).iter().filter(|it| !existing.contains(it)) {
+        let reported = nodes.iter().flat_map(|node| &node.description.engine.plugins);
+        let names: BTreeSet<_> = reported.filter(|it| it.kind == *kind).map(|it| it.name.as_str()).collect();
+        require(
+            nodes.is_empty() || names.contains(name.as_str()),
+            format_args!(
+                "no node has the {} driver {name:?}: use {}",
+                kind.to_lowercase(),
+                Vec::from_iter(names).join(" or ")
+            ),
+        )?;
+    }
+    Ok(())
 }
 
 /// Replaces names by ids.

@@ -10,7 +10,7 @@ use swarm_api::mesh::{Endpoint, Network, Owner};
 use super::Pass;
 use super::draft::Draft;
 use crate::addresses::{Addresses, is_overlay};
-use crate::{Change, GrantRecord, State, TaskRecord};
+use crate::{Change, GrantRecord, State, TaskRecord, encryption};
 
 pub(super) struct Mesh<'a> {
     state: &'a State,
@@ -139,6 +139,9 @@ impl<'a> Mesh<'a> {
     }
 
     fn balancer(&mut self, network: &'a Network, machine: &str) -> Result<Ipv4Addr, String> {
+        if !encryption::admits(self.state, network, machine) {
+            return Err(format!("this node {}", encryption::UNABLE));
+        }
         let key = (network.id.as_str(), machine.to_owned());
         if let Some(address) = self.balancers.get(&key) {
             return Ok(*address);

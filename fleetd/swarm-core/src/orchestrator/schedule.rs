@@ -27,7 +27,7 @@ pub(super) fn assign(pass: &Pass<'_>, draft: &mut Draft<'_>, mesh: &mut Mesh<'_>
             groups.entry((task.generation, task.bound_machine().map(str::to_owned))).or_default().push(task);
         }
         for ((_, bound), tasks) in groups {
-            let request = Request { avoid: avoid.clone(), ..Request::of(tasks[0]) };
+            let request = Request { avoid: avoid.clone(), ..Request::of(pass.state, tasks[0]) };
             let search = match bound {
                 Some(machine) => Search::new(&request, candidates.get_mut(machine.as_str())),
                 None => Search::new(&request, candidates.values_mut()),

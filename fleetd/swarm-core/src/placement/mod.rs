@@ -14,6 +14,7 @@ pub use candidate::{Candidate, Candidates, Reservation, Reservations, candidates
 pub use constraint::{Attributes, Constraint};
 pub use obstacle::{Obstacle, summary};
 pub use request::Request;
+pub(crate) use request::drivers;
 pub use strategy::Strategy;
 use swarm_api::GenericResource;
 

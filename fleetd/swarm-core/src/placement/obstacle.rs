@@ -4,7 +4,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use engine_node_api::encryption::PLUGIN;
 use swarm_api::{Availability, Protocol};
+
+use crate::encryption::UNABLE;
 
 /// What rules a machine out. It displays as a predicate: "node1 *is down*".
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,6 +48,9 @@ impl Obstacle {
             Self::Memory { .. } | Self::Cpu { .. } | Self::GenericResource(_) => {
                 (1, "insufficient resources on NODES")
             }
+            Self::Plugin(name) if name == PLUGIN => {
+                (2, "encrypted network needs WireGuard and a current release on NODES")
+            }
             Self::Plugin(_) => (2, "missing plugin on NODES"),
             Self::Constraint(_) => (3, "scheduling constraints not satisfied on NODES"),
             Self::Platform(_) => (4, "unsupported platform on NODES"),
@@ -67,6 +73,7 @@ impl fmt::Display for Obstacle {
                 write!(f, "has {} CPUs unreserved, {} are needed", cpus(free), cpus(needed))
             }
             Self::GenericResource(kind) => write!(f, "has too few of the resource {kind}"),
+            Self::Plugin(name) if name == PLUGIN => f.write_str(UNABLE),
             Self::Plugin(name) => write!(f, "lacks the driver {name}"),
             Self::Constraint(constraint) => write!(f, "does not satisfy {constraint}"),
             Self::Platform(platform) => write!(f, "is {platform}, which the image does not support"),

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use engine_node_api::encryption::is_encrypted;
 use swarm_api::{DiscreteResource, Platform, Plugin, Protocol, TaskSpec};
 
 use super::{Constraint, Reservation};
-use crate::TaskRecord;
+use crate::{State, TaskRecord, encryption};
 
 /// The default fits on any available machine.
 #[derive(Clone, Debug, Default)]
@@ -28,7 +29,11 @@ pub struct Request {
 }
 
 impl Request {
-    pub(crate) fn of(task: &TaskRecord) -> Self {
+    pub(crate) fn of(state: &State, task: &TaskRecord) -> Self {
+        let mut networks =
+            task.networks.iter().filter_map(|attachment| state.networks.get(&attachment.target));
+        let mut plugins = drivers(&task.spec);
+        plugins.extend(networks.any(|network| is_encrypted(network.vni)).then(encryption::plugin));
         let placement = task.spec.placement.clone().unwrap_or_default();
         let reservations = task.spec.resources.iter().flat_map(|resources| &resources.reservations);
         let generic = reservations.flat_map(|reservations| &reservations.generic_resources);
@@ -46,7 +51,7 @@ impl Request {
                 .filter_map(|preference| Some(preference.spread?.spread_descriptor))
                 .collect(),
             platforms: placement.platforms,
-            plugins: plugins(&task.spec),
+            plugins,
             host_ports: fixed_ports(task).collect(),
             avoid: BTreeSet::new(),
         }
@@ -58,7 +63,8 @@ pub(super) fn fixed_ports(task: &TaskRecord) -> impl Iterator<Item = (Protocol, 
     task.host_ports.iter().map(|port| (port.protocol, port.published_port)).filter(|(_, number)| *number != 0)
 }
 
-fn plugins(spec: &TaskSpec) -> Vec<Plugin> {
+/// The volume and log drivers of a task that not every engine has.
+pub(crate) fn drivers(spec: &TaskSpec) -> Vec<Plugin> {
     let mounts = spec.container_spec.iter().flat_map(|container| &container.mounts);
     let volumes =
         mounts.filter_map(|mount| Some(("Volume", mount.volume_options.as_ref()?.driver_config.as_ref()?)));

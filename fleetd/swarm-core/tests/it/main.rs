@@ -2,6 +2,7 @@
 
 mod checker;
 mod clocks;
+mod drivers;
 mod faults;
 mod lifecycle;
 mod placement;

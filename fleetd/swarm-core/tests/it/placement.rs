@@ -88,16 +88,3 @@ fn a_task_waits_for_an_address_in_a_full_network() {
     world.run(1);
     crate::checker::check_converged(&world, "web", 3);
 }
-
-#[test]
-fn only_a_network_that_asks_for_encryption_is_refused() {
-    let world = World::new(1);
-    for (value, is_accepted) in [("false", true), ("0", true), ("true", false), ("", false)] {
-        let spec = serde_json::from_value(json!({ "Name": "n", "Options": { "encrypted": value } })).unwrap();
-        assert_eq!(
-            swarm_core::admit::networks::create(&world.state, "id".into(), spec, world.now).is_ok(),
-            is_accepted,
-            "{value}"
-        );
-    }
-}

@@ -11,6 +11,8 @@
 //! is in the kernel and works without any process.
 
 mod tunnel;
+mod underlay;
+mod wireguard;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -25,6 +27,8 @@ use crate::dual_stack::{NetError, Netns, conntrack, route};
 use tunnel::Tunnel;
 
 pub use crate::dual_stack::nft::senders::SenderFilter;
+pub use underlay::Underlay;
+pub use wireguard::Key;
 
 const BRIDGE: &str = "br0";
 /// The interface on which clients of published ports arrive.
@@ -116,10 +120,7 @@ impl Overlay {
 
     /// Removes the overlay at `path`, if there is one. Its VNI is free when this returns.
     pub fn remove(path: &Path) -> Result<(), NetError> {
-        if let Ok(namespace) = Netns::open(path) {
-            Tunnel::delete(&namespace)?;
-        }
-        Netns::remove(path).map_err(|source| NetError::Namespace { path: path.to_owned(), source })
+        remove_namespace(path, tunnel::DEVICE)
     }
 
     /// The overlay's own namespace, to connect [`UPLINK`].
@@ -141,13 +142,18 @@ impl Overlay {
 
     /// Applies what differs. After an error the next call applies everything.
     pub fn update(&mut self, new: &Topology) -> Result<(), NetError> {
+        self.update_over(None, new)
+    }
+
+    /// [`Overlay::update`] for an overlay that is encrypted if it has an underlay, which must be the same for life.
+    pub fn update_over(&mut self, underlay: Option<&Underlay>, new: &Topology) -> Result<(), NetError> {
         if self.applied.as_ref() == Some(new) {
             return Ok(());
         }
         let old = self.applied.take();
         // A machine on its own opens no UDP port.
         if let (None, Some(machine)) = (&self.tunnel, new.peers.values().next()) {
-            Tunnel::create(&self.namespace, self.settings, machine.is_ipv6())?;
+            Tunnel::create(&self.namespace, underlay, self.settings, machine.is_ipv6())?;
             self.tunnel = Tunnel::find(&self.namespace, self.bridge)?;
         }
         if let Some(tunnel) = &mut self.tunnel {
@@ -179,6 +185,15 @@ impl Overlay {
         }
         Ok(())
     }
+}
+
+/// Deletes the device first: the kernel would delete it with its namespace, but at some later time.
+fn remove_namespace(path: &Path, device: &str) -> Result<(), NetError> {
+    if let Ok(namespace) = Netns::open(path) {
+        let deleted = namespace.lock().batch(&mut [route::delete_link(device)]);
+        deleted.or_else(|error| if error.errno() == Some(libc::ENODEV) { Ok(()) } else { Err(error) })?;
+    }
+    Netns::remove(path).map_err(|source| NetError::Namespace { path: path.to_owned(), source })
 }
 
 fn set_rules(old: Option<&Topology>, new: &Topology) -> Result<(), NetError> {

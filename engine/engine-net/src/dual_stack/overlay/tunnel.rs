@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::AsRawFd;
 
-use super::Settings;
+use super::{Settings, Underlay};
 use crate::dual_stack::mac::mac_bytes;
 use crate::dual_stack::netlink::{CREATE, DUMP, EXCLUSIVE, Message, REPLACE, attributes};
 use crate::dual_stack::route::{self, IFLA_INFO_DATA, IFLA_INFO_KIND};
 use crate::dual_stack::{NetError, Netns};
 
-const DEVICE: &str = "vxlan0";
+pub(super) const DEVICE: &str = "vxlan0";
 
 const IFLA_VXLAN_ID: u16 = 1;
 const IFLA_VXLAN_LEARNING: u16 = 7;
@@ -30,8 +30,13 @@ pub(super) struct Tunnel {
 }
 
 impl Tunnel {
-    /// Creates the device in `namespace`. Its UDP socket stays in the namespace of the calling thread.
-    pub(super) fn create(namespace: &Netns, settings: Settings, ipv6: bool) -> Result<(), NetError> {
+    /// Creates the device in `namespace`. Its UDP socket is in `underlay`, or else in the calling thread's namespace.
+    pub(super) fn create(
+        namespace: &Netns,
+        underlay: Option<&Underlay>,
+        settings: Settings,
+        ipv6: bool,
+    ) -> Result<(), NetError> {
         let purpose =
             format!("create the VXLAN device with id {} on UDP port {}", settings.vni, settings.port);
         let mut message =
@@ -48,7 +53,10 @@ impl Tunnel {
                 }
             });
         });
-        Ok(route::open()?.batch(&mut [message])?)
+        match underlay {
+            Some(underlay) => Ok(underlay.namespace.lock().batch(&mut [message])?),
+            None => Ok(route::open()?.batch(&mut [message])?),
+        }
     }
 
     /// The device, if it exists, as a port of `bridge`.
@@ -71,14 +79,6 @@ impl Tunnel {
             }
         })?;
         Ok(Some(Self { index, peers }))
-    }
-
-    /// The kernel would delete it with its namespace, but at some later time.
-    pub(super) fn delete(namespace: &Netns) -> Result<(), NetError> {
-        match namespace.lock().batch(&mut [route::delete_link(DEVICE)]) {
-            Err(error) if error.errno() != Some(libc::ENODEV) => Err(error.into()),
-            _ => Ok(()),
-        }
     }
 
     pub(super) fn set_peers(

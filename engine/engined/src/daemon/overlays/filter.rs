@@ -9,6 +9,7 @@ use engine_core::{Error, Result};
 use engine_net::dual_stack::Subnet;
 use engine_net::dual_stack::overlay::SenderFilter;
 use engine_node_api::Networks;
+use engine_node_api::encryption::is_encrypted;
 use engine_options::Config;
 use engine_types::error::chain;
 
@@ -50,7 +51,8 @@ impl Filter {
         let mut desired = SenderFilter::default();
         (desired.trusted, desired.ipv6) = (self.trusted.clone(), self.enabled6);
         for network in networks.networks.values().filter(|network| network.is_overlay()) {
-            desired.tunnels.insert((network.port, network.vni));
+            // An encrypted network has no VXLAN socket on the host.
+            desired.tunnels.extend((!is_encrypted(network.vni)).then_some((network.port, network.vni)));
             desired.nodes.extend(network.endpoints.iter().filter(|it| !it.local).map(|it| it.host));
         }
         let mut state = lock(&self.state);

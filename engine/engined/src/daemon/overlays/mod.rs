@@ -4,6 +4,7 @@
 //! Outside a swarm none of this exists.
 
 mod attach;
+mod encryption;
 mod filter;
 mod ingress;
 mod translate;
@@ -16,7 +17,8 @@ use engine_core::{Error, Result};
 use engine_data::durable::{self, Survive};
 use engine_net::dual_stack::Netns;
 use engine_net::dual_stack::model::Endpoint;
-use engine_net::dual_stack::overlay::Overlay;
+use engine_net::dual_stack::overlay::{Overlay, Underlay};
+use engine_node_api::encryption::is_encrypted;
 use engine_node_api::{Attachments, NETWORK_PENDING, Network, NetworkErrors, Networks};
 use engine_options::Config;
 use serde::Serialize;
@@ -49,6 +51,7 @@ pub(crate) struct Overlays {
 struct Kernel {
     /// By network id.
     open: BTreeMap<String, Overlay>,
+    underlay: Option<Underlay>,
     ingress: ingress::Ingress,
 }
 
@@ -120,6 +123,7 @@ impl Daemon {
         let mut errors = self.remove_obsolete(kernel, &previous.networks, &mut desired);
         overlays.store(NETWORKS_FILE, &desired);
         overlays.filter.update(&desired);
+        overlays.remove_unused_underlay(kernel, &desired);
         for (id, network) in &desired.networks {
             if let Err(error) = self.set_up_swarm_network(kernel, id, network, &mut errors) {
                 errors.insert(id.clone(), error.message);
@@ -143,6 +147,7 @@ impl Daemon {
         let mut results: Vec<_> =
             self.swarm_network_ids().iter().map(|id| self.remove_swarm_network(kernel, id)).collect();
         overlays.filter.update(&Networks::default());
+        overlays.remove_unused_underlay(kernel, &Networks::default());
         results.push(self.remove_gateway_bridge());
         if overlays.dir.exists() {
             results.push(std::fs::remove_dir_all(&overlays.dir).map_err(Error::from));
@@ -231,7 +236,11 @@ impl Daemon {
             kernel.open.insert(id.to_owned(), overlay);
         }
         let Some(overlay) = kernel.open.get_mut(id) else { return Ok(()) };
-        overlay.update(&translate::topology(network))?;
+        let underlay = match is_encrypted(network.vni) {
+            true => Some(self.networks.overlays.underlay(&mut kernel.underlay, network)?),
+            false => None,
+        };
+        overlay.update_over(underlay, &translate::topology(network))?;
         if network.spec.ingress {
             return self.open_ingress(&mut kernel.ingress, overlay, network, errors);
         }

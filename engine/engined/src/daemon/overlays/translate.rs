@@ -7,6 +7,7 @@ use engine_dns::{Entry, Record};
 use engine_net::dual_stack::Subnet;
 use engine_net::dual_stack::model::{self, Pool, Protocol};
 use engine_net::dual_stack::overlay::{self, ServicePort, Settings, Topology};
+use engine_node_api::encryption::{MARK, is_encrypted};
 use engine_node_api::{Network, Owner, Port, Service};
 
 use crate::daemon::networks::{NetRecord, Role};
@@ -14,6 +15,11 @@ use crate::daemon::networks::{NetRecord, Role};
 /// The MTU of the network between the machines.
 const MTU_OPTION: &str = "com.docker.network.driver.mtu";
 const VXLAN_OVERHEAD: u32 = 50;
+const WIREGUARD_OVERHEAD: u32 = 60;
+/// WireGuard pads what it carries to a multiple of this.
+const WIREGUARD_BLOCK: u32 = 16;
+/// How much longer its header is than IPv4's.
+const IPV6_OVERHEAD: u32 = 20;
 
 pub(super) fn subnet(network: &Network) -> Result<Subnet> {
     let pools = network.spec.ipam.iter().flat_map(|ipam| &ipam.config);
@@ -28,11 +34,19 @@ pub(super) fn settings(network: &Network) -> Result<Settings> {
     let mtu = text.parse::<u32>().ok().filter(|mtu| (576..=65535).contains(mtu));
     let mtu = mtu.ok_or_else(|| Error::bad(format!("invalid {MTU_OPTION} {text:?}: use 576 to 65535")))?;
     Ok(Settings {
-        vni: network.vni,
+        vni: network.vni & !MARK,
         port: network.port,
-        mtu: mtu - VXLAN_OVERHEAD,
+        mtu: inner_mtu(network, mtu),
         prefix: subnet(network)?.prefix(),
     })
+}
+
+fn inner_mtu(network: &Network, outer: u32) -> u32 {
+    if !is_encrypted(network.vni) {
+        return outer - VXLAN_OVERHEAD;
+    }
+    let ipv6 = if network.endpoints.iter().any(|it| it.host.is_ipv6()) { IPV6_OVERHEAD } else { 0 };
+    (outer - WIREGUARD_OVERHEAD - ipv6) / WIREGUARD_BLOCK * WIREGUARD_BLOCK - VXLAN_OVERHEAD - ipv6
 }
 
 pub(super) fn record(id: &str, network: &Network) -> Result<NetRecord> {

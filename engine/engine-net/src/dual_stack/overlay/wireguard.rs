@@ -1,0 +1,206 @@
+//! WireGuard's generic netlink interface (`linux/wireguard.h`), and which changes a device needs.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+
+use crate::dual_stack::netlink::{ACK, DUMP, Message, NetlinkError, Socket, attributes};
+use crate::dual_stack::route;
+
+pub(super) const DEVICE: &str = "wg0";
+
+const GET_DEVICE: u8 = 0;
+const SET_DEVICE: u8 = 1;
+const VERSION: u8 = 1;
+
+const DEVICE_NAME: u16 = 2;
+const DEVICE_PRIVATE_KEY: u16 = 3;
+const DEVICE_PUBLIC_KEY: u16 = 4;
+const DEVICE_LISTEN_PORT: u16 = 6;
+const DEVICE_PEERS: u16 = 8;
+
+const PEER_PUBLIC_KEY: u16 = 1;
+const PEER_FLAGS: u16 = 3;
+const PEER_ENDPOINT: u16 = 4;
+const PEER_KEEPALIVE: u16 = 5;
+const PEER_ALLOWED_IPS: u16 = 9;
+const REMOVE_PEER: u32 = 1;
+const REPLACE_ALLOWED_IPS: u32 = 2;
+
+const ALLOWED_FAMILY: u16 = 1;
+const ALLOWED_ADDRESS: u16 = 2;
+const ALLOWED_PREFIX: u16 = 3;
+
+/// With a keepalive both sides start handshakes. So a session begins as soon as the second side has the other's key,
+/// and resumes when one side's handshakes count as replays because its clock was set back.
+const KEEPALIVE_SECONDS: u16 = 25;
+
+/// A Curve25519 key.
+pub type Key = [u8; 32];
+
+/// What the kernel has.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Device {
+    pub(super) public_key: Option<Key>,
+    /// The address that each peer may use.
+    pub(super) peers: BTreeMap<Key, Option<IpAddr>>,
+}
+
+#[derive(Debug, PartialEq)]
+pub(super) enum Change {
+    Remove(Key),
+    Set(Key, IpAddr),
+}
+
+impl Device {
+    /// A peer that stays is not touched, and so keeps its session.
+    pub(super) fn changes(&self, desired: &BTreeMap<Key, IpAddr>) -> Vec<Change> {
+        let gone = self.peers.keys().filter(|key| !desired.contains_key(*key));
+        let new = desired.iter().filter(|(key, address)| self.peers.get(*key) != Some(&Some(**address)));
+        gone.map(|key| Change::Remove(*key))
+            .chain(new.map(|(key, address)| Change::Set(*key, *address)))
+            .collect()
+    }
+
+    /// Takes in one message of a dump. A peer may continue in the next.
+    fn absorb(&mut self, body: &[u8]) {
+        let key = |list: &[u8], kind| Key::try_from(find(list, kind)?).ok();
+        let list = body.get(4..).unwrap_or_default();
+        self.public_key = self.public_key.or(key(list, DEVICE_PUBLIC_KEY));
+        for (_, peer) in attributes(find(list, DEVICE_PEERS).unwrap_or_default()) {
+            let Some(key) = key(peer, PEER_PUBLIC_KEY) else { continue };
+            let mut allowed = attributes(find(peer, PEER_ALLOWED_IPS).unwrap_or_default());
+            let address = allowed.find_map(|(_, entry)| route::address_of(find(entry, ALLOWED_ADDRESS)?));
+            let known = self.peers.entry(key).or_default();
+            *known = known.or(address);
+        }
+    }
+}
+
+fn find(list: &[u8], kind: u16) -> Option<&[u8]> {
+    attributes(list).find(|(own, _)| *own == kind).map(|(_, value)| value)
+}
+
+/// Reaches the device in the namespace where it was opened.
+#[derive(Debug)]
+pub(super) struct Control {
+    socket: Socket,
+    family: u16,
+}
+
+impl Control {
+    pub(super) fn new(mut socket: Socket) -> Result<Self, NetlinkError> {
+        const PURPOSE: &str = "find WireGuard's netlink family";
+        let header = [libc::CTRL_CMD_GETFAMILY as u8, 1, 0, 0];
+        // The acknowledgement ends the answer.
+        let mut request = Message::new(libc::GENL_ID_CTRL as u16, ACK, &header, PURPOSE);
+        request.text(libc::CTRL_ATTR_FAMILY_NAME as u16, "wireguard");
+        let mut family = None;
+        socket.dump(&mut request, |_, body| {
+            let id = find(body.get(4..).unwrap_or_default(), libc::CTRL_ATTR_FAMILY_ID as u16);
+            family = id.and_then(|id| id.try_into().ok()).map(u16::from_ne_bytes);
+        })?;
+        let family = family.ok_or_else(|| NetlinkError::new(PURPOSE, io::ErrorKind::NotFound.into()))?;
+        Ok(Self { socket, family })
+    }
+
+    pub(super) fn read(&mut self) -> Result<Device, NetlinkError> {
+        let mut device = Device::default();
+        let mut request = message(self.family, GET_DEVICE, DUMP, "read the WireGuard device".into());
+        self.socket.dump(&mut request, |_, body| device.absorb(body))?;
+        Ok(device)
+    }
+
+    pub(super) fn set_identity(&mut self, private_key: &Key, port: u16) -> Result<(), NetlinkError> {
+        let mut request = message(self.family, SET_DEVICE, 0, "set the key of the WireGuard device".into());
+        request.attribute(DEVICE_PRIVATE_KEY, private_key).attribute(DEVICE_LISTEN_PORT, &port.to_ne_bytes());
+        self.socket.batch(&mut [request])
+    }
+
+    /// All peers listen on `port`.
+    pub(super) fn apply(&mut self, change: &Change, port: u16) -> Result<(), NetlinkError> {
+        self.socket.batch(&mut [change_message(self.family, change, port)])
+    }
+}
+
+fn message(family: u16, command: u8, flags: u16, purpose: String) -> Message {
+    let mut message = Message::new(family, flags, &[command, VERSION, 0, 0], purpose);
+    message.text(DEVICE_NAME, DEVICE);
+    message
+}
+
+fn change_message(family: u16, change: &Change, port: u16) -> Message {
+    let (key, flags, purpose) = match change {
+        Change::Remove(key) => (key, REMOVE_PEER, "remove a WireGuard peer".to_owned()),
+        Change::Set(key, address) => (key, REPLACE_ALLOWED_IPS, format!("add the WireGuard peer {address}")),
+    };
+    let mut message = message(family, SET_DEVICE, 0, purpose);
+    message.nest(DEVICE_PEERS, |peers| {
+        peers.nest(0, |peer| {
+            peer.attribute(PEER_PUBLIC_KEY, key).attribute(PEER_FLAGS, &flags.to_ne_bytes());
+            if let Change::Set(_, address) = change {
+                describe_peer(peer, SocketAddr::new(*address, port));
+            }
+        });
+    });
+    message
+}
+
+/// A peer has the same address inside the tunnel as outside.
+fn describe_peer(peer: &mut Message, endpoint: SocketAddr) {
+    let family = u16::from(route::family(endpoint.ip())).to_ne_bytes();
+    let (address, port) = (route::bytes(endpoint.ip()), endpoint.port().to_be_bytes());
+    // `struct sockaddr_in` or `sockaddr_in6`.
+    let (before, after) = if endpoint.is_ipv4() { (0, 8) } else { (4, 4) };
+    let socket_address = [&family[..], &port, &[0; 8][..before], &address, &[0; 8][..after]].concat();
+    peer.attribute(PEER_ENDPOINT, &socket_address)
+        .attribute(PEER_KEEPALIVE, &KEEPALIVE_SECONDS.to_ne_bytes());
+    peer.nest(PEER_ALLOWED_IPS, |list| {
+        list.nest(0, |entry| {
+            entry.attribute(ALLOWED_FAMILY, &family).attribute(ALLOWED_ADDRESS, &address);
+            entry.attribute(ALLOWED_PREFIX, &[address.len() as u8 * 8]);
+        });
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dual_stack::netlink::HEADER;
+
+    fn host(number: u8) -> IpAddr {
+        [192, 0, 2, number].into()
+    }
+
+    #[test]
+    fn only_peers_that_differ_are_changed() {
+        let peers = [1, 2, 3, 4].map(|number| ([number; 32], Some(host(number))));
+        let device = Device { public_key: None, peers: peers.into() };
+        // 1 stays, 2 has moved, 3 has rebooted with a new key, 4 was removed, 5 has joined.
+        let desired = [(1, 1), (2, 20), (30, 3), (5, 5)].map(|(key, number)| ([key; 32], host(number)));
+        let expected = [
+            Change::Remove([3; 32]),
+            Change::Remove([4; 32]),
+            Change::Set([2; 32], host(20)),
+            Change::Set([5; 32], host(5)),
+            Change::Set([30; 32], host(3)),
+        ];
+        assert_eq!(device.changes(&desired.into()), expected);
+    }
+
+    /// The kernel reports peers in the form in which it takes them.
+    #[test]
+    fn a_peer_that_was_set_needs_no_change() {
+        let desired = BTreeMap::from([([1; 32], host(1)), ([2; 32], "2001:db8::2".parse().unwrap())]);
+        let mut device = Device::default();
+        for (change, size) in Device::default().changes(&desired).iter().zip([16, 28]) {
+            let mut message = change_message(30, change, 4790);
+            let body = &message.finish(1, true)[HEADER..];
+            let peer = find(find(&body[4..], DEVICE_PEERS).unwrap(), 0).unwrap();
+            let endpoint = find(peer, PEER_ENDPOINT).unwrap();
+            assert_eq!((endpoint.len(), &endpoint[2..4]), (size, &[0x12, 0xb6][..]));
+            device.absorb(body);
+        }
+        assert!(device.changes(&desired).is_empty());
+    }
+}

@@ -1,0 +1,54 @@
+//! Encrypted overlays: how they are marked, and which addresses call for them.
+//!
+//! Their VXLAN packets travel through WireGuard. Each node has its own key pair. The private key stays in its kernel,
+//! and only the public key passes through the agent and the store.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+/// The option of a network.
+pub const OPTION: &str = "encrypted";
+
+/// The network plugin that a node reports if it can encrypt.
+pub const PLUGIN: &str = "overlay-encrypted";
+
+/// Set in the stored VNI of an encrypted network. A VNI has 24 bits, so the kernel rejects the tunnel of a release
+/// that does not know this mark, and that release cannot send in the clear.
+pub const MARK: u32 = 1 << 24;
+
+/// The public keys of other nodes in hexadecimal, by their data path addresses.
+pub type PublicKeys = BTreeMap<IpAddr, String>;
+
+/// Whether a stored VNI is that of an encrypted network.
+pub fn is_encrypted(vni: u32) -> bool {
+    vni & MARK != 0
+}
+
+/// Whether packets to this address may cross the internet.
+pub fn is_public(address: IpAddr) -> bool {
+    match address.to_canonical() {
+        IpAddr::V4(v4) => {
+            // Carrier-grade NAT and VPNs, and benchmarks.
+            let is_shared = matches!(v4.octets(), [100, 64..=127, ..] | [198, 18 | 19, ..]);
+            !(v4.is_private() || v4.is_loopback() || v4.is_link_local() || v4.is_unspecified() || is_shared)
+        }
+        IpAddr::V6(v6) => v6.segments()[0] & 0xe000 == 0x2000,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_routable_addresses_are_public() {
+        for address in ["203.0.113.7", "172.32.0.1", "100.128.0.1", "2a01:4f8::1", "::ffff:8.8.8.8"] {
+            assert!(is_public(address.parse().unwrap()), "{address}");
+        }
+        for address in
+            ["10.1.2.3", "172.31.0.1", "192.168.0.1", "100.64.0.1", "127.0.0.1", "fd00::1", "fe80::1"]
+        {
+            assert!(!is_public(address.parse().unwrap()), "{address}");
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! The public keys of nodes for encrypted networks. A worker reads no other node's records, so the leader copies each
+//! key to where all may read it, for as long as its machine is a node.
+
+use std::collections::BTreeMap;
+
+use swarm_core::State;
+use swarm_store::Entry;
+
+/// 32 bytes in hexadecimal.
+const KEY_LENGTH: usize = 64;
+
+/// By machine id.
+#[derive(Default)]
+pub(crate) struct PublicKeys {
+    announced: BTreeMap<String, String>,
+    published: BTreeMap<String, String>,
+}
+
+impl PublicKeys {
+    /// Takes in a change below `keys::STATE`.
+    pub(crate) fn absorb(&mut self, entry: &Entry) {
+        let announcer = entry.key.strip_prefix("machine/").and_then(|rest| rest.strip_suffix("/key"));
+        if let Some(machine) = announcer.filter(|machine| !machine.contains('/')) {
+            entry.apply_to(&mut self.announced, machine);
+            self.announced.retain(|_, key| key.len() == KEY_LENGTH);
+        } else if let Some(machine) = entry.key.strip_prefix("mesh/key/") {
+            entry.apply_to(&mut self.published, machine);
+        }
+    }
+
+    /// The keys to publish and to withdraw, by machine.
+    pub(crate) fn changes(&self, state: &State) -> Vec<(&str, Option<&String>)> {
+        let desired =
+            |machine: &String| self.announced.get(machine).filter(|_| state.nodes.contains_key(machine));
+        let new = self.announced.keys().filter(|machine| !self.published.contains_key(*machine));
+        let outdated = self.published.keys().chain(new).filter(|it| desired(it) != self.published.get(*it));
+        outdated.map(|machine| (machine.as_str(), desired(machine))).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_latest_valid_key_of_each_node_is_published() {
+        let (old, new) = ("0".repeat(KEY_LENGTH), "1".repeat(KEY_LENGTH));
+        let (before, after) = (old.as_str(), new.as_str());
+        let mut keys = PublicKeys::default();
+        for (key, value) in [
+            ("machine/same/key", before),
+            ("mesh/key/same", before),
+            ("machine/rebooted/key", after),
+            ("mesh/key/rebooted", before),
+            ("machine/removed/key", before),
+            ("mesh/key/removed", before),
+            ("machine/joined/key", after),
+            ("machine/stranger/key", after),
+            ("machine/invalid/key", "1"),
+        ] {
+            keys.absorb(&Entry { key: key.into(), value: Some(swarm_store::encode(&value)), revision: 1 });
+        }
+        let nodes =
+            ["same", "rebooted", "joined", "invalid"].map(|name| (name.to_owned(), Default::default()));
+        let state = State { nodes: nodes.into(), ..State::default() };
+        assert_eq!(
+            keys.changes(&state),
+            [("rebooted", Some(&new)), ("removed", None), ("joined", Some(&new))]
+        );
+    }
+}

@@ -1,0 +1,74 @@
+//! Which overlay networks are encrypted, and which nodes can take part in them.
+
+use engine_node_api::encryption::{OPTION, PLUGIN, is_encrypted, is_public};
+use swarm_api::agent::Presence;
+use swarm_api::mesh::Network;
+use swarm_api::{ApiError, NetworkSpec, NodeRole, Plugin};
+
+use crate::State;
+use crate::admit::Result;
+
+/// Follows a node's name.
+pub(crate) const UNABLE: &str =
+    "cannot encrypt overlay traffic: it needs the kernel module wireguard and a current release";
+
+/// Why a node does not serve the routing mesh, if encryption is the reason.
+pub fn problem(state: &State, machine: &str) -> Option<String> {
+    state.presences.get(machine)?;
+    (!admits(state, state.ingress()?, machine))
+        .then(|| format!("This node serves no published ports, because it {UNABLE}"))
+}
+
+/// What a task in an encrypted network needs of its node.
+pub(crate) fn plugin() -> Plugin {
+    Plugin { kind: "Network".to_owned(), name: PLUGIN.to_owned() }
+}
+
+/// Whether a machine may have addresses in a network.
+pub(crate) fn admits(state: &State, network: &Network, machine: &str) -> bool {
+    !is_encrypted(network.vni) || state.presence(machine).is_some_and(can_encrypt)
+}
+
+/// Whether a new overlay is encrypted. A default is written into its options.
+pub(crate) fn decide(state: &State, spec: &mut NetworkSpec) -> Result<bool> {
+    match spec.options.get(OPTION) {
+        Some(value) if is_false(value) => Ok(false),
+        Some(_) => check_managers(state).map(|()| true),
+        None => {
+            let Some(value) = default(state) else { return Ok(false) };
+            spec.options.insert(OPTION.to_owned(), value.to_owned());
+            Ok(!is_false(value))
+        }
+    }
+}
+
+/// Networks follow `ingress`. So an upgrade changes nothing in a swarm whose firewalls may not pass WireGuard yet.
+fn default(state: &State) -> Option<&str> {
+    if let Some(ingress) = state.ingress() {
+        return ingress.spec.options.get(OPTION).map(String::as_str);
+    }
+    let is_exposed = |node: &Presence| {
+        let address = if node.data_path_addr.is_empty() { &node.addr } else { &node.data_path_addr };
+        address.parse().is_ok_and(is_public)
+    };
+    let mut nodes = state.nodes.keys().filter_map(|machine| state.presence(machine));
+    (nodes.clone().any(is_exposed) && nodes.all(can_encrypt)).then_some("")
+}
+
+/// Any manager may become the leader, and one of an older release does not distribute keys.
+fn check_managers(state: &State) -> Result<()> {
+    let managers = state.nodes.iter().filter(|(_, node)| node.spec.role == NodeRole::Manager);
+    match managers.filter_map(|(machine, _)| state.presence(machine)).find(|node| !can_encrypt(node)) {
+        Some(node) => Err(ApiError::precondition(format!("manager {} {UNABLE}", node.description.hostname))),
+        None => Ok(()),
+    }
+}
+
+fn can_encrypt(node: &Presence) -> bool {
+    node.description.engine.plugins.iter().any(|plugin| plugin.name == PLUGIN)
+}
+
+/// As Go's `ParseBool`. An option without a value is on.
+fn is_false(value: &str) -> bool {
+    ["0", "f", "F", "false", "False", "FALSE"].contains(&value)
+}
