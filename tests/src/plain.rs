@@ -36,11 +36,18 @@ impl Plain {
     /// # Errors
     /// There is no release, or no room.
     pub fn new() -> Result<Self> {
+        Self::of(Release::find()?)
+    }
+
+    /// The same for another release.
+    ///
+    /// # Errors
+    /// There is no room.
+    pub fn of(release: Release) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("rmachine-plain-").tempdir().context("no room")?;
         let key = dir.path().join("id_ed25519");
         let made = ran(Command::new("ssh-keygen").args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(key))?;
         made.stdout_if_ok("ssh-keygen")?;
-        let release = Release::find()?;
         let words = [("-kernel", "kernel"), ("-initrd", "initramfs")];
         let mut boot: Vec<String> = words
             .iter()

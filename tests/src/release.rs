@@ -20,6 +20,22 @@ impl Release {
         let program = std::env::var_os("RMACHINE_BIN").map(PathBuf::from);
         let built = program.as_deref().and_then(built_beside);
         let dir = given.or(built).context("no release: run `cargo xtask image`, or set RMACHINE_IMAGE")?;
+        Self::open(dir)
+    }
+
+    /// The one under test if it is `metal`, else the directory `metal` beside it.
+    ///
+    /// # Errors
+    /// There is none, or its manifest does not read.
+    pub fn metal() -> Result<Self> {
+        let release = Self::find()?;
+        if release.word("flavor") == "metal" {
+            return Ok(release);
+        }
+        Self::open(release.dir.with_file_name("metal")).context("run `cargo xtask image --flavor metal`")
+    }
+
+    fn open(dir: PathBuf) -> Result<Self> {
         let text = std::fs::read(dir.join("manifest.json")).context("the release has no manifest")?;
         Ok(Self { manifest: serde_json::from_slice(&text).context("the manifest does not parse")?, dir })
     }

@@ -22,6 +22,7 @@ const LONG: &[&str] = &[
     "discovery::the_swarm_flags",
     "drivers::machines_of_three_drivers",
     "install::packages_and_archive",
+    "metal::",
     "released::the_store_of_099d3b7",
     "swarm::rmachine_follows",
     "updates::in_turn::",
@@ -107,6 +108,9 @@ fn rolling_upgrade(progress: &mut Progress) -> Result<()> {
 fn system_tests(args: &Args, progress: &mut Progress) -> Result<()> {
     let packages =
         args.may_select("install").then(|| progress.stage("packages", release::pack_built)).transpose()?;
+    if args.includes_long() && args.may_select("metal") {
+        image::build(&image::Args::metal(), progress)?;
+    }
     let mut selection = ON_MACHINES.to_owned();
     if !args.includes_long() {
         selection = format!("{selection} and not test(/^({})/)", LONG.join("|"));

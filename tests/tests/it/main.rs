@@ -16,6 +16,7 @@ mod install;
 mod kernel_arguments;
 mod life;
 mod manual;
+mod metal;
 mod network_boot;
 mod options;
 mod power_cut;

@@ -15,7 +15,7 @@ const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/storage");
 const PREPARE: &str = r#"
     for disk in xfs btrfs-1 btrfs-2; do zstd -qd --sparse "$1/$disk.img.zst" -o $disk.img; done
     truncate -s 32M blank-1.img blank-2.img
-    mkdir -p sent root/bin root/run; cp "$1"/*.sh "$1"/*.rules "$1"/*.nft sent
+    mkdir -p sent root/bin root/run; cp "$1"/*.sh "$1"/*.rules "$1"/recorded/* sent
     cp "$(command -v busybox)" root/bin
     for name in sh cat ip sleep; do ln -s busybox root/bin/$name; done
     programs="/usr/sbin/nft /usr/sbin/xtables-nft-multi /usr/sbin/xtables-legacy-multi"
