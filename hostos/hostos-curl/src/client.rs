@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
@@ -44,9 +45,21 @@ pub(crate) async fn send_request(
         .map_err(|error| failed(&error))?;
     // It ends with the connection; the program ends with the answer.
     tokio::spawn(connection);
-    let response = sender.send_request(message).await.map_err(|error| failed(&error))?;
+    let response = within(options.connection.read_timeout, sender.send_request(message))
+        .await?
+        .map_err(|error| failed(&error))?;
     stats.started = Some(stats.start.elapsed());
     Ok(response)
+}
+
+/// Waits for the server, but not beyond `limit`.
+pub(crate) async fn within<T>(
+    limit: Option<Duration>,
+    reply: impl Future<Output = T>,
+) -> Result<T, CurlError> {
+    let Some(limit) = limit else { return Ok(reply.await) };
+    let late = |_| CurlError::Timeout(format!("Nothing received for {} milliseconds", limit.as_millis()));
+    tokio::time::timeout(limit, reply).await.map_err(late)
 }
 
 async fn message(url: &Url, request: &Request) -> Result<hyper::Request<Sent>, CurlError> {

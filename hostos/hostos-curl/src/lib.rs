@@ -1,5 +1,5 @@
 //! The part of curl that units and people use: http and https, on TCP or a unix socket, with curl's
-//! flags, messages and exit codes.
+//! flags, messages and exit codes. `wget` is a second command line for the same transfers.
 //!
 //! It speaks HTTP/1.1 only, knows no proxy and no cookie jar, and writes no progress meter. A flag
 //! that it does not know is refused, as curl does with one of its own.
@@ -7,12 +7,14 @@
 mod client;
 mod connect;
 mod error;
+mod form;
 mod options;
 mod output;
 mod request;
 mod retry;
 mod tls;
 mod transfer;
+mod wget;
 mod write_out;
 
 use std::ffi::OsString;
@@ -27,17 +29,25 @@ const MISUSED: u8 = 2;
 /// Runs `curl` with these arguments, of which the first is its name.
 #[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
-    let options = match Options::parse(args) {
-        Ok(options) => options,
-        Err(usage) => {
-            let _ = usage.print();
-            return ExitCode::from(if usage.use_stderr() { MISUSED } else { 0 });
-        }
-    };
+    Options::parse(args).map_or_else(|usage| misused(&usage), |options| block_on(transfer::all(&options)))
+}
+
+/// Runs `wget` with these arguments, of which the first is its name.
+#[must_use]
+pub fn run_wget(args: Vec<OsString>) -> ExitCode {
+    wget::Wget::read(args).map_or_else(|usage| misused(&usage), |call| block_on(call.all()))
+}
+
+fn misused(usage: &clap::Error) -> ExitCode {
+    let _ = usage.print();
+    ExitCode::from(if usage.use_stderr() { MISUSED } else { 0 })
+}
+
+fn block_on(transfers: impl Future<Output = u8>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(2).build();
     let code = match runtime {
         Ok(runtime) => {
-            let code = runtime.block_on(transfer::all(&options));
+            let code = runtime.block_on(transfers);
             // A name that is still looked up must not hold the program up.
             runtime.shutdown_background();
             code

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use clap::{ArgAction, ArgMatches, Args, CommandFactory as _, FromArgMatches as _, Parser};
 
+use crate::form::Field;
+
 /// Transfer what a URL names, over http or https
 #[derive(Debug, Parser)]
 #[command(name = "curl", version, disable_version_flag = true, args_override_self = true)]
@@ -43,7 +45,13 @@ pub(crate) struct Options {
     /// What is sent, put together from all the options that say so.
     #[arg(skip)]
     pub(crate) data: Vec<Data>,
+    /// The fields of `-F` and `--form-string`, in their order.
+    #[arg(skip)]
+    pub(crate) fields: Vec<Field>,
 }
+
+const NOT_WITH_FORMS: [&str; 8] =
+    ["data", "data_raw", "data_binary", "data_urlencode", "json", "upload_file", "head", "get"];
 
 /// What to request.
 #[derive(Debug, Args)]
@@ -72,6 +80,12 @@ pub(crate) struct RequestOptions {
     /// Send this as JSON, and request JSON
     #[arg(long, value_name = "DATA", allow_hyphen_values = true)]
     json: Vec<String>,
+    /// Send a multipart form: NAME=TEXT, NAME=@FILE or NAME=<FILE, then ;type= and ;filename=
+    #[arg(short = 'F', long, value_name = "NAME=CONTENT", value_parser = Field::parse, conflicts_with_all = NOT_WITH_FORMS)]
+    form: Vec<Field>,
+    /// The same with text as it is
+    #[arg(long, value_name = "NAME=TEXT", value_parser = Field::literal, conflicts_with_all = NOT_WITH_FORMS)]
+    form_string: Vec<Field>,
     /// PUT this file; - is the standard input
     #[arg(short = 'T', long, value_name = "FILE")]
     pub(crate) upload_file: Option<PathBuf>,
@@ -99,6 +113,12 @@ pub(crate) struct RequestOptions {
     /// At most so many
     #[arg(long, value_name = "NUMBER", default_value_t = 50, allow_negative_numbers = true)]
     pub(crate) max_redirs: i32,
+    /// Allow only these protocols, such as =https or -all,+https
+    #[arg(long, value_name = "PROTOCOLS", allow_hyphen_values = true)]
+    pub(crate) proto: Option<String>,
+    /// The same for redirects
+    #[arg(long, value_name = "PROTOCOLS", allow_hyphen_values = true)]
+    pub(crate) proto_redir: Option<String>,
     /// Request a compressed answer (none is requested here)
     #[arg(long, hide = true)]
     compressed: bool,
@@ -115,6 +135,9 @@ pub(crate) struct ConnectionOptions {
     /// Be done within this time
     #[arg(short = 'm', long, value_name = "SECONDS", value_parser = seconds)]
     pub(crate) max_time: Option<Duration>,
+    /// How long the server may be silent; only `wget` sets it.
+    #[arg(skip)]
+    pub(crate) read_timeout: Option<Duration>,
     /// Connect to this socket, whatever the URL says
     #[arg(long, value_name = "PATH")]
     pub(crate) unix_socket: Option<PathBuf>,
@@ -140,7 +163,7 @@ pub(crate) struct ConnectionOptions {
     #[arg(long, value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,
     /// TLS 1.2 or newer, which is so anyway
-    #[arg(long = "tlsv1.2", hide = true)]
+    #[arg(long = "tlsv1.2", short_alias = '1', aliases = ["tlsv1", "tlsv1.0", "tlsv1.1"])]
     tls12: bool,
     /// TLS 1.3 only
     #[arg(long = "tlsv1.3")]
@@ -183,6 +206,9 @@ pub(crate) struct OutputOptions {
     /// Say what is sent and received
     #[arg(short = 'v', long)]
     pub(crate) verbose: bool,
+    /// For `wget -S`.
+    #[arg(skip)]
+    pub(crate) shows_response: bool,
     /// Write this at the end, with %{VARIABLES}
     #[arg(short = 'w', long, value_name = "FORMAT", allow_hyphen_values = true)]
     pub(crate) write_out: Option<String>,
@@ -218,6 +244,12 @@ impl Options {
         let matches = Self::command().try_get_matches_from(args)?;
         let mut options = Self::from_arg_matches(&matches)?;
         options.data = data(&matches);
+        let indices =
+            ["form", "form_string"].into_iter().flat_map(|id| matches.indices_of(id).into_iter().flatten());
+        let mut fields: Vec<_> =
+            indices.zip(options.request.form.iter().chain(&options.request.form_string)).collect();
+        fields.sort_by_key(|(index, _)| *index);
+        options.fields = fields.into_iter().map(|(_, field)| field.clone()).collect();
         if options.urls().next().is_none() {
             let message = "no URL specified\ncurl: try 'curl --help' for more information";
             return Err(clap::Error::raw(clap::error::ErrorKind::MissingRequiredArgument, message));
@@ -254,7 +286,20 @@ fn data(matches: &ArgMatches) -> Vec<Data> {
     found.into_iter().map(|(_, data)| data).collect()
 }
 
-fn seconds(text: &str) -> Result<Duration, String> {
+/// Whether a list of `--proto` allows a scheme: `+NAME` adds to what is allowed, `-NAME` removes, `=NAME` replaces.
+pub(crate) fn allows(protocols: Option<&str>, scheme: &str) -> bool {
+    protocols.unwrap_or_default().split(',').fold(true, |is_allowed, item| {
+        let name = item.trim_start_matches(['+', '-', '=']);
+        let is_named = name.eq_ignore_ascii_case(scheme) || name.eq_ignore_ascii_case("all");
+        match item.chars().next() {
+            Some('=') => is_named,
+            Some('-') => is_allowed && !is_named,
+            _ => is_allowed || is_named,
+        }
+    })
+}
+
+pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
     let seconds = text.parse::<f64>().ok().filter(|seconds| *seconds >= 0.0);
     seconds
         .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())

@@ -58,6 +58,12 @@ impl Request {
                 request.body = Some(Body::Bytes(data.into()));
             }
         }
+        if !options.fields.is_empty() {
+            let (media_type, body) = crate::form::encode(&options.fields)?;
+            request.set("Content-Type", &media_type);
+            request.method = "POST".to_owned();
+            request.body = Some(Body::Bytes(body.into()));
+        }
         if let Some(file) = &wanted.upload_file {
             request.method = "PUT".to_owned();
             request.body = Some(upload(file, url)?);
@@ -68,7 +74,18 @@ impl Request {
         if let Some(method) = &wanted.method {
             request.method.clone_from(method);
         }
+        let default_type = request.headers.iter().find(|(name, _)| name == "Content-Type").cloned();
         request.add_headers(options, url)?;
+        // A type of the user's needs the form's boundary too.
+        if let Some(parameter) =
+            default_type.as_ref().and_then(|(_, value)| value.find(';').map(|at| &value[at..]))
+        {
+            let types =
+                request.headers.iter_mut().filter(|(name, _)| name.eq_ignore_ascii_case("content-type"));
+            types
+                .filter(|(_, value)| !value.ends_with(parameter))
+                .for_each(|(_, value)| value.push_str(parameter));
+        }
         Ok(request)
     }
 
@@ -218,7 +235,7 @@ fn escaped(text: &str) -> Result<Vec<u8>, CurlError> {
     Ok(all.into_bytes())
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, CurlError> {
+pub(crate) fn read(path: &Path) -> Result<Vec<u8>, CurlError> {
     let bytes = if path == Path::new("-") {
         let mut bytes = Vec::new();
         io::stdin().read_to_end(&mut bytes).map(|_| bytes)

@@ -12,9 +12,9 @@ use rustls::ClientConfig;
 use tokio::time::{sleep, timeout};
 use url::Url;
 
-use crate::client::{failed, send_request, title};
+use crate::client::{failed, send_request, title, within};
 use crate::error::CurlError;
-use crate::options::Options;
+use crate::options::{Options, allows};
 use crate::output::Output;
 use crate::request::Request;
 use crate::retry::Retry;
@@ -41,7 +41,12 @@ pub(crate) async fn all(options: &Options) -> u8 {
     code
 }
 
-async fn one(options: &Options, index: usize, url: &str, stats: &mut Stats) -> Result<(), CurlError> {
+pub(crate) async fn one(
+    options: &Options,
+    index: usize,
+    url: &str,
+    stats: &mut Stats,
+) -> Result<(), CurlError> {
     let mut url = parse(url)?;
     let request = Request::new(options, &mut url)?;
     let mut output = Output::new(&options.output, index, &url)?;
@@ -74,7 +79,7 @@ async fn one(options: &Options, index: usize, url: &str, stats: &mut Stats) -> R
 }
 
 /// A URL as people write it: the scheme may be missing.
-fn parse(text: &str) -> Result<Url, CurlError> {
+pub(crate) fn parse(text: &str) -> Result<Url, CurlError> {
     let with_scheme = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
     let url = Url::parse(&with_scheme).map_err(|_| CurlError::Url)?;
     match url.scheme() {
@@ -96,6 +101,10 @@ async fn follow(
 ) -> Result<(), CurlError> {
     stats.redirects = 0;
     loop {
+        let for_redirects = options.request.proto_redir.as_deref().filter(|_| stats.redirects > 0);
+        if !allows(options.request.proto.as_deref(), url.scheme()) || !allows(for_redirects, url.scheme()) {
+            return Err(CurlError::Protocol(url.scheme().to_owned()));
+        }
         stats.url = url.to_string();
         stats.method.clone_from(&request.method);
         let response = send_request(options, config, &url, &request, stats).await?;
@@ -123,7 +132,7 @@ async fn follow(
         if fails {
             return Err(CurlError::Status(status));
         }
-        body(response, output, stats).await?;
+        body(response, output, stats, options.connection.read_timeout).await?;
         if status >= 400 && options.output.fail_with_body {
             output.finish()?;
             return Err(CurlError::Status(status));
@@ -189,9 +198,9 @@ fn heads(
 ) -> Result<(), CurlError> {
     let wanted = &options.output;
     let head = head(response);
-    if wanted.verbose {
+    if wanted.verbose || wanted.shows_response {
         for line in String::from_utf8_lossy(&head).lines() {
-            eprintln!("< {line}");
+            eprintln!("{} {line}", if wanted.verbose { '<' } else { ' ' });
         }
     }
     if (wanted.include || options.request.head) && !fails {
@@ -205,11 +214,16 @@ fn heads(
     opened.and_then(|mut file| file.write_all(&head)).map_err(CurlError::Write)
 }
 
-async fn body(response: Response<Incoming>, output: &mut Output, stats: &mut Stats) -> Result<(), CurlError> {
+async fn body(
+    response: Response<Incoming>,
+    output: &mut Output,
+    stats: &mut Stats,
+    limit: Option<Duration>,
+) -> Result<(), CurlError> {
     let length = response.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok());
     let length: Option<u64> = length.and_then(|length| length.parse().ok());
     let mut body = response.into_body();
-    while let Some(frame) = body.frame().await {
+    while let Some(frame) = within(limit, body.frame()).await? {
         let frame = frame.map_err(|error| match length {
             Some(length) if broke_off(&error) => {
                 CurlError::Partial(format!("{} bytes of ", length.saturating_sub(stats.received)))

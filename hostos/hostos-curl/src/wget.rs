@@ -1,0 +1,258 @@
+//! `wget` for single files: its options, file names, retries and exit codes, on top of curl's transfer.
+
+use std::ffi::OsString;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Parser;
+
+use crate::error::CurlError;
+use crate::options::{Options, seconds};
+use crate::transfer;
+use crate::write_out::Stats;
+
+/// Download files over http or https
+#[derive(Debug, Parser)]
+#[command(name = "wget", version, args_override_self = true)]
+pub(crate) struct Wget {
+    /// Write to this file; - is the standard output
+    #[arg(short = 'O', long, value_name = "FILE")]
+    output_document: Option<PathBuf>,
+    /// Write files into this directory
+    #[arg(short = 'P', long, value_name = "DIRECTORY")]
+    directory_prefix: Option<PathBuf>,
+    /// Keep a file that exists, and skip its download (-nc)
+    #[arg(long)]
+    no_clobber: bool,
+    /// Replace a file that exists, by downloading all of it again
+    #[arg(short = 'c', long = "continue", visible_short_alias = 'N', visible_alias = "timestamping")]
+    replace: bool,
+    /// Only check that the URL exists
+    #[arg(long)]
+    spider: bool,
+    /// Print nothing, not even errors
+    #[arg(short, long)]
+    quiet: bool,
+    /// Print one line for each file, which is the default (-nv)
+    #[arg(long, short_alias = 'v', aliases = ["verbose", "show-progress"])]
+    no_verbose: bool,
+    /// Accepted with any style; there is no progress meter
+    #[arg(long, value_name = "STYLE")]
+    progress: Option<String>,
+    /// Print the headers of the response
+    #[arg(short = 'S', long)]
+    server_response: bool,
+    /// Try so often; 0 means without end
+    #[arg(short, long, value_name = "NUMBER", default_value_t = 20)]
+    tries: u32,
+    /// Wait at most so long between tries
+    #[arg(long, value_name = "SECONDS", value_parser = seconds, default_value = "10")]
+    waitretry: Duration,
+    /// Try again after a refused connection too
+    #[arg(long)]
+    retry_connrefused: bool,
+    /// Set both of the following
+    #[arg(short = 'T', long, value_name = "SECONDS", value_parser = seconds, default_value = "900")]
+    timeout: Duration,
+    /// Connect within this time
+    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
+    connect_timeout: Option<Duration>,
+    /// Give up when the server is silent for so long
+    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
+    read_timeout: Option<Duration>,
+    /// Follow at most so many redirects
+    #[arg(long, value_name = "NUMBER", default_value_t = 20)]
+    max_redirect: u16,
+    /// Send this header
+    #[arg(long, value_name = "LINE")]
+    header: Vec<String>,
+    /// Send this as User-Agent
+    #[arg(short = 'U', long, value_name = "NAME", default_value = "Wget (rmachine)")]
+    user_agent: String,
+    /// Use this method
+    #[arg(long)]
+    method: Option<String>,
+    /// Send this as a form
+    #[arg(long, value_name = "DATA", visible_alias = "body-data", allow_hyphen_values = true)]
+    post_data: Option<String>,
+    /// Send the content of this file
+    #[arg(long, value_name = "FILE", visible_alias = "body-file", conflicts_with = "post_data")]
+    post_file: Option<String>,
+    /// Log in by basic authentication
+    #[arg(long, visible_alias = "http-user")]
+    user: Option<String>,
+    /// The user's password
+    #[arg(long, visible_alias = "http-password", requires = "user")]
+    password: Option<String>,
+    /// Accept any certificate
+    #[arg(long)]
+    no_check_certificate: bool,
+    /// Trust only the CAs in this file
+    #[arg(long, value_name = "FILE")]
+    ca_certificate: Option<String>,
+    /// Present this certificate
+    #[arg(long, value_name = "FILE")]
+    certificate: Option<String>,
+    /// The certificate's key
+    #[arg(long, value_name = "FILE")]
+    private_key: Option<String>,
+    /// Refuse http, also in a redirect
+    #[arg(long)]
+    https_only: bool,
+    /// The oldest version of TLS
+    #[arg(long, value_name = "VERSION", value_parser = ["auto", "PFS", "TLSv1_2", "TLSv1_3"])]
+    secure_protocol: Option<String>,
+    /// Use IPv4 only
+    #[arg(short = '4', long)]
+    inet4_only: bool,
+    /// Use IPv6 only
+    #[arg(short = '6', long)]
+    inet6_only: bool,
+    /// Use no proxy, as always
+    #[arg(long)]
+    no_proxy: bool,
+    /// What to download; http:// is assumed
+    #[arg(required = true, value_name = "URL")]
+    urls: Vec<String>,
+}
+
+impl Wget {
+    pub(crate) fn read(args: Vec<OsString>) -> Result<Self, clap::Error> {
+        let spelled_out = |word: OsString| match word.to_str() {
+            Some("-nc") => "--no-clobber".into(),
+            Some("-nv") => "--no-verbose".into(),
+            _ => word,
+        };
+        let call = Self::try_parse_from(args.into_iter().map(spelled_out))?;
+        if call.urls.len() > 1 && call.output_document.as_ref().is_some_and(|it| !is_stream(it)) {
+            let message = "-O FILE takes one URL; use -O - and redirect the output\n";
+            return Err(clap::Error::raw(clap::error::ErrorKind::ArgumentConflict, message));
+        }
+        Ok(call)
+    }
+
+    /// Of several exit codes the lowest wins.
+    pub(crate) async fn all(&self) -> u8 {
+        let mut codes = Vec::new();
+        for url in &self.urls {
+            if let Err(error) = self.one(url).await {
+                self.report(&format!("wget: {url}: {error}"));
+                codes.push(exit_code(&error));
+            }
+        }
+        codes.into_iter().min().unwrap_or(0)
+    }
+
+    async fn one(&self, url: &str) -> Result<(), CurlError> {
+        let target = if self.spider { "/dev/null".into() } else { self.target(url)? };
+        if self.no_clobber && target.is_file() {
+            self.report(&format!("File '{}' already there; not retrieving.", target.display()));
+            return Ok(());
+        }
+        let options = self.options(url, &target);
+        let mut tries = 0;
+        loop {
+            tries += 1;
+            let mut stats = Stats::new(url);
+            let Err(error) = transfer::one(&options, 0, url, &mut stats).await else {
+                let done = if self.spider { "exists".into() } else { format!("-> \"{}\"", target.display()) };
+                self.report(&format!("URL:{} [{}] {done}", stats.url, stats.received));
+                return Ok(());
+            };
+            // What has gone into a pipe cannot be taken back.
+            if tries == self.tries || !self.is_transient(&error) || stats.received > 0 && is_stream(&target) {
+                return Err(error);
+            }
+            self.report(&format!("wget: {url}: {error}; retrying"));
+            tokio::time::sleep(Duration::from_secs(tries.into()).min(self.waitretry)).await;
+        }
+    }
+
+    /// Without `-O`, the URL's last part, with a number if that name is taken.
+    fn target(&self, url: &str) -> Result<PathBuf, CurlError> {
+        if let Some(file) = &self.output_document {
+            return Ok(file.clone());
+        }
+        let url = transfer::parse(url)?;
+        let name = url.path().rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or("index.html");
+        let name = percent_encoding::percent_decode_str(name).decode_utf8_lossy().into_owned()
+            + &url.query().map(|query| format!("?{query}")).unwrap_or_default();
+        let name = name.replace('/', "%2F").replace(char::is_control, "_");
+        let directory = self.directory_prefix.clone().unwrap_or_default();
+        let (mut path, mut copies) = (directory.join(&name), 0);
+        while path.exists() && !self.replace && !self.no_clobber {
+            copies += 1;
+            path = directory.join(format!("{name}.{copies}"));
+        }
+        Ok(path)
+    }
+
+    /// The same request in curl's terms.
+    fn options(&self, url: &str, target: &Path) -> Options {
+        let values = [
+            ("user-agent", Some(self.user_agent.clone())),
+            ("max-redirs", Some(self.max_redirect.to_string())),
+            ("request", self.method.clone()),
+            ("data-raw", self.post_data.clone()),
+            ("data-binary", self.post_file.as_ref().map(|file| format!("@{file}"))),
+            (
+                "user",
+                self.user.as_ref().map(|user| format!("{user}:{}", self.password.as_deref().unwrap_or(""))),
+            ),
+            ("proto", self.https_only.then(|| "=https".to_owned())),
+            ("url", Some(url.to_owned())),
+        ];
+        let values = values.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value?)));
+        let words = ["curl", "-fL"].map(String::from).into_iter().chain(values).map(OsString::from);
+        let mut options = Options::parse(words.collect()).expect("these options take any text");
+        options.request.head = self.spider;
+        options.request.headers.clone_from(&self.header);
+        options.output.files = vec![target.to_owned()];
+        options.output.create_dirs = self.output_document.is_none();
+        options.output.shows_response = self.server_response;
+        let connection = &mut options.connection;
+        connection.connect_timeout = self.connect_timeout.or(Some(self.timeout));
+        connection.read_timeout = self.read_timeout.or(Some(self.timeout)).filter(|limit| !limit.is_zero());
+        (connection.ipv4, connection.ipv6) = (self.inet4_only, self.inet6_only);
+        connection.insecure = self.no_check_certificate;
+        connection.tls13 = self.secure_protocol.as_deref() == Some("TLSv1_3");
+        [connection.cacert, connection.cert, connection.key] =
+            [&self.ca_certificate, &self.certificate, &self.private_key]
+                .map(|it| it.as_ref().map(PathBuf::from));
+        options
+    }
+
+    fn is_transient(&self, error: &CurlError) -> bool {
+        match error {
+            CurlError::Connect { source, .. } => {
+                self.retry_connrefused && source.kind() == ErrorKind::ConnectionRefused
+            }
+            CurlError::Timeout(_) | CurlError::Partial(_) | CurlError::Empty | CurlError::Receive(_) => true,
+            _ => false,
+        }
+    }
+
+    fn report(&self, line: &str) {
+        if !self.quiet {
+            eprintln!("{line}");
+        }
+    }
+}
+
+fn is_stream(target: &Path) -> bool {
+    target == Path::new("-")
+        || target.metadata().is_ok_and(|it| !it.is_file())
+        || target == Path::new("/dev/stdout")
+}
+
+fn exit_code(error: &CurlError) -> u8 {
+    match error {
+        CurlError::Protocol(_) | CurlError::Url => 1,
+        CurlError::Write(_) | CurlError::Read { .. } => 3,
+        CurlError::Untrusted(_) | CurlError::Authorities(_) | CurlError::ClientCertificate { .. } => 5,
+        CurlError::Status(401) => 6,
+        CurlError::Status(_) | CurlError::Redirects(_) => 8,
+        _ => 4,
+    }
+}
