@@ -102,7 +102,11 @@ impl<'a> Transaction<'a> {
         let Some(kind) = self.collapse(kind, id) else { return Ok(()) };
         let unit = self.unit(id);
         // A restart of what is masked or gone still stops it.
-        if matches!(kind, JobKind::Start | JobKind::VerifyActive) && unit.load != LoadState::Loaded {
+        let only_starts = matches!(kind, JobKind::Start | JobKind::VerifyActive)
+            || matches!(kind, JobKind::Restart | JobKind::Reload)
+                && id == self.anchor
+                && unit.active.is_down();
+        if only_starts && unit.load != LoadState::Loaded {
             return Err(load_error(unit));
         }
         let jobs = self.planned.entry(id).or_default();

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::world::World;
 
-const GREETER: &str = "[Service]\nStandardInput=socket\nStandardOutput=socket\nExecStart=/bin/echo hello\n";
+const GREETER: &str = "[Service]\nStandardInput=socket\nExecStart=/bin/echo hello\n";
 
 #[test]
 fn a_socket_may_have_an_abstract_name() {

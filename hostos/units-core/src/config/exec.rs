@@ -109,7 +109,7 @@ directives! {
      LimitMEMLOCK LimitLOCKS LimitSIGPENDING LimitMSGQUEUE LimitNICE LimitRTPRIO LimitRTTIME"
         => pub limits: Vec<(u32, u64, u64)> = limits(section);
     "StandardInput StandardInputText" => pub input: Input = input(section);
-    "StandardOutput" => pub output: Output = section.parsed(key, Output::parse).unwrap_or(Output::Journal);
+    "StandardOutput" => pub output: Output = section.parsed(key, Output::parse).unwrap_or_else(|| default_output(section));
     "StandardError" => pub error: Output = section.parsed(key, Output::parse).unwrap_or(Output::Inherit);
     "TTYPath" => pub tty: PathBuf = section.text(key).map_or_else(|| "/dev/console".into(), PathBuf::from);
     "SyslogIdentifier" => pub identifier: Option<String> = section.text(key);
@@ -241,6 +241,14 @@ fn input(section: &Section<'_>) -> Input {
     };
     let default = if data.is_empty() { "null" } else { "data" };
     section.parsed("StandardInput", read).or_else(|| read(default)).unwrap_or_default()
+}
+
+/// A terminal or a socket can be written too, so output goes where input comes from.
+fn default_output(section: &Section<'_>) -> Output {
+    match section.text("StandardInput").as_deref() {
+        Some("socket" | "tty" | "tty-force" | "tty-fail") => Output::Inherit,
+        _ => Output::Journal,
+    }
 }
 
 fn level(text: &str) -> Option<u8> {
