@@ -165,7 +165,7 @@ fn device_path(what: &str) -> String {
 }
 
 /// `\040` and its like.
-fn unescape(field: &str) -> String {
+pub(crate) fn unescape(field: &str) -> String {
     crate::mounts::unescape_octal(field)
 }
 

@@ -281,6 +281,16 @@ impl Plan {
         }
         // SAFETY: all strings end in NUL and outlive the call, both lists end in a null pointer.
         unsafe { libc::execve(program.as_ptr(), argv.as_ptr(), environment.as_ptr()) };
+        let error = io::Error::last_os_error();
+        let path = std::path::Path::new(program.to_str().unwrap_or_default());
+        let reason = missing_loader::explain(path).filter(|_| error.kind() == io::ErrorKind::NotFound);
+        let line = format!(
+            "Failed to execute {}: {}\n",
+            path.display(),
+            reason.unwrap_or_else(|| error.to_string())
+        );
+        // SAFETY: the text outlives the call. Another thread may have held the lock of `io::stderr` at the fork.
+        unsafe { libc::write(2, line.as_ptr().cast(), line.len()) };
         exit::EXEC
     }
 }

@@ -6,6 +6,7 @@ use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
+use nix::errno::Errno;
 use units_core::config::mounts::SwapConfig;
 
 fn path_of(config: &SwapConfig) -> PathBuf {
@@ -16,42 +17,44 @@ fn path_of(config: &SwapConfig) -> PathBuf {
 }
 
 pub(crate) fn swap_on(config: &SwapConfig) -> io::Result<()> {
+    match enable(&path_of(config), config.priority, config.discard) {
+        // It is in use already.
+        Err(error) if error.raw_os_error() == Some(libc::EBUSY) => Ok(()),
+        outcome => outcome,
+    }
+}
+
+pub(crate) fn swap_off(config: &SwapConfig) -> Result<(), String> {
+    match disable(&path_of(config)) {
+        // Not in use.
+        Err(error) if error.raw_os_error() == Some(libc::EINVAL) => Ok(()),
+        outcome => outcome.map_err(|error| format!("could not stop swapping to {}: {error}", config.what)),
+    }
+}
+
+pub(crate) fn enable(path: &Path, priority: Option<u16>, discard: bool) -> io::Result<()> {
     const PREFER: i32 = 0x8000;
     const DISCARD: i32 = 0x10000;
-    let path = path_of(config);
-    let found = block_devices::probe(&path)?.format;
+    let found = block_devices::probe(path)?.format;
     if found != "swap" {
         let found = if found.is_empty() { "nothing known".to_owned() } else { found };
         return Err(io::Error::other(format!(
             "{found} is on it, not swap space; mkswap or Ignition makes that"
         )));
     }
-    let flags = config.priority.map_or(0, |priority| PREFER | i32::from(priority))
-        | if config.discard { DISCARD } else { 0 };
-    let name = to_c(&path)?;
+    let flags =
+        priority.map_or(0, |priority| PREFER | i32::from(priority)) | if discard { DISCARD } else { 0 };
+    let name = to_c(path)?;
     // SAFETY: the name ends in NUL and outlives the call.
-    match unsafe { libc::swapon(name.as_ptr(), flags) } {
-        0 => Ok(()),
-        _ => match io::Error::last_os_error() {
-            // It is in use already.
-            error if error.raw_os_error() == Some(libc::EBUSY) => Ok(()),
-            error => Err(error),
-        },
-    }
+    Errno::result(unsafe { libc::swapon(name.as_ptr(), flags) })?;
+    Ok(())
 }
 
-pub(crate) fn swap_off(config: &SwapConfig) -> Result<(), String> {
-    let failed = |error: io::Error| format!("could not stop swapping to {}: {error}", config.what);
-    let name = to_c(&path_of(config)).map_err(failed)?;
+pub(crate) fn disable(path: &Path) -> io::Result<()> {
+    let name = to_c(path)?;
     // SAFETY: as above.
-    match unsafe { libc::swapoff(name.as_ptr()) } {
-        0 => Ok(()),
-        _ => match io::Error::last_os_error() {
-            // Not in use.
-            error if error.raw_os_error() == Some(libc::EINVAL) => Ok(()),
-            error => Err(failed(error)),
-        },
-    }
+    Errno::result(unsafe { libc::swapoff(name.as_ptr()) })?;
+    Ok(())
 }
 
 fn to_c(path: &Path) -> io::Result<CString> {
