@@ -168,7 +168,7 @@ fn unix_seconds() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
-fn days_since_1970() -> u64 {
+pub(crate) fn days_since_1970() -> u64 {
     unix_seconds() / SECONDS_A_DAY
 }
 

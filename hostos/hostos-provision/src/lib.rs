@@ -15,12 +15,14 @@ mod homes;
 mod layers;
 mod load;
 mod metadata;
+mod mkfs;
 mod nodes;
 mod offline;
 mod prepare;
 mod root;
 mod sources;
 mod units;
+mod useradd;
 
 pub use accounts::AccountError;
 pub use apply::{ApplyError, RESULT_FILE, Report, apply, check_kernel_arguments};
@@ -30,8 +32,10 @@ pub use fetch::{AuthorityError, FetchError, Fetcher, HttpError, TftpError, Unpac
 pub use filesystem::{FilesystemError, Format, Found, Marks, make_filesystem, probe};
 pub use layers::{Drive, Layers};
 pub use load::{LoadError, Loaded, load};
+pub use mkfs::{mkfs_ext4, mkswap};
 pub use nodes::NodeError;
 pub use offline::{needs_network, source_needs_network};
 pub use prepare::PrepareError;
 pub use root::Root;
 pub use sources::{Source, SourceError, find_source, from_command_line, from_config_drive, from_fw_cfg};
+pub use useradd::{groupadd, useradd, usermod};

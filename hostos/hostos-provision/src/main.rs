@@ -1,7 +1,18 @@
-//! The program `hostos`, for workstations; in the image hostbox carries it as an applet.
+//! The program `hostos`, for workstations; in the image hostbox carries it as an applet. Under the name of another
+//! of this crate's programs it is that one.
 
+use std::path::Path;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    hostos_provision::run(std::env::args_os().collect())
+    let args: Vec<_> = std::env::args_os().collect();
+    let run = match args.first().and_then(|name| Path::new(name).file_name()?.to_str()) {
+        Some("groupadd") => hostos_provision::groupadd,
+        Some("mkfs.ext4") => hostos_provision::mkfs_ext4,
+        Some("mkswap") => hostos_provision::mkswap,
+        Some("useradd") => hostos_provision::useradd,
+        Some("usermod") => hostos_provision::usermod,
+        _ => hostos_provision::run,
+    };
+    run(args)
 }

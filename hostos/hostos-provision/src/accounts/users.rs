@@ -179,7 +179,7 @@ impl Accounts {
         Ok(homes)
     }
 
-    fn join_groups(&mut self, name: &str, groups: &[String]) {
+    pub(crate) fn join_groups(&mut self, name: &str, groups: &[String]) {
         let names: Vec<String> = groups.iter().filter_map(|group| self.group_name(group)).collect();
         for group in names {
             self.group.add_to_list(&group, 3, name);
@@ -187,7 +187,7 @@ impl Accounts {
         }
     }
 
-    fn group_name(&self, group: &str) -> Option<String> {
+    pub(crate) fn group_name(&self, group: &str) -> Option<String> {
         let named = self.group.line(group);
         let numbered = || self.group.lines().find(|line| line.field(2) == group);
         named.or_else(numbered).map(|line| line.name().to_owned())

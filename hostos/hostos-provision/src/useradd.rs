@@ -1,0 +1,225 @@
+//! `useradd`, `usermod` and `groupadd`: the changes that a config makes to accounts, for scripts.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{Args, Parser};
+use hostos_config::{PasswdGroup, PasswdUser};
+
+use crate::accounts::{AccountError, Accounts};
+use crate::mkfs::run;
+use crate::root::Root;
+use crate::{apply, homes};
+
+/// An exit code of shadow-utils, and a message.
+type Problem = (u8, String);
+
+const NO_SUCH_NAME: u8 = 6;
+const NAME_TAKEN: u8 = 9;
+
+#[derive(Debug, Args)]
+struct Target {
+    /// Change the account files below this directory
+    #[arg(short = 'P', long, value_name = "DIRECTORY", default_value = "/")]
+    prefix: PathBuf,
+    /// The name
+    name: String,
+}
+
+#[derive(Debug, Args)]
+struct Fields {
+    /// The full name
+    #[arg(short, long)]
+    comment: Option<String>,
+    /// The primary group
+    #[arg(short, long, value_name = "GROUP")]
+    gid: Option<String>,
+    /// Supplementary groups
+    #[arg(short = 'G', long, value_delimiter = ',')]
+    groups: Vec<String>,
+    /// The hash of the password
+    #[arg(short, long, value_name = "HASH")]
+    password: Option<String>,
+    /// The login shell
+    #[arg(short, long)]
+    shell: Option<String>,
+    /// The user id
+    #[arg(short, long)]
+    uid: Option<u32>,
+}
+
+/// Create a user
+#[derive(Debug, Parser)]
+#[command(name = "useradd")]
+struct AddUser {
+    #[command(flatten)]
+    fields: Fields,
+    /// The home directory
+    #[arg(short = 'd', long, alias = "home", value_name = "DIRECTORY")]
+    home_dir: Option<String>,
+    /// Create the home directory
+    #[arg(short = 'm', long, conflicts_with = "no_create_home")]
+    create_home: bool,
+    /// Do not create it, which is the default
+    #[arg(short = 'M', long)]
+    no_create_home: bool,
+    /// Create a group of the same name, which is the default
+    #[arg(short = 'U', long, conflicts_with_all = ["no_user_group", "gid"])]
+    user_group: bool,
+    /// Do not create such a group
+    #[arg(short = 'N', long)]
+    no_user_group: bool,
+    /// Write no login records, of which there are none
+    #[arg(short = 'l', long)]
+    no_log_init: bool,
+    /// Take the id from the system's range
+    #[arg(short = 'r', long)]
+    system: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// Change a user
+#[derive(Debug, Parser)]
+#[command(name = "usermod")]
+struct ChangeUser {
+    #[command(flatten)]
+    fields: Fields,
+    /// Keep the groups that the user is in
+    #[arg(short, long, requires = "groups")]
+    append: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// Create a group
+#[derive(Debug, Parser)]
+#[command(name = "groupadd")]
+struct AddGroup {
+    /// Succeed if the group exists
+    #[arg(short, long)]
+    force: bool,
+    /// The group id
+    #[arg(short, long)]
+    gid: Option<u32>,
+    /// Take the id from the system's range
+    #[arg(short = 'r', long)]
+    system: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// Runs `useradd` with these arguments, of which the first is its name.
+#[must_use]
+pub fn useradd(args: Vec<OsString>) -> ExitCode {
+    run("useradd", args, |call: AddUser| {
+        let name = &call.target.name;
+        call.target.change(|root, accounts| {
+            if accounts.user(name).is_some() {
+                return Err((NAME_TAKEN, format!("user '{name}' already exists")));
+            }
+            let user = PasswdUser {
+                home_dir: call.home_dir.clone(),
+                no_create_home: Some(!call.create_home),
+                no_user_group: Some(call.no_user_group),
+                system: Some(call.system),
+                ..call.fields.user(name)
+            };
+            ensure_user(root, accounts, &user)
+        })
+    })
+}
+
+/// Runs `usermod` with these arguments, of which the first is its name.
+#[must_use]
+pub fn usermod(args: Vec<OsString>) -> ExitCode {
+    run("usermod", args, |call: ChangeUser| {
+        let (name, mut user) = (&call.target.name, call.fields.user(&call.target.name));
+        call.target.change(|root, accounts| {
+            if accounts.user(name).is_none() {
+                return Err((NO_SUCH_NAME, format!("user '{name}' does not exist")));
+            }
+            if let Some(group) = user.groups.iter().find(|group| accounts.group_name(group).is_none()) {
+                return Err((NO_SUCH_NAME, format!("group '{group}' does not exist")));
+            }
+            if call.append {
+                accounts.join_groups(name, &std::mem::take(&mut user.groups));
+            }
+            ensure_user(root, accounts, &user)
+        })
+    })
+}
+
+/// Runs `groupadd` with these arguments, of which the first is its name.
+#[must_use]
+pub fn groupadd(args: Vec<OsString>) -> ExitCode {
+    run("groupadd", args, |call: AddGroup| {
+        let name = call.target.name.clone();
+        call.target.change(|_, accounts| match accounts.group_id(&name) {
+            Some(_) if call.force => Ok(()),
+            Some(_) => Err((NAME_TAKEN, format!("group '{name}' already exists"))),
+            None => {
+                let (gid, system) = (call.gid.map(i64::from), Some(call.system));
+                accounts
+                    .ensure_group(&PasswdGroup { name, gid, system, ..PasswdGroup::default() })
+                    .map_err(invalid)
+            }
+        })
+    })
+}
+
+impl Fields {
+    fn user(&self, name: &str) -> PasswdUser {
+        PasswdUser {
+            name: name.to_owned(),
+            gecos: self.comment.clone(),
+            primary_group: self.gid.clone(),
+            groups: self.groups.clone(),
+            password_hash: self.password.clone(),
+            shell: self.shell.clone(),
+            uid: self.uid.map(i64::from),
+            ..PasswdUser::default()
+        }
+    }
+}
+
+impl Target {
+    /// Reads the account files, changes them and writes them, while other such programs wait.
+    fn change(
+        &self,
+        change: impl FnOnce(&Root, &mut Accounts) -> Result<(), Problem>,
+    ) -> Result<(), Problem> {
+        let etc = self.prefix.join("etc");
+        let failed =
+            |error: io::Error| (1, format!("cannot change the account files in {}: {error}", etc.display()));
+        let lock = File::open(&etc).map_err(failed)?;
+        lock.lock().map_err(failed)?;
+        let root = Root::open(&self.prefix).map_err(failed)?;
+        let mut accounts = Accounts::read(&root, apply::days_since_1970()).map_err(failed)?;
+        change(&root, &mut accounts)?;
+        accounts.write(&root).map_err(failed)
+    }
+}
+
+fn ensure_user(root: &Root, accounts: &mut Accounts, user: &PasswdUser) -> Result<(), Problem> {
+    for home in accounts.ensure_user(user).map_err(invalid)? {
+        homes::settle(root, accounts, &home)
+            .map_err(|error| (12, format!("cannot set up the home directory: {error}")))?;
+    }
+    Ok(())
+}
+
+fn invalid(error: AccountError) -> Problem {
+    let code = match &error {
+        AccountError::IdTaken { other, .. } if other.starts_with("group ") => {
+            return (NAME_TAKEN, format!("{other} exists; to add the user to that group, use -g"));
+        }
+        AccountError::IdTaken { .. } | AccountError::NoIdLeft(_) => 4,
+        AccountError::NoGroup { .. } | AccountError::NoUser(_) => NO_SUCH_NAME,
+        _ => 3,
+    };
+    (code, error.to_string())
+}
