@@ -38,7 +38,7 @@ pub(crate) const PROGRAMS: &[Program] = &[
     gnu!("cut", "cut", uu_cut::uumain),
     gnu!("date", "date", uu_date::uumain),
     gnu!("dd", "dd", uu_dd::uumain),
-    gnu!("df", "df", uu_df::uumain),
+    Program { name: "df", run: df },
     gnu!("dirname", "dirname", uu_dirname::uumain),
     gnu!("du", "du", uu_du::uumain),
     gnu!("echo", "echo", uu_echo::uumain),
@@ -135,6 +135,25 @@ fn grep(mut args: Vec<OsString>, syntax: Option<&str>) -> ExitCode {
         args.insert(args.len().min(1), option.into());
     }
     finish(uu_grep::uumain(args.into_iter()))
+}
+
+/// The crate lacks `-m`.
+fn df(args: Vec<OsString>) -> ExitCode {
+    prepare("df");
+    let mut has_ended = false;
+    let words = args.into_iter().flat_map(|word| {
+        has_ended |= word == "--";
+        let letters =
+            word.to_str().and_then(|word| word.strip_prefix('-')).filter(|_| !has_ended).unwrap_or("");
+        // Behind these comes a value.
+        let (flags, rest) = letters.split_at(letters.find(['-', 'B', 't', 'x']).unwrap_or(letters.len()));
+        match format!("-{}{rest}", flags.replace('m', "")) {
+            _ if !flags.contains('m') => vec![word],
+            others if others == "-" => vec!["-B1M".into()],
+            others => vec!["-B1M".into(), others.into()],
+        }
+    });
+    finish(uu_df::uumain(words.collect::<Vec<_>>().into_iter()))
 }
 
 fn find(args: Vec<OsString>) -> ExitCode {

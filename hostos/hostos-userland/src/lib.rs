@@ -1,16 +1,18 @@
 //! The small programs that units and people expect on a machine.
 //!
 //! coreutils, findutils, diffutils and grep come from uutils, sed and awk from crates of their own; here they only get
-//! their names. There is no editor, no pager, no jq and no package manager.
+//! their names. There is no editor, no pager and no package manager.
 
 mod accounts;
 mod compare;
+mod compress;
 mod disks;
+mod fallocate;
+mod findmnt;
 mod flock;
 mod foreign;
 mod fstrim;
 mod getent;
-mod gzip;
 mod identity;
 mod modules;
 mod mounts;
@@ -18,7 +20,9 @@ mod network;
 mod nologin;
 mod notices;
 mod nsenter;
+mod openssl;
 mod processes;
+mod shutdown;
 mod su;
 mod sudo;
 mod system;
@@ -26,11 +30,14 @@ mod systemd_run;
 mod tar;
 mod timedatectl;
 mod tmpfiles;
+mod unzip;
 mod which;
 pub mod zone;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
+
+pub use network::dial;
 
 /// A program: its name, and what runs when it is started under that name.
 #[derive(Clone, Copy)]
@@ -61,15 +68,20 @@ macro_rules! own {
 pub const OWN: &[Program] = &[
     own!("awk", awk),
     own!("blkid", disks::blkid),
+    own!("bunzip2", compress::run),
+    own!("bzcat", compress::run),
+    own!("bzip2", compress::run),
     own!("cmp", compare::cmp),
     own!("diff", compare::diff),
     own!("dmesg", processes::dmesg),
+    own!("fallocate", fallocate::run),
+    own!("findmnt", findmnt::run),
     own!("flock", flock::run),
     own!("free", processes::free),
     own!("fstrim", fstrim::run),
     own!("getent", getent::run),
-    own!("gunzip", gzip::gunzip),
-    own!("gzip", gzip::gzip),
+    own!("gunzip", compress::run),
+    own!("gzip", compress::run),
     own!("hostnamectl", identity::hostnamectl),
     own!("killall", processes::killall),
     own!("logger", notices::logger),
@@ -78,8 +90,10 @@ pub const OWN: &[Program] = &[
     own!("modprobe", modules::modprobe),
     own!("mount", mounts::mount),
     own!("mountpoint", mounts::mountpoint),
+    own!("nc", network::nc),
     own!("nologin", nologin::run),
     own!("nsenter", nsenter::run),
+    own!("openssl", openssl::run),
     own!("pgrep", processes::pgrep),
     own!("pidof", processes::pidof),
     own!("ping", network::ping),
@@ -87,6 +101,7 @@ pub const OWN: &[Program] = &[
     own!("ps", processes::ps),
     own!("runuser", su::run),
     own!("sed", hostos_sed::run),
+    own!("shutdown", shutdown::run),
     own!("ss", network::ss),
     own!("su", su::run),
     own!("sudo", sudo::run),
@@ -98,8 +113,15 @@ pub const OWN: &[Program] = &[
     own!("timedatectl", timedatectl::run),
     own!("top", processes::top),
     own!("umount", mounts::unmount),
+    own!("unxz", compress::run),
+    own!("unzip", unzip::run),
+    own!("unzstd", compress::run),
     own!("which", which::run),
-    own!("zcat", gzip::zcat),
+    own!("xz", compress::run),
+    own!("xzcat", compress::run),
+    own!("zcat", compress::run),
+    own!("zstd", compress::run),
+    own!("zstdcat", compress::run),
 ];
 
 fn awk(args: Vec<OsString>) -> ExitCode {
@@ -121,10 +143,8 @@ fn named(path: &std::path::Path, error: &std::io::Error) -> std::io::Error {
 /// Why a program does not run, in a shell's words and with its code.
 fn not_started(by: &str, program: &str, error: &std::io::Error) -> ExitCode {
     if error.kind() == std::io::ErrorKind::NotFound {
-        if program.contains('/') && std::path::Path::new(program).is_file() {
-            eprintln!(
-                "{by}: {program}: its interpreter or dynamic loader is missing; programs must be static"
-            );
+        if let Some(reason) = missing_loader::explain(program.as_ref()).filter(|_| program.contains('/')) {
+            eprintln!("{by}: {program}: {reason}");
             return ExitCode::from(127);
         }
         eprintln!("{by}: {program}: command not found");

@@ -1,6 +1,7 @@
-//! `tar`, as far as units fetch things with it and people back up directories. Only gzip compresses.
+//! `tar`, as far as units fetch things with it and people back up directories.
 
 mod pack;
+mod xattrs;
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -10,11 +11,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Parser;
-use flate2::read::MultiGzDecoder;
 use nix::sys::stat::{Mode, SFlag, makedev, mknod};
 use tar::{Archive, Entry, EntryType};
 use unit_file::glob;
 
+use crate::compress::Codec;
 use crate::named;
 use pack::pack;
 
@@ -34,6 +35,20 @@ struct Tar {
     /// Compress it with gzip; reading finds out by itself
     #[arg(short = 'z', long, alias = "gunzip", alias = "ungzip")]
     gzip: bool,
+    /// Compress it with bzip2
+    #[arg(short = 'j', long)]
+    bzip2: bool,
+    /// It is compressed with xz, which can only be read
+    #[arg(short = 'J', long)]
+    xz: bool,
+    /// Compress it with zstd
+    #[arg(long)]
+    zstd: bool,
+    /// Compress it as its name suggests, which is always done
+    #[arg(short = 'a', long)]
+    auto_compress: bool,
+    #[command(flatten)]
+    xattrs: xattrs::Selection,
     /// The archive; - and nothing mean standard input or output
     #[arg(short = 'f', long, value_name = "FILE")]
     file: Option<PathBuf>,
@@ -104,6 +119,21 @@ fn with_dashes(mut args: Vec<OsString>) -> Vec<OsString> {
 }
 
 impl Tar {
+    fn codec(&self) -> Option<Codec> {
+        let chosen = [
+            (self.gzip, Codec::Gzip),
+            (self.bzip2, Codec::Bzip2),
+            (self.xz, Codec::Xz),
+            (self.zstd, Codec::Zstd),
+        ];
+        let chosen = chosen.into_iter().find_map(|(is_chosen, codec)| is_chosen.then_some(codec));
+        chosen.or_else(|| {
+            Codec::ALL
+                .into_iter()
+                .find(|codec| self.file.as_deref().is_some_and(|it| codec.plain_name(it).is_some()))
+        })
+    }
+
     /// A pattern may match any run of whole components.
     fn excludes(&self, path: &Path) -> bool {
         let parts: Vec<_> = path.iter().collect();
@@ -127,15 +157,10 @@ fn source(call: &Tar) -> io::Result<Box<dyn Read>> {
         None => Box::new(io::stdin()),
     };
     let mut raw = BufReader::new(raw);
-    let start = io::BufRead::fill_buf(&mut raw)?;
-    let zipped = start.starts_with(&[0x1F, 0x8B]);
-    for (magic, name) in [(&b"BZh"[..], "bzip2"), (b"\xFD7zXZ", "xz"), (b"\x28\xB5\x2F\xFD", "zstd")] {
-        if start.starts_with(magic) {
-            let message = format!("the archive is packed with {name}, which is not here; gzip is");
-            return Err(io::Error::new(io::ErrorKind::Unsupported, message));
-        }
+    match Codec::detect(io::BufRead::fill_buf(&mut raw)?) {
+        Some(codec) => codec.decoder(raw),
+        None => Ok(Box::new(raw)),
     }
-    Ok(if zipped { Box::new(MultiGzDecoder::new(raw)) } else { Box::new(raw) })
 }
 
 fn unpack(call: &Tar) -> io::Result<()> {
@@ -169,6 +194,7 @@ fn unpack(call: &Tar) -> io::Result<()> {
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
         let target = into.join(&parts);
+        let attributes = call.xattrs.stored(&mut entry)?;
         if call.strip_components == 0 {
             entry.unpack_in(&into)?;
         } else {
@@ -176,6 +202,7 @@ fn unpack(call: &Tar) -> io::Result<()> {
                 .map_err(|error| named(&target, &error))?;
         }
         make_special(&entry, &target).map_err(|error| named(&target, &error))?;
+        xattrs::restore(&target, &attributes);
     }
     io::stdout().flush()?;
     missing(call, &found)

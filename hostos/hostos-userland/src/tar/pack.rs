@@ -6,8 +6,6 @@ use std::io::{self, BufWriter, Read as _, Write};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
-use flate2::Compression;
-use flate2::write::GzEncoder;
 use nix::sys::stat::{major, minor};
 use tar::{Builder, EntryType, Header};
 
@@ -18,21 +16,16 @@ pub(super) fn pack(call: &Tar) -> io::Result<()> {
     if call.paths.is_empty() {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "name what to pack"));
     }
+    call.codec().map_or(Ok(()), |codec| codec.check_encoder())?;
     let out = match call.file.as_deref().filter(|file| !is_standard(Some(file))) {
         Some(file) => File::create(file).map_err(|error| named(file, &error))?,
         None => std::os::fd::AsFd::as_fd(&io::stdout()).try_clone_to_owned()?.into(),
     };
     let archive = identity(&out.metadata()?);
     let mut out = BufWriter::new(out);
-    let zips = call.gzip
-        || call.file.as_deref().and_then(Path::extension).is_some_and(|kind| kind == "gz" || kind == "tgz");
-    let is_complete = if zips {
-        let mut encoder = GzEncoder::new(&mut out, Compression::default());
-        let is_complete = Packer::run(call, archive, &mut encoder)?;
-        encoder.finish()?;
-        is_complete
-    } else {
-        Packer::run(call, archive, &mut out)?
+    let is_complete = match call.codec() {
+        Some(codec) => codec.encode(&mut out, None, |out| Packer::run(call, archive, out))?,
+        None => Packer::run(call, archive, &mut out)?,
     };
     out.flush()?;
     if is_complete { Ok(()) } else { Err(io::Error::other("the archive lacks what could not be read")) }
@@ -106,11 +99,13 @@ impl<'a> Packer<'a> {
         header.set_metadata(file);
         if file.is_symlink() {
             let Some(target) = self.checked(from, fs::read_link(from)) else { return Ok(()) };
+            self.append_xattrs(from)?;
             return self.builder.append_link(&mut header, name, target);
         }
         if !file.is_file() {
             header.set_device_major(u32::try_from(major(file.rdev())).map_err(io::Error::other)?)?;
             header.set_device_minor(u32::try_from(minor(file.rdev())).map_err(io::Error::other)?)?;
+            self.append_xattrs(from)?;
             return self.builder.append_data(&mut header, name, io::empty());
         }
         if let Some(first) = self.linked.get(&identity(file)).filter(|first| *first != name) {
@@ -122,8 +117,19 @@ impl<'a> Packer<'a> {
         if file.nlink() > 1 {
             self.linked.insert(identity(file), name.to_owned());
         }
+        self.append_xattrs(from)?;
         // The header has the size: a log that grows or shrinks meanwhile must not spoil what follows it.
         self.builder.append_data(&mut header, name, contents.chain(io::repeat(0)).take(file.len()))
+    }
+
+    /// They apply to the entry that follows.
+    fn append_xattrs(&mut self, from: &Path) -> io::Result<()> {
+        let records = self.checked(from, self.call.xattrs.records(from)).unwrap_or_default();
+        if records.is_empty() {
+            return Ok(());
+        }
+        self.builder
+            .append_pax_extensions(records.iter().map(|(key, value)| (key.as_str(), value.as_slice())))
     }
 
     fn checked<T>(&mut self, path: &Path, result: io::Result<T>) -> Option<T> {
