@@ -72,6 +72,38 @@ const CALLS: &[(&str, u8, &str)] = &[
     ("-s --no-such-flag http://127.0.0.1:$P/", 2, ""),
     ("-s -H X-Own:1 -H Accept: -A me -u a:b -e http://from/ -b k=v http://127.0.0.1:$P/x", 0, "/x\n"),
     ("-s --json {} http://127.0.0.1:$P/echo", 0, "{}"),
+    ("-s --proto =https --tlsv1.2 --cacert $D/ca.pem https://localhost:$T/hello", 0, "hello\n"),
+    ("-s --proto =https http://127.0.0.1:$P/hello", 1, ""),
+    ("-s --proto -all,https,+http http://127.0.0.1:$P/hello", 0, "hello\n"),
+    ("-sL --proto-redir -http http://127.0.0.1:$P/moved", 1, ""),
+    ("-s -F a=1 --form-string b=@x;y -F c=@$D/ca.pem -F d=<$D/ca.pem http://127.0.0.1:$P/x", 0, "/x\n"),
+    ("-s -F a=@$D/ca.pem;filename=b.txt -F c=\"x;y\";type=text/x-y http://127.0.0.1:$P/x", 0, "/x\n"),
+    ("-s -F a=1 -H Content-Type:multipart/mixed http://127.0.0.1:$P/x", 0, "/x\n"),
+    ("-s -F a=@$D/none http://127.0.0.1:$P/x", 26, ""),
+    ("-s -F a=1 -d b http://127.0.0.1:$P/x", 2, ""),
+];
+
+/// The same for `wget`, with the names of the files that it leaves. These are the results of GNU Wget 1.21.
+const WGET_CALLS: &[(&str, u8, &str, &str)] = &[
+    ("-qO- http://127.0.0.1:$P/moved", 0, "hello\n", ""),
+    ("-nv 127.0.0.1:$P/a%20b?c 127.0.0.1:$P/ 127.0.0.1:$P/x 127.0.0.1:$P/x", 0, "", "a b?c index.html x x.1"),
+    ("-q -nc -P $O/deep 127.0.0.1:$P/x 127.0.0.1:$P/x", 0, "", "deep/x"),
+    ("-q -O out --header X-A:1 --post-data a=b 127.0.0.1:$P/echo", 0, "", "out"),
+    ("-qO- --method PUT --body-data a=b 127.0.0.1:$P/echo", 0, "a=b", ""),
+    ("-q --spider 127.0.0.1:$P/hello", 0, "", ""),
+    ("-q 127.0.0.1:$P/missing 127.0.0.1:$P/hello", 8, "", "hello"),
+    ("-q --max-redirect 2 127.0.0.1:$P/circle", 8, "", ""),
+    ("-q 127.0.0.1:$C", 4, "", ""),
+    ("-q -T 0.2 -t 2 --waitretry 0 127.0.0.1:$Q", 4, "", ""),
+    ("-qO- https://localhost:$T/hello", 5, "", ""),
+    ("-qO- --no-check-certificate https://localhost:$T/hello", 0, "hello\n", ""),
+    (
+        "-qO- --https-only --secure-protocol=TLSv1_2 --ca-certificate $D/ca.pem https://localhost:$T/hello",
+        0,
+        "hello\n",
+        "",
+    ),
+    ("--no-such-option 127.0.0.1:$P", 2, "", ""),
 ];
 
 struct Outcome {
@@ -112,7 +144,11 @@ fn call(program: &str, server: &Server, words: &str) -> Outcome {
 
 /// Headers sorted and in lower case, without who asks.
 fn comparable(request: &str) -> String {
-    let (head, body) = request.split_once("\r\n\r\n").unwrap_or((request, ""));
+    // A form's boundary is random, and its length depends on curl's version.
+    let boundary = request.split_once("boundary=").and_then(|(_, rest)| rest.lines().next());
+    let request =
+        boundary.map_or_else(|| request.to_owned(), |boundary| request.replace(boundary, "BOUNDARY"));
+    let (head, body) = request.split_once("\r\n\r\n").unwrap_or((&request, ""));
     let mut lines = head.lines();
     let first = lines.next().unwrap_or_default();
     let mut headers: Vec<_> = lines
@@ -120,6 +156,7 @@ fn comparable(request: &str) -> String {
         .map(|(name, value)| format!("{}: {}", name.to_ascii_lowercase(), value.trim()))
         // The user agent; and that curl expects 100 Continue before it sends a file, which ours does not.
         .filter(|line| !line.starts_with("user-agent: curl/") && !line.starts_with("expect: "))
+        .filter(|line| boundary.is_none() || !line.starts_with("content-length: "))
         .collect();
     headers.sort();
     format!("{first}|{}|{body}", headers.join("|"))
@@ -168,6 +205,29 @@ fn ours_does_what_curl_does() {
         }
     }
     eprintln!("{} calls, {} problems", CALLS.len(), problems.len());
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
+}
+
+#[test]
+fn ours_does_what_wget_does() {
+    let server = Server::start();
+    let link = server.dir.path().join("wget");
+    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_hostos-curl"), &link).expect("a link");
+    let mut problems = Vec::new();
+    for program in [link.as_path(), Path::new("/usr/bin/wget")].into_iter().filter(|path| path.exists()) {
+        for (words, code, out, files) in WGET_CALLS {
+            let outcome = call(&program.to_string_lossy(), &server, words);
+            let left: Vec<_> = outcome.files.iter().map(|(name, _)| name.to_string_lossy()).collect();
+            if outcome.code != Some((*code).into()) || outcome.out != *out || left.join(" ") != *files {
+                problems.push(format!(
+                    "{} {words}: {:?} {:?} {left:?}",
+                    program.display(),
+                    outcome.code,
+                    outcome.out
+                ));
+            }
+        }
+    }
     assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 

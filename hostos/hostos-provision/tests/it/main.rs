@@ -3,5 +3,6 @@
 mod devices;
 mod disks;
 mod fetching;
+mod programs;
 mod server;
 mod trees;

@@ -65,3 +65,8 @@ fn only_what_runs_is_reloaded_and_a_wrong_value_does_nothing() {
     assert_eq!(world.property("a", "MainPID"), pid);
     assert!(world.systemctl(&["show-environment"]).1.contains("A=1"));
 }
+
+#[test]
+fn a_restart_of_a_unit_that_does_not_exist_is_not_found() {
+    assert_eq!(world().systemctl(&["restart", "nosuch"]).0, 5);
+}

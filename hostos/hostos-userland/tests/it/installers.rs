@@ -1,0 +1,35 @@
+//! The programs that install scripts call, beside the recorded results of the originals.
+
+#[path = "../../../hostos-sed/tests/it/transcript.rs"]
+mod transcript;
+
+const OURS: transcript::Program =
+    transcript::Program { name: "x", path: env!("CARGO_BIN_EXE_hostos-userland") };
+
+#[test]
+fn commands_give_the_results_of_the_originals() {
+    OURS.replay("tests/it/installers.txt");
+}
+
+#[test]
+fn what_is_not_supported_is_refused_by_name() {
+    OURS.refuses(&[
+        ("echo >a; x xz a || { ls a.xz; false; }", "xz can only be decompressed"),
+        ("x tar -cJf a . || { ls; false; }", "xz can only be decompressed"),
+        ("x openssl req -new", "`req` is not supported"),
+        ("x openssl enc -aes256", "unknown option -aes256"),
+        ("x shutdown tomorrow", "not a valid time"),
+    ]);
+}
+
+#[test]
+fn unzip_writes_nothing_outside_its_directory() {
+    let unzip = "x unzip -qod in z.zip || { [ -e f ] && echo written; false; }";
+    OURS.refuses(&[
+        (&format!("mkdir in; touch f; (cd in; zip -qm ../z.zip ../f); {unzip}"), "leads out"),
+        (
+            &format!("mkdir in; touch f; ln -s .. in/up; (cd in; zip -qmy ../z.zip up/f); {unzip}"),
+            "leads out",
+        ),
+    ]);
+}
