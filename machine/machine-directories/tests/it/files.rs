@@ -135,10 +135,6 @@ fn what_is_hidden_cannot_be_entered_or_moved() {
 #[test]
 fn over_a_serial_port_the_machine_is_notified_of_changes_that_are_not_its_own() {
     let Some(dir) = Mounted::new(Transport::Serial, true) else { return };
-    fs::create_dir(dir.here("src")).expect("made");
-    fs::write(dir.here("src/a.js"), "1").expect("written");
-    let watched = fs::read_dir(dir.there("src")).expect("a directory").count();
-    assert_eq!(watched, 1);
     // A change in several steps may be reported more than once.
     let changes = dir.changes.as_ref().expect("serial");
     let mut last = String::new();
@@ -148,6 +144,12 @@ fn over_a_serial_port_the_machine_is_notified_of_changes_that_are_not_its_own() 
         last = all.find(|path| *path != last).expect("endless");
         last.clone()
     };
+    // This waits for FUSE's INIT, which discards earlier changes.
+    fs::metadata(&dir.there).expect("mounted");
+    fs::create_dir(dir.here("src")).expect("made");
+    fs::write(dir.here("src/a.js"), "1").expect("written");
+    assert_eq!(next(), "src");
+    assert_eq!(fs::read_dir(dir.there("src")).expect("a directory").count(), 1);
     fs::write(dir.here("src/a.js"), "2").expect("written");
     assert_eq!(next(), "src/a.js");
     fs::write(dir.here("src/b.js"), "new").expect("written");
