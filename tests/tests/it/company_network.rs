@@ -1,4 +1,4 @@
-//! A machine works behind its workstation's proxy and CA, takes new engine settings, and returns its disk space.
+//! A machine works behind its workstation's proxy and CA, takes new engine settings, and returns disk and memory.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, io, thread};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use system_tests::{Registry, Workstation, busybox, eventually, ran};
 
 /// Only the proxy knows this name.
@@ -36,7 +36,13 @@ fn a_machine_uses_the_company_network_changes_its_engine_and_returns_space() -> 
     let megabytes =
         || fs::metadata(here.machine_dir("dev").join("disk.qcow2")).map_or(0, |it| it.blocks() >> 11);
     here.as_root("dev", "yes | head -c 150000000 > /var/junk && sync")?;
-    let full = megabytes();
+    let status = format!("/proc/{}/status", here.qemu_pid("dev")?);
+    let resident = || {
+        let text = fs::read_to_string(&status).ok()?;
+        let kilobytes = text.lines().find_map(|line| line.strip_prefix("RssShmem:")?.strip_suffix("kB"))?;
+        Some(kilobytes.trim().parse::<u64>().ok()? >> 10)
+    };
+    let (full, cached) = (megabytes(), resident().context("no memory of the guest")?);
     here.as_root("dev", "rm /var/junk")?;
 
     let image = format!("{REGISTRY}/tools/busybox");
@@ -60,6 +66,9 @@ fn a_machine_uses_the_company_network_changes_its_engine_and_returns_space() -> 
     ensure!(app()? == before && before.starts_with("true"));
 
     eventually("the disk image shrinks", Duration::from_secs(90), || megabytes() + 50 < full)?;
+    eventually("memory returns", Duration::from_secs(90), || {
+        resident().is_some_and(|now| now + 50 < cached)
+    })?;
     let usage: serde_json::Value = serde_json::from_str(&here.rmachine(&["df", "--format", "json"])?)?;
     ensure!(usage["Machines"][0]["Engine"]["Containers"]["Active"] == 1, "{usage}");
     ensure!(here.rmachine(&["prune", "-f"])?.starts_with("Trimmed the disk of dev"));

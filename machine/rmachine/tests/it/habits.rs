@@ -20,7 +20,7 @@ struct User {
 
 impl User {
     fn new() -> Self {
-        Self { here: Workstation::new(), home: tempfile::tempdir().expect("a directory") }
+        Self { here: Workstation::unprivileged(), home: tempfile::tempdir().expect("a directory") }
     }
 
     fn run(&self, line: &str) -> RunOutput {

@@ -33,6 +33,16 @@ impl Workstation {
         Self(tempfile::tempdir().expect("a directory"))
     }
 
+    /// One whose programs start without root's capabilities, which would hide permission errors. They keep the uid, so
+    /// that they can read a checkout below `/root`.
+    fn unprivileged() -> Self {
+        use rustix::thread::{CapabilitiesSecureBits, set_capabilities_secure_bits};
+        if rustix::process::geteuid().is_root() {
+            set_capabilities_secure_bits(CapabilitiesSecureBits::NO_ROOT).expect("root may set it");
+        }
+        Self::new()
+    }
+
     fn store(&self) -> &Path {
         self.0.path()
     }

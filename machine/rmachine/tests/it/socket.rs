@@ -29,7 +29,7 @@ struct User {
 
 impl User {
     fn new() -> Self {
-        let here = Workstation::new();
+        let here = Workstation::unprivileged();
         let (sender, hangups) = channel();
         let address = accept(engine::identity(here.store()), move |stream| talk(stream, &sender));
         here.ok(&["create", "-d", "none", "--url", &format!("tcp://{address}"), "m1"]);
