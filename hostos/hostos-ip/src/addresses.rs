@@ -127,10 +127,11 @@ pub(crate) async fn show(call: &Call, handle: &Handle, links: &[Link]) -> Result
         Form::Text => wanted
             .iter()
             .map(|link| {
-                let mut text = format!("{}\n", link.headline(links, false));
+                let mut text = link.headline(links, false);
                 if call.family.is_none() {
-                    text.push_str(&format!("{}\n", link.hardware_line()));
+                    text.push_str(&format!("\n{}", link.hardware_line()));
                 }
+                text.push_str(&format!("{}\n", link.name_lines("\n")));
                 text.extend(of(link).iter().map(|address| format!("{}\n", address.lines("\n "))));
                 text
             })

@@ -1,9 +1,10 @@
-//! The command line: `ip [FLAGS] OBJECT [show | get] [FILTERS]`, every word as short as iproute2
+//! The command line: `ip [FLAGS] OBJECT [VERB] [ARGUMENTS]`, every word as short as iproute2
 //! allows it.
 
 use std::net::IpAddr;
 
 use crate::IpError;
+use crate::change::Verb;
 
 /// What to show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,13 +50,16 @@ pub(crate) struct Call {
     pub(crate) get: Option<IpAddr>,
     /// Table of routes, all if it is 0.
     pub(crate) table: u32,
+    /// The verb and the arguments of a command that changes something.
+    pub(crate) change: Option<(Verb, Vec<String>)>,
 }
 
 const MAIN_TABLE: u32 = 254;
 const USAGE: &str =
-    "Usage: ip [ -4 | -6 ] [ -o | -br | -j ] { addr | link | route | neigh } [ show ] [ dev NAME ]";
-const NO_CHANGE: &str = "this `ip` shows the network and changes nothing; \
-    write a .network file below /etc/systemd/network, or deliver one with the machine's config";
+    "Usage: ip [ -4 | -6 ] [ -o | -br | -j ] { addr | link | route | neigh } [ show ] [ dev NAME ]
+       ip link { add | set | delete } ...
+       ip addr { add | replace | delete | flush } ...
+       ip route { add | replace | delete | get } ...";
 
 impl Call {
     pub(crate) fn parse(words: &[String]) -> Result<Self, IpError> {
@@ -71,6 +75,7 @@ impl Call {
             to: None,
             get: None,
             table: MAIN_TABLE,
+            change: None,
         };
         let mut words = words.iter().map(String::as_str).peekable();
         let (mut one_line, mut brief, mut json) = (false, false, false);
@@ -112,11 +117,15 @@ impl Call {
         .ok_or_else(|| match object {
             "help" => usage(USAGE),
             _ => usage(&format!(
-                "Object \"{object}\" is not shown by this `ip`: there are addr, link, route and neigh"
+                "Object \"{object}\" is not supported by this `ip`: there are addr, link, route and neigh"
             )),
         })?;
         let subcommand = words.peek().copied().unwrap_or("show");
-        if ["show", "list", "lst", "ls"].iter().any(|name| name.starts_with(subcommand)) {
+        // `ip link s NAME` shows, and `ip link s NAME up` sets.
+        let is_set = call.object == Object::Link
+            && subcommand == "s"
+            && words.clone().skip(1).filter(|it| *it != "dev").count() > 1;
+        if !is_set && ["show", "list", "lst", "ls"].iter().any(|name| name.starts_with(subcommand)) {
             words.next();
         } else if call.object == Object::Route && "get".starts_with(subcommand) {
             words.next();
@@ -127,12 +136,15 @@ impl Call {
             let address = word.map(|word| word.split('/').next().unwrap_or(word));
             let address = address.and_then(|word| word.parse().ok());
             call.get = Some(address.ok_or_else(|| usage("`ip route get` wants an address"))?);
+        } else if let Some(verb) = Verb::parse(call.object, subcommand) {
+            call.change = Some((verb, words.skip(1).map(str::to_owned).collect()));
+            return Ok(call);
         } else if ["add", "append", "change", "delete", "flush", "replace", "restore", "save", "set"]
             .iter()
             .any(|name| name.starts_with(subcommand))
             && subcommand.len() > 1
         {
-            return Err(usage(NO_CHANGE));
+            return Err(usage(&format!("Command \"{subcommand}\" is not supported by this `ip`.\n{USAGE}")));
         }
         call.filters(words)?;
         Ok(call)
@@ -207,9 +219,12 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_refused_in_words() {
-        let error = parse("addr add 10.0.0.1/8 dev eth0").expect_err("it changes something");
-        assert!(error.to_string().contains(".network file"), "{error}");
+    fn changes_are_told_apart_from_queries() {
+        let verb = |line| parse(line).expect("it parses").change.map(|(verb, _)| verb);
+        assert_eq!(verb("a a 10.0.0.1/8 dev eth0"), Some(Verb::Add));
+        assert_eq!(verb("l s eth0 up"), Some(Verb::Set));
+        assert_eq!((verb("l s dev eth0"), verb("a dev eth0")), (None, None));
+        assert!(parse("neigh flush all").is_err());
         assert!(parse("netns list").is_err());
     }
 }

@@ -1,10 +1,12 @@
-//! The view of iproute2's `ip`: `addr`, `link`, `route` and `neigh`, as text, one line each (`-o`), in
+//! iproute2's `ip`: shows `addr`, `link`, `route` and `neigh`, as text, one line each (`-o`), in
 //! brief (`-br`) or as JSON (`-j`), in iproute2's own format.
 //!
-//! It changes nothing: the network of a machine is declared by `.network` files.
+//! It also adds, changes and deletes links, addresses and routes. What is to outlast a reboot belongs in `.network`
+//! files.
 
 mod addresses;
 mod call;
+mod change;
 mod display;
 mod links;
 mod neighbours;
@@ -15,7 +17,7 @@ use std::process::ExitCode;
 
 use call::{Call, Object};
 
-/// Why there is nothing to show.
+/// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum IpError {
     /// The command line.
@@ -28,8 +30,14 @@ pub enum IpError {
     #[error("Cannot open netlink socket: {0}")]
     Netlink(std::io::Error),
     /// The kernel said no.
-    #[error("RTNETLINK answers: {0}")]
+    #[error("RTNETLINK answers: {}", reason(.0))]
     Kernel(rtnetlink::Error),
+}
+
+/// As `strerror` words it: scripts look for "File exists".
+fn reason(error: &rtnetlink::Error) -> String {
+    let rtnetlink::Error::NetlinkError(message) = error else { return error.to_string() };
+    message.to_string().split(" (os error").next().unwrap_or_default().to_owned()
 }
 
 const MISUSED: u8 = 255;
@@ -44,7 +52,7 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
     }
     let shown = Call::parse(&words).and_then(|call| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.map_err(IpError::Netlink)?.block_on(show(&call))
+        runtime.map_err(IpError::Netlink)?.block_on(execute(call))
     });
     match shown {
         Ok(text) => {
@@ -68,14 +76,16 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-async fn show(call: &Call) -> Result<String, IpError> {
+async fn execute(mut call: Call) -> Result<String, IpError> {
     let (connection, handle, _) = rtnetlink::new_connection().map_err(IpError::Netlink)?;
     tokio::spawn(connection);
     let links = links::list(&handle).await?;
-    if let Some(name) = &call.dev
-        && !links.iter().any(|link| link.name == *name)
-    {
-        return Err(IpError::NoDevice(name.clone()));
+    if let Some(name) = &mut call.dev {
+        *name = links::find(&links, name)?.name.clone();
+    }
+    let call = &call;
+    if let Some((verb, words)) = &call.change {
+        return change::run(call, *verb, words, &handle, &links).await.map(|()| String::new());
     }
     match call.object {
         Object::Link => Ok(links::show(call, &links)),

@@ -3,7 +3,7 @@
 use futures_util::TryStreamExt as _;
 use rtnetlink::Handle;
 use rtnetlink::packet_route::link::{
-    InfoKind, LinkAttribute, LinkFlags, LinkInfo, LinkLayerType, LinkMessage,
+    InfoKind, LinkAttribute, LinkFlags, LinkInfo, LinkLayerType, LinkMessage, Prop,
 };
 use serde::Serialize;
 
@@ -31,6 +31,7 @@ pub(crate) struct Link {
     /// The network namespace of the peer, if that is another one.
     peer_namespace: Option<i32>,
     kind: Option<String>,
+    alternative_names: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -61,6 +62,8 @@ pub(crate) struct LinkJson {
     broadcast: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     link_netnsid: Option<i32>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    altnames: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -95,6 +98,7 @@ fn read(message: LinkMessage) -> Link {
         peer: None,
         peer_namespace: None,
         kind: None,
+        alternative_names: Vec::new(),
     };
     for attribute in message.attributes {
         match attribute {
@@ -110,6 +114,12 @@ fn read(message: LinkMessage) -> Link {
             LinkAttribute::Controller(index) => link.controller = Some(index),
             LinkAttribute::Link(index) => link.peer = Some(index),
             LinkAttribute::LinkNetNsId(id) => link.peer_namespace = Some(id),
+            LinkAttribute::PropList(properties) => {
+                link.alternative_names.extend(properties.into_iter().filter_map(|property| match property {
+                    Prop::AltIfName(name) => Some(name),
+                    _ => None,
+                }));
+            }
             LinkAttribute::LinkInfo(infos) => {
                 link.kind = infos.iter().find_map(|info| match info {
                     LinkInfo::Kind(InfoKind::Other(name)) => Some(name.clone()),
@@ -121,6 +131,12 @@ fn read(message: LinkMessage) -> Link {
         }
     }
     link
+}
+
+/// A link by any of its names.
+pub(crate) fn find<'a>(links: &'a [Link], name: &str) -> Result<&'a Link, IpError> {
+    let is_named = |link: &&Link| link.name == name || link.alternative_names.iter().any(|it| it == name);
+    links.iter().find(is_named).ok_or_else(|| IpError::NoDevice(name.to_owned()))
 }
 
 /// The name of a link by its number.
@@ -189,6 +205,13 @@ impl Link {
         text
     }
 
+    /// A line for each alternative name, with `end` before it.
+    pub(crate) fn name_lines(&self, end: &str) -> String {
+        self.alternative_names
+            .iter()
+            .fold(String::new(), |text, name| format!("{text}{end}    altname {name}"))
+    }
+
     pub(crate) fn brief(&self, links: &[Link]) -> String {
         format!("{:<16} {:<14} ", self.full_name(links), self.state)
     }
@@ -218,6 +241,7 @@ impl Link {
             broadcast: (with_hardware && !self.broadcast.is_empty())
                 .then(|| display::hardware(&self.broadcast, self.layer)),
             link_netnsid: self.peer_namespace.filter(|_| with_hardware),
+            altnames: self.alternative_names.clone(),
         }
     }
 }
@@ -249,7 +273,14 @@ pub(crate) fn show(call: &Call, links: &[Link]) -> String {
             let end = if call.form == Form::OneLine { "\\" } else { "\n" };
             wanted
                 .iter()
-                .map(|link| format!("{}{end}{}\n", link.headline(links, true), link.hardware_line()))
+                .map(|link| {
+                    format!(
+                        "{}{end}{}{}\n",
+                        link.headline(links, true),
+                        link.hardware_line(),
+                        link.name_lines(end)
+                    )
+                })
                 .collect()
         }
     }

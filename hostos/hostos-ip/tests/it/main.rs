@@ -12,6 +12,7 @@ ip link set left master br0
 ip link add host0 type veth peer name peer0
 ip link set peer0 up
 ip link set host0 address 02:00:00:00:00:07 mtu 1400
+ip link property add dev host0 altname enp9s0
 ip link set br0 up
 ip link set right up
 ip link set left up
@@ -50,6 +51,7 @@ const CALLS: &[&str] = &[
     "link show dev left",
     "link show type bridge",
     "link show up",
+    "link show enp9s0",
     "-o link",
     "-br link",
     "-j link",
@@ -132,4 +134,59 @@ fn ours_shows_what_iproute_shows() {
     let _ = std::fs::remove_dir_all(&dir);
     eprintln!("{} calls, {} differ", CALLS.len(), problems.len());
     assert!(problems.is_empty(), "{}", problems.join("\n\n"));
+}
+
+/// Some of them fail.
+const CHANGES: &str = "\
+link set lo up
+link add br0 address 02:00:00:00:00:01 type bridge stp_state 0
+link add name a type veth peer name b
+link add gone type bridge
+link del gone
+link del gone
+link set dev a address 02:00:00:00:00:02 mtu 1400 txqueuelen 7 promisc on arp off
+link set b name c address 02:00:00:00:00:03
+link set c master br0
+link set c nomaster
+l s c master br0
+link set a up
+addr add 10.1.0.2/24 brd + dev a
+addr add 10.1.0.2/24 dev a
+a a 10.1.0.3/24 dev a label a:1
+addr replace 10.1.0.4 dev a scope link
+addr add 10.1.0.5/24 dev a
+addr del 10.1.0.5/24 dev a
+addr add 192.0.2.1 peer 192.0.2.2/32 dev br0
+-6 addr add fd00::2/64 dev a nodad
+addr add 10.2.0.1/16 dev c
+addr add 10.2.0.2/16 dev c
+addr flush dev c
+route add default via 10.1.0.1
+route add default via 10.1.0.9
+route replace default via 10.1.0.8 dev a proto static
+route add 10.5.0.0/16 dev a src 10.1.0.2 metric 5 mtu 1300
+route add 10.6.0.0/16 via 172.16.0.1 dev a onlink table 1000
+route add blackhole 10.7.0.0/16
+route add 10.8.0.0/16 via 10.1.0.1
+route del 10.8.0.0/16
+route del 10.8.0.0/16
+route add default via fd00::1 dev a
+-6 route add fd01::/64 dev a
+-6 route del fd01::/64";
+
+#[test]
+fn ours_changes_what_iproute_changes() {
+    if !Command::new("unshare").args(["-n", "ip", "-V"]).output().is_ok_and(|out| out.status.success()) {
+        return must_run::skip("needs root, unshare and iproute2");
+    }
+    let outcome = |program: &str| {
+        let changes: String =
+            CHANGES.lines().map(|line| format!("{program} {line}; echo {line}: $?\n")).collect();
+        let script = changes + "ip addr; ip route show table all; ip -6 route";
+        let output = Command::new("unshare").args(["-n", "sh", "-c", &script]).output().expect("it runs");
+        // The kernel updates a link's state a moment after its flags.
+        String::from_utf8_lossy(&output.stdout).replace("LOWERLAYERDOWN", "DOWN")
+    };
+    let (ours, theirs) = (outcome(env!("CARGO_BIN_EXE_hostos-ip")), outcome("ip"));
+    assert!(ours == theirs && ours.contains("default via 10.1.0.8"), "{ours}\n--- iproute2\n{theirs}");
 }
