@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use hostos_net::{Configuration, Network, NetworkUpError, Places};
+use hostos_net::{CONTROL_SOCKET, Configuration, Network, NetworkUpError, Places};
 
 use crate::failure::sentence;
 use crate::keep;
@@ -55,6 +55,12 @@ async fn start(
     need: Need,
 ) -> Result<Network, NetworkUpError> {
     let mut network = Network::start(configuration, &Places::machine()).await?;
+    for warning in network.warnings() {
+        reporter.warn(warning);
+    }
+    if let Err(error) = network.listen(Path::new(CONTROL_SOCKET)) {
+        reporter.warn(format!("changed network files will need a reboot: {CONTROL_SOCKET}: {error}"));
+    }
     match network.wait_online(FIRST_ADDRESS).await {
         Err(error) if need == Need::Wanted => {
             let why = sentence(&error);

@@ -1,11 +1,13 @@
-//! The `.network` files of a machine, in the order in which they are tried.
+//! The `.network` files of a machine, in the order in which they are tried, and its `.netdev` files.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::file::{LinkFacts, NetworkFile};
+use crate::devices::Device;
+use crate::file::{Identity, LinkFacts, NetDev, NetworkFile, Stacking};
 use crate::links::Link;
+use crate::names;
 
 /// Where files are looked for; of two with the same name the later directory's counts.
 const DIRECTORIES: &[&str] = &["/usr/lib/systemd/network", "/run/systemd/network", "/etc/systemd/network"];
@@ -13,7 +15,8 @@ const DIRECTORIES: &[&str] = &["/usr/lib/systemd/network", "/run/systemd/network
 /// Every file, sorted by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Configuration {
-    files: Vec<NetworkFile>,
+    files: Vec<(NetworkFile, Stacking)>,
+    pub(crate) netdevs: Vec<NetDev>,
 }
 
 impl Configuration {
@@ -28,9 +31,9 @@ impl Configuration {
     pub fn below(directories: &[PathBuf]) -> (Self, Vec<String>) {
         let mut paths: BTreeMap<String, PathBuf> = BTreeMap::new();
         for directory in directories {
-            paths.extend(list(directory, "network"));
+            paths.extend(list(directory, "network").into_iter().chain(list(directory, "netdev")));
         }
-        let mut files = Vec::new();
+        let mut all = Self::default();
         let mut warnings = Vec::new();
         for (name, path) in paths {
             let mut drop_ins: BTreeMap<String, PathBuf> = BTreeMap::new();
@@ -49,18 +52,83 @@ impl Configuration {
                 continue;
             }
             let texts: Vec<&str> = texts.iter().map(String::as_str).collect();
-            let (file, found) = NetworkFile::parse(&name, &texts);
+            let found = if name.ends_with(".netdev") {
+                let (netdev, found) = NetDev::parse(&texts);
+                match netdev {
+                    Some(netdev) if all.netdevs.iter().any(|it| it.name == netdev.name) => {
+                        warnings.push(format!("{name}: an earlier file declares {}", netdev.name));
+                    }
+                    netdev => all.netdevs.extend(netdev),
+                }
+                found
+            } else {
+                let (file, stacking, found) = NetworkFile::parse_with_stacking(&name, &texts);
+                all.files.push((file, stacking));
+                found
+            };
             warnings.extend(found.into_iter().map(|warning| format!("{name}: {warning}")));
-            files.push(file);
         }
-        (Self { files }, warnings)
+        (all, warnings)
     }
 
     /// The first file that is for a link.
     #[must_use]
     pub fn find(&self, link: &Link) -> Option<&NetworkFile> {
-        let facts = facts(link);
-        self.files.iter().find(|file| file.matching.fits(&facts))
+        self.matching(&Device { link: link.clone(), ..Device::default() }).first().map(|&(file, _)| file)
+    }
+
+    /// The file that a link is configured by. What other software creates is left alone, unless a file means just that.
+    pub(crate) fn declared(&self, device: &Device) -> Option<&(NetworkFile, Stacking)> {
+        let name = device.link.name.as_str();
+        let is_engines = name.starts_with("docker") || name.starts_with("br-") && name.len() == 15;
+        let is_containers = device.kind == "veth" && name.len() > 9 && device.controller.is_some();
+        let is_foreign = (is_engines || is_containers) && !self.netdevs.iter().any(|it| it.name == name);
+        if name == "lo" || is_foreign {
+            return None;
+        }
+        let first = self.matching(device).first().copied();
+        first.filter(|(file, _)| device.link.physical || !file.matching.is_for_all())
+    }
+
+    fn matching(&self, device: &Device) -> Vec<&(NetworkFile, Stacking)> {
+        if self.files.is_empty() {
+            return Vec::new();
+        }
+        let (facts, identity) = facts(device);
+        self.files.iter().filter(|(file, _)| file.matching.fits_identity(&facts, &identity)).collect()
+    }
+
+    /// Warnings for files that match none of the links, and for references that lead nowhere.
+    pub(crate) fn unused(&self, devices: &[Device]) -> Vec<String> {
+        let matched: Vec<_> =
+            devices.iter().flat_map(|it| self.matching(it)).map(|(file, _)| &file.name).collect();
+        let names =
+            devices.iter().filter(|it| it.link.physical).map(|it| match it.alternative_names.as_slice() {
+                [] => it.link.name.clone(),
+                others => format!("{} ({})", it.link.name, others.join(", ")),
+            });
+        let hardware = names.collect::<Vec<_>>().join(", ");
+        let mut warnings = Vec::new();
+        for (file, stacking) in self.files.iter().filter(|(it, _)| !it.unmanaged && !it.matching.is_empty()) {
+            if !matched.contains(&&file.name) {
+                warnings.push(format!("{} matches no link; the network cards are {hardware}", file.name));
+            }
+            let vlans = stacking.vlans.iter().map(|name| ("vlan", name));
+            for (kind, name) in stacking.controller.iter().map(|(kind, name)| (*kind, name)).chain(vlans) {
+                if !self.netdevs.iter().any(|it| it.kind == kind && it.name == *name) {
+                    warnings.push(format!("{}: no .netdev file declares the {kind} {name}", file.name));
+                }
+            }
+        }
+        for vlan in self.netdevs.iter().filter(|it| it.kind == "vlan") {
+            if !devices.iter().any(|device| device.link.name == vlan.name) {
+                warnings.push(format!(
+                    "the VLAN {0} is not created: is VLAN={0} in its parent's file?",
+                    vlan.name
+                ));
+            }
+        }
+        warnings
     }
 }
 
@@ -71,12 +139,26 @@ fn list(directory: &Path, kind: &str) -> Vec<(String, PathBuf)> {
     paths.filter_map(|path| Some((path.file_name()?.to_str()?.to_owned(), path))).collect()
 }
 
-fn facts(link: &Link) -> LinkFacts {
+fn facts(device: &Device) -> (LinkFacts, Identity<'_>) {
+    let link = &device.link;
     let sys = Path::new("/sys/class/net").join(&link.name);
     let driver = fs::read_link(sys.join("device/driver")).ok();
     let driver = driver.and_then(|path| Some(path.file_name()?.to_str()?.to_owned())).unwrap_or_default();
-    let kind = if link.name == "lo" { "loopback" } else { "ether" };
-    LinkFacts { name: link.name.clone(), mac: link.mac.clone(), driver, kind: kind.to_owned() }
+    let kind = match device.kind.as_str() {
+        _ if link.name == "lo" => "loopback",
+        kind @ ("bond" | "bridge" | "vlan") => kind,
+        _ => "ether",
+    };
+    // The ports of a bond all have the same current address.
+    let is_port = device.controller.is_some() && !device.permanent.is_empty();
+    let mac = if is_port { device.permanent.clone() } else { link.mac.clone() };
+    let identity = Identity {
+        alternative_names: &device.alternative_names,
+        permanent: &device.permanent,
+        kind: &device.kind,
+        path: names::pci_address(&sys).map(|address| format!("pci-{address}")).unwrap_or_default(),
+    };
+    (LinkFacts { name: link.name.clone(), mac, driver, kind: kind.to_owned() }, identity)
 }
 
 #[cfg(test)]

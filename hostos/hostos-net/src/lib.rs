@@ -1,22 +1,26 @@
 //! The network of a machine: links, addresses, routes, DHCP, router advertisements and the resolver
-//! file, as `.network` files declare them.
+//! file, as `.network` and `.netdev` files declare them.
 //!
 //! Everything goes through rtnetlink and plain sockets; no helper program is started. IPv6 addresses
 //! come from router advertisements, which the kernel follows by itself, or from a DHCPv6 server where these say so;
 //! name servers in them are read here.
 
 mod configuration;
+mod control;
+mod devices;
 pub mod dhcp;
 mod dhcp6;
 pub mod file;
 mod lease;
 mod links;
 mod manager;
+mod names;
 pub mod ra;
 pub mod resolver;
 mod routes;
 
 pub use configuration::Configuration;
+pub use control::{CONTROL_SOCKET, networkctl};
 pub use lease::{Lease, LeaseRoute, LeaseStore};
 pub use links::{Link, Links, NetworkError};
 // Its name in earlier releases.

@@ -13,6 +13,7 @@ use rtnetlink::{Handle, LinkUnspec};
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 
+use crate::devices::Device;
 use crate::file::StaticAddress;
 
 /// Why the network is not as configured.
@@ -71,6 +72,10 @@ impl Links {
 
     /// Every interface, in the kernel's order.
     pub async fn list(&self) -> Result<Vec<Link>, NetworkError> {
+        Ok(self.devices().await?.into_iter().map(|device| device.link).collect())
+    }
+
+    pub(crate) async fn devices(&self) -> Result<Vec<Device>, NetworkError> {
         let failed = |source| NetworkError::Request { what: "list the links".to_owned(), source };
         let one = self.dumps.lock().await;
         let messages: Vec<_> = self.handle.link().get().execute().try_collect().await.map_err(failed)?;
@@ -85,16 +90,17 @@ impl Links {
                     physical: false,
                     carrier: message.header.flags.contains(LinkFlags::LowerUp),
                 };
+                let mut device = Device::default();
                 for attribute in message.attributes {
                     match attribute {
                         LinkAttribute::IfName(name) => link.name = name,
                         LinkAttribute::Address(mac) => link.mac = mac,
-                        _ => {}
+                        other => device.note(other),
                     }
                 }
                 link.physical = message.header.link_layer_type == LinkLayerType::Ether
                     && Path::new("/sys/class/net").join(&link.name).join("device").exists();
-                link
+                Device { link, ..device }
             })
             .collect())
     }

@@ -17,6 +17,17 @@ pub struct LinkFacts {
     pub kind: String,
 }
 
+/// What else is known of a link.
+#[derive(Debug, Default)]
+pub(crate) struct Identity<'a> {
+    pub(crate) alternative_names: &'a [String],
+    pub(crate) permanent: &'a [u8],
+    /// Such as `bond`; empty for hardware.
+    pub(crate) kind: &'a str,
+    /// Such as `pci-0000:00:03.0`.
+    pub(crate) path: String,
+}
+
 /// Patterns; all that are given must fit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Match {
@@ -24,6 +35,8 @@ pub struct Match {
     macs: Vec<Vec<u8>>,
     drivers: Vec<String>,
     kinds: Vec<String>,
+    netdev_kinds: Vec<String>,
+    paths: Vec<String>,
     /// An option that cannot be evaluated here: the file is for no link.
     impossible: bool,
 }
@@ -35,6 +48,8 @@ impl Match {
             "Name" | "OriginalName" => words(&mut self.names),
             "Driver" => words(&mut self.drivers),
             "Type" => words(&mut self.kinds),
+            "Kind" => words(&mut self.netdev_kinds),
+            "Path" => words(&mut self.paths),
             "MACAddress" | "PermanentMACAddress" => setting.list(&mut self.macs, mac),
             other => {
                 // Ignoring it would give links a network that was not meant for them.
@@ -47,7 +62,13 @@ impl Match {
     /// Whether nothing is said.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.names.is_empty() && self.macs.is_empty() && self.drivers.is_empty() && self.kinds.is_empty()
+        self.macs.is_empty() && self.has_no_pattern()
+    }
+
+    fn has_no_pattern(&self) -> bool {
+        [&self.names, &self.drivers, &self.kinds, &self.netdev_kinds, &self.paths]
+            .iter()
+            .all(|it| it.is_empty())
     }
 
     /// Whether it means every link there is.
@@ -59,22 +80,35 @@ impl Match {
     /// Whether a link is meant.
     #[must_use]
     pub fn fits(&self, link: &LinkFacts) -> bool {
+        self.fits_identity(link, &Identity::default())
+    }
+
+    pub(crate) fn fits_identity(&self, link: &LinkFacts, identity: &Identity<'_>) -> bool {
+        let names = [&link.name].into_iter().chain(identity.alternative_names);
+        let names: Vec<&str> = names.map(String::as_str).collect();
+        // These borrow their address from hardware, which is what an address alone stands for.
+        let is_borrowed = matches!(identity.kind, "bond" | "bridge" | "vlan") && self.has_no_pattern();
+        let has_address = |mac: &Vec<u8>| *mac == link.mac || mac == identity.permanent;
         !self.impossible
             && !self.is_empty()
-            && any(&self.names, &link.name)
-            && any(&self.drivers, &link.driver)
-            && any(&self.kinds, &link.kind)
-            && (self.macs.is_empty() || self.macs.contains(&link.mac))
+            && !is_borrowed
+            && any(&self.names, &names)
+            && any(&self.drivers, &[link.driver.as_str()])
+            && any(&self.kinds, &[link.kind.as_str()])
+            && any(
+                &self.netdev_kinds,
+                Vec::from_iter(Some(identity.kind).filter(|it| !it.is_empty())).as_slice(),
+            )
+            && any(&self.paths, &[identity.path.as_str()])
+            && (self.macs.is_empty() || self.macs.iter().any(has_address))
     }
 }
 
-/// Whether one pattern fits. A list that begins with `!` means all but what it names.
-fn any(patterns: &[String], text: &str) -> bool {
+/// Whether a pattern fits one of the texts. A list that begins with `!` means all but what it names.
+fn any(patterns: &[String], texts: &[&str]) -> bool {
     let Some(first) = patterns.first() else { return true };
-    match first.strip_prefix('!') {
-        None => patterns.iter().any(|pattern| matches(pattern, text)),
-        Some(first) => !matches(first, text) && !patterns[1..].iter().any(|pattern| matches(pattern, text)),
-    }
+    let fits = |pattern: &String| texts.iter().any(|text| matches(pattern.trim_start_matches('!'), text));
+    patterns.iter().any(fits) != first.starts_with('!')
 }
 
 /// `52:54:00:12:34:56`, `52-54-00-12-34-56` or `5254.0012.3456`.

@@ -6,14 +6,19 @@
 
 mod address;
 mod matching;
+mod netdev;
 mod sections;
+mod stacking;
 #[cfg(test)]
 mod tests;
 
 use std::net::IpAddr;
 
 pub use address::{Prefix, StaticAddress, StaticRoute};
+pub(crate) use matching::Identity;
 pub use matching::{LinkFacts, Match};
+pub(crate) use netdev::NetDev;
+pub(crate) use stacking::Stacking;
 
 use self::sections::{Setting, settings};
 
@@ -170,7 +175,12 @@ impl NetworkFile {
     /// Reads a file. Drop-ins are texts that come after the first.
     #[must_use]
     pub fn parse(name: &str, texts: &[&str]) -> (Self, Vec<Warning>) {
-        let mut warnings = Vec::new();
+        let (file, _, warnings) = Self::parse_with_stacking(name, texts);
+        (file, warnings)
+    }
+
+    pub(crate) fn parse_with_stacking(name: &str, texts: &[&str]) -> (Self, Stacking, Vec<Warning>) {
+        let (mut stacking, mut warnings) = (Stacking::default(), Vec::new());
         let mut file = Self {
             name: name.to_owned(),
             dhcp4: false,
@@ -185,7 +195,11 @@ impl NetworkFile {
                     "Route" => file.routes.extend(address::route(&section.settings, &mut warnings)),
                     name => {
                         for setting in &section.settings {
-                            if let Err(message) = file.set(name, setting) {
+                            let is_stacking =
+                                if name == "Network" { stacking.set(setting) } else { Ok(false) };
+                            let result = is_stacking
+                                .and_then(|is_set| if is_set { Ok(()) } else { file.set(name, setting) });
+                            if let Err(message) = result {
                                 warnings.push(Warning { line: setting.line, message });
                             }
                         }
@@ -197,7 +211,13 @@ impl NetworkFile {
             let message = "[Match] names no link, so the file is for none; `Name=*` means all".to_owned();
             warnings.push(Warning { line: 1, message });
         }
-        (file, warnings)
+        let has_addresses = file.dhcp4 || !file.addresses.is_empty() || !file.routes.is_empty();
+        if let Some((_, controller)) = stacking.controller.as_ref().filter(|_| has_addresses) {
+            let message = format!("a port gets no addresses or routes; give them to {controller}");
+            warnings.push(Warning { line: 1, message });
+            (file.dhcp4, file.addresses, file.routes) = (false, Vec::new(), Vec::new());
+        }
+        (file, stacking, warnings)
     }
 
     fn set(&mut self, section: &str, setting: &Setting) -> Result<(), String> {
@@ -239,11 +259,7 @@ impl NetworkFile {
                 self.mac =
                     Some(matching::mac(&setting.value).ok_or_else(|| setting.bad("a hardware address"))?);
             }
-            "MTUBytes" => {
-                let bytes = unit_file::parse_size(&setting.value).and_then(|size| u32::try_from(size).ok());
-                let sane = bytes.filter(|bytes| (68..=65_535).contains(bytes));
-                self.mtu = Some(sane.ok_or_else(|| setting.bad("a number of bytes from 68 to 65535"))?);
-            }
+            "MTUBytes" => self.mtu = Some(setting.mtu()?),
             "Unmanaged" => self.unmanaged = setting.boolean()?,
             "RequiredForOnline" => {
                 // States such as `degraded` are shades of yes.
@@ -257,6 +273,8 @@ impl NetworkFile {
     fn set_network(&mut self, setting: &Setting) -> Result<(), String> {
         match setting.key.as_str() {
             "Description" => {}
+            // Neither is ever done.
+            "LLDP" | "EmitLLDP" if setting.boolean() == Ok(false) => {}
             "DHCP" => {
                 self.dhcp4 = match setting.value.as_str() {
                     "ipv4" | "v4" => true,

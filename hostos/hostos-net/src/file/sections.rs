@@ -58,6 +58,17 @@ impl Setting {
         unit_file::parse_bool(&self.value).ok_or_else(|| self.bad("yes or no"))
     }
 
+    pub(super) fn mtu(&self) -> Result<u32, String> {
+        let bytes = unit_file::parse_size(&self.value).and_then(|size| u32::try_from(size).ok());
+        let sane = bytes.filter(|bytes| (68..=65_535).contains(bytes));
+        sane.ok_or_else(|| self.bad("a number of bytes from 68 to 65535"))
+    }
+
+    pub(super) fn link_name(&self) -> Result<String, String> {
+        let is_valid = crate::is_name(&self.value) && self.value.len() < 16;
+        is_valid.then(|| self.value.clone()).ok_or_else(|| self.bad("a link's name of up to 15 characters"))
+    }
+
     /// Adds each word to `list`; nothing at all empties it.
     pub(super) fn list<T>(&self, list: &mut Vec<T>, read: impl Fn(&str) -> Option<T>) -> Result<(), String> {
         if self.value.is_empty() {

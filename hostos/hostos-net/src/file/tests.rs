@@ -70,14 +70,14 @@ fn every_match_condition_must_hold() {
 #[test]
 fn unsupported_options_are_reported_with_their_line() {
     let (file, warnings) = parse(
-        "[Match]\nName=*\n[Network]\nDHCP=maybe\nVLAN=v1\nAddress=10.0.0.300/24\n[Bridge]\nCost=1\n[Route]\n\
+        "[Match]\nName=*\n[Network]\nDHCP=maybe\nXfrm=v1\nAddress=10.0.0.300/24\n[Bridge]\nCost=1\n[Route]\n\
          Gateway=nowhere\nDestination=10.0.0.0/8\n",
     );
     assert_eq!(
         warnings,
         [
             "line 4: DHCP= wants yes or no, not `maybe`",
-            "line 5: VLAN= of [Network] is not understood and not done",
+            "line 5: Xfrm= of [Network] is not understood and not done",
             "line 6: Address= wants an address with its prefix, such as 10.0.0.2/24, not `10.0.0.300/24`",
             "line 8: [Bridge] is not understood; `Cost` is not done",
             "line 10: Gateway= wants an address, not `nowhere`",

@@ -60,6 +60,13 @@ impl Learned {
         }
     }
 
+    /// Drops all that was learnt on a link.
+    pub(super) fn forget(&self, link: &str) {
+        for source in [Source::File, Source::Dhcp, Source::Dhcp6, Source::Router] {
+            self.note(source, link, Facts::default());
+        }
+    }
+
     pub(super) fn time_servers(&self) -> Vec<String> {
         let all = self.facts.lock().unwrap_or_else(PoisonError::into_inner);
         unique(all.values().flat_map(|facts| facts.ntp.iter().cloned()))

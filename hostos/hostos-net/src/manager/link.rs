@@ -12,6 +12,7 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::learned::{Facts, Learned, Source};
+use super::running::Plan;
 use super::{LinkEvent, NetworkPaths, NetworkUpError, Online};
 use crate::dhcp;
 use crate::file::{NetworkFile, Prefix, StaticRoute};
@@ -32,6 +33,9 @@ const BETWEEN_TRIES: Duration = Duration::from_secs(10);
 /// What the kernel refuses so often, it refuses for a reason that lasts until the lease is renewed.
 const APPLY_TRIES: u32 = 3;
 
+/// How often a VLAN looks whether its parent's task has brought that up, and the pause between.
+const PARENT: (u32, Duration) = (500, Duration::from_millis(10));
+
 /// One link and what is to become of it.
 pub(super) struct Managed {
     pub(super) links: Links,
@@ -39,13 +43,13 @@ pub(super) struct Managed {
     pub(super) file: NetworkFile,
     pub(super) learned: Arc<Learned>,
     leases: LeaseStore,
-    sender: mpsc::Sender<LinkEvent>,
+    /// None for a link that a boot does not wait for.
+    sender: Option<mpsc::Sender<LinkEvent>>,
 }
 
 /// Runs for ever.
 pub(super) async fn run(
-    link: Link,
-    file: NetworkFile,
+    plan: Plan,
     learned: Arc<Learned>,
     places: NetworkPaths,
     sender: mpsc::Sender<LinkEvent>,
@@ -55,6 +59,12 @@ pub(super) async fn run(
         Err(error) => return drop(sender.send(LinkEvent::Problem(error.into())).await),
     };
     let leases = LeaseStore::new(&places.leases);
+    let Plan { link, mut file, without_carrier, controller, is_auxiliary } = plan;
+    if controller.is_some() {
+        // They were set before it became a port.
+        (file.mac, file.mtu) = (None, None);
+    }
+    let sender = (!is_auxiliary).then_some(sender);
     let mut managed = Managed { links, link, file, learned, leases, sender };
     // Before the link is up, so that the first advertisement is heard.
     let routers = if managed.listens() { Listener::open(&managed.link.name).ok() } else { None };
@@ -63,13 +73,29 @@ pub(super) async fn run(
         managed.say(LinkEvent::Problem(error.into())).await;
         sleep(BETWEEN_TRIES).await;
     }
-    if !managed.wait_for_carrier(CARRIER).await {
+    if controller.is_some() && is_auxiliary {
+        return;
+    }
+    if !without_carrier && !managed.wait_for_carrier(CARRIER).await {
         managed.say(LinkEvent::Problem(NetworkUpError::NoCarrier(managed.link.name.clone()))).await;
         // A cable that is plugged in later is as good.
         while !managed.wait_for_carrier(FURTHER_CARRIER).await {}
     }
     let managed = managed;
     tokio::join!(managed.declared(), managed.leased(), managed.routed(routers));
+}
+
+/// Removes the static routes and addresses of a link's old plan that its new one does not have.
+pub(super) async fn withdraw(links: &Links, old: &Plan, new: Option<&Plan>) {
+    // The link itself may be gone.
+    for route in old.file.routes.iter().filter(|it| new.is_none_or(|new| !new.file.routes.contains(it))) {
+        let _ = links.remove_route(&old.link, route, 100 + old.link.index, RouteProtocol::Static).await;
+    }
+    for address in
+        old.file.addresses.iter().filter(|it| new.is_none_or(|new| !new.file.addresses.contains(it)))
+    {
+        let _ = links.remove_address(&old.link, address.prefix.address).await;
+    }
 }
 
 impl Managed {
@@ -79,7 +105,9 @@ impl Managed {
 
     /// The receiver may be gone.
     async fn say(&self, news: LinkEvent) {
-        let _ = self.sender.send(news).await;
+        if let Some(sender) = &self.sender {
+            let _ = sender.send(news).await;
+        }
     }
 
     pub(super) async fn online(&self, address: IpAddr, prefix: u8) {
@@ -102,16 +130,44 @@ impl Managed {
                 tracing::debug!(link = self.link.name, name, %error, "not set");
             }
         }
+        if self.file.mac.is_some() {
+            // A plan does not hold the current address of such a link.
+            let current = self.links.list().await?.into_iter().find(|it| it.index == self.link.index);
+            self.link.mac = current.map(|it| it.mac).unwrap_or_default();
+        }
         self.links.reshape(&self.link, self.file.mac.as_deref(), self.file.mtu).await?;
         if let Some(mac) = &self.file.mac {
             self.link.mac.clone_from(mac);
         }
         // What an earlier configuration left.
         self.links.remove_routes(&self.link).await?;
-        if !self.file.dhcp4 {
-            self.links.remove_other_ipv4(&self.link, &self.static_ipv4()).await?;
+        let mut keep = self.static_ipv4();
+        keep.extend(self.last_leased());
+        self.links.remove_other_ipv4(&self.link, &keep).await?;
+        for _ in 0..PARENT.0 {
+            match self.links.set_up(&self.link).await {
+                Err(NetworkError::Request { source: rtnetlink::Error::NetlinkError(error), .. })
+                    if error.raw_code() == -libc::ENETDOWN =>
+                {
+                    sleep(PARENT.1).await
+                }
+                other => return other,
+            }
         }
         self.links.set_up(&self.link).await
+    }
+
+    fn last_leased(&self) -> Option<Ipv4Addr> {
+        self.leases.load(&self.link.name).filter(|_| self.file.dhcp4).map(|lease| lease.address)
+    }
+
+    /// Only a lease's own address is removed: a unit may have added others with `ip`.
+    async fn give_up(&self, address: Ipv4Addr) {
+        if !self.static_ipv4().contains(&address)
+            && let Err(error) = self.links.remove_address(&self.link, address.into()).await
+        {
+            warn!(link = self.link.name, %error, "address not removed");
+        }
     }
 
     async fn wait_for_carrier(&self, limit: Duration) -> bool {
@@ -173,10 +229,13 @@ impl Managed {
             return;
         }
         let name = self.name();
-        let mut routes = Vec::new();
+        let (mut routes, mut held) = (Vec::new(), self.last_leased());
         loop {
             let mut lease = self.obtain(name.as_deref()).await;
             let lost = loop {
+                if let Some(old) = held.replace(lease.address).filter(|old| *old != lease.address) {
+                    self.give_up(old).await;
+                }
                 for _ in 0..APPLY_TRIES {
                     match self.apply(&lease, &mut routes).await {
                         Ok(()) => {
@@ -208,9 +267,7 @@ impl Managed {
             warn!(link = self.link.name, address = %lease.address, reason = %lost, "address given up");
             self.leases.forget(&self.link.name);
             routes.clear();
-            if let Err(error) = self.links.remove_other_ipv4(&self.link, &self.static_ipv4()).await {
-                warn!(link = self.link.name, %error, "address not removed");
-            }
+            self.give_up(lease.address).await;
             self.learned.note(Source::Dhcp, &self.link.name, Facts::default());
         }
     }
@@ -251,9 +308,6 @@ impl Managed {
         let dhcp = &self.file.dhcp;
         let address = IpAddr::V4(lease.address);
         self.links.add_address(&self.link, address, lease.prefix).await?;
-        let mut keep = self.static_ipv4();
-        keep.push(lease.address);
-        self.links.remove_other_ipv4(&self.link, &keep).await?;
         if let Some(mtu) = lease.mtu.filter(|mtu| dhcp.use_mtu && *mtu >= 576) {
             self.links.reshape(&self.link, None, Some(mtu.into())).await?;
         }

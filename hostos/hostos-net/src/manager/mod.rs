@@ -6,24 +6,31 @@
 mod learned;
 mod link;
 mod routers;
+mod running;
+mod stack;
 
 use std::collections::BTreeSet;
+use std::fs;
+use std::io;
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::mpsc;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout_at};
-use tracing::info;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::configuration::Configuration;
+use crate::control;
 use crate::dhcp::DhcpError;
-use crate::file::NetworkFile;
-use crate::links::{Link, Links, NetworkError};
+use crate::links::NetworkError;
 
 use self::learned::{Facts, Learned, Source};
+use self::running::Running;
 
 /// How much longer a lease is waited for once a router has given an address of IPv6.
 const LEASE_AFTER_IPV6: Duration = Duration::from_secs(10);
@@ -96,7 +103,9 @@ pub struct Network {
     leased: BTreeSet<String>,
     /// An IPv6 address of a link whose lease is still to come.
     fallback: Option<Online>,
-    _tasks: JoinSet<()>,
+    warnings: Vec<String>,
+    running: Arc<Mutex<Running>>,
+    tasks: JoinSet<()>,
 }
 
 impl Network {
@@ -120,39 +129,62 @@ impl Network {
     /// # Errors
     /// The kernel does not answer.
     pub async fn start(configuration: &Configuration, places: &NetworkPaths) -> Result<Self, NetworkUpError> {
-        let links = Links::connect()?;
-        let all = links.list().await?;
-        if let Some(loopback) = all.iter().find(|link| link.name == "lo") {
-            links.set_up(loopback).await?;
-        }
-        let managed: Vec<(Link, NetworkFile)> =
-            all.into_iter().filter_map(|link| plan(configuration, link)).collect();
         let learned = Arc::new(Learned::new(places.clone()));
         let (sender, news) = mpsc::channel(64);
-        let mut tasks = JoinSet::new();
-        let hopes = managed.iter().filter(|(_, file)| !file.unmanaged && file.required).count();
-        let none = managed.is_empty();
-        let leased: BTreeSet<String> =
-            managed.iter().filter(|(_, file)| file.dhcp4).map(|(link, _)| link.name.clone()).collect();
-        if none {
+        let mut running = Running::new(learned.clone(), places.clone(), sender.clone());
+        let (plans, warnings) = running.apply(configuration, &[]).await?;
+        let awaited = plans.iter().filter(|it| !it.file.unmanaged && it.file.required && !it.is_auxiliary);
+        if plans.is_empty() {
             let _ = sender.try_send(LinkEvent::Problem(NetworkUpError::NoLink));
-        }
-        for (link, file) in managed {
-            if file.unmanaged {
-                continue;
-            }
-            info!(link = link.name, file = file.name, "link is configured");
-            tasks.spawn(link::run(link, file, learned.clone(), places.clone(), sender.clone()));
         }
         Ok(Self {
             online: None,
             learned,
             news: Some(news),
-            hopes: hopes + usize::from(none),
-            leased,
+            hopes: awaited.count() + usize::from(plans.is_empty()),
+            leased: plans.iter().filter(|it| it.file.dhcp4).map(|it| it.link.name.clone()).collect(),
             fallback: None,
-            _tasks: tasks,
+            warnings,
+            running: Arc::new(Mutex::new(running)),
+            tasks: JoinSet::new(),
         })
+    }
+
+    /// What could not be set up at the start, and the files that match no link.
+    #[must_use]
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// Changes the links whose configuration differs from the one in force, and returns warnings.
+    ///
+    /// # Errors
+    /// The kernel does not answer.
+    pub async fn reload(&self, configuration: &Configuration) -> Result<Vec<String>, NetworkError> {
+        Ok(self.running.lock().await.apply(configuration, &[]).await?.1)
+    }
+
+    /// Serves `networkctl` on a socket, in a new directory that only its owner can enter.
+    ///
+    /// # Errors
+    /// The socket cannot be created.
+    pub fn listen(&mut self, socket: &Path) -> io::Result<()> {
+        if let Some(directory) = socket.parent() {
+            fs::create_dir_all(directory.parent().unwrap_or(directory))?;
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+        }
+        let _ = fs::remove_file(socket);
+        let (listener, running) = (UnixListener::bind(socket)?, self.running.clone());
+        // One client at a time.
+        self.tasks.spawn(async move {
+            loop {
+                match listener.accept().await {
+                    Ok((stream, _)) => drop(timeout(control::LIMIT, reply(stream, &running)).await),
+                    Err(_) => sleep(Duration::from_secs(1)).await,
+                }
+            }
+        });
+        Ok(())
     }
 
     /// Returns once one link has an address, or none must have one. May be called again after an error: the
@@ -253,15 +285,16 @@ impl Network {
     }
 }
 
-/// What becomes of a link; nothing if it is none of ours.
-fn plan(configuration: &Configuration, link: Link) -> Option<(Link, NetworkFile)> {
-    if link.name == "lo" {
-        return None;
+/// Applies the machine's files for one client of the socket.
+async fn reply(mut stream: UnixStream, running: &Mutex<Running>) -> io::Result<()> {
+    let mut request = String::new();
+    BufReader::new((&mut stream).take(4096)).read_line(&mut request).await?;
+    let again: Vec<&str> = request.split_whitespace().collect();
+    let (configuration, mut lines) = Configuration::read();
+    let applied = running.lock().await.apply(&configuration, &again).await;
+    match applied {
+        Ok((_, warnings)) => lines.extend(warnings.into_iter().chain([control::DONE.to_owned()])),
+        Err(error) => lines.push(error.to_string()),
     }
-    match configuration.find(&link) {
-        // What software makes is software's, unless a file means just that.
-        Some(file) if link.physical || !file.matching.is_for_all() => Some((link, file.clone())),
-        None if link.physical => Some((link, NetworkFile::automatic())),
-        _ => None,
-    }
+    stream.write_all((lines.join("\n") + "\n").as_bytes()).await
 }

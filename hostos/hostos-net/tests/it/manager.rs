@@ -124,6 +124,47 @@ fn a_declared_network_replaces_a_leased_one() {
 }
 
 #[test]
+fn a_bridge_is_built_changed_and_removed_while_the_network_runs() {
+    with_neighbour(|_| {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let directory = dir.path().join("bridged");
+        fs::create_dir(&directory).expect("made");
+        let write = |name: &str, text: &str| fs::write(directory.join(name), text).expect("written");
+        let read = || Configuration::below(std::slice::from_ref(&directory)).0;
+        write("br0.netdev", "[NetDev]\nName=br0\nKind=bridge\n[Bridge]\nPriority=7\n");
+        write("port.network", "[Match]\nName=enp9*\n[Network]\nBridge=br0\n");
+        write("br0.network", &DHCP.replace("veth0", "br0"));
+        write("typo.network", "[Match]\nName=eht0\n[Network]\nBond=bond0\n");
+        ip("link property add dev veth0 altname enp9s0");
+        up(dir.path(), DHCP, async |network| {
+            let has_lease = |link: &str| ip(&format!("-4 addr show dev {link}")).contains("10.77.0.42/24");
+            let warnings = network.reload(&read()).await.expect("it is applied");
+            assert!(
+                warnings.len() == 2 && warnings[0].starts_with("typo.network matches no link"),
+                "{warnings:?}"
+            );
+            eventually("the bridge has the lease", || has_lease("br0") && !has_lease("veth0")).await;
+            assert!(ip("-d link show br0").contains(" priority 7 "));
+
+            ip("addr add 192.0.2.7/32 dev br0");
+            network.reload(&read()).await.expect("it is applied");
+            tokio::time::sleep(Duration::from_millis(300)).await;
+            assert!(ip("addr show dev br0").contains("192.0.2.7"), "an unchanged link is left alone");
+
+            write("br0.netdev", "[NetDev]\nName=br0\nKind=bridge\n[Bridge]\nPriority=8\n");
+            network.reload(&read()).await.expect("it is applied");
+            assert!(ip("-d link show br0").contains(" priority 8 "));
+            eventually("the new bridge has the lease", || has_lease("br0")).await;
+
+            network.reload(&configuration(dir.path(), DHCP)).await.expect("it is applied");
+            eventually("the link has the lease again", || has_lease("veth0")).await;
+            assert!(!ip("link").contains("br0"));
+        })
+        .expect("it comes up");
+    });
+}
+
+#[test]
 fn a_router_alone_makes_a_network() {
     with_neighbour(|neighbour| {
         neighbour.mute.store(true, Ordering::SeqCst);

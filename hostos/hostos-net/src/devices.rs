@@ -1,0 +1,125 @@
+//! Links that are built from others, through rtnetlink: what they are part of, and creating and deleting them.
+
+use std::path::Path;
+
+use rtnetlink::LinkUnspec;
+use rtnetlink::packet_core::DefaultNla;
+use rtnetlink::packet_route::link::{
+    InfoBond, InfoBridge, InfoData, InfoKind, InfoVlan, LinkAttribute, LinkInfo, LinkMessage, Prop,
+};
+
+use crate::file::NetDev;
+use crate::links::{Link, Links, NetworkError};
+use crate::names;
+
+/// A link, with all that `[Match]` and stacking need to know of it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Device {
+    pub(crate) link: Link,
+    pub(crate) alternative_names: Vec<String>,
+    /// The hardware's own address: a port of a bond has the bond's as its current one.
+    pub(crate) permanent: Vec<u8>,
+    /// Such as `bond`; empty for hardware.
+    pub(crate) kind: String,
+    /// The bond or bridge that it is a port of.
+    pub(crate) controller: Option<u32>,
+    /// The link that a VLAN is on.
+    pub(crate) parent: Option<u32>,
+}
+
+impl Device {
+    /// Takes what [`Link`] has no field for.
+    pub(crate) fn note(&mut self, attribute: LinkAttribute) {
+        match attribute {
+            LinkAttribute::PermAddress(address) => self.permanent = address,
+            LinkAttribute::Controller(index) => self.controller = Some(index),
+            LinkAttribute::Link(index) => self.parent = Some(index),
+            LinkAttribute::PropList(properties) => {
+                for property in properties {
+                    if let Prop::AltIfName(name) = property {
+                        self.alternative_names.push(name);
+                    }
+                }
+            }
+            LinkAttribute::LinkInfo(infos) => {
+                for info in infos {
+                    if let LinkInfo::Kind(kind) = info {
+                        self.kind = kind.to_string();
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+fn failed(what: String) -> impl Fn(rtnetlink::Error) -> NetworkError {
+    move |source| NetworkError::Request { what: what.clone(), source }
+}
+
+impl Links {
+    /// Gives hardware its predictable names as alternative ones.
+    pub(crate) async fn add_names(&self, device: &mut Device) {
+        for name in names::predictable(Path::new("/sys"), &device.link.name, &device.permanent) {
+            // Firmware may give two cards the same index or slot: the first keeps the name.
+            let request = self.handle.link().property_add(device.link.index).alt_ifname(&[name.as_str()]);
+            if request.execute().await.is_ok() {
+                device.alternative_names.push(name);
+            }
+        }
+    }
+
+    /// Creates a link; a VLAN on `parent`.
+    pub(crate) async fn create(&self, netdev: &NetDev, parent: Option<u32>) -> Result<(), NetworkError> {
+        let options = netdev.options.iter().map(|(number, bytes)| DefaultNla::new(*number, bytes.clone()));
+        let data = match netdev.kind.as_str() {
+            "bond" => Some(InfoData::Bond(options.map(InfoBond::Other).collect())),
+            "bridge" => Some(InfoData::Bridge(options.map(InfoBridge::Other).collect())),
+            "vlan" => Some(InfoData::Vlan(options.map(InfoVlan::Other).collect())),
+            _ => None,
+        };
+        let mut info = vec![LinkInfo::Kind(InfoKind::from(netdev.kind.as_str()))];
+        info.extend(data.map(LinkInfo::Data));
+        let mut message = LinkMessage::default();
+        message.attributes = vec![LinkAttribute::IfName(netdev.name.clone()), LinkAttribute::LinkInfo(info)];
+        message.attributes.extend(netdev.mtu.map(LinkAttribute::Mtu));
+        message.attributes.extend(netdev.mac.clone().map(LinkAttribute::Address));
+        message.attributes.extend(parent.map(LinkAttribute::Link));
+        let request = self.handle.link().add(message);
+        request.execute().await.map_err(failed(format!("create the {} {}", netdev.kind, netdev.name)))
+    }
+
+    /// Its VLANs go with it, and its ports are released.
+    pub(crate) async fn delete(&self, link: &Link) -> Result<(), NetworkError> {
+        self.handle.link().del(link.index).execute().await.map_err(failed(format!("delete {}", link.name)))
+    }
+
+    /// Makes `port` a port of a bond or bridge, or of none. It is down afterwards, unless a bond brings it up.
+    pub(crate) async fn set_controller(
+        &self,
+        port: &Link,
+        controller: Option<&Link>,
+    ) -> Result<(), NetworkError> {
+        let failed = failed(match controller {
+            Some(controller) => format!("add {} to {}", port.name, controller.name),
+            None => format!("release {}", port.name),
+        });
+        let change = || LinkUnspec::new_with_index(port.index);
+        for message in [change().down(), change().controller(controller.map_or(0, |it| it.index))] {
+            self.handle.link().set(message.build()).execute().await.map_err(&failed)?;
+        }
+        Ok(())
+    }
+
+    /// Makes a bond use this port whenever it can.
+    pub(crate) async fn set_primary(&self, bond: &Link, port: &Link) -> Result<(), NetworkError> {
+        let data = LinkInfo::Data(InfoData::Bond(vec![InfoBond::Primary(port.index)]));
+        let mut message = LinkUnspec::new_with_index(bond.index).build();
+        message.attributes.push(LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Bond), data]));
+        let request = self.handle.link().change(message);
+        request
+            .execute()
+            .await
+            .map_err(failed(format!("make {} the primary port of {}", port.name, bond.name)))
+    }
+}
