@@ -20,10 +20,13 @@ pub(crate) const ENGINE: &str = "docker.service";
 pub(crate) const SSH: &str = "sshd.socket";
 pub(crate) const KV: &str = "kv.service";
 pub(crate) const FLEET: &str = "fleet.service";
+/// A machine that is open against its config is not ready.
+pub(crate) const FIREWALL: &str = "iptables-restore.service";
+pub(crate) const FIREWALL6: &str = "ip6tables-restore.service";
 
 /// Daemons that say themselves when they serve. A kv says so as etcd does, once it has a leader, which may
 /// need other machines; the fleet agent starts after it.
-pub(crate) const NOTIFYING: [&str; 2] = [ENGINE, SSH];
+pub(crate) const NOTIFYING: [&str; 4] = [ENGINE, SSH, FIREWALL, FIREWALL6];
 
 /// What becomes of a unit.
 #[derive(Debug)]
@@ -109,7 +112,7 @@ pub(crate) fn start(reporter: &Reporter) -> Result<(Units, mpsc::UnboundedReceiv
             tracing::info!(unit, %error, "not started");
         }
     }
-    let expected = [ENGINE, SSH, KV, FLEET]
+    let expected = [ENGINE, SSH, KV, FLEET, FIREWALL, FIREWALL6]
         .into_iter()
         .filter(|unit| supervisor.state(unit).is_some_and(|state| is_coming(&state)));
     let expected = expected.collect();

@@ -9,6 +9,7 @@
 //! Netns::remove(path)                                   after the container's end; its veth goes by itself
 //! Firewall::new().set_networks(networks)                one nft table a family, replaced atomically
 //! firewall.change(&closed, &opened)                     published ports and links, one by one
+//! load_host_firewall(&ruleset)                          the operator's rules, in tables of their own
 //! conntrack::forget(ipv6, is_stale)                     connections that would keep an old translation
 //! Monitor::new()?.changed().await; firewall.heal()      restores it after a flush from outside
 //! Ports::new().reserve(protocol, ips, range)            holds the host port against other programs
@@ -48,6 +49,6 @@ pub use error::NetError;
 pub use mac::{address_by_mac, mac_of};
 pub use netlink::NetlinkError;
 pub use netns::Netns;
-pub use nft::{Firewall, Monitor, Openings, Rules, TABLE, USER_CHAIN};
+pub use nft::{Firewall, Monitor, Openings, Rules, TABLE, USER_CHAIN, load_host_firewall};
 pub use ports::{Ports, has_ipv6};
 pub use subnet::Subnet;

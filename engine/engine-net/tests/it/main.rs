@@ -3,6 +3,7 @@
 //! Needs root. Each test moves its thread into a new network and mount
 //! namespace, so the host's interfaces, routes and firewall are never touched.
 
+mod host;
 mod interception;
 mod ipv4;
 mod overlay;

@@ -1,5 +1,7 @@
 //! The kernel's rule expressions: load something, compare it, act.
 
+pub(super) mod steps;
+
 use std::net::Ipv4Addr;
 
 use super::published::Set;

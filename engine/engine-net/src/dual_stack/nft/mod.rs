@@ -8,6 +8,7 @@
 
 pub(crate) mod balancer;
 mod expression;
+mod host;
 mod monitor;
 mod published;
 pub(crate) mod resolver;
@@ -24,6 +25,7 @@ use crate::dual_stack::error::NetError;
 use crate::dual_stack::model::{Link, Network, PublishedPort};
 pub use engine_types::network::Openings;
 
+pub use host::load_host_firewall;
 pub use monitor::Monitor;
 use published::Published;
 use rules::{Chain, Circumstances};

@@ -16,7 +16,7 @@ const SUBSYSTEM: u16 = 10 << 8;
 const NEW_TABLE: u16 = SUBSYSTEM;
 const DELETE_TABLE: u16 = SUBSYSTEM | 2;
 const NEW_CHAIN: u16 = SUBSYSTEM | 3;
-const NEW_RULE: u16 = SUBSYSTEM | 6;
+pub(super) const NEW_RULE: u16 = SUBSYSTEM | 6;
 const GET_RULE: u16 = SUBSYSTEM | 7;
 const DELETE_RULE: u16 = SUBSYSTEM | 8;
 const NEW_SET: u16 = SUBSYSTEM | 9;
@@ -148,7 +148,14 @@ fn about(kind: u16, flags: u16, family: Family, name: &str, action: &str) -> Mes
     about_in(TABLE, kind, flags, family, name, action)
 }
 
-fn about_in(table: &str, kind: u16, flags: u16, family: Family, name: &str, action: &str) -> Message {
+pub(super) fn about_in(
+    table: &str,
+    kind: u16,
+    flags: u16,
+    family: Family,
+    name: &str,
+    action: &str,
+) -> Message {
     let mut message = Message::new(kind, flags, &header(family.number()), format!("{action} {name}"));
     message.text(1, table).text(2, name);
     message
@@ -311,7 +318,12 @@ fn encode(element: &Element, message: &mut Message) {
     }
 }
 
-fn new_chain(table: &str, family: Family, name: &str, hook: Option<super::rules::Hook>) -> Message {
+pub(super) fn new_chain(
+    table: &str,
+    family: Family,
+    name: &str,
+    hook: Option<super::rules::Hook>,
+) -> Message {
     let purpose = format!("create the firewall chain {name}");
     let mut message = Message::new(NEW_CHAIN, CREATE, &header(family.number()), purpose);
     message.text(1, table).text(3, name);

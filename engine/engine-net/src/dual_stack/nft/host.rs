@@ -1,0 +1,125 @@
+//! The host's own firewall, from a file in the format of `iptables-save`.
+//!
+//! Each table of the file becomes a table `host-NAME` beside the engine's. A packet must pass both, so neither can
+//! flush or overrule the other. Three things are added to `filter`, because such files count on them: the jump to
+//! `DOCKER-USER`, an exception from the policy of `FORWARD` for the engine's bridges, and DHCPv4, whose client
+//! bypasses the firewall on other systems.
+
+use iptables_rules::{Chain, Field, Ruleset, Step, Table, USER_CHAIN};
+
+use super::expression::steps;
+use super::rules::{FORWARD, Family, Hook, INPUT, OUTPUT, POSTROUTING};
+use super::transaction::{NEW_RULE, about_in, commit, delete_table, new_chain, new_table_named};
+use crate::dual_stack::error::NetError;
+use crate::dual_stack::netlink::{APPEND, CREATE, Message};
+
+/// Replaces the tables that the file names, all of them or none.
+pub fn load_host_firewall(ruleset: &Ruleset) -> Result<(), NetError> {
+    let family = if ruleset.ipv6 { Family::Ip6 } else { Family::Ip };
+    commit(ruleset.tables.iter().flat_map(|table| replace(table, family)).collect())
+}
+
+fn replace(table: &Table, family: Family) -> Vec<Message> {
+    const POLICY: u16 = 5;
+    let name = format!("host-{}", table.name);
+    // Only a table that exists can be deleted.
+    let mut batch =
+        vec![new_table_named(&name, family), delete_table(&name, family), new_table_named(&name, family)];
+    let mut rules = Vec::new();
+    for chain in &table.chains {
+        let own = rules_of(table, chain, family);
+        if chain.hook.is_some() && own.is_empty() && !chain.drops {
+            continue;
+        }
+        let mut message = new_chain(&name, family, &chain.name, chain.hook.map(|it| hook(&table.name, it)));
+        if chain.hook.is_some() {
+            message.big(POLICY, u32::from(!chain.drops));
+        }
+        batch.push(message);
+        for (line, rule) in own {
+            let action =
+                line.map_or("add a rule to".into(), |line| format!("add the rule of line {line} to"));
+            let mut message = about_in(&name, NEW_RULE, CREATE | APPEND, family, &chain.name, &action);
+            message.nest(4, |list| steps::encode(&rule, family, list));
+            rules.push(message);
+        }
+    }
+    // A jump needs its chain.
+    batch.extend(rules);
+    batch
+}
+
+/// With iptables' priorities, but NAT comes just before the engine's: the first translation counts.
+fn hook(table: &str, number: u32) -> Hook {
+    let (kind, priority) = match (table, number) {
+        ("nat", INPUT | POSTROUTING) => ("nat", 99),
+        ("nat", _) => ("nat", -101),
+        ("raw", _) => ("filter", -300),
+        ("mangle", _) => ("filter", -150),
+        _ => ("filter", 0),
+    };
+    Hook { kind, number, priority }
+}
+
+/// A chain's rules with their lines in the file, and those that are added.
+fn rules_of(table: &Table, chain: &Chain, family: Family) -> Vec<(Option<usize>, Vec<Step>)> {
+    let own =
+        chain.rules.iter().flat_map(|rule| rule.variants.iter().map(|it| (Some(rule.line), it.clone())));
+    let mut rules: Vec<_> = own.collect();
+    let is_used = chain.drops || !rules.is_empty();
+    match chain.hook.filter(|_| table.name == "filter") {
+        Some(INPUT) if is_used && family == Family::Ip => rules.insert(0, (None, accept_udp(67, 68))),
+        Some(OUTPUT) if is_used && family == Family::Ip => rules.insert(0, (None, accept_udp(68, 67))),
+        Some(FORWARD) => {
+            let jump = vec![Step::Jump(USER_CHAIN.into())];
+            if !rules.iter().any(|(_, rule)| *rule == jump) {
+                rules.insert(0, (None, jump));
+            }
+            if chain.drops {
+                rules.extend(container_traffic().into_iter().map(|rule| (None, rule)));
+            }
+        }
+        _ => {}
+    }
+    rules
+}
+
+fn accept_udp(from: u16, to: u16) -> Vec<Step> {
+    const PROTOCOL: Field = Field::Meta(16);
+    let ports = [from.to_be_bytes(), to.to_be_bytes()].concat();
+    vec![equals(PROTOCOL, &[17]), equals(Field::Transport(0), &ports), Step::Accept]
+}
+
+/// What leaves a bridge of the engine, and what enters one as a reply or through a published port.
+fn container_traffic() -> Vec<Vec<Step>> {
+    const INPUT_NAME: Field = Field::Meta(6);
+    const OUTPUT_NAME: Field = Field::Meta(7);
+    let is_reply = any_bit(Field::Connection(0), &6u32.to_ne_bytes());
+    let is_published = any_bit(Field::Connection(2), &32u32.to_ne_bytes());
+    let mut rules = Vec::new();
+    for (field, condition) in
+        [(INPUT_NAME, None), (OUTPUT_NAME, Some(is_reply)), (OUTPUT_NAME, Some(is_published))]
+    {
+        // `br-` and twelve digits of an id, unlike an operator's `br-lan`.
+        let has_full_length = any_bit(field, &0xff00u128.to_be_bytes());
+        let bridges = [
+            vec![equals(field, b"docker0\0")],
+            vec![equals(field, b"docker_gwbridge\0")],
+            vec![equals(field, b"br-"), has_full_length],
+        ];
+        for mut rule in bridges {
+            rule.extend(condition.clone().into_iter().chain([Step::Accept]));
+            rules.push(rule);
+        }
+    }
+    rules
+}
+
+fn equals(field: Field, value: &[u8]) -> Step {
+    Step::Test { field, mask: None, low: value.into(), high: value.into(), negated: false }
+}
+
+fn any_bit(field: Field, mask: &[u8]) -> Step {
+    let zero = vec![0; mask.len()];
+    Step::Test { field, mask: Some(mask.into()), low: zero.clone(), high: zero, negated: true }
+}
