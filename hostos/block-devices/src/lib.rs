@@ -1,30 +1,31 @@
 //! Block devices by the names that configs and unit files use, and what is on them.
 //!
-//! There is no udev in the image, so nothing makes the links below `/dev/disk/by-*`: they are worked out here from
-//! the disks themselves. This crate only reads.
+//! Names below `/dev/disk/by-*` are worked out from the disks themselves, so they are right before PID 1 has created
+//! or updated their links. This crate only reads.
 
+mod names;
 mod partition;
 mod probe;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
+pub use names::links_of;
 pub use partition::disk_of;
 pub use probe::{Found, probe};
 
 /// The device of that name, if it is there now: a path (also one below `/dev/disk/by-label`, `by-uuid`,
-/// `by-partlabel`, `by-partuuid` or `by-id`), or a tag as in fstab, such as `LABEL=data`.
+/// `by-partlabel`, `by-partuuid`, `by-id` or `by-path`), or a tag as in fstab, such as `LABEL=data`.
 #[must_use]
 pub fn find(name: &str) -> Option<PathBuf> {
-    let (by, wanted) = match tag(name) {
-        Some(tag) => tag,
-        None if Path::new(name).exists() => return Some(name.into()),
-        None => {
-            let (by, wanted) = name.strip_prefix("/dev/disk/by-")?.split_once('/')?;
-            (by, unescape(wanted))
-        }
+    let link = || name.strip_prefix("/dev/disk/by-")?.split_once('/').map(|(by, it)| (by, unescape(it)));
+    let Some((by, wanted)) = tag(name).or_else(link) else {
+        return Path::new(name).exists().then(|| name.into());
     };
-    block_devices().into_iter().find(|device| answers_to(device, by, &wanted))
+    let found = block_devices().into_iter().find(|device| answers_to(device, by, &wanted));
+    // A link that another program created. One for a label or a UUID may be out of date.
+    let is_content = matches!(by, "label" | "uuid" | "partlabel" | "partuuid");
+    found.or_else(|| fs::canonicalize(name).ok().filter(|_| !is_content))
 }
 
 /// Whether a name stands for a device that has to be looked for, and not for a file or a remote directory.
@@ -65,7 +66,7 @@ fn answers_to(device: &Path, by: &str, wanted: &str) -> bool {
         "partuuid" => property(device, "PARTUUID")
             .or_else(|| partition::uuid_of(device))
             .is_some_and(|uuid| uuid.eq_ignore_ascii_case(wanted)),
-        "id" => id(device).is_some_and(|id| id == wanted),
+        "id" | "path" => names::hardware_links(device).contains(&format!("by-{by}/{wanted}")),
         _ => false,
     }
 }
@@ -79,15 +80,6 @@ fn sys(device: &Path) -> PathBuf {
 fn property(device: &Path, key: &str) -> Option<String> {
     let text = fs::read_to_string(sys(device).join("uevent")).ok()?;
     text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('=').map(str::to_owned))
-}
-
-/// `virtio-SERIAL`, with `-partN` for a partition.
-fn id(device: &Path) -> Option<String> {
-    if let Some((disk, number)) = disk_of(device) {
-        return Some(format!("{}-part{number}", id(&disk)?));
-    }
-    let serial = fs::read_to_string(sys(device).join("serial")).ok()?;
-    Some(serial.trim()).filter(|serial| !serial.is_empty()).map(|serial| format!("virtio-{serial}"))
 }
 
 /// udev writes the bytes that cannot stand in a file name as `\xNN`.

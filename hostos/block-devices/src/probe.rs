@@ -24,11 +24,15 @@ pub struct Found {
 /// # Errors
 /// It cannot be read.
 pub fn probe(device: &Path) -> io::Result<Found> {
-    let file = File::open(device)?;
+    probe_at(&File::open(device)?, 0, u64::MAX)
+}
+
+/// The same for `size` bytes of a disk.
+pub(crate) fn probe_at(file: &File, start: u64, size: u64) -> io::Result<Found> {
     let mut head = vec![0; 72 * 1024];
-    let mut length = 0;
-    while length < head.len() {
-        match file.read_at(&mut head[length..], length as u64) {
+    let (mut length, end) = (0, size.min(head.len() as u64) as usize);
+    while length < end {
+        match file.read_at(&mut head[length..end], start + length as u64) {
             Ok(0) => break,
             Ok(read) => length += read,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

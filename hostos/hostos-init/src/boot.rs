@@ -130,6 +130,9 @@ async fn prepare(reporter: &Reporter) -> Result<(Network, bool), Failure> {
     for warning in md_raid::start_listed() {
         reporter.warn(warning);
     }
+    if let Err(error) = crate::disk_links::start() {
+        reporter.warn(format!("there are no links below /dev/disk: {error}"));
+    }
     if let Err(error) = share_mounts() {
         reporter.warn(format!("containers cannot pass mounts on to each other: {error}"));
     }
@@ -364,6 +367,7 @@ fn describe_daemon(unit: &str) -> (Stage, &'static str) {
         units::ENGINE => (Stage::Engine, "the engine"),
         units::KV => (Stage::Kv, "the key-value store"),
         units::FLEET => (Stage::Fleet, "the fleet agent"),
+        units::FIREWALL | units::FIREWALL6 => (Stage::Units, "the firewall"),
         _ => (Stage::Ssh, "the ssh server"),
     }
 }

@@ -6,6 +6,7 @@
 mod boot;
 mod clock;
 mod config;
+mod disk_links;
 mod early;
 mod etc;
 mod failure;
@@ -35,6 +36,8 @@ use std::process::ExitCode;
 
 use nix::sys::signal::SigSet;
 
+pub use disk_links::udevadm;
+pub use hostos_net::networkctl;
 pub use kernel_settings::sysctl;
 
 use crate::report::Reporter;
