@@ -4,7 +4,7 @@
 use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE};
@@ -15,14 +15,23 @@ use crate::http::CliError;
 
 const HUB: &str = "https://index.docker.io/v1/";
 
-fn path() -> PathBuf {
+/// Where the client's settings are.
+pub(crate) fn directory() -> PathBuf {
     let directory = std::env::var_os("DOCKER_CONFIG").map(PathBuf::from);
     let home = || PathBuf::from(std::env::var_os("HOME").unwrap_or_else(|| "/root".into())).join(".docker");
-    directory.unwrap_or_else(home).join("config.json")
+    directory.unwrap_or_else(home)
+}
+
+fn path() -> PathBuf {
+    directory().join("config.json")
 }
 
 fn load() -> Result<Value, CliError> {
-    let path = path();
+    load_from(&directory())
+}
+
+pub(crate) fn load_from(directory: &Path) -> Result<Value, CliError> {
+    let path = directory.join("config.json");
     let broken = |why: String| CliError::Usage(format!("{}: {why}", path.display()));
     match text_input::read(&path) {
         Ok(text) if text.trim().is_empty() => Ok(json!({})),

@@ -440,7 +440,7 @@ fn labels(options: &Options<'_>) -> Result<BTreeMap<String, String>, CliError> {
 }
 
 /// The lines of a file that are not comments.
-fn lines(path: &str) -> Result<Vec<String>, CliError> {
+pub(crate) fn lines(path: &str) -> Result<Vec<String>, CliError> {
     let text = text_input::read(path).map_err(|error| match error.kind() {
         std::io::ErrorKind::InvalidData => CliError::Usage(format!("invalid file ({path}): {error}")),
         _ => CliError::Usage(format!("open {path}: {}", crate::http::reason(&error))),

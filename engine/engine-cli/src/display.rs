@@ -8,6 +8,17 @@ pub(crate) fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
+pub(crate) fn capitalized(word: &str) -> String {
+    word.split_at_checked(1).map_or_else(String::new, |(first, rest)| first.to_uppercase() + rest)
+}
+
+/// A key that sorts `web.2` before `web.10`.
+pub(crate) fn natural(name: &str) -> Vec<u8> {
+    let runs = name.as_bytes().chunk_by(|one, next| one.is_ascii_digit() == next.is_ascii_digit());
+    let padding = |run: &[u8]| if run[0].is_ascii_digit() { 20_usize.saturating_sub(run.len()) } else { 0 };
+    runs.flat_map(|run| [vec![b'0'; padding(run)], run.to_vec()].concat()).collect()
+}
+
 /// The first 12 digits of an id.
 pub(crate) fn short_id(id: &str) -> String {
     id.trim_start_matches("sha256:").chars().take(12).collect()

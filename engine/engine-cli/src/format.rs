@@ -30,6 +30,17 @@ pub(crate) fn rows(rows: &[Row], format: &str, columns: &str, headers: Headers) 
     Ok(())
 }
 
+/// The same for a subcommand with `--format`, and perhaps `--quiet`.
+pub(crate) fn listing(
+    table: &[Row],
+    options: &Options<'_>,
+    columns: &str,
+    headers: Headers,
+) -> Result<u8, CliError> {
+    let format = if options.is_set("quiet")? { "{{.ID}}".to_owned() } else { requested(options)? };
+    rows(table, &format, columns, headers).map(|()| 0)
+}
+
 /// The same as text, each line with its end.
 pub(crate) fn lines(rows: &[Row], format: &str, columns: &str, headers: Headers) -> Result<String, CliError> {
     let format = format.replace("\\t", "\t").replace("\\n", "\n");

@@ -6,12 +6,14 @@ use std::path::PathBuf;
 
 use base64::Engine as _;
 use blocking_http::{Request, Response};
+use engine_api::ApiVersion;
 use serde_json::Value;
 
 /// The engine's socket.
 #[derive(Debug, Clone)]
 pub(crate) struct Client {
     socket: PathBuf,
+    version: ApiVersion,
 }
 
 /// A response whose body is still to be read.
@@ -47,13 +49,27 @@ impl Client {
     pub(crate) fn open(host: Option<&String>) -> Result<Client, CliError> {
         let host =
             host.cloned().or_else(|| std::env::var("DOCKER_HOST").ok().filter(|host| !host.is_empty()));
-        let Some(host) = host else { return Ok(Client { socket: "/var/run/docker.sock".into() }) };
+        let version = ApiVersion::v1(41);
+        let Some(host) = host else { return Ok(Client { socket: "/var/run/docker.sock".into(), version }) };
         match host.strip_prefix("unix://") {
-            Some(path) => Ok(Client { socket: path.into() }),
+            Some(path) => Ok(Client { socket: path.into(), version }),
             None => Err(CliError::Usage(format!(
                 "this client speaks to unix:// sockets only, not to {host}: use the stock client for that"
             ))),
         }
+    }
+
+    /// The same at the engine's own version of the API, which has every field of a service.
+    pub(crate) fn recent(&self) -> Client {
+        Client { version: engine_api::API_VERSION, ..self.clone() }
+    }
+
+    pub(crate) fn get(&self, path: &str) -> Result<Value, CliError> {
+        self.json("GET", path, Body::None)
+    }
+
+    pub(crate) fn list(&self, path: &str) -> Result<Vec<Value>, CliError> {
+        Ok(self.get(path)?.as_array_mut().map(std::mem::take).unwrap_or_default())
     }
 
     /// A connection on which nothing was said yet.
@@ -75,7 +91,7 @@ impl Client {
         body: Body<'_>,
     ) -> Result<Reply, CliError> {
         let stream = self.connect()?;
-        let mut request = Request::new(method, "docker", &format!("/v1.41{path}"));
+        let mut request = Request::new(method, "docker", &format!("/v{}{path}", self.version));
         if !registry_auth.is_empty() {
             request = request.header("X-Registry-Auth", registry_auth);
         }

@@ -1,8 +1,8 @@
 //! Docker's subcommands for hosts without the stock client.
 //!
 //! It speaks to one engine over its unix socket (`DOCKER_HOST=unix://…` or /var/run/docker.sock) and prints
-//! what the stock client prints. It does what units and admins need on a host; it knows no contexts, no TLS,
-//! no plugins, no services. The engine's tests hold it against the stock client, line by line.
+//! what the stock client prints. It does what units and admins need on a host; it knows no contexts and no
+//! TLS. The engine's tests hold it against the stock client, line by line.
 
 mod auth;
 mod build;
@@ -24,10 +24,13 @@ mod lists;
 mod misuse;
 mod mounts;
 mod objects;
+mod plugins;
 mod ports;
 mod prune;
 mod run;
 mod search;
+mod spec;
+mod stack_file;
 mod stats;
 mod streams;
 mod subcommands;
@@ -56,6 +59,10 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let words: Vec<String> = args.iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
+    if let Some(problem) = plugins::run(&docker, &args, &words) {
+        eprintln!("{problem}");
+        return ExitCode::FAILURE;
+    }
     match docker.try_get_matches_from_mut(args) {
         Ok(matches) => obey(&subcommands, &mut docker, &matches),
         Err(error) => complain(&mut docker, &words, &error),

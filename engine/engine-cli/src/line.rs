@@ -6,7 +6,19 @@ use crate::flags::{flag, one};
 use crate::subcommands::Subcommand;
 
 /// Groups that have subcommands of their own, or longer names for those above.
-const GROUPS: [(&str, &str, &[(&str, &str)]); 7] = [
+const GROUPS: [(&str, &str, &[(&str, &str)]); 11] = [
+    (
+        "config",
+        "Manage Swarm configs",
+        &[
+            ("create", "config create"),
+            ("inspect", "config inspect"),
+            ("list", "config ls"),
+            ("ls", "config ls"),
+            ("remove", "config rm"),
+            ("rm", "config rm"),
+        ],
+    ),
     (
         "container",
         "Manage containers",
@@ -76,6 +88,50 @@ const GROUPS: [(&str, &str, &[(&str, &str)]); 7] = [
     ),
     ("node", "Manage Swarm nodes", &[("list", "node ls"), ("ls", "node ls")]),
     (
+        "secret",
+        "Manage Swarm secrets",
+        &[
+            ("create", "secret create"),
+            ("inspect", "secret inspect"),
+            ("list", "secret ls"),
+            ("ls", "secret ls"),
+            ("remove", "secret rm"),
+            ("rm", "secret rm"),
+        ],
+    ),
+    (
+        "service",
+        "Manage Swarm services",
+        &[
+            ("create", "service create"),
+            ("inspect", "service inspect"),
+            ("list", "service ls"),
+            ("logs", "service logs"),
+            ("ls", "service ls"),
+            ("ps", "service ps"),
+            ("remove", "service rm"),
+            ("rm", "service rm"),
+            ("rollback", "service rollback"),
+            ("scale", "service scale"),
+            ("update", "service update"),
+        ],
+    ),
+    (
+        "stack",
+        "Manage Swarm stacks",
+        &[
+            ("deploy", "stack deploy"),
+            ("down", "stack rm"),
+            ("list", "stack ls"),
+            ("ls", "stack ls"),
+            ("ps", "stack ps"),
+            ("remove", "stack rm"),
+            ("rm", "stack rm"),
+            ("services", "stack services"),
+            ("up", "stack deploy"),
+        ],
+    ),
+    (
         "swarm",
         "Manage Swarm",
         &[
@@ -144,7 +200,7 @@ pub(crate) fn command(subcommands: &[Subcommand]) -> Command {
         let usage = [path.as_str(), flags, subcommand.usage].join(" ");
         let usage = usage.split_whitespace().collect::<Vec<_>>().join(" ");
         // What follows the image belongs to the command there.
-        let strict = matches!(subcommand.name, "run" | "create" | "exec" | "top");
+        let strict = matches!(subcommand.name, "run" | "create" | "exec" | "top" | "service create");
         let args =
             Arg::new("args").num_args(0..).hide(true).trailing_var_arg(strict).allow_hyphen_values(strict);
         Command::new(name)

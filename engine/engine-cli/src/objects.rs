@@ -51,7 +51,10 @@ pub(crate) fn container_inspect(client: &Client, options: &Options<'_>) -> Resul
 }
 
 /// Prints what was found of the things named, then what was not.
-fn look(options: &Options<'_>, find: impl Fn(&str) -> Result<Value, CliError>) -> Result<u8, CliError> {
+pub(crate) fn look(
+    options: &Options<'_>,
+    find: impl Fn(&str) -> Result<Value, CliError>,
+) -> Result<u8, CliError> {
     let (mut found, mut missing) = (Vec::new(), Vec::new());
     for name in options.args() {
         match find(&name) {

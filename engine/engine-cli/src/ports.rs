@@ -66,7 +66,7 @@ pub(crate) fn expose(spec: &str) -> Result<Vec<String>, CliError> {
     Ok((first..=last).map(|port| format!("{port}/{protocol}")).collect())
 }
 
-fn range(text: &str) -> Option<(u16, u16)> {
+pub(crate) fn range(text: &str) -> Option<(u16, u16)> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let (first, last) = (first.parse().ok()?, last.parse().ok()?);
     (first <= last).then_some((first, last))

@@ -12,10 +12,19 @@ use crate::http::{Body, CliError, Client, Reply, escape};
 
 /// Takes frames apart: stdout to stdout, stderr to stderr.
 #[derive(Default)]
-struct Demux(Vec<u8>);
+pub(crate) struct Demux(Vec<u8>);
 
 impl Demux {
     fn take(&mut self, piece: &[u8]) -> io::Result<()> {
+        self.take_with(piece, &mut |_| None)
+    }
+
+    /// `rewrite` may return what to print instead of a frame.
+    pub(crate) fn take_with(
+        &mut self,
+        piece: &[u8],
+        rewrite: &mut dyn FnMut(&[u8]) -> Option<Vec<u8>>,
+    ) -> io::Result<()> {
         self.0.extend_from_slice(piece);
         while self.0.len() >= 8 {
             let size = u32::from_be_bytes([self.0[4], self.0[5], self.0[6], self.0[7]]) as usize;
@@ -23,9 +32,11 @@ impl Demux {
                 break;
             }
             let frame: Vec<u8> = self.0.drain(..8 + size).collect();
+            let rewritten = rewrite(&frame[8..]);
+            let content = rewritten.as_deref().unwrap_or(&frame[8..]);
             match frame[0] {
-                2 | 3 => io::stderr().write_all(&frame[8..])?,
-                _ => quiet_stdout::write(&frame[8..]),
+                2 | 3 => io::stderr().write_all(content)?,
+                _ => quiet_stdout::write(content),
             }
         }
         Ok(())
@@ -35,11 +46,15 @@ impl Demux {
 pub(crate) fn logs(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let name = escape(&options.arg(0));
     let tty = client.json("GET", &format!("/containers/{name}/json"), Body::None)?["Config"]["Tty"] == true;
+    print_logs(client, options, &format!("/containers/{name}/logs"), tty)
+}
+
+/// The query for the flags of `logs`.
+pub(crate) fn log_query(options: &Options<'_>, details: bool) -> Result<String, CliError> {
     let mut path = format!(
-        "/containers/{name}/logs?stdout=1&stderr=1&follow={}&timestamps={}&details={}",
+        "stdout=1&stderr=1&follow={}&timestamps={}&details={details}",
         options.is_set("follow")?,
         options.is_set("timestamps")?,
-        options.is_set("details")?
     );
     let tail = options.text("tail");
     path.push_str(&format!("&tail={}", if tail.is_empty() { "all".into() } else { escape(&tail) }));
@@ -50,7 +65,17 @@ pub(crate) fn logs(client: &Client, options: &Options<'_>) -> Result<u8, CliErro
             path.push_str(&format!("&{name}={at}"));
         }
     }
-    let mut answer = client.send("GET", &path, Body::None)?;
+    Ok(path)
+}
+
+pub(crate) fn print_logs(
+    client: &Client,
+    options: &Options<'_>,
+    path: &str,
+    tty: bool,
+) -> Result<u8, CliError> {
+    let query = log_query(options, options.is_set("details")?)?;
+    let mut answer = client.send("GET", &format!("{path}?{query}"), Body::None)?;
     let mut demux = Demux::default();
     answer.each(&mut |piece| {
         if tty {

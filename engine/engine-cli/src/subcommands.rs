@@ -1,7 +1,12 @@
 //! The subcommands. Those for containers and images are here, the rest is below.
 
+mod converge;
 mod more;
+mod secret;
+mod service;
+mod stack;
 mod swarm;
+mod tasks;
 
 use clap::Arg;
 
@@ -409,6 +414,9 @@ pub(crate) fn subcommands() -> Vec<Subcommand> {
         ),
     ];
     subcommands.extend(more::subcommands());
+    subcommands.extend(secret::subcommands());
+    subcommands.extend(service::subcommands());
+    subcommands.extend(stack::subcommands());
     subcommands.extend(swarm::subcommands());
     subcommands.sort_by_key(|subcommand| subcommand.name);
     subcommands

@@ -54,3 +54,24 @@ fn help_is_no_failure() {
     let (_, err, code) = docker("network");
     assert!(err.contains("connect") && code == Some(0), "{err}");
 }
+
+#[test]
+fn plugins_are_found_checked_and_given_the_whole_line() {
+    use std::os::unix::fs::symlink;
+    let config = tempfile::tempdir().unwrap();
+    let plugins = config.path().join("cli-plugins");
+    std::fs::create_dir(&plugins).unwrap();
+    symlink(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/docker-hello"), plugins.join("docker-hello"))
+        .unwrap();
+    symlink("/bin/true", plugins.join("docker-mute")).unwrap();
+    symlink("/bin/true", plugins.join("docker-ps")).unwrap();
+    let flags = format!("--config {} -l debug -H=unix:///x", config.path().display());
+    let (out, _, code) = docker(&format!("{flags} hello --help"));
+    assert_eq!(
+        (out, code),
+        (format!("{} {flags} hello --help\n", env!("CARGO_BIN_EXE_engine-cli")), Some(7))
+    );
+    let (_, err, code) = docker(&format!("{flags} mute"));
+    assert!(err.contains("docker-mute cannot be used: invalid metadata") && code == Some(1), "{err}");
+    assert!(!docker(&format!("{flags} ps")).1.contains("docker-ps"), "a plugin replaces no command");
+}

@@ -1,4 +1,4 @@
-//! `docker swarm` and `docker node ls`: enough to form a swarm over ssh. Services and stacks need the stock client.
+//! `docker swarm` and `docker node ls`: enough to form a swarm over ssh.
 
 use clap::Arg;
 use quiet_stdout::say;
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::Takes::{Exactly, Nothing};
 use super::{Subcommand, filter, force, format, quiet, subcommand};
-use crate::display::text;
+use crate::display::{capitalized, text};
 use crate::flags::{Options, flag, one};
 use crate::format::{Headers, Row, requested, rows};
 use crate::http::{Body, CliError, Client};
@@ -151,8 +151,4 @@ fn nodes(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let mut table: Vec<Row> = listed.as_array().into_iter().flatten().map(row).collect();
     table.sort_by_key(|row| text(&row.fields["Hostname"]));
     rows(&table, &template, NODE_COLUMNS, NODE_HEADERS).map(|()| 0)
-}
-
-fn capitalized(word: &str) -> String {
-    word.split_at_checked(1).map_or_else(String::new, |(first, rest)| first.to_uppercase() + rest)
 }

@@ -9,6 +9,7 @@ mod limits;
 mod machines;
 mod membership;
 mod networks;
+mod own_client;
 mod released;
 mod restore;
 mod scheduling;

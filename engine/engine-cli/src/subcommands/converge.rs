@@ -1,0 +1,113 @@
+//! Waits until services run as their specs say. As with the stock client there is no time limit: a task may wait
+//! for a node that is still to join.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use quiet_stdout::say;
+use serde_json::{Value, json};
+
+use crate::display::text;
+use crate::flags::Options;
+use crate::http::{CliError, Client, escape};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long tasks must stay up, unless the service says otherwise.
+const MONITOR: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Goal {
+    /// The spec that was sent: a rollback is a failure.
+    Spec,
+    Rollback,
+}
+
+/// Returns at once with `--detach`.
+pub(super) fn wait(
+    client: &Client,
+    options: &Options<'_>,
+    ids: &[String],
+    goal: Goal,
+) -> Result<u8, CliError> {
+    if options.is_set("detach")? {
+        return Ok(0);
+    }
+    let (is_quiet, mut shown) = (options.is_set("quiet")?, BTreeSet::new());
+    let mut show = |line: String| {
+        if !is_quiet && shown.insert(line.clone()) {
+            say!("{line}");
+        }
+    };
+    // With the tasks that were up at the last look, and since when.
+    let mut pending: Vec<_> = ids.iter().map(|id| (id.as_str(), None, Instant::now())).collect();
+    while !pending.is_empty() {
+        std::thread::sleep(POLL_INTERVAL);
+        for (id, before, since) in std::mem::take(&mut pending) {
+            let filter = escape(&json!({ "id": { id: true } }).to_string());
+            let service = client.list(&format!("/services?status=true&filters={filter}"))?.pop();
+            let service = service.ok_or_else(|| CliError::Usage(format!("service {id} was removed")))?;
+            let filter =
+                escape(&json!({ "service": { id: true }, "_up-to-date": { "true": true } }).to_string());
+            let tasks = client.list(&format!("/tasks?filters={filter}"))?;
+            let name = text(&service["Spec"]["Name"]);
+            for error in tasks.iter().filter_map(|task| task["Status"]["Err"].as_str()) {
+                show(format!("{name}: {error}"));
+            }
+            let up = converged(&service, &tasks, goal)
+                .map_err(|why| CliError::Usage(format!("service {name}: {why}")))?;
+            let since = if up == before { since } else { Instant::now() };
+            let monitor =
+                service["Spec"]["UpdateConfig"]["Monitor"].as_u64().map_or(MONITOR, Duration::from_nanos);
+            if up.as_ref().is_some_and(|tasks| tasks.is_empty() || since.elapsed() >= monitor) {
+                show(format!("verify: Service {name} converged"));
+            } else {
+                pending.push((id, up, since));
+            }
+        }
+    }
+    Ok(0)
+}
+
+/// The tasks that have to stay up, once all is as the spec says. `tasks` are those of the present spec.
+fn converged(service: &Value, tasks: &[Value], goal: Goal) -> Result<Option<BTreeSet<String>>, String> {
+    let (update, mode) = (&service["UpdateStatus"], &service["Spec"]["Mode"]);
+    match update["State"].as_str().unwrap_or_default() {
+        "updating" | "rollback_started" => return Ok(None),
+        "paused" | "rollback_paused" => return Err(text(&update["Message"])),
+        "rollback_completed" if goal == Goal::Spec => {
+            return Err("the update failed and was rolled back".into());
+        }
+        _ => {}
+    }
+    let count = |key: &str| service["ServiceStatus"][key].as_u64().unwrap_or(0);
+    if let Some(job) = mode.get("ReplicatedJob") {
+        let total = job["TotalCompletions"].as_u64().or(job["MaxConcurrent"].as_u64()).unwrap_or(1);
+        return Ok((count("CompletedTasks") >= total).then(BTreeSet::new));
+    }
+    if mode["GlobalJob"].is_object() {
+        return Ok((count("CompletedTasks") > 0 && count("DesiredTasks") == 0).then(BTreeSet::new));
+    }
+    let is_up = |task: &&Value| task["Status"]["State"] == "running" && task["DesiredState"] == "running";
+    let up: BTreeSet<String> = tasks.iter().filter(is_up).map(|task| text(&task["ID"])).collect();
+    let desired =
+        if mode["Global"].is_object() { count("DesiredTasks").max(1) } else { count("DesiredTasks") };
+    Ok((up.len() as u64 == desired && count("RunningTasks") == desired).then_some(up))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_running_tasks_of_the_present_spec_count() {
+        let mut service = json!({ "ServiceStatus": { "DesiredTasks": 1, "RunningTasks": 1 } });
+        let tasks = [json!({ "ID": "t", "DesiredState": "running", "Status": { "State": "running" } })];
+        assert_eq!(converged(&service, &[], Goal::Spec), Ok(None));
+        assert_eq!(converged(&service, &tasks, Goal::Spec), Ok(Some(["t".into()].into())));
+        service["UpdateStatus"]["State"] = "updating".into();
+        assert_eq!(converged(&service, &tasks, Goal::Spec), Ok(None));
+        service["UpdateStatus"]["State"] = "rollback_completed".into();
+        assert!(converged(&service, &tasks, Goal::Spec).is_err());
+        assert!(converged(&service, &tasks, Goal::Rollback).is_ok_and(|up| up.is_some()));
+    }
+}
