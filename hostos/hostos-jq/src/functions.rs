@@ -25,7 +25,7 @@ const FUNCTIONS: &[(&str, usize, RunPtr<Data>)] = &[
     ("has", 1, |cv| unary(cv, has)),
     ("contains", 1, |cv| unary(cv, contains)),
     ("indices", 1, |cv| unary(cv, indices)),
-    ("delpaths", 1, |cv| unary(cv, paths::delete_all)),
+    ("_delete", 1, |cv| unary(cv, paths::delete_all)),
     ("_groups", 1, |cv| unary(cv, groups)),
     ("floor", 0, |cv| math(cv, f64::floor)),
     ("ceil", 0, |cv| math(cv, f64::ceil)),

@@ -52,6 +52,7 @@ def from_entries:
 def with_entries(f): [to_entries[] | f] | from_entries;
 def INDEX(items; key): reduce items as $item ({}; . + {($item | key | tostring): $item});
 def INDEX(key): INDEX(.[]; key);
+def delpaths($paths): _delete($paths);
 def del(f): delpaths([path(f)]);
 def pick(f): reduce path_value(f) as [$path, $value] (null; setpath($path; $value));
 def leaf_paths: paths(scalars);
