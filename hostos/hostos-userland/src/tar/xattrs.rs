@@ -53,8 +53,16 @@ impl Selection {
     pub(super) fn stored(&self, entry: &mut tar::Entry<'_, impl Read>) -> io::Result<Attributes> {
         let mut attributes = Vec::new();
         if self.is_on() {
+            let path = entry.path()?.into_owned();
             for record in entry.pax_extensions()?.into_iter().flatten() {
-                let record = record?;
+                // The crate ends a record at a line break, and cannot find the next one.
+                let Ok(record) = record else {
+                    eprintln!(
+                        "tar: {}: cannot restore attributes from one that contains a line break",
+                        path.display()
+                    );
+                    break;
+                };
                 let name = record.key().ok().and_then(|key| key.strip_prefix(PREFIX));
                 let name = name.filter(|name| self.selects(name, "user.*"));
                 attributes.extend(name.map(|name| (name.to_owned(), record.value_bytes().to_vec())));
