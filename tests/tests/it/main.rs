@@ -24,6 +24,7 @@ mod published_ports;
 mod pxe;
 mod released;
 mod resume;
+mod server_network;
 mod sources;
 mod storage;
 mod store;
