@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use machine_core::cluster::Cluster;
 use machine_core::driver::{Event, Observer, Session};
-use machine_core::ports::OVERLAY_PORT;
 use machine_types::MachineName;
 
 use crate::cluster;
@@ -25,27 +24,18 @@ pub(crate) fn join(context: &Context, machine: &Machine, printer: &Printer) -> R
     let kept = cluster::load(context, name)?;
     if let Some(own) = kept.members.get(&machine.record.name).filter(|_| kept.is_routed()) {
         let all: Vec<_> = kept.members.values().map(|member| member.address).collect();
-        for warning in overlay_warnings(own.address, &all, machine.driver.manages_firewall()) {
-            printer.notice(Event::Warning(warning));
+        if let Some(warning) = overlay_warning(own.address, &all) {
+            printer.notice(Event::Warning(warning.to_owned()));
         }
     }
     update_all(context, name, Some(&machine.record.name))
 }
 
-/// What the engines' own filter of overlay traffic cannot do for a member at the address `own`.
-fn overlay_warnings(own: Ipv4Addr, members: &[Ipv4Addr], has_firewall: bool) -> Vec<String> {
-    let mut warnings = Vec::new();
-    if !own.is_private() && !has_firewall {
-        warnings.push(format!(
-            "overlay traffic ({OVERLAY_PORT}/udp) at a public address is not encrypted, and only its source address is checked: prefer `--cluster-address private`"
-        ));
-    }
-    if members.iter().any(|other| other.is_private() != own.is_private()) {
-        warnings.push(
-            "the cluster mixes private and public addresses, so engines may drop each other's overlay traffic: `docker info` on each member names the addresses to trust".to_owned(),
-        );
-    }
-    warnings
+/// A swarm encrypts its overlays if its first member has a public address, and filters plain ones by their source.
+fn overlay_warning(own: Ipv4Addr, members: &[Ipv4Addr]) -> Option<&'static str> {
+    members.iter().any(|other| other.is_private() != own.is_private()).then_some(
+        "the cluster mixes private and public addresses, so its overlay traffic may be unencrypted or dropped: see the warnings of `docker info` on each member",
+    )
 }
 
 /// Closes the ports of a machine that the cluster's record has just lost, and the others' ports to it. Only warns.
@@ -129,11 +119,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn public_and_mixed_addresses_get_a_warning() {
+    fn mixed_addresses_get_a_warning() {
         let (private, public) = (Ipv4Addr::new(10, 0, 0, 2), Ipv4Addr::new(192, 0, 2, 1));
-        assert!(overlay_warnings(private, &[private], false).is_empty());
-        assert!(overlay_warnings(public, &[public], true).is_empty());
-        assert!(overlay_warnings(public, &[public], false).concat().contains("not encrypted"));
-        assert!(overlay_warnings(private, &[public, private], true).concat().contains("mixes"));
+        assert!(
+            overlay_warning(private, &[private]).is_none() && overlay_warning(public, &[public]).is_none()
+        );
+        assert!(overlay_warning(private, &[public, private]).is_some());
     }
 }
