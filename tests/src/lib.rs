@@ -168,6 +168,36 @@ impl Workstation {
         ran(&mut client)?.stdout_if_ok(command)
     }
 
+    /// Sends a command to the machine's QEMU.
+    ///
+    /// # Errors
+    /// It does not obey.
+    pub fn qmp(&self, machine: &str, name: &str, arguments: &serde_json::Value) -> Result<()> {
+        use std::io::{BufRead as _, BufReader, Write as _};
+        let path = self.machine_dir(machine).join("query.sock");
+        let mut stream = std::os::unix::net::UnixStream::connect(&path)
+            .with_context(|| format!("no QEMU at {}", path.display()))?;
+        stream.set_read_timeout(Some(Duration::from_secs(10)))?;
+        let mut lines = BufReader::new(stream.try_clone()?).lines();
+        lines.next().context("no greeting")??;
+        for command in [
+            serde_json::json!({ "execute": "qmp_capabilities" }),
+            serde_json::json!({ "execute": name, "arguments": arguments }),
+        ] {
+            writeln!(stream, "{command}")?;
+            loop {
+                let line = lines.next().context("QEMU ended")??;
+                if line.contains("\"error\"") {
+                    bail!("QEMU says {line}");
+                }
+                if line.contains("\"return\"") {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// The process id of the machine's QEMU.
     ///
     /// # Errors
@@ -369,29 +399,7 @@ impl Cluster {
     /// # Errors
     /// Its QEMU does not obey.
     pub fn link(&self, machine: &str, up: bool) -> Result<()> {
-        use std::io::{BufRead as _, BufReader, Write as _};
-        let path = self.here.machine_dir(machine).join("query.sock");
-        let mut stream = std::os::unix::net::UnixStream::connect(&path)
-            .with_context(|| format!("no QEMU at {}", path.display()))?;
-        stream.set_read_timeout(Some(Duration::from_secs(10)))?;
-        let mut lines = BufReader::new(stream.try_clone()?).lines();
-        lines.next().context("no greeting")??;
-        for command in [
-            serde_json::json!({ "execute": "qmp_capabilities" }),
-            serde_json::json!({ "execute": "set_link", "arguments": { "name": "net1", "up": up } }),
-        ] {
-            writeln!(stream, "{command}")?;
-            loop {
-                let line = lines.next().context("QEMU ended")??;
-                if line.contains("\"error\"") {
-                    bail!("QEMU says {line}");
-                }
-                if line.contains("\"return\"") {
-                    break;
-                }
-            }
-        }
-        Ok(())
+        self.here.qmp(machine, "set_link", &serde_json::json!({ "name": "net1", "up": up }))
     }
 
     /// Writes a unit file and returns its path.

@@ -1,6 +1,8 @@
 //! Two machines become a swarm by Docker's own commands, and keep serving through updates and faults.
 //! The machines of a cluster take the same commands.
 
+mod encryption;
+
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
