@@ -24,6 +24,7 @@ const LONG: &[&str] = &[
     "install::packages_and_archive",
     "metal::",
     "released::the_store_of_099d3b7",
+    "swarm::encryption::",
     "swarm::rmachine_follows",
     "updates::in_turn::",
     "updates::installed::",
