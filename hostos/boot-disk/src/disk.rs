@@ -15,6 +15,8 @@ use crate::{DiskError, Extent, MINIMUM_SIZE, Medium, Release, gpt};
 
 pub(crate) const BOOT_VOLUME: Volume = Volume { extent: layout::BOOT, label: layout::BOOT_LABEL };
 
+pub(crate) const SCRIPT: &[u8] = include_bytes!("grub.cfg");
+
 /// Unwritten pages cannot be reclaimed, so they are synced after this many bytes.
 const SYNC_INTERVAL: u64 = 8 * MIB;
 
@@ -47,6 +49,11 @@ impl<M: Medium> BootDisk<M> {
         change(&mut state);
         let offset = self.environment()?;
         Ok(self.medium.commit(&state.to_sector()?, offset)?)
+    }
+
+    /// Gives the loader this release's script, atomically and durably. Returns whether it had another one.
+    pub fn renew_script(&mut self) -> Result<bool, DiskError> {
+        BOOT_VOLUME.replace(&mut self.medium, &["efi", "debian", "grub.cfg"], SCRIPT)
     }
 
     fn environment(&self) -> Result<u64, DiskError> {

@@ -103,6 +103,42 @@ impl Volume {
         self.find(medium, name)?.map(|file| medium.read_at(file.size as usize, file.start)).transpose()
     }
 
+    /// Replaces a file unless it has this content already, and returns whether it did. The content goes to unused
+    /// clusters, and takes effect with the sector that holds the file's entry.
+    pub(crate) fn replace(self, medium: &mut impl Medium, path: &[&str], bytes: &[u8]) -> Result<bool, DiskError> {
+        let (mut cluster, mut size, mut sector, mut at) = (0, 0, (0, Vec::new()), 0);
+        for name in path {
+            // The directories of a boot disk fit in one sector.
+            let offset = if cluster == 0 { self.region(3) } else { self.offset_of(cluster) };
+            sector = (offset, medium.read_at(512, offset)?);
+            let found = sector.1.chunks(ENTRY).position(|entry| entry.starts_with(short_name(name).as_bytes()));
+            at = found.ok_or(DiskError::NotInstalled)? * ENTRY;
+            let entry = &sector.1[at..];
+            cluster = u16::from_le_bytes([entry[26], entry[27]]).into();
+            size = u32::from_le_bytes([entry[28], entry[29], entry[30], entry[31]]) as usize;
+        }
+        if size == bytes.len() && medium.read_at(size, self.offset_of(cluster))? == bytes {
+            return Ok(false);
+        }
+        let stored = medium.read_at(REGION as usize, self.region(1))?;
+        let mut table: Vec<_> = stored.chunks(2).map(|next| u16::from_le_bytes([next[0], next[1]])).collect();
+        table.truncate(table.iter().rposition(|next| *next != 0).map_or(0, |last| last + 1));
+        let mut plan = Plan { volume: self, table, writes: Vec::new() };
+        let first = plan.allocate(bytes.len() as u64)?;
+        medium.write_at(bytes, self.offset_of(first.into()))?;
+        plan.write_tables(medium)?;
+        put(&mut sector.1, at + 26, &first.to_le_bytes());
+        put(&mut sector.1, at + 28, &(bytes.len() as u32).to_le_bytes());
+        medium.commit(&sector.1, sector.0)?;
+        // Ends at the end of the chain, which is beyond the table, or at a cluster that is free already.
+        while let Some(next) = plan.table.get_mut(cluster as usize).filter(|_| cluster >= FIRST_CLUSTER) {
+            cluster = std::mem::take(next).into();
+        }
+        plan.write_tables(medium)?;
+        medium.sync()?;
+        Ok(true)
+    }
+
     fn padded_label(self) -> String {
         format!("{:11}", self.label)
     }
@@ -125,6 +161,11 @@ impl Plan {
     pub(crate) fn write(&self, medium: &mut impl Medium) -> io::Result<()> {
         self.volume.erase(medium)?;
         self.writes.iter().try_for_each(|(offset, bytes)| medium.write_at(bytes, *offset))
+    }
+
+    fn write_tables(&self, medium: &mut impl Medium) -> io::Result<()> {
+        let table: Vec<u8> = self.table.iter().flat_map(|next| next.to_le_bytes()).collect();
+        [1, 2].into_iter().try_for_each(|region| medium.write_at(&table, self.volume.region(region)))
     }
 
     /// Places `nodes`, and returns their entries for the directory in the cluster `parent`.

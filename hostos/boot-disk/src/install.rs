@@ -8,7 +8,7 @@ use hostos_api::{STATE_DISK, state_format};
 use update_core::{BootState, Slot};
 use uuid::Uuid;
 
-use crate::disk::{BOOT_VOLUME, is_installed, plan_slot, slot_volume, verify_payload};
+use crate::disk::{BOOT_VOLUME, SCRIPT, is_installed, plan_slot, slot_volume, verify_payload};
 use crate::fat::{Node, Plan};
 use crate::layout::{BIOS, CONFIG, ENVIRONMENT, MIB, REQUEST};
 use crate::medium::put;
@@ -160,7 +160,7 @@ fn plan_boot_partition(
     let (shim, grub) = (release.loader(SHIM_FILE)?, release.loader(EFI_LOADER_FILE)?);
     let programs = [Node::File("bootx64.efi", &shim), Node::File("grubx64.efi", &grub)];
     // Debian's signed GRUB has this path built in.
-    let script = [Node::File("grub.cfg", include_bytes!("grub.cfg"))];
+    let script = [Node::File("grub.cfg", SCRIPT)];
     let efi = [Node::Directory("boot", &programs), Node::Directory("debian", &script)];
     let mut root = vec![Node::File(ENVIRONMENT, &environment), Node::Directory("efi", &efi)];
     root.extend(options.config.as_deref().map(|config| Node::File(CONFIG, config)));

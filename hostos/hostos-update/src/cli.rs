@@ -53,6 +53,8 @@ enum Update {
     Cancel,
     /// Restart into the previous release, and reject the running one
     Rollback,
+    /// Add the boot menu to a disk that an earlier release installed
+    BootMenu,
     /// Let this machine and its cluster try a rejected release again
     Allow {
         /// Its version, or its id as `status` shows it
@@ -107,6 +109,7 @@ fn dispatch(command: Command) -> Result<()> {
             Update::Apply(args) => commands::apply(host, &args)?,
             Update::Cancel => commands::cancel(host)?,
             Update::Rollback => commands::rollback(host)?,
+            Update::BootMenu => commands::boot_menu(host)?,
             Update::Allow { release } => commands::allow(host, &release)?,
             Update::Unlock { machine } => commands::unlock(host, &machine)?,
             Update::LockServer { address } => return lock_server::serve(host, address),

@@ -77,11 +77,19 @@ fn stage(updater: &mut Updater<'_>, args: &Apply) -> Result<String> {
 }
 
 pub(crate) fn rollback(host: &Host) -> Result<String> {
+    if let Some(kept) = Updater::open(host)?.keep_chosen()? {
+        return Ok(format!("{kept} stays in use, and the release in the other slot is rejected"));
+    }
     let mut updater = Updater::open_steady(host)?;
     let previous = updater.previous()?;
     refuse_rejected(&cluster::rejections(&updater)?, &previous.id())?;
     updater.stage_previous(&previous)?;
     requested(&updater, &previous.id())
+}
+
+pub(crate) fn boot_menu(host: &Host) -> Result<String> {
+    let changed = Updater::open_steady(host)?.renew_loader_script()?;
+    Ok(if changed { "the disk has the boot menu now" } else { "the disk has the boot menu already" }.into())
 }
 
 pub(crate) fn cancel(host: &Host) -> Result<String> {

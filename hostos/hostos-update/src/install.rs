@@ -23,14 +23,16 @@ const APPEAR_TIMEOUT: Duration = Duration::from_secs(5);
 const AGAIN: &str = "rmachine.install.again";
 
 /// Kernel arguments that concern only the present boot.
-const TRANSIENT: [&str; 9] = [
+const TRANSIENT: [&str; 11] = [
     "BOOT_IMAGE=",
     "BOOTIF=",
     "initrd=",
     "ignition.config.",
+    "rmachine.chosen",
     "rmachine.directories",
     "rmachine.disk=",
     "rmachine.install",
+    "rmachine.rescue",
     "rmachine.slot=",
     "rmachine.trial=",
 ];

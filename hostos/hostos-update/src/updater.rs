@@ -88,6 +88,12 @@ impl<'a> Updater<'a> {
             Outcome::OnTrial => return Ok(Phase::OnTrial),
             Outcome::RolledBack if self.host.path(ARMED).exists() => return Ok(Phase::Armed),
             Outcome::RolledBack => self.record_rollback(&state)?,
+            // The other slot is intact and still the good one, so nothing may be written to it.
+            Outcome::GoodSlotDamaged if self.is_chosen() => bail!(
+                "slot {} was chosen in the boot menu, so updates wait for the next restart; \
+                 `hostos update rollback` keeps this release",
+                self.boot.slot
+            ),
             Outcome::GoodSlotDamaged => self.record_damage()?,
             Outcome::Steady if self.pending() == Some(self.running.id()) => self.change(|record| {
                 record.pending = None;
@@ -99,6 +105,37 @@ impl<'a> Updater<'a> {
         Ok(Phase::Steady)
     }
 
+    /// Whether the running slot was picked in the boot menu.
+    fn is_chosen(&self) -> bool {
+        update_core::kernel_argument(&self.host.read("/proc/cmdline"), "rmachine.chosen").is_some()
+    }
+
+    /// If the boot menu started the previous release, makes that the good one and returns it.
+    pub(crate) fn keep_chosen(&mut self) -> Result<Option<ReleaseId>> {
+        if !self.is_chosen() || self.disk.state()?.outcome(&self.boot) != Outcome::GoodSlotDamaged {
+            return Ok(None);
+        }
+        let running = self.running.id();
+        let other = self.disk.release(self.boot.slot.other()).ok();
+        ensure!(
+            other.as_ref().is_none_or(|other| other.version() >= self.running.version()),
+            "{running} is newer than the release in use; restart, and install it with `hostos update apply`"
+        );
+        let rejection = other.map(|other| self.rejection(other.id(), BY_HAND.into()));
+        self.change(|record| {
+            record.pending = None;
+            if let Some(rejection) = rejection {
+                record.reject(rejection);
+            }
+        })?;
+        self.keep().map(|()| Some(running))
+    }
+
+    /// Returns whether the disk had another script.
+    pub(crate) fn renew_loader_script(&mut self) -> Result<bool> {
+        Ok(self.disk.renew_script()?)
+    }
+
     fn record_rollback(&mut self, state: &BootState) -> Result<()> {
         // Without a pending update, a power cut came between recording this rollback and ending the trial.
         let Some(release) = self.pending() else { return self.keep() };
@@ -107,6 +144,7 @@ impl<'a> Updater<'a> {
         }
         let reason = match fs::read_to_string(self.host.state_file(paths::TRIAL_FAILURE)) {
             Ok(reason) => reason,
+            Err(_) if self.is_chosen() => "the previous release was chosen in the boot menu".into(),
             Err(_) if state.next_slot() != state.good => "the boot loader could not start it".into(),
             Err(_) => "it crashed, hung or lost power on every try".into(),
         };

@@ -34,7 +34,9 @@ fn partx_reads_the_grown_table() {
 #[test]
 fn fsck_finds_the_volumes_clean() {
     let fixture = Fixture::new();
-    let (disk, path) = (fixture.installed().into_medium(), fixture.dir.path().join("volume"));
+    let mut disk = BootDisk::open(fixture.with_other_script().0).unwrap();
+    assert!(disk.renew_script().unwrap());
+    let (disk, path) = (disk.into_medium(), fixture.dir.path().join("volume"));
     let boot = Extent { start: 2 << 20, size: 32 << 20 };
     for (extent, file) in [(boot, "/EFI/BOOT/BOOTX64.EFI"), (Extent::of_slot(Slot::A), "/VMLINUZ")] {
         fs::write(&path, disk.read_at(1 << 20, extent.start).unwrap()).unwrap();

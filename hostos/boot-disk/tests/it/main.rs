@@ -24,6 +24,25 @@ impl Fixture {
     fn installed(&self) -> BootDisk<MemoryDisk> {
         install(MemoryDisk::new(MINIMUM_SIZE), &self.old)
     }
+
+    /// A disk whose loader has another script than this release's, and that script.
+    fn with_other_script(&self) -> (MemoryDisk, Vec<u8>) {
+        let mut disk = self.installed().into_medium();
+        let (offset, _) = script(&disk);
+        ext4_format::Device::write_at(&mut disk, b"# Earlier", offset).unwrap();
+        let (_, text) = script(&disk);
+        (disk, text)
+    }
+}
+
+/// Where the loader's script is, and its content.
+fn script(disk: &MemoryDisk) -> (u64, Vec<u8>) {
+    let data = (2 << 20) + (64 << 10);
+    let clusters = disk.read_at(1 << 20, data).unwrap();
+    let entry = clusters.chunks(32).find(|entry| entry.starts_with(b"GRUB    CFG")).unwrap();
+    let [cluster, size] = [26, 28].map(|at| u16::from_le_bytes([entry[at], entry[at + 1]]));
+    let offset = data + (u64::from(cluster) - 2) * 4096;
+    (offset, disk.read_at(size.into(), offset).unwrap())
 }
 
 fn install<M: Medium>(medium: M, release: &Release) -> BootDisk<M> {

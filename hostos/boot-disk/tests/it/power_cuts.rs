@@ -6,7 +6,7 @@ use boot_disk::{BootDisk, Content, DiskError, MINIMUM_SIZE, Medium, MemoryDisk, 
 use ext4_format::Device;
 use update_core::{Slot, Trial};
 
-use crate::{Fixture, install};
+use crate::{Fixture, install, script};
 
 /// Calls `check` with each disk that a power cut could leave.
 struct Cutting<F> {
@@ -107,4 +107,16 @@ fn the_next_boot_finishes_growing() {
     let expected = tables_after_boot(larger.clone());
     let medium = cutting(larger, |disk| assert!(tables_after_boot(disk) == expected));
     assert!(BootDisk::open(medium).unwrap().adopt().unwrap());
+}
+
+#[test]
+fn renewing_the_script_leaves_the_old_or_the_new_one() {
+    let (before, old) = Fixture::new().with_other_script();
+    let new = include_bytes!("../../src/grub.cfg");
+    let mut seen = Vec::new();
+    let mut disk = BootDisk::open(cutting(before, |disk| seen.push(script(&disk).1))).unwrap();
+    assert!(disk.renew_script().unwrap());
+    assert!(!disk.renew_script().unwrap());
+    assert_eq!(script(&disk.into_medium().durable).1, new);
+    assert!(seen[0] == old && seen.iter().all(|script| *script == old || script == new));
 }

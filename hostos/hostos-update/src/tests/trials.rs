@@ -193,3 +193,19 @@ fn a_login_holds_back_neither_an_update_by_hand_nor_any_for_ever() {
         assert_eq!(machine.next_slot(), Slot::B);
     }
 }
+
+#[test]
+fn a_slot_from_the_boot_menu_runs_once_unless_it_is_kept() {
+    let machine = updated();
+    machine.round();
+    machine.publish("3.0.0");
+    machine.write("/proc/cmdline", "rmachine.disk= rmachine.slot=A rmachine.chosen=1");
+    assert!(machine.round().to_string().contains("chosen in the boot menu"));
+    assert!(commands::apply(&machine.host, &Apply::default()).is_err());
+    assert_eq!(machine.next_slot(), Slot::B);
+    assert_eq!(machine.disk().verify(Slot::B).unwrap().id().version, "2.0.0");
+
+    commands::rollback(&machine.host).unwrap();
+    assert_eq!(machine.next_slot(), Slot::A);
+    assert_eq!(Updater::open(&machine.host).unwrap().record().rejected[0].release.version, "2.0.0");
+}
