@@ -20,6 +20,7 @@ pub(crate) const GROUPS: Groups = &[
             "doctor",
             "dashboard",
             "logs",
+            "console",
             "set",
             "mount",
             "snapshot",
@@ -44,6 +45,7 @@ pub(crate) const GROUPS: Groups = &[
 
 /// Lines below the flags of a command.
 pub(crate) const EXAMPLES: &[(&str, &str)] = &[
+    ("console", "rmachine console web"),
     ("monitoring", "rmachine monitoring --cluster demo -o monitoring"),
     (
         "create",
@@ -145,7 +147,7 @@ pub(crate) const SYNONYMS: &[(&str, &[&str])] = &[
     ("rm", &["delete", "remove", "destroy", "del", "purge", "uninstall"]),
     ("prune", &["clean", "cleanup", "trim", "compact", "shrink"]),
     ("df", &["du", "usage"]),
-    ("ssh", &["exec", "shell", "sh", "login", "connect", "console", "attach", "bash"]),
+    ("ssh", &["exec", "shell", "sh", "login", "connect", "attach", "bash"]),
     ("scp", &["cp", "copy", "copy-files", "transfer", "push", "pull"]),
     ("inspect", &["info", "describe", "details"]),
     ("show", &["info", "describe", "inspect", "details"]),

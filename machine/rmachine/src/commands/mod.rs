@@ -8,6 +8,7 @@ pub(crate) mod cluster;
 pub(crate) mod completion;
 pub(crate) mod config;
 pub(crate) mod confirm;
+pub(crate) mod console;
 pub(crate) mod create;
 pub(crate) mod dashboard;
 pub(crate) mod df;
@@ -87,6 +88,8 @@ commands! {
     Completion(completion::Completion) => |_, args| completion::run(args),
     /// Print the flags that point docker to a machine
     Config(config::Config) => config::run,
+    /// Attach to the serial console of a machine
+    Console(console::Console) => console::run,
     /// Create machines, alone or as a cluster
     Create(Box<create::Create>) => |context, args| create::run(context, args),
     /// Show in a browser what is wrong, and why

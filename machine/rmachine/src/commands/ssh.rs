@@ -284,10 +284,10 @@ fn terminal_size() -> (u32, u32) {
 }
 
 /// The terminal passes every key on while this lives.
-struct RawTerminal(Termios);
+pub(crate) struct RawTerminal(Termios);
 
 impl RawTerminal {
-    fn enter() -> nix::Result<Self> {
+    pub(crate) fn enter() -> nix::Result<Self> {
         let stdin = std::io::stdin();
         let saved = tcgetattr(&stdin)?;
         let mut raw = saved.clone();

@@ -46,6 +46,18 @@ pub(crate) fn find(name: &str) -> Result<&'static dyn DriverKind, Failure> {
     })
 }
 
+/// The socket of the serial console in a machine's directory, or else where the driver's machines have their console.
+pub(crate) fn console(driver: &str) -> Result<&'static str, &'static str> {
+    match driver {
+        machine_driver_qemu::NAME => Ok(machine_driver_qemu::files::CONSOLE),
+        "amazonec2" => Err("in the EC2 console, select the instance, then Connect and EC2 serial console"),
+        "digitalocean" => Err("in DigitalOcean's control panel, open the droplet's Recovery Console"),
+        "hetzner" => Err("in Hetzner's Cloud Console, open the server and choose Console"),
+        "proxmox" => Err("open the VM's Console in Proxmox's web interface, or run `qm terminal VMID` on its node"),
+        _ => Err("use its screen, its management controller, or its provider's web console"),
+    }
+}
+
 fn hypervisors() -> impl Iterator<Item = (&'static str, &'static dyn Hypervisor)> {
     BUILT_IN.iter().filter_map(|kind| Some((kind.info().name, kind.hypervisor()?)))
 }
