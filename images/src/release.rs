@@ -21,12 +21,13 @@ use crate::sign::{self, SignError};
 use crate::tree::{Node, Tree};
 use crate::{Progress, Series, initramfs, loader, series, squashfs};
 
-/// What every boot needs: a console for the last words, an end instead of a hang after a panic, and
+/// What every boot needs: screen and serial port for the last words, an end instead of a hang after a panic, and
 /// no timer check, which fails at times under an emulated CPU.
 ///
 /// The last two spare an emulated CPU a third of its way to PID 1: a machine with one CPU would take the
 /// lock prefixes out of kernel and modules, one by one, and the kernel would try out all its ciphers.
-const CMDLINE: &str = "console=ttyS0 panic=-1 no_timer_check quiet noreplace-smp cryptomgr.notests";
+const CMDLINE: &str =
+    "console=tty0 console=ttyS0 panic=-1 no_timer_check quiet noreplace-smp cryptomgr.notests";
 
 const KERNEL_FILE: &str = "vmlinuz";
 const INITRAMFS_FILE: &str = "initrd.zst";
@@ -391,7 +392,7 @@ pub(crate) mod tests {
     fn the_script_for_ipxe_names_the_files_beside_it() {
         let script = pxe_script();
         assert!(script.starts_with("#!ipxe\n"));
-        assert!(script.contains("kernel vmlinuz initrd=initrd.zst console=ttyS0"));
+        assert!(script.contains("kernel vmlinuz initrd=initrd.zst console=tty0 console=ttyS0"));
         assert!(script.contains("initrd --name initrd.zst initrd.zst\nboot\n"));
     }
 }

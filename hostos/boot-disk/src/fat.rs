@@ -105,13 +105,19 @@ impl Volume {
 
     /// Replaces a file unless it has this content already, and returns whether it did. The content goes to unused
     /// clusters, and takes effect with the sector that holds the file's entry.
-    pub(crate) fn replace(self, medium: &mut impl Medium, path: &[&str], bytes: &[u8]) -> Result<bool, DiskError> {
+    pub(crate) fn replace(
+        self,
+        medium: &mut impl Medium,
+        path: &[&str],
+        bytes: &[u8],
+    ) -> Result<bool, DiskError> {
         let (mut cluster, mut size, mut sector, mut at) = (0, 0, (0, Vec::new()), 0);
         for name in path {
             // The directories of a boot disk fit in one sector.
             let offset = if cluster == 0 { self.region(3) } else { self.offset_of(cluster) };
             sector = (offset, medium.read_at(512, offset)?);
-            let found = sector.1.chunks(ENTRY).position(|entry| entry.starts_with(short_name(name).as_bytes()));
+            let found =
+                sector.1.chunks(ENTRY).position(|entry| entry.starts_with(short_name(name).as_bytes()));
             at = found.ok_or(DiskError::NotInstalled)? * ENTRY;
             let entry = &sector.1[at..];
             cluster = u16::from_le_bytes([entry[26], entry[27]]).into();

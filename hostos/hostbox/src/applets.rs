@@ -13,6 +13,7 @@ const fn program(name: &'static str, run: fn(Vec<OsString>) -> ExitCode) -> Prog
 
 /// The daemons, their clients and the shell, sorted by name.
 const MAIN: &[Program] = &[
+    program("agetty", hostos_console::agetty),
     program("bash", shell::run),
     program("curl", hostos_curl::run),
     program("docker", engine_cli::run),
@@ -42,6 +43,7 @@ const MAIN: &[Program] = &[
     program("swarm", swarm_classic::run),
     program("sysctl", hostos_init::sysctl),
     program("systemctl", systemctl),
+    program("toolbox", hostos_console::toolbox),
 ];
 
 /// Every name under which the image starts this executable.

@@ -12,7 +12,7 @@ use std::time::Duration;
 use hostos_api::{Failure, Report, Stage};
 use hostos_net::{Network, NetworkUpError, Online};
 use hostos_provision::ApplyError;
-use hostos_stage1::modules;
+use hostos_stage1::{console, modules};
 use hostos_units::{Remote, ShutdownAction};
 use nix::mount::{MsFlags, mount};
 use nix::sys::reboot::RebootMode;
@@ -21,14 +21,15 @@ use tokio::task::{self, JoinSet};
 
 use crate::config::{ConfigError, Early, Outcome};
 use crate::failure::{self, failure, give_up};
+use crate::login::Logins;
 use crate::network::Need;
-use crate::report::Reporter;
+use crate::report::{self, Reporter};
 use crate::state::State;
 use crate::state_disk::StateDisk;
 use crate::units::UnitEvent;
 use crate::{
     clock, config, early, identity, kernel_arguments, kernel_log, network, own_disk, power, ready, reclaim,
-    root_image, space, state, system, units, workstation,
+    recovery, root_image, space, state, system, units, workstation,
 };
 
 /// A daemon that is silent for so long will not answer.
@@ -63,7 +64,8 @@ fn run(reporter: &Reporter) -> Result<RebootMode, Failure> {
         .build()
         .map_err(|error| failure(Stage::Init, &error, ""))?;
     let (network, on_disk) = runtime.block_on(prepare(reporter))?;
-    let (units, events) = units::start(reporter)?;
+    let logins = Logins::new();
+    let (units, events) = units::start(reporter, logins.clone())?;
     reporter.stage(Stage::Units, "");
     let (remote, expected) = (units.remote(), units.expected.clone());
     let background = reporter.clone();
@@ -72,7 +74,8 @@ fn run(reporter: &Reporter) -> Result<RebootMode, Failure> {
         .spawn(move || {
             runtime.block_on(async {
                 tokio::join!(
-                    accompany(&background, network, on_disk, expected, events, remote),
+                    logins.serve(remote.clone()),
+                    accompany(&background, &logins, network, on_disk, expected, events, remote),
                     space::watch(&background, on_disk)
                 )
             })
@@ -91,7 +94,9 @@ async fn prepare(reporter: &Reporter) -> Result<(Network, bool), Failure> {
     if let Err(error) = hostos_stage1::drivers::Drivers::default().start() {
         tracing::warn!(%error, "devices that are plugged in later get no driver");
     }
-    let state = state::mount_state().map_err(|error| failure(Stage::State, &error, error.hint()))?;
+    let state = state::mount_state().map_err(|error| failure(Stage::State, &error, error.hint()));
+    recovery::rescue_if_requested(state.as_ref().err());
+    let state = state?;
     match &state {
         State::Memory => reporter.stage(Stage::State, "no state disk: everything is kept in memory"),
         State::Disk(disk) => {
@@ -221,6 +226,7 @@ fn refused(reporter: &Reporter, state: &State, error: &ConfigError) -> Failure {
 /// Beside the units: says when the machine is ready, keeps its addresses, waits for the power button.
 async fn accompany(
     reporter: &Reporter,
+    logins: &Logins,
     mut network: Network,
     on_disk: bool,
     expected: Vec<&'static str>,
@@ -236,6 +242,7 @@ async fn accompany(
             remember_address(reporter, &online);
             identity::name_machine(network.hostname().as_deref());
             report_network(reporter, &network);
+            logins.greet().await;
         }
         // Time servers that cannot be reached yet would be queried ever less often.
         clock::keep_right(network.ask_time_servers()).await;
@@ -247,6 +254,7 @@ async fn accompany(
         // No further events are needed.
         events.close();
         tokio::time::sleep(FIRST_CALL).await;
+        logins.greet().await;
         if let Ok(Err(error)) = task::spawn_blocking(load_idle_modules).await {
             reporter.warn(format!("{}: {DAMAGED}", failure::sentence(&error)));
         }
@@ -278,7 +286,9 @@ fn report_result(reporter: &Reporter, result: Result<(), Failure>, address: Opti
             // The machine will get ready, with its old release.
             return reporter.warn(&failure.message);
         }
-        println!("rmachine: failed: {}", failure.message);
+        console::say(&format!("rmachine: failed: {}", failure.message));
+    } else {
+        report::progress("ready");
     }
     reporter.send(report);
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use hostos_api::{Failure, Report, Stage};
+use hostos_stage1::console;
 use nix::sys::reboot::RebootMode;
 
 use crate::report::Reporter;
@@ -30,9 +31,9 @@ pub(crate) fn failure(stage: Stage, error: &dyn Error, hint: &str) -> Failure {
 
 /// Says why and powers the machine off; an update on trial restarts into the old release instead.
 pub(crate) fn give_up(reporter: &Reporter, failure: Failure) -> ! {
-    eprintln!("rmachine: failed: {}", failure.message);
+    console::say(&format!("rmachine: failed: {}", failure.message));
     if !failure.hint.is_empty() {
-        eprintln!("rmachine: hint: {}", failure.hint);
+        console::say(&format!("rmachine: hint: {}", failure.hint));
     }
     if own_disk::is_on_trial() {
         own_disk::fail_trial(&failure.message);
@@ -41,7 +42,10 @@ pub(crate) fn give_up(reporter: &Reporter, failure: Failure) -> ! {
     remember(&failure);
     reporter.send(Report::Failed(failure));
     reporter.flush(Duration::from_secs(2));
-    recovery::offer();
+    if !recovery::offer() {
+        nix::unistd::sync();
+        console::leave_time_to_read();
+    }
     system::end(RebootMode::RB_POWER_OFF)
 }
 

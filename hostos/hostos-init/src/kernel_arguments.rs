@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use hostos_api::{Failure, Report, Stage};
 use hostos_config::KernelArguments;
+use hostos_stage1::console;
 use nix::sys::reboot::RebootMode;
 
 use crate::report::Reporter;
@@ -56,7 +57,7 @@ pub(crate) fn request(
     if let Err(error) = keep::replace(Path::new(REQUESTED), "asked\n") {
         return failure(format!("cannot note on the state disk that the machine restarts: {error}"));
     }
-    println!("rmachine: restarting once, for the kernelArguments that the config wants");
+    console::say("rmachine: restarting once, for the kernelArguments that the config wants");
     if !has_loader {
         reporter.send(Report::Restart {
             should_exist: arguments.should_exist.clone(),

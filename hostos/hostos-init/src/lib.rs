@@ -14,6 +14,7 @@ mod identity;
 mod keep;
 mod kernel_arguments;
 mod kernel_log;
+mod login;
 mod network;
 mod os_release;
 mod own_disk;
@@ -56,6 +57,10 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
     // The supervisor gets signals from the kernel in its own way; no other thread may take them.
     if let Err(error) = SigSet::all().thread_block() {
         eprintln!("hostos-init: cannot block signals: {error}");
+    }
+    for console in hostos_stage1::console::all().iter().filter(|console| !console.is_screen()) {
+        // Sets the speed before the first message. The port may not exist.
+        drop(console.prepare());
     }
     let reporter = Reporter::start();
     failure::report_panics(&reporter);

@@ -1,55 +1,108 @@
-//! A shell on the serial console of a machine that cannot start, on request.
+//! Root shells without a password, on the consoles of a machine that does not start its units.
 //!
-//! It is requested by the kernel argument `rmachine.recovery=1`: in `rmachine create --qemu-cmdline`, in
-//! a PXE script, or in the config's own `kernelArguments`. A file would not do, as a config that fails
-//! writes none; and nothing that runs on the machine can set it. Without it, nobody who can reach the
-//! console gets in.
+//! `rmachine.rescue`, which the boot menu passes, gives one instead of the boot; `rmachine.recovery` gives one after a
+//! failed boot. Both are kernel arguments. A file would not do, as a config that fails writes none.
 #![allow(unsafe_code, reason = "a controlling terminal is taken by ioctl in the child")]
 
-use std::fs::OpenOptions;
+use std::fs::{self, File};
+use std::io;
 use std::os::unix::process::CommandExt as _;
-use std::process::{Command, Stdio};
+use std::path::Path;
+use std::process::Command;
 
+use hostos_api::Failure;
+use hostos_stage1::console;
 use nix::errno::Errno;
-use nix::sys::wait::{WaitStatus, waitpid};
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
+use nix::sys::reboot::RebootMode;
+use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::waitpid;
 use nix::unistd::Pid;
 
-const ARGUMENT: &str = "rmachine.recovery";
+use crate::{state, system};
 
-/// Whether the command line requests it.
-pub(crate) fn is_wanted(command_line: &str) -> bool {
+const RECOVERY: &str = "rmachine.recovery";
+const RESCUE: &str = "rmachine.rescue";
+
+/// Whether the command line has `argument` switched on.
+fn is_wanted(argument: &str, command_line: &str) -> bool {
     let mut value = command_line.split_whitespace().filter_map(|word| {
         let (key, value) = word.split_once('=').unwrap_or((word, "1"));
-        (key == ARGUMENT).then_some(value)
+        (key == argument).then_some(value)
     });
     value.next_back().is_some_and(|value| ["1", "yes", "true", "on"].contains(&value))
 }
 
-/// Runs a shell until it ends, if one is requested.
-pub(crate) fn offer() {
-    if !is_wanted(&std::fs::read_to_string("/proc/cmdline").unwrap_or_default()) {
+fn is_requested(argument: &str) -> bool {
+    is_wanted(argument, &fs::read_to_string("/proc/cmdline").unwrap_or_default())
+}
+
+/// After a failed boot: runs a shell until it ends, and returns whether one was requested.
+pub(crate) fn offer() -> bool {
+    let requested = is_requested(RECOVERY);
+    if requested {
+        console::say(&format!(
+            "rmachine: here is a shell, as {RECOVERY} asks; the machine turns off when it ends"
+        ));
+        run_shells("recovery# ");
+    }
+    requested
+}
+
+/// Runs the rescue shell and restarts the machine, or returns at once. `no_state` is why /var is not mounted.
+pub(crate) fn rescue_if_requested(no_state: Option<&Failure>) {
+    if !is_requested(RESCUE) {
         return;
     }
-    println!("rmachine: here is a shell, as {ARGUMENT} asks; the machine turns off when it ends");
-    match shell() {
-        Ok(pid) => wait(pid),
-        Err(error) => eprintln!("rmachine: no shell: {error}"),
+    if let Some(failure) = no_state {
+        console::say(&format!("rmachine: warning: {}", failure.message));
+    }
+    console::say("rmachine: rescue shell, without units and network; `exit` restarts the machine");
+    run_shells("rescue# ");
+    // Processes that were left behind would keep the disk busy.
+    let _ = kill(Pid::from_raw(-1), Signal::SIGKILL);
+    if no_state.is_none() {
+        state::unmount();
+    }
+    system::end(RebootMode::RB_AUTOBOOT)
+}
+
+/// One on each console, until the first of them ends.
+fn run_shells(prompt: &str) {
+    let mut terminals: Vec<_> = console::all()
+        .iter()
+        .filter_map(|it| Some((it.prepare().ok()?, if it.is_screen() { "linux" } else { "vt220" })))
+        .collect();
+    if terminals.is_empty() {
+        terminals.extend(console::open(Path::new("/dev/console")).ok().map(|terminal| (terminal, "vt220")));
+    }
+    let mut shells = Vec::new();
+    for (terminal, term) in terminals {
+        match shell(terminal, term, prompt) {
+            Ok(pid) => shells.push(pid),
+            Err(error) => console::say(&format!("rmachine: no shell: {error}")),
+        }
+    }
+    // This is PID 1, which also reaps whatever else ends meanwhile.
+    while !shells.is_empty() {
+        match waitpid(None, None) {
+            Ok(status) if status.pid().is_some_and(|pid| shells.contains(&pid)) => return,
+            Ok(_) | Err(Errno::EINTR) => {}
+            Err(_) => return,
+        }
     }
 }
 
-fn shell() -> std::io::Result<Pid> {
-    let console = OpenOptions::new().read(true).write(true).open("/dev/console")?;
+fn shell(terminal: File, term: &str, prompt: &str) -> io::Result<Pid> {
+    fcntl(&terminal, FcntlArg::F_SETFL(OFlag::empty()))?;
     let mut command = Command::new("/bin/bash");
     command
         .arg("-i")
         .env_clear()
-        .env("PATH", "/usr/bin:/bin")
-        .env("HOME", "/root")
-        .env("TERM", "vt220")
-        .env("PS1", "recovery# ")
-        .stdin(Stdio::from(console.try_clone()?))
-        .stdout(Stdio::from(console.try_clone()?))
-        .stderr(Stdio::from(console));
+        .envs([("PATH", "/usr/bin:/bin"), ("HOME", "/root"), ("TERM", term), ("PS1", prompt)])
+        .stdin(terminal.try_clone()?)
+        .stdout(terminal.try_clone()?)
+        .stderr(terminal);
     // SAFETY: between fork and exec only system calls are made, which are safe there: PID 1's other
     // threads hold no lock that these would want.
     unsafe {
@@ -65,27 +118,16 @@ fn shell() -> std::io::Result<Pid> {
     Ok(Pid::from_raw(i32::try_from(child.id()).expect("the kernel counts in 31 bits")))
 }
 
-/// Waits for the shell, and buries what else ends meanwhile: this is PID 1.
-fn wait(shell: Pid) {
-    loop {
-        match waitpid(None, None) {
-            Ok(WaitStatus::Exited(pid, _) | WaitStatus::Signaled(pid, _, _)) if pid == shell => return,
-            Ok(_) | Err(Errno::EINTR) => {}
-            Err(_) => return,
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn only_a_clear_yes_counts_and_the_last_one() {
-        assert!(is_wanted("quiet rmachine.recovery=1"));
-        assert!(is_wanted("rmachine.recovery"));
-        assert!(!is_wanted("quiet"));
-        assert!(!is_wanted("rmachine.recovery=1 rmachine.recovery=0"));
-        assert!(!is_wanted("rmachine.recoveryx=1"));
+        assert!(is_wanted(RECOVERY, "quiet rmachine.recovery=1"));
+        assert!(is_wanted(RECOVERY, "rmachine.recovery"));
+        assert!(!is_wanted(RECOVERY, "quiet"));
+        assert!(!is_wanted(RECOVERY, "rmachine.recovery=1 rmachine.recovery=0"));
+        assert!(!is_wanted(RECOVERY, "rmachine.recoveryx=1"));
     }
 }

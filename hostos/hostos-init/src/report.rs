@@ -12,6 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use hostos_api::{PORT_NAME, Report, Stage};
+use hostos_stage1::console;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use crate::system::uptime_ms;
@@ -64,14 +65,18 @@ impl Reporter {
         }
     }
 
+    /// Reports a finished stage on the console and on the port.
     pub(crate) fn stage(&self, stage: Stage, detail: impl Into<String>) {
-        self.send(Report::Stage { stage, uptime_ms: uptime_ms(), detail: detail.into() });
+        let (uptime_ms, detail) = (uptime_ms(), detail.into());
+        let name = format!("{stage:?}").to_lowercase();
+        progress(&if detail.is_empty() { name } else { format!("{name}: {detail}") });
+        self.send(Report::Stage { stage, uptime_ms, detail });
     }
 
     /// Warns on the console and on the port.
     pub(crate) fn warn(&self, message: impl Into<String>) {
         let message = message.into();
-        println!("rmachine: warning: {message}");
+        console::say(&format!("rmachine: warning: {message}"));
         self.send(Report::Warning { message });
     }
 
@@ -80,6 +85,12 @@ impl Reporter {
         let count = self.waiting.count.lock().unwrap_or_else(PoisonError::into_inner);
         let _ = self.waiting.changed.wait_timeout_while(count, limit, |count| *count > 0);
     }
+}
+
+/// Shows a step of the boot on the console, with its time.
+pub(crate) fn progress(step: &str) {
+    let tenths = uptime_ms() / 100;
+    console::say(&format!("[{:3}.{}] {step}", tenths / 10, tenths % 10));
 }
 
 fn write_reports(queue: &Receiver<Report>, waiting: &Waiting) {

@@ -6,6 +6,7 @@ use std::io;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::Path;
 
+use hostos_stage1::console;
 use hostos_stage1::mounts::{MountError, mount_at, mount_virtual};
 use nix::mount::{MntFlags, MsFlags, umount2};
 
@@ -95,7 +96,9 @@ pub(crate) fn unmount() {
         let flags = MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY;
         let read_only = nix::mount::mount(None::<&str>, path, None::<&str>, flags, None::<&str>);
         if let Err(error) = umount2(path, MntFlags::empty()).or(read_only) {
-            println!("rmachine: {path} is still written to ({error}): the next boot repairs it");
+            console::say(&format!(
+                "rmachine: {path} is still written to ({error}): the next boot repairs it"
+            ));
         }
     }
 }

@@ -10,6 +10,7 @@ use tokio::sync::mpsc;
 
 use crate::failure::failure;
 use crate::keep;
+use crate::login::Logins;
 use crate::report::Reporter;
 
 /// What the machine is started for.
@@ -78,7 +79,10 @@ pub(crate) fn apply_presets(fresh: bool) {
 /// Queues everything that belongs to the machine's target.
 ///
 /// The receiver hears what becomes of them.
-pub(crate) fn start(reporter: &Reporter) -> Result<(Units, mpsc::UnboundedReceiver<UnitEvent>), Failure> {
+pub(crate) fn start(
+    reporter: &Reporter,
+    logins: Logins,
+) -> Result<(Units, mpsc::UnboundedReceiver<UnitEvent>), Failure> {
     crate::settings::apply(reporter);
     crate::etc::apply(reporter);
     let broken = |error: &dyn std::error::Error| failure(Stage::Units, error, "");
@@ -86,7 +90,7 @@ pub(crate) fn start(reporter: &Reporter) -> Result<(Units, mpsc::UnboundedReceiv
     let (sender, events) = mpsc::unbounded_channel();
     let listener = reporter.clone();
     let mut warned = BTreeSet::new();
-    supervisor.on_event(move |event| match event {
+    let mut report = move |event: &Event| match event {
         Event::UnitChanged(state) if state.active == "failed" && warned.insert(state.name.clone()) => {
             listener.warn(format!(
                 "{} failed ({}); see `journalctl -u {}`",
@@ -97,8 +101,17 @@ pub(crate) fn start(reporter: &Reporter) -> Result<(Units, mpsc::UnboundedReceiv
         Event::UnitChanged(state) if state.active == "active" && NOTIFYING.contains(&state.name.as_str()) => {
             let _ = sender.send(UnitEvent::Active(state.name.clone()));
         }
-        Event::ShuttingDown { reason, .. } => listener.send(Report::Stopping { reason: reason.clone() }),
+        Event::ShuttingDown { reason, .. } => {
+            crate::report::progress(&format!("stopping: {reason}"));
+            listener.send(Report::Stopping { reason: reason.clone() });
+        }
         _ => {}
+    };
+    supervisor.on_event(move |event| {
+        if let Event::UnitChanged(state) = event {
+            logins.observe(state);
+        }
+        report(event);
     });
     supervisor.start(TARGET).map_err(|error| broken(&error))?;
     if let Some(unit) = crate::own_disk::unit()

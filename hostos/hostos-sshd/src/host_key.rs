@@ -1,6 +1,6 @@
 //! The key by which clients know the machine: given by its config, or made once.
 
-use std::fs::{self, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 use rand::TryRngCore;
 use rand::rngs::OsRng;
 use russh::keys::ssh_key::private::{Ed25519Keypair, KeypairData};
-use russh::keys::ssh_key::{LineEnding, PrivateKey};
+use russh::keys::ssh_key::{HashAlg, LineEnding, PrivateKey};
+
+pub(crate) const PATH: &str = "/etc/ssh/ssh_host_ed25519_key";
 
 /// Why there is no host key.
 #[derive(Debug, thiserror::Error)]
@@ -23,8 +25,19 @@ pub(crate) enum HostKeyError {
     Random(#[source] rand::rand_core::OsError),
 }
 
+/// The fingerprint of the machine's host key, as ssh clients show it. Creates the key if there is none.
+pub fn fingerprint() -> io::Result<String> {
+    let key = load_or_make(Path::new(PATH)).map_err(io::Error::other)?;
+    Ok(format!("{} (ED25519)", key.fingerprint(HashAlg::Sha256)))
+}
+
 /// The key at `path`, made first if there is none.
 pub(crate) fn load_or_make(path: &Path) -> Result<PrivateKey, HostKeyError> {
+    // PID 1 and the server may both find none, and must not make one each.
+    let _turn = path.parent().map(|directory| {
+        fs::create_dir_all(directory)?;
+        File::open(directory).and_then(|directory| directory.lock().map(|()| directory))
+    });
     match fs::read_to_string(path) {
         Ok(text) => PrivateKey::from_openssh(&text)
             .map_err(|source| HostKeyError::Format { path: path.to_owned(), source }),
@@ -47,9 +60,6 @@ fn make(path: &Path) -> Result<PrivateKey, HostKeyError> {
 }
 
 fn write_new(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-    if let Some(parent) = path.parent() {
-        fs::create_dir_all(parent)?;
-    }
     let fresh = path.with_extension("new");
     let _ = fs::remove_file(&fresh);
     let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&fresh)?;

@@ -31,6 +31,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 pub use agent_relay::run as run_agent_relay;
+pub use host_key::fingerprint as host_key_fingerprint;
 pub use options::command;
 pub use scp::run as run_scp;
 pub use sftp::run as run_sftp_server;

@@ -21,7 +21,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) listen: Vec<SocketAddr>,
     /// Host key; made if there is none
-    #[arg(long, value_name = "FILE", default_value = "/etc/ssh/ssh_host_ed25519_key")]
+    #[arg(long, value_name = "FILE", default_value = crate::host_key::PATH)]
     pub(crate) host_key: PathBuf,
     /// Directory that holds passwd, group and environment
     #[arg(long, value_name = "DIR", default_value = "/etc")]

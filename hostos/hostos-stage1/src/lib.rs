@@ -1,9 +1,10 @@
 //! What the first program of a machine and PID 1 proper share: loading modules in a prepared order,
-//! mounting, and moving to another root.
+//! mounting, writing to the consoles, and moving to another root.
 //!
 //! It knows no config and no network, and links next to nothing, because its binary lives in memory
 //! until the root is found.
 
+pub mod console;
 pub mod drivers;
 pub mod loopdev;
 pub mod modules;

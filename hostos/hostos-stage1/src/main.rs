@@ -7,7 +7,7 @@ use std::ffi::CString;
 use std::path::Path;
 use std::time::Duration;
 
-use hostos_stage1::{INIT, ROOT_IMAGE, loopdev, modules, mounts, own_disk, root, watchdog};
+use hostos_stage1::{INIT, ROOT_IMAGE, console, loopdev, modules, mounts, own_disk, root, watchdog};
 use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
 use nix::sys::reboot::{RebootMode, reboot};
@@ -20,10 +20,13 @@ fn main() {
         std::process::exit(2);
     }
     let Err(error) = boot();
-    eprintln!("rmachine: cannot start: {}", sentence(error.as_ref()));
+    console::say(&format!("rmachine: cannot start: {}", sentence(error.as_ref())));
     std::thread::sleep(Duration::from_millis(200));
     // After a failed trial the loader has another slot to offer.
     let on_trial = watchdog::trial_seconds().is_some();
+    if !on_trial {
+        console::leave_time_to_read();
+    }
     let _ = reboot(if on_trial { RebootMode::RB_AUTOBOOT } else { RebootMode::RB_POWER_OFF });
 }
 

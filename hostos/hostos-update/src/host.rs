@@ -98,8 +98,11 @@ impl Host {
         replace(&self.path(STATUS), &serde_json::to_vec(status)?)
     }
 
-    /// Shows a line on the console, if there is one.
+    /// Shows a line on the consoles, if there are any.
     pub(crate) fn announce(&self, line: &str) {
+        if hostos_stage1::console::say_below(&self.path("/"), &format!("rmachine: {line}")) {
+            return;
+        }
         let console =
             File::options().append(true).custom_flags(nix::libc::O_NOCTTY).open(self.path("/dev/console"));
         // The journal has the line too.

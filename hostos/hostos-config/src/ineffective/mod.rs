@@ -83,8 +83,14 @@ pub fn ineffective_entries(config: &Config, name: &str) -> Vec<Diagnostic> {
     let accounts =
         users.enumerate().map(|it| ("users", it)).chain(groups.enumerate().map(|it| ("groups", it)));
     for (list, (index, (name, hash))) in accounts {
-        if hash.as_ref().is_some_and(|hash| !hash.is_empty() && !hash.starts_with(['*', '!'])) {
-            let reason = "no login takes a password; use sshAuthorizedKeys";
+        let is_usable = |hash: &str| list == "users" && is_supported(hash);
+        if hash.as_ref().is_some_and(|it| !it.is_empty() && !it.starts_with(['*', '!']) && !is_usable(it)) {
+            let reason = match list {
+                "users" => {
+                    "the login takes yescrypt, SHA-512, SHA-256 and bcrypt hashes; use `mkpasswd -m yescrypt`"
+                }
+                _ => "no program asks for a group's password",
+            };
             warn(
                 format!("$.passwd.{list}.{index}.passwordHash"),
                 &format!("the passwordHash of `{name}`"),
@@ -93,6 +99,12 @@ pub fn ineffective_entries(config: &Config, name: &str) -> Vec<Diagnostic> {
         }
     }
     found
+}
+
+/// Whether the login on the console can check passwords against this hash.
+fn is_supported(hash: &str) -> bool {
+    ["$y$", "$6$", "$5$", "$2a$", "$2b$", "$2y$"].iter().any(|scheme| hash.starts_with(scheme))
+        && hash.chars().all(|c| c.is_ascii_alphanumeric() || "$./+=,-".contains(c))
 }
 
 fn reason_for_path(config: &Config, path: &str) -> Option<String> {

@@ -2,7 +2,7 @@
 
 const NO_FIREWALL: &str = "the machine has no iptables, nft or firewalld, so these rules protect nothing; \
                            use a firewall in front of it, or load the rules from a container";
-const NO_CONSOLE: &str = "there is no login on the console";
+const NO_CONSOLE: &str = "the console has no settings, and a US keyboard layout";
 const NO_PODMAN: &str = "the machine has no Podman; run containers with docker from a service";
 const TIME: &str = "time servers are set in /etc/systemd/timesyncd.conf";
 const UPDATES: &str = "updates are configured in /etc/rmachine/update.conf";
@@ -88,7 +88,7 @@ pub(super) const PATHS: &[(&str, &str)] = &[
 /// The units of the image and of the supervisor. A test compares it with the image's recipes.
 pub(super) const UNITS: &str = "*.target *.slice *.device -.mount init.scope directories.service docker.service \
      afterburn.service coreos-metadata.service coreos-metadata-hostname.service coreos-metadata-sshkeys@*.service \
-     docker.socket systemd-networkd-wait-online.service \
+     getty@*.service serial-getty@*.service docker.socket systemd-networkd-wait-online.service \
      etcd.service etcd2.service fleet.service hostos-install.service hostos-update.service kv.service sshd.service \
      ssh-agent-relay.service ssh-agent-relay.socket \
      sshd.socket sudo.service sudo.socket systemd-fsck@*.service systemd-sysctl.service \
@@ -97,7 +97,6 @@ pub(super) const UNITS: &str = "*.target *.slice *.device -.mount init.scope dir
 /// Units that other systems have, and what to do without them.
 pub(super) const MISSING_UNITS: &[(&str, &str)] = &[
     ("iptables* ip6tables* nftables.service firewalld.service", NO_FIREWALL),
-    ("getty@* serial-getty@*", NO_CONSOLE),
     ("podman*", NO_PODMAN),
     ("containerd.service", "the engine is docker.service alone"),
     ("chronyd.service ntpd.service systemd-timesyncd.service", TIME),

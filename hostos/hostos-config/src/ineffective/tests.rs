@@ -25,7 +25,7 @@ fn well_known_files_without_effect_are_named() {
         "/etc/NetworkManager/system-connections/a.nmconnection",
         "/etc/containers/systemd/web.container",
         "/etc/systemd/zram-generator.conf",
-        "/etc/systemd/system/serial-getty@ttyS0.service.d/autologin.conf",
+        "/etc/vconsole.conf",
         "/etc/ssh/sshd_config.d/10-access",
         "/etc/sudoers.d/ops.conf",
     ] {
@@ -68,7 +68,8 @@ fn units_that_do_not_exist_and_passwords_are_named() {
             { "name": "locksmithd.service", "mask": true },
             { "name": "wbe.service", "dropins": [{ "name": "a.conf" }] },
         ] },
-        "passwd": { "users": [{ "name": "a", "passwordHash": "*" }, { "name": "b", "passwordHash": "$6$secret" }] },
+        "passwd": { "users": [{ "name": "a", "passwordHash": "*" }, { "name": "b", "passwordHash": "$1$secret" },
+            { "name": "c", "passwordHash": "$6$salt$hash" }] },
     }));
     let places: Vec<_> = found.iter().filter_map(|warning| warning.split("(at $.").nth(1)).collect();
     assert_eq!(places, ["systemd.units.0)", "systemd.units.5)", "passwd.users.1.passwordHash)"]);

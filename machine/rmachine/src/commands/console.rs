@@ -44,16 +44,19 @@ pub(crate) struct Console {
 pub(crate) fn run(context: &Context, args: &Console) -> Result<ExitCode, Failure> {
     let name = name_or_default(context, args.name.as_ref())?;
     let machine = Machine::load(context, &name)?;
-    let socket = drivers::console(machine.kind.info().name)
-        .map_err(|place| Failure::new(format!("the console of machine `{name}` is not on this workstation")).hint(place))?;
+    let socket = drivers::console(machine.kind.info().name).map_err(|place| {
+        Failure::new(format!("the console of machine `{name}` is not on this workstation")).hint(place)
+    })?;
     if matches!(machine.state(STATE_LIMIT)?, State::Paused) {
         return Err(paused(&name));
     }
-    let failed = |error: io::Error| Failure::because(format!("could not use the console of machine `{name}`"), &error);
+    let failed =
+        |error: io::Error| Failure::because(format!("could not use the console of machine `{name}`"), &error);
     let limit = if args.wait { WAIT_LIMIT } else { Duration::ZERO };
     let Some(console) = connect(&machine.place.dir, socket, limit).map_err(failed)? else {
-        return Err(Failure::new(format!("machine `{name}` is not running"))
-            .hint(format!("start it with `rmachine start {name}`; with --wait, this command waits for that")));
+        return Err(Failure::new(format!("machine `{name}` is not running")).hint(format!(
+            "start it with `rmachine start {name}`; with --wait, this command waits for that"
+        )));
     };
     // The hypervisor serves one client, and would leave a second one waiting without a word.
     let claim = File::options().append(true).open(machine.place.dir.join(files::SERIAL)).map_err(failed)?;
@@ -76,7 +79,8 @@ fn connect(dir: &Path, socket: &str, limit: Duration) -> io::Result<Option<UnixS
     let start = Instant::now();
     loop {
         match UnixStream::connect(format!("/proc/self/fd/{}/{socket}", dir.as_raw_fd())) {
-            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) => {}
+            Err(error)
+                if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) => {}
             result => return result.map(Some),
         }
         if start.elapsed() >= limit {
@@ -94,7 +98,8 @@ fn relay(mut console: &UnixStream) -> io::Result<bool> {
     // A guest that does not read must not block the escape key.
     console.set_nonblocking(true)?;
     loop {
-        let wanted = if typed.is_empty() { PollFlags::POLLIN } else { PollFlags::POLLIN | PollFlags::POLLOUT };
+        let wanted =
+            if typed.is_empty() { PollFlags::POLLIN } else { PollFlags::POLLIN | PollFlags::POLLOUT };
         let mut fds = [PollFd::new(console.as_fd(), wanted), PollFd::new(input.as_fd(), PollFlags::POLLIN)];
         let reads_input = has_input && (typed.len() < buffer.len() || input.is_terminal());
         let limit = if has_input { PollTimeout::NONE } else { PollTimeout::from(QUIET) };

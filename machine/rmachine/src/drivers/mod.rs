@@ -53,7 +53,9 @@ pub(crate) fn console(driver: &str) -> Result<&'static str, &'static str> {
         "amazonec2" => Err("in the EC2 console, select the instance, then Connect and EC2 serial console"),
         "digitalocean" => Err("in DigitalOcean's control panel, open the droplet's Recovery Console"),
         "hetzner" => Err("in Hetzner's Cloud Console, open the server and choose Console"),
-        "proxmox" => Err("open the VM's Console in Proxmox's web interface, or run `qm terminal VMID` on its node"),
+        "proxmox" => {
+            Err("open the VM's Console in Proxmox's web interface, or run `qm terminal VMID` on its node")
+        }
         _ => Err("use its screen, its management controller, or its provider's web console"),
     }
 }

@@ -1,0 +1,80 @@
+//! The terminal of a login: taken from its earlier users, and handed to the next one.
+#![allow(
+    unsafe_code,
+    reason = "a controlling terminal is taken and hung up by system calls without a wrapper"
+)]
+
+use std::fs::{File, Permissions};
+use std::io::{self, Read as _, Write as _};
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::{PermissionsExt as _, fchown};
+use std::path::Path;
+
+use hostos_stage1::console;
+use nix::errno::Errno;
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
+use nix::sys::signal::{SigHandler, Signal, signal};
+use nix::sys::termios::{BaudRate, FlushArg, LocalFlags, SetArg, tcflush, tcgetattr, tcsetattr};
+
+/// The longest line that the kernel keeps for a terminal.
+const LINE: usize = 4096;
+
+pub(crate) struct Terminal(File);
+
+impl Terminal {
+    /// Makes it the controlling terminal. No process of an earlier user can read a password from it afterwards.
+    pub(crate) fn take(path: &Path, speed: Option<BaudRate>) -> io::Result<Self> {
+        // A service leads its session already.
+        let _ = nix::unistd::setsid();
+        let earlier = control(path)?;
+        fchown(&earlier, Some(0), Some(0))?;
+        earlier.set_permissions(Permissions::from_mode(0o600))?;
+        // SAFETY: no handler is installed, and vhangup takes no arguments.
+        unsafe {
+            signal(Signal::SIGHUP, SigHandler::SigIgn)?;
+            Errno::result(libc::vhangup())?;
+            signal(Signal::SIGHUP, SigHandler::SigDfl)?;
+        }
+        drop(earlier);
+        let file = control(path)?;
+        fcntl(&file, FcntlArg::F_SETFL(OFlag::empty()))?;
+        console::reset(&file, speed)?;
+        Ok(Self(file))
+    }
+
+    pub(crate) fn print(&mut self, text: &str) -> io::Result<()> {
+        self.0.write_all(text.as_bytes())
+    }
+
+    /// Reads a line; `None` after Ctrl-D. Ctrl-C has no effect from now on, so that it cannot cut a delay short.
+    pub(crate) fn ask(&mut self, prompt: &str, echo: bool) -> io::Result<Option<Vec<u8>>> {
+        let mut modes = tcgetattr(&self.0)?;
+        modes.local_flags.remove(LocalFlags::ISIG);
+        modes.local_flags.insert(LocalFlags::ECHONL);
+        modes.local_flags.set(LocalFlags::ECHO, echo);
+        tcsetattr(&self.0, SetArg::TCSANOW, &modes)?;
+        self.print(prompt)?;
+        let mut line = [0; LINE];
+        let length = self.0.read(&mut line)?;
+        Ok(line[..length].strip_suffix(b"\n").map(<[u8]>::to_vec))
+    }
+
+    /// Drops what was typed ahead.
+    pub(crate) fn discard_input(&self) -> io::Result<()> {
+        Ok(tcflush(&self.0, FlushArg::TCIFLUSH)?)
+    }
+
+    /// Gives it to a user, with the usual modes.
+    pub(crate) fn hand_over(self, uid: u32, gid: u32) -> io::Result<File> {
+        console::reset(&self.0, None)?;
+        fchown(&self.0, Some(uid), Some(gid))?;
+        Ok(self.0)
+    }
+}
+
+fn control(path: &Path) -> io::Result<File> {
+    let file = console::open(path)?;
+    // SAFETY: the descriptor is open, and the argument is a plain number.
+    Errno::result(unsafe { libc::ioctl(file.as_raw_fd(), libc::TIOCSCTTY, 1) })?;
+    Ok(file)
+}
