@@ -24,6 +24,14 @@ impl Web {
     /// # Errors
     /// There is no free port.
     pub fn serve(pages: BTreeMap<String, String>) -> Result<Self> {
+        Self::serve_files(pages.into_iter().map(|(path, text)| (path, text.into_bytes())).collect())
+    }
+
+    /// The same for what is not text.
+    ///
+    /// # Errors
+    /// There is no free port.
+    pub fn serve_files(pages: BTreeMap<String, Vec<u8>>) -> Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("no free port")?;
         let port = listener.local_addr()?.port();
         let stop = Arc::new(AtomicBool::new(false));
@@ -64,7 +72,7 @@ impl Drop for Web {
     }
 }
 
-fn answer(mut stream: &TcpStream, pages: &BTreeMap<String, String>) -> Result<()> {
+fn answer(mut stream: &TcpStream, pages: &BTreeMap<String, Vec<u8>>) -> Result<()> {
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
     let mut lines = BufReader::new(stream).lines();
     let request = lines.next().context("no request")??;
@@ -74,7 +82,8 @@ fn answer(mut stream: &TcpStream, pages: &BTreeMap<String, String>) -> Result<()
         }
     }
     let page = request.split(' ').nth(1).and_then(|path| pages.get(path));
-    let (status, text) = page.map_or(("404 Not Found", ""), |text| ("200 OK", text.as_str()));
-    write!(stream, "HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{text}", text.len())?;
+    let (status, body) = page.map_or(("404 Not Found", &[][..]), |body| ("200 OK", body.as_slice()));
+    write!(stream, "HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n", body.len())?;
+    stream.write_all(body)?;
     Ok(stream.flush()?)
 }

@@ -1,5 +1,6 @@
 //! All system tests in one binary: each file a chapter.
 
+mod applications;
 mod bad_config;
 mod bad_input;
 mod changes;
