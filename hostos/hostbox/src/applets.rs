@@ -25,14 +25,18 @@ const MAIN: &[Program] = &[
     program("etcdctl", kvctl::run),
     program("fleetctl", fleetctl::run),
     program("fleetd", fleetd::run),
+    program("groupadd", hostos_provision::groupadd),
     program("halt", systemctl),
     program("hostos", hostos),
     program("hostos-directories", hostos_directories::run),
     program("hostos-init", hostos_init::run),
     program("ip", hostos_ip::run),
     program("journalctl", journalctl),
+    program("jq", hostos_jq::run),
     program("kvctl", kvctl::run),
     program("kvd", kvd::run),
+    program("mkfs.ext4", hostos_provision::mkfs_ext4),
+    program("mkswap", hostos_provision::mkswap),
     program("poweroff", systemctl),
     program("reboot", systemctl),
     program("scp", hostos_sshd::run_scp),
@@ -40,10 +44,15 @@ const MAIN: &[Program] = &[
     program("sh", shell::run),
     program("ssh-agent-relay", hostos_sshd::run_agent_relay),
     program("sshd", hostos_sshd::run),
+    program("swapoff", |args| hostos_units::swapoff(&args)),
+    program("swapon", |args| hostos_units::swapon(&args)),
     program("swarm", swarm_classic::run),
     program("sysctl", hostos_init::sysctl),
     program("systemctl", systemctl),
     program("toolbox", hostos_console::toolbox),
+    program("useradd", hostos_provision::useradd),
+    program("usermod", hostos_provision::usermod),
+    program("wget", hostos_curl::run_wget),
 ];
 
 /// Every name under which the image starts this executable.
@@ -69,8 +78,8 @@ mod tests {
 
     use super::*;
 
-    /// What 182 real fleet units call, by first word or inside a shell. `jq`, which four of them call, is
-    /// absent; so are editors, pagers, package managers and iptables.
+    /// What 182 real fleet units call, by first word or inside a shell. Editors, pagers, package managers and
+    /// iptables are absent.
     const CALLED: &[&str] = &[
         "awk",
         "bash",
@@ -108,6 +117,7 @@ mod tests {
         "install",
         "ip",
         "journalctl",
+        "jq",
         "kill",
         "killall",
         "ln",

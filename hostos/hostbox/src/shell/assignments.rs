@@ -2,13 +2,11 @@
 //! does not evaluate. An assignment to such a name is replaced by [`COMMAND`], which decides when it runs.
 
 use brush_core::builtins::{BoxFuture, Registration};
-use brush_core::{
-    CommandArg, Error, ExecutionContext, ExecutionResult, Shell, ShellState, ShellValue, ShellVariable,
-    SourceInfo,
-};
+use brush_core::{CommandArg, Error, ExecutionResult, ShellState, ShellValue, ShellVariable, SourceInfo};
 use brush_parser::ast::{Assignment, AssignmentName, AssignmentValue};
 use serde_json::Value;
 
+use super::errors::{ExecutionContext, Shell};
 use super::words;
 
 const COMMAND: &str = "__assign";

@@ -8,14 +8,15 @@ use std::process::{ExitCode, Stdio};
 use brush_core::builtins::BoxFuture;
 use brush_core::traps::TrapSignal;
 use brush_core::{
-    CommandArg, Error, ExecutionContext, ExecutionResult, ProfileLoadBehavior, RcLoadBehavior, Shell,
-    ShellValue, ShellVariable, commands,
+    CommandArg, Error, ExecutionResult, ProfileLoadBehavior, RcLoadBehavior, ShellValue, ShellVariable,
+    commands,
 };
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 
+use super::errors::{ExecutionContext, Shell};
 use super::{glob_words, jobs, script, signals, tree, words};
 
 /// The command that starts what stood before `&`. Its input is that part of the syntax tree.
@@ -206,7 +207,11 @@ pub(super) fn resume(words: &[String]) -> Option<ExitCode> {
 /// `RANDOM`, `PIPESTATUS` and the like are functions, which a copy of the state does not carry.
 async fn restore_computed_variables(shell: &mut Shell) {
     let is_computed = |variable: &ShellVariable| matches!(variable.value(), ShellValue::Dynamic { .. });
-    let new = Shell::builder().profile(ProfileLoadBehavior::Skip).rc(RcLoadBehavior::Skip).build().await;
+    let new = brush_core::Shell::builder_with_extensions::<super::errors::Extensions>()
+        .profile(ProfileLoadBehavior::Skip)
+        .rc(RcLoadBehavior::Skip)
+        .build()
+        .await;
     let Ok(mut new) = new else { return };
     super::assignments::install(&mut new);
     for (name, variable) in new.env().iter() {

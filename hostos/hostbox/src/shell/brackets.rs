@@ -4,10 +4,10 @@
 
 use std::ops::Range;
 
-use brush_core::Shell;
 use brush_parser::word::{self, WordPiece, WordPieceWithSource};
 use serde_json::Value;
 
+use super::errors::Shell;
 use super::glob_words;
 
 type Edit = (Range<usize>, String);

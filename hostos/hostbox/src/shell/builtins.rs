@@ -5,21 +5,18 @@ use std::io::Write as _;
 use std::sync::OnceLock;
 
 use brush_core::builtins::{BoxFuture, CommandExecuteFunc};
-use brush_core::extensions::DefaultShellExtensions;
 use brush_core::traps::TrapSignal;
 use brush_core::variables::ShellValueUnsetType;
-use brush_core::{
-    CommandArg, Error, ExecutionContext, ExecutionControlFlow, ExecutionResult, Shell, ShellValue,
-    ShellVariable,
-};
+use brush_core::{CommandArg, Error, ExecutionControlFlow, ExecutionResult, ShellValue, ShellVariable};
 use brush_parser::SourceSpan;
 use brush_parser::ast::{Assignment, AssignmentName, AssignmentValue};
 
 use super::assignments;
+use super::errors::{ExecutionContext, Extensions, Shell};
 use super::script::MISUSED;
 use super::session::INTERRUPTED;
 
-type Builtin = CommandExecuteFunc<DefaultShellExtensions>;
+type Builtin = CommandExecuteFunc<Extensions>;
 type Outcome<'a> = BoxFuture<'a, Result<ExecutionResult, Error>>;
 
 /// The command that leaves all loops if SIGINT has ended the command before it, and otherwise keeps `$?`.

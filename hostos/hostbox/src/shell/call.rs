@@ -6,6 +6,8 @@ pub(super) struct Call {
     pub(super) work: Work,
     /// `$0`.
     pub(super) name: String,
+    /// It was started under the name `sh`.
+    pub(super) is_sh: bool,
     /// `$1` and so on.
     pub(super) args: Vec<String>,
     /// Names as of `set -o`.
@@ -75,7 +77,8 @@ impl Call {
     /// Reads the words of a command line, the shell's own name first.
     pub(super) fn read(words: &[String]) -> Result<Self, UsageError> {
         let own = words.first().cloned().unwrap_or_default();
-        let mut call = Self { login: own.starts_with('-'), name: own, ..Self::default() };
+        let is_sh = own.trim_start_matches('-').rsplit('/').next() == Some("sh");
+        let mut call = Self { login: own.starts_with('-'), is_sh, name: own, ..Self::default() };
         let (mut command, mut from_input) = (false, false);
         let mut rest = words.iter().skip(1).peekable();
         while let Some(word) = rest.next_if(|word| word.len() > 1 && word.starts_with(['-', '+'])) {

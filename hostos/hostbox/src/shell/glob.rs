@@ -11,9 +11,10 @@ use std::sync::{Mutex, PoisonError};
 
 use brush_core::builtins::BoxFuture;
 use brush_core::{
-    CommandArg, Error, ErrorKind, ExecutionContext, ExecutionParameters, ExecutionResult, Shell, ShellState,
-    ShellValue, ShellVariable,
+    CommandArg, Error, ErrorKind, ExecutionParameters, ExecutionResult, ShellState, ShellValue, ShellVariable,
 };
+
+use super::errors::{ExecutionContext, Shell};
 
 pub(super) const COMMAND: &str = "__glob";
 /// Stands before and behind the quoted parts of a pattern. A noncharacter of Unicode.

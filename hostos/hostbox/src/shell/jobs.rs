@@ -7,11 +7,12 @@ use std::process::ExitStatus;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use brush_core::builtins::{BoxFuture, CommandExecuteFunc};
-use brush_core::extensions::DefaultShellExtensions;
-use brush_core::{CommandArg, Error, ExecutionContext, ExecutionResult, Shell, ShellVariable};
+use brush_core::{CommandArg, Error, ExecutionResult, ShellVariable};
 use brush_parser::ast::AndOrList;
 use serde_json::Value;
 use tokio::sync::watch;
+
+use super::errors::{ExecutionContext, Extensions, Shell};
 
 /// The process ids of a shell's jobs, in the order of their numbers. A variable, so that each subshell has its own.
 const LIST: &str = "__jobs";
@@ -19,7 +20,7 @@ const LIST: &str = "__jobs";
 const LONGEST_LIST: usize = 1024;
 
 /// The crate's own `jobs`, which knows stopped programs.
-static STOPPED: OnceLock<CommandExecuteFunc<DefaultShellExtensions>> = OnceLock::new();
+static STOPPED: OnceLock<CommandExecuteFunc<Extensions>> = OnceLock::new();
 /// Of this shell and its subshells, by process id.
 static JOBS: Mutex<BTreeMap<u32, Job>> = Mutex::new(BTreeMap::new());
 

@@ -6,15 +6,16 @@ use std::os::fd::{BorrowedFd, OwnedFd};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use brush_core::builtins::{BoxFuture, CommandExecuteFunc};
-use brush_core::extensions::DefaultShellExtensions;
 use brush_core::openfiles::{OpenFile, OpenFiles, Stream};
-use brush_core::{CommandArg, Error, ErrorKind, ExecutionContext, ExecutionResult, Shell};
+use brush_core::{CommandArg, Error, ErrorKind, ExecutionResult};
 use hostos_userland::zone;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
+use super::errors::{ExecutionContext, Extensions, Shell};
+
 /// The crate's own.
-static PRINTF: OnceLock<CommandExecuteFunc<DefaultShellExtensions>> = OnceLock::new();
+static PRINTF: OnceLock<CommandExecuteFunc<Extensions>> = OnceLock::new();
 
 /// Makes `printf` of this shell ours.
 pub(super) fn replace(shell: &mut Shell) {

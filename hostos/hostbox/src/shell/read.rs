@@ -10,12 +10,13 @@ use brush_core::builtins::BoxFuture;
 use brush_core::env::{EnvironmentLookup, EnvironmentScope, valid_variable_name};
 use brush_core::openfiles::OpenFile;
 use brush_core::variables::{ArrayLiteral, ShellValueLiteral};
-use brush_core::{CommandArg, Error, ExecutionContext, ExecutionResult, Shell, expansion};
+use brush_core::{CommandArg, Error, ExecutionResult, expansion};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::termios::{LocalFlags, SetArg, SpecialCharacterIndices, Termios, tcgetattr, tcsetattr};
 use tokio::io::unix::AsyncFd;
 use tokio::time::{Instant, timeout_at};
 
+use super::errors::{ExecutionContext, Shell};
 use super::signals;
 use super::splitting::{Char, Field, fields, text};
 

@@ -4,14 +4,13 @@
 use std::io::Write as _;
 
 use brush_core::builtins::BoxFuture;
-use brush_core::{
-    CommandArg, Error, ExecutionContext, ExecutionResult, ShellValue, ShellVariable, SourceInfo,
-};
+use brush_core::{CommandArg, Error, ExecutionResult, ShellValue, ShellVariable, SourceInfo};
 use brush_parser::ast::{BinaryPredicate, ExtendedTestExpr};
 use brush_parser::word::{self, WordPiece};
 use posix_regex::{Encoding, Options, Regex, Syntax};
 use serde_json::Value;
 
+use super::errors::ExecutionContext;
 use super::script::MISUSED;
 use super::{tree, words};
 

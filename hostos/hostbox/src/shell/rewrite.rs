@@ -1,7 +1,8 @@
 //! Runs a text, after the changes of [`glob_words`] and [`tree`].
 
-use brush_core::{Error, ExecutionParameters, ExecutionResult, Shell, SourceInfo};
+use brush_core::{Error, ExecutionParameters, ExecutionResult, SourceInfo};
 
+use super::errors::Shell;
 use super::{glob_words, tree};
 
 /// Whether a text is to be rewritten before it runs.

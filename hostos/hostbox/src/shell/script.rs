@@ -8,21 +8,19 @@ use std::time::Duration;
 
 use brush_builtins::BuiltinSet;
 use brush_core::builtins::{BoxFuture, CommandExecuteFunc, Registration};
-use brush_core::extensions::DefaultShellExtensions;
 use brush_core::openfiles::OpenFile;
-use brush_core::{
-    CommandArg, Error, ExecutionContext, ExecutionResult, ProfileLoadBehavior, RcLoadBehavior, Shell,
-    SourceInfo,
-};
+use brush_core::{CommandArg, Error, ExecutionResult, ProfileLoadBehavior, RcLoadBehavior, SourceInfo};
 use tokio::runtime::Builder;
 
 use super::call::{Call, Work};
+use super::errors::{ExecutionContext, Extensions, Shell};
 use super::{
-    assignments, background, builtins, glob, jobs, printf, read, regex_test, rewrite, signals, source, wait,
+    assignments, background, builtins, glob, jobs, printf, read, regex_test, rewrite, signals, sockets,
+    source, wait,
 };
 
 /// The crate's own.
-static EVAL: OnceLock<CommandExecuteFunc<DefaultShellExtensions>> = OnceLock::new();
+static EVAL: OnceLock<CommandExecuteFunc<Extensions>> = OnceLock::new();
 
 /// The exit code of a usage error, as in bash.
 pub(super) const MISUSED: u8 = 2;
@@ -77,7 +75,7 @@ pub(super) async fn build(call: &Call, interactive: bool) -> Result<Shell, Error
         std::env::set_current_dir("/")?;
     }
     let is_script = matches!(call.work, Work::Script(_));
-    let mut shell = Shell::builder()
+    let mut shell = brush_core::Shell::builder_with_extensions::<Extensions>()
         .enable_options(call.on.clone())
         .disable_options(call.off.clone())
         .enable_shopt_options(call.shopt_on.clone())
@@ -94,6 +92,10 @@ pub(super) async fn build(call: &Call, interactive: bool) -> Result<Shell, Error
         .build()
         .await?;
     equip(&mut shell);
+    // Installers take a shell with BASH_VERSION and without this for one that was not started as `sh`.
+    if (call.is_sh || shell.options().posix_mode) && shell.env_var("POSIXLY_CORRECT").is_none() {
+        shell.set_env_global("POSIXLY_CORRECT", brush_core::ShellVariable::new("y"))?;
+    }
     Ok(shell)
 }
 
@@ -118,12 +120,14 @@ pub(super) fn equip(shell: &mut Shell) {
     if let Some(kill) = shell.builtin_mut("kill") {
         kill.disabled = true;
     }
-    let own: [(&str, CommandExecuteFunc<DefaultShellExtensions>); 6] = [
+    let own: [(&str, CommandExecuteFunc<Extensions>); 8] = [
         (builtins::INTERRUPT, builtins::end_if_interrupted),
         (glob::COMMAND, glob::run),
         (regex_test::COMMAND, regex_test::run),
         (background::START, background::start),
         (background::SUBSHELL, background::subshell),
+        (sockets::CONNECT, sockets::connect),
+        (sockets::RELEASE, sockets::release),
         (signals::DELIVER, signals::run_traps),
     ];
     let like = shell.builtins().get(":").cloned().expect("the crate has it");

@@ -7,13 +7,14 @@ use std::process::ExitCode;
 use brush_core::escape::{QuoteMode, quote_if_needed};
 use brush_core::parser::ParseError;
 use brush_core::terminal::TerminalControl;
-use brush_core::{Error, ExecutionControlFlow, ExecutionResult, Shell, ShellVariable, SourceInfo};
+use brush_core::{Error, ExecutionControlFlow, ExecutionResult, ShellVariable, SourceInfo};
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::block_in_place;
 
 use super::call::Call;
 use super::editor::{Completions, Editor, UserInput, read_byte};
+use super::errors::Shell;
 use super::{rewrite, script};
 
 /// `core@host ~ $`.

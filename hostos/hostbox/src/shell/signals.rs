@@ -8,15 +8,13 @@ use std::io::Write as _;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use brush_core::builtins::{BoxFuture, CommandExecuteFunc};
-use brush_core::extensions::DefaultShellExtensions;
 use brush_core::traps::TrapSignal;
-use brush_core::{
-    CommandArg, Error, ExecutionContext, ExecutionControlFlow, ExecutionResult, Shell, SourceInfo,
-};
+use brush_core::{CommandArg, Error, ExecutionControlFlow, ExecutionResult, SourceInfo};
 use nix::sys::signal::{SigHandler, Signal, signal};
 use tokio::signal::unix::{SignalKind, signal as listen};
 use tokio::sync::Notify;
 
+use super::errors::{ExecutionContext, Extensions, Shell};
 use super::{rewrite, words};
 
 /// More than anyone sends before the first is taken.
@@ -34,7 +32,7 @@ struct PendingSignal {
 
 static ARRIVED: Mutex<VecDeque<PendingSignal>> = Mutex::new(VecDeque::new());
 static ARRIVAL: Notify = Notify::const_new();
-static TRAP: OnceLock<CommandExecuteFunc<DefaultShellExtensions>> = OnceLock::new();
+static TRAP: OnceLock<CommandExecuteFunc<Extensions>> = OnceLock::new();
 
 /// Waits for a signal that is not handled yet, and says how a command ends that it interrupts.
 pub(super) async fn arrived() -> u8 {

@@ -6,19 +6,17 @@ use std::os::fd::AsRawFd as _;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use brush_core::builtins::{BoxFuture, CommandExecuteFunc};
-use brush_core::extensions::DefaultShellExtensions;
-use brush_core::{
-    CommandArg, Error, ExecutionContext, ExecutionResult, Shell, ShellState, ShellValue, ShellVariable,
-};
+use brush_core::{CommandArg, Error, ExecutionResult, ShellState, ShellValue, ShellVariable};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
+use super::errors::{ExecutionContext, Extensions, Shell};
 use super::{glob_words, tree, words};
 
 /// The script, if it runs as a command text.
 pub(super) static SCRIPT: OnceLock<String> = OnceLock::new();
 
 /// The crate's own `.` and `BASH_SOURCE`.
-static DOT: OnceLock<CommandExecuteFunc<DefaultShellExtensions>> = OnceLock::new();
+static DOT: OnceLock<CommandExecuteFunc<Extensions>> = OnceLock::new();
 static NAMES: OnceLock<fn(&dyn ShellState) -> ShellValue> = OnceLock::new();
 
 /// They stay open, because functions remember the path that they came from.

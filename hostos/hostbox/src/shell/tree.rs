@@ -7,6 +7,7 @@
 //! | the same behind the last `\|` | lets its `exit` end the shell | a subshell |
 //! | `( … )` with `trap`, `umask` or `ulimit` | applies them to the whole process | [`background::SUBSHELL`] |
 //! | `> /dev/stderr` | opens the process's own, whatever was redirected | `/dev/fd/2` |
+//! | `> /dev/tcp/HOST/PORT` | opens a file | see [`sockets`] |
 //! | `[[ … =~ … ]]` | reads a regular expression as Perl does | [`regex_test::COMMAND`] |
 //! | `[][]` in a pattern | ends the brackets at the first `]` | see [`brackets`] |
 //! | `SECONDS=0`, `n=n+1` after `declare -i n` | ignores it, assigns 0 | see [`assignments`] |
@@ -15,11 +16,11 @@
 //! The tree is changed in the form that serde gives it: lists are arrays of `[pipelines, "Async" or "Sequence"]`,
 //! words are objects with a text `value`. What replaces a command contains it, so that functions can be exported.
 
-use brush_core::Shell;
 use brush_parser::ast::Command;
 use serde_json::{Value, json};
 
-use super::{assignments, background, brackets, builtins, jobs, regex_test, words};
+use super::errors::Shell;
+use super::{assignments, background, brackets, builtins, jobs, regex_test, sockets, words};
 
 /// The tree of `text` with these changes; none if it needs none, or does not parse.
 pub(super) fn adapted(shell: &Shell, text: &str) -> Option<Value> {
@@ -56,7 +57,9 @@ fn may_need_changes(text: &str) -> bool {
         return true;
     }
     let text = ["&&", "||", ">&", "<&"].iter().fold(text.to_owned(), |text, other| text.replace(other, " "));
-    ["&", "|", "$!", "${!}", "/dev/std", "{0", " %", "=~"].iter().any(|sign| text.contains(sign))
+    ["&", "|", "$!", "${!}", "/dev/std", "/dev/tcp/", "/dev/udp/", "{0", " %", "=~"]
+        .iter()
+        .any(|sign| text.contains(sign))
         || changes_the_process(&text)
 }
 
@@ -102,6 +105,7 @@ impl Adapter<'_> {
                 if let Some(command) = self.replacement(node) {
                     *node = command;
                 }
+                sockets::adapt(self.shell, node);
             }
             _ => {}
         }
@@ -212,6 +216,9 @@ impl Adapter<'_> {
 
     /// A compound command, or a name that may be a function's when it runs.
     fn may_be_shell_code(&self, command: &Value) -> bool {
+        if sockets::is_used_by(command) {
+            return true;
+        }
         let Some(name) = name_of(command) else { return command.get("Compound").is_some() };
         if self.functions.iter().any(|function| function == name) || self.shell.funcs().get(name).is_some() {
             return true;
@@ -258,7 +265,7 @@ fn name_of(command: &Value) -> Option<&str> {
     command["Simple"]["word_or_name"]["value"].as_str()
 }
 
-fn add_redirects(command: &mut Value, redirects: &Value) -> Option<()> {
+pub(super) fn add_redirects(command: &mut Value, redirects: &Value) -> Option<()> {
     let redirects = redirects.as_array().into_iter().flatten().map(|it| json!({ "IoRedirect": it }));
     command["Simple"]["suffix"].as_array_mut().map(|suffix| suffix.extend(redirects))
 }

@@ -5,10 +5,10 @@ use std::io::Write as _;
 use std::sync::OnceLock;
 
 use brush_core::builtins::{BoxFuture, CommandExecuteFunc};
-use brush_core::extensions::DefaultShellExtensions;
-use brush_core::{CommandArg, Error, ExecutionContext, ExecutionResult, Shell};
+use brush_core::{CommandArg, Error, ExecutionResult};
 use tokio::task::JoinSet;
 
+use super::errors::{ExecutionContext, Extensions, Shell};
 use super::jobs::{self, Job};
 use super::signals;
 
@@ -16,7 +16,7 @@ use super::signals;
 const UNKNOWN: u8 = 127;
 
 /// The crate's own, which knows coprocesses and stopped programs.
-static TASKS: OnceLock<CommandExecuteFunc<DefaultShellExtensions>> = OnceLock::new();
+static TASKS: OnceLock<CommandExecuteFunc<Extensions>> = OnceLock::new();
 
 pub(super) fn replace(shell: &mut Shell) {
     if let Some(wait) = shell.builtin_mut("wait") {

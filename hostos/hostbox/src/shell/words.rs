@@ -1,8 +1,8 @@
 //! Changes to single words, for [`tree`].
 
-use brush_core::Shell;
 use brush_parser::word::{self, WordPiece};
 
+use super::errors::Shell;
 use super::{background, brackets, glob_words, tree};
 
 /// More numbers than this are left to the crate.
