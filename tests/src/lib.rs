@@ -2,6 +2,7 @@
 //! and machines that are gone when the test is.
 
 mod config;
+mod console;
 mod plain;
 mod refusal;
 mod registry;
@@ -17,6 +18,7 @@ use std::time::{Duration, Instant};
 pub use Outcome as Ran;
 use anyhow::{Context, Result, bail};
 pub use config::{Config, data_url};
+pub use console::Console;
 pub use iso9660::iso;
 pub use plain::{Plain, Running};
 pub use refusal::{Refusal, bad_config, refusal};

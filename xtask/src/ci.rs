@@ -18,6 +18,7 @@ const ON_MACHINES: &str = "(package(system-tests) or binary_id(machine-driver-qe
 const LONG: &[&str] = &[
     "cluster::a_cluster_survives_outages",
     "cluster::members_are_replaced",
+    "console::the_screen",
     "discovery::a_list_of_nodes",
     "discovery::the_swarm_flags",
     "drivers::machines_of_three_drivers",
@@ -26,6 +27,7 @@ const LONG: &[&str] = &[
     "released::the_store_of_099d3b7",
     "swarm::encryption::",
     "swarm::rmachine_follows",
+    "updates::boot_menu::",
     "updates::in_turn::",
     "updates::installed::",
 ];

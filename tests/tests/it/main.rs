@@ -6,6 +6,7 @@ mod bad_input;
 mod changes;
 mod cluster;
 mod company_network;
+mod console;
 mod declared;
 mod directories;
 mod discovery;

@@ -1,6 +1,7 @@
 //! Machines that boot from their own disk, update and roll back.
 
 mod bare;
+mod boot_menu;
 mod disk_image;
 mod in_turn;
 mod installed;
