@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use crate::shell;
+use crate::{firewall, shell};
 
 pub(crate) use hostos_userland::Program;
 
@@ -31,12 +31,15 @@ const MAIN: &[Program] = &[
     program("hostos-directories", hostos_directories::run),
     program("hostos-init", hostos_init::run),
     program("ip", hostos_ip::run),
+    program("ip6tables-restore", firewall::restore),
+    program("iptables-restore", firewall::restore),
     program("journalctl", journalctl),
     program("jq", hostos_jq::run),
     program("kvctl", kvctl::run),
     program("kvd", kvd::run),
     program("mkfs.ext4", hostos_provision::mkfs_ext4),
     program("mkswap", hostos_provision::mkswap),
+    program("networkctl", hostos_init::networkctl),
     program("poweroff", systemctl),
     program("reboot", systemctl),
     program("scp", hostos_sshd::run_scp),
@@ -50,6 +53,7 @@ const MAIN: &[Program] = &[
     program("sysctl", hostos_init::sysctl),
     program("systemctl", systemctl),
     program("toolbox", hostos_console::toolbox),
+    program("udevadm", hostos_init::udevadm),
     program("useradd", hostos_provision::useradd),
     program("usermod", hostos_provision::usermod),
     program("wget", hostos_curl::run_wget),

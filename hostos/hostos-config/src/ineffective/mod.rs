@@ -20,6 +20,7 @@ const LARGEST: u64 = 1 << 20;
 const MAX_DEPTH: usize = 2;
 
 const UNKNOWN_UNIT: &str = "neither the machine nor the config has a unit";
+const NOT_ENABLED: &str = "these rules protect nothing until the config enables";
 
 /// [`ineffective_entries`], and the lines without effect in those of `sshd_config`, `sudoers` and `tmpfiles.d` that
 /// the config holds inline, also in the configs that it merges. `name` is what the warnings call the config.
@@ -36,9 +37,37 @@ pub fn ineffective(config: &Config, name: &str) -> Vec<Diagnostic> {
         let at = index.map(|index| format!("$.storage.files.{index}")).unwrap_or_default();
         Diagnostic::warning(at, problem.to_string()).in_file(name)
     });
+    let netdevs = files.iter().enumerate().filter_map(|(index, file)| {
+        let message = format!("{} has no effect: {}", file.path, unsupported_netdev(file)?);
+        Some(Diagnostic::warning(format!("$.storage.files.{index}"), message).in_file(name))
+    });
     // A config that has to be fetched may bring any unit.
-    let is_certain = |warning: &Diagnostic| is_whole || !warning.message.contains(UNKNOWN_UNIT);
-    ineffective_entries(config, name).into_iter().filter(is_certain).chain(lines).collect()
+    let is_certain = |warning: &Diagnostic| {
+        is_whole || ![UNKNOWN_UNIT, NOT_ENABLED].iter().any(|it| warning.message.contains(it))
+    };
+    ineffective_entries(config, name).into_iter().filter(is_certain).chain(lines).chain(netdevs).collect()
+}
+
+fn unsupported_netdev(file: &File) -> Option<String> {
+    let is_netdev = is_listed("/etc/systemd/network/*.netdev", &file.path);
+    let parsed = unit_file::UnitFile::parse(&is_netdev.then(|| text(file))??).ok()?;
+    let kind = parsed.last("NetDev", "Kind").filter(|kind| !is_listed("bond bridge dummy vlan", kind))?;
+    Some(format!("Kind={kind} is not one of bond, bridge, dummy, vlan"))
+}
+
+/// The unit that loads a file of firewall rules.
+pub(crate) fn firewall_unit(path: &str) -> Option<&'static str> {
+    match path {
+        "/var/lib/iptables/rules-save" => Some("iptables-restore.service"),
+        "/var/lib/ip6tables/rules-save" => Some("ip6tables-restore.service"),
+        _ => None,
+    }
+}
+
+/// By its entry, or by a link.
+pub(crate) fn is_enabled(config: &Config, unit: &str) -> bool {
+    config.systemd.units.iter().any(|it| it.name == unit && it.enabled == Some(true) && it.mask != Some(true))
+        || config.storage.links.iter().any(|link| link.path.ends_with(&format!(".wants/{unit}")))
 }
 
 fn with_children(config: &Config, is_whole: &mut bool, depth: usize) -> Config {
@@ -109,13 +138,18 @@ fn is_supported(hash: &str) -> bool {
 
 fn reason_for_path(config: &Config, path: &str) -> Option<String> {
     let listed = table::PATHS.iter().find(|(patterns, _)| is_listed(patterns, path));
-    if let Some((_, reason)) = listed {
+    let reason = match firewall_unit(path) {
+        Some(unit) if is_enabled(config, unit) => return None,
+        Some(unit) => Some(format!("{NOT_ENABLED} {unit}")),
+        None => listed.map(|(_, reason)| (*reason).to_owned()),
+    };
+    if let Some(reason) = reason {
         // The config may bring the program that reads it.
         let is_read = |text: &Option<String>| text.as_ref().is_some_and(|text| text.contains(path));
         let mentions =
             |unit: &Unit| is_read(&unit.contents) || unit.dropins.iter().any(|it| is_read(&it.contents));
         let mut own = config.systemd.units.iter().filter(|unit| exists(config, &unit.name));
-        return (!reason.is_empty() && !own.any(mentions)).then(|| (*reason).to_owned());
+        return (!reason.is_empty() && !own.any(mentions)).then_some(reason);
     }
     let (directory, file) = path.strip_prefix("/etc/systemd/system/")?.split_once('/')?;
     let unit = match directory.rsplit_once('.')? {
@@ -165,7 +199,7 @@ fn exists(config: &Config, unit: &str) -> bool {
 }
 
 /// `None` if a part has to be fetched.
-fn text(file: &File) -> Option<String> {
+pub(crate) fn text(file: &File) -> Option<String> {
     let parts = [&file.contents].into_iter().chain(&file.append).filter(|part| part.source.is_some());
     let bytes = parts.map(inline).collect::<Option<Vec<_>>>()?.concat();
     Some(text_input::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes)).into_owned())

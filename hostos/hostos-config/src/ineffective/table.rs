@@ -1,12 +1,12 @@
 //! Well-known paths and units of Flatcar, Fedora CoreOS and other systems. `*` also matches a slash.
 
-const NO_FIREWALL: &str = "the machine has no iptables, nft or firewalld, so these rules protect nothing; \
-                           use a firewall in front of it, or load the rules from a container";
+const FIREWALL: &str = "these rules protect nothing; the firewall is /var/lib/iptables/rules-save and \
+                        /var/lib/ip6tables/rules-save, with iptables-restore.service and ip6tables-restore.service";
 const NO_CONSOLE: &str = "the console has no settings, and a US keyboard layout";
 const NO_PODMAN: &str = "the machine has no Podman; run containers with docker from a service";
 const TIME: &str = "time servers are set in /etc/systemd/timesyncd.conf";
 const UPDATES: &str = "updates are configured in /etc/rmachine/update.conf";
-const NETWORK: &str = "the network is configured by .network files in /etc/systemd/network";
+const NETWORK: &str = "the network is configured by .network and .netdev files in /etc/systemd/network";
 const RESOLVER: &str = "there is no local resolver; set DNS= in a .network file";
 
 /// Patterns, and why such a file has no effect. The first match counts; an empty reason means that it is obeyed.
@@ -27,7 +27,7 @@ pub(super) const PATHS: &[(&str, &str)] = &[
         "/var/lib/iptables/* /var/lib/ip6tables/* /var/lib/nftables/* /etc/iptables/* /etc/sysconfig/iptables* \
          /etc/sysconfig/ip6tables* /etc/sysconfig/nftables.conf /etc/nftables.conf /etc/nftables/* /etc/firewalld/* \
          /etc/ufw/*",
-        NO_FIREWALL,
+        FIREWALL,
     ),
     (
         "/etc/hosts.allow /etc/hosts.deny /etc/nologin /etc/security/access.conf /etc/fail2ban/*",
@@ -41,8 +41,11 @@ pub(super) const PATHS: &[(&str, &str)] = &[
         "/etc/crypttab /etc/mdadm.conf /etc/lvm/* /etc/multipath* /etc/iscsi/*",
         "such block devices are not supported",
     ),
-    ("/etc/systemd/network/*.netdev /etc/wireguard/*", "VLANs, bridges, bonds and tunnels are not created"),
-    ("/etc/systemd/network/*.link", "links keep the kernel's names; set MTUBytes= in a .network file"),
+    ("/etc/wireguard/*", "there is no wg-quick; run it in a container"),
+    (
+        "/etc/systemd/network/*.link",
+        "links keep the kernel's names, with systemd's as alternative ones; set MTUBytes= in a .network file",
+    ),
     (
         "/etc/NetworkManager/* /etc/sysconfig/network-scripts/* /etc/netplan/* /etc/network/* /etc/nmstate/*",
         NETWORK,
@@ -70,7 +73,7 @@ pub(super) const PATHS: &[(&str, &str)] = &[
     ),
     ("/etc/environment.d/* /etc/locale.conf", "set variables in /etc/environment"),
     ("/etc/sysusers.d/*", "declare accounts in the section passwd"),
-    ("/etc/udev/*", "there is no udev"),
+    ("/etc/udev/*", "there are no udev rules; /dev/disk has the usual links"),
     ("/etc/crontab /etc/cron.* /var/spool/cron/*", "there is no cron; use a .timer unit"),
     ("/etc/rc.local /etc/init.d/* /etc/cloud/*", "it is not run; use a service"),
     ("/etc/chrony* /etc/ntp.conf", TIME),
@@ -90,13 +93,14 @@ pub(super) const UNITS: &str = "*.target *.slice *.device -.mount init.scope dir
      afterburn.service coreos-metadata.service coreos-metadata-hostname.service coreos-metadata-sshkeys@*.service \
      getty@*.service serial-getty@*.service docker.socket systemd-networkd-wait-online.service \
      etcd.service etcd2.service fleet.service hostos-install.service hostos-update.service kv.service sshd.service \
+     iptables-restore.service ip6tables-restore.service systemd-networkd.service \
      ssh-agent-relay.service ssh-agent-relay.socket \
      sshd.socket sudo.service sudo.socket systemd-fsck@*.service systemd-sysctl.service \
      systemd-tmpfiles-clean.service systemd-tmpfiles-clean.timer systemd-tmpfiles-setup.service";
 
 /// Units that other systems have, and what to do without them.
 pub(super) const MISSING_UNITS: &[(&str, &str)] = &[
-    ("iptables* ip6tables* nftables.service firewalld.service", NO_FIREWALL),
+    ("iptables* ip6tables* nftables.service firewalld.service", FIREWALL),
     ("podman*", NO_PODMAN),
     ("containerd.service", "the engine is docker.service alone"),
     ("chronyd.service ntpd.service systemd-timesyncd.service", TIME),

@@ -21,7 +21,7 @@ fn of_file(path: &str) -> Vec<String> {
 fn well_known_files_without_effect_are_named() {
     for path in [
         "/var/lib/iptables/rules-save",
-        "/etc/systemd/network/10-bond.netdev",
+        "/etc/sysconfig/iptables",
         "/etc/NetworkManager/system-connections/a.nmconnection",
         "/etc/containers/systemd/web.container",
         "/etc/systemd/zram-generator.conf",
@@ -40,6 +40,7 @@ fn well_known_files_without_effect_are_named() {
         "/etc/sudoers.d/ops",
         "/etc/tmpfiles.d/a.conf",
         "/etc/systemd/network/a.network",
+        "/etc/systemd/network/10-bond.netdev",
         "/etc/systemd/system/docker.service.d/a.conf",
         "/etc/systemd/system/service.d/a.conf",
         "/opt/app/config",
@@ -61,7 +62,7 @@ fn a_file_that_a_unit_of_the_config_reads_is_in_effect() {
 fn units_that_do_not_exist_and_passwords_are_named() {
     let found = warnings(json!({
         "systemd": { "units": [
-            { "name": "iptables-restore.service", "enabled": true },
+            { "name": "nftables.service", "enabled": true },
             { "name": "docker.service", "enabled": true },
             { "name": "web@.service", "contents": "[Service]\nExecStart=/bin/true" },
             { "name": "web@1.service", "enabled": true },
@@ -88,6 +89,25 @@ fn lines_are_checked_also_in_what_butane_has_compressed() {
         ),
         ["c: /etc/ssh/sshd_config:2: `X11Forwarding yes` has no effect (at $.storage.files.0)"]
     );
+}
+
+#[test]
+fn firewall_rules_and_netdevs_are_read() {
+    let file = |path: &str, text: &str| File::inline(path, 0o644, text);
+    let mut config = Config::default();
+    config.storage.files.push(file("/var/lib/iptables/rules-save", "*filter\n-A INPUT -j TARPIT\nCOMMIT\n"));
+    config.storage.files.push(file("/etc/systemd/network/wg0.netdev", "[NetDev]\nKind=wireguard\n"));
+    let found = format!("{:?}", ineffective(&config, "c"));
+    assert!(
+        found.contains("enables iptables-restore.service") && found.contains("Kind=wireguard"),
+        "{found}"
+    );
+    assert_eq!(crate::validate(&config), []);
+    let unit = Unit { name: "iptables-restore.service".into(), enabled: Some(true), ..Unit::default() };
+    config.systemd.units.push(unit);
+    assert_eq!(ineffective(&config, "c").len(), 1);
+    let found = crate::validate(&config);
+    assert!(found[0].is_error() && found[0].message.contains("rules-save:2: `TARPIT`"), "{found:?}");
 }
 
 #[test]

@@ -4,6 +4,7 @@
 
 mod disks;
 mod duplicates;
+mod firewall;
 mod luks;
 mod nodes;
 mod resources;
@@ -32,6 +33,7 @@ pub(crate) fn check(config: &Config, minor: u32) -> Vec<Diagnostic> {
     disks::check(&mut findings, &config.storage);
     luks::check(&mut findings, &config.storage.luks);
     systemd::check(&mut findings, &config.systemd);
+    firewall::check(&mut findings, config);
     findings.found
 }
 
