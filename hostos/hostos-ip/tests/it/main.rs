@@ -140,38 +140,38 @@ fn ours_shows_what_iproute_shows() {
 const CHANGES: &str = "\
 link set lo up
 link add br0 address 02:00:00:00:00:01 type bridge stp_state 0
-link add name a type veth peer name b
+link add name one type veth peer name two
 link add gone type bridge
 link del gone
 link del gone
-link set dev a address 02:00:00:00:00:02 mtu 1400 txqueuelen 7 promisc on arp off
-link set b name c address 02:00:00:00:00:03
-link set c master br0
-link set c nomaster
-l s c master br0
-link set a up
-addr add 10.1.0.2/24 brd + dev a
-addr add 10.1.0.2/24 dev a
-a a 10.1.0.3/24 dev a label a:1
-addr replace 10.1.0.4 dev a scope link
-addr add 10.1.0.5/24 dev a
-addr del 10.1.0.5/24 dev a
+link set dev one address 02:00:00:00:00:02 mtu 1400 txqueuelen 7 promisc on arp off
+link set two name three address 02:00:00:00:00:03
+link set three master br0
+link set three nomaster
+l s three master br0
+link set one up
+addr add 10.1.0.2/24 brd + dev one
+addr add 10.1.0.2/24 dev one
+a a 10.1.0.3/24 dev one label one:1
+addr replace 10.1.0.4 dev one scope link
+addr add 10.1.0.5/24 dev one
+addr del 10.1.0.5/24 dev one
 addr add 192.0.2.1 peer 192.0.2.2/32 dev br0
--6 addr add fd00::2/64 dev a nodad
-addr add 10.2.0.1/16 dev c
-addr add 10.2.0.2/16 dev c
-addr flush dev c
+-6 addr add fd00::2/64 dev one nodad
+addr add 10.2.0.1/16 dev three
+addr add 10.2.0.2/16 dev three
+addr flush dev three
 route add default via 10.1.0.1
 route add default via 10.1.0.9
-route replace default via 10.1.0.8 dev a proto static
-route add 10.5.0.0/16 dev a src 10.1.0.2 metric 5 mtu 1300
-route add 10.6.0.0/16 via 172.16.0.1 dev a onlink table 1000
+route replace default via 10.1.0.8 dev one proto static
+route add 10.5.0.0/16 dev one src 10.1.0.2 metric 5 mtu 1300
+route add 10.6.0.0/16 via 172.16.0.1 dev one onlink table 1000
 route add blackhole 10.7.0.0/16
 route add 10.8.0.0/16 via 10.1.0.1
 route del 10.8.0.0/16
 route del 10.8.0.0/16
-route add default via fd00::1 dev a
--6 route add fd01::/64 dev a
+route add default via fd00::1 dev one
+-6 route add fd01::/64 dev one
 -6 route del fd01::/64";
 
 #[test]
