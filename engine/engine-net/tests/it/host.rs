@@ -111,6 +111,10 @@ fn containers_work_behind_a_closed_host_and_docker_user_restricts_their_ports() 
     web.request(WORLD, 80).expect("a container reaches the world");
     assert!(other.request(WORLD, 80).is_err(), "the policy holds for other bridges");
 
+    // As the engine does with a workstation's name server.
+    load("*nat\n-A PREROUTING -p tcp --dport 53 -j REDIRECT --to-ports 23\nCOMMIT\n", false);
+    assert!(web.request(WORLD, 53).is_ok() && rig.world.request(HOST, 53).is_err());
+
     // The kernel refuses the second table, so the first is not replaced either.
     let bad = "*filter\nCOMMIT\n*nat\n:A - [0:0]\n-A A -j MASQUERADE\n-A PREROUTING -j A\nCOMMIT\n";
     assert!(

@@ -1,9 +1,9 @@
 //! The host's own firewall, from a file in the format of `iptables-save`.
 //!
 //! Each table of the file becomes a table `host-NAME` beside the engine's. A packet must pass both, so neither can
-//! flush or overrule the other. Three things are added to `filter`, because such files count on them: the jump to
-//! `DOCKER-USER`, an exception from the policy of `FORWARD` for the engine's bridges, and DHCPv4, whose client
-//! bypasses the firewall on other systems.
+//! flush or overrule the other. Some rules are added to `filter`, because such files count on them: the jump to
+//! `DOCKER-USER`, an exception from the policy of `FORWARD` for the engine's bridges, and two kinds of traffic that never
+//! meet `INPUT` on other systems: DHCPv4, and containers' DNS queries that the engine redirects to this host.
 
 use iptables_rules::{Chain, Field, Ruleset, Step, Table, USER_CHAIN};
 
@@ -12,6 +12,9 @@ use super::rules::{FORWARD, Family, Hook, INPUT, OUTPUT, POSTROUTING};
 use super::transaction::{NEW_RULE, about_in, commit, delete_table, new_chain, new_table_named};
 use crate::dual_stack::error::NetError;
 use crate::dual_stack::netlink::{APPEND, CREATE, Message};
+
+const INPUT_NAME: Field = Field::Meta(6);
+const OUTPUT_NAME: Field = Field::Meta(7);
 
 /// Replaces the tables that the file names, all of them or none.
 pub fn load_host_firewall(ruleset: &Ruleset) -> Result<(), NetError> {
@@ -68,7 +71,11 @@ fn rules_of(table: &Table, chain: &Chain, family: Family) -> Vec<(Option<usize>,
     let mut rules: Vec<_> = own.collect();
     let is_used = chain.drops || !rules.is_empty();
     match chain.hook.filter(|_| table.name == "filter") {
-        Some(INPUT) if is_used && family == Family::Ip => rules.insert(0, (None, accept_udp(67, 68))),
+        Some(INPUT) if is_used && family == Family::Ip => {
+            let is_query = [is_redirected(), equals(Field::Original(12), &53u16.to_be_bytes())];
+            let added = [vec![accept_udp(67, 68)], accept_bridges(INPUT_NAME, &is_query)].concat();
+            rules.splice(0..0, added.into_iter().map(|rule| (None, rule)));
+        }
         Some(OUTPUT) if is_used && family == Family::Ip => rules.insert(0, (None, accept_udp(68, 67))),
         Some(FORWARD) => {
             let jump = vec![Step::Jump(USER_CHAIN.into())];
@@ -92,27 +99,24 @@ fn accept_udp(from: u16, to: u16) -> Vec<Step> {
 
 /// What leaves a bridge of the engine, and what enters one as a reply or through a published port.
 fn container_traffic() -> Vec<Vec<Step>> {
-    const INPUT_NAME: Field = Field::Meta(6);
-    const OUTPUT_NAME: Field = Field::Meta(7);
     let is_reply = any_bit(Field::Connection(0), &6u32.to_ne_bytes());
-    let is_published = any_bit(Field::Connection(2), &32u32.to_ne_bytes());
-    let mut rules = Vec::new();
-    for (field, condition) in
-        [(INPUT_NAME, None), (OUTPUT_NAME, Some(is_reply)), (OUTPUT_NAME, Some(is_published))]
-    {
-        // `br-` and twelve digits of an id, unlike an operator's `br-lan`.
-        let has_full_length = any_bit(field, &0xff00u128.to_be_bytes());
-        let bridges = [
-            vec![equals(field, b"docker0\0")],
-            vec![equals(field, b"docker_gwbridge\0")],
-            vec![equals(field, b"br-"), has_full_length],
-        ];
-        for mut rule in bridges {
-            rule.extend(condition.clone().into_iter().chain([Step::Accept]));
-            rules.push(rule);
-        }
-    }
-    rules
+    let inward = [is_reply, is_redirected()].map(|condition| accept_bridges(OUTPUT_NAME, &[condition]));
+    [accept_bridges(INPUT_NAME, &[]), inward.concat()].concat()
+}
+
+/// A rule for each form that the names of the engine's bridges have.
+fn accept_bridges(field: Field, conditions: &[Step]) -> Vec<Vec<Step>> {
+    let bridges = [
+        vec![equals(field, b"docker0\0")],
+        vec![equals(field, b"docker_gwbridge\0")],
+        // With twelve digits of an id, unlike an operator's `br-lan`.
+        vec![equals(field, b"br-"), any_bit(field, &0xff00u128.to_be_bytes())],
+    ];
+    bridges.map(|name| [name.as_slice(), conditions, &[Step::Accept]].concat()).into()
+}
+
+fn is_redirected() -> Step {
+    any_bit(Field::Connection(2), &32u32.to_ne_bytes())
 }
 
 fn equals(field: Field, value: &[u8]) -> Step {
