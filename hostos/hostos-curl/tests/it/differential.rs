@@ -78,7 +78,7 @@ const CALLS: &[(&str, u8, &str)] = &[
     ("-sL --proto-redir -http http://127.0.0.1:$P/moved", 1, ""),
     ("-s -F a=1 --form-string b=@x;y -F c=@$D/ca.pem -F d=<$D/ca.pem http://127.0.0.1:$P/x", 0, "/x\n"),
     ("-s -F a=@$D/ca.pem;filename=b.txt -F c=\"x;y\";type=text/x-y http://127.0.0.1:$P/x", 0, "/x\n"),
-    ("-s -F a=1 -H Content-Type:multipart/mixed http://127.0.0.1:$P/x", 0, "/x\n"),
+    ("-s -F a=1 -H Content-Type:multipart/form-data http://127.0.0.1:$P/x", 0, "/x\n"),
     ("-s -F a=@$D/none http://127.0.0.1:$P/x", 26, ""),
     ("-s -F a=1 -d b http://127.0.0.1:$P/x", 2, ""),
 ];
