@@ -22,6 +22,7 @@ mod metal;
 mod network_boot;
 mod options;
 mod power_cut;
+mod programs;
 mod published_ports;
 mod pxe;
 mod released;
