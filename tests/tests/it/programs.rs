@@ -13,8 +13,9 @@ fn an_install_script_finds_its_programs() -> Result<()> {
     std::fs::File::create(machine.path("data.img"))?.set_len(64 << 20)?;
     let drive = format!("if=none,id=data,format=raw,file={}", machine.path("data.img").display());
     let config = machine.open_config()?.text();
-    let machine =
-        machine.with(&["-drive", &drive, "-device", "virtio-blk-pci,drive=data,serial=data"]).config(&config)?;
+    let machine = machine
+        .with(&["-drive", &drive, "-device", "virtio-blk-pci,drive=data,serial=data"])
+        .config(&config)?;
     let mut running = machine.start()?;
     running.reached("ready")?;
     // This workstation's `true` needs a loader.
