@@ -18,9 +18,9 @@ const PREPARE: &str = r#"
     tar -C root -cf tools.tar ."#;
 
 /// A card with two ports and a single one on the same hub, a SCSI controller without disks, and a disk.
-const HARDWARE: &str = "-device pcie-root-port,id=slot,chassis=1 \
-    -netdev hubport,id=a,hubid=0 -device virtio-net-pci,netdev=a,romfile=,bus=slot,addr=0.0,multifunction=on \
-    -netdev hubport,id=b,hubid=0 -device virtio-net-pci,netdev=b,romfile=,bus=slot,addr=0.1 \
+const HARDWARE: &str = "-device pcie-root-port,id=riser,chassis=1 \
+    -netdev hubport,id=a,hubid=0 -device virtio-net-pci,netdev=a,romfile=,bus=riser,addr=0.0,multifunction=on \
+    -netdev hubport,id=b,hubid=0 -device virtio-net-pci,netdev=b,romfile=,bus=riser,addr=0.1 \
     -netdev hubport,id=c,hubid=0 -device virtio-net-pci,netdev=c,romfile=,addr=14 \
     -device virtio-scsi-pci,addr=15 -drive if=none,id=late,format=raw,file=DIR/late.img \
     -drive if=none,id=parts,format=raw,file=DIR/parts.img -device virtio-blk-pci,drive=parts,serial=parts \
