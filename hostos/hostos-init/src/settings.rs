@@ -111,7 +111,9 @@ fn set_loaded(modules: &Path, name: &str, parameters: &str) -> Vec<String> {
         let file = own.join(key);
         let same =
             fs::read_to_string(&file).is_ok_and(|now| now.trim() == value || now.trim() == flag(value));
-        !same && fs::write(file, value).is_err()
+        // The image's own options, which modprobe passed on. The kernel does not show them.
+        let is_default = matches!(*option, "max_bonds=0" | "numdummies=0");
+        !same && !is_default && fs::write(file, value).is_err()
     });
     refused.map(str::to_owned).collect()
 }
@@ -136,7 +138,7 @@ mod tests {
         fs::create_dir_all(own.join("fixed")).expect("a directory");
         fs::write(own.join("hashsize"), "1\n").expect("a file");
         fs::write(own.join("acct"), "Y\n").expect("a file");
-        let refused = set_loaded(modules.path(), "nf_conntrack", "hashsize=1000 acct=1 fixed=3");
+        let refused = set_loaded(modules.path(), "nf_conntrack", "hashsize=1000 acct=1 fixed=3 max_bonds=0");
         assert_eq!(refused, ["fixed=3"]);
         assert_eq!(fs::read_to_string(own.join("hashsize")).expect("readable"), "1000");
         assert!(set_loaded(modules.path(), "absent", "a=1").is_empty());
