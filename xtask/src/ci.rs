@@ -25,6 +25,7 @@ const LONG: &[&str] = &[
     "install::packages_and_archive",
     "metal::",
     "released::the_store_of_099d3b7",
+    "server_network::a_bond",
     "swarm::encryption::",
     "swarm::rmachine_follows",
     "updates::boot_menu::",

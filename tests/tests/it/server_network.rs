@@ -12,7 +12,7 @@ const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/configs/servers");
 
 const PREPARE: &str = r#"
     truncate -s 32M late.img parts.img
-    mkdir -p root/bin root/www; cp "$1/effects.sh" .; echo served > root/www/page
+    mkdir -p root/bin root/www; cp "$1/network.sh" .; echo served > root/www/page
     cp "$(command -v busybox)" root/bin
     for name in sh httpd ip ping sleep timeout wget; do ln -s busybox root/bin/$name; done
     tar -C root -cf tools.tar ."#;
@@ -54,9 +54,9 @@ fn a_bond_a_firewall_and_disk_links_have_their_effect() -> Result<()> {
     ensure!(running.report("warning").is_none(), "{:?}", running.reports());
     let mut monitor = UnixStream::connect(machine.path("monitor"))?;
     monitor.write_all(b"device_add scsi-hd,drive=late,serial=late,wwn=0x5000c50000000001\n")?;
-    let files = ["effects.sh", "tools.tar"].map(|name| machine.path(name));
+    let files = ["network.sh", "tools.tar"].map(|name| machine.path(name));
     ran(running.copier("scp").args(files).arg("core@127.0.0.1:/tmp"))?.stdout_if_ok("scp")?;
-    running.as_root("cd /tmp && sh -ex effects.sh >&2")?.stdout_if_ok("effects.sh")?;
+    running.as_root("cd /tmp && sh -ex network.sh >&2")?.stdout_if_ok("network.sh")?;
     running.cut_power()?;
 
     // The script left a rule that cannot be loaded.
