@@ -31,19 +31,19 @@ fn syslog_gets_every_line_and_holds_no_container_up() {
     let mut lines = BufReader::new(server.stdout.take().unwrap()).lines().map(Result::unwrap);
     lines.next();
     engine.must(&format!(
-        "{run}=udp://127.0.0.1 --log-opt syslog-facility=local0 --name u --rm busybox echo one"
+        "{run}=udp://127.0.0.1 --log-opt syslog-facility=local0 --name udp --rm busybox echo one"
     ));
     engine.must(&format!(
-        "{run}=tcp://localhost:601 --log-opt syslog-format=rfc5424 --name t busybox sh -c 'echo two >&2'"
+        "{run}=tcp://localhost:601 --log-opt syslog-format=rfc5424 --name tcp busybox sh -c 'echo two >&2'"
     ));
     let lines: Vec<String> = lines.collect();
     assert!(server.wait().unwrap().success(), "{}", engine.log());
     assert!(
-        lines[0].starts_with("<134>") && lines[0].contains(" u[") && lines[0].ends_with("]: one"),
+        lines[0].starts_with("<134>") && lines[0].contains(" udp[") && lines[0].ends_with("]: one"),
         "{lines:?}"
     );
-    assert!(lines[1].starts_with("<27>1 20") && lines[1].ends_with(" t - two"), "{lines:?}");
-    assert_eq!(engine.must("docker logs t 2>&1"), "two");
+    assert!(lines[1].starts_with("<27>1 20") && lines[1].ends_with(" tcp - two"), "{lines:?}");
+    assert_eq!(engine.must("docker logs tcp 2>&1"), "two");
 
     // The server is away during the first run, and does not read during the second. The files rotate meanwhile.
     let socket = engine.socket().with_file_name("syslog");

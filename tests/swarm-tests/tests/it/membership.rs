@@ -134,7 +134,7 @@ fn the_hosts_own_client_forms_a_swarm() {
     }
     assert!(!join.contains(&manager.must(&own("swarm join-token -q --rotate worker"))));
     assert_eq!(worker.must(&own("swarm leave")), "Node left the swarm.");
-    manager.refuses(&own("service ls"), "rmachine env");
+    manager.refuses(&own("node promote x"), "rmachine env");
 }
 
 #[test]
