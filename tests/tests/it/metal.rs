@@ -8,7 +8,8 @@ const CONTROLLERS: [(&str, &str); 6] = [
     ("nvme", "nvme,serial=1"),
     ("ahci", "ich9-ahci,id=sata ide-hd,bus=sata.0"),
     ("megaraid_sas", "megasas-gen2,id=raid scsi-hd,bus=raid.0"),
-    ("mptsas", "mptsas1068,id=sas scsi-hd,bus=sas.0"),
+    // Linux ignores a SAS disk without an address.
+    ("mptsas", "mptsas1068,id=sas scsi-hd,bus=sas.0,wwn=0x5000000000000001"),
     ("vmw_pvscsi", "pvscsi,id=vmware scsi-hd,bus=vmware.0"),
     ("usb-storage", "qemu-xhci,id=usb usb-storage,bus=usb.0"),
 ];
