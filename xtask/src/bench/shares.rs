@@ -77,6 +77,7 @@ fn measure(release: &Path) -> Result<Value> {
             let output = guest.ssh(&script(server))?;
             let measured: Vec<f64> = output.lines().map(milliseconds).collect::<Result<_>>()?;
             ensure!(measured.len() == WORK.len(), "unexpected output from {server}: {output}");
+            eprintln!("round {} of {ROUNDS}, {server}: {measured:.0?} ms", round + 1);
             for ((row, _), time) in WORK.iter().zip(measured) {
                 times.entry((row, server)).or_default().push(time);
             }
@@ -93,12 +94,14 @@ fn measure(release: &Path) -> Result<Value> {
     Ok(figures)
 }
 
-/// For each server 2,000 files of 1 kB, and a large one.
+/// For each server 40 directories with 2,000 files of 1 kB, or as many as `FILES` says, and a large file.
 fn create_files(files: &Path) -> Result<()> {
+    let count: usize = std::env::var("FILES").map_or(Ok(2000), |count| count.parse())?;
+    ensure!(count >= 40, "FILES must be at least 40");
     let _ = fs::remove_dir_all(files);
     for dir in SERVERS.map(|server| files.join(server)) {
-        for number in 0..2000 {
-            let parent = dir.join(format!("tree/{}", number / 50));
+        for number in 0..count {
+            let parent = dir.join(format!("tree/{}", number % 40));
             fs::create_dir_all(&parent)?;
             fs::write(parent.join(format!("file-{number}")), [b'x'; 1000])?;
         }
