@@ -4,10 +4,11 @@ soon() { for _ in $(seq 150); do "$@" && return; sleep 1; done; return 1; }
 answers() { test "$(curl -sf -m 5 "$1")" = 'from the app'; }
 deployed() { systemctl show -p SubState shop | grep -q exited; }
 
-: swarm-stack.bu, whose tasks run only on a node that reports journald
+: swarm-stack.bu
 soon deployed
 answers http://10.0.2.15:8080/
 test "$(docker stack services --format '{{.Name}} {{.Replicas}}' shop | xargs)" = 'shop_db 1/1 shop_web 2/2'
+docker node ls -q | xargs -I ID curl -sf --unix-socket /run/docker.sock http://docker/nodes/ID | grep -o '"Type":"Log","Name":"journald"'
 
 : journald
 db=$(docker ps -f name=shop_db --format '{{.Names}}')
