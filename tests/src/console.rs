@@ -40,7 +40,7 @@ impl Console {
     /// # Errors
     /// The reply does not come.
     pub fn answer(&mut self, keys: &str, reply: &str) -> Result<()> {
-        self.command.stdin.as_mut().context("no input")?.write_all(keys.as_bytes())?;
+        self.press(keys)?;
         self.expect(reply)
     }
 
@@ -49,6 +49,14 @@ impl Console {
     /// # Errors
     /// It does not.
     pub fn expect(&mut self, text: &str) -> Result<()> {
+        self.hold("", text)
+    }
+
+    /// Repeats `key` until `text` appears.
+    ///
+    /// # Errors
+    /// It does not.
+    pub fn hold(&mut self, key: &str, text: &str) -> Result<()> {
         let start = Instant::now();
         loop {
             let bytes = std::fs::read(&self.output)?;
@@ -58,8 +66,13 @@ impl Console {
                 return Ok(());
             }
             ensure!(start.elapsed() < LIMIT, "no {text:?} in {:?}", String::from_utf8_lossy(rest));
-            std::thread::sleep(Duration::from_millis(30));
+            self.press(key)?;
+            std::thread::sleep(Duration::from_millis(15));
         }
+    }
+
+    fn press(&mut self, keys: &str) -> Result<()> {
+        Ok(self.command.stdin.as_mut().context("no input")?.write_all(keys.as_bytes())?)
     }
 
     /// Presses the escape key, and waits for the command to succeed.

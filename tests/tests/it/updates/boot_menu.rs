@@ -37,7 +37,9 @@ fn the_menu_starts_a_rescue_shell_and_the_previous_release() -> Result<()> {
 
 /// Opens the menu of the coming boot, and starts the entry with this index.
 fn choose(console: &mut Console, entry: usize, result: &str) -> Result<()> {
-    console.expect("hold Esc")?;
-    console.answer(ESCAPE, "Rescue shell, slot A")?;
+    console.expect("Restarting system")?;
+    console.hold(ESCAPE, "Rescue shell, slot A")?;
+    // GRUB would take an arrow key right behind Esc for other keys.
+    std::thread::sleep(std::time::Duration::from_secs(1));
     console.answer(&format!("{}\r", DOWN.repeat(entry)), result)
 }
