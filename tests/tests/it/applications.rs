@@ -45,7 +45,7 @@ fn units_start_a_compose_application_and_a_stack() -> Result<()> {
     fs::write(machine.path("swarm-stack.bu"), read("swarm-stack.bu")?)?;
     let both = read("applications.bu")?.replace("WEB", &web.from_machine(""));
     let both = both.replace("KEY", &format!("{:?}", machine.key()?.trim()));
-    let parsed = config_file::parse(both.as_bytes(), &machine.path("applications.bu"), None)
+    let parsed = config_file::parse(both.as_bytes(), Path::new("applications.bu"), Some(&machine.path("")))
         .map_err(|rejected| anyhow!("{rejected}"))?;
 
     let machine = machine.config(&serde_json::to_string(&parsed.config)?)?;
