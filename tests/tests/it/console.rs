@@ -1,10 +1,11 @@
 //! The ways into a machine besides ssh: its consoles, and `toolbox`.
 
 use std::fs;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
-use system_tests::{Console, Plain, Workstation, busybox, eventually};
+use anyhow::{Context as _, Result, ensure};
+use system_tests::{Console, Plain, Workstation, busybox, eventually, ran};
 
 const INVITATION: &str = "Press Enter to log in.";
 
@@ -16,10 +17,13 @@ fn a_password_opens_the_serial_console() -> Result<()> {
     fs::copy(busybox(tempfile::tempdir()?.path())?, &image)?;
     here.rmachine(&["create", "--ignition", &config.to_string_lossy(), "m"])?;
     here.docker("m", &["import", &image.to_string_lossy(), "busybox"])?;
+    // This image has no /etc/passwd.
+    here.rmachine(&["ssh", "m", "echo TOOLBOX_USER=0 > .toolboxrc"])?;
     let log = || here.rmachine(&["logs", "m"]).unwrap_or_default();
     eventually("the invitation", Duration::from_secs(60), || log().contains(INVITATION))?;
-    let key = here.sh("ssh-keygen -lf .rmachine/machines/m/known_hosts | grep -o 'SHA256:[^ ]*'")?;
-    for line in ["] ready", "eth0: 10.0.2.15", &format!("ssh host key: {} (ED25519)", key.trim())] {
+    let known = ran(Command::new("ssh-keygen").arg("-lf").arg(here.machine_dir("m").join("known_hosts")))?;
+    let key = known.stdout.split(' ').find(|word| word.starts_with("SHA256:")).context("no fingerprint")?;
+    for line in ["] ready", "eth0: 10.0.2.15", &format!("ssh host key: {key} (ED25519)")] {
         ensure!(log().contains(line), "no {line:?} in {}", log());
     }
     ensure!(!here.rmachine(&["ssh", "m", "ps ax"])?.contains("agetty"), "a login runs on an idle machine");
