@@ -48,6 +48,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "tests",
         &[
+            "config-file",
             "fleet-join",
             "hostos-api",
             "hostos-config",
