@@ -6,7 +6,8 @@ use system_tests::{Console, Workstation};
 use super::variant;
 
 const ESCAPE: &str = "\x1b";
-const DOWN: &str = "\x1b[B";
+/// GRUB takes this for the arrow key, whose own bytes it would misread right behind Esc.
+const DOWN: &str = "v";
 
 #[test]
 fn the_menu_starts_a_rescue_shell_and_the_previous_release() -> Result<()> {
@@ -39,7 +40,5 @@ fn the_menu_starts_a_rescue_shell_and_the_previous_release() -> Result<()> {
 fn choose(console: &mut Console, entry: usize, result: &str) -> Result<()> {
     console.expect("Restarting system")?;
     console.hold(ESCAPE, "Rescue shell, slot A")?;
-    // GRUB would take an arrow key right behind Esc for other keys.
-    std::thread::sleep(std::time::Duration::from_secs(1));
     console.answer(&format!("{}\r", DOWN.repeat(entry)), result)
 }
