@@ -3,10 +3,11 @@
 use std::io::Write as _;
 use std::os::unix::net::UnixStream;
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use serde_json::json;
-use system_tests::{Plain, data_url, ran};
+use system_tests::{Plain, data_url, eventually, ran};
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/configs/servers");
 
@@ -63,6 +64,8 @@ fn a_bond_a_firewall_and_disk_links_have_their_effect() -> Result<()> {
     let mut running = machine.start()?;
     let failure = running.reached("failed")?.to_string();
     ensure!(failure.contains("the firewall does not start"), "{failure}");
+    // The firewall comes first, so its failure is reported before any socket listens.
+    eventually("ssh answers", Duration::from_secs(60), || running.ssh("true").is_ok())?;
     let journal = running.ssh("sudo journalctl -b -u iptables-restore")?;
     ensure!(journal.contains("rules-save:19: the match `geoip` is not supported"), "{journal}");
     Ok(())
