@@ -16,6 +16,7 @@ const ON_MACHINES: &str = "(package(system-tests) or binary_id(machine-driver-qe
 /// Those of them that CI has no time for; they run with `--long`, or by name. Each has a shorter relative in CI, on
 /// machines or in namespaces.
 const LONG: &[&str] = &[
+    "applications::",
     "cluster::a_cluster_survives_outages",
     "cluster::members_are_replaced",
     "console::the_screen",
