@@ -36,12 +36,12 @@ soon answers
 : vpn-container.bu
 wg() { docker run --rm -i --network none tools wg "$@"; }
 wg genkey >laptop.key
-sed -i "s|replace-this|$(wg pubkey <laptop.key)|" /etc/wireguard/wg0.conf
+sed -i "s|replace-this|$(wg pubkey <laptop.key)|" /etc/vpn/wg0.conf
 systemctl restart vpn
 # A laptop reaches the proxy through the tunnel and the gateway's address translation.
 docker run --rm --cap-add NET_ADMIN -v "$PWD/laptop.key:/key" tools sh -exc "
   ip link add wg0 type wireguard
-  wg set wg0 fwmark 1 private-key /key peer $(wg pubkey </etc/wireguard/private.key) endpoint 10.0.2.15:51820 allowed-ips 0.0.0.0/0
+  wg set wg0 fwmark 1 private-key /key peer $(wg pubkey </etc/vpn/private.key) endpoint 10.0.2.15:51820 allowed-ips 0.0.0.0/0
   ip address add 10.8.0.2/24 dev wg0; ip link set wg0 up
   ip route add default dev wg0 table 7; /usr/local/bin/ip rule add not fwmark 1 table 7
   for _ in \$(seq 20); do timeout 6 wget -qO- http://10.0.2.15/ && exit; sleep 1; done; exit 1" | grep 'from the app'
