@@ -182,9 +182,10 @@ fn ours_changes_what_iproute_changes() {
     let outcome = |program: &str| {
         let changes: String =
             CHANGES.lines().map(|line| format!("{program} {line}; echo {line}: $?\n")).collect();
-        let script = changes + "ip addr; ip route show table all; ip -6 route";
+        // The kernel passes changes of carrier on to links and routes once a second.
+        let script = changes + "sleep 2; ip addr; ip route show table all; ip -6 route";
         let output = Command::new("unshare").args(["-n", "sh", "-c", &script]).output().expect("it runs");
-        // The kernel updates a link's state a moment after its flags.
+        // Which of the two it shows depends on when it last did.
         String::from_utf8_lossy(&output.stdout).replace("LOWERLAYERDOWN", "DOWN")
     };
     let (ours, theirs) = (outcome(env!("CARGO_BIN_EXE_hostos-ip")), outcome("ip"));
