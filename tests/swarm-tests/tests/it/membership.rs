@@ -69,7 +69,7 @@ fn nodes_join_change_their_roles_and_are_removed() {
 
     second.must("docker node rm --force node1");
     first.wait_for("docker ps -q", "");
-    assert_eq!(first.must(STATE), "error false");
+    first.wait_for(STATE, "error false");
     first.must("docker swarm leave");
     first.join(&second, "manager");
     // One of two managers leaves, and the other keeps its quorum.
