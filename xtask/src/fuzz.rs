@@ -7,8 +7,9 @@ use anyhow::{Context, Result, ensure};
 
 use crate::cargo;
 
-/// Targets create files: they get a small `/tmp` of their own, and no network.
-const SANDBOX: &str = r#"mount -t tmpfs -o size=256m tmpfs /tmp && exec "$@""#;
+/// Targets create files: they get a small `/tmp` of their own, and no network. Rust programs ignore SIGPIPE,
+/// but libFuzzer's `main` does not.
+const SANDBOX: &str = r#"trap '' PIPE; mount -t tmpfs -o size=256m tmpfs /tmp && exec "$@""#;
 
 /// Flags of `fuzz`.
 #[derive(clap::Args)]
