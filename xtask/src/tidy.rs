@@ -9,83 +9,13 @@ use serde::Deserialize;
 
 use crate::cargo;
 
-/// Areas, and the crates of other areas that each may use. An area may always use itself.
-const EDGES: &[(&str, &[&str])] = &[
-    (
-        "machine",
-        &[
-            "hostos-api",
-            "hostos-config",
-            "config-file",
-            "ext4-format",
-            "boot-disk",
-            "update-core",
-            "kv-discovery",
-            "kv-api",
-            "kv-client",
-            "fleet-join",
-            "dashboard",
-        ],
-    ),
-    ("hostos", &["fleet-join", "machine-release"]),
-    ("engine", &[]),
-    ("kv", &[]),
-    (
-        "fleetd",
-        &[
-            "engine-api",
-            "engine-http",
-            "engine-node-api",
-            "hostos-api",
-            "kv-client",
-            "kv-api",
-            "kv-discovery",
-            "unit-file",
-            "units-api",
-        ],
-    ),
-    ("images", &["hostos-api"]),
-    (
-        "tests",
-        &[
-            "config-file",
-            "fleet-join",
-            "hostos-api",
-            "hostos-config",
-            "kv-client",
-            "machine-core",
-            "swarm-api",
-            "swarm-store",
-        ],
-    ),
-];
+/// The areas from the bottom up. A crate may use its own area and the layers below it, so `engine` and `kv` do not
+/// know each other.
+const LAYERS: &[&[&str]] =
+    &[&["hostos"], &["engine", "kv"], &["fleetd"], &["machine"], &["images"], &["tests", "xtask"]];
 
-/// Crates of no area's own business, which every area may use.
-const EVERYWHERE: &[&str] = &[
-    "blocking-http",
-    "capability-names",
-    "command-guide",
-    "connection-limit",
-    "dhcp-packet",
-    "engine-options",
-    "fs-mount",
-    "go-duration",
-    "go-template",
-    "heap-trim",
-    "hostos-names",
-    "hostos-trust",
-    "iptables-rules",
-    "iso9660",
-    "metrics-api",
-    "metrics-recorder",
-    "must-run",
-    "passwd-file",
-    "quiet-stdout",
-    "text-input",
-];
-
-/// Crates whose job spans all areas.
-const LINKS_EVERYTHING: &[&str] = &["dashboard-tests", "hostbox", "metrics-tests", "upgrade-tests", "xtask"];
+/// What the tests of every area may use. These depend on the bottom layer only.
+const TEST_SUPPORT: &[&str] = &["must-run", "test-kit"];
 
 /// Crates that take time, disk and network as arguments, and what that forbids them.
 const PURE: &[&str] = &[
@@ -197,21 +127,22 @@ fn wrong_edges(ours: &[&Package]) -> Vec<String> {
     let areas: BTreeMap<&str, String> =
         ours.iter().filter_map(|package| Some((package.name.as_str(), area(package)?))).collect();
     let mut findings = Vec::new();
-    for package in ours.iter().filter(|package| !LINKS_EVERYTHING.contains(&package.name.as_str())) {
-        let from = &areas[package.name.as_str()];
-        let allowed = EDGES.iter().find(|(area, _)| area == from).map_or(&[][..], |(_, allowed)| allowed);
-        for dependency in &package.dependencies {
-            let Some(to) = areas.get(dependency.name.as_str()) else { continue };
-            let name = dependency.name.as_str();
-            if to != from && !allowed.contains(&name) && !EVERYWHERE.contains(&name) {
-                findings.push(format!(
-                    "{} ({from}) depends on {} ({to}): areas meet only at the wires in ARCHITECTURE.md",
-                    package.name, dependency.name
-                ));
+    for package in ours {
+        let name = package.name.as_str();
+        let from = if TEST_SUPPORT.contains(&name) { LAYERS[0][0] } else { &areas[name] };
+        for dependency in package.dependencies.iter().map(|dependency| dependency.name.as_str()) {
+            let Some(to) = areas.get(dependency) else { continue };
+            if !may_use(from, to) && !TEST_SUPPORT.contains(&dependency) {
+                findings.push(format!("{name} depends on {dependency}, but {to}/ is not below {from}/"));
             }
         }
     }
     findings
+}
+
+fn may_use(from: &str, to: &str) -> bool {
+    let layer = |area| LAYERS.iter().position(|areas| areas.contains(&area));
+    from == to || layer(to).zip(layer(from)).is_some_and(|(to, from)| to < from)
 }
 
 fn impure_cores(ours: &[&Package]) -> Vec<String> {
