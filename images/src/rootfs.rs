@@ -119,8 +119,7 @@ pub(crate) fn set_kernel(tree: &mut Tree, kernel: &Kernel, version: &str) {
 fn os_release(version: &str) -> String {
     format!(
         "ID=rmachine\nNAME=\"rmachine\"\nPRETTY_NAME=\"rmachine {version}\"\nVERSION=\"{version}\"\n\
-         VERSION_ID=\"{version}\"\nIMAGE_ID=rmachine\nIMAGE_VERSION=\"{version}\"\n\
-         HOME_URL=\"https://github.com/rmachine/rmachine\"\n"
+         VERSION_ID=\"{version}\"\nIMAGE_ID=rmachine\nIMAGE_VERSION=\"{version}\"\n"
     )
 }
 

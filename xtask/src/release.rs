@@ -17,6 +17,8 @@ use crate::progress::Progress;
 use crate::{cargo, docs, image};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// Names the packages' maintainer, as `Name <address>`.
+const MAINTAINER: &str = "RMACHINE_MAINTAINER";
 const SUMS: &str = "SHA256SUMS";
 /// Programs of the daemons' package, and where they belong.
 const PROGRAMS: [(&str, &str); 5] = [
@@ -172,6 +174,8 @@ fn debian_package(parts: &Parts, root: &Path, output: &Path) -> Result<()> {
     let control = fs::read_to_string(recipe.join("control")).context("a package without a recipe")?;
     let head = format!("Version: {VERSION}\nArchitecture: amd64\nInstalled-Size: {size}\n");
     let control = control.replace("VERSION", VERSION).replacen("Section:", &format!("{head}Section:"), 1);
+    let maintainer = std::env::var(MAINTAINER).unwrap_or_else(|_| "rmachine developers".to_owned());
+    let control = control.replace("MAINTAINER", &maintainer);
     let info = root.join("DEBIAN");
     fs::create_dir_all(&info)?;
     fs::write(info.join("control"), control)?;

@@ -119,7 +119,8 @@ fn document(metadata: &Metadata, lock: &Lock, manifest: &Manifest, date: &str) -
         "dataLicense": "CC0-1.0",
         "SPDXID": "SPDXRef-DOCUMENT",
         "name": concat!("rmachine-", env!("CARGO_PKG_VERSION")),
-        "documentNamespace": format!("https://github.com/rmachine/rmachine/releases/{}/{date}", manifest.version),
+        // SPDX's prefix for creators without a web site. It names the document and is never fetched.
+        "documentNamespace": format!("https://spdx.org/spdxdocs/rmachine-{}-{date}", manifest.version),
         "creationInfo": { "created": created.trim(), "creators": ["Tool: cargo-xtask-release"] },
         "documentDescribes": described,
         "packages": packages,
