@@ -1,4 +1,7 @@
 //! The two initramfs files of a release. Both hold stage 1 and the modules that mount the root.
+//!
+//! The larger one also holds the squashfs root, which is loop-mounted read-only, so memory holds it compressed. The
+//! root is at the start of `initrd.zst`, so that one file serves QEMU, PXE and the slots of a boot disk.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,4 +1,7 @@
 //! Takes the boot loader of a release out of Debian's packages. `boot-disk` puts it on disks.
+//!
+//! GRUB counts boots in its environment block, so one script serves BIOS, UEFI and Secure Boot, and we need no
+//! loader of our own.
 
 use std::fs;
 use std::io;

@@ -1,4 +1,7 @@
 //! Chooses kernel modules by list and puts them in an order in which each can be loaded.
+//!
+//! Modules of the vm flavor carry no signatures: its kernel requires none (and marks itself tainted), and the
+//! release's signature covers them. Metal keeps them for Secure Boot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

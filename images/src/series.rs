@@ -5,6 +5,7 @@
 //! ```
 //!
 //! Machines order versions with the crate `semver`, which compares what follows the `+` number by number.
+//! So earlier machines accept such releases, and no protocol needs a field for a kernel's age.
 
 use std::str::FromStr;
 

@@ -1,4 +1,6 @@
 //! Writes a tree as a squashfs image (zstd, owned by root, dated at the release's own date), and reads it back.
+//!
+//! Blocks are small, so that a page fault in a program unpacks little: that is slow on an emulated CPU.
 
 use std::io::{self, Cursor, Read as _};
 

@@ -4,6 +4,9 @@
 //! The store ([`Store`]) blocks on the disk and is called from blocking threads; the registry client is async.
 //! Long operations report [`Event`]s, which serialise to Docker's progress stream. Nothing here starts a
 //! container or mounts anything that another process could see.
+//!
+//! A build step becomes a layer by a rename. A container's lowest directory holds its mount points, so they never
+//! show in a diff.
 
 pub mod archive;
 pub mod config;

@@ -1,4 +1,6 @@
 //! From a spec to a prepared first process.
+//!
+//! The seccomp filter is loaded last, so a user's profile needs to allow only `capset` and `execve` for the shim.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;

@@ -3,6 +3,8 @@
 //! Single-threaded and level-triggered: each round polls what can make
 //! progress, so a client that does not read stops only its own session (once
 //! [`BACKLOG`] bytes wait for it), as with Docker.
+//!
+//! A pipe grows only once it was found full, because the kernel limits what the pipes of one user hold.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};

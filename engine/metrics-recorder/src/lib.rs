@@ -2,6 +2,9 @@
 //!
 //! Figures come from cgroups and `/proc`; the engine only names its containers. So this works with systemd and dockerd
 //! as with ours. Nothing is written to a disk or to the cluster's store.
+//!
+//! The scheduler's leader fetches counters only for what is autoscaled. The engine records too, because a machine
+//! outside a cluster runs no fleetd.
 
 mod archive;
 mod cgroup;

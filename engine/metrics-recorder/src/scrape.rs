@@ -1,5 +1,6 @@
 //! Fetches metrics that workloads export, from the loopback of their own network namespaces. So no port needs to be
 //! published, and a task on an overlay is reached like any other.
+//! It also means that a policy cannot name a host.
 
 use std::fs::File;
 use std::time::{Duration, Instant};

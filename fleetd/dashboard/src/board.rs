@@ -2,6 +2,8 @@
 //!
 //! All rows are derived anew for each board, so none can go stale. That happens on a thread of its own: on a member
 //! it must never delay the renewal of a lease.
+//!
+//! Each browser is sent the difference from what it last received, so a slow one needs no queue.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! One unit: which machines will do, and which of them it gets.
+//!
+//! Machines are tried in the strategy's order, among those with the unit's rarest metadata, up to the first
+//! eligible one.
 
 use std::collections::BTreeSet;
 

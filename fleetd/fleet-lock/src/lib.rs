@@ -11,6 +11,8 @@
 //! | `PREFIX/update/restarts` | what is known of each holder |
 //! | `PREFIX/update/status/MACHINE` | [`hostos_api::update::Status`] |
 //! | `PREFIX/update/rejected/DIGEST` | [`hostos_api::update::Rejection`] |
+//!
+//! Because the server drains and checks the quorum, machines and `rmachine upgrade` are plain FleetLock clients.
 
 mod error;
 mod lock;

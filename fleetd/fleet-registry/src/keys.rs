@@ -1,4 +1,7 @@
 //! The names of keys, written and read in one place.
+//!
+//! A schedule entry holds all that its machine must know, so an agent watches only its own prefix and the global
+//! units.
 
 use fleet_unit::UnitName;
 

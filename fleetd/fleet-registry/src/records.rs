@@ -1,4 +1,6 @@
 //! The values behind the keys: JSON, so that `etcdctl get` shows a person what is there.
+//!
+//! Two machines with one id are told apart by their boot id; the second runs nothing.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,8 @@
 //! What keeps a task from running twice when its agent ends in an orderly way. Call either function after
 //! [`run`](crate::run) was dropped. Both do what they can without the store.
+//!
+//! A stopped engine stops its tasks, and a restarted one keeps them. fleetd queries the service manager to tell
+//! which it is.
 
 use std::collections::BTreeMap;
 use std::path::Path;

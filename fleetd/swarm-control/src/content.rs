@@ -1,4 +1,7 @@
 //! The content of secrets and configs: sealed in the store, and opened only for a machine whose task uses it.
+//!
+//! Workers fetch it from a manager, because rules on keys cannot express "has a task that uses it". A unit could
+//! read any secret, so workers also submit units through a manager, which refuses once a secret exists.
 
 use bytes::Bytes;
 use swarm_api::{ApiError, Labels};

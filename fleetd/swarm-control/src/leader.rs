@@ -2,6 +2,8 @@
 //!
 //! Each transaction holds only while this process leads and only directly after its previous transaction, so
 //! neither a deposed leader nor a delayed request of this one can change anything.
+//!
+//! A pass looks at all tasks and keeps no index that could go stale. It then rests twice as long as it planned.
 
 use std::time::Duration;
 

@@ -5,6 +5,8 @@
 //! serial from a quorum and waits until its copy has caught up.
 //!
 //! A store that is full takes deletions only. A removal then deletes the serial instead of writing it.
+//!
+//! Users write rarely; the writes of the leader and of machines do not touch the serial.
 
 use std::fmt::Display;
 use std::time::Duration;

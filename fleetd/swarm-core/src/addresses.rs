@@ -1,4 +1,5 @@
 //! Hands out the addresses of overlay networks.
+//! Virtual IPs, like ports, are allocated during the user's request, so exhaustion is an error that the user sees.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

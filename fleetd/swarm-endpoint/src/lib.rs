@@ -13,6 +13,9 @@
 //! | [`port`] | sharing a port with another API, and tunnels to engines |
 //!
 //! The tests with real engines are in `tests/swarm-tests`.
+//!
+//! Because it stores nothing, every manager serves it, also without a quorum. It never copies an image between
+//! machines by itself, because a worker could then run code on a manager.
 
 mod api;
 mod client;

@@ -2,6 +2,8 @@
 //!
 //! A manager reaches the engine of another node through that node's port: it sends `CONNECT engine:0`, and after
 //! the answer 200 the connection is one to the engine's socket.
+//!
+//! Because fleet's port is shared, existing clusters need no new firewall rule or certificate.
 
 use std::io::{self, Cursor};
 use std::path::Path;

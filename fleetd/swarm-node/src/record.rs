@@ -8,6 +8,9 @@
 //! | old, new | trust both |
 //! | new, old | renew their certificates |
 //! | new | drop the old root |
+//!
+//! A root is rotated in three steps (trust both, sign with the new one, drop the old one), each after all nodes
+//! have reported. That needs no cross-signing, and any two nodes accept each other throughout.
 
 use anyhow::{Context as _, Result, bail};
 use base64::Engine as _;

@@ -4,6 +4,8 @@
 //! Only what the kernel needs is written: groups not yet in use are marked so, and the kernel fills
 //! them in. Time and identity come from the caller, so equal arguments give equal bytes. There is no
 //! reading, repairing or resizing here; the kernel grows a mounted filesystem by itself.
+//!
+//! With this crate the image needs no mkfs. The tests check its results with `e2fsck`.
 
 mod crc32c;
 mod directory;

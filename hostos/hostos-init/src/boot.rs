@@ -1,4 +1,11 @@
 //! The way from a bare kernel to a machine that serves, step by step.
+//!
+//! Only a config that has yet to be fetched makes the network a condition of booting. Any other is applied first,
+//! so the network follows its `.network` files from the start.
+//!
+//! Modules for the engine and containers are loaded once the machine is ready, or when the kernel requests them
+//! through our `modprobe`: under emulation, checking and linking them is a fifth of the work after PID 1. They are
+//! loaded at the lowest priority, because the first call to the engine comes at that moment.
 
 mod cluster_files;
 

@@ -1,6 +1,8 @@
 //! What the consoles show of a running machine, and the wait for someone who wants to log in.
 //!
 //! No login runs on an idle machine. PID 1 holds each console open, and starts its unit when Enter is pressed.
+//! It writes to each console directly and without blocking, because `/dev/console` is only one of them and may not
+//! exist.
 #![allow(unsafe_code, reason = "a terminal is registered with the runtime")]
 
 use std::fs;

@@ -1,4 +1,6 @@
 //! Runs the unit supervisor and listens to it.
+//!
+//! The daemons report when they serve (`sd_notify`). ssh starts with its first client, from `sshd.socket`.
 
 use std::collections::BTreeSet;
 use std::path::Path;

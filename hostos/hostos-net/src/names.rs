@@ -1,4 +1,6 @@
 //! systemd's predictable interface names, derived from sysfs as systemd.net-naming-scheme(7) describes them.
+//!
+//! They are set as alternative names, because renaming `eth0` would break existing configs.
 
 use std::fs;
 use std::path::Path;

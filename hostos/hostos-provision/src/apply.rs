@@ -3,6 +3,8 @@
 //! First everything is fetched and verified; only then is the root written. The record at
 //! [`RESULT_FILE`] is written last, after everything else is on the disk, so its presence means success.
 //! A run that was interrupted can be repeated.
+//!
+//! Presets have a mark of their own, so that a power cut between the two does not lose them.
 
 use std::io;
 use std::path::Path;

@@ -17,6 +17,9 @@
 //! ```
 //!
 //! It does not mount, load modules or set up networks: that is for who runs it. It never reads NSS.
+//!
+//! Without a runtime, PID 1 needs half a megabyte of private memory. The loop reaps every child, so nothing else in
+//! the process may wait for children, and all signals are blocked before the first thread starts.
 
 mod arguments;
 mod background;

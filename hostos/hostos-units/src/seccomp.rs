@@ -2,6 +2,8 @@
 //! before it becomes the program.
 //!
 //! The kernel runs every filter and does what the strictest one says, so each idea has a filter of its own.
+//!
+//! The filters come from seccompiler. A unit with a filter runs native programs only.
 #![allow(unsafe_code, reason = "installing a filter has no safe form")]
 
 use std::collections::BTreeMap;

@@ -1,4 +1,7 @@
 //! The steps of an update on the boot disk and in the record, in an order that survives a power cut between any two.
+//!
+//! The boot loader learns of an update only right before the restart, so an unplanned restart bypasses neither the
+//! maintenance window nor the lock.
 
 use std::fs::{self, File};
 use std::os::unix::fs::OpenOptionsExt as _;

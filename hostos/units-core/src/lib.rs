@@ -9,6 +9,9 @@
 //!                            ↑                        │         ↑
 //!                            └──── state_changes ←────┘         └── processes, deadlines
 //! ```
+//!
+//! States are private to this crate. It calls the host directly where the next state depends on the outcome, as
+//! with a fork or a signal; every other action is an `Effect`.
 
 mod activation;
 pub mod builtin;

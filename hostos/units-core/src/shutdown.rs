@@ -2,6 +2,8 @@
 //! others have [`Options::shutdown_deadline`](crate::Options) together. What is left is killed.
 //!
 //! The engine stops its own containers. Those that are signalled here have outlived an engine that was not running.
+//!
+//! A stated timeout is honoured up to 30 minutes. Containers end after the units.
 
 use std::time::Duration;
 

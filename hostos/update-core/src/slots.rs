@@ -1,6 +1,9 @@
 //! What the boot loader and the machine share: GRUB's environment block and the kernel command line.
 //!
 //! All variables lie in the block's first sector, so each change is one atomic write.
+//!
+//! The boot menu has no timeout; it opens while a key is held. A slot that is chosen there does not become the good
+//! one, and the updater writes no slot during that boot.
 
 use std::fmt;
 

@@ -12,6 +12,9 @@
 //! bucket   (a value, flag 1) first page u64 | sequence u64 | if the first page is 0: the only page itself
 //! meta     magic u32 | version u32 | page size u32 | 0 u32 | bucket | free list u64 | pages u64 | transaction u64 | FNV-1a u64
 //! ```
+//!
+//! Our snapshots have this form so that etcd's tools read them, and a new cluster of either kind can start from
+//! one.
 
 mod read;
 mod write;

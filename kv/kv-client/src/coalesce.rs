@@ -1,4 +1,7 @@
 //! Lets the frames of an HTTP/2 connection accumulate, so that many go out in one system call.
+//!
+//! A connection that is woken goes to the end of its worker's queue, and the buffer below HTTP/2 takes no slices.
+//! Both are needed: without either, a put makes one system call for each watcher.
 
 use std::{
     future::Future,

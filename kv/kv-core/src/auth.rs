@@ -1,5 +1,9 @@
 //! Users, roles and tokens: who there is, and how that changes. What they may do is `rights`' business; passwords
 //! come hashed, and callers are authenticated beforehand.
+//!
+//! A request is authorized on the state that its answer comes from, a write when it is applied, so a change of
+//! roles in between takes effect. Tokens are part of that state, as hashes: every member knows them, and a snapshot
+//! reveals none.
 
 use std::io;
 

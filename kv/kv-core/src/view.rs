@@ -1,4 +1,6 @@
 //! A consistent copy of the state at one revision. It reads; it never writes.
+//!
+//! A view is created only when it is read, because whatever it shares must be copied before it can change.
 
 use std::{io, ops::Bound, sync::Arc};
 

@@ -2,6 +2,8 @@
 //!
 //! Nothing here changes a member's log or state. [`StateCopy`] reads copies of them, and what the commands produce
 //! are files that `kvd` takes in at its next start. The tests are those of the commands, in `kvd/tests`.
+//!
+//! What `migrate` produces goes through the log at that start, so members cannot diverge.
 
 mod copy;
 pub mod snapshot;

@@ -1,6 +1,9 @@
 //! Who this member is in touch with. The log's core keeps to the leader it knew last, however long ago that was, and a
 //! leader that is cut off goes on until it hears of another. Clients and operators want to know whether there is one
 //! that can do something now.
+//!
+//! openraft's leaders never step down. So a leader renews leases only while a quorum answers, and refuses calls
+//! that require a leader, as those of our clients do; they then try another member.
 
 use std::{
     collections::BTreeSet,

@@ -1,4 +1,6 @@
 //! Housekeeping: storing the state, purging the log behind it, sweeping compacted history in small steps.
+//!
+//! The log is cut by size as well as by count, so that large values cannot fill a disk.
 
 use std::{io, sync::atomic::Ordering, time::Duration};
 

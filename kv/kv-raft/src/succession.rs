@@ -2,6 +2,9 @@
 //! process that ends closes its connections, and then its port refuses new ones. Who sees both need not wait.
 //!
 //! Each follower has to see it for itself. One that does not keeps to the leader, and refuses those who stand.
+//!
+//! A leader that restarts stands for election again, because a quorum may have synced entries that it had not. A
+//! sole voter elects itself at once.
 
 use std::{io, time::Duration};
 

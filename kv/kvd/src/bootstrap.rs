@@ -4,6 +4,7 @@
 //! member of an existing cluster queries the others, which know it from `member add`. What came out is written
 //! down, and from then on only that counts. Either way, a member without data takes part only if the others confirm
 //! that it never did before (`peers`).
+//! Without that check, two emptied members of three would be a quorum that knows nothing.
 
 use std::{
     collections::BTreeMap,

@@ -1,4 +1,5 @@
 //! The tags that tie a resource to a machine and its store.
+//! The store's tag lets `gc` in a shared account spare a colleague's machines.
 
 use machine_core::driver::{DriverError, MachineDir};
 use machine_driver::Resource;

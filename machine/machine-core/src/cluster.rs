@@ -5,6 +5,9 @@
 //! **joins**: it is made known to the members first, learns, and then votes. A member that comes back
 //! with an empty disk is a new one and joins as well, after its old self was removed: an id that kv
 //! has seen must never return without its log.
+//!
+//! rmachine chooses the addresses and gives them to the switch as reserved leases, so that the initial members know
+//! each other before they boot.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -6,6 +6,10 @@
 //! files behind them (`tree`), and turns inotify's events into changes that the machine replays (`session::changes`).
 //!
 //! Deliberately not here: how a connection comes about, who may share what, and when a server starts and ends.
+//!
+//! A round trip costs far more than the work it requests, so a machine caches names and attributes until inotify
+//! invalidates them. Every `open` still comes here, so content is never stale. virtiofs has no notifications: the
+//! machine replays each change through its own VFS, and the server answers that thread without touching a file.
 
 mod export;
 mod frames;

@@ -1,5 +1,7 @@
 //! The security groups of an instance. A group of the user's is never changed: ports that it has no rule for are opened
 //! in a second group, which belongs to the machine alone.
+//!
+//! The cluster's rules go there too, because a shared group would open them for other instances.
 
 use std::net::IpAddr;
 

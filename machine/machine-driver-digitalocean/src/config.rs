@@ -1,4 +1,6 @@
 //! What `config.json` keeps for a droplet. The first keys are docker-machine's. No token among them.
+//!
+//! The layout differs from that of the other clouds, because scripts and earlier releases read it.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

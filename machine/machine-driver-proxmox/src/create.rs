@@ -1,4 +1,6 @@
 //! Uploads the disk image and the config drive, and creates the virtual machine from them.
+//!
+//! The VM id is derived from the machine's id, because Proxmox does not reserve the ids that it suggests.
 
 use machine_cloud::cleanup::{create_once, forget};
 use machine_cloud::{ApiResult, Launch};

@@ -1,4 +1,7 @@
 //! How a machine gets its kernel: from QEMU, or from a boot disk through firmware and GRUB.
+//!
+//! With direct kernel boot, `-no-reboot` holds only until the machine is ready: a panic during the boot ends QEMU
+//! at once, and a later one restarts the machine.
 
 use std::path::Path;
 use std::str::FromStr;

@@ -2,6 +2,8 @@
 //!
 //! Everything is done by the QEMU that runs the machine or with plain files: `qemu-img` is in another package, which a
 //! workstation may lack.
+//!
+//! The driver also writes the filesystem of a new state disk; only a machine with a blank disk formats it itself.
 
 use std::fs;
 use std::path::Path;

@@ -1,6 +1,8 @@
 //! Ways in from this workstation, opened in a running QEMU. QEMU itself binds each port, so there is
 //! no moment between choosing and taking one. It cannot listen on IPv6: such a forward is only checked here, and served
 //! by the machine's companion.
+//!
+//! A recorded port that has been taken moves with a warning; one that the user chose never moves.
 
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::time::Duration;

@@ -2,6 +2,9 @@
 //!
 //! Nothing is polled but cancellation: the kernel signals when the report or the console
 //! grows, and QEMU's socket closes when it ends.
+//!
+//! Reports go to a file, not to a socket: the guest never blocks, and a resumed `create`, `inspect` and `logs` read
+//! them from the start.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};

@@ -1,5 +1,6 @@
 //! The engine's settings on a host that may have its own `daemon.json`. That file is never written: the engine reads one
 //! of ours, which holds the host's settings below the machine's.
+//! Ours is `/etc/docker/rmachine.json`.
 
 use engine_options::Config;
 use serde_json::{Map, Value};

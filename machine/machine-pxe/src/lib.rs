@@ -11,6 +11,10 @@
 //! Decisions are values to values ([`dhcp`], [`tftp`], [`groups`], [`Inventory`], [`BootServer`]); bytes are moved by
 //! [`wire`], a port of a cluster's switch with a TCP of its own, so that nothing needs root, and by
 //! [`sockets`], for a network of this workstation.
+//!
+//! While this server is on a switch, the switch leaves firmware's DHCP requests to it. What a bare machine receives
+//! is not encrypted, so it holds no key: the machine creates its own, and a member signs it for an invitation that
+//! is valid once and for that machine alone, over TLS that the token's digest pins.
 
 mod answer;
 mod boot_server;

@@ -1,5 +1,8 @@
 //! Locks between rmachine processes: `flock` on files in `locks/`, freed by the kernel when their
 //! holder dies. They lie outside the machines' directories, so that removing a machine keeps its lock.
+//!
+//! A `create` announces its machines by locks before they have records. Otherwise another `create` of the same
+//! cluster would take them for abandoned ones.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::path::Path;

@@ -3,6 +3,9 @@
 //!
 //! One thread does everything, so that a request costs one wake-up and QEMU never finds a queue half served.
 //! Deliberately not here: what the requests mean.
+//!
+//! One device carries all shares, as entries of a virtual root, because a PCI device for each could not be added on
+//! demand. virtiofsd is not used, because it needs root to show owners.
 
 mod device;
 mod memory;

@@ -5,6 +5,12 @@
 //! nothing. Nor does it sleep (`idle=poll`): the clock of a machine that sleeps leaps to its next timer, and
 //! how often it does that while it waits for its disk is up to the host. The figures of several runs on a
 //! busy host differ by less than one in a hundred.
+//!
+//! Under emulation a start pays for each line of code that runs for the first time, far more than for loops. So
+//! before it serves, a daemon does only what serving needs: it compiles no expression for a log filter, sets up no
+//! flags when there are none, and does not sync what can be created again. To see where a start spends its time,
+//! boot with `--qemu-cmdline "trace_event=raw_syscalls:sys_enter,raw_syscalls:sys_exit trace_buf_size=40M"` and
+//! read tracefs. Turn `tracing_on` off first, or the read never ends.
 
 use anyhow::{Result, bail};
 

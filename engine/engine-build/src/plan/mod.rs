@@ -2,6 +2,8 @@
 //!
 //! Pure: it reads no file and no clock. The configurations of base images are an argument; while one is missing,
 //! the result is the list of those to look up.
+//!
+//! Nothing is compiled to LLB: clients send options and files, and the solver runs these operations.
 
 mod graph;
 pub(crate) mod mode;

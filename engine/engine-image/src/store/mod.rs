@@ -17,6 +17,9 @@
 //!
 //! Every change reaches the disk before the index, images last; what an interrupted operation left is not
 //! reachable and goes at the next start. Calls block on the disk: use a blocking thread. One process per root.
+//!
+//! Pull, load, import and commit end after their sync; the steps of a build share one in the background. Starting
+//! the writeback while unpacking gains nothing measurable.
 
 mod blobs;
 mod collect;

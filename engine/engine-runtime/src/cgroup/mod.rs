@@ -7,6 +7,9 @@
 //!
 //! The controllers of cgroups-rs are given their directories directly: its own discovery would read the mount
 //! table, which grows with the containers, and leaves out the unified hierarchy of a hybrid host.
+//! That crate creates groups, sets limits, freezes, and reads CPU time and process counts. Our own code does device
+//! rules (it has none for v2), cpuset inheritance, I/O weights, removal (its retries sleep), and memory and I/O
+//! statistics (its v2 reader panics when a group vanishes).
 
 mod bpf;
 mod create;

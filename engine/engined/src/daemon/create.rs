@@ -1,4 +1,7 @@
 //! Making a container: checked, complete, and on disk before it is answered.
+//!
+//! A create waits up to five seconds until a fresh image and filled volumes are synced, so that what was
+//! acknowledged survives a power cut.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;

@@ -1,4 +1,7 @@
 //! Taking over what an earlier engine left: containers that ran on, and containers that ended meanwhile.
+//!
+//! An engine without containers answers before its bridges and rules exist, and requests that need them wait. That
+//! halves what the engine adds to a machine's first boot.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,6 +1,9 @@
 //! The way to systemd: its private socket, which is there also where no message bus runs and which
 //! only its own user may use, or else the message bus. A connection lives for one operation: systemd
 //! writes signals to every client of its private socket, so none may lie there unread.
+//!
+//! The D-Bus messages are our own: only ten methods are called, with strings, lists and flags, and zbus would add
+//! ten crates and features of syn and serde that rebuild the whole workspace.
 
 use std::collections::VecDeque;
 use std::io;

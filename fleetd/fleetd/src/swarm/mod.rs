@@ -12,6 +12,10 @@
 //! | `duties` | what managers keep in step |
 //! | `endpoint` | one Docker API for all nodes |
 //! | `tasks` | runs the agent, and sees to its tasks when it ends |
+//!
+//! After `docker swarm init` or `join` a node is standalone: the engine runs fleetd, and fleetd runs kvd. A killed
+//! engine leaves them running and a stopped one stops them, so nothing is orphaned and an upgrade replaces all
+//! three. On a cluster's machine a node is hosted: both are services.
 
 mod certificate;
 mod duties;

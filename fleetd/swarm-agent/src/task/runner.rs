@@ -1,4 +1,7 @@
 //! Drives one task: inspects its container, takes the next step, reports.
+//!
+//! A task with an overlay address is stopped two seconds after it left the load balancers, because other machines
+//! learn of that by their own watches and do not acknowledge it.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

@@ -1,6 +1,8 @@
 //! Chooses machines for containers. It knows neither services nor tasks: describe the container as a
 //! [`Request`], the machines as [`Candidate`]s, and call [`Search::place`] once for each copy. A container that has
 //! no copies is placed by a [`Strategy`].
+//!
+//! This is separate from fleet-core's placement because the filters, their order and their messages are Docker's.
 
 mod candidate;
 mod constraint;

@@ -1,5 +1,9 @@
 //! The files and services of a machine that rmachine made a member of a cluster, at the paths that it gives them.
 //! fleetd changes them when the swarm changes the machine's role, root or lock. Errors name the file.
+//!
+//! Only hosts that rmachine configured are changed. Such a node reports its roots, and that report permits a role
+//! change, a rotation or autolock. Its keys stay PEM files, which kvd and `etcdctl` read; with autolock they are
+//! links into `/run`.
 
 pub mod keys;
 pub mod services;

@@ -2,6 +2,8 @@
 //!
 //! A table whose first copy is damaged is read from its second; both are written. Tables with another
 //! number or size of entries are left alone.
+//!
+//! The crate `gpt` is not used, because it renumbers sparse partitions.
 
 use std::fs::File;
 use std::io;

@@ -7,6 +7,7 @@
 //! ```
 //! An index is the revision less one. There are no times to live and no hidden nodes. A change is planned on a view
 //! and made by an ordinary transaction, which fails if anything that the plan has read is no longer so.
+//! So the log needs no operation that an older member lacks.
 
 use std::io;
 

@@ -1,4 +1,7 @@
 //! The KV service: reads from a view, writes through the log.
+//!
+//! A read of a few keys runs on the worker that received it. Only a larger one hands the worker's tasks to another
+//! thread.
 
 use std::sync::{Arc, atomic::Ordering};
 

@@ -8,6 +8,8 @@
 //! ```
 //! Lines are opened as they are needed, on the port of other members' calls, and kept for the next question. One on
 //! which anything went wrong is closed: what it would answer next is not known.
+//!
+//! Rare calls and whole states go over gRPC, on the same port.
 
 use std::{
     collections::HashMap,

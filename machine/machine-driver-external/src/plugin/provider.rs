@@ -1,4 +1,7 @@
 //! A plugin as a provider of one server. Each operation starts its own process.
+//!
+//! A plugin that ended during `Create` must find its server before its `Remove` is believed: without the id,
+//! `Remove` succeeds and does nothing.
 
 use std::net::IpAddr;
 use std::path::Path;

@@ -1,4 +1,5 @@
 //! A plugin's own state, which holds its credentials and the only reference to what it has created.
+//! It is read while the plugin's `Create` runs, because a crash would lose that reference.
 
 use std::path::Path;
 

@@ -2,6 +2,7 @@
 //!
 //! A new authority is copied over ssh, whose host keys are pinned. More than half of the cluster's machines must have
 //! it, so that a former manager cannot pass off its own.
+//! A signature by the old key would prove nothing, because a former manager has that key.
 
 use std::fs::File;
 use std::time::Duration;

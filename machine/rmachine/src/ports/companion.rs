@@ -1,6 +1,7 @@
 //! The companion of a running machine: keeps the ports of this workstation in step with what its containers publish
 //! and with `rmachine port add`. It ends with the machine's QEMU. If it ends before, QEMU keeps the ports that it
 //! listens on itself, and the next companion takes them over.
+//! It follows the engine's events, and relays connections itself only where QEMU cannot serve them.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};

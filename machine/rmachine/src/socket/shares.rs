@@ -1,6 +1,8 @@
 //! Shares on demand: carries out what `machine_core::binds` decides, and removes shares that nothing uses any longer.
 //!
 //! Only a request's body adds a share. What the engine reports can keep or repair one that exists.
+//!
+//! A link that a container may have planted is never followed.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -7,6 +7,9 @@
 //! ```
 //!
 //! Nothing is synced and everything may be lost: a record that cannot be read, or whose layer is gone, is dropped.
+//!
+//! A step's key covers its operation, the content that it reads, and the run of the step before it. An inline cache
+//! uses a second key, from definitions alone, so that stages whose layers were not pushed need not run.
 
 mod directories;
 mod policy;

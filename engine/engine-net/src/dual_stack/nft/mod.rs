@@ -5,6 +5,8 @@
 //! [`transaction`] makes netlink batches of it all. A port that comes or goes is an
 //! element of a map: what it costs does not depend on how many others there are.
 //! The chain `DOCKER-USER` is made once and never emptied: it is the users'.
+//!
+//! Everything is written over netlink; neither `nft` nor `iptables` is run.
 
 pub(crate) mod balancer;
 mod expression;

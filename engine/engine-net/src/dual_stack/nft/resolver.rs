@@ -1,4 +1,6 @@
 //! The rules that lead DNS queries to the resolver's sockets: in a container's namespace, or on the host.
+//!
+//! The resolver binds free ports and port 53 is redirected to them, so a container may run its own name server.
 
 use std::net::Ipv4Addr;
 

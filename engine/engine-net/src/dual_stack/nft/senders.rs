@@ -10,6 +10,8 @@
 //! ```
 //!
 //! Every expression and set type used here is part of the module `nf_tables` itself.
+//!
+//! The nodes are read from the overlays' endpoints, so the filter needs nothing that earlier releases do not send.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -9,6 +9,8 @@
 //!
 //! The namespace keeps the overlay apart from the host's routes and firewall, so subnets may overlap. All state
 //! is in the kernel and works without any process.
+//! It also means one rule set per network and machine, however many containers there are. The namespace is created
+//! on first use, the tunnel with the first remote address.
 
 mod tunnel;
 mod underlay;

@@ -2,6 +2,9 @@
 //!
 //! Nothing is learned or flooded: every remote address has permanent neighbour and forwarding entries, and the
 //! device answers ARP from them.
+//!
+//! Offloaded packets keep their default size: BIG TCP speeds up a virtual IP, but makes VXLAN five times slower
+//! where the machine's own interface lacks it.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};

@@ -1,4 +1,9 @@
 //! WireGuard's generic netlink interface (`linux/wireguard.h`), and which changes a device needs.
+//!
+//! Overlays use WireGuard rather than IPsec because its handshakes replace keys and counters: no secret is shared,
+//! and a restart cannot repeat a nonce. The VXLAN sockets of encrypted overlays are in a namespace with no other
+//! link, so nothing depends on a firewall rule. Their stored VNI is out of range, so an older release cannot open
+//! them unencrypted.
 
 use std::collections::BTreeMap;
 use std::io;

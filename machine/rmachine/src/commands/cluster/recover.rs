@@ -1,5 +1,6 @@
 //! `rmachine cluster recover`: most members of a store are lost, so it cannot even remove them. A new
 //! store begins with the data that one machine still has; the others leave the cluster and may join again.
+//! That data is copied to the workstation first, so that an interruption loses nothing.
 
 use std::process::ExitCode;
 use std::time::Duration;

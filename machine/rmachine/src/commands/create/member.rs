@@ -1,4 +1,7 @@
 //! Makes a machine a member of its cluster, as planned: known to the others, then voting, then seen by the fleet.
+//!
+//! A remote machine joins after it has booted, over ssh: only then is its address known, and the cluster's key
+//! stays out of the provider's user data.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
