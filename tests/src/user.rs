@@ -49,7 +49,7 @@ impl User {
         Ok(user)
     }
 
-    /// Replaces the built rmachine and image by those of a release's archive, as docs/installing.md describes.
+    /// Replaces the built rmachine and image by those of a release's archive, as docs/start/installing.md describes.
     pub(crate) fn install(&mut self, packages: &Path) -> Result<()> {
         let is_archive = |path: &PathBuf| {
             let name = path.file_name().unwrap_or_default().to_string_lossy();

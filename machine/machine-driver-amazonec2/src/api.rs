@@ -215,7 +215,9 @@ fn error(response: &Response) -> ApiError {
         "AuthFailure" | "SignatureDoesNotMatch" | "RequestExpired" => {
             fatal("check the credentials and this computer's clock")
         }
-        "UnauthorizedOperation" => fatal("docs/cloud-drivers.md lists the IAM actions that the driver needs"),
+        "UnauthorizedOperation" => {
+            fatal("docs/guides/cloud-drivers.md lists the IAM actions that the driver needs")
+        }
         "InsufficientInstanceCapacity" | "Unsupported" => fatal("try another zone or instance type"),
         "AccessDenied" => fatal("check the role's trust policy"),
         "RulesPerSecurityGroupLimitExceeded" => {

@@ -73,7 +73,7 @@ fn a_bond_a_firewall_and_disk_links_have_their_effect() -> Result<()> {
 
 #[test]
 fn the_manual_shows_these_files() -> Result<()> {
-    let manual = std::fs::read_to_string(format!("{FILES}/../../../docs/host-network.md"))?;
+    let manual = std::fs::read_to_string(format!("{FILES}/../../../docs/guides/host-network.md"))?;
     for name in ["bonded-address.bu", "firewall.bu"] {
         ensure!(manual.contains(&std::fs::read_to_string(format!("{FILES}/{name}"))?), "{name} differs");
     }

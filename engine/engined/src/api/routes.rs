@@ -192,7 +192,7 @@ mod tests {
             format!("| {} | `{}` | {note}|\n", route.method.replace('*', "any"), route.path)
         };
         let rows: String = ROUTES.iter().filter(|route| !route.path.starts_with("/_node")).map(row).collect();
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/engine-api.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/engine-api.md");
         let page = std::fs::read_to_string(path).unwrap();
         let (text, table) = page.split_once(HEAD).expect("the page ends with the table");
         if std::env::var_os("UPDATE_GOLDEN").is_some() {

@@ -1,7 +1,7 @@
 //! The table in which directives are declared.
 //!
 //! A row such as `"Nice" => pub nice: Option<i32> = section.parsed(key, nice);` declares the field, reads it, and lists the
-//! key as working, both for the warnings and for `docs/units.md`. Rows are read in order and may use earlier fields.
+//! key as working, both for the warnings and for `docs/reference/units.md`. Rows are read in order and may use earlier fields.
 //! A row names several keys if they set one value together, and none if its value has a table of its own.
 
 /// Defines the struct, its `KEYS`, and the function that reads a section.

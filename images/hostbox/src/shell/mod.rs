@@ -5,7 +5,7 @@
 //! terminal or from a pipe.
 //!
 //! Where the crate differs from bash, the text is changed before it runs ([`rewrite`]), or the command is wrapped
-//! ([`builtins`]). docs/host.md lists the differences that remain.
+//! ([`builtins`]). docs/reference/host.md lists the differences that remain.
 
 mod assignments;
 mod background;

@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn the_manual_has_every_reason() {
-        let manual = include_str!("../../../../docs/store.md").replace('`', "");
+        let manual = include_str!("../../../../docs/reference/store.md").replace('`', "");
         for (name, _, handling) in FLAGS {
             let Ignored(reason) = handling else { continue };
             let name = name.trim_start_matches("experimental-");

@@ -8,7 +8,7 @@ use crate::{
     proxies::{TIMEOUT, curl, set_v2},
 };
 
-/// Prefixes of what only Go, bbolt or etcd's own structure has. docs/store.md lists them.
+/// Prefixes of what only Go, bbolt or etcd's own structure has. docs/reference/store.md lists them.
 const ABSENT: [&str; 13] = [
     "go_",
     "promhttp_",

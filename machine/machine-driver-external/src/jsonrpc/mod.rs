@@ -1,4 +1,4 @@
-//! Drivers in any language: `rmachine-driver-NAME`. The protocol is described in `docs/writing-drivers.md`.
+//! Drivers in any language: `rmachine-driver-NAME`. The protocol is described in `docs/guides/writing-drivers.md`.
 
 mod client;
 

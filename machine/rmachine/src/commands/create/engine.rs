@@ -108,7 +108,7 @@ fn check_flag(text: &str) -> Result<(), Failure> {
 
 fn suggestion(name: Option<&str>) -> String {
     name.map_or_else(
-        || "docs/engine.md lists what it takes, as does `engined --help`".to_owned(),
+        || "docs/reference/engine.md lists what it takes, as does `engined --help`".to_owned(),
         |name| format!("is it `{name}`?"),
     )
 }
