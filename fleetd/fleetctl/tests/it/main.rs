@@ -4,6 +4,7 @@
 mod fleets_own;
 mod membership;
 mod results;
+mod users;
 mod world;
 
 use std::io::{BufRead as _, BufReader};

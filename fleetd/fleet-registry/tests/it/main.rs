@@ -1,5 +1,7 @@
 //! The registry against a real etcd, started here on loopback ports of its own.
 
+mod store_rules;
+
 use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};

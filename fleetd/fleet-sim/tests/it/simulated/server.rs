@@ -18,7 +18,7 @@ use tonic::transport::server::Connected;
 use tonic::{Request, Response, Status, Streaming};
 use turmoil::net::{TcpListener, TcpStream};
 
-use crate::store::Core;
+use super::store::Core;
 
 pub(crate) const PORT: u16 = 2379;
 const EXPIRES_EACH: Duration = Duration::from_millis(100);

@@ -1,5 +1,7 @@
 //! A small simulation on a real etcd: every step is reached, nothing runs twice.
 
+mod simulated;
+
 use std::time::Duration;
 
 use fleet_sim::{Chaos, Options, placements_per_second, simulate};

@@ -14,7 +14,7 @@ use kv_client::connect::Wire;
 use tokio::sync::{Notify, watch};
 use turmoil::net::TcpStream;
 
-use crate::server::{PORT, Store, now};
+use super::server::{PORT, Store, now};
 
 /// As the daemon's own default.
 const TTL: Duration = Duration::from_secs(5);
