@@ -17,15 +17,17 @@ use crate::units::Units;
 #[derive(Debug)]
 pub(crate) struct Timer {
     pub(crate) config: TimerConfig,
-    /// Microseconds since 1970 at which it last elapsed.
+    /// Microseconds since 1970 at which it last elapsed, or from which a persistent one that never has counts.
     last: u64,
+    has_elapsed: bool,
     last_moment: Moment,
-    next: Option<Moment>,
+    /// Microseconds since 1970 at which it will elapse, its random delay included.
+    next: Option<u64>,
 }
 
 impl Timer {
     pub(crate) fn new(config: TimerConfig) -> Self {
-        Self { config, last: 0, last_moment: Moment::default(), next: None }
+        Self { config, last: 0, has_elapsed: false, last_moment: Moment::default(), next: None }
     }
 }
 
@@ -54,7 +56,10 @@ impl<H: Host> Units<H> {
                     self.log_unit(id, 4, "Not using persistent file timestamp, as it is in the future.");
                     self.timer_mut(id).last = self.host.wall_clock();
                 }
-                Some(last) => self.timer_mut(id).last = last,
+                Some(last) => {
+                    let timer = self.timer_mut(id);
+                    (timer.last, timer.has_elapsed) = (last, true);
+                }
                 // The first time, now counts as the last run, or it would run at once.
                 None => {
                     self.host.perform(Effect::StampTimer(&name));
@@ -88,17 +93,17 @@ impl<H: Host> Units<H> {
     /// that has passed already counts once.
     fn arm_timer(&mut self, id: UnitId, first: bool) {
         let now = self.host.now();
-        let next = self.next_elapse(id, now, first);
-        self.timer_mut(id).next = next;
-        match next {
-            Some(at) => {
+        match self.next_elapse(id, now, first) {
+            Some((at, wall)) => {
                 let delay = self.random_below(self.timer(id).config.random_delay);
+                self.timer_mut(id).next = Some(wall.saturating_add(micros(delay)));
                 self.deadlines.set(Timeout::Timer(id), at.after(delay));
                 if self.unit(id).sub != "waiting" {
                     self.set_state(id, ActiveState::Active, "waiting");
                 }
             }
             None => {
+                self.timer_mut(id).next = None;
                 self.deadlines.clear(Timeout::Timer(id));
                 if self.timer(id).config.remain_after_elapse {
                     self.set_state(id, ActiveState::Active, "elapsed");
@@ -117,11 +122,13 @@ impl<H: Host> Units<H> {
         Duration::from_micros(seed % micros(span).max(1))
     }
 
-    fn next_elapse(&self, id: UnitId, now: Moment, first: bool) -> Option<Moment> {
+    /// On both clocks. They are never read at the same instant, so 03:00 converted there and back may be 02:59:59.
+    fn next_elapse(&self, id: UnitId, now: Moment, first: bool) -> Option<(Moment, u64)> {
+        let wall = self.host.wall_clock();
         let timer = self.timer(id);
         let triggered = self.names.get(&timer.config.unit).map(|id| self.unit(*id));
         let unit = self.unit(id);
-        let mut candidates: Vec<Moment> = Vec::new();
+        let mut candidates: Vec<(Moment, u64)> = Vec::new();
         for (base, span) in &timer.config.spans {
             let from = match base {
                 TimerBase::Active => Some(unit.times.active_enter),
@@ -146,9 +153,9 @@ impl<H: Host> Units<H> {
             if once && at <= now && !(first && timer.last_moment < at) {
                 continue;
             }
-            candidates.push(at.max(now));
+            let at = at.max(now);
+            candidates.push((at, wall.saturating_add(micros(at.since(now)))));
         }
-        let wall = self.host.wall_clock();
         for calendar in &timer.config.calendars {
             // A persistent timer makes up for what it missed while the machine was off.
             let base = if timer.config.persistent && timer.last > 0 { timer.last } else { wall };
@@ -157,7 +164,7 @@ impl<H: Host> Units<H> {
             // When daylight saving ends, the time at which it has just elapsed comes once more.
             let after_last = Some(timer.last).filter(|last| (1..=wall).contains(last)).map_or(Some(0), next);
             if let Some(at) = next(base).zip(after_last).map(|(at, earliest)| at.max(earliest)) {
-                candidates.push(now.after(Duration::from_micros(at.saturating_sub(wall))));
+                candidates.push((now.after(Duration::from_micros(at.saturating_sub(wall))), at.max(wall)));
             }
         }
         candidates.into_iter().min()
@@ -172,6 +179,7 @@ impl<H: Host> Units<H> {
         let now = (self.host.wall_clock(), self.host.now());
         let timer = self.timer_mut(id);
         (timer.last, timer.last_moment) = now;
+        timer.has_elapsed = true;
         timer.next = None;
         if persistent {
             self.host.perform(Effect::StampTimer(&self.units[id.0 as usize].name));
@@ -223,8 +231,6 @@ impl<H: Host> Units<H> {
 
     /// The active timers, the next to elapse first.
     pub fn timer_states(&self) -> Vec<TimerState> {
-        let now = self.host.now();
-        let wall = self.host.wall_clock();
         let mut found = Vec::new();
         for unit in &self.units {
             let Detail::Timer(timer) = &unit.detail else { continue };
@@ -234,8 +240,8 @@ impl<H: Host> Units<H> {
             found.push(TimerState {
                 unit: unit.name.to_string(),
                 activates: timer.config.unit.to_string(),
-                next: timer.next.map_or(0, |at| wall + micros(at.since(now))),
-                last: timer.last,
+                next: timer.next.unwrap_or(0),
+                last: if timer.has_elapsed { timer.last } else { 0 },
             });
         }
         found.sort_by_key(|timer| (timer.next == 0, timer.next));

@@ -42,3 +42,20 @@ fn a_waiting_timer_follows_a_change_of_the_zone() {
     });
     assert!(follows, "{}", due());
 }
+
+#[test]
+fn the_list_has_the_exact_next_run_and_no_last_one_before_the_first() {
+    let cgroup = tempfile::tempdir().expect("temp dir");
+    let world = World::with_directory(&cgroup.path().join("none"), &[]);
+    for (name, setting) in [("exact", "Persistent=true"), ("delayed", "RandomizedDelaySec=1h")] {
+        world.write_unit(&format!("{name}.service"), "[Service]\nExecStart=/bin/true\n");
+        world.write_unit(&format!("{name}.timer"), &format!("[Timer]\nOnCalendar=2100-01-01\n{setting}\n"));
+    }
+    assert_eq!(world.systemctl(&["start", "exact.timer", "delayed.timer"]).0, 0);
+    let socket = world.units.with_file_name("run").join("units.sock");
+    let mut client = units_api::Client::connect(&socket, None).expect("it listens");
+    let timers = client.call(units_api::Method::ListTimers).expect("it answers").timers.expect("a list");
+    let midnight = 4_102_444_800_000_000;
+    assert_eq!((timers[0].next, timers[0].last), (midnight, 0));
+    assert!((midnight + 1..midnight + 3_600_000_000).contains(&timers[1].next), "{}", timers[1].next);
+}
