@@ -52,5 +52,5 @@ pub(crate) fn fingerprint(spec: &ServiceSpec) -> String {
     let mut endpoint = spec.endpoint_spec.clone().unwrap_or_default();
     endpoint.ports.sort_by_key(|port| (port.published_port, port.target_port, port.protocol));
     let json = serde_json::to_vec(&(template, endpoint)).expect("specs have only text as map keys");
-    format!("{:.32x}", Sha256::digest(json))
+    Sha256::digest(json)[..16].iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -125,7 +125,10 @@ impl Release {
     /// Compares a file with the manifest.
     pub(crate) fn verify(&self, name: &str) -> Result<(), DiskError> {
         let mut digest = Sha256::new();
-        self.stream(name, |chunk, _| std::io::Write::write_all(&mut digest, chunk))?;
+        self.stream(name, |chunk, _| {
+            digest.update(chunk);
+            Ok(())
+        })?;
         if self.matches(name, digest) { Ok(()) } else { Err(DiskError::Damaged(self.dir.join(name))) }
     }
 

@@ -10,6 +10,7 @@ use std::{
 };
 
 use bytes::Buf as _;
+use digest_io::IoWrapper;
 use kv_api::etcdserverpb::{SnapshotRequest, maintenance_client::MaintenanceClient};
 use kv_bolt::Reader;
 use sha2::{Digest as _, Sha256};
@@ -66,11 +67,11 @@ fn has_checksum(length: u64) -> bool {
 fn check(file: &Path) -> Result<(), CliError> {
     let (mut input, length) = open(file)?;
     let body = length.checked_sub(CHECKSUM).ok_or_else(|| CliError::error("the snapshot is cut short"))?;
-    let mut digest = Sha256::new();
+    let mut digest = IoWrapper(Sha256::new());
     io::copy(&mut (&mut input).take(body), &mut digest)?;
     let mut expected = [0; CHECKSUM as usize];
     input.read_exact(&mut expected)?;
-    let got = digest.finalize();
+    let got = digest.0.finalize();
     if got.as_slice() == expected {
         return Ok(());
     }

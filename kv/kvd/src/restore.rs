@@ -9,6 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use digest_io::IoWrapper;
 use kv_bolt::Reader;
 use kv_core::{State, TABLES};
 use kv_store::{OpenError, RedbStore, Store as _};
@@ -79,9 +80,9 @@ fn verify(file: &Path) -> Result<(), RestoreError> {
     let mut input = File::open(file).map_err(read)?;
     let length = input.metadata().map_err(read)?.len();
     let body = length.checked_sub(32).ok_or_else(damaged)?;
-    let mut hash = Sha256::new();
+    let mut hash = IoWrapper(Sha256::new());
     io::copy(&mut (&mut input).take(body), &mut hash).map_err(read)?;
     let mut reported = [0; 32];
     input.read_exact(&mut reported).map_err(|_| damaged())?;
-    if hash.finalize().as_slice() == reported { Ok(()) } else { Err(damaged()) }
+    if hash.0.finalize().as_slice() == reported { Ok(()) } else { Err(damaged()) }
 }

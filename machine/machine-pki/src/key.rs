@@ -2,8 +2,8 @@
 //! PRIVATE KEY") and SEC 1 ("EC PRIVATE KEY").
 
 use pkcs8::der::Encode;
-use pkcs8::der::asn1::AnyRef;
-use pkcs8::{AlgorithmIdentifierRef, ObjectIdentifier, PrivateKeyInfo};
+use pkcs8::der::asn1::{AnyRef, OctetStringRef};
+use pkcs8::{AlgorithmIdentifierRef, ObjectIdentifier, PrivateKeyInfoRef};
 use rcgen::KeyPair;
 use rustls_pki_types::PrivateKeyDer;
 use rustls_pki_types::pem::PemObject;
@@ -28,7 +28,7 @@ pub fn check_key(pem: &str) -> Result<(), PkiError> {
 pub(crate) fn read(pem: &str) -> Result<KeyPair, PkiError> {
     let wrapped = |algorithm, parameters: AnyRef<'_>, key: &[u8]| {
         let algorithm = AlgorithmIdentifierRef { oid: algorithm, parameters: Some(parameters) };
-        let der = PrivateKeyInfo::new(algorithm, key).to_der().ok()?;
+        let der = PrivateKeyInfoRef::new(algorithm, OctetStringRef::new(key).ok()?).to_der().ok()?;
         KeyPair::try_from(der).ok()
     };
     let found = match PrivateKeyDer::from_pem_slice(pem.as_bytes()) {
@@ -71,8 +71,8 @@ mod tests {
     fn an_elliptic_key_is_the_same_in_either_form() {
         let pair = KeyPair::generate().expect("a key");
         let der = pair.serialize_der();
-        let inner = PrivateKeyInfo::try_from(der.as_slice()).expect("PKCS #8").private_key.to_vec();
-        let encoded = pkcs8::der::pem::encode_string("EC PRIVATE KEY", pkcs8::LineEnding::LF, &inner);
+        let inner = PrivateKeyInfoRef::try_from(der.as_slice()).expect("PKCS #8").private_key.as_bytes();
+        let encoded = pkcs8::der::pem::encode_string("EC PRIVATE KEY", pkcs8::LineEnding::LF, inner);
         let read = read(&encoded.expect("PEM")).expect("readable");
         assert_eq!(read.der_bytes(), pair.der_bytes());
         assert!(matches!(super::read("no key"), Err(PkiError::ReadKey(_))));

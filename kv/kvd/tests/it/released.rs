@@ -64,7 +64,7 @@ fn client(url: &str) -> Client {
 fn text(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
         Ok(text) if text.len() < 250 => text.to_owned(),
-        _ => format!("{} bytes, sha256 {:x}", bytes.len(), Sha256::digest(bytes)),
+        _ => format!("{} bytes, sha256 {}", bytes.len(), hex::encode(Sha256::digest(bytes))),
     }
 }
 
