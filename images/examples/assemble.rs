@@ -22,8 +22,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let metal = std::env::args().nth(1).is_some_and(|flavor| flavor == "metal");
     let flavor = if metal { Flavor::Metal } else { Flavor::Vm };
     let series = std::env::args().nth(3).map(|name| name.parse::<Series>()).transpose()?.unwrap_or_default();
-    let release =
-        build_with(&Options::for_workspace(workspace, &target, flavor, programs), series, &progress)?;
+    let release = build_with(
+        &Options::for_workspace(workspace, &target, flavor, programs),
+        series,
+        programs::Profile::Release,
+        &progress,
+    )?;
     println!("{}", release.dir.display());
     for (name, file) in &release.manifest.files {
         println!("{name:20} {:>10}", file.size);

@@ -1,9 +1,11 @@
-//! Compresses the blocks of a root on all CPUs, ahead of the squashfs writer, which would use one.
+//! Compresses the blocks of a root on all CPUs, ahead of the squashfs writer, which would use one. Blocks of the
+//! previous build are reused.
 
 use std::collections::HashMap;
+use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::{io, thread};
+use std::{fs, io, thread};
 
 use backhand::compression::{CompressionAction, Compressor, DefaultCompressor};
 use backhand::kind::Kind;
@@ -15,14 +17,20 @@ use sha2::{Digest, Sha256};
 pub(crate) struct Blocks(Mutex<HashMap<[u8; 32], Vec<u8>>>);
 
 impl Blocks {
-    /// Compresses each block at its zstd level. The result does not depend on the number of CPUs.
-    pub(crate) fn compress_all(blocks: &[(&[u8], i32)]) -> io::Result<Self> {
+    /// Compresses each block at its zstd level. The result depends neither on the number of CPUs nor on the `cache` file.
+    pub(crate) fn compress_all(blocks: &[(&[u8], i32)], cache: Option<&Path>) -> io::Result<Self> {
+        let saved = cache.and_then(|path| fs::read(path).ok()).unwrap_or_default();
+        let earlier = parse(&saved);
         let next = AtomicUsize::new(0);
         let work = || {
             let indexes = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
             let compress = |index: usize| -> io::Result<(usize, [u8; 32], Vec<u8>)> {
                 let (block, level) = blocks[index];
-                Ok((index, Sha256::digest(block).into(), zstd::bulk::compress(block, level)?))
+                let hash = Sha256::digest(block).into();
+                let intact =
+                    |packed: &&&[u8]| zstd::bulk::decompress(packed, block.len()).is_ok_and(|it| it == block);
+                let packed = earlier.get(&key(&hash, level)).filter(intact).map(|packed| packed.to_vec());
+                Ok((index, hash, packed.map_or_else(|| zstd::bulk::compress(block, level), Ok)?))
             };
             indexes.take_while(|index| *index < blocks.len()).map(compress).collect::<Vec<_>>()
         };
@@ -35,6 +43,16 @@ impl Blocks {
                 .collect::<io::Result<Vec<_>>>()
         })?;
         done.sort_by_key(|(index, ..)| *index);
+        if let Some(path) = cache {
+            let mut saved = Vec::new();
+            for (index, hash, packed) in &done {
+                saved.extend(key(hash, blocks[*index].1));
+                saved.extend(packed.len().to_ne_bytes());
+                saved.extend(packed);
+            }
+            // Without it the next build only takes longer.
+            let _ = fs::write(path, saved);
+        }
         Ok(Self(Mutex::new(done.into_iter().map(|(_, hash, block)| (hash, block)).collect())))
     }
 
@@ -42,6 +60,24 @@ impl Blocks {
     pub(crate) fn clear(&self) {
         *self.0.lock().expect("no code panics holding it") = HashMap::new();
     }
+}
+
+/// All that the bytes of a compressed block depend on.
+fn key(content: &[u8; 32], level: i32) -> [u8; 32] {
+    let how = format!("{level} {}", zstd::zstd_safe::version_number());
+    Sha256::new().chain_update(content).chain_update(how).finalize().into()
+}
+
+/// The records of a cache file, as far as they are whole: key, length, compressed block.
+fn parse(mut saved: &[u8]) -> HashMap<[u8; 32], &[u8]> {
+    std::iter::from_fn(|| {
+        let (key, rest) = saved.split_first_chunk()?;
+        let (length, rest) = rest.split_first_chunk()?;
+        let (packed, rest) = rest.split_at_checked(usize::from_ne_bytes(*length))?;
+        saved = rest;
+        Some((*key, packed))
+    })
+    .collect()
 }
 
 impl CompressionAction for Blocks {

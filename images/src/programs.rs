@@ -11,6 +11,28 @@ use crate::sign::{SignError, Signer};
 /// The target of everything that runs on a machine.
 pub const TARGET: &str = "x86_64-unknown-linux-gnu";
 
+/// What matters more: how fast the programs run, or how soon they are there.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Profile {
+    /// What is shipped, tested and measured.
+    #[default]
+    Release,
+    /// Hardly optimised or compressed, for a first look.
+    Quick,
+}
+
+impl Profile {
+    /// Its name in `Cargo.toml`, and that of its directory.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Release => "release",
+            Self::Quick => "quick",
+        }
+    }
+}
+
 /// Why the programs are not there.
 #[derive(Debug, thiserror::Error)]
 pub enum ProgramsError {
@@ -53,20 +75,28 @@ pub fn build(
     also: &[&str],
     progress: crate::Progress<'_>,
 ) -> Result<Programs, ProgramsError> {
-    let shim = workspace.join("engine/engine-shim/src/main.rs").exists();
-    let mut packages = vec!["hostos-stage1", "hostbox"];
-    packages.extend(shim.then_some("engine-shim"));
+    build_as(Profile::Release, workspace, also, progress)
+}
+
+/// The same in any profile.
+pub fn build_as(
+    profile: Profile,
+    workspace: &Path,
+    also: &[&str],
+    progress: crate::Progress<'_>,
+) -> Result<Programs, ProgramsError> {
+    let mut packages = vec!["hostos-stage1", "hostbox", "engine-shim"];
     packages.extend(also);
     progress(&format!("building {} (static)", packages.join(", ")));
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| workspace.join("target"), PathBuf::from);
     let target = workspace.join(target);
     let key = Signer::at(&signing_key(&target)).map_err(ProgramsError::Key)?;
-    cargo(workspace, &packages, &flags(workspace, &target), &key, progress)?;
-    let dir = target.join(TARGET).join("release");
+    cargo(workspace, profile, &packages, &flags(workspace, &target), &key, progress)?;
+    let dir = target.join(TARGET).join(profile.name());
     Ok(Programs {
         stage1: dir.join("hostos-stage1"),
         hostbox: dir.join("hostbox"),
-        engine_shim: shim.then(|| dir.join("engine-shim")),
+        engine_shim: Some(dir.join("engine-shim")),
     })
 }
 
@@ -90,6 +120,7 @@ pub fn flags(workspace: &Path, target: &Path) -> String {
 
 fn cargo(
     workspace: &Path,
+    profile: Profile,
     packages: &[&str],
     flags: &str,
     key: &Signer,
@@ -97,7 +128,7 @@ fn cargo(
 ) -> Result<(), ProgramsError> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo"));
     let mut command = Command::new(cargo);
-    command.args(["build", "--release", "--target", TARGET]).current_dir(workspace);
+    command.args(["build", "--profile", profile.name(), "--target", TARGET]).current_dir(workspace);
     command.env("CARGO_ENCODED_RUSTFLAGS", flags).env("CARGO_TERM_COLOR", "never");
     // So that `rmachine` trusts images that whoever built it has signed.
     command.env("RMACHINE_RELEASE_KEY", key.public_key().map_err(ProgramsError::Key)?);

@@ -11,6 +11,7 @@ use crate::kernel::{self, Kernel, KernelError};
 use crate::module_list::Wanted;
 use crate::package::Lists;
 use crate::release::{self, Parts};
+use crate::squashfs::Packing;
 use crate::tree::{Node, Tree};
 use crate::{BuildError, Progress, Release, Series, initramfs, rootfs, series, sign, squashfs};
 
@@ -78,7 +79,7 @@ impl Rebuild {
 
     /// Replaces `output` with the new release. The key signs its manifest; it is made if there is none.
     pub fn write(self, output: &Path, key: &Path, progress: Progress<'_>) -> Result<Release, BuildError> {
-        release::finish(self.parts, output, &sign::load_or_make(key)?, progress)
+        release::finish(self.parts, output, &sign::load_or_make(key)?, &Packing::default(), progress)
     }
 }
 
@@ -146,12 +147,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let options = options(dir.path(), &dir.path().join("key.pem"), &["etc/shadow", "usr/lib/a"]);
         let loader = || vec![("loader".to_owned(), b"grub".to_vec())];
-        let old = release::assemble(&options, kernel(), loader(), &|_| {}).unwrap();
+        let old = release::assemble(&options, kernel(), loader(), &Packing::default(), &|_| {}).unwrap();
         let rebuild = Original::read(&old.dir).unwrap().with(newer());
         let rebuilt = rebuild.write(&dir.path().join("new"), &options.signing_key, &|_| {}).unwrap();
         assert_eq!(
             rebuilt.manifest,
-            release::assemble(&options, newer(), loader(), &|_| {}).unwrap().manifest
+            release::assemble(&options, newer(), loader(), &Packing::default(), &|_| {}).unwrap().manifest
         );
 
         assert_eq!(rebuilt.manifest.version, "1.2.3+6.1.10.1.20270101");

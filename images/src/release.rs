@@ -15,9 +15,10 @@ use sha2::{Digest, Sha256};
 
 use crate::kernel::{self, Kernel, KernelError};
 use crate::package::Lists;
-use crate::programs::Programs;
+use crate::programs::{Profile, Programs};
 use crate::rootfs::{self, Identity, RootError};
 use crate::sign::{self, SignError};
+use crate::squashfs::Packing;
 use crate::tree::{Node, Tree};
 use crate::{Progress, Series, initramfs, loader, series, squashfs};
 
@@ -145,14 +146,21 @@ pub enum BuildError {
 
 /// Builds the release that `options` describe and replaces the one in `options.output`.
 pub fn build(options: &Options, progress: Progress<'_>) -> Result<Release, BuildError> {
-    build_with(options, Series::default(), progress)
+    build_with(options, Series::default(), Profile::Release, progress)
 }
 
-/// The same with the newest kernel of `series`.
-pub fn build_with(options: &Options, series: Series, progress: Progress<'_>) -> Result<Release, BuildError> {
+/// The same with the newest kernel of `series`, compressed as `profile` asks.
+pub fn build_with(
+    options: &Options,
+    series: Series,
+    profile: Profile,
+    progress: Progress<'_>,
+) -> Result<Release, BuildError> {
     let wanted = kernel::wanted(options.flavor, &options.recipes.join("modules"))?;
     let kernel = kernel::take(options.flavor, series, Lists::MayBeOld, &wanted, &options.cache, progress)?;
-    assemble(options, kernel, loader::take(&options.cache, progress)?, progress)
+    let cache = options.cache.join(format!("blocks-{}-{}", options.flavor.name(), profile.name()));
+    let packing = Packing { profile, cache: Some(cache) };
+    assemble(options, kernel, loader::take(&options.cache, progress)?, &packing, progress)
 }
 
 /// Everything of [`build`] that does not come from outside: the same kernel, programs, recipes, date
@@ -161,6 +169,7 @@ pub(crate) fn assemble(
     options: &Options,
     kernel: Kernel,
     loader: Vec<(String, Vec<u8>)>,
+    packing: &Packing,
     progress: Progress<'_>,
 ) -> Result<Release, BuildError> {
     progress("assembling the root");
@@ -190,6 +199,7 @@ pub(crate) fn assemble(
         Parts { manifest, files, root, date: options.date, stage1, kernel },
         &options.output,
         &key,
+        packing,
         progress,
     )
 }
@@ -211,12 +221,13 @@ pub(crate) fn finish(
     parts: Parts,
     output: &Path,
     key: &SigningKey,
+    packing: &Packing,
     progress: Progress<'_>,
 ) -> Result<Release, BuildError> {
     let Parts { mut manifest, mut files, root, date, stage1, kernel } = parts;
     let components = components(&root);
     progress("compressing the root");
-    let root = squashfs::write(&root, date).map_err(BuildError::Squashfs)?;
+    let root = squashfs::write(&root, date, packing).map_err(BuildError::Squashfs)?;
     progress("compressing the initramfs");
     let initramfs = initramfs::with_root(&kernel, &stage1, root).map_err(BuildError::Compress)?;
     let for_disks = initramfs::for_disks(&kernel, &stage1).map_err(BuildError::Compress)?;
@@ -373,8 +384,8 @@ pub(crate) mod tests {
         let key = one.path().join("key.pem");
         let first = options(one.path(), &key, &["etc/passwd", "etc/shadow", "usr/lib/a"]);
         let second = options(other.path(), &key, &["usr/lib/a", "etc/shadow", "etc/passwd"]);
-        let first = assemble(&first, kernel(), Vec::new(), &|_| {}).unwrap();
-        let second = assemble(&second, kernel(), Vec::new(), &|_| {}).unwrap();
+        let first = assemble(&first, kernel(), Vec::new(), &Packing::default(), &|_| {}).unwrap();
+        let second = assemble(&second, kernel(), Vec::new(), &Packing::default(), &|_| {}).unwrap();
         let mut names: Vec<_> = first.manifest.files.keys().map(String::as_str).collect();
         assert_eq!(names, [PXE_SCRIPT, DISK_INITRAMFS_FILE, INITRAMFS_FILE, KERNEL_FILE]);
         let initramfs = fs::read(first.dir.join(INITRAMFS_FILE)).unwrap();

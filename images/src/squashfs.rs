@@ -3,6 +3,7 @@
 //! Blocks are small, so that a page fault in a program unpacks little: that is slow on an emulated CPU.
 
 use std::io::{self, Cursor, Read as _};
+use std::path::PathBuf;
 
 use backhand::compression::{CompressionOptions, Compressor, Zstd};
 use backhand::kind::Kind;
@@ -11,20 +12,31 @@ use backhand::{
 };
 
 use crate::blocks::Blocks;
+use crate::programs::Profile;
 use crate::tree::{Node, Tree};
 
 /// Large blocks pack better. Of small ones less is unpacked for each page of a program that is needed: with
 /// 128 KiB a start took a sixth longer after PID 1, and the image would be 2 MB smaller.
 const BLOCK_SIZE: u32 = 32 * 1024;
 
+/// How a root is compressed.
+#[derive(Default)]
+pub(crate) struct Packing {
+    pub(crate) profile: Profile,
+    /// A file for the compressed blocks, so that the next build compresses only what has changed.
+    pub(crate) cache: Option<PathBuf>,
+}
+
 /// The image of `tree`, every file dated `date` (seconds since 1970).
-pub(crate) fn write(tree: &Tree, date: u32) -> Result<Vec<u8>, BackhandError> {
-    let blocks: &'static Blocks = Box::leak(Box::new(Blocks::compress_all(&blocks_of(tree))?));
+pub(crate) fn write(tree: &Tree, date: u32, packing: &Packing) -> Result<Vec<u8>, BackhandError> {
+    let level: u8 = if packing.profile == Profile::Quick { 3 } else { 19 };
+    let blocks = Blocks::compress_all(&blocks_of(tree, level.into()), packing.cache.as_deref())?;
+    let blocks: &'static Blocks = Box::leak(Box::new(blocks));
     let mut writer = FilesystemWriter::default();
     writer.set_kind(Kind::new_v4(blocks));
     writer.set_time(date);
     writer.set_block_size(BLOCK_SIZE);
-    let zstd = CompressionOptions::Zstd(Zstd { compression_level: 19 });
+    let zstd = CompressionOptions::Zstd(Zstd { compression_level: level.into() });
     writer.set_compressor(FilesystemCompressor::new(Compressor::Zstd, Some(zstd))?);
     writer.set_root_mode(0o755);
     for (path, entry) in tree.iter() {
@@ -66,16 +78,15 @@ pub(crate) fn read(image: &[u8]) -> Result<(Tree, u32), BackhandError> {
 }
 
 /// The blocks of the files that have their own, each with its zstd level. Smaller files share blocks.
-fn blocks_of(tree: &Tree) -> Vec<(&[u8], i32)> {
+fn blocks_of(tree: &Tree, level: i32) -> Vec<(&[u8], i32)> {
     let mut blocks = Vec::new();
     for (path, entry) in tree.iter() {
         let Node::File(content) = &entry.node else { continue };
         // At 19 these would be 3 % smaller, and take seven times as long.
         let is_of_kernel = path.starts_with("usr/lib/modules/") || path.starts_with("usr/lib/firmware/");
+        let level = if is_of_kernel { level.min(12) } else { level };
         if content.len() >= BLOCK_SIZE as usize {
-            blocks.extend(
-                content.chunks(BLOCK_SIZE as usize).map(|block| (block, if is_of_kernel { 12 } else { 19 })),
-            );
+            blocks.extend(content.chunks(BLOCK_SIZE as usize).map(|block| (block, level)));
         }
     }
     blocks
@@ -90,8 +101,16 @@ mod tests {
         let mut tree = Tree::default();
         tree.file("usr/bin/x", 0o755, vec![7; 300_000]);
         tree.link("bin", "usr/bin");
-        let first = write(&tree, 5).unwrap();
-        assert_eq!(first, write(&tree, 5).unwrap());
+        let first = write(&tree, 5, &Packing::default()).unwrap();
         assert!(first.starts_with(b"hsqs"));
+        let dir = tempfile::tempdir().unwrap();
+        let cache = dir.path().join("blocks");
+        let cached = Packing { cache: Some(cache.clone()), ..Packing::default() };
+        assert_eq!(first, write(&tree, 5, &cached).unwrap(), "without a cache yet");
+        assert_eq!(first, write(&tree, 5, &cached).unwrap(), "from the cache");
+        let mut damaged = std::fs::read(&cache).unwrap();
+        *damaged.last_mut().unwrap() ^= 0x55;
+        std::fs::write(&cache, damaged).unwrap();
+        assert_eq!(first, write(&tree, 5, &cached).unwrap(), "with a damaged cache");
     }
 }

@@ -27,7 +27,7 @@ mod tests {
             let (_, entry) = tree.iter().find(|(other, _)| *other == path).expect(name);
             assert!(matches!(&entry.node, Node::File(data) if data.starts_with(b"TZif")), "{name}");
         }
-        let size = squashfs::write(&tree, 0).unwrap().len();
+        let size = squashfs::write(&tree, 0, &squashfs::Packing::default()).unwrap().len();
         assert!(size < 300_000, "{size} bytes");
     }
 }

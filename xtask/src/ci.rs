@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 
 use crate::background::Background;
 use crate::progress::Progress;
-use crate::{cargo, docs, image, previous_release, release, setup, tidy};
+use crate::{cargo, docs, image, previous_release, release, setup, test_times, tidy};
 
 /// The tests that boot machines from the image.
 const ON_MACHINES: &str = "(package(system-tests) or binary_id(machine-driver-qemu::it))";
@@ -131,5 +131,7 @@ fn nextest(targets: &[&str], selection: &str, filter: &[String], packages: Optio
     command.env("PREVIOUS_RELEASE", previous_release::programs());
     // Everything was set up: a test that cannot run is a failure.
     command.env("TESTS_MUST_RUN", "1").envs(packages.map(|dir| ("RMACHINE_PACKAGES", dir)));
-    cargo::run(cargo::checked(&mut command))
+    let outcome = cargo::run(cargo::checked(&mut command));
+    test_times::print();
+    outcome
 }

@@ -1,129 +1,62 @@
-//! `cargo xtask docs`: help pages, man pages and completions, all from the one clap definition.
-//!
-//! The help page of a program is committed beside it (`help.txt`), so that a reviewer sees what a
-//! user will see; `--check` fails when it is out of step. Linking every program takes its time, so
-//! the feature `docs` holds that work, and this subcommand calls itself again with it. What it builds for that
-//! is what the tests are built from, so that nothing is compiled twice.
+//! `cargo xtask docs`: the generated parts of the manual. These are the list of crates, and what the program
+//! `manual-pages` writes.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+
+use crate::cargo;
+use crate::workspace::Workspace;
+
+/// The package and the program.
+pub(crate) const MANUAL_PAGES: &str = "manual-pages";
+const CRATES: &str = "docs/reference/crates.md";
 
 /// Flags of `docs`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Only compare the committed help pages with the generated ones
+    /// Only compare the committed pages with the generated ones
     #[arg(long)]
     pub(crate) check: bool,
 }
 
-#[cfg(not(feature = "docs"))]
-pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
-    use crate::cargo;
-
+pub(crate) fn run(args: &Args) -> Result<()> {
+    let (path, text) = (cargo::root().join(CRATES), crates_page(&Workspace::read()?));
+    if std::fs::read_to_string(&path).unwrap_or_default() != text {
+        ensure!(!args.check, "{CRATES} is out of step: run `cargo xtask docs`");
+        std::fs::write(path, text).with_context(|| format!("could not write {CRATES}"))?;
+    }
     // With the whole workspace and its examples cargo chooses the same features as for the tests.
     let mut build = cargo::cargo(["build", "--quiet", "--workspace", "--lib", "--bins", "--examples"]);
-    build.args(["--features", "xtask/docs"]).args(if args.check { crate::ci::INTEGRATION } else { &[] });
+    build.args(if args.check { crate::ci::INTEGRATION } else { &[] });
     cargo::run(cargo::checked(&mut build))?;
-    let program = cargo::target_dir().join("debug/xtask");
-    cargo::run(std::process::Command::new(program).arg("docs").args(args.check.then_some("--check")))
+    manual_pages(&cargo::target_dir().join("debug"), args)
 }
 
-#[cfg(feature = "docs")]
-pub(crate) use generate::run;
+/// Runs the generator that was built into the directory `programs`.
+pub(crate) fn manual_pages(programs: &Path, args: &Args) -> Result<()> {
+    let mut command = Command::new(programs.join(MANUAL_PAGES));
+    command.arg(cargo::root()).arg(cargo::target_dir().join("docs"));
+    cargo::run(command.args(args.check.then_some("--check")))
+}
 
-#[cfg(feature = "docs")]
-mod generate {
-    //! The work itself.
-
-    use std::path::{Path, PathBuf};
-
-    use anyhow::{Context, Result, bail};
-    use clap::Command;
-
-    use super::Args;
-    use crate::cargo;
-
-    /// Every program of ours: the directory of its crate and its definition.
-    fn programs() -> Vec<(&'static str, Command)> {
-        vec![
-            ("machine/rmachine", rmachine::command()),
-            ("engine/engined", engined::command()),
-            ("kv/kvd", kvd::command()),
-            ("kv/kvctl", kvctl::command()),
-            ("fleetd/fleetd", fleetd::command()),
-            ("fleetd/fleetctl", fleetctl::command()),
-        ]
+fn crates_page(workspace: &Workspace) -> String {
+    let mut areas: BTreeMap<String, BTreeMap<&str, &str>> = BTreeMap::new();
+    for package in &workspace.ours {
+        let description = package.description.as_deref().unwrap_or_default();
+        areas.entry(package.area()).or_default().insert(&package.name, description);
     }
-
-    pub(crate) fn run(args: &Args) -> Result<()> {
-        crate::interface::check(programs().into_iter().map(|(_, command)| command).collect())?;
-        let mut stale = Vec::new();
-        for (directory, command) in programs() {
-            let page = cargo::root().join(directory).join("help.txt");
-            let text = help_page(command.clone());
-            if let Some(line) = text.lines().find(|line| line.chars().count() > 80) {
-                bail!("{directory}: a help line is longer than 80 columns: {line}");
-            }
-            let committed = std::fs::read_to_string(&page).unwrap_or_default();
-            if committed != text && args.check {
-                stale.push(directory);
-            } else if committed != text {
-                std::fs::write(&page, text).with_context(|| format!("could not write {}", page.display()))?;
-            }
-            write_man_and_completions(command)?;
-        }
-        eprintln!("    man pages and completions are in {}", cargo::target_dir().join("docs").display());
-        if !stale.is_empty() {
-            bail!("the committed help of {} is out of step: run `cargo xtask docs`", stale.join(", "));
-        }
-        Ok(())
-    }
-
-    /// The `--help` of a program and, below it, of each of its subcommands.
-    fn help_page(command: Command) -> String {
-        let mut page = String::new();
-        let mut root = command.term_width(80);
-        root.build();
-        append(&mut page, &mut root);
-        page
-    }
-
-    fn append(page: &mut String, command: &mut Command) {
-        let name = command.get_bin_name().unwrap_or(command.get_name()).to_owned();
-        let mut shown = command.clone().term_width(80);
-        // As `--help` chooses: the long form, with its empty lines, only where something is told at length.
-        let is_long = shown.get_long_about().or(shown.get_after_long_help()).is_some()
-            || shown.get_arguments().filter(|arg| !arg.is_hide_set()).any(|arg| {
-                let mut values = arg.get_possible_values().into_iter();
-                let explains = values.any(|value| value.get_help().is_some());
-                arg.get_long_help().is_some() || !arg.is_hide_possible_values_set() && explains
-            });
-        let help = if is_long { shown.render_long_help() } else { shown.render_help() }.to_string();
-        page.push_str(&format!("$ {name} --help\n"));
-        for line in help.lines() {
-            page.push_str(line.trim_end());
-            page.push('\n');
-        }
-        page.push('\n');
-        for subcommand in
-            command.get_subcommands_mut().filter(|it| !it.is_hide_set() && it.get_name() != "help")
-        {
-            append(page, subcommand);
+    let mut page = "# Crates\n\nEvery crate of the workspace, by area. `cargo xtask docs` writes this page from their \
+                    descriptions;\n[ARCHITECTURE.md](../../ARCHITECTURE.md) explains how the areas fit together.\n"
+        .to_owned();
+    for (area, crates) in areas {
+        let _ = write!(page, "\n## `{area}/`\n\n| crate | what it does |\n| --- | --- |\n");
+        for (name, description) in crates {
+            let _ = writeln!(page, "| `{name}` | {description} |");
         }
     }
-
-    fn write_man_and_completions(mut command: Command) -> Result<()> {
-        let dir = cargo::target_dir().join("docs");
-        let name = command.get_name().to_owned();
-        let man = make(&dir.join("man"))?;
-        clap_mangen::generate_to(command.clone(), &man).context("could not write man pages")?;
-        for shell in [clap_complete::Shell::Bash, clap_complete::Shell::Fish, clap_complete::Shell::Zsh] {
-            let to = make(&dir.join("completions").join(shell.to_string()))?;
-            clap_complete::generate_to(shell, &mut command, &name, &to)
-                .context("could not write completions")?;
-        }
-        Ok(())
-    }
-
-    fn make(dir: &Path) -> Result<PathBuf> {
-        std::fs::create_dir_all(dir).with_context(|| format!("could not make {}", dir.display()))?;
-        Ok(dir.to_owned())
-    }
+    page
 }

@@ -9,14 +9,14 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use hostos_api::manifest::Flavor;
-use images::programs;
+use images::programs::{self, Profile};
 use images::{Options, Release, Series};
 
 use crate::progress::Progress;
 use crate::{cargo, setup};
 
 /// Flags of `image`.
-#[derive(clap::Args)]
+#[derive(clap::Args, Default)]
 pub(crate) struct Args {
     /// Which computers it is for
     #[arg(long, value_enum, default_value_t = FlavorArg::Vm)]
@@ -24,11 +24,15 @@ pub(crate) struct Args {
     /// Kernel series: 6.1 of Debian 12, or 6.12 of Debian 13 [default: 6.1]
     #[arg(long, value_name = "SERIES")]
     kernel: Option<Series>,
+    /// Build in a third of the time, with programs that run slower
+    #[arg(long)]
+    quick: bool,
 }
 
-#[derive(Clone, Copy, clap::ValueEnum)]
+#[derive(Clone, Copy, Default, clap::ValueEnum)]
 enum FlavorArg {
     /// Virtual machines
+    #[default]
     Vm,
     /// Real hardware, and the tree to boot it over PXE
     Metal,
@@ -36,17 +40,15 @@ enum FlavorArg {
 
 impl Args {
     pub(crate) fn vm(kernel: Option<Series>) -> Self {
-        Self { flavor: FlavorArg::Vm, kernel }
+        Self { kernel, ..Self::default() }
     }
 
     pub(crate) fn metal() -> Self {
-        Self { flavor: FlavorArg::Metal, kernel: None }
+        Self { flavor: FlavorArg::Metal, ..Self::default() }
     }
-}
 
-impl Default for Args {
-    fn default() -> Self {
-        Self { flavor: FlavorArg::Vm, kernel: None }
+    pub(crate) fn of(profile: Profile) -> Self {
+        Self { quick: profile == Profile::Quick, ..Self::default() }
     }
 }
 
@@ -61,17 +63,28 @@ pub(crate) fn run(args: &Args) -> Result<()> {
 
 /// The stages of [`run`], for subcommands that have stages of their own.
 pub(crate) fn build(args: &Args, progress: &mut Progress) -> Result<Release> {
+    build_also(args, &[], progress)
+}
+
+/// With further packages in the same call of cargo, so that what they share is built once.
+pub(crate) fn build_also(args: &Args, also: &[&str], progress: &mut Progress) -> Result<Release> {
+    let profile = if args.quick { Profile::Quick } else { Profile::Release };
     let flavor = match args.flavor {
         FlavorArg::Vm => Flavor::Vm,
         FlavorArg::Metal => Flavor::Metal,
     };
     let report = |what: &str| eprintln!("    {what}");
     let built = progress.stage("programs", || {
-        programs::build(&cargo::root(), &["rmachine"], &report).context("could not build the programs")
+        programs::build_as(profile, &cargo::root(), &[&["rmachine"], also].concat(), &report)
+            .context("could not build the programs")
     })?;
     let release = progress.stage("release", || {
-        let options = Options::for_workspace(&cargo::root(), &cargo::target_dir(), flavor, built);
-        images::build_with(&options, args.kernel.unwrap_or_default(), &report)
+        let mut options = Options::for_workspace(&cargo::root(), &cargo::target_dir(), flavor, built);
+        if args.quick {
+            // Beside its own `rmachine`, where no other one takes it for a release.
+            options.output = programs_dir(profile).join("image").join(flavor.name());
+        }
+        images::build_with(&options, args.kernel.unwrap_or_default(), profile, &report)
             .context("could not assemble the release")
     })?;
     let size: u64 = release.manifest.files.values().map(|file| file.size).sum();
@@ -84,7 +97,12 @@ pub(crate) fn build(args: &Args, progress: &mut Progress) -> Result<Release> {
     Ok(release)
 }
 
-/// Where [`build`] leaves `rmachine`.
+/// Where [`build`] leaves the programs.
+pub(crate) fn programs_dir(profile: Profile) -> PathBuf {
+    cargo::target_dir().join(programs::TARGET).join(profile.name())
+}
+
+/// The optimised `rmachine`.
 pub(crate) fn rmachine() -> PathBuf {
-    cargo::target_dir().join(programs::TARGET).join("release/rmachine")
+    programs_dir(Profile::Release).join("rmachine")
 }

@@ -9,15 +9,15 @@ mod demo;
 mod docs;
 mod fuzz;
 mod image;
-#[cfg(any(feature = "docs", test))]
-mod interface;
 mod moto;
 mod new_kernel;
 mod previous_release;
 mod progress;
 mod release;
 mod setup;
+mod test_times;
 mod tidy;
+mod workspace;
 
 use clap::{Parser, Subcommand};
 
@@ -39,7 +39,7 @@ enum Task {
     NewKernel(new_kernel::Args),
     /// Make what users install: packages, an archive, the image, digests and a signature
     Release(release::Args),
-    /// Show the product: make a machine, use it, remove it
+    /// Show the product: create a cluster, use it, remove it
     Demo(demo::Args),
     /// Run the gates and the tests
     Test(ci::Args),
@@ -49,9 +49,9 @@ enum Task {
     Bench(bench::Args),
     /// Fuzz the parsers
     Fuzz(fuzz::Args),
-    /// Write help pages, man pages and shell completions
+    /// Write help pages, man pages, shell completions and the list of crates
     Docs(docs::Args),
-    /// Check what no lint can: crate edges, names, file heads, licences
+    /// Check what no lint can: layers, purity, duplicate versions, links, licences
     Tidy,
     /// Build the daemons that the rolling upgrade test starts from
     PreviousRelease,

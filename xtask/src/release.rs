@@ -12,6 +12,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use images::Signer;
+use images::programs::Profile;
 
 use crate::progress::Progress;
 use crate::{cargo, docs, image};
@@ -43,8 +44,9 @@ pub(crate) struct Args {
 /// Builds everything, and replaces the release of this version.
 pub(crate) fn run(args: &Args) -> Result<()> {
     let mut progress = Progress::new();
-    image::build(&image::Args::vm(args.kernel), &mut progress)?;
-    progress.stage("manual pages and completions", || docs::run(&docs::Args { check: false }))?;
+    image::build_also(&image::Args::vm(args.kernel), &[docs::MANUAL_PAGES], &mut progress)?;
+    let programs = image::programs_dir(Profile::Release);
+    progress.stage("manual pages", || docs::manual_pages(&programs, &docs::Args { check: false }))?;
     let output = args.output.clone().unwrap_or_else(|| cargo::target_dir().join("dist")).join(VERSION);
     progress.stage("packages", || pack(&output))?;
     progress.print_table();
@@ -78,7 +80,7 @@ fn pack(output: &Path) -> Result<()> {
     let date = cargo::output(&mut cargo::git(["log", "-1", "--format=%ct"]))?;
     let parts = Parts {
         image: target.join("image/vm"),
-        programs: image::rmachine().parent().context("rmachine lies in a directory")?.to_owned(),
+        programs: image::programs_dir(Profile::Release),
         docs: target.join("docs"),
         recipes: cargo::root().join("images/packages"),
         staging: target.join("dist.new"),

@@ -1,16 +1,19 @@
-//! Checks that every command, flag and variable of the previous release still exists.
+//! Checks that every command, flag and variable of the earlier releases still exists.
 
 use anyhow::{Result, ensure};
 use clap::{Arg, Command};
 
-const RELEASED: &str = include_str!("../../tests/released/099d3b7/commands.txt");
+const RELEASED: &str = concat!(
+    include_str!("../../../tests/released/099d3b7/commands.txt"),
+    include_str!("../../../tests/released/8b7df3c8/commands.txt"),
+);
 
 /// Fails with the list of what these programs lack.
 pub(crate) fn check(programs: Vec<Command>) -> Result<()> {
     let missing = missing(RELEASED, programs);
     ensure!(
         missing.is_empty(),
-        "the previous release had these; keep them, hidden if need be:\n  {}",
+        "an earlier release had these; keep them, hidden if need be:\n  {}",
         missing.join("\n  ")
     );
     Ok(())

@@ -1,0 +1,168 @@
+//! Rules for our crates: the order of areas, purity, places, and that no test is left unbuilt.
+
+use std::collections::BTreeMap;
+
+use super::{Files, sources};
+use crate::workspace::Package;
+
+/// The areas from the bottom up. A crate may use its own area and the layers below it, so `engine` and `kv` do not
+/// know each other.
+const LAYERS: &[&[&str]] =
+    &[&["hostos"], &["engine", "kv"], &["fleetd"], &["machine"], &["images"], &["tests", "xtask"]];
+
+/// What the tests of every area may use. These depend on the bottom layer only.
+const TEST_SUPPORT: &[&str] = &["must-run", "test-kit"];
+
+/// Crates that take time, disk and network as arguments.
+const PURE: &[&str] = &[
+    "autoscale-core",
+    "cluster-core",
+    "engine-core",
+    "engine-options",
+    "engine-types",
+    "fleet-core",
+    "fleet-unit",
+    "hostos-api",
+    "hostos-config",
+    "hostos-translate",
+    "iptables-rules",
+    "kv-core",
+    "machine-core",
+    "machine-types",
+    "metrics-api",
+    "swarm-api",
+    "swarm-core",
+    "unit-file",
+    "units-core",
+    "update-core",
+];
+const IMPURE: &[&str] =
+    &["hyper", "nix", "redb", "reqwest", "rtnetlink", "rustix", "russh", "tokio", "tonic"];
+
+/// How code reaches them through the standard library, `time` and `jiff`.
+const EFFECTS: &[&str] = &[
+    "std::fs",
+    "fs::",
+    "File::open",
+    "Instant::now",
+    "SystemTime::now",
+    "Timestamp::now",
+    "Zoned::now",
+    "now_utc",
+    "TcpListener",
+    "TcpStream",
+    "UdpSocket",
+    "UnixStream",
+    "process::Command",
+    "thread::sleep",
+    "env::var",
+];
+/// The conformance suite for drivers: only tests call it, and it is public API at this path.
+const NOT_PURE: &[&str] = &["machine/machine-core/src/contract.rs"];
+
+pub(super) fn check(ours: &[Package], files: &Files) -> Vec<String> {
+    let mut findings = wrong_edges(ours);
+    for package in ours {
+        if PURE.contains(&package.name.as_str()) {
+            findings.extend(impurities(package, files));
+        }
+        findings.extend(misplaced(package));
+        findings.extend(unbuilt_tests(package, files));
+    }
+    findings
+}
+
+fn wrong_edges(ours: &[Package]) -> Vec<String> {
+    let areas: BTreeMap<&str, String> =
+        ours.iter().map(|package| (package.name.as_str(), package.area())).collect();
+    let mut findings = Vec::new();
+    for package in ours {
+        let name = package.name.as_str();
+        let from = if TEST_SUPPORT.contains(&name) { LAYERS[0][0] } else { &areas[name] };
+        for dependency in package.dependencies.iter().map(|dependency| dependency.name.as_str()) {
+            let Some(to) = areas.get(dependency) else { continue };
+            if !may_use(from, to) && !TEST_SUPPORT.contains(&dependency) {
+                findings.push(format!("{name} depends on {dependency}, but {to}/ is not below {from}/"));
+            }
+        }
+    }
+    findings
+}
+
+fn may_use(from: &str, to: &str) -> bool {
+    let layer = |area| LAYERS.iter().position(|areas| areas.contains(&area));
+    from == to || layer(to).zip(layer(from)).is_some_and(|(to, from)| to < from)
+}
+
+fn sources_of<'a>(
+    package: &Package,
+    files: &'a Files,
+) -> impl Iterator<Item = (&'a String, &'a String)> + use<'a> {
+    let directory = format!("{}/src/", package.directory().display());
+    files.iter().filter(move |(path, _)| path.starts_with(&directory) && path.ends_with(".rs"))
+}
+
+fn impurities(package: &Package, files: &Files) -> Vec<String> {
+    let mut findings = Vec::new();
+    for dependency in package.dependencies.iter().filter(|dependency| dependency.kind.is_none()) {
+        if IMPURE.contains(&dependency.name.as_str()) {
+            findings.push(format!("{} is pure and must not depend on {}", package.name, dependency.name));
+        }
+    }
+    for (path, text) in sources_of(package, files).filter(|(path, _)| !NOT_PURE.contains(&path.as_str())) {
+        for effect in EFFECTS.iter().filter(|effect| sources::product_uses(path, text, effect)) {
+            findings.push(format!("{path}: {} is pure and must not use `{effect}`", package.name));
+        }
+    }
+    findings
+}
+
+fn misplaced(package: &Package) -> Vec<String> {
+    let directory = package.directory();
+    let expected = if package.name == "system-tests" { "tests" } else { &package.name };
+    let mut findings = Vec::new();
+    if directory.iter().count() > 2 || !directory.ends_with(expected) {
+        findings.push(format!(
+            "crate {} is in {}: two levels, directory = name",
+            package.name,
+            directory.display()
+        ));
+    }
+    let manifest = std::fs::read_to_string(&package.manifest_path).unwrap_or_default();
+    if !manifest.contains("[lints]\nworkspace = true") && !manifest.contains("lints.workspace = true") {
+        findings.push(format!("crate {} does not take the workspace's lints", package.name));
+    }
+    findings
+}
+
+/// Targets without unit tests say `test = false`, which saves compiling them twice. A test added there would never run.
+fn unbuilt_tests(package: &Package, files: &Files) -> Vec<String> {
+    let programs =
+        || package.targets.iter().filter(|target| target.kind == ["lib"] || target.kind == ["bin"]);
+    let is_built = |path: &str| match programs().find(|target| target.src_path.ends_with(path)) {
+        Some(target) => target.test,
+        None => {
+            programs().find(|it| it.kind == ["lib"]).or(programs().next()).is_none_or(|target| target.test)
+        }
+    };
+    let has_test = |text: &str| {
+        text.lines()
+            .any(|line| ["#[test]", "#[tokio::test"].iter().any(|mark| line.trim_start().starts_with(mark)))
+    };
+    sources_of(package, files)
+        .filter(|(path, text)| has_test(text) && !is_built(path))
+        .map(|(path, _)| format!("{path}: its tests never run: remove `test = false` from Cargo.toml"))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::may_use;
+
+    #[test]
+    fn an_area_uses_itself_and_what_is_below() {
+        assert!(may_use("kv", "kv") && may_use("kv", "hostos") && may_use("machine", "engine"));
+        assert!(!may_use("hostos", "kv") && !may_use("engine", "kv") && !may_use("kv", "engine"));
+        assert!(!may_use("machine", "new") && !may_use("new", "hostos"));
+    }
+}

@@ -1,0 +1,57 @@
+//! Rules for Rust files: their names and heads, and that a mechanism has one home.
+
+use super::Files;
+
+const VAGUE_NAMES: &[&str] = &["common", "helper", "helpers", "misc", "shared", "util", "utils"];
+
+/// What the product's code may say only in these places. The first is the mechanism's home.
+const ONE_OF_EACH: &[(&str, &[&str])] = &[];
+
+pub(super) fn check(files: &Files) -> Vec<String> {
+    let vague = |part: &str| VAGUE_NAMES.contains(&part.strip_suffix(".rs").unwrap_or(part));
+    let mut findings = Vec::new();
+    for (path, text) in files.iter().filter(|(path, _)| path.ends_with(".rs")) {
+        if path.split(['/', '-']).any(vague) {
+            findings.push(format!("{path}: name it for its job, not `common` or `util`"));
+        }
+        if !text.starts_with("//!") {
+            findings.push(format!("{path}: open the file with `//!`: what it is, what it does not do"));
+        }
+        for (code, homes) in ONE_OF_EACH {
+            let is_home = path == file!() || homes.iter().any(|home| path.starts_with(home));
+            if !is_home && product_uses(path, text, code) {
+                findings.push(format!("{path}: `{code}` belongs in {}: use what is there", homes[0]));
+            }
+        }
+    }
+    findings
+}
+
+/// Whether the file says `code` outside of comments and tests.
+pub(super) fn product_uses(path: &str, text: &str, code: &str) -> bool {
+    let is_test =
+        path.split('/').any(|part| part == "tests" || part == "tests.rs" || part.ends_with("-testbed"));
+    let product = text.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+    let says = |line: &str| {
+        let in_word = |at: usize| {
+            code.starts_with(char::is_alphabetic)
+                && line[..at].ends_with(|c: char| c.is_alphanumeric() || c == '_')
+        };
+        !line.trim_start().starts_with("//") && line.match_indices(code).any(|(at, _)| !in_word(at))
+    };
+    !is_test && product.contains(code) && product.lines().any(says)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::product_uses;
+
+    #[test]
+    fn only_the_products_own_code_counts() {
+        assert!(product_uses("a/src/lib.rs", "let file = File::open(path);", "File::open"));
+        assert!(!product_uses("a/tests/it.rs", "File::open(path);", "File::open"));
+        for text in ["// File::open", "UnitFile::open(text)", "\n#[cfg(test)]\nmod tests {\n File::open"] {
+            assert!(!product_uses("a/src/lib.rs", text, "File::open"), "{text}");
+        }
+    }
+}
