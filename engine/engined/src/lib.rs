@@ -1,18 +1,15 @@
-//! The container engine's daemon: the Docker Remote API over engine-runtime, engine-image and engine-net.
+//! The container engine's daemon: the Docker Remote API and BuildKit's protocol in front of engine-daemon.
 //!
 //! [`run`] is the whole program: it reads flags and daemon.json, takes the data root for itself, opens the
 //! sockets, takes over the containers that ran on without it, and serves until SIGTERM. Containers are not
 //! stopped when it ends, unless the machine goes down or `--live-restore=false` says so: each has a shim of its own.
 
 mod api;
-mod daemon;
 mod in_flight;
 mod listen;
-mod log_forwarder;
 mod options;
 mod signals;
 mod supervisor;
-mod swarm;
 mod unread;
 mod version;
 
@@ -23,6 +20,7 @@ use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 
 use clap::error::ErrorKind;
+use engine_daemon::{Daemon, log_forwarder};
 pub use engine_dns::run as run_resolver;
 pub use engine_shim::run as run_shim;
 pub use options::command;
@@ -93,13 +91,15 @@ fn serve(config: Config, builder: &options::BuilderConfig, args: Vec<OsString>) 
         let mut stop = signals::Stop::install()?;
         let hangups = signals::hangups()?;
         let listeners = listen::open(&config)?;
-        let daemon = daemon::Daemon::open(config, builder).await?;
-        let api = Arc::new(api::Api::new(daemon.clone()));
+        let daemon = Daemon::open(config, builder).await?;
+        let own_socket = engine_swarm::Swarm::engine_socket(&daemon.config().exec_root).ok();
+        let recorder = metrics_recorder::Recorder::new(own_socket, daemon.config().data_root.clone());
+        let api = Arc::new(api::Api::new(daemon.clone(), recorder.clone()));
         tracing::info!("Daemon has completed initialization");
-        let metrics = Arc::new(api::MetricsPage::new(daemon.clone()));
+        let metrics = Arc::new(api::MetricsPage::new(api.clone()));
         let reloading = tokio::spawn(reload(daemon.clone(), args, hangups));
-        let recording = tokio::spawn(daemon.recorder.clone().run());
-        let swarm = tokio::spawn(swarm::supervise(daemon.clone()));
+        let recording = tokio::spawn(recorder.run());
+        let swarm = tokio::spawn(daemon.clone().supervise_swarm());
         // Units that need the engine start now.
         supervisor::notify(sd_notify::NotifyState::Ready);
         let until = async {
@@ -107,7 +107,8 @@ fn serve(config: Config, builder: &options::BuilderConfig, args: Vec<OsString>) 
             tracing::info!("stopping");
             reloading.abort();
             swarm.abort();
-            daemon.wind_down().await
+            supervisor::notify(sd_notify::NotifyState::Stopping);
+            daemon.wind_down(Box::pin(supervisor::is_shutting_down()), supervisor::extend_timeout).await
         };
         let ending = listen::serve(listeners, api, metrics, until).await;
         recording.abort();
@@ -120,7 +121,7 @@ fn serve(config: Config, builder: &options::BuilderConfig, args: Vec<OsString>) 
 }
 
 /// Reads the settings anew at each SIGHUP. Wrong ones change nothing.
-async fn reload(daemon: Arc<daemon::Daemon>, args: Vec<OsString>, mut hangups: Signal) {
+async fn reload(daemon: Arc<Daemon>, args: Vec<OsString>, mut hangups: Signal) {
     while hangups.recv().await.is_some() {
         match options::load(args.clone()) {
             Ok((config, builder)) => {

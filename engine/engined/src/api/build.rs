@@ -1,18 +1,17 @@
 //! `POST /build`, and the Dockerfile instructions that import and commit take as changes.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use engine_build::BuildOptions;
 use engine_core::Error;
+use engine_daemon::Daemon;
 use engine_image::RunConfig;
+use engine_image::registry::AuthConfigs;
 use http::StatusCode;
 use serde::de::IgnoredAny;
 
 use super::call::{ApiError, ApiResult, Call, Query};
 use super::{golang, progress};
-use crate::daemon::Daemon;
-use crate::daemon::build::BuildHost;
 
 /// Applies `CMD …`, `ENV …` and so on.
 pub(super) fn apply_changes(mut config: RunConfig, changes: &[String]) -> Result<RunConfig, ApiError> {
@@ -43,27 +42,25 @@ fn check_json(query: &Query) -> Result<(), ApiError> {
 pub(super) async fn build(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     check_json(&call.query)?;
     if call.query.text("version") == "2" {
-        return super::buildkit::build(d, call).await;
+        return super::buildkit::build(call).await;
     }
     let mut options =
         BuildOptions::from_query(call.query.pairs()).map_err(|e| ApiError::bad(e.to_string()))?;
-    if options.squash && !d.config.experimental {
+    if options.squash && !d.config().experimental {
         return Err(ApiError::bad("squash is only supported with experimental mode"));
     }
     let auths = call.ex.head.header("x-registry-config").unwrap_or_default().to_owned();
     let context = match options.remote.starts_with("http://") || options.remote.starts_with("https://") {
-        true => super::transfer::url_pipe(d, &std::mem::take(&mut options.remote)).await?,
+        true => d.download(&std::mem::take(&mut options.remote)).await?,
         false => super::transfer::body_pipe(call).await?,
     };
-    let host = Arc::new(BuildHost::new(d, &auths));
-    let (store, daemon) = (d.store.clone(), d.clone());
+    let host = d.build_host(AuthConfigs::from_header(&auths));
+    let (store, metrics) = (d.image_store().clone(), call.api.metrics.clone());
     // A client that leaves cancels its build.
     progress::stream(call, true, |sink| async move {
-        daemon.metrics.builds.fetch_add(1, Ordering::Relaxed);
+        metrics.note_build_started();
         let built = engine_build::build(store, host, options, context, sink).await;
-        if built.is_err() {
-            daemon.metrics.builds_failed.fetch_add(1, Ordering::Relaxed);
-        }
+        metrics.note_build_ended(built.is_ok());
         match built {
             Ok(_) => Ok(()),
             Err(error) => Err(progress::StreamError {
@@ -76,10 +73,10 @@ pub(super) async fn build(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
 }
 
 /// Only builds of version 2 have IDs; any build ends with its client's connection.
-pub(super) async fn cancel(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
+pub(super) async fn cancel(_: &Daemon, call: &mut Call<'_>) -> ApiResult {
     match call.query.text("id") {
         "" => return Err(ApiError::bad("build ID not provided")),
-        id => d.buildkit().cancel(id),
+        id => call.api.buildkit.cancel(id),
     }
     call.empty(StatusCode::OK).await
 }

@@ -1,22 +1,21 @@
 //! The build cache in the HTTP API: `POST /build/prune`, and its part of `docker system df`.
 
-use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use engine_build::solve::Space;
 use engine_buildkit::{PruneOptions, Record, RecordFilter};
 use engine_core::filters::Filters;
 use engine_core::timestamp;
+use engine_daemon::{Daemon, blocking};
 use engine_host::clock;
 use serde_json::{Value, json};
 
-use super::call::{ApiError, ApiResult, Call, blocking};
-use crate::daemon::Daemon;
+use super::call::{ApiError, ApiResult, Call};
 
 /// The filters on fields of a record.
 const FIELDS: [&str; 8] = ["id", "type", "description", "inuse", "mutable", "immutable", "shared", "private"];
 
-pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
+pub(super) async fn prune(_: &Daemon, call: &mut Call<'_>) -> ApiResult {
     let filters = Filters::parse(call.query.text("filters"))?;
     filters.check(&[&FIELDS[..], &["until", "unused-for", "label", "label!"]].concat())?;
     let bytes =
@@ -27,7 +26,7 @@ pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     options.space = Space::new(reserved, bytes("max-used-space")?, bytes("min-free-space")?);
     options.keep_duration = keep_duration(&filters)?;
     options.filter = record_filter(&filters)?;
-    let buildkit = d.buildkit();
+    let buildkit = call.api.buildkit.clone();
     let removed = blocking(move || Ok(buildkit.prune(&options))).await?;
     let ids: Vec<&str> = removed.iter().map(|record| record.id.as_str()).collect();
     let deleted = Some(ids).filter(|ids| !ids.is_empty());

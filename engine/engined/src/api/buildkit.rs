@@ -1,11 +1,14 @@
 //! The ways in for BuildKit's clients: `/grpc`, `/session` and `POST /build?version=2`.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use engine_build::BuildOptions;
-use engine_buildkit::{HttpBuild, SessionHead};
+use engine_build::solve::Solver;
+use engine_buildkit::{BuildKit, HttpBuild, SessionHead, State};
+use engine_daemon::Daemon;
 use engine_http::{BoxRead, BoxWrite};
 use engine_image::Event;
 use engine_image::registry::AuthConfigs;
@@ -15,25 +18,51 @@ use serde_json::json;
 use tokio::io::Join;
 
 use super::call::{ApiError, ApiResult, Call};
+use super::prometheus::Metrics;
 use super::transfer::body_pipe;
-use crate::daemon::Daemon;
 
 /// Messages of progress on their way to the client.
 const QUEUE: usize = 64;
 
-pub(super) async fn grpc(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
+/// BuildKit's protocol in front of an engine. Once, at start: it deletes the contexts of earlier builds.
+pub(super) fn open(daemon: &Arc<Daemon>, metrics: &Arc<Metrics>) -> BuildKit {
+    let state = State::new(daemon.config().data_root.join("build-contexts"));
+    BuildKit::new(state, Arc::new(Backend { daemon: daemon.clone(), metrics: metrics.clone() }))
+}
+
+struct Backend {
+    daemon: Arc<Daemon>,
+    metrics: Arc<Metrics>,
+}
+
+impl engine_buildkit::Engine for Backend {
+    fn solver(&self) -> Solver {
+        self.daemon.solver()
+    }
+
+    fn host_gateways(&self) -> Vec<IpAddr> {
+        self.daemon.host_gateways()
+    }
+
+    fn count_build(&self, succeeded: bool) {
+        self.metrics.note_build_started();
+        self.metrics.note_build_ended(succeeded);
+    }
+}
+
+pub(super) async fn grpc(_: &Daemon, call: &mut Call<'_>) -> ApiResult {
     check_upgrade(call)?;
     let transport = upgrade(call, false).await?;
-    d.buildkit().serve_control(transport).await;
+    call.api.buildkit.serve_control(transport).await;
     Ok(())
 }
 
-pub(super) async fn session(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
+pub(super) async fn session(_: &Daemon, call: &mut Call<'_>) -> ApiResult {
     check_upgrade(call)?;
     let head = SessionHead::from_headers(&call.ex.head.headers)
         .ok_or_else(|| ApiError::bad("the header X-Docker-Expose-Session-Uuid is missing"))?;
     let transport = upgrade(call, true).await?;
-    d.buildkit().serve_session(head, transport).await;
+    call.api.buildkit.serve_session(head, transport).await;
     Ok(())
 }
 
@@ -58,8 +87,8 @@ async fn upgrade(
     Ok(tokio::io::join(reader, writer))
 }
 
-pub(super) async fn build(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
-    let buildkit = d.buildkit();
+pub(super) async fn build(call: &mut Call<'_>) -> ApiResult {
+    let buildkit = &call.api.buildkit;
     let id = call.query.text("buildid").to_owned();
     if let Some(id) = id.strip_prefix("upload-request:") {
         buildkit.upload(id, Box::new(body_pipe(call).await?)).await.map_err(ApiError::bad)?;

@@ -9,7 +9,7 @@ use http::StatusCode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::golang;
+use super::{Api, golang};
 
 /// The largest JSON body; containers with long environments fit many times over.
 const JSON_LIMIT: usize = 8 << 20;
@@ -158,6 +158,7 @@ pub(crate) fn encode_path(path: &str) -> String {
 
 /// A call with its parameters.
 pub(crate) struct Call<'a> {
+    pub(crate) api: &'a Api,
     pub(crate) ex: &'a mut Exchange,
     /// Decoded, without the version.
     pub(crate) path: &'a str,
@@ -248,20 +249,6 @@ impl From<engine_image::ImageError> for ApiError {
     fn from(error: engine_image::ImageError) -> ApiError {
         Error::from(error).into()
     }
-}
-
-impl From<engine_net::dual_stack::NetError> for ApiError {
-    fn from(error: engine_net::dual_stack::NetError) -> ApiError {
-        Error::from(error).into()
-    }
-}
-
-/// Runs file work on a thread that may block.
-pub(super) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
-) -> Result<T, ApiError> {
-    let done = tokio::task::spawn_blocking(work).await;
-    Ok(done.map_err(|e| ApiError::internal(format!("the work failed: {e}")))??)
 }
 
 #[cfg(test)]

@@ -7,16 +7,15 @@ use engine_core::filters::Filters;
 use engine_core::lifecycle::{State, StopReason};
 use engine_core::update::Update;
 use engine_core::{Error, Result, signal};
+use engine_daemon::{Daemon, blocking};
 use engine_host::clock;
 use engine_host::host::LocalSystem;
 use engine_image::Platform;
 use http::StatusCode;
 use serde_json::{Value, json};
 
-use super::call::{ApiError, ApiResult, Call, blocking, parse_json};
-use crate::daemon::Daemon;
-use crate::daemon::events::attributes;
-use crate::daemon::list::ListOptions;
+use super::call::{ApiError, ApiResult, Call, parse_json};
+use super::list::ListOptions;
 
 pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let bytes = call.json_bytes().await?;
@@ -33,13 +32,13 @@ pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     created.warnings.extend(warning);
     let host = call.ex.head.header("host").unwrap_or_default();
     created.warnings.extend(super::unshared::warnings(
-        &d.config.labels,
+        &d.config().labels,
         host,
-        &created.container.record().mounts,
+        &created.container.view().mounts,
     ));
     let warnings =
         if call.at_least(25) || !created.warnings.is_empty() { json!(created.warnings) } else { Value::Null };
-    call.reply_json(StatusCode::CREATED, &json!({ "Id": created.container.id, "Warnings": warnings })).await
+    call.reply_json(StatusCode::CREATED, &json!({ "Id": created.container.id(), "Warnings": warnings })).await
 }
 
 pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
@@ -51,13 +50,13 @@ pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
         filters: Filters::parse(call.query.text("filters"))?,
         annotations: call.at_least(46),
     };
-    let lines = d.list(options)?;
+    let lines = super::list::list(d, options)?;
     call.ok_json(&lines).await
 }
 
 pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let container = d.find_linked(id)?;
-    let body = d.inspect(&container, call.query.flag("size"), call.version)?;
+    let body = super::inspect::inspect(d, &container, call.query.flag("size"), call.version)?;
     call.ok_json(&body).await
 }
 
@@ -70,14 +69,14 @@ pub(super) async fn start(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Api
             "starting container with non-empty request body was deprecated since API v1.22 and removed in v1.24",
         ));
     }
-    let container = d.containers.find(id)?;
+    let container = d.container(id)?;
     let started = d.start(&container).await?;
     call.empty(if started { StatusCode::NO_CONTENT } else { StatusCode::NOT_MODIFIED }).await
 }
 
 pub(super) async fn stop(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let timeout = call.query.number("t")?;
-    let container = d.containers.find(id)?;
+    let container = d.container(id)?;
     let signal = stop_signal(call)?;
     let stopped = d.stop(&container, StopReason::User, timeout, signal).await?;
     call.empty(if stopped { StatusCode::NO_CONTENT } else { StatusCode::NOT_MODIFIED }).await
@@ -92,7 +91,7 @@ fn stop_signal(call: &Call<'_>) -> Result<Option<i32>> {
 
 pub(super) async fn restart(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let timeout = call.query.number("t")?;
-    let container = d.containers.find(id)?;
+    let container = d.container(id)?;
     let signal = stop_signal(call)?;
     d.restart(&container, timeout, signal).await?;
     call.empty(StatusCode::NO_CONTENT).await
@@ -106,7 +105,7 @@ pub(super) async fn kill(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiR
         signal::parse(&signal)?;
     }
     let cannot = |error: Error| Error::new(error.status, format!("Cannot kill container: {id}: {error}"));
-    let container = d.containers.find(id).map_err(cannot)?;
+    let container = d.container(id).map_err(cannot)?;
     if let Some(number) = number.filter(|_| signal::parse(&signal).is_err()) {
         return Err(ApiError::bad(format!(
             "Cannot kill container: {id}: The linux daemon does not support signal {number}"
@@ -118,12 +117,12 @@ pub(super) async fn kill(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiR
 }
 
 pub(super) async fn pause(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
-    d.set_paused(&d.containers.find(id)?, true).await?;
+    d.set_paused(&d.container(id)?, true).await?;
     call.empty(StatusCode::NO_CONTENT).await
 }
 
 pub(super) async fn unpause(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
-    d.set_paused(&d.containers.find(id)?, false).await?;
+    d.set_paused(&d.container(id)?, false).await?;
     call.empty(StatusCode::NO_CONTENT).await
 }
 
@@ -132,7 +131,7 @@ pub(super) async fn rename(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Ap
     if name.is_empty() {
         return Err(ApiError::bad("Neither old nor new names may be empty"));
     }
-    let container = d.containers.find(id)?;
+    let container = d.container(id)?;
     d.rename(&container, &name).await?;
     call.empty(StatusCode::NO_CONTENT).await
 }
@@ -154,14 +153,14 @@ pub(super) async fn wait(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiR
     if !matches!(condition.as_str(), "" | "not-running" | "next-exit" | "removed") {
         return Err(ApiError::bad(format!("invalid condition: {condition:?}")));
     }
-    let container = d.containers.find(id)?;
-    let exits = container.record().state.exits;
+    let container = d.container(id)?;
+    let exits = container.view().state.exits;
     let done = move |state: &State| match condition.as_str() {
         "next-exit" => state.exits > exits || state.is_removed(),
         "removed" => state.is_removed() || state.removal_error.is_some(),
         _ => state.exits > exits || !state.is_running(),
     };
-    let _waiter = (call.query.text("condition") == "removed").then(|| container.removal_waiters.join());
+    let _waiter = (call.query.text("condition") == "removed").then(|| container.expect_removal());
     let mut reply = call.ex.stream(StatusCode::OK, "application/json").await?;
     let ended = tokio::select! {
         ended = container.wait_until(done) => ended,
@@ -178,8 +177,8 @@ pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     filters.check(&["label", "label!", "until"])?;
     let until = filters.until(clock::now())?;
     let (mut gone, mut freed) = (Vec::new(), 0);
-    for container in d.containers.all() {
-        let record = container.record().clone();
+    for container in d.containers() {
+        let record = container.view().clone();
         let labels = record.config.labels.clone().unwrap_or_default();
         let wanted = !record.state.is_running()
             && until.is_none_or(|u| record.created < u)
@@ -195,7 +194,7 @@ pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
             gone.push(record.id);
         }
     }
-    d.events.emit("container", "prune", "", attributes([("reclaimed", &freed.to_string())]));
+    d.emit_pruned("container", freed);
     let deleted = if gone.is_empty() { Value::Null } else { json!(gone) };
     call.ok_json(&json!({ "ContainersDeleted": deleted, "SpaceReclaimed": freed })).await
 }
@@ -203,7 +202,7 @@ pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
 pub(super) async fn update(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let update: Update = call.json().await?;
     let update = if call.at_least(40) { update } else { update.without_pids_limit() };
-    let container = d.containers.find(id)?;
+    let container = d.container(id)?;
     let warnings = d.update(&container, update).await?;
     let shown = if warnings.is_empty() { Value::Null } else { json!(warnings) };
     call.ok_json(&json!({ "Warnings": shown })).await

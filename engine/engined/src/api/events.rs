@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use engine_core::filters::Filters;
 use engine_core::timestamp::{self, Nanos};
+use engine_daemon::{Daemon, Event, SWARM_EVENT_TYPES};
 use engine_host::clock;
 use http::StatusCode;
+use serde_json::{Value, json};
 use tokio::sync::broadcast::error::RecvError;
 
 use super::call::{ApiError, ApiResult, Call};
-use crate::daemon::Daemon;
-use crate::daemon::events::Event;
 
 pub(super) async fn events(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let time = |key: &str| match call.query.text(key) {
@@ -28,7 +28,7 @@ pub(super) async fn events(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let filters = Filters::parse(call.query.text("filters"))?;
     // With only an end, what is kept counts from the beginning.
     let from = since.or(until.map(|_| 0));
-    let (past, mut live) = d.events.listen(from);
+    let (past, mut live) = d.subscribe(from);
     let mut reply = call.ex.stream(StatusCode::OK, "application/json").await?;
     let wanted = |e: &Event| until.is_none_or(|u| e.at <= u) && matches(e, &filters);
     for event in past.iter().filter(|e| wanted(e)) {
@@ -56,9 +56,29 @@ fn left_until(until: Nanos) -> Duration {
 }
 
 fn line(event: &Event) -> Vec<u8> {
-    let mut bytes = event.json(true).to_string().into_bytes();
+    let mut bytes = shown(event).to_string().into_bytes();
     bytes.push(b'\n');
     bytes
+}
+
+fn shown(event: &Event) -> Value {
+    let mut body = json!({
+        "Type": event.kind,
+        "Action": event.action,
+        "Actor": { "ID": event.id, "Attributes": event.attributes },
+        "scope": event.scope,
+        "time": event.at.div_euclid(1_000_000_000),
+        "timeNano": event.at,
+    });
+    // The fields of old versions.
+    if matches!(event.kind, "container" | "image") {
+        body["status"] = event.action.clone().into();
+        body["id"] = event.id.clone().into();
+        if let Some(image) = event.attributes.get("image").filter(|_| event.kind == "container") {
+            body["from"] = image.clone().into();
+        }
+    }
+    body
 }
 
 fn matches(event: &Event, filters: &Filters) -> bool {
@@ -72,7 +92,7 @@ fn matches(event: &Event, filters: &Filters) -> bool {
         && filters.any("daemon", |v| of("daemon", v))
         && filters.any("container", |v| of("container", v))
         && filters.any("volume", |v| of("volume", v))
-        && crate::swarm::EVENT_TYPES.iter().all(|kind| filters.any(kind, |v| of(kind, v)))
+        && SWARM_EVENT_TYPES.iter().all(|kind| filters.any(kind, |v| of(kind, v)))
         && filters.any("plugin", |v| of("plugin", v))
         && filters.any("image", |v| image_matches(event, v))
         && filters.labels("label", &event.attributes)
@@ -90,4 +110,23 @@ fn image_matches(event: &Event, wanted: &str) -> bool {
         _ => return false,
     };
     event.id == wanted || name == wanted || bare(&name) == wanted
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_fields_are_for_containers_and_images() {
+        let mut event = Event::default();
+        (event.kind, event.action, event.at) = ("container", "die".into(), 1_500_000_000);
+        event.attributes.insert("image".into(), "bb".into());
+        let body = shown(&event);
+        assert_eq!(
+            (body["status"].as_str(), body["from"].as_str(), body["time"].as_i64()),
+            (Some("die"), Some("bb"), Some(1))
+        );
+        event.kind = "volume";
+        assert!(shown(&event).get("status").is_none());
+    }
 }

@@ -4,16 +4,14 @@ use std::io::Write;
 use std::sync::Arc;
 
 use base64::Engine as _;
-use engine_core::{Error, settings};
+use engine_core::{Error, settings, timestamp};
+use engine_daemon::{Commit, Container, Daemon, Extract, blocking};
 use engine_image::pipe::pipe_out;
+use engine_image::{Change, ChangeKind};
 use http::StatusCode;
 use serde_json::{Value, json};
 
-use super::call::{ApiError, ApiResult, Call, blocking};
-use crate::daemon::Daemon;
-use crate::daemon::archive::Extract;
-use crate::daemon::container::Container;
-use crate::daemon::update::Commit;
+use super::call::{ApiError, ApiResult, Call};
 
 async fn put_stat(
     d: &Arc<Daemon>,
@@ -25,9 +23,32 @@ async fn put_stat(
     let (daemon, own) = (d.clone(), container.clone());
     let (shown, path) = (shown.to_owned(), path.to_owned());
     let stat = blocking(move || daemon.path_stat(&own, &shown, &path)).await?;
-    let text = base64::engine::general_purpose::STANDARD.encode(stat.json().to_string());
+    let stat = json!({
+        "name": stat.name,
+        "size": stat.size,
+        "mode": go_mode(stat.mode),
+        "mtime": timestamp::rfc3339(stat.mtime),
+        "linkTarget": stat.link_target,
+    });
+    let text = base64::engine::general_purpose::STANDARD.encode(stat.to_string());
     call.ex.set_header("x-docker-container-path-stat", &text);
     Ok(())
+}
+
+/// Go's bits for what a file is.
+fn go_mode(mode: u32) -> u32 {
+    let kind = match mode & libc::S_IFMT {
+        libc::S_IFDIR => 1 << 31,
+        libc::S_IFLNK => 1 << 27,
+        libc::S_IFBLK => 1 << 26,
+        libc::S_IFCHR => 1 << 26 | 1 << 21,
+        libc::S_IFIFO => 1 << 25,
+        libc::S_IFSOCK => 1 << 24,
+        _ => 0,
+    };
+    let special = [(libc::S_ISUID, 1 << 23), (libc::S_ISGID, 1 << 22), (libc::S_ISVTX, 1 << 20)];
+    let special = special.into_iter().filter(|(bit, _)| mode & bit != 0).fold(0, |all, (_, go)| all | go);
+    kind | special | (mode & 0o777)
 }
 
 fn path_of(call: &Call<'_>) -> Result<String, ApiError> {
@@ -39,22 +60,17 @@ fn path_of(call: &Call<'_>) -> Result<String, ApiError> {
 
 pub(super) async fn stat(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let path = path_of(call)?;
-    let container = d.containers.find(id)?;
+    let container = d.container(id)?;
     put_stat(d, call, &container, id, &path).await?;
     call.empty(StatusCode::OK).await
 }
 
 pub(super) async fn get(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let path = path_of(call)?;
-    let container = d.containers.find(id)?;
+    let container = d.container(id)?;
     put_stat(d, call, &container, id, &path).await?;
     let (daemon, own, shown) = (d.clone(), container.clone(), id.to_owned());
-    stream_tar(call, "application/x-tar", move |out| {
-        daemon.pack_path(&own, &shown, &path, out)?;
-        daemon.emit_container(&own, "archive-path");
-        Ok(())
-    })
-    .await
+    stream_tar(call, "application/x-tar", move |out| daemon.pack_path(&own, &shown, &path, out)).await
 }
 
 /// Streams what `write` writes. A failure cuts the reply.
@@ -84,11 +100,10 @@ async fn stream_tar(
 
 pub(super) async fn put(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let path = path_of(call)?;
-    let how = Extract {
-        keep_folders: call.query.flag("noOverwriteDirNonDir"),
-        as_user: call.query.flag("copyUIDGID"),
-    };
-    let container = d.containers.find(id)?;
+    let mut how = Extract::default();
+    how.keep_folders = call.query.flag("noOverwriteDirNonDir");
+    how.as_user = call.query.flag("copyUIDGID");
+    let container = d.container(id)?;
     let archive = super::transfer::body_pipe(call).await?;
     let (daemon, shown) = (d.clone(), id.to_owned());
     blocking(move || daemon.extract_into(&container, &shown, &path, how, archive)).await?;
@@ -96,15 +111,24 @@ pub(super) async fn put(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiRe
 }
 
 pub(super) async fn export(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
-    let container = d.containers.find(id)?;
+    let container = d.container(id)?;
     let daemon = d.clone();
     stream_tar(call, "application/octet-stream", move |out| daemon.export(&container, out)).await
 }
 
 pub(super) async fn changes(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
-    let container = d.containers.find(id)?;
+    let container = d.container(id)?;
     let daemon = d.clone();
-    let changes = blocking(move || daemon.changes(&container)).await?;
+    let shown = |change: &Change| {
+        let kind = match change.kind {
+            ChangeKind::Modified => 0,
+            ChangeKind::Added => 1,
+            ChangeKind::Deleted => 2,
+        };
+        json!({ "Path": change.path, "Kind": kind })
+    };
+    let changes: Vec<Value> =
+        blocking(move || Ok(daemon.changes(&container)?.iter().map(shown).collect())).await?;
     let body = if changes.is_empty() { Value::Null } else { json!(changes) };
     call.ok_json(&body).await
 }
@@ -112,7 +136,7 @@ pub(super) async fn changes(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> A
 pub(super) async fn commit(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let bytes = call.json_bytes().await?;
     let given: Value = if bytes.is_empty() { Value::Null } else { super::call::parse_json(&bytes)? };
-    let container = d.containers.find(call.query.text("container"))?;
+    let container = d.container(call.query.text("container"))?;
     let reference = match call.query.text("repo") {
         "" => None,
         repo => Some(
@@ -121,7 +145,7 @@ pub(super) async fn commit(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
         ),
     };
     let changes: Vec<String> = call.query.all("changes").map(str::to_owned).collect();
-    let own = container.record().config.clone();
+    let own = container.view().config.clone();
     let base =
         match given.get("Config").or(Some(&given)).filter(|c| c.as_object().is_some_and(|o| !o.is_empty())) {
             Some(value) => engine_api::lenient::from_value(value)?,
@@ -129,13 +153,22 @@ pub(super) async fn commit(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
         };
     let mut config: engine_image::RunConfig = super::build::apply_changes(base, &changes)?;
     settings::merge_image(&mut config, &own);
-    let commit = Commit {
-        reference,
-        author: call.query.text("author").to_owned(),
-        comment: call.query.text("comment").to_owned(),
-        pause: call.query.flag_or("pause", true),
-        config,
-    };
+    let mut commit = Commit::default();
+    (commit.reference, commit.config) = (reference, config);
+    commit.author = call.query.text("author").to_owned();
+    commit.comment = call.query.text("comment").to_owned();
+    commit.pause = call.query.flag_or("pause", true);
     let id = d.commit(&container, commit).await?;
     call.reply_json(StatusCode::CREATED, &json!({ "Id": id.to_string() })).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn modes_in_go() {
+        assert_eq!(go_mode(libc::S_IFDIR | 0o755), 1 << 31 | 0o755);
+        assert_eq!(go_mode(libc::S_IFREG | libc::S_ISUID | 0o755), 1 << 23 | 0o755);
+    }
 }

@@ -5,14 +5,13 @@ use std::sync::Arc;
 
 use engine_core::filters::Filters;
 use engine_core::timestamp::{self, Nanos};
+use engine_daemon::{Daemon, blocking};
 use engine_host::clock;
-use engine_image::{Image, ImageId, Removed, Usage};
+use engine_image::{Image, Removed};
 use http::StatusCode;
 use serde_json::{Value, json};
 
-use super::call::{ApiError, ApiResult, Call, blocking};
-use crate::daemon::Daemon;
-use crate::daemon::events::attributes;
+use super::call::{ApiError, ApiResult, Call};
 
 pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let filters = Filters::parse(call.query.text("filters"))?;
@@ -21,23 +20,23 @@ pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let dangling = filters.flag("dangling")?;
     let bound = |key: &str| -> Result<Option<i64>, ApiError> {
         let Some(name) = filters.values(key).next() else { return Ok(None) };
-        Ok(Some(moment(&*d.store.lookup(name)?)))
+        Ok(Some(moment(&*d.image_store().lookup(name)?)))
     };
     let (since, before) = (bound("since")?, bound("before")?);
     let until = filters.until(clock::now())?;
     let legacy = !call.at_least(43);
     let old_filter = call.query.get("filter").filter(|name| !name.is_empty() && !call.at_least(41));
     let patterns: Vec<&str> = filters.values("reference").chain(old_filter).collect();
-    let mut images = d.store.images();
+    let mut images = d.image_store().images();
     images.sort_by_key(|i| std::cmp::Reverse(moment(i)));
     let mut lines = Vec::new();
     let mut listed = Vec::new();
     for image in images {
-        let tags = d.store.tags_of(&image.id);
-        let digests = d.store.digests_of(&image.id);
+        let tags = d.image_store().tags_of(&image.id);
+        let digests = d.image_store().digests_of(&image.id);
         let labels = image.config.config.as_ref().and_then(|c| c.labels.clone());
         let untagged = tags.is_empty() && digests.is_empty();
-        let hidden = untagged && !d.store.children(&image.id).is_empty() && !all;
+        let hidden = untagged && !d.image_store().children(&image.id).is_empty() && !all;
         let fits = !hidden
             && dangling.is_none_or(|wanted| tags.is_empty() == wanted)
             && since.is_none_or(|s| moment(&image) > s)
@@ -65,7 +64,7 @@ pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     }
     if call.at_least(42) && call.query.flag("shared-size") {
         let listed: Vec<&Image> = listed.iter().map(|image| &**image).collect();
-        for (line, shared) in lines.iter_mut().zip(d.store.shared_sizes(&listed)) {
+        for (line, shared) in lines.iter_mut().zip(d.image_store().shared_sizes(&listed)) {
             line["SharedSize"] = shared.into();
         }
     }
@@ -138,8 +137,8 @@ pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) ->
     let empty = engine_image::RunConfig::default();
     let mut body = json!({
         "Id": image.id.to_string(),
-        "RepoTags": d.store.tags_of(&image.id),
-        "RepoDigests": d.store.digests_of(&image.id),
+        "RepoTags": d.image_store().tags_of(&image.id),
+        "RepoDigests": d.image_store().digests_of(&image.id),
         "Parent": image.parent.map(|p| p.to_string()).unwrap_or_default(),
         "Comment": config.history.last().map(|h| h.comment.clone()).unwrap_or_default(),
         "Created": config.created,
@@ -169,7 +168,7 @@ pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) ->
 }
 
 fn graph_driver(d: &Daemon, image: &Image) -> Value {
-    let dirs = d.store.lower_dirs(image).unwrap_or_default();
+    let dirs = d.image_store().lower_dirs(image).unwrap_or_default();
     let mut data = serde_json::Map::new();
     if let Some((top, rest)) = dirs.split_first() {
         if !rest.is_empty() {
@@ -184,7 +183,7 @@ fn graph_driver(d: &Daemon, image: &Image) -> Value {
 pub(super) async fn history(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
     let image = d.image_for(name, call.query.platform("platform")?.as_ref())?;
     let lines: Vec<Value> = d
-        .store
+        .image_store()
         .history(&image)
         .into_iter()
         .map(|h| {
@@ -211,25 +210,12 @@ pub(super) async fn tag(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> Api
     if reference.familiar_name() == "sha256" {
         return Err(ApiError::bad("refusing to create an ambiguous tag using digest algorithm as name"));
     }
-    let image = d.store.lookup(name)?;
-    let (daemon, id, target) = (d.clone(), image.id, reference.clone());
-    blocking(move || Ok(daemon.store.tag(&id, &target)?)).await?;
-    d.emit_image("tag", &image.id, &reference.to_string());
+    let (daemon, name) = (d.clone(), name.to_owned());
+    blocking(move || daemon.tag_image(&name, &reference)).await?;
     call.empty(StatusCode::CREATED).await
 }
 
-/// Which containers use an image.
-pub(super) fn users(d: &Daemon, id: &ImageId) -> Vec<Usage> {
-    let text = id.to_string();
-    let all = d
-        .containers
-        .all()
-        .into_iter()
-        .filter(|c| crate::daemon::image_mounts::uses_image(&c.record(), &text));
-    all.map(|c| Usage { container: c.id.clone(), running: c.record().state.is_running() }).collect()
-}
-
-pub(super) fn removed_json(removed: &[Removed]) -> Vec<Value> {
+fn removed_json(removed: &[Removed]) -> Vec<Value> {
     removed
         .iter()
         .map(|r| match r {
@@ -239,36 +225,12 @@ pub(super) fn removed_json(removed: &[Removed]) -> Vec<Value> {
         .collect()
 }
 
-pub(super) fn emit_removed(d: &Daemon, image: Option<&ImageId>, removed: &[Removed]) {
-    for one in removed {
-        match (one, image) {
-            (Removed::Untagged(_), Some(id)) => d.emit_image("untag", id, &id.to_string()),
-            (Removed::Deleted(id), _) => {
-                let text = id.to_string();
-                // Layers are reported with images; only images have been known by an id.
-                if image.is_none_or(|i| i.to_string() == text) {
-                    d.events.emit("image", "delete", &text, attributes([("name", &text)]));
-                }
-            }
-            _ => {}
-        }
-    }
-}
-
 pub(super) async fn remove(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
     let (force, prune) = (call.query.flag("force"), !call.query.flag("noprune"));
     if name.trim().is_empty() {
         return Err(ApiError::bad("image name cannot be blank"));
     }
-    let id = d.image_for(name, call.query.platform("platforms")?.as_ref())?.id;
-    d.finish_removals(|record| record.image_id == id.to_string()).await;
-    let (daemon, name) = (d.clone(), name.to_owned());
-    let removed = blocking(move || {
-        let used = |id: &ImageId| users(&daemon, id);
-        Ok(daemon.store.remove(&name, force, prune, &used)?)
-    })
-    .await?;
-    emit_removed(d, Some(&id), &removed);
+    let removed = d.remove_image(name, call.query.platform("platforms")?, force, prune).await?;
     call.ok_json(&removed_json(&removed)).await
 }
 
@@ -279,18 +241,15 @@ pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let until = filters.until(clock::now())?;
     let daemon = d.clone();
     let (removed, freed) = blocking(move || {
-        let used = |id: &ImageId| users(&daemon, id);
         let wanted = |image: &Image| {
             let labels = image.config.config.as_ref().and_then(|c| c.labels.clone()).unwrap_or_default();
             filters.labels("label", &labels)
                 && filters.not_labels("label!", &labels)
                 && until.is_none_or(|u| created(image) < u / 1_000_000_000)
         };
-        Ok(daemon.store.prune(all, &wanted, &used))
+        Ok(daemon.prune_images(all, &wanted))
     })
     .await?;
-    emit_removed(d, None, &removed);
-    d.events.emit("image", "prune", "", attributes([("reclaimed", &freed.to_string())]));
     let shown = removed_json(&removed);
     let deleted = if shown.is_empty() { Value::Null } else { json!(shown) };
     call.ok_json(&json!({ "ImagesDeleted": deleted, "SpaceReclaimed": freed })).await

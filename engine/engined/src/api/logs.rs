@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine_core::timestamp::{self, Nanos};
+use engine_daemon::{Container, Daemon};
 use engine_data::logfile::{Entry, Follower, files, find_tail, parse_line};
 use engine_runtime::Streams;
 use http::StatusCode;
 use tokio::sync::mpsc;
 
 use super::call::{ApiError, ApiResult, Call};
-use crate::daemon::Daemon;
-use crate::daemon::container::Container;
 
 /// Frames are sent in pieces of about this size.
 const PIECE: usize = 256 * 1024;
@@ -37,13 +36,13 @@ pub(super) async fn logs(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiR
     if !query.flag("stdout") && !query.flag("stderr") {
         return Err(ApiError::bad("Bad parameters: you must choose at least one stream"));
     }
-    let container = d.containers.find(id)?;
+    let container = d.container(id)?;
     let time = |key: &str| match query.text(key) {
         "" | "0" => Ok(None),
         text => timestamp::parse_unix(text).map(Some).ok_or_else(|| super::call::invalid_number(text)),
     };
     let (tty, driver) = {
-        let record = container.record();
+        let record = container.view();
         (record.config.tty, record.host.log_config.kind.clone())
     };
     let wanted = Wanted {
@@ -87,7 +86,7 @@ pub(super) async fn logs(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiR
         }
     }
     if let Ok(Err(error)) = reading.await {
-        tracing::warn!(container = %container.id, %error, "could not read the log");
+        tracing::warn!(container = %container.id(), %error, "could not read the log");
     }
     Ok(reply.end().await?)
 }
@@ -138,7 +137,7 @@ fn read(
     let Some(container) = watched else { return sink.flush().map(drop) };
     loop {
         // Check first, read then: what was written before the end is not missed.
-        let running = container.record().state.is_running();
+        let running = container.view().state.is_running();
         if last.is_none() {
             last = Follower::open(path, 0).ok();
         }

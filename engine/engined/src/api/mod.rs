@@ -13,11 +13,16 @@ mod events;
 mod files;
 mod golang;
 mod images;
+mod info;
+mod inspect;
+mod list;
 mod logs;
 mod metrics;
 mod networks;
 mod node;
 mod progress;
+mod prometheus;
+mod ps;
 mod registry;
 mod routes;
 mod stats;
@@ -34,10 +39,11 @@ use std::sync::Arc;
 
 use engine_api::{API_VERSION, ApiVersion, MIN_API_VERSION};
 use engine_core::{Error, mounts};
+use engine_daemon::Daemon;
 use engine_http::{Exchange, Handler};
 use http::StatusCode;
+use metrics_recorder::Recorder;
 
-use crate::daemon::Daemon;
 use call::{ApiError, ApiResult, Call, Query};
 
 pub(crate) use metrics::MetricsPage;
@@ -49,11 +55,15 @@ const CORS_METHODS: &str = "HEAD, GET, POST, DELETE, PUT, OPTIONS";
 /// The API of one engine.
 pub(crate) struct Api {
     daemon: Arc<Daemon>,
+    buildkit: engine_buildkit::BuildKit,
+    metrics: Arc<prometheus::Metrics>,
+    recorder: Recorder,
 }
 
 impl Api {
-    pub(crate) fn new(daemon: Arc<Daemon>) -> Api {
-        Api { daemon }
+    pub(crate) fn new(daemon: Arc<Daemon>, recorder: Recorder) -> Api {
+        let metrics = Arc::new(prometheus::Metrics::default());
+        Api { buildkit: buildkit::open(&daemon, &metrics), daemon, metrics, recorder }
     }
 
     async fn dispatch(&self, call: &mut Call<'_>) -> ApiResult {
@@ -63,7 +73,7 @@ impl Api {
         let handler = route.handler.map_err(|reason| Error::new(StatusCode::NOT_IMPLEMENTED, reason))?;
         handler(&self.daemon, call, name).await?;
         if let Some(action) = route.metric {
-            self.daemon.metrics.note_action(action, begun.elapsed());
+            self.metrics.note_action(action, begun.elapsed());
         }
         Ok(())
     }
@@ -76,7 +86,7 @@ impl Handler for Api {
         ex.set_header("server", &format!("Docker/{} (linux)", crate::version::ENGINE));
         ex.set_header("api-version", &API_VERSION.to_string());
         ex.set_header("ostype", "linux");
-        let config = &self.daemon.config;
+        let config = self.daemon.config();
         ex.set_header("docker-experimental", if config.experimental { "true" } else { "false" });
         if let Some(origin) = &config.cors {
             ex.set_header("access-control-allow-origin", origin);
@@ -92,7 +102,7 @@ impl Handler for Api {
         tracing::debug!("call");
         drop(_entered);
         let query = Query::parse(&ex.head.query);
-        let mut call = Call { ex, path: rest, query, version: version.unwrap_or(API_VERSION) };
+        let mut call = Call { api: self, ex, path: rest, query, version: version.unwrap_or(API_VERSION) };
 
         let done = match check_version(version) {
             Ok(()) => self.dispatch(&mut call).await,

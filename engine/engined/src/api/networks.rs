@@ -6,21 +6,19 @@ use std::sync::Arc;
 use engine_api::network::{NetworkConnect, NetworkCreate, NetworkDisconnect};
 use engine_core::filters::Filters;
 use engine_core::{Error, timestamp};
+use engine_daemon::{Daemon, NetRecord, Role};
 use engine_host::clock;
 use http::StatusCode;
 use serde_json::{Value, json};
 
-use super::call::{ApiError, ApiResult, Call, blocking, parse_json};
+use super::call::{ApiError, ApiResult, Call, parse_json};
 use super::swarm_networks;
-use crate::daemon::Daemon;
-use crate::daemon::events::attributes;
-use crate::daemon::networks::{NetRecord, Role};
 
 /// Adds this machine's containers, and the machines of an overlay.
 fn add_members(d: &Daemon, network: &NetRecord, shown: &mut Value) {
     let mut containers: BTreeMap<String, Value> = BTreeMap::new();
     for member in d.members(&network.id) {
-        let record = member.record();
+        let record = member.view();
         let Some(endpoint) = record.endpoints.iter().find(|it| it.network == network.id) else { continue };
         let address = |ipv6: bool| {
             let found = endpoint.addresses().find(|(address, _)| address.is_ipv6() == ipv6);
@@ -36,7 +34,7 @@ fn add_members(d: &Daemon, network: &NetRecord, shown: &mut Value) {
         containers.insert(record.id.clone(), entry);
     }
     shown["Containers"] = json!(containers);
-    if let Some(overlay) = d.networks.overlays.network(&network.id).filter(|it| it.is_overlay()) {
+    if let Some(overlay) = d.swarm_network(&network.id).filter(|it| it.is_overlay()) {
         let hosts: BTreeSet<_> = overlay.endpoints.iter().map(|endpoint| endpoint.host).collect();
         shown["Peers"] = hosts.iter().map(|host| json!({ "Name": host, "IP": host })).collect();
     }
@@ -82,7 +80,7 @@ pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     })?;
     let of_swarm = swarm_networks::forward(d, call, Vec::new()).await.transpose()?;
     let all: Vec<NetRecord> =
-        d.networks.all().values().filter(|n| of_swarm.is_none() || !n.is_swarm()).cloned().collect();
+        d.networks().into_iter().filter(|n| of_swarm.is_none() || !n.is_swarm()).collect();
     let chosen: Vec<Value> = all
         .iter()
         .filter(|n| {
@@ -111,12 +109,11 @@ pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) ->
     let scope = call.query.text("scope");
     let in_scope = |own: &str| scope.is_empty() || scope == own;
     let not_found = || Error::missing(format!("network {name} not found"));
-    let local =
-        d.networks.find(name).and_then(|it| if in_scope(it.scope()) { Ok(it) } else { Err(not_found()) });
+    let local = d.network(name).and_then(|it| if in_scope(it.scope()) { Ok(it) } else { Err(not_found()) });
     if in_scope("swarm") && !is_named_local(d, name, scope) {
         match swarm_networks::forward(d, call, Vec::new()).await {
             Some(Ok(mut network)) => {
-                if let Ok(here) = d.networks.find(network["Id"].as_str().unwrap_or_default()) {
+                if let Ok(here) = d.network(network["Id"].as_str().unwrap_or_default()) {
                     add_members(d, &here, &mut network);
                 }
                 return call.ok_json(&network).await;
@@ -130,8 +127,7 @@ pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) ->
 
 /// A local network's name or id wins over the swarm's networks, and those over the start of a local id.
 fn is_named_local(d: &Daemon, name: &str, scope: &str) -> bool {
-    scope != "swarm"
-        && d.networks.find(name).is_ok_and(|it| !it.is_swarm() && (it.name == name || it.id == name))
+    scope != "swarm" && d.network(name).is_ok_and(|it| !it.is_swarm() && (it.name == name || it.id == name))
 }
 
 pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
@@ -146,77 +142,36 @@ pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     if for_swarm && let Some(created) = swarm_networks::forward(d, call, body).await {
         return call.reply_json(StatusCode::CREATED, &created?).await;
     }
-    d.networks.are_up().await;
-    let daemon = d.clone();
-    let made = blocking(move || {
-        let made = daemon.networks.create(&request, &daemon.config)?;
-        daemon.apply_firewall()?;
-        Ok(made)
-    })
-    .await?;
-    d.emit_network(&made, "create", "");
+    let made = d.create_network(request).await?;
     call.reply_json(StatusCode::CREATED, &json!({ "Id": made.id, "Warning": "" })).await
 }
 
 pub(super) async fn remove(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
     let in_swarm =
         if is_named_local(d, name, "") { None } else { swarm_networks::forward(d, call, Vec::new()).await };
-    let is_local = d.networks.find(name).is_ok_and(|network| !network.is_swarm());
+    let is_local = d.network(name).is_ok_and(|network| !network.is_swarm());
     match in_swarm {
-        Some(Err(ApiError::Status(StatusCode::NOT_FOUND, _))) if is_local => remove_one(d, name).await?,
+        Some(Err(ApiError::Status(StatusCode::NOT_FOUND, _))) if is_local => d.remove_network(name).await?,
         Some(removed) => drop(removed?),
-        None => remove_one(d, name).await?,
+        None => d.remove_network(name).await?,
     }
     call.empty(StatusCode::NO_CONTENT).await
-}
-
-async fn remove_one(d: &Arc<Daemon>, name: &str) -> Result<(), ApiError> {
-    let network = d.networks.find(name)?;
-    if network.is_predefined() {
-        return Err(ApiError::Status(
-            StatusCode::FORBIDDEN,
-            format!("{} is a pre-defined network and cannot be removed", network.name),
-        ));
-    }
-    if network.is_swarm() {
-        let message =
-            format!("This node is not a swarm manager. Remove network {} on a manager node.", network.name);
-        return Err(ApiError::Status(StatusCode::SERVICE_UNAVAILABLE, message));
-    }
-    if !d.members(&network.id).is_empty() || d.networks.overlays.routes_through(&network.id) {
-        return Err(ApiError::Status(
-            StatusCode::FORBIDDEN,
-            format!(
-                "error while removing network: network {} id {} has active endpoints",
-                network.name, network.id
-            ),
-        ));
-    }
-    d.networks.are_up().await;
-    let (daemon, gone) = (d.clone(), network.clone());
-    blocking(move || {
-        daemon.networks.remove(&gone)?;
-        daemon.apply_firewall()
-    })
-    .await?;
-    d.emit_network(&network, "destroy", "");
-    Ok(())
 }
 
 pub(super) async fn connect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
     let request: NetworkConnect = call.json().await?;
     // The container first, as Docker looks.
-    let container = d.containers.find(&request.container)?;
+    let container = d.container(&request.container)?;
     d.connect(name, &container, request.endpoint_config.unwrap_or_default()).await?;
     call.empty(StatusCode::OK).await
 }
 
 pub(super) async fn disconnect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
     let request: NetworkDisconnect = call.json().await?;
-    let container = match d.containers.find(&request.container) {
+    let container = match d.container(&request.container) {
         // By force, what is left of a container that is gone would go too; nothing ever is.
         Err(_) if request.force && !request.container.is_empty() => {
-            d.networks.find(name)?;
+            d.network(name)?;
             return Err(Error::missing(format!("endpoint {} not found", request.container)).into());
         }
         found => found?,
@@ -229,17 +184,16 @@ pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let filters = Filters::parse(call.query.text("filters"))?;
     filters.check(&["label", "label!", "until"])?;
     let until = filters.until(clock::now())?;
-    let all: Vec<NetRecord> = d.networks.all().values().cloned().collect();
     let mut gone = Vec::new();
-    for network in all {
-        let in_use = d.containers.all().iter().any(|c| c.record().networks.contains_key(&network.name));
+    for network in d.networks() {
+        let in_use = d.containers().iter().any(|c| c.view().networks.contains_key(&network.name));
         let wanted = !network.is_predefined()
             && network.role == Role::Local
             && !in_use
             && until.is_none_or(|u| network.created < u)
             && filters.labels("label", &network.labels)
             && filters.not_labels("label!", &network.labels);
-        if wanted && remove_one(d, &network.id).await.is_ok() {
+        if wanted && d.remove_network(&network.id).await.is_ok() {
             gone.push(network.name);
         }
     }
@@ -247,7 +201,7 @@ pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
         let names = pruned["NetworksDeleted"].as_array().into_iter().flatten();
         gone.extend(names.filter_map(Value::as_str).map(str::to_owned));
     }
-    d.events.emit("network", "prune", "", attributes([("reclaimed", "0")]));
+    d.emit_pruned("network", 0);
     let deleted = if gone.is_empty() { Value::Null } else { json!(gone) };
     call.ok_json(&json!({ "NetworksDeleted": deleted })).await
 }

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use engine_daemon::{Daemon, blocking};
 use engine_node_api::File;
 use engine_node_api::encryption::PublicKeys;
 use http::StatusCode;
 use serde::de::DeserializeOwned;
 
-use super::call::{ApiError, ApiResult, Call, blocking};
-use crate::daemon::Daemon;
+use super::call::{ApiError, ApiResult, Call};
 
 /// A task may have dozens of configs of a megabyte each.
 const BODY_LIMIT: usize = 128 << 20;
@@ -19,28 +19,24 @@ async fn body<T: DeserializeOwned>(call: &mut Call<'_>) -> Result<T, ApiError> {
 }
 
 pub(super) async fn set_networks(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
-    let (daemon, desired) = (d.clone(), body(call).await?);
-    d.networks.are_up().await;
-    let errors = blocking(move || Ok(daemon.set_swarm_networks(desired))).await?;
-    d.start_deferred();
+    let desired = body(call).await?;
+    let errors = d.apply_swarm_networks(desired).await?;
     call.ok_json(&errors).await
 }
 
 pub(super) async fn set_keys(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let (daemon, keys) = (d.clone(), body::<PublicKeys>(call).await?);
-    let own = blocking(move || daemon.networks.overlays.set_public_keys(&keys)).await?;
+    let own = blocking(move || daemon.set_public_keys(&keys)).await?;
     call.ok_json(&own).await
 }
 
 pub(super) async fn clear_networks(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
-    let daemon = d.clone();
-    d.networks.are_up().await;
-    blocking(move || daemon.clear_swarm_networks()).await?;
+    d.leave_swarm_networks().await?;
     call.empty(StatusCode::NO_CONTENT).await
 }
 
 pub(super) async fn attachments(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
-    let mut attachments = d.networks.overlays.attachments.subscribe();
+    let mut attachments = d.attachments();
     let mut reply = call.ex.stream(StatusCode::OK, "application/json").await?;
     loop {
         let line =
@@ -55,16 +51,12 @@ pub(super) async fn attachments(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResu
 
 pub(super) async fn set_files(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
     let files: Vec<File> = body(call).await?;
-    let container = d.containers.find(name)?;
-    let _lifecycle = container.lifecycle.lock().await;
-    // It may have been removed while this call waited for the lock.
-    let (daemon, id) = (d.clone(), d.containers.find(&container.id)?.id.clone());
-    blocking(move || daemon.set_task_files(&id, &files)).await?;
+    d.provide_files(name, files).await?;
     call.empty(StatusCode::NO_CONTENT).await
 }
 
 pub(super) async fn ports(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let daemon = d.clone();
-    let ports = blocking(move || Ok(daemon.networks.overlays.ingress_ports())).await?;
+    let ports = blocking(move || Ok(daemon.ingress_ports())).await?;
     call.ok_json(&ports).await
 }

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use engine_core::filters::Filters;
+use engine_daemon::Daemon;
 use engine_image::ImageError;
 use engine_image::registry::{Auth, SearchResult};
 
 use super::call::{ApiError, ApiResult, Call};
-use crate::daemon::Daemon;
 
 pub(super) async fn search(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let filters = Filters::parse(call.query.text("filters"))?;
@@ -21,7 +21,7 @@ pub(super) async fn search(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
         })?,
     };
     let auth = call.registry_auth();
-    let mut found = d.registry().search(call.query.text("term"), limit, &auth).await?;
+    let mut found = d.search(call.query.text("term"), limit, auth).await?;
     found.retain(|one: &SearchResult| {
         automated.is_none_or(|wanted| one.is_automated == wanted)
             && official.is_none_or(|wanted| one.is_official == wanted)
@@ -41,7 +41,7 @@ fn least_stars(filters: &Filters) -> Result<i64, ApiError> {
 pub(super) async fn distribution(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
     let reference = engine_image::Reference::parse(name).map_err(ImageError::from)?;
     let auth = call.registry_auth();
-    let found = d.registry().resolve(&reference, &auth).await?;
+    let found = d.resolve_remote(reference, auth).await?;
     let platforms: Vec<serde_json::Value> = found
         .platforms
         .iter()
@@ -67,7 +67,7 @@ pub(super) async fn distribution(d: &Arc<Daemon>, call: &mut Call<'_>, name: &st
 pub(super) async fn login(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let body = call.ex.body(1 << 20).await?;
     let auth = Auth::from_json(&body).map_err(|e| ApiError::bad(format!("invalid JSON: {e}")))?;
-    let login = d.registry().login(&auth).await?;
+    let login = d.login(auth).await?;
     let body = serde_json::json!({ "Status": login.status, "IdentityToken": login.identity_token });
     call.ok_json(&body).await
 }

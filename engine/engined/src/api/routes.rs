@@ -6,12 +6,13 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
+use engine_daemon::Daemon;
+
 use super::call::{ApiResult, Call};
 use super::{
     build, build_cache, buildkit, containers, disk_usage, events, files, images, logs, metrics, networks,
     node, registry, stats, streams, swarm, system, transfer, volumes, websocket,
 };
-use crate::daemon::Daemon;
 
 /// A row: `module::function` is called with the daemon and the call, `module::function(name)` also with what the
 /// placeholder stands for.

@@ -7,17 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine_api::container::{ExecConfig, ExecStart};
+use engine_daemon::{Attached, Container, Daemon, ExecSession};
 use engine_http::{BoxRead, HeadRead};
 use engine_runtime::{Chunk, Exit, SessionStream, Streams};
 use http::StatusCode;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::call::{ApiError, ApiResult, Call, Query};
 use super::detach::DetachKeys;
-use crate::daemon::Daemon;
-use crate::daemon::attach::Attached;
-use crate::daemon::container::Container;
 
 const RAW: &str = "application/vnd.docker.raw-stream";
 const MULTIPLEXED: &str = "application/vnd.docker.multiplexed-stream";
@@ -96,9 +94,9 @@ impl Attaching {
         requested: Streams,
     ) -> Result<Attaching, ApiError> {
         let keys = DetachKeys::parse(query.text("detachKeys")).map_err(ApiError::bad)?;
-        let container = d.containers.find(id)?;
+        let container = d.container(id)?;
         let (tty, paused, restarting, open_stdin) = {
-            let record = container.record();
+            let record = container.view();
             (
                 record.config.tty,
                 record.state.is_paused(),
@@ -289,9 +287,9 @@ pub(super) async fn exec_create(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) 
     if config.cmd.is_empty() {
         return Err(ApiError::bad("No exec command specified"));
     }
-    let container = d.containers.find(id)?;
+    let container = d.container(id)?;
     let session = d.create_exec(&container, id, config)?;
-    call.reply_json(StatusCode::CREATED, &json!({ "Id": session.id })).await
+    call.reply_json(StatusCode::CREATED, &json!({ "Id": session.id() })).await
 }
 
 pub(super) async fn exec_start(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
@@ -306,13 +304,10 @@ pub(super) async fn exec_start(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -
         session.set_console_size(size);
     }
     if start.detach {
-        let stream = d.start_exec(&container, &session, Streams::OUTPUT).await?;
-        let (d, c, s) = (d.clone(), container.clone(), session.clone());
-        // Reads the session to its end, which comes with the container's at the latest.
-        tokio::spawn(async move { d.drain_exec(&c, &s, stream, 0, &mut Vec::new()).await });
+        d.start_detached_exec(container, session).await?;
         return call.empty(StatusCode::OK).await;
     }
-    let config = &session.config;
+    let config = session.config();
     let streams =
         Streams { stdin: config.attach_stdin, stdout: config.attach_stdout, stderr: config.attach_stderr };
     // The end comes by the streams as well, so some are always read.
@@ -344,59 +339,46 @@ pub(super) async fn exec_start(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -
             return Ok(raw.writer.shutdown().await?);
         }
     };
-    run_exec(d, &container, &session, stream, raw, options).await
-}
-
-async fn run_exec(
-    d: &Arc<Daemon>,
-    container: &Arc<Container>,
-    session: &Arc<crate::daemon::exec::ExecSession>,
-    stream: SessionStream,
-    raw: Raw,
-    options: StreamOptions,
-) -> ApiResult {
     // The exit code must be known when the client sees the end of the stream: it is noted first.
-    let reporter = ExecExit { d: d.clone(), container: container.clone(), session: session.clone() };
     let exited = |exit: &Exit| {
-        reporter.exited(exit);
+        d.note_exec_end(&container, &session, exit.code);
         std::future::ready(())
     };
     if !matches!(pump(stream, raw, options, exited).await, End::Exited(_)) {
-        reporter.follow_up();
+        d.follow_exec(container, session);
     }
     Ok(())
 }
 
-/// Notes the end of an exec session.
-struct ExecExit {
-    d: Arc<Daemon>,
-    container: Arc<Container>,
-    session: Arc<crate::daemon::exec::ExecSession>,
-}
-
-impl ExecExit {
-    fn exited(&self, exit: &Exit) {
-        self.d.note_exec_end(&self.container, &self.session, exit.code);
-    }
-
-    /// The client left before the end: a task must still notice it.
-    fn follow_up(self) {
-        tokio::spawn(async move {
-            let Some(program) = self.container.program() else { return };
-            loop {
-                match program.exec_state(&self.session.id).await {
-                    Ok(Some(exit)) => return self.exited(&exit),
-                    Ok(None) => tokio::time::sleep(std::time::Duration::from_millis(250)).await,
-                    Err(_) => return self.d.note_exec_end(&self.container, &self.session, 137),
-                }
-            }
-        });
-    }
-}
-
 pub(super) async fn exec_inspect(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let session = d.find_exec(id)?;
-    call.ok_json(&session.json()).await
+    call.ok_json(&exec_json(&session)).await
+}
+
+fn exec_json(session: &ExecSession) -> Value {
+    let (state, config) = (session.status(), session.config());
+    let mut body = json!({
+        "ID": session.id(),
+        "Running": state.running,
+        "ExitCode": state.exit_code,
+        "ProcessConfig": {
+            "tty": config.tty,
+            "entrypoint": config.cmd.first(),
+            "arguments": config.cmd.get(1..).unwrap_or_default(),
+            "privileged": config.privileged,
+        },
+        "OpenStdin": config.attach_stdin,
+        "OpenStderr": config.attach_stderr,
+        "OpenStdout": config.attach_stdout,
+        "CanRemove": false,
+        "ContainerID": session.container_id(),
+        "DetachKeys": "",
+        "Pid": state.pid,
+    });
+    if !session.user().is_empty() {
+        body["ProcessConfig"]["user"] = session.user().into();
+    }
+    body
 }
 
 fn size(call: &Call<'_>) -> Result<(u16, u16), ApiError> {
@@ -415,9 +397,8 @@ fn size(call: &Call<'_>) -> Result<(u16, u16), ApiError> {
 
 pub(super) async fn resize(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let (rows, columns) = size(call)?;
-    let container = d.containers.find(id)?;
-    let program = container.running_program()?;
-    program.resize(None, rows, columns).await.map_err(|e| ApiError::internal(e.to_string()))?;
+    let container = d.container(id)?;
+    container.resize(None, rows, columns).await?;
     let (h, w) = (rows.to_string(), columns.to_string());
     d.emit_container_with(&container, "resize", &[("height", &h), ("width", &w)]);
     call.empty(StatusCode::OK).await
@@ -426,8 +407,7 @@ pub(super) async fn resize(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Ap
 pub(super) async fn exec_resize(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let (rows, columns) = size(call)?;
     let session = d.find_exec(id)?;
-    let container = d.containers.find(&session.container)?;
-    let program = container.running_program()?;
-    program.resize(Some(id), rows, columns).await.map_err(|e| ApiError::internal(e.to_string()))?;
+    let container = d.container(session.container_id())?;
+    container.resize(Some(id), rows, columns).await?;
     call.empty(StatusCode::OK).await
 }

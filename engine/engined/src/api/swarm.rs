@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use engine_daemon::Daemon;
 use engine_swarm::{Body, Error};
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::{Request, Response, StatusCode};
 
 use super::call::{ApiError, ApiResult, Call, encode_path};
-use crate::daemon::Daemon;
 
 const NO_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect \
                         this node to swarm and try again.";
@@ -16,14 +16,14 @@ const NO_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm ini
 /// Passes the call on, and the response back.
 pub(super) async fn forward(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let mut request = request_of(call).await?;
-    if let ("/swarm/init" | "/swarm/join", Some(address)) = (call.path, &d.config.swarm_advertise_addr) {
+    if let ("/swarm/init" | "/swarm/join", Some(address)) = (call.path, &d.config().swarm_advertise_addr) {
         request = request.map(|body| with_advertise_addr(&body, address).unwrap_or(body));
     }
     if request.method() == "POST" && ["/swarm/init", "/swarm/join", "/swarm/leave"].contains(&call.path) {
-        let response = d.swarm.change_membership(request).await.map_err(unavailable)?;
+        let response = d.change_swarm_membership(request).await.map_err(unavailable)?;
         return Ok(call.ex.reply(response.status(), &content_type(&response), response.body()).await?);
     }
-    match d.swarm.send(request).await {
+    match d.send_to_swarm(request).await {
         Ok(response) => relay(call, response).await,
         Err(Error::Inactive) => Err(unavailable(NO_SWARM)),
         Err(error) => Err(unavailable(error)),

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Method, StatusCode};
+use engine_daemon::Daemon;
+use http::{Method, Request, StatusCode};
 use serde_json::Value;
 
 use super::call::{ApiError, Call, encode_path};
-use crate::daemon::Daemon;
 
 /// Local networks must stay usable while the managers have no quorum.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -20,7 +20,7 @@ type Response = Option<Result<Value, ApiError>>;
 /// Repeats the client's call on the swarm.
 pub(super) async fn forward(d: &Arc<Daemon>, call: &mut Call<'_>, body: Vec<u8>) -> Response {
     if call.ex.head.method != Method::GET {
-        d.networks.overlays.wait_for_releases().await;
+        d.wait_for_releases().await;
     }
     let target = format!("{}?{}", encode_path(call.path.trim_end_matches('/')), call.ex.head.query);
     request(d, call.ex.head.method.clone(), &target, body.into()).await
@@ -34,7 +34,7 @@ pub(super) async fn has_name(d: &Arc<Daemon>, name: &str) -> bool {
 
 async fn request(d: &Arc<Daemon>, method: Method, target: &str, body: Bytes) -> Response {
     let is_read = method == Method::GET;
-    let response = crate::swarm::request(d, method, target, body);
+    let response = send(d, method, target, body);
     let (status, body) =
         if is_read { tokio::time::timeout(READ_TIMEOUT, response).await.ok()? } else { response.await }?;
     let body: Value = serde_json::from_slice(&body).unwrap_or_default();
@@ -43,4 +43,14 @@ async fn request(d: &Arc<Daemon>, method: Method, target: &str, body: Bytes) -> 
         _ if status.is_success() => Some(Ok(body)),
         _ => Some(Err(ApiError::Status(status, body["message"].as_str().unwrap_or_default().to_owned()))),
     }
+}
+
+/// `None` unless this node is a manager whose fleetd answers.
+async fn send(d: &Daemon, method: Method, target: &str, body: Bytes) -> Option<(StatusCode, Bytes)> {
+    if d.swarm_state().await != "active/manager" {
+        return None;
+    }
+    let response =
+        d.send_to_swarm(Request::builder().method(method).uri(target).body(body).ok()?).await.ok()?;
+    Some((response.status(), response.into_body().whole().await.ok()?))
 }

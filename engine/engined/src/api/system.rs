@@ -1,18 +1,19 @@
 //! What the engine says about itself: ping, version, info, plugins.
 
 use engine_api::{API_VERSION, MIN_API_VERSION};
+use engine_daemon::Daemon;
 use http::{Method, StatusCode};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::call::{ApiError, ApiResult, Call};
-use crate::daemon::Daemon;
+use super::info::merge;
 use crate::version;
 
 pub(super) async fn ping(daemon: &Daemon, call: &mut Call<'_>) -> ApiResult {
     let by_client = || expects_buildkit(call.ex.head.header("user-agent").unwrap_or_default());
     let buildkit = daemon.live().buildkit.unwrap_or_else(by_client);
     call.ex.set_header("builder-version", if buildkit { "2" } else { "1" });
-    call.ex.set_header("swarm", &crate::swarm::state(daemon).await);
+    call.ex.set_header("swarm", &daemon.swarm_state().await);
     call.ex.set_header("cache-control", "no-cache, no-store, must-revalidate");
     call.ex.set_header("pragma", "no-cache");
     let body: &[u8] = if call.ex.head.method == Method::HEAD { b"" } else { b"OK" };
@@ -40,7 +41,7 @@ pub(super) async fn version(daemon: &Daemon, call: &mut Call<'_>) -> ApiResult {
                 "ApiVersion": API_VERSION.to_string(),
                 "Arch": version::ARCH,
                 "BuildTime": built,
-                "Experimental": if daemon.config.experimental { "true" } else { "false" },
+                "Experimental": if daemon.config().experimental { "true" } else { "false" },
                 "GitCommit": version::commit(),
                 "GoVersion": "none",
                 "KernelVersion": kernel,
@@ -58,33 +59,27 @@ pub(super) async fn version(daemon: &Daemon, call: &mut Call<'_>) -> ApiResult {
         "KernelVersion": kernel,
         "BuildTime": built,
     });
-    if daemon.config.experimental {
+    if daemon.config().experimental {
         body["Experimental"] = true.into();
     }
     call.ok_json(&body).await
 }
 
 pub(super) async fn info(daemon: &Daemon, call: &mut Call<'_>) -> ApiResult {
-    let mut body = daemon.info(call.version);
-    if let Some(swarm) = crate::swarm::info(daemon).await {
+    let mut body = super::info::info(daemon, call.version);
+    if let Some(swarm) = daemon.swarm_info().await {
         // Clients print only the engine's own warnings.
         if let (Some(all), Some(more)) = (body["Warnings"].as_array_mut(), swarm["Warnings"].as_array()) {
             all.extend(more.iter().cloned());
         }
-        extend(&mut body["Swarm"], swarm);
+        merge(&mut body["Swarm"], swarm);
     }
     if !call.at_least(42) {
         // Clients of those days read them.
         let old = json!({ "KernelMemory": false, "KernelMemoryTCP": false, "ClusterStore": "", "ClusterAdvertise": "" });
-        extend(&mut body, old);
+        merge(&mut body, old);
     }
     call.ok_json(&body).await
-}
-
-fn extend(body: &mut Value, more: Value) {
-    if let (Value::Object(body), Value::Object(more)) = (body, more) {
-        body.extend(more);
-    }
 }
 
 /// A CORS preflight, whose headers every reply has.

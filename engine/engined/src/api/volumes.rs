@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use engine_core::Error;
 use engine_core::filters::Filters;
+use engine_daemon::Daemon;
 use engine_data::volumes::Volume;
 use engine_host::random;
 use http::StatusCode;
@@ -12,8 +12,6 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::call::{ApiError, ApiResult, Call};
-use crate::daemon::Daemon;
-use crate::daemon::events::attributes;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename(deserialize = "volume.CreateOptions"), rename_all = "PascalCase", default)]
@@ -41,11 +39,8 @@ pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     }
     let wanted =
         Volume { name: body.name, labels: body.labels, options: body.driver_opts, ..Volume::default() };
-    let (volume, new) = d.volumes.create(wanted).map_err(Error::from)?;
-    if new {
-        d.events.emit("volume", "create", &volume.name, attributes([("driver", "local")]));
-    }
-    call.reply_json(StatusCode::CREATED, &volume.json(d.volumes.root())).await
+    let (volume, _) = d.create_volume(wanted)?;
+    call.reply_json(StatusCode::CREATED, &volume.json(d.volume_store().root())).await
 }
 
 pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
@@ -53,7 +48,7 @@ pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     filters.check(&["dangling", "driver", "label", "name"])?;
     let dangling = filters.flag("dangling")?;
     let chosen: Vec<Value> = d
-        .volumes
+        .volume_store()
         .list()
         .into_iter()
         .filter(|v| {
@@ -63,29 +58,19 @@ pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
                 && filters.matches_name("name", &[&v.name])
                 && filters.labels("label", &labels)
         })
-        .map(|v| v.json(d.volumes.root()))
+        .map(|v| v.json(d.volume_store().root()))
         .collect();
     call.ok_json(&json!({ "Volumes": chosen, "Warnings": null })).await
 }
 
 pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
     let volume =
-        d.volumes.get(name).ok_or_else(|| ApiError::missing(format!("get {name}: no such volume")))?;
-    call.ok_json(&volume.json(d.volumes.root())).await
+        d.volume_store().get(name).ok_or_else(|| ApiError::missing(format!("get {name}: no such volume")))?;
+    call.ok_json(&volume.json(d.volume_store().root())).await
 }
 
 pub(super) async fn remove(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
-    let force = call.query.flag("force");
-    d.finish_removals(|record| record.mounts.iter().any(|m| m.kind == "volume" && m.name == name)).await;
-    let users = d.users_of_volume(name);
-    if !users.is_empty() {
-        return Err(ApiError::conflict(format!("remove {name}: volume is in use - [{}]", users.join(", "))));
-    }
-    match d.volumes.remove(name) {
-        Ok(()) => d.emit_volume_destroyed(name),
-        Err(engine_data::volumes::VolumeError::Missing(_)) if force => {}
-        Err(error) => return Err(Error::from(error).into()),
-    }
+    d.remove_volume(name, call.query.flag("force")).await?;
     call.empty(StatusCode::NO_CONTENT).await
 }
 
@@ -95,23 +80,12 @@ pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let all = filters.flag("all")?.unwrap_or(false) || !call.at_least(42);
     let d = d.clone();
     let pruned = tokio::task::spawn_blocking(move || {
-        let (mut gone, mut freed) = (Vec::new(), 0);
-        for volume in d.volumes.list() {
+        let (gone, freed) = d.prune_volumes(&|volume| {
             let labels = volume.labels.clone().unwrap_or_default();
-            let wanted = (all || volume.anonymous)
+            (all || volume.anonymous)
                 && filters.labels("label", &labels)
-                && filters.not_labels("label!", &labels);
-            if !wanted || !d.users_of_volume(&volume.name).is_empty() {
-                continue;
-            }
-            let size = d.volumes.size(&volume);
-            if d.volumes.remove(&volume.name).is_ok() {
-                d.emit_volume_destroyed(&volume.name);
-                freed += size;
-                gone.push(volume.name);
-            }
-        }
-        d.events.emit("volume", "prune", "", attributes([("reclaimed", &freed.to_string())]));
+                && filters.not_labels("label!", &labels)
+        });
         json!({ "VolumesDeleted": gone, "SpaceReclaimed": freed })
     });
     let body = pruned.await.map_err(|e| ApiError::internal(e.to_string()))?;

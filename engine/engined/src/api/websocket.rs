@@ -7,6 +7,7 @@ use std::io;
 use std::sync::Arc;
 
 use base64::Engine as _;
+use engine_daemon::Daemon;
 use engine_http::{BoxRead, BoxWrite};
 use engine_runtime::Streams;
 use sha1::{Digest, Sha1};
@@ -15,7 +16,6 @@ use tokio::sync::Mutex;
 
 use super::call::{ApiError, ApiResult, Call};
 use super::streams::{Attaching, Raw};
-use crate::daemon::Daemon;
 
 /// Ends every key that is answered.
 const MAGIC: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";

@@ -1,0 +1,347 @@
+//! `docker cp`, `docker export` and `docker diff`: a container's files from outside.
+//!
+//! Every path is opened inside the container's root by the kernel, so no symbolic link leads out, also
+//! while the container changes it under our hands.
+
+use std::ffi::OsStr;
+use std::io::Read;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use engine_core::record::Record;
+use engine_core::spec::file_mount;
+use engine_core::timestamp::Nanos;
+use engine_core::{Error, Result, mounts};
+use engine_image::archive::{
+    ExtractOptions, NoWatch, PackMode, Reader, Writer, decompress, extract, pack, pack_entry,
+};
+use engine_image::pipe::{PipeReader, PipeWriter};
+use engine_image::{Change, Writable};
+use engine_runtime::SafeRoot;
+use engine_runtime::spec::Mount;
+
+use super::Daemon;
+use super::container::Container;
+
+/// Longest passwd or group file that is read.
+const LONGEST_LIST: u64 = 1 << 20;
+
+/// How an archive is unpacked into a container.
+#[derive(Default)]
+#[non_exhaustive]
+pub struct Extract {
+    /// Refuse to replace a directory by something else, and the reverse.
+    pub keep_folders: bool,
+    /// Everything belongs to the container's user, whatever the archive says.
+    pub as_user: bool,
+}
+
+/// What is at a path.
+#[non_exhaustive]
+pub struct PathStat {
+    pub name: String,
+    pub size: i64,
+    /// As in `stat`, with the file's type.
+    pub mode: u32,
+    pub mtime: Nanos,
+    /// Absolute, as seen in the container; empty unless it is a symbolic link.
+    pub link_target: String,
+}
+
+impl Daemon {
+    /// The container's file system with its volumes, running or not, in which `path` is looked up. Blocking.
+    ///
+    /// What the runtime mounts is not part of it: `/proc` and `/sys` are empty, as in Docker.
+    fn root_of(&self, container: &Container, path: &str) -> Result<SafeRoot> {
+        let place = container.dir.join("mounts");
+        if let Some(program) = container.program() {
+            let live = program.root()?;
+            return match meets_runtime(&live, path) {
+                true => Ok(program.mount_storage(&self.kept_mounts(container), &place)?),
+                false => Ok(live),
+            };
+        }
+        // The handle's own namespace keeps them mounted afterwards.
+        let mounts = container.record().mounts.clone();
+        let _held = self.hold_volumes(&mounts)?;
+        let writable = self.writable(container)?;
+        Ok(engine_runtime::mount_root(
+            &super::resolve::overlay(&writable, false),
+            &self.kept_mounts(container),
+            &place,
+        )?)
+    }
+
+    /// Volumes, directories of the host, and the files that describe its network, once it has run.
+    fn kept_mounts(&self, container: &Container) -> Vec<Mount> {
+        let record = container.record().clone();
+        let there = record.mounts.iter().filter(|m| m.kind != "tmpfs" && m.source.exists());
+        let mut mounts: Vec<Mount> = there.filter_map(|m| self.user_mount(m).ok()).collect();
+        for (name, target) in
+            [("hosts", "/etc/hosts"), ("hostname", "/etc/hostname"), ("resolv.conf", "/etc/resolv.conf")]
+        {
+            let source = container.dir.join(name);
+            if source.exists() && !mounts.iter().any(|m| m.target == target) {
+                mounts.push(file_mount(&source, target, record.host.readonly_rootfs));
+            }
+        }
+        // Parents before children.
+        mounts.sort_by_key(|m| m.target.split('/').count());
+        mounts
+    }
+
+    /// What is at a path. `shown` is what the user called the container. Blocking.
+    pub fn path_stat(&self, container: &Container, shown: &str, path: &str) -> Result<PathStat> {
+        let root = self.root_of(container, path)?;
+        stat_in(&root, path).map_err(|e| not_found(&e, path, shown))
+    }
+
+    /// Packs what is at a path. Blocking.
+    pub fn pack_path(
+        &self,
+        container: &Container,
+        shown: &str,
+        path: &str,
+        out: &mut PipeWriter,
+    ) -> Result<()> {
+        let root = self.root_of(container, path)?;
+        let requested = RequestedPath::new(path);
+        let mut tar = Writer::new(out);
+        let wrong = |e: std::io::Error| not_found(&e, path, shown);
+        let (parent, name) = if requested.through {
+            real_place(&root, &requested.absolute).map_err(wrong)?
+        } else {
+            let (parent, name) = split(&requested.absolute);
+            (parent.to_owned(), name.to_owned())
+        };
+        let directory = open_dir(&root, &parent).map_err(wrong)?;
+        let own = if name.as_os_str().is_empty() { OsStr::new(".") } else { name.as_os_str() };
+        pack_entry(directory.as_fd(), own, OsStr::new(&requested.name), &mut tar)?;
+        tar.finish()?;
+        self.emit_container(container, "archive-path");
+        Ok(())
+    }
+
+    /// Unpacks below a path, which must be a directory. Blocking.
+    pub fn extract_into(
+        &self,
+        container: &Container,
+        shown: &str,
+        path: &str,
+        how: Extract,
+        archive: PipeReader,
+    ) -> Result<()> {
+        let Extract { keep_folders, as_user } = how;
+        let root = self.root_of(container, path)?;
+        let absolute = mounts::clean(path);
+        let directory = match open_dir(&root, Path::new(&absolute)) {
+            Ok(directory) => directory,
+            Err(e) if e.raw_os_error() == Some(libc::ENOTDIR) => {
+                return Err(Error::bad("extraction point is not a directory"));
+            }
+            Err(e) => return Err(not_found(&e, path, shown)),
+        };
+        check_writable(&root, directory.as_fd(), container.record().host.readonly_rootfs)?;
+        let (_, plain) = decompress(archive).map_err(|e| Error::bad(e.to_string()))?;
+        let user = container.record().config.user.clone();
+        // Without a user of the container's, the archive says whose the files are.
+        let owner = if as_user && !user.is_empty() { Some(owner_in(&root, &user)?) } else { None };
+        let options = ExtractOptions { keep_folders, owner, ..ExtractOptions::default() };
+        extract(directory.as_fd(), &mut Reader::new(plain, NoWatch), &options).map_err(|e| {
+            // A directory in place of a file, or the reverse, is the client's mistake.
+            if keep_folders { Error::bad(e.to_string()) } else { Error::internal(e.to_string()) }
+        })?;
+        self.emit_container(container, "extract-to-dir");
+        Ok(())
+    }
+
+    /// The whole file system, without volumes. Blocking.
+    pub fn export(&self, container: &Container, out: &mut PipeWriter) -> Result<()> {
+        let writable = self.writable(container)?;
+        let tree = self.store.view(&writable)?;
+        let mut tar = Writer::new(out);
+        pack(tree.as_fd(), PackMode::Tree, &mut tar)?;
+        tar.finish()?;
+        self.emit_container(container, "export");
+        Ok(())
+    }
+
+    /// How its files differ from its image's. Blocking.
+    pub fn changes(&self, container: &Container) -> Result<Vec<Change>> {
+        Ok(self.store.changes(&*self.writable(container)?)?)
+    }
+
+    pub(crate) fn writable(&self, container: &Container) -> Result<Arc<Writable>> {
+        self.store
+            .writable(&container.id)
+            .ok_or_else(|| Error::internal("the container's file system is gone"))
+    }
+
+    /// Bytes of the writable layer, and of all layers. Blocking.
+    pub fn sizes(&self, record: &Record) -> Result<(u64, u64)> {
+        let own = match self.store.writable(&record.id) {
+            Some(writable) => self.store.writable_size(&writable)?,
+            None => 0,
+        };
+        let image = record.image_id.parse().ok().and_then(|id| self.store.image(&id));
+        Ok((own, own + image.map_or(0, |i| i.size)))
+    }
+}
+
+/// Whether what the runtime has mounted is at a path of a running container, or below it. It mounts at `/proc`, `/sys`
+/// and `/dev` only, but a link may lead there from anywhere.
+fn meets_runtime(live: &SafeRoot, path: &str) -> bool {
+    const PROC: i64 = 0x9fa0;
+    const SYSFS: i64 = 0x6265_6572;
+    let path = mounts::clean(path);
+    if ["/proc", "/sys"].iter().any(|top| Path::new(&path).starts_with(top)) {
+        return true;
+    }
+    let found = |path: &str| {
+        let handle = live.handle(path).ok()?;
+        let kind = engine_shim::sys::file_system_magic(handle.as_fd()).ok()?;
+        let stat = rustix::fs::fstat(&handle).ok()?;
+        Some((kind, stat.st_dev, stat.st_ino))
+    };
+    // What is not there is looked for by the caller, who says so.
+    let Some((kind, device, inode)) = found(&path) else { return false };
+    let is_top = found("/").is_some_and(|top| (top.1, top.2) == (device, inode));
+    is_top || matches!(kind, PROC | SYSFS) || found("/dev").is_some_and(|dev| dev.1 == device)
+}
+
+/// Whether a client may write into a directory, wherever a link has led to it.
+fn check_writable(root: &SafeRoot, directory: BorrowedFd<'_>, readonly_rootfs: bool) -> Result<()> {
+    let top = open_dir(root, Path::new("/"))?;
+    let device =
+        |fd: BorrowedFd<'_>| rustix::fs::fstat(fd).map(|stat| stat.st_dev).map_err(std::io::Error::from);
+    if device(directory)? == device(top.as_fd())? {
+        return match readonly_rootfs {
+            true => Err(Error::forbidden("container rootfs is marked read-only")),
+            false => Ok(()),
+        };
+    }
+    let mount = rustix::fs::fstatvfs(directory).map_err(std::io::Error::from)?;
+    match mount.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY) {
+        true => Err(Error::forbidden("mounted volume is marked read-only")),
+        false => Ok(()),
+    }
+}
+
+/// The user that a container's programs are, by its own files.
+fn owner_in(root: &SafeRoot, user: &str) -> Result<(u32, u32)> {
+    let text = |path: &str| {
+        let file = root.open_file(Path::new(path), libc::O_RDONLY | libc::O_NONBLOCK, 0).ok();
+        let mut text = String::new();
+        // One that cannot be read names no user.
+        file.and_then(|f| std::fs::File::from(f).take(LONGEST_LIST).read_to_string(&mut text).ok());
+        text
+    };
+    let found = engine_shim::user::owner(user, &text("/etc/passwd"), &text("/etc/group"));
+    found.map_err(Error::internal)
+}
+
+/// A path in a container as a client writes it. A slash or a dot at its end says: what a link leads to.
+struct RequestedPath {
+    absolute: String,
+    through: bool,
+    /// What the archive calls it.
+    name: String,
+}
+
+impl RequestedPath {
+    fn new(path: &str) -> RequestedPath {
+        let absolute = mounts::clean(path);
+        let bare = path.trim_end_matches('/');
+        let is_dot = bare == "." || bare.ends_with("/.");
+        let name = match split(&absolute).1.to_string_lossy() {
+            // Its contents are meant, not the directory by its name.
+            _ if is_dot => ".".into(),
+            name if name.is_empty() => "/".into(),
+            name => name.into_owned(),
+        };
+        RequestedPath { through: is_dot || path.ends_with('/'), absolute, name }
+    }
+}
+
+fn not_found(error: &std::io::Error, path: &str, shown: &str) -> Error {
+    match error.raw_os_error() {
+        Some(libc::ENOTDIR) => Error::internal(format!("lstat {path}: not a directory")),
+        Some(libc::ENOENT | libc::ELOOP) => {
+            Error::missing(format!("Could not find the file {path} in container {shown}"))
+        }
+        _ => Error::internal(format!("{path}: {error}")),
+    }
+}
+
+/// The directory and the last part of a clean absolute path.
+fn split(path: &str) -> (&Path, &Path) {
+    let path = Path::new(path);
+    let name = path.file_name().map_or(Path::new(""), Path::new);
+    (path.parent().unwrap_or(Path::new("/")), name)
+}
+
+fn open_dir(root: &SafeRoot, path: &Path) -> std::io::Result<OwnedFd> {
+    root.open_file(path, libc::O_RDONLY | libc::O_DIRECTORY, 0)
+}
+
+/// Where a link at the end of a path leads, seen from inside: directory and name.
+fn real_place(root: &SafeRoot, path: &str) -> std::io::Result<(PathBuf, PathBuf)> {
+    let mut path = path.to_owned();
+    for _ in 0..40 {
+        let handle = root.handle_nofollow(&path)?;
+        if rustix::fs::fstat(&handle)?.st_mode & libc::S_IFMT != libc::S_IFLNK {
+            let (parent, name) = split(&path);
+            return Ok((parent.to_owned(), name.to_owned()));
+        }
+        path = follow(&handle, &path)?;
+    }
+    Err(std::io::Error::from_raw_os_error(libc::ELOOP))
+}
+
+fn follow(link: &OwnedFd, path: &str) -> std::io::Result<String> {
+    let target = rustix::fs::readlinkat(link, "", Vec::new())?;
+    let target = target.to_string_lossy().into_owned();
+    let whole =
+        if target.starts_with('/') { target } else { format!("{}/{target}", split(path).0.display()) };
+    Ok(mounts::clean(&whole))
+}
+
+fn stat_in(root: &SafeRoot, path: &str) -> std::io::Result<PathStat> {
+    let RequestedPath { absolute, through, name } = RequestedPath::new(path);
+    let handle = if through { root.handle(&absolute)? } else { root.handle_nofollow(&absolute)? };
+    let stat = rustix::fs::fstat(&handle)?;
+    if through && stat.st_mode & libc::S_IFMT != libc::S_IFDIR {
+        return Err(std::io::Error::from_raw_os_error(libc::ENOTDIR));
+    }
+    let is_link = stat.st_mode & libc::S_IFMT == libc::S_IFLNK;
+    Ok(PathStat {
+        name,
+        size: stat.st_size,
+        mode: stat.st_mode,
+        mtime: stat.st_mtime * 1_000_000_000 + i64::try_from(stat.st_mtime_nsec).unwrap_or(0),
+        link_target: if is_link { follow(&handle, &absolute)? } else { String::new() },
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn links_are_seen_from_inside() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("etc")).unwrap();
+        std::fs::write(dir.path().join("etc/f"), "abc").unwrap();
+        std::os::unix::fs::symlink("/etc", dir.path().join("l")).unwrap();
+        std::os::unix::fs::symlink("../../../../etc/passwd", dir.path().join("out")).unwrap();
+        let root = SafeRoot::open(dir.path()).unwrap();
+        assert_eq!(stat_in(&root, "/l/f").unwrap().size, 3);
+        let link = stat_in(&root, "/l").unwrap();
+        assert_eq!((link.link_target.as_str(), link.name.as_str()), ("/etc", "l"));
+        assert!(stat_in(&root, "/l/").unwrap().mode & libc::S_IFMT == libc::S_IFDIR);
+        assert!(root.handle("/out").is_err());
+        assert!(stat_in(&root, "/etc/f/").is_err());
+        assert_eq!(real_place(&root, "/l").unwrap(), (PathBuf::from("/"), PathBuf::from("etc")));
+    }
+}

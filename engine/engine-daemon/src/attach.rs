@@ -1,0 +1,70 @@
+//! Clients that want a container's streams: those of the running program, or of the next one.
+
+use std::sync::Mutex;
+
+use engine_core::{Error, Result};
+use engine_runtime::{SessionStream, Streams};
+use tokio::sync::oneshot;
+
+use super::BoxFuture;
+use super::container::Container;
+
+/// Clients waiting for the program to be there. They are served before it runs its first instruction.
+#[derive(Default)]
+pub(crate) struct Attachers(Mutex<Vec<(Streams, oneshot::Sender<SessionStream>)>>);
+
+/// The streams, now or when the program is there.
+pub enum Attached {
+    Now(SessionStream),
+    Later(oneshot::Receiver<SessionStream>),
+}
+
+impl Container {
+    /// Connects to the streams of the running program, or waits for those of the next.
+    pub fn attach(&self, streams: Streams) -> BoxFuture<'_, Result<Attached>> {
+        Box::pin(async move {
+            let program = {
+                // Checked under this lock, so that a start in between cannot miss the client.
+                let mut waiting = self.attachers.0.lock().expect("no code panics holding it");
+                let Some(program) = self.program() else {
+                    let (send, receive) = oneshot::channel();
+                    waiting.retain(|(_, other)| !other.is_closed());
+                    waiting.push((streams, send));
+                    return Ok(Attached::Later(receive));
+                };
+                program
+            };
+            Ok(Attached::Now(program.attach(streams).await?))
+        })
+    }
+
+    /// Resizes the terminal of the program, or of one of its exec sessions.
+    pub fn resize<'a>(&'a self, exec: Option<&'a str>, rows: u16, columns: u16) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let program = self.running_program()?;
+            program.resize(exec, rows, columns).await.map_err(|error| Error::internal(error.to_string()))
+        })
+    }
+
+    /// Connects the waiting clients.
+    pub(crate) async fn serve_attachers(&self, program: &engine_runtime::Container) {
+        let waiting = std::mem::take(&mut *self.attachers.0.lock().expect("no code panics holding it"));
+        for (streams, client) in waiting {
+            if client.is_closed() {
+                continue;
+            }
+            match program.attach(streams).await {
+                // The client may have left meanwhile.
+                Ok(session) => drop(client.send(session)),
+                Err(error) => {
+                    tracing::warn!(container = %self.id, %error, "could not attach a waiting client")
+                }
+            }
+        }
+    }
+
+    /// The program will not come; those who wait are let go.
+    pub(crate) fn drop_attachers(&self) {
+        self.attachers.0.lock().expect("no code panics holding it").clear();
+    }
+}

@@ -1,0 +1,385 @@
+//! What the builders need of the engine: containers for their steps, and images pulled.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use engine_api::host_config::{HostConfig, Ulimit};
+use engine_build::solve::{self, Cache, Execution, Solver, Space};
+use engine_build::{BoxFuture, BuildOptions, Fetched, Host, KeptStep, RunStep, StepOutput, StepStream};
+use engine_core::record::Record;
+use engine_core::{Error, Result, names, settings};
+use engine_host::host::{self, LocalSystem};
+use engine_image::registry::{Auth, AuthConfigs};
+use engine_image::{Event, ImageId, Platform, Reference, RunConfig, Sink, Store};
+use engine_options::BuilderConfig;
+use engine_runtime::spec::Log;
+use engine_runtime::{Chunk, Streams};
+use engine_types::spec::{Mount, Rootfs, Spec};
+use tokio::io::AsyncWriteExt;
+
+use super::Daemon;
+use super::container::Container;
+
+pub(super) fn open_cache(store: &Store, data_root: &Path, config: &BuilderConfig) -> Arc<Cache> {
+    let limit = Space::new(config.reserved_space, config.max_used_space, config.min_free_space);
+    Arc::new(Cache::new(store.clone(), data_root.join("build-cache"), (!config.gc_disabled).then_some(limit)))
+}
+
+/// The engine as one build sees it.
+struct BuildHost {
+    daemon: Arc<Daemon>,
+    /// By registry, from the client.
+    auths: AuthConfigs,
+}
+
+impl Host for BuildHost {
+    fn run(&self, step: RunStep, output: StepOutput) -> BoxFuture<'_, Result<i64, String>> {
+        let step = Step {
+            rootfs: super::resolve::overlay(&step.layer, true),
+            id: step.id,
+            config: step.config,
+            limits: step.limits,
+            mounts: Vec::new(),
+            secret_env: Vec::new(),
+            has_events: true,
+        };
+        // The classic builder drops the future instead.
+        let stop = Box::pin(std::future::pending());
+        Box::pin(async move { self.daemon.run_step(step, output, stop).await.map_err(|error| error.message) })
+    }
+
+    fn keep(&self, step: KeptStep) -> std::result::Result<(), String> {
+        self.daemon.keep_step(step).map_err(|error| error.message)
+    }
+
+    fn pull<'a>(
+        &'a self,
+        reference: &'a Reference,
+        platform: &'a str,
+        sink: Arc<dyn Sink>,
+    ) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            let platform = match platform {
+                "" => None,
+                text => Some(Platform::parse(text).map_err(|e| e.report())?),
+            };
+            let auth = self.auths.of(reference.domain());
+            let pulled = self
+                .daemon
+                .registry()
+                .pull(&self.daemon.store, reference, &auth, platform.as_ref(), &sink)
+                .await;
+            pulled.map(drop).map_err(|e| e.report())
+        })
+    }
+
+    fn download<'a>(
+        &'a self,
+        url: &'a str,
+        into: std::fs::File,
+        sink: Arc<dyn Sink>,
+    ) -> BoxFuture<'a, std::result::Result<Fetched, String>> {
+        Box::pin(self.daemon.download_for_build(url, into, sink))
+    }
+
+    fn solver(&self) -> Option<Solver> {
+        Some(self.daemon.solver())
+    }
+
+    fn image_event(&self, action: &str, image: &ImageId, name: &str) {
+        self.daemon.emit_image(action, image, name);
+    }
+
+    fn container_event(&self, action: &str, id: &str, config: &RunConfig) {
+        let mut attributes = config.labels.clone().unwrap_or_default();
+        attributes.insert("image".into(), config.image.clone());
+        attributes.insert("name".into(), names::short(id).to_owned());
+        self.daemon.events.emit("container", action, id, attributes);
+    }
+}
+
+/// The engine as the solver sees it.
+struct SolverEngine(Arc<Daemon>);
+
+impl solve::Engine for SolverEngine {
+    fn execute(
+        &self,
+        execution: Execution,
+        output: StepOutput,
+        stop: BoxFuture<'static, ()>,
+    ) -> BoxFuture<'_, Result<i64, String>> {
+        let Execution { id, rootfs, config, secret_env, mounts, limits, .. } = execution;
+        let step = Step { id, rootfs, config, limits, mounts, secret_env, has_events: false };
+        Box::pin(async move { self.0.run_step(step, output, stop).await.map_err(|error| error.message) })
+    }
+
+    fn pull<'a>(
+        &'a self,
+        reference: &'a Reference,
+        auth: &'a Auth,
+        platform: Option<&'a Platform>,
+        sink: Arc<dyn Sink>,
+    ) -> BoxFuture<'a, Result<ImageId, String>> {
+        Box::pin(async move {
+            let pulled = self.0.registry().pull(&self.0.store, reference, auth, platform, &sink).await;
+            pulled.map_err(|error| error.report())
+        })
+    }
+
+    fn download<'a>(
+        &'a self,
+        url: &'a str,
+        into: std::fs::File,
+        sink: Arc<dyn Sink>,
+    ) -> BoxFuture<'a, Result<Fetched, String>> {
+        Box::pin(self.0.download_for_build(url, into, sink))
+    }
+
+    fn image_event(&self, action: &str, image: &ImageId, name: &str) {
+        self.0.emit_image(action, image, name);
+    }
+}
+
+/// A `RUN` of either builder.
+struct Step {
+    id: String,
+    rootfs: Rootfs,
+    config: RunConfig,
+    limits: Arc<BuildOptions>,
+    mounts: Vec<Mount>,
+    /// Never written to a file.
+    secret_env: Vec<String>,
+    /// Only the classic builder's steps are containers to clients.
+    has_events: bool,
+}
+
+/// Ends a step whose build was given up, and gives back what it had.
+struct Cleanup {
+    daemon: Arc<Daemon>,
+    container: Arc<Container>,
+    program: Mutex<Option<engine_runtime::Container>>,
+    armed: bool,
+}
+
+impl Cleanup {
+    async fn finish(mut self) {
+        self.armed = false;
+        clean(&self.daemon, &self.container).await;
+    }
+}
+
+async fn kill(program: &engine_runtime::Container) {
+    // What is dead already needs no signal.
+    let _ = program.kill_all();
+    let _ = tokio::time::timeout(std::time::Duration::from_secs(10), program.wait()).await;
+}
+
+async fn clean(daemon: &Arc<Daemon>, container: &Arc<Container>) {
+    daemon.release_sandbox(container).await;
+    daemon.clean_runtime(container).await;
+    // Only the files of its network are there.
+    let _ = std::fs::remove_dir_all(&container.dir);
+}
+
+impl Drop for Cleanup {
+    fn drop(&mut self) {
+        if !self.armed {
+            return;
+        }
+        let (daemon, container) = (self.daemon.clone(), self.container.clone());
+        let program = self.program.lock().expect("no code panics holding it").take();
+        // The builder touches the layer next: the step must be gone by then, so this blocks for a moment.
+        let ended = std::thread::spawn(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            let Ok(runtime) = runtime else { return };
+            runtime.block_on(async {
+                if let Some(program) = program {
+                    kill(&program).await;
+                }
+                clean(&daemon, &container).await;
+            });
+        });
+        // A panic in there was printed already.
+        let _ = ended.join();
+    }
+}
+
+impl Daemon {
+    /// The builder that plans a whole Dockerfile and caches its steps.
+    pub fn solver(self: &Arc<Self>) -> Solver {
+        Solver::new(self.build_cache.clone(), Arc::new(SolverEngine(self.clone())), self.build_mounts())
+    }
+
+    /// The engine for one run of the classic builder, with the client's credentials.
+    pub fn build_host(self: &Arc<Self>, auths: AuthConfigs) -> Arc<dyn Host> {
+        Arc::new(BuildHost { daemon: self.clone(), auths })
+    }
+
+    pub(super) fn build_mounts(&self) -> std::path::PathBuf {
+        self.config.exec_root.join("build")
+    }
+
+    async fn download_for_build(
+        &self,
+        url: &str,
+        into: std::fs::File,
+        sink: Arc<dyn Sink>,
+    ) -> Result<Fetched, String> {
+        let mut file = tokio::fs::File::from_std(into);
+        let mut download = self.registry().download(url).await.map_err(|e| e.report())?;
+        let mut current = 0;
+        while let Some(piece) = download.chunk().await.map_err(|e| e.report())? {
+            file.write_all(&piece).await.map_err(|e| format!("could not keep {url}: {e}"))?;
+            current += piece.len() as u64;
+            sink.event(Event::Progress { id: None, status: "Downloading", current, total: download.total });
+        }
+        file.flush().await.map_err(|e| format!("could not keep {url}: {e}"))?;
+        Ok(Fetched { name: download.name, modified: download.modified })
+    }
+
+    async fn run_step(
+        self: &Arc<Self>,
+        step: Step,
+        output: StepOutput,
+        stop: BoxFuture<'static, ()>,
+    ) -> Result<i64> {
+        let mut limits = host_config(&step.limits)?;
+        settings::check_host(&limits, &LocalSystem).map_err(Error::bad)?;
+        settings::fill_host(&mut limits, &self.config, host::is_pure_cgroup2());
+        let container = self.step_container(&step, limits)?;
+        let cleanup = Cleanup {
+            daemon: self.clone(),
+            container: container.clone(),
+            program: Mutex::default(),
+            armed: true,
+        };
+        let code = self.run_in(&cleanup, step, &output, stop).await;
+        cleanup.finish().await;
+        code
+    }
+
+    fn step_container(&self, step: &Step, limits: HostConfig) -> Result<Arc<Container>> {
+        let mut record = step_record(&step.id, step.config.clone())?;
+        record.config.network_disabled |= engine_core::create::lacks_bridge(&limits, &self.config);
+        if limits.network_of().is_none() && !record.config.network_disabled {
+            let name = limits.network().to_owned();
+            let settings = engine_api::network::EndpointSettings::default();
+            self.check_endpoint(&name, &settings)?;
+            record.networks.insert(name, settings);
+        }
+        record.host = limits;
+        let dir = self.config.data_root.join("build").join(&step.id);
+        std::fs::create_dir_all(&dir)?;
+        Ok(Arc::new(Container::new(dir, record)))
+    }
+
+    fn keep_step(&self, step: KeptStep) -> Result<()> {
+        let mut record = step_record(&step.id, step.config)?;
+        record.name = self.reserve_name("", &step.id)?;
+        record.image_id.clone_from(&record.config.image);
+        record.host = host_config(&step.limits)?;
+        settings::fill_host(&mut record.host, &self.config, host::is_pure_cgroup2());
+        if let Some(code) = step.exit_code {
+            record.state.last_exit_code = i32::try_from(code).unwrap_or(-1);
+            record.state.started_at = record.created;
+            record.state.finished_at = record.created;
+        }
+        let dir = self.container_dir(&step.id);
+        std::fs::create_dir_all(dir.join("mounts"))?;
+        let container = Arc::new(Container::new(dir, record));
+        container
+            .save_new(&self.store.writable_files(&step.id), &self.config.data_root.join("containers"))?;
+        self.containers.insert(container);
+        Ok(())
+    }
+
+    async fn run_in(
+        self: &Arc<Self>,
+        cleanup: &Cleanup,
+        step: Step,
+        output: &StepOutput,
+        mut stop: BoxFuture<'static, ()>,
+    ) -> Result<i64> {
+        let container = &cleanup.container;
+        let mut record = container.record().clone();
+        let mut shim_spec =
+            Spec { log: Log::None, rootfs: step.rootfs, ..self.set_up(container, &mut record).await? };
+        shim_spec.mounts.extend(step.mounts);
+        // Parents before children.
+        shim_spec.mounts.sort_by_key(|mount| mount.target.split('/').count());
+        let prepared = self.runtime.prepare_with_secrets(&shim_spec, &step.secret_env).await;
+        let program = prepared.map_err(|error| super::start::start_error(error).error)?;
+        *cleanup.program.lock().expect("no code panics holding it") = Some(program.clone());
+        let mut session = program.attach(Streams::OUTPUT).await?;
+        program.start().await.map_err(|error| super::start::start_error(error).error)?;
+        if step.has_events {
+            self.emit_container(container, "start");
+        }
+        let code = loop {
+            let chunk = tokio::select! {
+                chunk = session.output.next() => chunk,
+                () = &mut stop => {
+                    drop(session);
+                    kill(&program).await;
+                    return Err(Error::internal("context canceled"));
+                }
+            };
+            match chunk {
+                Ok(Chunk::Stdout(bytes)) => output(StepStream::Stdout, &bytes),
+                Ok(Chunk::Stderr(bytes)) => output(StepStream::Stderr, &bytes),
+                Ok(Chunk::Exit(exit)) => {
+                    program.wait().await;
+                    break exit.code;
+                }
+                Err(_) => break program.wait().await.code,
+            }
+        };
+        if step.has_events {
+            self.emit_container_with(container, "die", &[("exitCode", &code.to_string())]);
+        }
+        Ok(i64::from(code))
+    }
+}
+
+fn step_record(id: &str, mut config: RunConfig) -> Result<Record> {
+    if config.hostname.is_empty() {
+        config.hostname = names::short(id).to_owned();
+    }
+    let command = config.cmd.clone().unwrap_or_default();
+    let (path, args) = command.split_first().ok_or_else(|| Error::bad("No command specified"))?;
+    Ok(Record {
+        id: id.to_owned(),
+        name: names::short(id).to_owned(),
+        created: engine_host::clock::now(),
+        path: path.clone(),
+        args: args.to_vec(),
+        config,
+        ..Record::default()
+    })
+}
+
+fn host_config(options: &BuildOptions) -> Result<HostConfig> {
+    let ulimits: Option<Vec<Ulimit>> = match &options.ulimits {
+        None => None,
+        Some(value) => Some(
+            engine_api::lenient::from_value(value)
+                .map_err(|e| Error::bad(format!("error reading ulimit settings: {e}")))?,
+        ),
+    };
+    Ok(HostConfig {
+        network_mode: options.network_mode.clone(),
+        extra_hosts: Some(options.extra_hosts.clone()).filter(|h| !h.is_empty()),
+        memory: options.memory,
+        memory_swap: options.memory_swap,
+        cpu_shares: options.cpu_shares,
+        cpu_period: options.cpu_period,
+        cpu_quota: options.cpu_quota,
+        cpuset_cpus: options.cpuset_cpus.clone(),
+        cpuset_mems: options.cpuset_mems.clone(),
+        cgroup_parent: options.cgroup_parent.clone(),
+        shm_size: options.shm_size,
+        security_opt: Some(options.security_opt.clone()).filter(|o| !o.is_empty()),
+        ulimits,
+        ..HostConfig::default()
+    })
+}

@@ -1,0 +1,162 @@
+//! Where being faster than Docker would break what was written for Docker.
+//!
+//! Between the start of a program and the moment a client learns of it, Docker takes tens of milliseconds; before
+//! it removes a container of `--rm`, it takes more. Scripts and test suites have come to count on both: they read
+//! the log right after the start, or request a container that has just removed itself. No client is delayed that
+//! waits for the end, or who wants what such a container still has.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use engine_core::record::Record;
+use engine_host::clock;
+use tokio::sync::Notify;
+
+use super::container::Container;
+use super::{BoxFuture, Daemon};
+
+/// How old a program is before its output is expected to be there.
+const OUTPUT: Duration = Duration::from_millis(40);
+/// How old a container of `--rm` gets, unless a client waits for its removal.
+const SHORTEST_LIFE: Duration = Duration::from_millis(300);
+
+/// How long a client waits for the removal of what is in its way.
+const REMOVAL: Duration = Duration::from_secs(10);
+
+/// Counts those who wait for a removal.
+#[derive(Debug, Default)]
+pub(crate) struct RemovalWaiters {
+    count: AtomicUsize,
+    joined: Notify,
+}
+
+/// A client that waits for a removal, until this is dropped.
+pub struct RemovalWaiter<'a>(&'a RemovalWaiters);
+
+impl RemovalWaiters {
+    pub(crate) fn join(&self) -> RemovalWaiter<'_> {
+        self.count.fetch_add(1, Ordering::SeqCst);
+        self.joined.notify_waiters();
+        RemovalWaiter(self)
+    }
+}
+
+impl Drop for RemovalWaiter<'_> {
+    fn drop(&mut self) {
+        self.0.count.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+impl Container {
+    /// What is left until the program has run for `age`.
+    fn younger_than(&self, age: Duration) -> Option<Duration> {
+        let lived = clock::now() - self.record().state.started_at;
+        let lived = Duration::from_nanos(u64::try_from(lived).unwrap_or(u64::MAX));
+        age.checked_sub(lived).filter(|left| !left.is_zero())
+    }
+
+    /// Gives a program that was started just now the time to write, or to end.
+    pub fn first_output(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let alive = self.record().state.is_alive();
+            if let Some(left) = self.younger_than(OUTPUT).filter(|_| alive) {
+                self.wait_at_most(left, |state| !state.is_running()).await;
+            }
+        })
+    }
+
+    /// While the result is kept, an automatic removal is not held back.
+    pub fn expect_removal(&self) -> RemovalWaiter<'_> {
+        self.removal_waiters.join()
+    }
+
+    /// Holds an automatic removal back for those who have yet to request the output.
+    pub(crate) async fn before_removal(&self) {
+        let mut joined = std::pin::pin!(self.removal_waiters.joined.notified());
+        // From here on no one who joins is missed.
+        joined.as_mut().enable();
+        if self.removal_waiters.count.load(Ordering::SeqCst) > 0 {
+            return;
+        }
+        if let Some(left) = self.younger_than(SHORTEST_LIFE) {
+            // Either will do.
+            let _ = tokio::time::timeout(left, joined).await;
+        }
+    }
+}
+
+impl Daemon {
+    /// A container of `--rm` that has ended does not keep its name from others.
+    pub(crate) async fn finish_removal(&self, name: &str) {
+        let name = name.strip_prefix('/').unwrap_or(name);
+        if let Ok(container) = self.containers.find(name)
+            && container.name() == name
+        {
+            finish(&container).await;
+        }
+    }
+
+    /// Nor does it keep a volume or an image.
+    pub(crate) async fn finish_removals(&self, uses: impl Fn(&Record) -> bool) {
+        let all = self.containers.all();
+        for container in all.into_iter().filter(|c| uses(&c.record())) {
+            finish(&container).await;
+        }
+    }
+}
+
+async fn finish(container: &Arc<Container>) {
+    if !container.record().is_leaving() {
+        return;
+    }
+    let _waiter = container.removal_waiters.join();
+    // If it stays, the caller reports the conflict.
+    container.wait_at_most(REMOVAL, |state| state.is_removed() || state.removal_error.is_some()).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn started_now() -> Container {
+        let mut record = Record::default();
+        record.prepared(1, clock::now());
+        Container::new("/nowhere".into(), record)
+    }
+
+    #[tokio::test]
+    async fn who_waits_for_the_removal_gets_it_at_once() {
+        let container = started_now();
+        let waiter = container.removal_waiters.join();
+        let begun = std::time::Instant::now();
+        container.before_removal().await;
+        assert!(begun.elapsed() < SHORTEST_LIFE / 2);
+        drop(waiter);
+        container.before_removal().await;
+        assert!(begun.elapsed() >= SHORTEST_LIFE / 2);
+    }
+
+    #[tokio::test]
+    async fn who_comes_late_cuts_the_wait_short() {
+        let container = started_now();
+        let begun = std::time::Instant::now();
+        let late = async {
+            tokio::task::yield_now().await;
+            container.removal_waiters.join()
+        };
+        let _ = tokio::join!(container.before_removal(), late);
+        assert!(begun.elapsed() < SHORTEST_LIFE / 2);
+    }
+
+    #[tokio::test]
+    async fn an_end_ends_the_wait_for_output() {
+        let container = started_now();
+        container.record().exited(Default::default(), false);
+        let begun = std::time::Instant::now();
+        container.first_output().await;
+        assert!(begun.elapsed() < OUTPUT);
+        container.record().state.started_at -= 1_000_000_000;
+        assert_eq!(container.younger_than(OUTPUT), None);
+    }
+}

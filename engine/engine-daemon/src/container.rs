@@ -1,0 +1,161 @@
+//! One container: what is on disk about it, and what is known while the engine runs.
+
+use std::collections::BTreeMap;
+use std::ops::Deref;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use engine_core::Result;
+use engine_core::lifecycle::State;
+use engine_core::record::Record;
+use engine_data::durable::Survive;
+use engine_data::record_file::RecordFile;
+use engine_runtime::Stats;
+use tokio::sync::watch;
+
+use super::exec::ExecSession;
+
+/// A container.
+pub struct Container {
+    pub(crate) id: String,
+    pub(crate) dir: PathBuf,
+    record: Mutex<Record>,
+    file: RecordFile,
+    /// Wakes the tasks that wait for a state.
+    changed: watch::Sender<()>,
+    /// Held by what changes the container's life: start, stop's end, remove, rename, update.
+    pub(crate) lifecycle: tokio::sync::Mutex<()>,
+    /// The connection to the shim, from the start to the clean-up. Only the record says whether it runs.
+    program: Mutex<Option<engine_runtime::Container>>,
+    pub(crate) execs: Mutex<BTreeMap<String, Arc<ExecSession>>>,
+    /// What must go when the program ends: published ports, names, addresses.
+    pub(crate) network: Mutex<Option<super::sandbox::Sandbox>>,
+    pub(crate) removal_waiters: super::compat_delay::RemovalWaiters,
+    /// Clients that wait for the next program.
+    pub(crate) attachers: super::attach::Attachers,
+    /// How often the running program was short of memory, as far as clients were notified.
+    pub(crate) shortages: AtomicU64,
+    /// Ends the health check of the running program.
+    pub(crate) health_task: Mutex<Option<tokio::task::AbortHandle>>,
+}
+
+impl Container {
+    pub(crate) fn new(dir: PathBuf, record: Record) -> Container {
+        Container {
+            id: record.id.clone(),
+            file: RecordFile::new(dir.clone()),
+            dir,
+            record: Mutex::new(record),
+            changed: watch::Sender::new(()),
+            lifecycle: tokio::sync::Mutex::default(),
+            program: Mutex::default(),
+            execs: Mutex::default(),
+            network: Mutex::default(),
+            removal_waiters: super::compat_delay::RemovalWaiters::default(),
+            attachers: super::attach::Attachers::default(),
+            shortages: AtomicU64::new(0),
+            health_task: Mutex::default(),
+        }
+    }
+
+    pub fn id(&self) -> &str {
+        &self.id
+    }
+
+    /// The directory of its record, its log and the files of its network.
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// What is on record. It is locked meanwhile: hold it only for a moment, never across an await.
+    pub fn view(&self) -> impl Deref<Target = Record> + '_ {
+        self.record()
+    }
+
+    /// The same, to change it.
+    pub(crate) fn record(&self) -> MutexGuard<'_, Record> {
+        self.record.lock().expect("no code panics holding it")
+    }
+
+    pub fn name(&self) -> String {
+        self.record().name.clone()
+    }
+
+    /// The program, while the container is alive. Takes the record's lock.
+    pub(crate) fn program(&self) -> Option<engine_runtime::Container> {
+        let alive = self.record().state.is_alive();
+        self.program.lock().expect("no code panics holding it").clone().filter(|_| alive)
+    }
+
+    /// The same for requests that fail without one.
+    pub(crate) fn running_program(&self) -> Result<engine_runtime::Container> {
+        self.program().ok_or_else(|| self.record().not_running())
+    }
+
+    /// The PID of its first process and what its cgroup uses; `None` when it does not run.
+    pub fn usage(&self) -> Result<Option<(i32, Stats)>> {
+        let Some(program) = self.program() else { return Ok(None) };
+        Ok(Some((program.pid(), program.stats()?)))
+    }
+
+    /// Its processes, by the host's PIDs.
+    pub fn pids(&self) -> Result<Vec<i32>> {
+        self.record().check_alive()?;
+        Ok(self.running_program()?.pids()?)
+    }
+
+    /// The IDs of the exec sessions that have not ended.
+    pub fn open_execs(&self) -> Vec<String> {
+        let execs = self.execs.lock().expect("no code panics holding it");
+        execs.values().filter(|exec| exec.exit_code().is_none()).map(|exec| exec.id.clone()).collect()
+    }
+
+    pub(super) fn set_program(&self, program: Option<engine_runtime::Container>) {
+        *self.program.lock().expect("no code panics holding it") = program;
+    }
+
+    /// Waits for a state, and returns it.
+    pub async fn wait_until(&self, reached: impl Fn(&State) -> bool) -> State {
+        let mut changed = self.changed.subscribe();
+        loop {
+            let state = self.record().state.clone();
+            if reached(&state) || changed.changed().await.is_err() {
+                return state;
+            }
+        }
+    }
+
+    /// Whether a state was reached in time.
+    pub async fn wait_at_most(&self, limit: Duration, reached: impl Fn(&State) -> bool) -> bool {
+        tokio::time::timeout(limit, self.wait_until(reached)).await.is_ok()
+    }
+
+    pub(super) fn wake_waiters(&self) {
+        self.changed.send_replace(());
+    }
+
+    /// Writes the record to disk.
+    pub(crate) fn save(&self, survive: Survive) -> std::io::Result<()> {
+        self.file.write(&self.record, survive)
+    }
+
+    /// Writes the record for the first time. It outlives a power cut, and so do the files it relies on.
+    pub(crate) fn save_new(&self, relies_on: &[PathBuf], parent: &Path) -> std::io::Result<()> {
+        self.file.create(&self.record, relies_on, parent)
+    }
+
+    /// Writes the record; what fails is logged, because the state in memory is right all the same.
+    pub(crate) fn save_state(&self) {
+        let removed = self.record().state.is_removed();
+        if !removed && let Err(error) = self.save(Survive::Crash) {
+            tracing::error!(container = %self.id, %error, "could not save the container's state");
+        }
+    }
+
+    /// Where the log is, for the json-file driver.
+    pub fn log_path(&self) -> PathBuf {
+        self.dir.join(format!("{}-json.log", self.id))
+    }
+}

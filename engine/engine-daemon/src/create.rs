@@ -1,0 +1,283 @@
+//! Making a container: checked, complete, and on disk before it is answered.
+//!
+//! A create waits up to five seconds until a fresh image and filled volumes are synced, so that what was
+//! acknowledged survives a power cut.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine_api::host_config::HostConfig;
+use engine_api::network::EndpointSettings;
+use engine_core::create::{Assigned, CreateRequest, Plan};
+use engine_core::mounts::{self, Planned};
+use engine_core::record::Mounted;
+use engine_core::{Error, Result, names};
+use engine_data::volumes::{Backing, Volume};
+use engine_data::{durable, layout};
+use engine_host::host::LocalSystem;
+use engine_host::{clock, random};
+use engine_image::{Image, Platform, RunConfig};
+
+use super::container::Container;
+use super::{BoxFuture, Daemon};
+
+/// How long a creation waits for what the container needs to reach the disk: an image that was made a moment ago, and
+/// volumes that were filled from it.
+const DATA_SYNC: Duration = Duration::from_secs(5);
+
+/// Directories on the file systems of the volumes that were filled.
+type Filled = BTreeSet<PathBuf>;
+
+/// A container, and what could not be had as requested.
+#[non_exhaustive]
+pub struct Created {
+    pub container: Arc<Container>,
+    pub warnings: Vec<String>,
+}
+
+impl Daemon {
+    /// Creates a container from a local image, which must be for `platform` if one is given.
+    pub fn create(
+        self: &Arc<Self>,
+        request: CreateRequest,
+        platform: Option<Platform>,
+    ) -> BoxFuture<'_, Result<Created>> {
+        Box::pin(async move {
+            self.finish_removal(&request.name).await;
+            let daemon = self.clone();
+            // On a task of its own: a client that hangs up must not leave half a container.
+            let made = tokio::task::spawn_blocking(move || daemon.create_blocking(request, platform)).await;
+            made.map_err(|e| Error::internal(format!("creating the container failed: {e}")))?
+        })
+    }
+
+    fn create_blocking(
+        self: &Arc<Self>,
+        mut request: CreateRequest,
+        platform: Option<Platform>,
+    ) -> Result<Created> {
+        request.check(&LocalSystem)?;
+        let image = match request.config.image.as_str() {
+            "" => None,
+            name => Some(self.image_for(name, platform.as_ref())?),
+        };
+        let of_image = image.as_ref().and_then(|image| image.config.config.as_ref());
+        request.complete(of_image.unwrap_or(&RunConfig::default()), &self.config, &LocalSystem)?;
+        let id = random::id();
+        let name = self.reserve_name(&request.name, &id)?;
+        let mut made = self.make(&id, &name, request, image.as_deref());
+        if let (Ok(created), Some(image), None) = (&mut made, &image, platform) {
+            created.warnings.extend(foreign_platform(&image.config.platform()));
+        }
+        if made.is_err() {
+            self.containers.release(&name);
+            self.store.remove_writable(&id);
+            // It may never have been made.
+            let _ = std::fs::remove_dir_all(self.container_dir(&id));
+        }
+        made
+    }
+
+    pub(super) fn reserve_name(&self, requested: &str, id: &str) -> Result<String> {
+        let shown = requested;
+        let requested = requested.strip_prefix('/').unwrap_or(requested);
+        if !shown.is_empty() {
+            if !names::is_valid(requested) {
+                return Err(Error::bad(format!(
+                    "Invalid container name ({shown}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed"
+                )));
+            }
+            self.containers.reserve(requested, id)?;
+            return Ok(requested.to_owned());
+        }
+        for attempt in 0..10 {
+            let name = random::name(attempt);
+            if self.containers.reserve(&name, id).is_ok() {
+                return Ok(name);
+            }
+        }
+        let name = names::short(id).to_owned();
+        self.containers.reserve(&name, id)?;
+        Ok(name)
+    }
+
+    /// Looks up the containers that a request names.
+    fn resolve_containers(&self, host: &mut HostConfig) -> Result<()> {
+        if let Some(other) = host.network_of() {
+            // One that is not there yet is looked for at the start.
+            if let Ok(other) = self.containers.find(other) {
+                host.network_mode = format!("container:{}", other.id);
+            }
+        }
+        for mode in [&host.pid_mode, &host.ipc_mode] {
+            if let Some(other) = mode.strip_prefix("container:") {
+                // Not "not found": for that, clients would pull the image.
+                self.containers.find(other).map_err(|e| Error::bad(e.message))?;
+            }
+        }
+        self.resolve_links(host)
+    }
+
+    fn make(
+        &self,
+        id: &str,
+        name: &str,
+        mut request: CreateRequest,
+        image: Option<&Image>,
+    ) -> Result<Created> {
+        self.resolve_containers(&mut request.host)?;
+        let assigned = Assigned {
+            id: id.to_owned(),
+            name: name.to_owned(),
+            image_id: image.map(|image| image.id.to_string()).unwrap_or_default(),
+            now: clock::now(),
+            networks: self.planned_networks(&request)?,
+            inherited: self.inherited_mounts(&request.host)?,
+        };
+        let Plan { mut record, mounts: mut planned, warnings } =
+            request.plan(assigned, &self.config, &LocalSystem)?;
+        self.resolve_image_mounts(id, &mut planned)?;
+        // Synced below, together with the container's own record.
+        self.store.create_writable(id, image.map(|i| &i.id), false)?;
+        layout::note(&self.config.data_root, id)?;
+        for Planned { mount, .. } in planned.iter_mut().filter(|planned| planned.mount.kind == "tmpfs") {
+            self.inherit_mode(id, mount)?;
+        }
+        let of_image = image.and_then(|i| i.config.config.as_ref()).map_or("", |c| c.working_dir.as_str());
+        if record.config.working_dir != of_image {
+            self.make_working_dir(id, &record.config.working_dir)?;
+        }
+        let (mounts, filled) = self.make_volumes(id, planned)?;
+        record.mounts = mounts;
+        // A container that outlives a power cut needs both.
+        if let Some(image) = image.filter(|_| !record.host.auto_remove) {
+            self.store.settle(&image.config.rootfs.diff_ids, DATA_SYNC);
+        }
+        for directory in filled.iter().filter(|_| !record.host.auto_remove) {
+            durable::sync_filesystem(directory, DATA_SYNC);
+        }
+
+        let dir = self.container_dir(id);
+        std::fs::create_dir_all(dir.join("mounts"))?;
+        let container = Arc::new(Container::new(dir, record));
+        // The names of both directories must survive as well.
+        container.save_new(&self.store.writable_files(id), &self.config.data_root.join("containers"))?;
+        self.containers.insert(container.clone());
+        self.emit_container(&container, "create");
+        Ok(Created { container, warnings })
+    }
+
+    fn inherited_mounts(&self, host: &HostConfig) -> Result<Vec<Mounted>> {
+        let mut inherited: Vec<Mounted> = Vec::new();
+        for spec in host.volumes_from.iter().flatten() {
+            let (name, rw) = mounts::split_volumes_from(spec).map_err(Error::bad)?;
+            // Not "not found": for that, clients would pull the image.
+            let other = self.containers.find(name).map_err(|e| Error::bad(e.message))?;
+            for mount in &other.record().mounts {
+                let mount = Mounted { rw: mount.rw && rw, no_copy: true, ..mount.clone() };
+                inherited.retain(|m| m.target != mount.target);
+                inherited.push(mount);
+            }
+        }
+        Ok(inherited)
+    }
+
+    /// Makes the volumes that are missing and fills empty ones from the image.
+    fn make_volumes(&self, id: &str, planned: Vec<Planned>) -> Result<(Vec<Mounted>, Filled)> {
+        let mut made = Vec::new();
+        let done = self.try_make_volumes(id, planned, &mut made);
+        if done.is_err() {
+            for name in &made {
+                // One that stays is found by `docker volume prune`.
+                let _ = self.volumes.remove(name);
+            }
+        }
+        done
+    }
+
+    fn try_make_volumes(
+        &self,
+        id: &str,
+        planned: Vec<Planned>,
+        made: &mut Vec<String>,
+    ) -> Result<(Vec<Mounted>, Filled)> {
+        let (mut mounts, mut filled) = (Vec::new(), Filled::new());
+        for Planned { mut mount, labels, options } in planned {
+            if mount.kind == "volume" {
+                let wanted = Volume {
+                    name: mount.name.clone(),
+                    labels,
+                    options,
+                    anonymous: mount.anonymous,
+                    ..Volume::default()
+                };
+                let (volume, new) = self.create_volume(wanted)?;
+                if new {
+                    made.push(volume.name.clone());
+                }
+                mount.source = self.volumes.data_dir(&volume.name);
+                mount.name.clone_from(&volume.name);
+                let directory = match volume.backing() {
+                    Backing::Bind(path) => path,
+                    _ => mount.source.clone(),
+                };
+                let mut can_fill = !mount.no_copy && !volume.has_flag("ro", "rw");
+                let mut _held = None;
+                if can_fill && volume.has_filesystem() {
+                    // Its server is not called for nothing.
+                    can_fill = self.image_has_directory(id, &mount.target)?;
+                    _held = can_fill.then(|| self.hold_volumes(std::slice::from_ref(&mount))).transpose()?;
+                }
+                // A start reports a directory that is missing.
+                if can_fill && directory.is_dir() && self.copy_up(id, &mount, &directory)? {
+                    filled.insert(if directory == mount.source {
+                        self.volumes.root().into()
+                    } else {
+                        directory
+                    });
+                }
+            }
+            mounts.push(mount);
+        }
+        Ok((mounts, filled))
+    }
+
+    /// Files can be copied there before the first start. An image has its own already.
+    fn make_working_dir(&self, id: &str, path: &str) -> Result<()> {
+        let Some(writable) = self.store.writable(id) else { return Ok(()) };
+        let place = self.container_dir(id).join("mounts");
+        std::fs::create_dir_all(&place)?;
+        match engine_runtime::mount_root(&super::resolve::overlay(&writable, false), &[], &place)?
+            .make_directory(path)
+        {
+            // The start refuses it, as the end of a run that never was.
+            Err(error) if matches!(error.kind(), ErrorKind::NotADirectory | ErrorKind::AlreadyExists) => {
+                Ok(())
+            }
+            made => Ok(made.map(drop)?),
+        }
+    }
+
+    /// What the container will be connected to when it starts.
+    fn planned_networks(&self, request: &CreateRequest) -> Result<BTreeMap<String, EndpointSettings>> {
+        let networks = request.networks(|called| self.network_name(called))?;
+        // A network may be created between now and the start, which checks again.
+        for (name, settings) in networks.iter().filter(|(name, _)| self.networks.find(name).is_ok()) {
+            self.check_endpoint(name, settings)?;
+        }
+        Ok(networks)
+    }
+}
+
+/// The warning for an image that this machine probably cannot run.
+fn foreign_platform(image: &Platform) -> Option<String> {
+    let here = Platform::best_here();
+    (!image.architecture.is_empty() && !here.runs(image)).then(|| {
+        format!(
+            "The requested image's platform ({image}) does not match the detected host platform ({here}) and no specific platform was requested"
+        )
+    })
+}

@@ -1,0 +1,315 @@
+//! Further processes in running containers.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use engine_api::container::ExecConfig;
+use engine_core::record::Record;
+use engine_core::{Error, Result, failure};
+use engine_host::random;
+use engine_runtime::spec::ExecSpec;
+use engine_runtime::{Chunk, RuntimeError, SessionStream, Streams};
+
+use super::container::Container;
+use super::{BoxFuture, Daemon};
+
+/// How many finished sessions of a container can be inspected.
+const KEPT: usize = 128;
+
+/// One exec session.
+pub struct ExecSession {
+    pub(crate) id: String,
+    container: String,
+    config: ExecConfig,
+    user: String,
+    /// Said at the start, after the session was made.
+    console_size: Mutex<Option<[u16; 2]>>,
+    state: Mutex<ExecState>,
+}
+
+/// How far an exec session is.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct ExecState {
+    started: bool,
+    pub running: bool,
+    pub exit_code: Option<i32>,
+    pub pid: i32,
+}
+
+impl ExecSession {
+    fn state(&self) -> std::sync::MutexGuard<'_, ExecState> {
+        self.state.lock().expect("no code panics holding it")
+    }
+
+    pub fn id(&self) -> &str {
+        &self.id
+    }
+
+    pub fn container_id(&self) -> &str {
+        &self.container
+    }
+
+    pub fn config(&self) -> &ExecConfig {
+        &self.config
+    }
+
+    /// Who runs it: the session's own user, else the container's.
+    pub fn user(&self) -> &str {
+        &self.user
+    }
+
+    pub fn status(&self) -> ExecState {
+        self.state().clone()
+    }
+
+    pub(crate) fn exit_code(&self) -> Option<i32> {
+        self.state().exit_code
+    }
+
+    /// Reserves the session's only start for the caller.
+    pub fn claim(&self) -> Result<()> {
+        let mut state = self.state();
+        if state.exit_code.is_some() {
+            return Err(Error::conflict(format!("exec command {} has already run", self.id)));
+        }
+        if std::mem::replace(&mut state.started, true) {
+            return Err(Error::conflict(format!("exec command {} is already running", self.id)));
+        }
+        state.running = true;
+        Ok(())
+    }
+
+    /// Rows and columns of the terminal.
+    pub fn set_console_size(&self, size: [u16; 2]) {
+        *self.console_size.lock().expect("no code panics holding it") = Some(size);
+    }
+}
+
+impl Daemon {
+    /// `shown` is what the user called the container.
+    pub fn create_exec(
+        &self,
+        container: &Container,
+        shown: &str,
+        config: ExecConfig,
+    ) -> Result<Arc<ExecSession>> {
+        if config.cmd.is_empty() {
+            return Err(Error::bad("No exec command specified"));
+        }
+        check_can_exec(&container.record(), shown)?;
+        let user = match config.user.as_str() {
+            "" => container.record().config.user.clone(),
+            own => own.to_owned(),
+        };
+        let session = Arc::new(ExecSession {
+            user,
+            console_size: Mutex::new(config.console_size),
+            id: random::id(),
+            container: container.id.clone(),
+            config,
+            state: Mutex::default(),
+        });
+        let mut execs = container.execs.lock().expect("no code panics holding it");
+        if execs.len() >= KEPT
+            && let Some(old) = execs.iter().find(|(_, e)| e.exit_code().is_some()).map(|(id, _)| id.clone())
+        {
+            execs.remove(&old);
+            self.execs.lock().expect("no code panics holding it").remove(&old);
+        }
+        execs.insert(session.id.clone(), session.clone());
+        self.execs.lock().expect("no code panics holding it").insert(session.id.clone(), session.clone());
+        drop(execs);
+        let action = format!("exec_create: {}", action_text(&session));
+        self.emit_container_with(container, &action, &[("execID", &session.id)]);
+        Ok(session)
+    }
+
+    pub fn find_exec(&self, id: &str) -> Result<Arc<ExecSession>> {
+        let found = self.execs.lock().expect("no code panics holding it").get(id).cloned();
+        found.ok_or_else(|| Error::missing(format!("No such exec instance: {id}")))
+    }
+
+    /// Checks what can be said before the connection is taken over.
+    pub fn check_exec_start(&self, session: &ExecSession) -> Result<Arc<Container>> {
+        let container = self.containers.find(&session.container)?;
+        check_can_exec(&container.record(), &session.container)?;
+        Ok(container)
+    }
+
+    async fn start_exec(&self, container: &Container, session: &ExecSession) -> Result<SessionStream> {
+        session.claim()?;
+        self.start_claimed_exec(container, session, Streams::OUTPUT).await
+    }
+
+    /// Runs a session without a client, and discards its output.
+    pub fn start_detached_exec(
+        self: &Arc<Self>,
+        container: Arc<Container>,
+        session: Arc<ExecSession>,
+    ) -> BoxFuture<'static, Result<()>> {
+        let daemon = self.clone();
+        Box::pin(async move {
+            let stream = daemon.start_exec(&container, &session).await?;
+            // Reads the session to its end, which comes with the container's at the latest.
+            tokio::spawn(
+                async move { daemon.drain_exec(&container, &session, stream, 0, &mut Vec::new()).await },
+            );
+            Ok(())
+        })
+    }
+
+    /// Notes the end of a session whose client has left, on a task of its own.
+    pub fn follow_exec(self: &Arc<Self>, container: Arc<Container>, session: Arc<ExecSession>) {
+        let daemon = self.clone();
+        tokio::spawn(async move {
+            let Some(program) = container.program() else { return };
+            let code = loop {
+                match program.exec_state(&session.id).await {
+                    Ok(Some(exit)) => break exit.code,
+                    Ok(None) => tokio::time::sleep(Duration::from_millis(250)).await,
+                    Err(_) => break 137,
+                }
+            };
+            daemon.note_exec_end(&container, &session, code);
+        });
+    }
+
+    /// Runs a session after [`ExecSession::claim`]. The caller reads the streams to their end and calls
+    /// [`Daemon::note_exec_end`], or else [`Daemon::follow_exec`].
+    pub fn start_claimed_exec<'a>(
+        &'a self,
+        container: &'a Container,
+        session: &'a ExecSession,
+        streams: Streams,
+    ) -> BoxFuture<'a, Result<SessionStream>> {
+        Box::pin(async move {
+            let not_started = |_: &Error| self.note_exec_end(container, session, 126);
+            let program = container.running_program().inspect_err(not_started)?;
+            let size = *session.console_size.lock().expect("no code panics holding it");
+            let record = container.record().clone();
+            let process = self
+                .process(&record, |context| context.exec(&record, &session.config, size))
+                .inspect_err(not_started)?;
+            let action = format!("exec_start: {}", action_text(session));
+            self.emit_container_with(container, &action, &[("execID", &session.id)]);
+            let exec = ExecSpec { id: session.id.clone(), process, stdin: streams.stdin };
+            let started = match exec.process.cwd.starts_with('/') || exec.process.cwd.is_empty() {
+                true => program.exec(exec, streams).await,
+                false => Err(RuntimeError::Start { code: 126, message: failure::RELATIVE_CWD.into() }),
+            };
+            match started {
+                Ok((pid, stream)) => {
+                    session.state().pid = pid;
+                    stream.ok_or_else(|| Error::internal("the exec session has no stream"))
+                }
+                Err(error) => {
+                    let code =
+                        if matches!(&error, RuntimeError::Start { code: 127, .. }) { 127 } else { 126 };
+                    self.note_exec_end(container, session, code);
+                    Err(exec_failure(error))
+                }
+            }
+        })
+    }
+
+    /// Notes how a session ended.
+    pub fn note_exec_end(&self, container: &Container, session: &ExecSession, code: i32) {
+        {
+            let mut state = session.state();
+            if state.exit_code.is_some() {
+                return;
+            }
+            state.running = false;
+            state.exit_code = Some(code);
+        }
+        let code = code.to_string();
+        self.emit_container_with(container, "exec_die", &[("execID", &session.id), ("exitCode", &code)]);
+    }
+
+    /// Runs a session to its end without a client. At most `limit` bytes of its output go to `kept`.
+    pub(crate) async fn run_exec(
+        &self,
+        container: &Container,
+        session: &ExecSession,
+        limit: usize,
+        kept: &mut Vec<u8>,
+    ) -> Result<i32> {
+        let stream = self.start_exec(container, session).await?;
+        self.drain_exec(container, session, stream, limit, kept).await
+    }
+
+    async fn drain_exec(
+        &self,
+        container: &Container,
+        session: &ExecSession,
+        mut stream: SessionStream,
+        limit: usize,
+        kept: &mut Vec<u8>,
+    ) -> Result<i32> {
+        loop {
+            match stream.output.next().await {
+                Ok(Chunk::Stdout(bytes) | Chunk::Stderr(bytes)) => {
+                    let room = limit.saturating_sub(kept.len()).min(bytes.len());
+                    kept.extend_from_slice(&bytes[..room]);
+                }
+                Ok(Chunk::Exit(exit)) => {
+                    self.note_exec_end(container, session, exit.code);
+                    return Ok(exit.code);
+                }
+                Err(error) => {
+                    self.note_exec_end(container, session, 137);
+                    return Err(error.into());
+                }
+            }
+        }
+    }
+
+    /// The container's program has ended, and every session with it. One that never began is forgotten.
+    pub(crate) fn end_execs(&self, container: &Container) {
+        let mut execs = container.execs.lock().expect("no code panics holding it");
+        let sessions: Vec<_> = execs.values().cloned().collect();
+        let mut all = self.execs.lock().expect("no code panics holding it");
+        for unstarted in sessions.iter().filter(|session| !session.state().started) {
+            execs.remove(&unstarted.id);
+            all.remove(&unstarted.id);
+        }
+        drop((execs, all));
+        for session in sessions {
+            let running = session.state().running;
+            if running {
+                self.note_exec_end(container, &session, 137);
+            }
+        }
+    }
+
+    pub(crate) fn forget_execs(&self, container: &Container) {
+        let own = std::mem::take(&mut *container.execs.lock().expect("no code panics holding it"));
+        let mut all = self.execs.lock().expect("no code panics holding it");
+        for id in own.keys() {
+            all.remove(id);
+        }
+    }
+}
+
+/// The program, a space, and its arguments: a program without any leaves the space.
+fn action_text(session: &ExecSession) -> String {
+    let (program, arguments) = session.config.cmd.split_first().expect("checked when it was made");
+    format!("{program} {}", arguments.join(" "))
+}
+
+fn check_can_exec(record: &Record, shown: &str) -> Result<()> {
+    if record.state.is_paused() {
+        return Err(Error::conflict(format!(
+            "Container {shown} is paused, unpause the container before exec"
+        )));
+    }
+    record.check_alive()
+}
+
+fn exec_failure(error: RuntimeError) -> Error {
+    match error {
+        RuntimeError::Start { message, .. } => failure::of_exec(message),
+        other => other.into(),
+    }
+}

@@ -1,0 +1,164 @@
+//! Local images: finding, tagging and removing them, and moving them in and out as archives.
+
+use std::io::Write as _;
+use std::sync::Arc;
+
+use engine_core::{Error, Result};
+use engine_image::pipe::{PipeReader, PipeWriter};
+use engine_image::{
+    Event, Image, ImageId, ImportOptions, Platform, Reference, Removed, SaveItem, Sink, Store, Usage,
+};
+
+use super::events::attributes;
+use super::image_mounts::uses_image;
+use super::{BoxFuture, Daemon, blocking};
+
+impl Daemon {
+    /// The image store, for reading and for builds.
+    pub fn image_store(&self) -> &Store {
+        &self.store
+    }
+
+    /// Looks up an image, which must be for `platform` if one is given.
+    pub fn image_for(&self, name: &str, platform: Option<&Platform>) -> Result<Arc<Image>> {
+        let image = self.store.lookup(name)?;
+        let own = image.config.platform();
+        if let Some(wanted) = platform.filter(|wanted| !wanted.runs(&own)) {
+            // Not found: clients pull the right one then.
+            return Err(Error::missing(format!(
+                "image with reference {name} was found but does not match the specified platform: wanted {wanted}, actual: {own}"
+            )));
+        }
+        Ok(image)
+    }
+
+    /// The containers that are of an image or mount it.
+    pub fn users_of_image(&self, id: &ImageId) -> Vec<Usage> {
+        let text = id.to_string();
+        let all = self.containers.all().into_iter().filter(|c| uses_image(&c.record(), &text));
+        all.map(|c| Usage { container: c.id.clone(), running: c.record().state.is_running() }).collect()
+    }
+
+    /// Gives the image `name` a further name. Blocking.
+    pub fn tag_image(&self, name: &str, reference: &Reference) -> Result<()> {
+        let id = self.store.lookup(name)?.id;
+        self.store.tag(&id, reference)?;
+        self.emit_image("tag", &id, &reference.to_string());
+        Ok(())
+    }
+
+    /// Removes a name, and the image with its last one. `prune` also removes parents without a name.
+    pub fn remove_image<'a>(
+        self: &'a Arc<Self>,
+        name: &'a str,
+        platform: Option<Platform>,
+        force: bool,
+        prune: bool,
+    ) -> BoxFuture<'a, Result<Vec<Removed>>> {
+        Box::pin(async move {
+            let id = self.image_for(name, platform.as_ref())?.id;
+            self.finish_removals(|record| record.image_id == id.to_string()).await;
+            let (daemon, name) = (self.clone(), name.to_owned());
+            let removed = blocking(move || {
+                let used = |id: &ImageId| daemon.users_of_image(id);
+                Ok(daemon.store.remove(&name, force, prune, &used)?)
+            })
+            .await?;
+            self.emit_removed(Some(&id), &removed);
+            Ok(removed)
+        })
+    }
+
+    /// Removes the wanted images that no container uses: those without a name, or `all`. Also returns the bytes
+    /// freed. Blocking.
+    pub fn prune_images(&self, all: bool, wanted: &dyn Fn(&Image) -> bool) -> (Vec<Removed>, u64) {
+        let used = |id: &ImageId| self.users_of_image(id);
+        let (removed, freed) = self.store.prune(all, wanted, &used);
+        self.emit_removed(None, &removed);
+        self.emit_pruned("image", freed);
+        (removed, freed)
+    }
+
+    fn emit_removed(&self, image: Option<&ImageId>, removed: &[Removed]) {
+        for one in removed {
+            match (one, image) {
+                (Removed::Untagged(_), Some(id)) => self.emit_image("untag", id, &id.to_string()),
+                (Removed::Deleted(id), _) => {
+                    let text = id.to_string();
+                    // Layers are reported with images; only images have been known by an id.
+                    if image.is_none_or(|i| i.to_string() == text) {
+                        self.events.emit("image", "delete", &text, attributes([("name", &text)]));
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Adds the images of an archive. One that cannot be loaded is reported to `sink`, where clients look for it.
+    pub fn load_images(
+        &self,
+        archive: PipeReader,
+        platform: Option<Platform>,
+        quiet: bool,
+        sink: Arc<dyn Sink>,
+    ) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let (store, reporter) = (self.store.clone(), sink.clone());
+            let work = move || store.load_for(archive, platform, quiet, &*reporter).map_err(Error::from);
+            match tokio::task::spawn_blocking(work).await.map_err(|e| Error::internal(e.to_string()))? {
+                Ok(ids) => {
+                    for id in ids {
+                        self.sync_image(id).await?;
+                        self.emit_image("load", &id, &id.to_string());
+                    }
+                }
+                Err(error) => sink.event(Event::Error { message: error.message, code: None }),
+            }
+            Ok(())
+        })
+    }
+
+    /// Creates an image from an archive of files.
+    pub fn import_image(
+        &self,
+        tree: PipeReader,
+        options: ImportOptions,
+        sink: Arc<dyn Sink>,
+    ) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let (store, reference) = (self.store.clone(), options.reference.clone());
+            let work = move || store.import(tree, &options, &*sink).map_err(Error::from);
+            let id =
+                tokio::task::spawn_blocking(work).await.map_err(|e| Error::internal(e.to_string()))??;
+            self.sync_image(id).await?;
+            if let Some(reference) = reference {
+                self.emit_image("tag", &id, &reference.familiar_name());
+            }
+            self.emit_image("import", &id, &id.to_string());
+            Ok(())
+        })
+    }
+
+    /// Writes what [`Store::plan_save`] found for `names`, on a thread that ends with the archive or its reader.
+    pub fn save_images(&self, names: &[String], items: Vec<SaveItem>, mut out: PipeWriter) {
+        let store = self.store.clone();
+        let ids: Vec<_> =
+            names.iter().filter_map(|name| store.lookup(name).ok()).map(|image| image.id).collect();
+        tokio::task::spawn_blocking(move || match store.save(&items, &mut out) {
+            // A receiver that is gone needs no end.
+            Ok(()) => drop(out.flush()),
+            Err(error) => out.fail(std::io::Error::other(error.report())),
+        });
+        for id in ids {
+            self.emit_image("save", &id, &id.to_string());
+        }
+    }
+
+    /// A request ends only once its image would outlive a power cut.
+    pub(crate) async fn sync_image(&self, id: ImageId) -> Result<()> {
+        let store = self.store.clone();
+        let synced = tokio::task::spawn_blocking(move || store.sync_image(&id)).await;
+        Ok(synced.map_err(|error| Error::from_error(&error))??)
+    }
+}

@@ -1,0 +1,284 @@
+//! The container engine as a library: its containers, images, networks and volumes.
+//!
+//! A front end holds one [`Daemon`] and translates a protocol into its methods; engined has one for the Docker API
+//! and one for BuildKit. Nothing here listens on a socket or shapes a response. Front ends read the stores through
+//! [`Daemon::image_store`], [`Daemon::volume_store`] and [`Container::view`], and change them only through methods,
+//! which keep the order of locks and emit the events.
+//!
+//! Public methods return a [`BoxFuture`] instead of being `async`, because the body of an `async fn` is compiled again
+//! in each crate that awaits it. Methods marked "Blocking" belong in [`blocking`].
+//!
+//! The program must also serve as the [`log_forwarder`]. engined's integration tests cover this crate.
+
+mod addresses;
+mod archive;
+mod attach;
+mod build;
+mod compat_delay;
+mod connect;
+mod container;
+mod containers;
+mod copy_up;
+mod create;
+mod dns;
+mod effects;
+mod events;
+mod exec;
+mod firewall;
+mod health;
+mod image_mounts;
+mod images;
+mod legacy_tables;
+mod links;
+pub mod log_forwarder;
+mod netfiles;
+mod networks;
+mod node;
+mod overlays;
+mod publish;
+mod registry;
+mod reload;
+mod remove;
+mod resolve;
+mod restore;
+mod sandbox;
+mod seccomp;
+mod shutdown;
+mod stale;
+mod start;
+mod stop;
+mod swarm;
+mod sweep;
+mod task_files;
+mod update;
+mod volume_mounts;
+mod volumes;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, RwLock};
+use std::time::Duration;
+
+use anyhow::Context;
+use engine_core::{Error, Result, settings};
+use engine_data::volumes::Volumes;
+use engine_data::{identity, layout};
+use engine_host::host;
+use engine_image::Store;
+use engine_options::{BuilderConfig, Config};
+use engine_runtime::{Runtime, RuntimeConfig, ShimProgram};
+
+pub use archive::{Extract, PathStat};
+pub use attach::Attached;
+pub use compat_delay::RemovalWaiter;
+pub use container::Container;
+pub use create::Created;
+pub use engine_build::BoxFuture;
+pub use events::Event;
+pub use exec::{ExecSession, ExecState};
+pub use networks::{NetRecord, Role};
+pub use reload::Live;
+pub use shutdown::Ending;
+pub use swarm::SWARM_EVENT_TYPES;
+pub use update::Commit;
+
+/// As of `nice`.
+const LOWEST_PRIORITY: i32 = 19;
+
+/// How long an engine that just started serves before it makes networks that no client requested.
+const FIRST_CALLS: Duration = Duration::from_secs(1);
+
+/// One engine.
+pub struct Daemon {
+    config: Config,
+    id: String,
+    events: events::Events,
+    swarm: engine_swarm::Swarm,
+    containers: containers::Containers,
+    volumes: Volumes,
+    store: Store,
+    build_cache: Arc<engine_build::solve::Cache>,
+    runtime: Runtime,
+    networks: networks::Networks,
+    live: RwLock<Arc<Live>>,
+    execs: Mutex<BTreeMap<String, Arc<ExecSession>>>,
+    health_checks: AtomicU64,
+    health_failures: AtomicU64,
+    seccomp: seccomp::Profiles,
+    stopping: AtomicBool,
+}
+
+/// What the engine has counted since it started.
+#[non_exhaustive]
+pub struct Counters {
+    pub events: u64,
+    /// Those subscribed to events now.
+    pub subscribers: usize,
+    pub health_checks: u64,
+    pub health_failures: u64,
+}
+
+impl Daemon {
+    /// Opens what is on disk and takes over what runs.
+    pub fn open(config: Config, builder: &BuilderConfig) -> BoxFuture<'_, anyhow::Result<Arc<Daemon>>> {
+        Box::pin(Daemon::take_over(config, builder))
+    }
+
+    async fn take_over(config: Config, builder: &BuilderConfig) -> anyhow::Result<Arc<Daemon>> {
+        settings::check_log(&config.log_driver, &config.log_opts)
+            .map_err(|problem| anyhow::anyhow!("failed to set log opts: {problem}"))?;
+        let seccomp = seccomp::Profiles::load(&config, host::kernel_version())?;
+        let root = &config.data_root;
+        let id = identity::engine_id(root)?;
+        std::fs::create_dir_all(root.join("containers"))
+            .context("could not make the directory of containers")?;
+        let store = Store::open(&root.join("image"))
+            .map_err(|e| anyhow::anyhow!("could not open the image store: {}", e.report()))?;
+        if let Err(error) = layout::make_links(root) {
+            tracing::warn!(%error, "monitoring programs will not find the layers of containers");
+        }
+        let volumes = Volumes::open(root.join("volumes")).context("could not read the volumes")?;
+        let runtime = Runtime::new(RuntimeConfig {
+            state_dir: config.exec_root.join("shim"),
+            shim: ShimProgram::Sibling,
+            cgroup_parent: config.cgroup_parent.clone().unwrap_or_else(|| "docker".into()),
+        })
+        .map_err(|e| anyhow::anyhow!("could not set up the runtime: {}", engine_types::error::chain(&e)))?;
+        let networks = networks::Networks::open(&config)
+            .map_err(|e| anyhow::anyhow!("could not set up the networks: {e}"))?;
+        let daemon = Arc::new(Daemon {
+            id,
+            events: events::Events::default(),
+            swarm: engine_swarm::Swarm::new(&config.data_root, &config.exec_root),
+            containers: containers::Containers::default(),
+            volumes,
+            build_cache: build::open_cache(&store, root, builder),
+            store,
+            runtime,
+            networks,
+            live: RwLock::new(Arc::new(Live::of(&config, builder))),
+            execs: Mutex::default(),
+            health_checks: AtomicU64::new(0),
+            health_failures: AtomicU64::new(0),
+            seccomp,
+            stopping: AtomicBool::new(false),
+            config,
+        });
+        // Bridges and rules take as long to make as all the rest, and an engine without containers has
+        // no need for them yet.
+        let later = daemon.is_new()?;
+        if !later {
+            daemon.make_bridges();
+            daemon.networks.set_up();
+        }
+        daemon.restore_overlays();
+        daemon.restore().await?;
+        daemon.finish_restoring_overlays();
+        if later {
+            let daemon = daemon.clone();
+            tokio::spawn(async move {
+                // A client that waited for the engine to serve goes first.
+                let _ = tokio::time::timeout(FIRST_CALLS, daemon.networks.are_wanted()).await;
+                let maker = daemon.clone();
+                let thread = std::thread::Builder::new().name("networks".to_owned());
+                if let Err(error) = thread.spawn(move || maker.make_first_networks()) {
+                    tracing::error!(%error, "could not set up the networks");
+                    daemon.networks.set_up();
+                }
+            });
+        } else {
+            daemon.make_firewall();
+        }
+        daemon.clone().guard_firewall();
+        daemon.clone().forget_stale_connections();
+        Ok(daemon)
+    }
+
+    /// Whether there are no containers to take over.
+    fn is_new(&self) -> anyhow::Result<bool> {
+        let dir = self.config.data_root.join("containers");
+        let mut entries =
+            std::fs::read_dir(&dir).with_context(|| format!("could not list {}", dir.display()))?;
+        Ok(entries.next().is_none() && self.runtime.list().unwrap_or_default().is_empty())
+    }
+
+    /// On a thread of its own, behind all that serves.
+    fn make_first_networks(&self) {
+        if let Err(error) = rustix::process::setpriority_process(None, LOWEST_PRIORITY) {
+            tracing::debug!(%error, "the networks are made with the usual priority");
+        }
+        self.make_bridges();
+        self.make_firewall();
+        self.networks.set_up();
+        self.runtime.warm_up();
+    }
+
+    fn make_bridges(&self) {
+        self.networks.ensure_bridges();
+        if let Err(error) = self.networks.names.serve_workstation() {
+            tracing::error!(%error, "could not serve the workstation's names");
+        }
+    }
+
+    fn make_firewall(&self) {
+        if let Err(error) = self.apply_firewall() {
+            tracing::error!(%error, "could not set up the firewall");
+        }
+    }
+
+    /// Puts the firewall back when another program flushed it. Ends with the process.
+    fn guard_firewall(self: Arc<Self>) {
+        if !self.config.firewall {
+            return;
+        }
+        tokio::spawn(async move {
+            self.networks.once_up().await;
+            let Ok(monitor) = engine_net::dual_stack::Monitor::new() else { return };
+            while monitor.changed().await.is_ok() {
+                self.networks.overlays.filter.heal();
+                match self.networks.firewall.heal() {
+                    Ok(true) => tracing::warn!("the firewall table was changed from outside and is put back"),
+                    Ok(false) => {}
+                    Err(error) => {
+                        tracing::error!(error = %engine_types::error::chain(&error), "could not check the firewall")
+                    }
+                }
+            }
+        });
+    }
+
+    fn container_dir(&self, id: &str) -> PathBuf {
+        self.config.data_root.join("containers").join(id)
+    }
+
+    /// The settings of the start; [`Daemon::live`] has those that may have changed since.
+    pub fn config(&self) -> &Config {
+        &self.config
+    }
+
+    /// Stable over restarts; clients only show it.
+    pub fn id(&self) -> &str {
+        &self.id
+    }
+
+    pub fn counters(&self) -> Counters {
+        Counters {
+            events: self.events.reported(),
+            subscribers: self.events.listeners(),
+            health_checks: self.health_checks.load(Ordering::Relaxed),
+            health_failures: self.health_failures.load(Ordering::Relaxed),
+        }
+    }
+
+    /// The engine is about to end: nothing is restarted any more.
+    fn stopping(&self) -> bool {
+        self.stopping.load(Ordering::Relaxed)
+    }
+}
+
+/// Runs file work on a thread that may block.
+pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| Error::internal(format!("the work failed: {error}")))?
+}

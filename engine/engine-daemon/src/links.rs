@@ -1,0 +1,137 @@
+//! Links of the old kind, on the default bridge: names, variables and firewall rules to one other container each.
+//!
+//! A container keeps its links as `ID:ALIAS`, so that the other one may be renamed. Seen from outside, a
+//! linked container has one more name: `/PARENT/ALIAS`.
+
+use std::sync::Arc;
+
+use engine_api::host_config::HostConfig;
+use engine_core::network::links::{KnownLink, are_legacy, split, targets};
+use engine_core::record::Record;
+use engine_core::{Error, Result, settings};
+use engine_data::durable::Survive;
+
+use super::Daemon;
+use super::container::Container;
+
+impl Daemon {
+    /// Finds the containers that a new one links to.
+    pub(crate) fn resolve_links(&self, host: &mut HostConfig) -> Result<()> {
+        if !are_legacy(host) {
+            return Ok(());
+        }
+        for link in host.links.iter_mut().flatten() {
+            let (name, alias) = split(link);
+            let missing = |e: Error| Error::bad(format!("could not get container for {name}: {}", e.message));
+            let mut other = self.containers.find(name).map_err(missing)?;
+            // One that has its network from another is reached there. The way there has an end.
+            for _ in 0..16 {
+                let Some(next) = other.record().host.network_of().map(str::to_owned) else { break };
+                other = self.containers.find(&next).map_err(missing)?;
+            }
+            if other.record().host.network() == "host" {
+                return Err(Error::bad(settings::LINKS_ON_HOST));
+            }
+            *link = format!("{}:{alias}", other.id);
+        }
+        Ok(())
+    }
+
+    /// Those that a container is linked to, each with the name it has there.
+    pub fn linked(&self, record: &Record) -> Vec<(Arc<Container>, String)> {
+        targets(&record.host)
+            .filter_map(|(name, alias)| Some((self.containers.find(name).ok()?, alias.to_owned())))
+            .collect()
+    }
+
+    /// Finds a container also by `PARENT/ALIAS`.
+    pub fn find_linked(&self, text: &str) -> Result<Arc<Container>> {
+        let found = self.containers.find(text);
+        let Some((parent, alias)) = text.trim_start_matches('/').split_once('/') else { return found };
+        let Ok(parent) = self.containers.find(parent) else { return found };
+        let record = parent.record().clone();
+        let linked = self.linked(&record);
+        linked.into_iter().find(|(_, name)| name == alias).map(|(other, _)| other).map_or(found, Ok)
+    }
+
+    /// Cuts the link that gives a container the name `PARENT/ALIAS`.
+    pub fn remove_link(&self, name: &str) -> Result<()> {
+        self.find_linked(name)?;
+        let Some((parent, alias)) = name.trim_start_matches('/').split_once('/') else {
+            return Err(Error::internal("Conflict, cannot remove the default link name of the container"));
+        };
+        let parent = self
+            .containers
+            .find(parent)
+            .map_err(|_| Error::internal(format!("Cannot get parent /{parent} for link name /{name}")))?;
+        if let Some(links) = &mut parent.record().host.links {
+            links.retain(|link| split(link).1 != alias);
+        }
+        parent.save(Survive::PowerCut)?;
+        self.refresh_links_of(&parent)
+    }
+
+    /// A container starts only when those it is linked to run, on the default bridge as well.
+    pub(crate) fn check_linked_run(&self, record: &Record) -> Result<()> {
+        for (other, alias) in self.linked(record) {
+            let other = other.record();
+            if !other.state.is_alive() {
+                return Err(Error::internal(format!(
+                    "Cannot link to a non running container: /{} AS /{}/{alias}",
+                    other.name, record.name
+                )));
+            }
+            if record.networks.contains_key("bridge") && !other.networks.contains_key("bridge") {
+                return Err(Error::internal(format!(
+                    "Cannot link to /{}, as it does not belong to the default network",
+                    other.name
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Daemon {
+    /// The links of a container to others that run.
+    pub(crate) fn links(&self, record: &Record) -> Vec<KnownLink> {
+        let mut known = Vec::new();
+        let Ok(bridge) = self.networks.find("bridge") else { return known };
+        for (other, alias) in self.linked(record) {
+            if other.id == record.id {
+                continue;
+            }
+            let target = other.record().clone();
+            let address = target.endpoints.iter().find(|e| e.network == bridge.id).and_then(|e| e.address);
+            if let Some(address) = address {
+                known.push(KnownLink { address, alias, target });
+            }
+        }
+        known
+    }
+
+    /// Updates the containers that link to one whose address or name has changed.
+    pub(crate) fn refresh_linked(&self, container: &Container) {
+        for other in self.containers.linking_to(&container.id) {
+            if let Err(error) = self.refresh_links_of(&other) {
+                tracing::warn!(container = %other.id, %error, "could not update the links");
+            }
+        }
+    }
+
+    fn refresh_links_of(&self, container: &Container) -> Result<()> {
+        let record = container.record().clone();
+        if !record.state.is_alive() {
+            return Ok(());
+        }
+        self.update_files(container, &record)?;
+        self.refresh_link_rules(container)
+    }
+
+    /// A container has no address any more: others must not reach by their links who has it next.
+    pub(crate) fn close_links_to(&self, container: &Container) {
+        if !self.config.icc {
+            self.refresh_linked(container);
+        }
+    }
+}

@@ -1,0 +1,337 @@
+//! The networks there are: what users requested, and how they are set up in the kernel.
+//!
+//! Addresses given out are not kept on disk: at start they are taken again from the containers that run.
+
+mod create;
+mod default_bridge;
+mod manage;
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr};
+use std::path::PathBuf;
+use std::sync::{Mutex, MutexGuard};
+
+use engine_api::network::{EndpointSettings, Ipam, IpamPool};
+use engine_core::network::endpoint;
+use engine_core::network::gateway::Candidate;
+use engine_core::record::Record;
+use engine_core::timestamp::Nanos;
+use engine_core::{Error, Result};
+use engine_data::{durable, identity};
+use engine_net::dual_stack::ipam::{self, Source};
+use engine_net::dual_stack::model::{DefaultRoutes, Network, Pool};
+use engine_net::dual_stack::{Firewall, Ports, Subnet, bridge};
+use engine_options::Config;
+use engine_types::error::chain;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use super::overlays::Overlays;
+use super::stale::Moved;
+
+/// A network with everything the API shows of it.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct NetRecord {
+    pub id: String,
+    pub name: String,
+    pub created: Nanos,
+    /// `bridge`, `overlay`, `host` or `null`.
+    pub driver: String,
+    pub role: Role,
+    pub ipam: Ipam,
+    pub internal: bool,
+    /// The user chose the subnet, so containers may choose addresses.
+    pub(crate) own_subnet: bool,
+    /// The same for IPv6.
+    pub(crate) own_subnet6: bool,
+    /// The bridge existed before the network, so it is not deleted with it.
+    pub(crate) keeps_bridge: bool,
+    pub attachable: bool,
+    pub options: BTreeMap<String, String>,
+    pub labels: BTreeMap<String, String>,
+    pub net: Network,
+}
+
+/// What a network has to do with a swarm.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Role {
+    #[default]
+    Local,
+    /// The gateway bridge, if the engine created it.
+    Gateway,
+    /// Its scope is the swarm, whose agent adds and removes it.
+    Swarm,
+    /// The swarm network of the routing mesh.
+    Ingress,
+}
+
+impl NetRecord {
+    /// This network as a possible gateway of a container.
+    pub(crate) fn candidate(&self, record: &Record, settings: &EndpointSettings) -> Candidate {
+        let routes = |pool: Option<&Pool>| !self.internal && pool.is_some_and(|pool| pool.router().is_some());
+        Candidate {
+            network: self.name.clone(),
+            priority: settings.gw_priority,
+            internal: self.internal,
+            routes: DefaultRoutes {
+                ipv4: routes(self.net.pool.as_ref()),
+                ipv6: routes(self.net.pool6.as_ref()) && endpoint::uses_ipv6(record, settings),
+            },
+        }
+    }
+
+    fn remove_bridge(&self) -> Result<()> {
+        if self.keeps_bridge { Ok(()) } else { Ok(bridge::remove(&self.net)?) }
+    }
+
+    pub fn is_bridge(&self) -> bool {
+        self.driver == "bridge"
+    }
+
+    pub fn is_overlay(&self) -> bool {
+        self.driver == "overlay"
+    }
+
+    pub fn is_swarm(&self) -> bool {
+        matches!(self.role, Role::Swarm | Role::Ingress)
+    }
+
+    pub fn scope(&self) -> &'static str {
+        if self.is_swarm() { "swarm" } else { "local" }
+    }
+
+    /// Made by the engine, not by a user.
+    pub fn is_predefined(&self) -> bool {
+        matches!(self.name.as_str(), "bridge" | "host" | "none")
+    }
+}
+
+/// All networks, and the host's share of them.
+pub(crate) struct Networks {
+    dir: PathBuf,
+    all: Mutex<BTreeMap<String, NetRecord>>,
+    /// Where subnets come from unless the user chooses one.
+    sources: Vec<Source>,
+    pub(crate) firewall: Firewall,
+    pub(crate) ports: Ports,
+    pub(crate) moved: Moved,
+    pub(crate) names: engine_dns::Resolver,
+    pub(crate) overlays: Overlays,
+    /// How far the bridges and the firewall of the start are.
+    stage: watch::Sender<Stage>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// Nothing needs them yet.
+    Idle,
+    /// A request waits for them.
+    Wanted,
+    /// They are there.
+    Up,
+}
+
+impl Networks {
+    pub(crate) fn open(config: &Config) -> Result<Networks> {
+        let dir = config.data_root.join("network");
+        std::fs::create_dir_all(&dir)?;
+        let mut all = BTreeMap::new();
+        for entry in std::fs::read_dir(&dir)? {
+            let path = entry?.path();
+            if path.extension().is_none_or(|e| e != "json") {
+                continue;
+            }
+            match durable::read::<NetRecord>(&path) {
+                Ok(Some(mut record)) => {
+                    if !record.is_bridge() {
+                        record.net = Network::default();
+                    }
+                    all.insert(record.id.clone(), record);
+                }
+                Ok(None) => {}
+                Err(error) => {
+                    tracing::error!(path = %path.display(), %error, "unreadable network is left alone")
+                }
+            }
+        }
+        let networks = Networks {
+            dir,
+            all: Mutex::new(all),
+            sources: sources(config)?,
+            firewall: Firewall::new(),
+            ports: Ports::new(),
+            moved: Moved::default(),
+            names: engine_dns::Resolver::new(config.exec_root.clone()),
+            overlays: Overlays::new(config)?,
+            stage: watch::Sender::new(Stage::Idle),
+        };
+        networks.make_predefined(config)?;
+        // Before the first request is answered: a client may start what relies on it.
+        networks.forward(config);
+        Ok(networks)
+    }
+
+    /// `--ip-forward`, for the families that there are networks of.
+    fn forward(&self, config: &Config) {
+        if !config.ip_forward {
+            return;
+        }
+        let ipv6 = self.all().values().any(|network| network.net.pool6.is_some());
+        let done = bridge::enable_forwarding().and_then(|()| match ipv6 {
+            true => bridge::enable_forwarding6(),
+            false => Ok(()),
+        });
+        if let Err(error) = done {
+            tracing::warn!(error = %chain(&error), "could not turn on forwarding");
+        }
+    }
+
+    pub(crate) fn all(&self) -> MutexGuard<'_, BTreeMap<String, NetRecord>> {
+        self.all.lock().expect("no code panics holding it")
+    }
+
+    /// By id, by name, by the start of an id.
+    pub(crate) fn find(&self, text: &str) -> Result<NetRecord> {
+        let all = self.all();
+        if let Some(found) = all.get(text).or_else(|| all.values().find(|n| n.name == text)) {
+            return Ok(found.clone());
+        }
+        let mut starts = all.values().filter(|n| n.id.starts_with(text) && !text.is_empty());
+        match (starts.next(), starts.next()) {
+            (Some(found), None) => Ok(found.clone()),
+            (Some(_), Some(_)) => {
+                Err(Error::bad(format!("network {text} is ambiguous (2 matches found based on ID prefix)")))
+            }
+            _ => Err(Error::missing(format!("network {text} not found"))),
+        }
+    }
+
+    fn save(&self, records: &[NetRecord]) -> Result<()> {
+        let files: Vec<_> = records.iter().map(|r| (format!("{}.json", r.id), r.clone())).collect();
+        Ok(durable::write_all(&self.dir, &files)?)
+    }
+
+    /// Subnets that a new network must not cover.
+    fn used(&self) -> Result<Vec<Subnet>> {
+        let mut used = bridge::used_subnets()?;
+        used.extend(self.subnets());
+        Ok(used)
+    }
+
+    fn subnets(&self) -> Vec<Subnet> {
+        let all = self.all();
+        all.values().flat_map(|n| n.net.pools()).map(|pool| pool.subnet).collect()
+    }
+
+    /// Waits for the bridges and the firewall of the start, and has them made at once.
+    pub(crate) async fn are_up(&self) {
+        self.stage.send_if_modified(|stage| {
+            let first = *stage == Stage::Idle;
+            if first {
+                *stage = Stage::Wanted;
+            }
+            first
+        });
+        self.once_up().await;
+    }
+
+    /// Waits for them without any hurry.
+    pub(crate) async fn once_up(&self) {
+        // The sender is ours, so that this cannot fail.
+        let _ = self.stage.subscribe().wait_for(|stage| *stage == Stage::Up).await;
+    }
+
+    /// Waits until a request needs them.
+    pub(crate) async fn are_wanted(&self) {
+        let _ = self.stage.subscribe().wait_for(|stage| *stage != Stage::Idle).await;
+    }
+
+    /// Says that they are there.
+    pub(crate) fn set_up(&self) {
+        self.stage.send_replace(Stage::Up);
+    }
+
+    /// Makes the bridges of all networks, after a start.
+    pub(crate) fn ensure_bridges(&self) {
+        let all: Vec<NetRecord> = self.all().values().filter(|n| n.is_bridge()).cloned().collect();
+        for record in all {
+            if let Err(error) = bridge::ensure(&record.net) {
+                tracing::error!(network = %record.name, error = %chain(&error), "could not set up the bridge");
+            }
+        }
+    }
+
+    /// Takes a network away. Whether it is in use is the caller's to know.
+    pub(crate) fn remove(&self, record: &NetRecord) -> Result<()> {
+        record.remove_bridge()?;
+        std::fs::remove_file(self.dir.join(format!("{}.json", record.id)))?;
+        self.all().remove(&record.id);
+        Ok(())
+    }
+}
+
+/// The ranges that the engine was given, and Docker's for a family that has none. For IPv6 that is a range of
+/// unique local addresses, made from the engine's id so that two engines hardly ever have the same.
+fn sources(config: &Config) -> Result<Vec<Source>> {
+    let given = config.address_pools.iter();
+    let mut all: Vec<Source> =
+        given.filter_map(|p| Some(Source { base: p.base.parse().ok()?, size: p.size })).collect();
+    if all.iter().all(|source| source.base.is_ipv6()) {
+        all.extend(ipam::default_sources());
+    }
+    if all.iter().all(|source| !source.base.is_ipv6()) {
+        let id = identity::engine_id(&config.data_root).map_err(|e| Error::internal(e.to_string()))?;
+        all.push(Source { base: unique_local(&id), size: 64 });
+    }
+    Ok(all)
+}
+
+/// `fd` and forty bits, as RFC 4193 has it.
+fn unique_local(id: &str) -> Subnet {
+    let digits = id.bytes().filter(u8::is_ascii_hexdigit).take(10);
+    let bits =
+        digits.fold(0u128, |all, digit| all << 4 | u128::from((digit as char).to_digit(16).unwrap_or(0)));
+    Subnet::new(Ipv6Addr::from(0xfd << 120 | bits << 80), 48)
+}
+
+/// The address on which ports are published that name none; `None` for all.
+fn host_address(ip: IpAddr) -> Option<IpAddr> {
+    Some(ip).filter(|ip| *ip != IpAddr::from([0, 0, 0, 0]))
+}
+
+/// What was requested, and the subnet and gateway that were chosen.
+fn shown_pool(pool: &Pool, requested: Option<&IpamPool>) -> IpamPool {
+    let mut shown = requested.cloned().unwrap_or_default();
+    if shown.subnet.is_empty() {
+        shown.gateway = pool.gateway.map(|g| g.to_string()).unwrap_or_default();
+    }
+    shown.subnet = pool.subnet.to_string();
+    shown
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_engine_has_ipv6_addresses_of_its_own() {
+        let of = |id| unique_local(id).to_string();
+        assert_eq!(of("12345678-9abc-def0"), "fd12:3456:789a::/48");
+        assert_ne!(of("12345678-9abc"), of("12345678-8abc"));
+    }
+
+    #[test]
+    fn records_of_the_first_release_open() {
+        let text = r#"{"id":"ab","name":"app","driver":"bridge","own_subnet":true,"net":{"bridge":"br-ab",
+            "pool":{"subnet":"10.7.0.0/24","gateway":"10.7.0.1","range":"10.7.0.128/25","auxiliary":{},
+            "taken":{},"last":"10.7.0.130"},"mtu":1500,"icc":true,"host_address":"127.0.0.1"}}"#;
+        let record: NetRecord = serde_json::from_str(text).unwrap();
+        let pool = record.net.pool.unwrap();
+        assert_eq!((pool.subnet.to_string(), pool.gateway), ("10.7.0.0/24".into(), "10.7.0.1".parse().ok()));
+        assert!(record.net.pool6.is_none() && !record.own_subnet6);
+    }
+}

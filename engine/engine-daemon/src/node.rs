@@ -1,0 +1,72 @@
+//! What the machine's swarm agent does with the engine, as `engine-node-api` describes it.
+
+use std::sync::Arc;
+
+use engine_core::Result;
+use engine_node_api::encryption::PublicKeys;
+use engine_node_api::{Attachments, File, IngressPort, Network, NetworkErrors, Networks};
+use tokio::sync::watch;
+
+use super::{BoxFuture, Daemon, blocking};
+
+impl Daemon {
+    /// Makes the machine's swarm networks what `desired` says, and starts the containers that waited for them.
+    pub fn apply_swarm_networks(self: &Arc<Self>, desired: Networks) -> BoxFuture<'_, Result<NetworkErrors>> {
+        Box::pin(async move {
+            self.networks.are_up().await;
+            let daemon = self.clone();
+            let errors = blocking(move || Ok(daemon.set_swarm_networks(desired))).await?;
+            self.start_deferred();
+            Ok(errors)
+        })
+    }
+
+    /// Removes all of them, from running containers too.
+    pub fn leave_swarm_networks(self: &Arc<Self>) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            self.networks.are_up().await;
+            let daemon = self.clone();
+            blocking(move || daemon.clear_swarm_networks()).await
+        })
+    }
+
+    /// A swarm network as the agent last described it.
+    pub fn swarm_network(&self, id: &str) -> Option<Network> {
+        self.networks.overlays.network(id)
+    }
+
+    /// Admits the nodes that share an encrypted network with this one. Returns this node's key, if it has one. Blocking.
+    pub fn set_public_keys(&self, keys: &PublicKeys) -> Result<Option<String>> {
+        self.networks.overlays.set_public_keys(keys)
+    }
+
+    /// The plain containers that need an address from the cluster.
+    pub fn attachments(&self) -> watch::Receiver<Attachments> {
+        self.networks.overlays.attachments.subscribe()
+    }
+
+    /// Waits until the cluster knows which of them have left, so that their network can be removed.
+    pub fn wait_for_releases(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.networks.overlays.wait_for_releases())
+    }
+
+    /// The ports of the routing mesh that are open here. Blocking.
+    pub fn ingress_ports(&self) -> Vec<IngressPort> {
+        self.networks.overlays.ingress_ports()
+    }
+
+    /// Replaces the secrets and configs for a container's next start.
+    pub fn provide_files<'a>(
+        self: &'a Arc<Self>,
+        name: &'a str,
+        files: Vec<File>,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let container = self.containers.find(name)?;
+            let _lifecycle = container.lifecycle.lock().await;
+            // It may have been removed while this call waited for the lock.
+            let (daemon, id) = (self.clone(), self.containers.find(&container.id)?.id.clone());
+            blocking(move || daemon.set_task_files(&id, &files)).await
+        })
+    }
+}

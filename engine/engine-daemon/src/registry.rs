@@ -1,0 +1,106 @@
+//! Requests to registries: pull, push, search and login, and downloads through the same proxies.
+
+use std::sync::Arc;
+
+use engine_core::{Error, Result};
+use engine_image::pipe::{PipeReader, pipe};
+use engine_image::registry::{Auth, Login, Resolved, SearchResult};
+use engine_image::{ImageId, Platform, Reference, Sink};
+
+use super::{BoxFuture, Daemon};
+
+impl Daemon {
+    /// Pulls an image, or `all_tags` of its repository. Returns what was pulled, once it would outlive a power cut.
+    pub fn pull(
+        &self,
+        reference: Reference,
+        all_tags: bool,
+        auth: Auth,
+        platform: Option<Platform>,
+        sink: Arc<dyn Sink>,
+    ) -> BoxFuture<'_, Result<Vec<(Reference, ImageId)>>> {
+        Box::pin(async move {
+            let platform = platform.as_ref();
+            let pulled = match all_tags {
+                true => self.registry().pull_all(&self.store, &reference, &auth, platform, &sink).await?,
+                false => {
+                    let id = self.registry().pull(&self.store, &reference, &auth, platform, &sink).await?;
+                    vec![(reference.with_default_tag(), id)]
+                }
+            };
+            for (reference, id) in &pulled {
+                self.sync_image(*id).await?;
+                self.emit_image("pull", id, &reference.to_string());
+            }
+            Ok(pulled)
+        })
+    }
+
+    /// Pushes a tag, or all tags of a repository.
+    pub fn push(
+        self: &Arc<Self>,
+        reference: Reference,
+        auth: Auth,
+        sink: Arc<dyn Sink>,
+    ) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let (daemon, target) = (self.clone(), reference.clone());
+            // On a thread of its own: the registry client's future does not move between threads.
+            let work = move || {
+                let registry = daemon.registry();
+                let push = registry.push(&daemon.store, &target, &auth, &sink);
+                tokio::runtime::Handle::current().block_on(push)
+            };
+            tokio::task::spawn_blocking(work).await.map_err(|e| Error::internal(e.to_string()))??;
+            if let Some(id) = self.store.resolve(&reference) {
+                self.emit_image("push", &id, &reference.to_string());
+            }
+            Ok(())
+        })
+    }
+
+    /// What a registry has under a name, without pulling it.
+    pub fn resolve_remote(&self, reference: Reference, auth: Auth) -> BoxFuture<'_, Result<Resolved>> {
+        Box::pin(async move { Ok(self.registry().resolve(&reference, &auth).await?) })
+    }
+
+    pub fn search<'a>(
+        &'a self,
+        term: &'a str,
+        limit: i64,
+        auth: Auth,
+    ) -> BoxFuture<'a, Result<Vec<SearchResult>>> {
+        Box::pin(async move { Ok(self.registry().search(term, limit, &auth).await?) })
+    }
+
+    /// Checks credentials. The engine does not keep them.
+    pub fn login(&self, auth: Auth) -> BoxFuture<'_, Result<Login>> {
+        Box::pin(async move { Ok(self.registry().login(&auth).await?) })
+    }
+
+    /// A file from the network for code that blocks. Ends broken if it does not come whole.
+    pub fn download<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Result<PipeReader>> {
+        Box::pin(async move {
+            let mut download = self.registry().download(url).await?;
+            let (sender, reader) = pipe();
+            let url = url.to_owned();
+            // Ends with the file, or when the reader is dropped.
+            tokio::spawn(async move {
+                loop {
+                    match download.chunk().await {
+                        Ok(Some(piece)) => {
+                            if !sender.send(piece).await {
+                                return;
+                            }
+                        }
+                        Ok(None) => return sender.finish().await,
+                        Err(error) => {
+                            return tracing::warn!(%url, error = %error.report(), "a download broke off");
+                        }
+                    }
+                }
+            });
+            Ok(reader)
+        })
+    }
+}

@@ -1,0 +1,123 @@
+//! Removing containers.
+
+use std::sync::Arc;
+
+use engine_core::lifecycle::State;
+use engine_core::{Error, Result, names};
+
+use super::container::Container;
+use super::effects::detached;
+use super::{BoxFuture, Daemon};
+
+impl Daemon {
+    /// `force` kills it first; `volumes` also removes its anonymous volumes. It goes on when the future is dropped.
+    pub fn remove(
+        self: &Arc<Self>,
+        container: &Arc<Container>,
+        force: bool,
+        volumes: bool,
+    ) -> BoxFuture<'static, Result<()>> {
+        let (daemon, container) = (self.clone(), container.clone());
+        detached(async move {
+            let effects = daemon.try_apply(&container, |record| record.remove(force))?;
+            let mut outcome = daemon.perform_unlocked(&container, effects).await;
+            if outcome.is_ok() {
+                outcome = container.wait_killed(State::is_stopped).await;
+            }
+            let _lock = container.lifecycle.lock().await;
+            if outcome.is_ok() {
+                outcome = daemon.erase(&container, volumes).await;
+            }
+            daemon.apply(&container, |record| record.removed(&outcome));
+            outcome
+        })
+    }
+
+    async fn erase(self: &Arc<Self>, container: &Arc<Container>, volumes: bool) -> Result<()> {
+        self.release_sandbox(container).await;
+        self.forget_endpoints(container);
+        let (daemon, gone) = (self.clone(), container.clone());
+        let erased = tokio::task::spawn_blocking(move || {
+            let dir = daemon.container_dir(&gone.id);
+            // First what makes it a container: a crash from here on leaves only waste, which is swept at start.
+            let description = dir.join("container.json");
+            std::fs::remove_file(&description).or_else(ignore_missing)?;
+            daemon.store.remove_writable(&gone.id);
+            std::fs::remove_dir_all(&dir).or_else(ignore_missing)?;
+            if volumes {
+                daemon.remove_anonymous(&gone);
+            }
+            Ok::<(), Error>(())
+        });
+        erased.await.map_err(|e| Error::internal(format!("removing the container failed: {e}")))??;
+        self.containers.remove(container);
+        self.forget_execs(container);
+        container.drop_attachers();
+        Ok(())
+    }
+
+    /// The anonymous volumes that no other container uses.
+    fn remove_anonymous(&self, container: &Container) {
+        let mounts = container.record().mounts.clone();
+        for mount in mounts.iter().filter(|m| m.kind == "volume" && m.anonymous) {
+            if self.users_of_volume(&mount.name).iter().any(|id| *id != container.id) {
+                continue;
+            }
+            if let Err(error) = self.destroy_volume(&mount.name) {
+                tracing::warn!(volume = %mount.name, %error, "could not remove the volume");
+            }
+        }
+    }
+
+    /// For `--rm`, on a task of its own.
+    pub(crate) fn remove_later(self: &Arc<Self>, container: Arc<Container>) {
+        let daemon = self.clone();
+        tokio::spawn(async move {
+            container.before_removal().await;
+            if let Err(error) = daemon.remove(&container, true, true).await {
+                tracing::debug!(container = %container.id, %error, "automatic removal");
+            }
+        });
+    }
+}
+
+fn ignore_missing(error: std::io::Error) -> Result<()> {
+    if error.kind() == std::io::ErrorKind::NotFound { Ok(()) } else { Err(error.into()) }
+}
+
+impl Daemon {
+    /// Gives a container another name, also in its networks.
+    pub fn rename<'a>(&'a self, container: &'a Arc<Container>, name: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let name = name.strip_prefix('/').unwrap_or(name);
+            if name.is_empty() {
+                return Err(Error::bad("Neither old nor new names may be empty"));
+            }
+            if !names::is_valid(name) {
+                return Err(Error::bad(format!(
+                    "Error when allocating new name: Invalid container name (/{name}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed"
+                )));
+            }
+            self.finish_removal(name).await;
+            let _alive = container.lifecycle.lock().await;
+            let old = container.name();
+            if old == name {
+                return Err(Error::bad("Renaming a container with the same name as its current name"));
+            }
+            self.containers.reserve(name, &container.id).map_err(|taken| Error {
+                message: format!("Error when allocating new name: {}", taken.message),
+                ..taken
+            })?;
+            container.record().name = name.to_owned();
+            if let Err(error) = container.save(engine_data::durable::Survive::PowerCut) {
+                container.record().name.clone_from(&old);
+                self.containers.release(name);
+                return Err(error.into());
+            }
+            self.containers.release(&old);
+            self.renamed_in_networks(container);
+            self.emit_container_with(container, "rename", &[("oldName", &format!("/{old}"))]);
+            Ok(())
+        })
+    }
+}

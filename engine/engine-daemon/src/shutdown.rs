@@ -1,0 +1,190 @@
+//! The end of the engine. Its containers run on, unless the machine is going down or `--live-restore=false` is set.
+//! Then each gets its own stop signal and timeout. The tasks of a swarm are its agent's to stop first.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use engine_core::lifecycle::StopReason;
+use engine_core::record::Record;
+use engine_core::signal;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::container::Container;
+use super::overlays::task_of;
+use super::{BoxFuture, Daemon};
+
+/// What a container's own stop timeout may take longer than the engine's, for the killing after it.
+const GRACE: i64 = 5;
+/// A container's stop timeout unless it has another.
+const DEFAULT_TIMEOUT: i64 = 10;
+/// For the agent to take its tasks out of the load balancers, before it signals them.
+const HANDOVER: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// What becomes of the containers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Ending {
+    LiveRestore,
+    WithEngine,
+    WithMachine,
+}
+
+impl Daemon {
+    /// Stops the swarm's daemons, and the containers that are not to run on. The API must be served meanwhile: the
+    /// agent needs it, and so do units that stop their own containers.
+    ///
+    /// `is_machine_stopping` is awaited only if containers run. `extend_timeout` gets the longest time this may take.
+    pub fn wind_down(
+        self: &Arc<Self>,
+        is_machine_stopping: BoxFuture<'static, bool>,
+        extend_timeout: fn(Duration),
+    ) -> BoxFuture<'_, Ending> {
+        Box::pin(async move {
+            self.stopping.store(true, Ordering::Relaxed);
+            let running = self.running();
+            let ending = if !running.is_empty() && is_machine_stopping.await {
+                tracing::info!("the machine is going down; stopping all containers");
+                Ending::WithMachine
+            } else if self.live().live_restore {
+                Ending::LiveRestore
+            } else {
+                Ending::WithEngine
+            };
+            // Twice: what the agent fails to stop comes afterwards.
+            extend_timeout(self.time_for(&running, ending).saturating_add(2 * HANDOVER).saturating_mul(2));
+            let (tasks, plain): (Vec<_>, Vec<_>) =
+                running.into_iter().partition(|it| task_of(&it.record()).is_some());
+            let stop_tasks = async {
+                let limit = self.time_for(&tasks, Ending::WithMachine).saturating_add(HANDOVER);
+                self.swarm.shut_down_within(limit).await;
+                if ending == Ending::WithMachine {
+                    let _ = timeout(HANDOVER, self.until_agent_stops(&tasks)).await;
+                }
+                self.stop_all(tasks, ending).await;
+            };
+            tokio::join!(stop_tasks, self.stop_all(plain, ending));
+            ending
+        })
+    }
+
+    /// Stops what clients have started during [`Daemon::wind_down`].
+    pub fn stop_containers(self: &Arc<Self>, ending: Ending) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let mut late = self.running();
+            late.retain(|container| !container.record().state.is_stopping());
+            self.stop_all(late, ending).await;
+        })
+    }
+
+    /// The host's own fleetd is stopped at the same time as the engine.
+    async fn until_agent_stops(&self, tasks: &[Arc<Container>]) {
+        let is_untouched = |task: &Arc<Container>| {
+            let record = task.record();
+            record.state.is_running() && !record.state.is_stopping()
+        };
+        while tasks.iter().any(is_untouched) && self.swarm.is_hosted().await {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn stop_all(self: &Arc<Self>, containers: Vec<Arc<Container>>, ending: Ending) {
+        if ending == Ending::LiveRestore {
+            return;
+        }
+        let limit = self.time_for(&containers, ending);
+        let mut stops: JoinSet<_> =
+            containers.into_iter().map(|it| self.clone().stop_with_engine(it, ending)).collect();
+        if timeout(limit, async { while stops.join_next().await.is_some() {} }).await.is_err() {
+            tracing::warn!("some containers did not end in time; the next start of the engine ends them");
+        }
+    }
+
+    /// The next start of the engine brings it back if its restart policy says so: no user has stopped it.
+    async fn stop_with_engine(self: Arc<Self>, container: Arc<Container>, ending: Ending) {
+        let record = container.record().clone();
+        let seconds = if record.state.is_stopping() {
+            // Many programs take a second signal for the order to quit at once.
+            container.wait_at_most(record.stop_timeout(None), |state| state.exits > record.state.exits).await;
+            Some(0)
+        } else {
+            (ending == Ending::WithMachine && would_wait_in_vain(&record)).then_some(1)
+        };
+        if let Err(error) = self.stop(&container, StopReason::Shutdown, seconds, None).await {
+            tracing::error!(container = %container.id, %error, "could not stop the container");
+        }
+    }
+
+    fn running(&self) -> Vec<Arc<Container>> {
+        self.containers.all().into_iter().filter(|container| container.record().state.is_running()).collect()
+    }
+
+    fn time_for(&self, containers: &[Arc<Container>], ending: Ending) -> Duration {
+        let default = (ending == Ending::WithMachine).then_some(DEFAULT_TIMEOUT);
+        let timeouts = containers.iter().map(|container| container.record().config.stop_timeout.or(default));
+        time_limit(self.live().shutdown_timeout, timeouts)
+    }
+}
+
+/// A container without a stop timeout of its own, whose first process will never see the signal, as `sleep` does not.
+fn would_wait_in_vain(record: &Record) -> bool {
+    let read = |name| std::fs::read_to_string(format!("/proc/{}/{name}", record.state.pid())).ok();
+    let number = signal::parse(&record.config.stop_signal).unwrap_or(signal::TERM);
+    record.config.stop_timeout.is_none()
+        && read("status").zip(read("syscall")).is_some_and(|(status, call)| is_deaf(&status, &call, number))
+}
+
+/// The kernel drops a signal that the first process of a namespace neither handles, blocks nor waits for.
+fn is_deaf(status: &str, system_call: &str, number: i32) -> bool {
+    /// Also those of 32-bit programs.
+    const SIGTIMEDWAIT: [libc::c_long; 3] = [libc::SYS_rt_sigtimedwait, 177, 421];
+    let lacks = |field: &str| {
+        let mask =
+            status.lines().find_map(|line| u128::from_str_radix(line.strip_prefix(field)?.trim(), 16).ok());
+        mask.is_some_and(|mask| {
+            (mask << 1).checked_shr(number.unsigned_abs()).is_some_and(|bits| bits & 1 == 0)
+        })
+    };
+    let call = system_call.split(' ').next().and_then(|number| number.parse().ok());
+    lacks("SigCgt:") && lacks("SigBlk:") && call.is_some_and(|call| !SIGTIMEDWAIT.contains(&call))
+}
+
+/// How long the engine waits for all, which have their own stop timeouts; negative is for ever.
+fn time_limit(own: i64, containers: impl Iterator<Item = Option<i64>>) -> Duration {
+    let mut longest = own;
+    for timeout in containers.flatten() {
+        if longest < 0 || timeout < 0 {
+            longest = -1;
+        } else {
+            longest = longest.max(timeout + GRACE);
+        }
+    }
+    u64::try_from(longest).map_or(Duration::MAX, Duration::from_secs)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_process_that_cannot_receive_its_signal_is_deaf() {
+        let status = |blocked, caught| format!("SigBlk:\t{blocked}\nSigIgn:\t0\nSigCgt:\t{caught}\n");
+        let (sleeps, waits) =
+            (format!("{} 0x0", libc::SYS_nanosleep), format!("{} 0x0", libc::SYS_rt_sigtimedwait));
+        assert!(is_deaf(&status(0, 2), &sleeps, libc::SIGTERM));
+        assert!(!is_deaf(&status(0, 2), &sleeps, libc::SIGINT));
+        assert!(!is_deaf(&status(4000, 0), &sleeps, libc::SIGTERM));
+        assert!(!is_deaf(&status(0, 0), &waits, libc::SIGTERM), "as `--init` does");
+        assert!(!is_deaf(&status(0, 0), "running\n", libc::SIGTERM) && !is_deaf("", &sleeps, libc::SIGTERM));
+    }
+
+    #[test]
+    fn the_most_patient_container_counts() {
+        assert_eq!(time_limit(15, [None, Some(3)].into_iter()), Duration::from_secs(15));
+        assert_eq!(time_limit(15, [Some(30)].into_iter()), Duration::from_secs(35));
+        assert_eq!(time_limit(15, [Some(-1), Some(3)].into_iter()), Duration::MAX);
+        assert_eq!(time_limit(-1, std::iter::empty()), Duration::MAX);
+    }
+}

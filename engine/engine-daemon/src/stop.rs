@@ -1,0 +1,115 @@
+//! Ending and holding programs: kill, stop, restart, pause.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine_core::lifecycle::{State, StopReason};
+use engine_core::{Error, Result, signal};
+
+use super::container::Container;
+use super::effects::detached;
+use super::{BoxFuture, Daemon};
+
+/// How long a killed program may take to be gone.
+const KILL_TIMEOUT: Duration = Duration::from_secs(20);
+
+impl Daemon {
+    /// Sends a signal; after SIGKILL it waits for the program's end.
+    pub fn kill<'a>(
+        self: &'a Arc<Self>,
+        container: &'a Arc<Container>,
+        number: i32,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let mut exits = 0;
+            let effects = self.try_apply(container, |record| {
+                exits = record.state.exits;
+                record.kill(number)
+            })?;
+            self.perform_unlocked(container, effects).await?;
+            if number == signal::KILL {
+                container.wait_at_most(KILL_TIMEOUT, |state| state.exits > exits).await;
+            }
+            Ok(())
+        })
+    }
+
+    /// Returns once the program has ended and is cleaned up after. `Ok(false)`: it was not running.
+    pub fn stop(
+        self: &Arc<Self>,
+        container: &Arc<Container>,
+        reason: StopReason,
+        timeout: Option<i64>,
+        signal: Option<i32>,
+    ) -> BoxFuture<'static, Result<bool>> {
+        let (daemon, container) = (self.clone(), container.clone());
+        detached(async move {
+            let mut run = None;
+            let effects = daemon.apply(&container, |record| {
+                run = record.state.is_running().then(|| (record.state.exits, record.stop_timeout(timeout)));
+                record.stop(reason, signal)
+            });
+            let Some((exits, timeout)) = run else { return Ok(false) };
+            if let Err(error) = daemon.perform_unlocked(&container, effects).await {
+                tracing::warn!(container = %container.id, %error, "could not send the stop signal");
+            }
+            if !container.wait_at_most(timeout, |state| state.exits > exits).await {
+                let effects = daemon.apply(&container, |record| record.stop_timed_out(exits));
+                daemon.perform_or_log(&container, effects).await;
+                container.wait_killed(|state| state.exits > exits).await?;
+            }
+            drop(container.lifecycle.lock().await);
+            daemon.emit_container(&container, "stop");
+            Ok(true)
+        })
+    }
+
+    /// Stops it if it runs, and starts it.
+    pub fn restart<'a>(
+        self: &'a Arc<Self>,
+        container: &'a Arc<Container>,
+        timeout: Option<i64>,
+        signal: Option<i32>,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            self.stop(container, StopReason::Restart, timeout, signal).await?;
+            self.start(container).await?;
+            self.emit_container(container, "restart");
+            Ok(())
+        })
+    }
+
+    /// Freezes or thaws all its processes.
+    pub fn set_paused<'a>(
+        self: &'a Arc<Self>,
+        container: &'a Arc<Container>,
+        paused: bool,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let _lock = container.lifecycle.lock().await;
+            container.record().check_pause(paused)?;
+            let program = container.running_program()?;
+            if paused {
+                program.pause().await?
+            } else {
+                program.unpause().await?
+            }
+            let effects = self.apply(container, |record| record.set_paused(paused));
+            self.perform(container, effects).await
+        })
+    }
+}
+
+impl Container {
+    /// Waits for what SIGKILL must bring about.
+    pub(super) async fn wait_killed(&self, ended: impl Fn(&State) -> bool) -> Result<()> {
+        if self.wait_at_most(KILL_TIMEOUT, ended).await {
+            return Ok(());
+        }
+        Err(Error::internal(format!(
+            "container {} PID {} is zombie and can not be killed. Use the --init option when creating containers to run an init inside the container that forwards signals and reaps processes",
+            self.id,
+            self.record().state.pid()
+        )))
+    }
+}
