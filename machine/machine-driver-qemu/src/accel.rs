@@ -9,6 +9,7 @@ use std::str::FromStr;
 use machine_core::driver::DriverError;
 use machine_store::write_atomic;
 use serde::{Deserialize, Serialize};
+use workstation_os::boot_id;
 
 const DEVICE: &str = "/dev/kvm";
 
@@ -93,11 +94,11 @@ pub(crate) fn distrust(cache: &Path, reason: &str) {
 
 fn recall(cache: &Path) -> Option<Remembered> {
     let found: Remembered = serde_json::from_slice(&fs::read(cache.join("kvm.json")).ok()?).ok()?;
-    (found.boot == boot() && found.device == device()).then_some(found)
+    (found.boot == boot_id() && found.device == device()).then_some(found)
 }
 
 fn remember(cache: &Path, usable: bool, reason: &str) -> Remembered {
-    let found = Remembered { boot: boot(), device: device(), usable, reason: reason.to_owned() };
+    let found = Remembered { boot: boot_id(), device: device(), usable, reason: reason.to_owned() };
     let text = serde_json::to_vec_pretty(&found).expect("a verdict is plain JSON");
     // A store that was never used has no such directory yet.
     // A store that was never used has no such directory yet; whether it was made shows when it is written to.
@@ -106,10 +107,6 @@ fn remember(cache: &Path, usable: bool, reason: &str) -> Remembered {
         tracing::debug!(%error, "verdict on KVM not remembered");
     }
     found
-}
-
-fn boot() -> String {
-    fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned()
 }
 
 /// Device number of the node, or 0 where there is none.

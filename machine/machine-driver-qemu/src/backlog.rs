@@ -5,13 +5,7 @@
 //! its ancestors.
 
 use std::io;
-use std::os::fd::RawFd;
-
-use rustix::net::listen;
-use rustix::net::sockopt::socket_acceptconn;
-use rustix::process::{
-    Pid, PidfdFlags, PidfdGetfdFlags, Resource, Rlimit, getrlimit, pidfd_getfd, pidfd_open, prlimit,
-};
+use std::os::fd::{AsFd as _, RawFd};
 
 use crate::forward;
 use crate::qmp::Qmp;
@@ -25,39 +19,25 @@ const DESCRIPTORS: u64 = 65_536;
 pub(crate) fn raise(qmp: &mut Qmp) -> bool {
     let raised = peer(qmp).and_then(|qemu| {
         let table = forward::table(qmp).map_err(io::Error::other)?;
-        raise_in(qemu, table.lines().filter_map(tcp_listener))
+        raise_in(qemu, &table)
     });
     raised.inspect_err(|error| tracing::debug!(%error, "QEMU keeps its backlog of 1")).is_ok()
 }
 
 /// Raises QEMU's limit of open files, as far as this user may.
 pub(crate) fn raise_descriptor_limit(qmp: &Qmp) {
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    let limit = Rlimit { current: Some(maximum.map_or(DESCRIPTORS, |it| it.min(DESCRIPTORS))), maximum };
-    if let Err(error) = peer(qmp).and_then(|qemu| Ok(prlimit(Some(qemu), Resource::Nofile, limit)?)) {
+    if let Err(error) = peer(qmp).and_then(|qemu| workstation_os::set_descriptor_limit(qemu, DESCRIPTORS)) {
         tracing::debug!(%error, "QEMU keeps its limit of open files");
     }
 }
 
-fn peer(qmp: &Qmp) -> io::Result<Pid> {
-    // Not rustix's: the pid is 0 for a peer in another pid namespace, which its type cannot hold.
-    let peer = nix::sys::socket::getsockopt(qmp, nix::sys::socket::sockopt::PeerCredentials)?;
-    Pid::from_raw(peer.pid()).ok_or_else(|| io::Error::other("QEMU is in another pid namespace"))
+fn peer(qmp: &Qmp) -> io::Result<i32> {
+    workstation_os::peer_pid(qmp.as_fd())?.ok_or_else(|| io::Error::other("QEMU is in another pid namespace"))
 }
 
-fn raise_in(process: Pid, descriptors: impl Iterator<Item = RawFd>) -> io::Result<()> {
-    let process = pidfd_open(process, PidfdFlags::empty())?;
-    for descriptor in descriptors {
-        let socket = match pidfd_getfd(&process, descriptor, PidfdGetfdFlags::empty()) {
-            Err(rustix::io::Errno::BADF) => continue,
-            result => result?,
-        };
-        // Another command may have closed the port, and its number may be another socket's by now.
-        if socket_acceptconn(&socket) == Ok(true) {
-            listen(&socket, BACKLOG)?;
-        }
-    }
-    Ok(())
+/// Raises the backlog of the listeners in the output of `info usernet`.
+fn raise_in(pid: i32, table: &str) -> io::Result<()> {
+    workstation_os::set_backlogs(pid, &table.lines().filter_map(tcp_listener).collect::<Vec<_>>(), BACKLOG)
 }
 
 /// The descriptor in a line of `info usernet`.
@@ -71,7 +51,8 @@ mod tests {
     use std::os::fd::AsRawFd as _;
     use std::time::Duration;
 
-    use rustix::net::{AddressFamily, SocketType, socket};
+    use rustix::net::sockopt::socket_acceptconn;
+    use rustix::net::{AddressFamily, SocketType, listen, socket};
 
     use super::*;
 
@@ -85,7 +66,7 @@ mod tests {
             listener.as_raw_fd(),
             other.as_raw_fd()
         );
-        raise_in(rustix::process::getpid(), table.lines().filter_map(tcp_listener)).unwrap();
+        raise_in(std::process::id().try_into().unwrap(), &table).unwrap();
         let address = listener.local_addr().unwrap();
         let connect = |_| TcpStream::connect_timeout(&address, Duration::from_millis(900)).unwrap();
         drop((0..100).map(connect).collect::<Vec<_>>());

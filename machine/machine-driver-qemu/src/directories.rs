@@ -2,8 +2,7 @@
 //! [`crate::file_server`]), or else through a virtio-serial port for each, with a socket in the machine's directory
 //! where a file server connects. Ports are plugged in and out while the machine runs.
 
-use std::fs::{self, File};
-use std::os::fd::AsRawFd as _;
+use std::fs;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -15,6 +14,7 @@ use machine_core::directory::{
 use machine_core::driver::{DriverError, Event, Place, Session};
 use machine_store::Image;
 use serde_json::json;
+use workstation_os::SocketDir;
 
 use crate::qmp::{Qmp, QmpError};
 
@@ -129,9 +129,9 @@ pub(crate) fn plug_in(qmp: &mut Qmp, place: &Place, directory: &Directory) -> Re
         DriverError::failed(format!("could not plug a port into machine `{}`", place.name)).source(error)
     };
     // A socket's path may be longer than the kernel takes, and QEMU has left the machine's directory: it goes through ours.
-    let dir = File::open(&place.dir)
+    let dir = SocketDir::open(&place.dir)
         .map_err(|error| DriverError::failed("could not open the machine's directory").source(error))?;
-    let path = format!("/proc/{}/fd/{}/{}", std::process::id(), dir.as_raw_fd(), socket(directory.number));
+    let path = dir.shared_path(&socket(directory.number));
     // A port of that number that was unplugged by hand has left its socket.
     let _ = fs::remove_file(place.dir.join(socket(directory.number)));
     let id = id(directory.number);

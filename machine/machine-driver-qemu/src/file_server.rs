@@ -2,9 +2,9 @@
 //! serves is not known here.
 
 use std::ffi::OsString;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::io;
-use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -131,6 +131,6 @@ fn execute(qmp: &mut Qmp, command: &str) -> Result<Value, DriverError> {
 
 /// The path of a socket may be longer than the kernel takes.
 fn with_short_path<T>(place: &Place, name: &str, call: fn(String) -> io::Result<T>) -> io::Result<T> {
-    let dir = File::open(&place.dir)?;
-    call(format!("/proc/self/fd/{}/{name}", dir.as_raw_fd()))
+    let dir = workstation_os::SocketDir::open(&place.dir)?;
+    call(dir.path(name))
 }

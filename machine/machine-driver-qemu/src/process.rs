@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use uuid::Uuid;
+use workstation_os::{command_line, deleted_open_files, start_time};
 
 use crate::files;
 
@@ -29,7 +30,7 @@ impl Process {
     pub(crate) fn find(dir: &Path, id: Uuid) -> Option<Self> {
         let pid: i32 = fs::read_to_string(dir.join(files::PID)).ok()?.trim().parse().ok()?;
         let start = start_time(pid)?;
-        let command_line = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+        let command_line = command_line(pid)?;
         let id = id.to_string();
         let ours = command_line.split(|byte| *byte == 0).any(|word| word == id.as_bytes());
         // Both were true of one process only if it did not change in between.
@@ -39,22 +40,14 @@ impl Process {
     /// Every QEMU whose machine's directory `dir` was removed under it: it still holds the disk that was
     /// there open.
     pub(crate) fn orphans(dir: &Path) -> Vec<Self> {
-        let disk = format!("{} (deleted)", dir.join(files::DISK).display());
-        let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
-        let pids = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-        let holds_disk = |pid: &i32| {
-            let is_qemu = fs::read(format!("/proc/{pid}/cmdline"))
-                .is_ok_and(|line| line.windows(PID_OPTION.len()).any(|word| word == PID_OPTION));
-            // Reading what another user's process has open is refused, and so is not our concern.
-            is_qemu
-                && fs::read_dir(format!("/proc/{pid}/fd")).is_ok_and(|fds| {
-                    fds.flatten().any(|fd| {
-                        fs::read_link(fd.path()).is_ok_and(|target| target.as_os_str() == disk.as_str())
-                    })
-                })
-        };
-        let with_start = |pid: i32| Some(Self { pid, start: start_time(pid)? });
-        pids.filter(holds_disk).filter_map(with_start).collect()
+        let disk = dir.join(files::DISK);
+        let holders = deleted_open_files(PID_OPTION)
+            .into_iter()
+            .filter(|(_, file)| file.as_os_str() == disk.as_os_str());
+        let mut orphans: Vec<_> =
+            holders.filter_map(|(pid, _)| Some(Self { pid, start: start_time(pid)? })).collect();
+        orphans.dedup();
+        orphans
     }
 
     /// Whether it still runs.
@@ -87,18 +80,6 @@ impl Process {
     pub(crate) fn pid(self) -> i32 {
         self.pid
     }
-}
-
-/// Field 22 of `/proc/PID/stat`, unless it is a zombie: that runs no more.
-fn start_time(pid: i32) -> Option<u64> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The name in parentheses may hold anything, so count from the last one.
-    let mut fields = stat.rsplit_once(") ")?.1.split(' ');
-    let state = fields.next()?;
-    if matches!(state, "Z" | "X") {
-        return None;
-    }
-    fields.nth(18)?.parse().ok()
 }
 
 #[cfg(test)]

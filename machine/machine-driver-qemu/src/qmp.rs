@@ -4,7 +4,6 @@
 //! A socket's path may be longer than the kernel takes, so it is reached through its directory.
 
 use std::collections::VecDeque;
-use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
@@ -15,6 +14,7 @@ use std::time::{Duration, Instant};
 use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, UnixAddr, connect, socket};
 use serde_json::{Value, json};
+use workstation_os::SocketDir;
 
 /// Why a command to QEMU failed.
 #[derive(Debug, thiserror::Error)]
@@ -170,12 +170,12 @@ fn open(
     deadline: Instant,
     limit: Duration,
 ) -> Result<Option<UnixStream>, QmpError> {
-    let dir = match File::open(dir) {
+    let dir = match SocketDir::open(dir) {
         Ok(dir) => dir,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(QmpError::Io(error)),
     };
-    let path = format!("/proc/self/fd/{}/{socket_name}", dir.as_raw_fd());
+    let path = dir.path(socket_name);
     let io = |errno: Errno| QmpError::Io(errno.into());
     let address = UnixAddr::new(path.as_str()).map_err(io)?;
     let flags = SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC;
@@ -212,8 +212,8 @@ mod tests {
     ) -> (tempfile::TempDir, thread::JoinHandle<()>) {
         // Longer than the 108 bytes of a socket address.
         let dir = tempfile::Builder::new().prefix(&"long".repeat(30)).tempdir().expect("a directory");
-        let fd = File::open(dir.path()).expect("the directory");
-        let listener = UnixListener::bind(format!("/proc/self/fd/{}/q.sock", fd.as_raw_fd())).expect("bound");
+        let sockets = SocketDir::open(dir.path()).expect("the directory");
+        let listener = UnixListener::bind(sockets.path("q.sock")).expect("bound");
         let server = thread::spawn(move || script(listener.accept().expect("a client").0));
         (dir, server)
     }

@@ -16,7 +16,7 @@ use hostos_config::KernelArguments;
 use machine_core::boot::{BootWatch, Phase, last_lines, panic_sentence};
 use machine_core::driver::{DriverError, ErrorKind, Session};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
+use workstation_os::WriteWatch;
 
 use crate::files;
 use crate::qmp::{Qmp, QmpError};
@@ -44,7 +44,8 @@ pub(crate) fn wait(
 ) -> Result<Outcome, DriverError> {
     let dir = &session.place.dir;
     let start = Instant::now();
-    let growth = Growth::watch(dir)
+    let growth = WriteWatch::new(dir)
+        .map(Growth)
         .map_err(|error| DriverError::failed("could not watch the machine's directory").source(error))?;
     let mut report = Tail::new(&dir.join(files::REPORT));
     let mut serial = Tail::new(&dir.join(files::SERIAL));
@@ -135,15 +136,9 @@ enum QemuEvent {
 }
 
 /// The kernel's word that files in the machine's directory grow.
-struct Growth(Inotify);
+struct Growth(WriteWatch);
 
 impl Growth {
-    fn watch(dir: &Path) -> nix::Result<Self> {
-        let inotify = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC)?;
-        inotify.add_watch(dir, AddWatchFlags::IN_MODIFY)?;
-        Ok(Self(inotify))
-    }
-
     /// Waits for growth, an event of QEMU's or `limit`; says what QEMU reported.
     fn wait(&self, qmp: &mut Qmp, limit: Duration) -> Result<QemuEvent, DriverError> {
         let timeout = PollTimeout::try_from(limit).unwrap_or(PollTimeout::MAX);
@@ -155,7 +150,7 @@ impl Growth {
         }
         let spoke = fds[1].revents().is_some_and(|events| !events.is_empty());
         // Only that something grew matters, the tails find out what.
-        while self.0.read_events().is_ok_and(|events| !events.is_empty()) {}
+        self.0.clear();
         if !spoke {
             return Ok(QemuEvent::Nothing);
         }

@@ -6,7 +6,6 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use machine_core::driver::{DriverError, Forward, Place, Protocol};
-use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
 use crate::config::PortRange;
 use crate::control::connect;
@@ -30,11 +29,8 @@ impl RunningQemu {
             DriverError::failed(format!("could not watch QEMU of machine `{}`", place.name)).source(error)
         };
         let Some(process) = Process::find(&place.dir, place.id) else { return Ok(None) };
-        let Some(pid) = Pid::from_raw(process.pid()) else { return Ok(None) };
-        let handle = match pidfd_open(pid, PidfdFlags::empty()) {
-            Ok(handle) => handle,
-            Err(rustix::io::Errno::SRCH) => return Ok(None),
-            Err(error) => return Err(failed(error.into())),
+        let Some(handle) = workstation_os::watch_exit(process.pid()).map_err(failed)? else {
+            return Ok(None);
         };
         // NFS locks only what may be written.
         let claim = match File::options().write(true).open(place.dir.join(files::REPORT)) {

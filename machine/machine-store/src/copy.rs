@@ -6,7 +6,7 @@ use std::io::{self, Read as _, Seek as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
-use rustix::fs::{SeekFrom, StatVfs, fstatvfs, ioctl_ficlone, seek, statvfs};
+use rustix::fs::{SeekFrom, StatVfs, fstatvfs, seek, statvfs};
 use rustix::io::Errno;
 
 use crate::StoreError;
@@ -88,7 +88,7 @@ fn fill(source: &mut dyn io::Read, block: &mut [u8]) -> io::Result<usize> {
 }
 
 fn copy(source: &mut File, target: &mut File, give_up: &dyn Fn() -> bool) -> io::Result<()> {
-    if ioctl_ficlone(&*target, &*source).is_ok() {
+    if workstation_os::clone_file(source, target).is_ok() {
         return Ok(());
     }
     let metadata = source.metadata()?;

@@ -60,19 +60,9 @@ fn full_disk(machine: &Machine) -> Option<String> {
 
 /// After the store was replaced by a copy, the machine may run on with its deleted disk.
 fn orphan(machine: &Machine) -> Option<String> {
-    /// What processes that were started with a disk have open; read once for a whole list.
-    static OPEN: LazyLock<Vec<PathBuf>> = LazyLock::new(|| {
-        let entries =
-            |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
-        let has_disk = |process: &PathBuf| {
-            fs::read_to_string(process.join("cmdline")).is_ok_and(|line| line.contains(files::DISK))
-        };
-        entries("/proc".into())
-            .filter(has_disk)
-            .flat_map(|process| entries(process.join("fd")))
-            .flat_map(fs::read_link)
-            .collect()
-    });
-    let disk = machine.place.dir.canonicalize().ok()?.join(format!("{} (deleted)", files::DISK));
-    OPEN.contains(&disk).then(|| format!("it still runs on a disk that was deleted: `rmachine start {}` ends that and boots the stored one", machine.record.name))
+    /// Of the processes that were started with a disk; read once for a whole list.
+    static DELETED: LazyLock<Vec<(i32, PathBuf)>> =
+        LazyLock::new(|| workstation_os::deleted_open_files(files::DISK.as_bytes()));
+    let disk = machine.place.dir.canonicalize().ok()?.join(files::DISK);
+    DELETED.iter().any(|(_, file)| *file == disk).then(|| format!("it still runs on a disk that was deleted: `rmachine start {}` ends that and boots the stored one", machine.record.name))
 }

@@ -3,7 +3,6 @@
 
 use std::fs::File;
 use std::io::Write as _;
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -15,6 +14,7 @@ use clap::Args;
 use machine_driver::{LocalNetwork, SHARED_SWITCH};
 use machine_switch::{Network, Options, ServeError};
 use machine_types::MachineName;
+use workstation_os::connect_in;
 
 use crate::context::Context;
 use crate::failure::{Failure, chain};
@@ -103,7 +103,8 @@ pub(crate) fn end_unused(context: &Context) {
             continue;
         }
         let start = Instant::now();
-        let sent = dial(&dir).and_then(|mut stream| stream.write_all(&machine_switch::DISMISS.to_be_bytes()));
+        let sent = connect_in(&dir, SOCKET)
+            .and_then(|mut stream| stream.write_all(&machine_switch::DISMISS.to_be_bytes()));
         while sent.is_ok() && dir.join(SOCKET).exists() && start.elapsed() < END_LIMIT {
             thread::sleep(Duration::from_millis(5));
         }
@@ -162,18 +163,12 @@ fn dir(context: &Context, cluster: Option<&MachineName>) -> PathBuf {
 }
 
 fn listens(dir: &Path) -> bool {
-    dial(dir).is_ok()
-}
-
-/// Whatever the length of the store's name, the kernel takes this one.
-fn dial(dir: &Path) -> std::io::Result<UnixStream> {
-    let dir = File::open(dir)?;
-    UnixStream::connect(format!("/proc/self/fd/{}/{SOCKET}", dir.as_raw_fd()))
+    connect_in(dir, SOCKET).is_ok()
 }
 
 /// A port of a cluster's switch, which is started if it does not run.
 pub(crate) fn connect(context: &Context, cluster: &MachineName) -> Result<UnixStream, Failure> {
     ensure(context, Some(cluster))?;
-    dial(&dir(context, Some(cluster)))
+    connect_in(&dir(context, Some(cluster)), SOCKET)
         .map_err(|error| Failure::because(format!("the switch of cluster `{cluster}` is gone"), &error))
 }

@@ -4,7 +4,7 @@
 
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
-use std::os::fd::{AsFd as _, AsRawFd as _};
+use std::os::fd::AsFd as _;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::ExitCode;
@@ -74,11 +74,10 @@ pub(crate) fn run(context: &Context, args: &Console) -> Result<ExitCode, Failure
 
 /// `None` if nothing listens within `limit`.
 fn connect(dir: &Path, socket: &str, limit: Duration) -> io::Result<Option<UnixStream>> {
-    // The path of a socket is limited to 107 bytes.
-    let dir = File::open(dir)?;
+    let dir = workstation_os::SocketDir::open(dir)?;
     let start = Instant::now();
     loop {
-        match UnixStream::connect(format!("/proc/self/fd/{}/{socket}", dir.as_raw_fd())) {
+        match UnixStream::connect(dir.path(socket)) {
             Err(error)
                 if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) => {}
             result => return result.map(Some),

@@ -1,9 +1,6 @@
 //! How commands reach the file server of a machine's virtiofs device: one JSON line each way, on its socket.
 
-use std::fs::File;
 use std::io::{self, BufReader, Write as _};
-use std::os::fd::AsRawFd as _;
-use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -11,6 +8,7 @@ use hostos_api::shares::{line, messages};
 use machine_core::directory::SERVER_SOCKET;
 use machine_core::driver::MachineDir;
 use serde::{Deserialize, Serialize};
+use workstation_os::connect_in;
 
 use super::{MOUNT_LIMIT, State};
 
@@ -36,18 +34,12 @@ impl Request {
 }
 
 pub(super) fn is_listening(place: &MachineDir) -> bool {
-    connect(place).is_ok()
+    connect_in(&place.dir, SERVER_SOCKET).is_ok()
 }
 
 pub(super) fn query(place: &MachineDir, request: &Request) -> io::Result<State> {
-    let mut stream = connect(place)?;
+    let mut stream = connect_in(&place.dir, SERVER_SOCKET)?;
     stream.set_read_timeout(Some(REPLY_LIMIT))?;
     stream.write_all(&line(request))?;
     messages(BufReader::new(stream)).next().ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
-}
-
-/// Whatever the length of the store's name, the kernel takes this one.
-fn connect(place: &MachineDir) -> io::Result<UnixStream> {
-    let dir = File::open(&place.dir)?;
-    UnixStream::connect(format!("/proc/self/fd/{}/{SERVER_SOCKET}", dir.as_raw_fd()))
 }

@@ -3,9 +3,7 @@
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Seek as _, Write as _};
-use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
-use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::thread;
@@ -16,6 +14,7 @@ use machine_core::directory::{Directory, SERVER_LOG};
 use machine_core::files::directory_socket;
 use machine_directories::{Change, Share};
 use machine_types::MachineName;
+use workstation_os::connect_in;
 
 use super::{MOUNT_LIMIT, State, UNIT, closed};
 use crate::commands::ssh;
@@ -133,7 +132,7 @@ pub(super) fn run(context: &Context, name: &MachineName, number: u32) -> Result<
         && machine.place.dir.is_dir()
         && directory.source.is_dir()
     {
-        if let Ok(stream) = dial(&machine.place.dir, number) {
+        if let Ok(stream) = connect_in(&machine.place.dir, &directory_socket(number)) {
             note(&mut file, &State::Connected).map_err(failed)?;
             let result = machine_directories::serve(stream, &share, |change| {
                 let state = match change {
@@ -172,10 +171,4 @@ fn note(file: &mut File, state: &State) -> io::Result<()> {
     file.rewind()?;
     file.write_all(&text)?;
     file.set_len(text.len() as u64)
-}
-
-/// Whatever the length of the store's name, the kernel takes this one.
-fn dial(dir: &Path, number: u32) -> io::Result<UnixStream> {
-    let dir = File::open(dir)?;
-    UnixStream::connect(format!("/proc/self/fd/{}/{}", dir.as_raw_fd(), directory_socket(number)))
 }

@@ -15,9 +15,7 @@ mod watch;
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr};
-use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread;
@@ -31,6 +29,7 @@ use machine_core::published::MachinePort;
 use machine_types::{MachineName, State};
 use serde::{Deserialize, Serialize};
 use table::CLOSED;
+use workstation_os::connect_in;
 
 use crate::context::Context;
 use crate::failure::Failure;
@@ -85,7 +84,7 @@ impl ContainerPort {
 /// trace a process, that lets it raise the backlog of their ports.
 pub(crate) fn adopt_hypervisors() {
     // Otherwise ssh and the engine keep QEMU's backlog there.
-    let _ = nix::sys::prctl::set_child_subreaper(true);
+    let _ = workstation_os::adopt_descendants();
 }
 
 /// The address of a forward on this workstation.
@@ -112,7 +111,11 @@ pub(crate) fn launch(context: &Context, machine: &Machine) -> Result<(), Failure
 
 /// Starts the companion of a running machine if it has none, as after a crash.
 pub(crate) fn ensure(context: &Context, machine: &Machine) -> Result<(), Failure> {
-    if is_wanted(machine) && dial(&machine.place.dir).is_err() { launch(context, machine) } else { Ok(()) }
+    if is_wanted(machine) && connect_in(&machine.place.dir, SOCKET).is_err() {
+        launch(context, machine)
+    } else {
+        Ok(())
+    }
 }
 
 /// Asks the companion. No machine without one has such ports.
@@ -171,7 +174,7 @@ fn is_wanted(machine: &Machine) -> bool {
 }
 
 fn request_from(dir: &Path, request: Request, limit: Duration) -> io::Result<Vec<ContainerPort>> {
-    let mut stream = dial(dir)?;
+    let mut stream = connect_in(dir, SOCKET)?;
     stream.set_read_timeout(Some(limit))?;
     stream.set_write_timeout(Some(limit))?;
     stream.write_all(&serde_json::to_vec(&request)?)?;
@@ -179,10 +182,4 @@ fn request_from(dir: &Path, request: Request, limit: Duration) -> io::Result<Vec
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer)?;
     Ok(serde_json::from_slice(&answer)?)
-}
-
-/// Whatever the length of the store's name, the kernel takes this one.
-fn dial(dir: &Path) -> io::Result<UnixStream> {
-    let dir = File::open(dir)?;
-    UnixStream::connect(format!("/proc/self/fd/{}/{SOCKET}", dir.as_raw_fd()))
 }

@@ -9,27 +9,26 @@ use std::thread;
 use hostos_api::{Report, Stage};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
 use tokio::sync::watch::{Receiver, Sender, channel};
+use workstation_os::WriteWatch;
 
 /// Follows a machine: how often its engine has come up since the machine was started. The sender is gone once QEMU is.
 ///
 /// After a restart of the machine, connections to its former engine are dead without a sign, because QEMU keeps its
 /// side of them.
 pub(super) fn engine_starts(process: OwnedFd, report: &Path) -> io::Result<Receiver<usize>> {
-    let inotify = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC)?;
-    inotify.add_watch(report, AddWatchFlags::IN_MODIFY)?;
+    let writes = WriteWatch::new(report)?;
     let (sender, receiver) = channel(count(&fs::read(report)?));
     let report = report.to_owned();
     thread::Builder::new()
         .name("machine".into())
-        .spawn(move || follow(&process, &inotify, &report, &sender))?;
+        .spawn(move || follow(&process, &writes, &report, &sender))?;
     Ok(receiver)
 }
 
-fn follow(process: &OwnedFd, inotify: &Inotify, report: &Path, starts: &Sender<usize>) {
+fn follow(process: &OwnedFd, writes: &WriteWatch, report: &Path, starts: &Sender<usize>) {
     loop {
-        let mut waiting = [process.as_fd(), inotify.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
+        let mut waiting = [process.as_fd(), writes.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
         match poll(&mut waiting, PollTimeout::NONE) {
             Ok(_) => {}
             Err(Errno::EINTR) => continue,
@@ -41,7 +40,7 @@ fn follow(process: &OwnedFd, inotify: &Inotify, report: &Path, starts: &Sender<u
         }
         if reported {
             // Only that something was reported matters.
-            while inotify.read_events().is_ok_and(|events| !events.is_empty()) {}
+            writes.clear();
             let count = count(&fs::read(report).unwrap_or_default());
             starts.send_if_modified(|seen| std::mem::replace(seen, count) != count);
         }

@@ -220,7 +220,7 @@ fn real(path: &Path) -> PathBuf {
 
 /// Like `mkdir -p`, but fails at a symbolic link: a container may have put one there since the path was checked.
 fn create_directory(path: &Path) -> io::Result<()> {
-    let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
+    let flags = workstation_os::SEARCH_ONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     let mut dir = open("/", flags, Mode::empty())?;
     for name in path.iter().skip(1) {
         let enter = || openat(&dir, name, flags, Mode::empty());

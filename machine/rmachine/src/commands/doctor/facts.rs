@@ -165,8 +165,7 @@ fn first_port() -> u16 {
     if nix::unistd::geteuid().is_root() {
         return 0;
     }
-    let setting = fs::read_to_string("/proc/sys/net/ipv4/ip_unprivileged_port_start").unwrap_or_default();
-    setting.trim().parse().unwrap_or(1024)
+    workstation_os::first_unprivileged_port()
 }
 
 fn stored(store: &Store) -> Result<Stored, String> {

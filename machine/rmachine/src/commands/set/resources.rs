@@ -83,13 +83,10 @@ pub(super) fn print(now: &Resources, next: &Resources) {
 
 /// What this workstation has. Where that cannot be found out, nothing is too much.
 fn capacity(context: &Context) -> Capacity {
-    let memory = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let total = memory.lines().find_map(|line| line.strip_prefix("MemTotal:"));
-    let kibibytes = total.and_then(|text| text.trim().strip_suffix("kB")?.trim().parse::<u64>().ok());
     let free = nix::sys::statvfs::statvfs(context.store.root())
         .map(|stat| stat.blocks_available().saturating_mul(stat.fragment_size()) / 1_000_000);
     Capacity {
-        memory: kibibytes.map_or(u64::MAX, |kibibytes| kibibytes >> 10),
+        memory: workstation_os::total_memory().unwrap_or(u64::MAX),
         cpus: std::thread::available_parallelism().map_or(usize::MAX, usize::from),
         disk: free.unwrap_or(u64::MAX),
     }

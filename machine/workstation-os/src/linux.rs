@@ -1,0 +1,171 @@
+//! Linux: `/proc`, pidfd, inotify and reflinks.
+
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd, RawFd};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+
+use nix::fcntl::OFlag;
+use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
+use nix::sys::socket::{getsockopt, sockopt};
+use rustix::io::Errno;
+use rustix::process::{
+    Pid, PidfdFlags, PidfdGetfdFlags, Resource, Rlimit, getrlimit, pidfd_getfd, pidfd_open, prlimit,
+};
+
+/// When a process started, which tells it from a later one with its PID. `None` once it has ended, also as a zombie.
+pub fn start_time(pid: i32) -> Option<u64> {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    // The name in parentheses may hold anything, so count from the last one, to field 22.
+    let mut fields = stat.rsplit_once(") ")?.1.split(' ');
+    let state = fields.next()?;
+    if matches!(state, "Z" | "X") {
+        return None;
+    }
+    fields.nth(18)?.parse().ok()
+}
+
+/// The arguments of a process, each followed by a zero byte.
+pub fn command_line(pid: i32) -> Option<Vec<u8>> {
+    fs::read(format!("/proc/{pid}/cmdline")).ok()
+}
+
+/// The deleted files that processes still have open, of those whose [`command_line`] contains `marker`, which must
+/// not be empty. What another user's process has open is left out.
+pub fn deleted_open_files(marker: &[u8]) -> Vec<(i32, PathBuf)> {
+    let entries = |dir: &str| fs::read_dir(dir).into_iter().flatten().flatten();
+    let is_marked =
+        |pid: &i32| command_line(*pid).is_some_and(|line| line.windows(marker.len()).any(|it| it == marker));
+    let mut files = Vec::new();
+    for pid in
+        entries("/proc").filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok()).filter(is_marked)
+    {
+        for target in entries(&format!("/proc/{pid}/fd")).filter_map(|fd| fs::read_link(fd.path()).ok()) {
+            if let Some(path) = target.as_os_str().as_bytes().strip_suffix(b" (deleted)") {
+                files.push((pid, PathBuf::from(OsStr::from_bytes(path))));
+            }
+        }
+    }
+    files
+}
+
+/// A descriptor that becomes readable when the process ends; `None` if it is gone already.
+pub fn watch_exit(pid: i32) -> io::Result<Option<OwnedFd>> {
+    match pid_of(pid).and_then(|pid| pidfd_open(pid, PidfdFlags::empty())) {
+        Ok(handle) => Ok(Some(handle)),
+        Err(Errno::SRCH) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn pid_of(pid: i32) -> Result<Pid, Errno> {
+    Pid::from_raw(pid).ok_or(Errno::SRCH)
+}
+
+/// The process at the other end of a unix socket; `None` if it is in another PID namespace.
+pub fn peer_pid(socket: BorrowedFd<'_>) -> io::Result<Option<i32>> {
+    // Not rustix's: its type cannot hold the 0 that stands for such a peer.
+    let pid = getsockopt(&socket, sockopt::PeerCredentials)?.pid();
+    Ok((pid != 0).then_some(pid))
+}
+
+/// Sets the backlog of those `descriptors` of another process that are listening sockets. It takes the right to
+/// trace that process: under Yama's `ptrace_scope=1`, only its ancestors have it.
+pub fn set_backlogs(pid: i32, descriptors: &[RawFd], backlog: i32) -> io::Result<()> {
+    let process = pidfd_open(pid_of(pid)?, PidfdFlags::empty())?;
+    for &descriptor in descriptors {
+        let socket = match pidfd_getfd(&process, descriptor, PidfdGetfdFlags::empty()) {
+            Err(Errno::BADF) => continue,
+            result => result?,
+        };
+        // The listener may have been closed, and its number may be another socket's by now.
+        if rustix::net::sockopt::socket_acceptconn(&socket) == Ok(true) {
+            rustix::net::listen(&socket, backlog)?;
+        }
+    }
+    Ok(())
+}
+
+/// Lets another process open `count` files, or as many as this one's hard limit allows.
+pub fn set_descriptor_limit(pid: i32, count: u64) -> io::Result<()> {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let limit = Rlimit { current: Some(maximum.map_or(count, |it| it.min(count))), maximum };
+    prlimit(Some(pid_of(pid)?), Resource::Nofile, limit)?;
+    Ok(())
+}
+
+/// Keeps the processes that this one starts among its descendants, although they daemonize.
+pub fn adopt_descendants() -> io::Result<()> {
+    Ok(nix::sys::prctl::set_child_subreaper(true)?)
+}
+
+/// Readable after a write to a file, or to any file in a directory.
+#[derive(Debug)]
+pub struct WriteWatch(Inotify);
+
+impl WriteWatch {
+    pub fn new(path: &Path) -> nix::Result<Self> {
+        let inotify = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC)?;
+        inotify.add_watch(path, AddWatchFlags::IN_MODIFY)?;
+        Ok(Self(inotify))
+    }
+
+    /// Forgets the writes so far. Never blocks.
+    pub fn clear(&self) {
+        while self.0.read_events().is_ok_and(|events| !events.is_empty()) {}
+    }
+}
+
+impl AsFd for WriteWatch {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
+
+/// Makes the empty `target` share the contents of `source`. Fails unless the filesystem can (btrfs, XFS).
+pub fn clone_file(source: &File, target: &File) -> io::Result<()> {
+    Ok(rustix::fs::ioctl_ficlone(target, source)?)
+}
+
+/// Opens a directory only to look names up in it, which needs no right to read it.
+pub const SEARCH_ONLY: OFlag = OFlag::O_PATH;
+
+/// A directory of sockets, whose own path may be too long for a socket's address: that has room for 107 bytes.
+#[derive(Debug)]
+pub struct SocketDir(File);
+
+impl SocketDir {
+    pub fn open(dir: &Path) -> io::Result<Self> {
+        File::open(dir).map(Self)
+    }
+
+    /// A short path of the socket `name`, valid in this process until this is dropped.
+    pub fn path(&self, name: &str) -> String {
+        format!("/proc/self/fd/{}/{name}", self.0.as_raw_fd())
+    }
+
+    /// The same for other processes of this user.
+    pub fn shared_path(&self, name: &str) -> String {
+        format!("/proc/{}/fd/{}/{name}", std::process::id(), self.0.as_raw_fd())
+    }
+}
+
+/// Changes at each boot of the workstation. Empty if it is not known.
+pub fn boot_id() -> String {
+    fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned()
+}
+
+/// The workstation's memory in MiB.
+pub fn total_memory() -> Option<u64> {
+    let figures = fs::read_to_string("/proc/meminfo").ok()?;
+    let total = figures.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    Some(total.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()? >> 10)
+}
+
+/// The lowest port that a user other than root may listen on.
+pub fn first_unprivileged_port() -> u16 {
+    let setting = fs::read_to_string("/proc/sys/net/ipv4/ip_unprivileged_port_start").unwrap_or_default();
+    setting.trim().parse().unwrap_or(1024)
+}
