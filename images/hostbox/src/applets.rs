@@ -3,8 +3,6 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use crate::{firewall, shell};
-
 pub(crate) use hostos_userland::Program;
 
 const fn program(name: &'static str, run: fn(Vec<OsString>) -> ExitCode) -> Program {
@@ -14,7 +12,7 @@ const fn program(name: &'static str, run: fn(Vec<OsString>) -> ExitCode) -> Prog
 /// The daemons, their clients and the shell, sorted by name.
 const MAIN: &[Program] = &[
     program("agetty", hostos_console::agetty),
-    program("bash", shell::run),
+    program("bash", hostos_shell::run),
     program("curl", hostos_curl::run),
     program("docker", engine_cli::run),
     // The name that units of Docker's own documentation start.
@@ -31,8 +29,8 @@ const MAIN: &[Program] = &[
     program("hostos-directories", hostos_directories::run),
     program("hostos-init", hostos_init::run),
     program("ip", hostos_ip::run),
-    program("ip6tables-restore", firewall::restore),
-    program("iptables-restore", firewall::restore),
+    program("ip6tables-restore", iptables_restore::run),
+    program("iptables-restore", iptables_restore::run),
     program("journalctl", journalctl),
     program("jq", hostos_jq::run),
     program("kvctl", kvctl::run),
@@ -44,7 +42,7 @@ const MAIN: &[Program] = &[
     program("reboot", systemctl),
     program("scp", hostos_sshd::run_scp),
     program("sftp-server", hostos_sshd::run_sftp_server),
-    program("sh", shell::run),
+    program("sh", hostos_shell::run),
     program("ssh-agent-relay", hostos_sshd::run_agent_relay),
     program("sshd", hostos_sshd::run),
     program("swapoff", |args| hostos_units::swapoff(&args)),

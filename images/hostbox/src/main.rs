@@ -2,8 +2,6 @@
 //! it was started under, or else at its first argument, and hands over.
 
 mod applets;
-mod firewall;
-mod shell;
 
 use std::ffi::{OsStr, OsString};
 use std::path::Path;

@@ -1,0 +1,87 @@
+//! `iptables-restore` and `ip6tables-restore`: load the host's firewall from a file or from standard input.
+
+use std::error::Error;
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, Read};
+use std::process::ExitCode;
+
+use nix::net::if_::{if_indextoname, if_nametoindex};
+
+/// Bytes of a file.
+const LARGEST: u64 = 1 << 20;
+
+/// Runs the program that the first argument names.
+pub fn run(args: Vec<OsString>) -> ExitCode {
+    let words: Vec<String> = args.iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
+    let ipv6 = words[0].ends_with("ip6tables-restore");
+    let program = if ipv6 { "ip6tables-restore" } else { "iptables-restore" };
+    let usage = format!("Usage: {program} [--test] [FILE]");
+    let (mut path, mut is_test) = (None, false);
+    let mut words = words[1..].iter().map(String::as_str).peekable();
+    while let Some(word) = words.next() {
+        match word {
+            "-t" | "--test" => is_test = true,
+            // There is no lock to wait for.
+            "-w" | "--wait" => drop(words.next_if(|seconds| seconds.parse::<u32>().is_ok())),
+            "--" => {}
+            "-h" | "--help" => {
+                println!("{usage}\n\nReplaces the tables that the file names. The engine's rules stay.");
+                return ExitCode::SUCCESS;
+            }
+            file if !file.starts_with('-') && path.is_none() => path = Some(file),
+            other => {
+                eprintln!(
+                    "{program}: `{other}` is not supported; the engine's rules are never flushed\n{usage}"
+                );
+                return ExitCode::from(2);
+            }
+        }
+    }
+    match load(path, ipv6, is_test) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(message) => {
+            eprintln!("{program}: {message}\nhint: no rule was changed");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn load(path: Option<&str>, ipv6: bool, is_test: bool) -> Result<(), String> {
+    let name = path.unwrap_or("standard input");
+    let text = read(path).map_err(|error| format!("{name}: {error}"))?;
+    let ruleset =
+        iptables_rules::parse(&text, ipv6, &kernel_name).map_err(|error| format!("{name}:{error}"))?;
+    if is_test {
+        return Ok(());
+    }
+    engine_net::dual_stack::load_host_firewall(&ruleset).map_err(|error| {
+        let causes = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source());
+        causes.fold(name.to_owned(), |text, cause| format!("{text}: {cause}"))
+    })
+}
+
+fn read(path: Option<&str>) -> io::Result<String> {
+    let source: Box<dyn Read> = match path {
+        Some(path) => Box::new(File::open(path)?),
+        None => Box::new(io::stdin()),
+    };
+    let mut bytes = Vec::new();
+    if source.take(LARGEST + 1).read_to_end(&mut bytes)? as u64 > LARGEST {
+        return Err(io::Error::other("it is larger than 1 MiB"));
+    }
+    Ok(text_input::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes)).into_owned())
+}
+
+/// Rules see `eth0`, never its alternative name `ens3`. Other interfaces may be created later.
+fn kernel_name(name: &str) -> String {
+    match if_nametoindex(name).and_then(if_indextoname) {
+        Ok(found) if !found.is_empty() => found.to_string_lossy().into_owned(),
+        _ => {
+            if name.starts_with("en") {
+                eprintln!("warning: no interface is named {name}, so the rule for it matches nothing");
+            }
+            name.to_owned()
+        }
+    }
+}

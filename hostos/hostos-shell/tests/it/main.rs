@@ -1,0 +1,4 @@
+//! The shell as a program, compared with this workstation's bash.
+
+mod session;
+mod shell;
