@@ -3,8 +3,9 @@
 
 use brush_core::builtins::{BoxFuture, Registration};
 use brush_core::{CommandArg, Error, ExecutionResult, ShellState, ShellValue, ShellVariable, SourceInfo};
-use brush_parser::ast::{Assignment, AssignmentName, AssignmentValue};
-use serde_json::Value;
+use brush_parser::ast::{
+    Assignment, AssignmentName, AssignmentValue, CommandPrefixOrSuffixItem, SimpleCommand,
+};
 
 use crate::errors::{ExecutionContext, Shell};
 use crate::words;
@@ -54,13 +55,11 @@ pub(crate) fn names(shell: &Shell, text: &str) -> Vec<String> {
     names.filter(is_assigned).map(str::to_owned).collect()
 }
 
-/// The command that replaces this node `Simple`, if that is only an assignment to one of `names`.
-pub(crate) fn call(command: &Value, names: &[String]) -> Option<String> {
-    let [only] = &command["prefix"].as_array().filter(|_| command["word_or_name"].is_null())?[..] else {
-        return None;
-    };
-    let assignment: Assignment = serde_json::from_value(only["AssignmentWord"][0].clone()).ok()?;
-    let (name, value) = scalar(&assignment)?;
+/// The command that replaces this one, if that is only an assignment to one of `names`.
+pub(crate) fn call(command: &SimpleCommand, names: &[String]) -> Option<String> {
+    let prefix = command.prefix.as_ref().filter(|_| command.word_or_name.is_none())?;
+    let [CommandPrefixOrSuffixItem::AssignmentWord(assignment, _)] = prefix.0.as_slice() else { return None };
+    let (name, value) = scalar(assignment)?;
     // The status of a command substitution must stay that of the assignment.
     let runs_command = value.replace("$((", "").contains("$(") || value.contains('`');
     (names.iter().any(|known| known == name) && !runs_command).then(|| format!("{COMMAND} {assignment}"))

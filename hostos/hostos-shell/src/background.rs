@@ -6,10 +6,16 @@ use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
 use std::process::{ExitCode, Stdio};
 
 use brush_core::builtins::BoxFuture;
+use brush_core::functions::Registration;
+use brush_core::openfiles::OpenFiles;
 use brush_core::traps::TrapSignal;
 use brush_core::{
     CommandArg, Error, ExecutionResult, ProfileLoadBehavior, RcLoadBehavior, ShellValue, ShellVariable,
     commands,
+};
+use brush_parser::ast::{
+    self, AndOrList, CommandPrefixOrSuffixItem, CompoundList, CompoundListItem, IoRedirect, Program,
+    SeparatorOperator,
 };
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::sys::memfd::{MFdFlags, memfd_create};
@@ -17,7 +23,8 @@ use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 
 use crate::errors::{ExecutionContext, Shell};
-use crate::{glob_words, jobs, script, signals, tree, words};
+use crate::walk::Node;
+use crate::{glob_words, jobs, script, signals, syntax, tree, words};
 
 /// The command that starts what stood before `&`. Its input is that part of the syntax tree.
 pub(crate) const START: &str = "__start_in_background";
@@ -31,18 +38,27 @@ const RESUME: &str = "--state-in-descriptor=";
 /// Above what most scripts use.
 const DESCRIPTORS_FROM: i32 = 200;
 
+/// The command that replaces `list &`. The list is its input, which `set -x` does not show.
+pub(crate) fn call(list: &AndOrList) -> Option<String> {
+    // Through `Value`, as the state is, so that the tree's serde code is compiled for one format only.
+    let json = serde_json::to_value(list).ok()?.to_string();
+    Some(format!("{START} <<< {}", words::quoted(&json)))
+}
+
 /// The command [`START`].
 pub(crate) fn start(
     context: ExecutionContext<'_>,
     _args: Vec<CommandArg>,
 ) -> BoxFuture<'_, Result<ExecutionResult, Error>> {
     Box::pin(async move {
-        let mut part =
-            serde_json::from_str(&std::io::read_to_string(context.stdin())?).map_err(std::io::Error::from)?;
-        let text = jobs::describe(&part);
-        as_process(&mut part, context.shell);
+        let mut list: AndOrList = serde_json::from_str(&std::io::read_to_string(context.stdin())?)
+            .and_then(serde_json::from_value)
+            .map_err(std::io::Error::from)?;
+        let text = list.to_string();
+        as_process(&mut list, context.shell);
+        let commands = CompoundList(vec![CompoundListItem(list, SeparatorOperator::Sequence)]);
         let is_interactive = context.shell.options().interactive;
-        let child = spawn(&context, json!({ "complete_commands": [[[part, "Sequence"]]] }), |command| {
+        let child = spawn(&context, Program { complete_commands: vec![commands] }, |command| {
             command.stdin(Stdio::null());
             // Keys of the terminal are not for it.
             if is_interactive {
@@ -66,7 +82,7 @@ pub(crate) fn subshell(
     Box::pin(async move {
         let text = args.get(1).map(ToString::to_string).unwrap_or_default();
         let text = glob_words::replace(context.shell, &text).unwrap_or(text);
-        let program = tree::adapted(context.shell, &text).or_else(|| tree::parse(context.shell, &text));
+        let program = tree::adapted(context.shell, &text).or_else(|| context.shell.parse_string(&text).ok());
         let program = program.ok_or_else(|| std::io::Error::other("syntax error in a subshell"))?;
         let mut child = spawn(&context, program, |_| {})?;
         Ok(ExecutionResult::new(jobs::exit_code(child.wait().await)))
@@ -75,10 +91,10 @@ pub(crate) fn subshell(
 
 fn spawn(
     context: &ExecutionContext<'_>,
-    mut program: Value,
+    mut program: Program,
     prepare: impl FnOnce(&mut Command),
 ) -> Result<Child, Error> {
-    keep_process_id(&mut program);
+    keep_process_id(Node::Program(&mut program));
     let descriptors: Vec<i32> =
         context.iter_fds().map(|(number, _)| number).filter(|number| *number > 2).collect();
     let free = descriptors.iter().fold(DESCRIPTORS_FROM, |free, number| free.max(number + 1));
@@ -101,29 +117,14 @@ fn spawn(
 }
 
 /// `$$` of a tree that another process will run is still this one.
-fn keep_process_id(tree: &mut Value) {
-    match tree {
-        Value::Array(items) => items.iter_mut().for_each(keep_process_id),
-        Value::Object(fields) => {
-            for (key, field) in fields {
-                match field {
-                    Value::String(word) if key == "value" => {
-                        *word = words::replaced(word, &["$$", "${$}"], &std::process::id().to_string());
-                    }
-                    _ if key == "HereDocument" && field[1]["requires_expansion"] != true => {}
-                    _ => keep_process_id(field),
-                }
-            }
-        }
-        _ => {}
-    }
-}
-
-/// The command of a list that has only one.
-pub(crate) fn only_command(list: &mut Value) -> Option<&mut Value> {
-    // What is usual is not written down.
-    let is_plain = ["/additional", "/first/bang", "/first/timed", "/first/seq/1"];
-    is_plain.iter().all(|path| list.pointer(path).is_none()).then(|| list.pointer_mut("/first/seq/0"))?
+fn keep_process_id(mut node: Node<'_>) {
+    let text = match &mut node {
+        Node::Word(word, _) => &mut word.value,
+        Node::Arithmetic(text) => &mut **text,
+        Node::Redirect(IoRedirect::HereDocument(_, document)) if !document.requires_expansion => return,
+        other => return other.children(&mut keep_process_id),
+    };
+    *text = words::replaced(text, &["$$", "${$}"], &std::process::id().to_string());
 }
 
 /// This shell's state as a shell of its own takes it up: its standard descriptors are the process', and
@@ -141,32 +142,39 @@ fn state(shell: &Shell) -> std::io::Result<Value> {
     for signal in traps {
         copy.traps_mut().remove_handlers(signal);
     }
+    for (name, original) in shell.funcs().iter() {
+        let mut definition = original.definition().clone();
+        keep_process_id(Node::Function(&mut definition));
+        let mut function = Registration::new(definition, original.source());
+        if original.is_exported() {
+            function.export();
+        }
+        copy.funcs_mut().update(name.clone(), function);
+    }
+    let standard =
+        [(0, std::io::stdin().into()), (1, std::io::stdout().into()), (2, std::io::stderr().into())];
+    *copy.open_files_mut() = OpenFiles::default();
+    copy.open_files_mut().update_from(standard.into_iter());
     let mut state = serde_json::to_value(&copy)?;
+    // A copy counts as a subshell, and the crate has no setter for that.
     state["depth"] = 0.into();
-    keep_process_id(&mut state["funcs"]);
-    state["open_files"] = json!({ "files": { "0": "stdin", "1": "stdout", "2": "stderr" } });
     Ok(state)
 }
 
 /// A program alone takes the place of its shell, so that `kill $!` reaches it.
-fn as_process(part: &mut Value, shell: &Shell) {
-    let Some(command) = only_command(part).and_then(|command| command.get_mut("Simple")) else { return };
-    let Some(name) = command.pointer("/word_or_name/value").and_then(Value::as_str) else { return };
+fn as_process(list: &mut AndOrList, shell: &Shell) {
+    let Some(ast::Command::Simple(command)) = syntax::only_command(list) else { return };
+    let Some(word) = &mut command.word_or_name else { return };
+    let name = word.value.as_str();
     let plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_./+".contains(c));
     let known = shell.funcs().get(name).is_some()
         || shell.builtins().get(name).is_some_and(|builtin| !builtin.disabled)
         || shell.aliases().contains_key(name);
-    if !plain || known || !command["prefix"].is_null() {
+    if !plain || known || command.prefix.is_some() {
         return;
     }
-    let word = command["word_or_name"].clone();
-    command["word_or_name"]["value"] = "exec".into();
-    if command["suffix"].is_null() {
-        command["suffix"] = json!([]);
-    }
-    if let Some(suffix) = command["suffix"].as_array_mut() {
-        suffix.insert(0, json!({ "Word": word }));
-    }
+    command.suffix.get_or_insert_default().0.insert(0, CommandPrefixOrSuffixItem::Word(word.clone()));
+    word.value = "exec".into();
 }
 
 /// The other side of [`spawn`], if `words` say so: takes the state up and runs the given command.

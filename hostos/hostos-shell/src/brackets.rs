@@ -4,8 +4,7 @@
 
 use std::ops::Range;
 
-use brush_parser::word::{self, WordPiece, WordPieceWithSource};
-use serde_json::Value;
+use brush_parser::word::{self, ParameterExpr, WordPiece, WordPieceWithSource};
 
 use crate::errors::Shell;
 use crate::glob_words;
@@ -44,18 +43,46 @@ fn in_expansions(shell: &Shell, word: &str, pieces: &[WordPieceWithSource]) -> V
             WordPiece::DoubleQuotedSequence(inner) => edits.extend(in_expansions(shell, word, inner)),
             WordPiece::ParameterExpansion(expansion) => {
                 let source = word.get(piece.start_index..piece.end_index).unwrap_or_default();
-                let expansion = serde_json::to_value(expansion).unwrap_or_default();
-                let kinds = expansion.as_object().into_iter().flat_map(|kinds| kinds.values());
-                edits.extend(kinds.filter_map(Value::as_object).flatten().filter_map(|(key, part)| {
-                    let part = part.as_str()?;
-                    let start = piece.start_index + source.find(part)?;
-                    Some((start..start + part.len(), adapted(shell, part, key == "pattern")?))
-                }));
+                let (pattern, other) = operands(expansion);
+                edits.extend([(pattern, true), (other, false)].into_iter().filter_map(
+                    |(part, is_pattern)| {
+                        let part = part?;
+                        let start = piece.start_index + source.find(part)?;
+                        Some((start..start + part.len(), adapted(shell, part, is_pattern)?))
+                    },
+                ));
             }
             _ => {}
         }
     }
     edits
+}
+
+/// The pattern in a `${…}`, and the word in it that is not a pattern.
+fn operands(expansion: &ParameterExpr) -> (Option<&str>, Option<&str>) {
+    match expansion {
+        ParameterExpr::UseDefaultValues { default_value: word, .. }
+        | ParameterExpr::AssignDefaultValues { default_value: word, .. }
+        | ParameterExpr::IndicateErrorIfNullOrUnset { error_message: word, .. }
+        | ParameterExpr::UseAlternativeValue { alternative_value: word, .. } => (None, word.as_deref()),
+        ParameterExpr::RemoveSmallestSuffixPattern { pattern, .. }
+        | ParameterExpr::RemoveLargestSuffixPattern { pattern, .. }
+        | ParameterExpr::RemoveSmallestPrefixPattern { pattern, .. }
+        | ParameterExpr::RemoveLargestPrefixPattern { pattern, .. }
+        | ParameterExpr::UppercaseFirstChar { pattern, .. }
+        | ParameterExpr::UppercasePattern { pattern, .. }
+        | ParameterExpr::LowercaseFirstChar { pattern, .. }
+        | ParameterExpr::LowercasePattern { pattern, .. } => (pattern.as_deref(), None),
+        ParameterExpr::ReplaceSubstring { pattern, replacement, .. } => {
+            (Some(pattern.as_str()), replacement.as_deref())
+        }
+        ParameterExpr::Parameter { .. }
+        | ParameterExpr::ParameterLength { .. }
+        | ParameterExpr::Substring { .. }
+        | ParameterExpr::Transform { .. }
+        | ParameterExpr::VariableNames { .. }
+        | ParameterExpr::MemberKeys { .. } => (None, None),
+    }
 }
 
 fn in_pattern(word: &str, pieces: &[WordPieceWithSource]) -> Vec<Edit> {

@@ -2,11 +2,13 @@
 
 use std::ops::Range;
 
+use brush_parser::SourceSpan;
+use brush_parser::ast::{Assignment, AssignmentValue, IoRedirect};
 use brush_parser::word::{self, WordPiece, WordPieceWithSource};
-use serde_json::Value;
 
 use crate::errors::Shell;
 use crate::glob::{self, Position};
+use crate::walk::{Node, Role};
 use crate::words;
 
 const WILDCARDS: [char; 4] = ['*', '?', '[', '('];
@@ -18,10 +20,10 @@ pub(crate) fn replace(shell: &Shell, text: &str) -> Option<String> {
     if !may_have_pattern(text) {
         return None;
     }
-    let tree = serde_json::to_value(shell.parse_string(text).ok()?).ok()?;
+    let mut tree = shell.parse_string(text).ok()?;
     let offsets = text.char_indices().map(|(at, _)| at).collect();
     let mut finder = Finder { shell, text, offsets, edits: Vec::new() };
-    finder.visit(&tree, None);
+    finder.visit(Node::Program(&mut tree));
     apply(text, finder.edits).filter(|replaced| shell.parse_string(replaced).is_ok())
 }
 
@@ -51,53 +53,42 @@ struct Finder<'a> {
 }
 
 impl Finder<'_> {
-    /// `position` is none where a word is not matched against files, as in `case` and `[[ ]]`.
-    fn visit(&mut self, node: &Value, position: Option<Position>) {
-        match node {
-            Value::Array(items) => items.iter().for_each(|item| self.visit(item, position)),
-            Value::Object(_) if node["value"].is_string() => {
-                self.visit_word(node, &mut self.span(node), position);
-            }
-            Value::Object(fields) => {
-                for (key, field) in fields {
-                    match key.as_str() {
-                        "Word" | "word_or_name" | "values" | "Filename" => {
-                            self.visit(field, Some(Position::Argument))
-                        }
-                        "AssignmentWord" => self.visit_assignment(&field[0]),
-                        "HereDocument" => {}
-                        _ => self.visit(field, None),
-                    }
+    fn visit(&mut self, mut node: Node<'_>) {
+        match &node {
+            Node::Word(word, role) => {
+                if let Some(loc) = &word.loc {
+                    let position = (*role == Role::Argument).then_some(Position::Argument);
+                    self.visit_word(&word.value, &mut self.span(loc), position);
                 }
             }
-            _ => {}
+            Node::Assignment(assignment, _) => self.visit_assignment(assignment),
+            Node::Redirect(IoRedirect::HereDocument(..)) => {}
+            _ => node.children(&mut |child| self.visit(child)),
         }
     }
 
-    fn visit_assignment(&mut self, assignment: &Value) {
-        let (value, mut span) = (&assignment["value"], self.span(assignment));
-        self.visit_word(&value["Scalar"], &mut span, None);
-        for element in value["Array"].as_array().into_iter().flatten() {
-            self.visit_word(&element[1], &mut span, element[0].is_null().then_some(Position::Element));
+    fn visit_assignment(&mut self, assignment: &Assignment) {
+        let mut span = self.span(&assignment.loc);
+        match &assignment.value {
+            AssignmentValue::Scalar(word) => {
+                self.visit_word(&word.value, &mut span, None);
+            }
+            AssignmentValue::Array(elements) => {
+                for (key, word) in elements {
+                    self.visit_word(&word.value, &mut span, key.is_none().then_some(Position::Element));
+                }
+            }
         }
     }
 
-    fn span(&self, node: &Value) -> Range<usize> {
-        let offset = |end: &str| {
-            let index = node["loc"][end]["index"].as_u64();
-            index.and_then(|index| self.offsets.get(index as usize).copied()).unwrap_or(self.text.len())
-        };
-        offset("start")..offset("end")
+    fn span(&self, loc: &SourceSpan) -> Range<usize> {
+        let offset = |index: usize| self.offsets.get(index).copied().unwrap_or(self.text.len());
+        offset(loc.start.index)..offset(loc.end.index)
     }
 
-    /// Looks for the word in `span`, which then begins behind it.
-    fn visit_word(
-        &mut self,
-        word: &Value,
-        span: &mut Range<usize>,
-        position: Option<Position>,
-    ) -> Option<()> {
-        let word = word["value"].as_str()?;
+    /// Looks for the word in `span`, which then begins behind it. `position` is none where a word is not matched
+    /// against files, as in `case` and `[[ ]]`.
+    fn visit_word(&mut self, word: &str, span: &mut Range<usize>, position: Option<Position>) -> Option<()> {
         let rest = self.text.get(span.clone())?;
         // An array may have comments between its elements.
         let (at, _) = rest.match_indices(word).find(|(at, _)| !last_line(&rest[..*at]).contains('#'))?;

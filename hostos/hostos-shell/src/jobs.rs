@@ -8,8 +8,6 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 
 use brush_core::builtins::{BoxFuture, CommandExecuteFunc};
 use brush_core::{CommandArg, Error, ExecutionResult, ShellVariable};
-use brush_parser::ast::AndOrList;
-use serde_json::Value;
 use tokio::sync::watch;
 
 use crate::errors::{ExecutionContext, Extensions, Shell};
@@ -74,11 +72,6 @@ pub(crate) fn add(
     variable.hide_from_enumeration();
     shell.set_env_global(LIST, variable)?;
     Ok((pids.len(), pid))
-}
-
-/// What `jobs` shows for a part of a syntax tree.
-pub(crate) fn describe(part: &Value) -> String {
-    serde_json::from_value::<AndOrList>(part.clone()).map(|list| list.to_string()).unwrap_or_default()
 }
 
 /// As `$?` has it.

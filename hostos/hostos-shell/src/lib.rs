@@ -28,8 +28,10 @@ mod signals;
 mod sockets;
 mod source;
 mod splitting;
+mod syntax;
 mod tree;
 mod wait;
+mod walk;
 mod words;
 
 use std::ffi::OsString;

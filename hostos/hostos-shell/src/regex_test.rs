@@ -5,25 +5,20 @@ use std::io::Write as _;
 
 use brush_core::builtins::BoxFuture;
 use brush_core::{CommandArg, Error, ExecutionResult, ShellValue, ShellVariable, SourceInfo};
-use brush_parser::ast::{BinaryPredicate, ExtendedTestExpr};
+use brush_parser::ast::{BinaryPredicate, Command, ExtendedTestExpr};
 use brush_parser::word::{self, WordPiece};
 use posix_regex::{Encoding, Options, Regex, Syntax};
-use serde_json::Value;
 
 use crate::errors::ExecutionContext;
 use crate::script::MISUSED;
-use crate::{tree, words};
+use crate::{syntax, words};
 
 pub(crate) const COMMAND: &str = "__test";
 
-/// The command that replaces this node `ExtendedTest`; none if it has no `=~`.
-pub(crate) fn call(test: &Value) -> Option<String> {
-    let text = condition(test)?.to_string();
+/// The command that replaces `[[ … ]]` with this condition; none if it has no `=~`.
+pub(crate) fn call(condition: &ExtendedTestExpr) -> Option<String> {
+    let text = condition.to_string();
     text.contains(" =~ ").then(|| format!("{COMMAND} {}", words::quoted(&format!("[[ {text} ]]"))))
-}
-
-fn condition(test: &Value) -> Option<ExtendedTestExpr> {
-    serde_json::from_value(test[0]["expr"].clone()).ok()
 }
 
 /// [`COMMAND`].
@@ -33,12 +28,11 @@ pub(crate) fn run(
 ) -> BoxFuture<'_, Result<ExecutionResult, Error>> {
     Box::pin(async move {
         let text = args.get(1).map(ToString::to_string).unwrap_or_default();
-        let command = tree::command(context.shell, &text).unwrap_or_default();
-        let Some(condition) = condition(&command["ExtendedTest"]) else {
+        let Some(Command::ExtendedTest(test, _)) = syntax::command(context.shell, &text) else {
             writeln!(context.stderr(), "{text}: not a valid condition")?;
             return Ok(ExecutionResult::new(MISUSED));
         };
-        evaluate(&mut context, &condition).await.or_else(|error| {
+        evaluate(&mut context, &test.expr).await.or_else(|error| {
             // Returned as an error, an unset variable under `set -u` would not end the shell.
             let _ = context.shell.display_error(&mut context.stderr(), &error);
             Ok(error.into_result(context.shell))

@@ -19,8 +19,7 @@ pub(crate) async fn run(
 ) -> Result<ExecutionResult, Error> {
     let replaced = glob_words::replace(shell, text);
     let text = replaced.as_deref().unwrap_or(text);
-    let rewritten = tree::adapted(shell, text).and_then(|tree| serde_json::from_value(tree).ok());
-    match rewritten {
+    match tree::adapted(shell, text) {
         Some(program) => match shell.run_program(program, params).await {
             Ok(result) => Ok(result),
             Err(error) => {

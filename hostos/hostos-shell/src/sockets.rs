@@ -7,10 +7,12 @@ use std::io::{self, Write as _};
 use brush_core::builtins::BoxFuture;
 use brush_core::openfiles::OpenFile;
 use brush_core::{CommandArg, Error, ExecutionResult};
-use serde_json::{Value, json};
+use brush_parser::ast::{
+    AndOr, AndOrList, Command, CommandPrefixOrSuffixItem, CompoundCommand, IoFileRedirectTarget, IoRedirect,
+};
 
 use crate::errors::{ExecutionContext, Shell};
-use crate::tree;
+use crate::syntax;
 
 /// Opens a socket as a descriptor of the shell.
 pub(crate) const CONNECT: &str = "__connect";
@@ -18,53 +20,60 @@ pub(crate) const CONNECT: &str = "__connect";
 pub(crate) const RELEASE: &str = "__release";
 
 const FIRST_DESCRIPTOR: usize = 240;
-const PATH: &str = "/File/2/Filename/value";
 
 type Outcome<'a> = BoxFuture<'a, Result<ExecutionResult, Error>>;
 
-/// Whether a simple command has such a redirection.
-pub(crate) fn is_used_by(command: &Value) -> bool {
-    let items =
-        ["prefix", "suffix"].into_iter().filter_map(|side| command["Simple"][side].as_array()).flatten();
-    items.map(|item| &item["IoRedirect"]).any(is_socket)
+/// Whether a command has such a redirection.
+pub(crate) fn is_used_by(command: &mut Command) -> bool {
+    redirects(command).into_iter().any(|redirect| socket_path(redirect).is_some())
 }
 
-fn is_socket(redirect: &Value) -> bool {
-    let path =
-        redirect.pointer(PATH).and_then(Value::as_str).unwrap_or_default().trim_start_matches(['"', '\'']);
-    path.starts_with("/dev/tcp/") || path.starts_with("/dev/udp/")
+/// Those of a simple or compound command, in the order in which they are written.
+fn redirects(command: &mut Command) -> Vec<&mut IoRedirect> {
+    match command {
+        Command::Simple(simple) => {
+            let prefix = simple.prefix.iter_mut().flat_map(|prefix| &mut prefix.0);
+            let items = prefix.chain(simple.suffix.iter_mut().flat_map(|suffix| &mut suffix.0));
+            let redirects = items.filter_map(|item| match item {
+                CommandPrefixOrSuffixItem::IoRedirect(redirect) => Some(redirect),
+                _ => None,
+            });
+            redirects.collect()
+        }
+        Command::Compound(_, list) => list.iter_mut().flat_map(|list| &mut list.0).collect(),
+        Command::Function(_) | Command::ExtendedTest(..) => Vec::new(),
+    }
 }
 
-/// Rewrites a node of the tree, if it is a command with such redirections.
-pub(crate) fn adapt(shell: &Shell, node: &mut Value) -> Option<()> {
-    let (kind, command) = node.as_object_mut()?.iter_mut().next()?;
-    let redirects: Vec<&mut Value> = match kind.as_str() {
-        "Compound" => command.get_mut(1)?.as_array_mut()?.iter_mut().collect(),
-        // The keys are sorted, so the prefix comes first.
-        "Simple" => (command.as_object_mut()?.values_mut().filter_map(Value::as_array_mut).flatten())
-            .filter_map(|item| item.get_mut("IoRedirect"))
-            .collect(),
-        _ => return None,
-    };
+fn socket_path(redirect: &mut IoRedirect) -> Option<&mut String> {
+    let IoRedirect::File(_, _, IoFileRedirectTarget::Filename(word)) = redirect else { return None };
+    let path = word.value.trim_start_matches(['"', '\'']);
+    let is_socket = path.starts_with("/dev/tcp/") || path.starts_with("/dev/udp/");
+    is_socket.then_some(&mut word.value)
+}
+
+/// Rewrites a command, if it has such redirections.
+pub(crate) fn adapt(shell: &Shell, command: &mut Command) -> Option<()> {
     let (mut steps, mut descriptors, mut of_errors) = (Vec::new(), String::new(), Vec::new());
-    for redirect in redirects {
-        if is_socket(redirect) {
-            let (descriptor, path) = (FIRST_DESCRIPTOR + steps.len(), redirect.pointer_mut(PATH)?);
-            let mut connect = tree::command(shell, &format!("{CONNECT} {descriptor} {}", path.as_str()?))?;
-            tree::add_redirects(&mut connect, &of_errors.clone().into())?;
-            steps.push(json!({ "seq": [connect] }));
+    for redirect in redirects(command) {
+        if let Some(path) = socket_path(redirect) {
+            let descriptor = FIRST_DESCRIPTOR + steps.len();
+            steps.push(syntax::redirected(shell, &format!("{CONNECT} {descriptor} {path}"), &of_errors)?);
             descriptors.push_str(&format!(" {descriptor}"));
-            *path = format!("/dev/fd/{descriptor}").into();
-        } else if steps.is_empty() && (redirect["File"][0] == 2 || redirect.get("OutputAndError").is_some()) {
+            *path = format!("/dev/fd/{descriptor}");
+        } else if steps.is_empty()
+            && matches!(redirect, IoRedirect::File(Some(2), ..) | IoRedirect::OutputAndError(..))
+        {
             of_errors.push(redirect.clone());
         }
     }
-    let first = (!steps.is_empty()).then(|| steps.remove(0))?;
-    let mut group = tree::command(shell, &format!("{{ :; {RELEASE}{descriptors}; }}"))?;
-    let list = group.pointer_mut("/Compound/0/BraceGroup/list/0/0")?;
-    steps.push(json!({ "seq": [node.take()] }));
-    *list = json!({ "first": first, "additional": steps.iter().map(|it| json!({ "And": it })).collect::<Value>() });
-    *node = group;
+    let mut steps = steps.into_iter().map(syntax::pipeline_of);
+    let first = steps.next()?;
+    let additional = steps.chain([syntax::pipeline_of(command.clone())]).map(AndOr::And).collect();
+    let mut whole = syntax::command(shell, &format!("{{ :; {RELEASE}{descriptors}; }}"))?;
+    let Command::Compound(CompoundCommand::BraceGroup(group), _) = &mut whole else { return None };
+    group.list.0.first_mut()?.0 = AndOrList { first, additional };
+    *command = whole;
     Some(())
 }
 
