@@ -1,6 +1,5 @@
 //! `iptables-restore` and `ip6tables-restore`: load the host's firewall from a file or from standard input.
 
-use std::error::Error;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read};
@@ -55,10 +54,8 @@ fn load(path: Option<&str>, ipv6: bool, is_test: bool) -> Result<(), String> {
     if is_test {
         return Ok(());
     }
-    engine_net::dual_stack::load_host_firewall(&ruleset).map_err(|error| {
-        let causes = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source());
-        causes.fold(name.to_owned(), |text, cause| format!("{text}: {cause}"))
-    })
+    engine_net::dual_stack::load_host_firewall(&ruleset)
+        .map_err(|error| format!("{name}: {}", error_causes::with_causes(&error)))
 }
 
 fn read(path: Option<&str>) -> io::Result<String> {

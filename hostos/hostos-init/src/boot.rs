@@ -263,7 +263,7 @@ async fn accompany(
         tokio::time::sleep(FIRST_CALL).await;
         logins.greet().await;
         if let Ok(Err(error)) = task::spawn_blocking(load_idle_modules).await {
-            reporter.warn(format!("{}: {DAMAGED}", failure::sentence(&error)));
+            reporter.warn(format!("{}: {DAMAGED}", error_causes::with_causes(&error)));
         }
         // A machine with a boot disk reads its root from the slot.
         if on_disk && own_disk::boot().is_none() {

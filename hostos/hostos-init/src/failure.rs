@@ -12,21 +12,9 @@ use nix::sys::reboot::RebootMode;
 use crate::report::Reporter;
 use crate::{keep, own_disk, recovery, system};
 
-/// An error and its causes in one line.
-pub(crate) fn sentence(error: &dyn Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(inner) = cause {
-        text.push_str(": ");
-        text.push_str(&inner.to_string());
-        cause = inner.source();
-    }
-    text
-}
-
 /// A failure of `stage` with what to do about it.
 pub(crate) fn failure(stage: Stage, error: &dyn Error, hint: &str) -> Failure {
-    Failure { stage, message: sentence(error), hint: hint.to_owned() }
+    Failure { stage, message: error_causes::with_causes(error), hint: hint.to_owned() }
 }
 
 /// Says why and powers the machine off; an update on trial restarts into the old release instead.

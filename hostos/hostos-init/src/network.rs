@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use hostos_net::{CONTROL_SOCKET, Configuration, Network, NetworkUpError, Places};
 
-use crate::failure::sentence;
 use crate::keep;
 use crate::report::Reporter;
 
@@ -63,7 +62,7 @@ async fn start(
     }
     match network.wait_online(FIRST_ADDRESS).await {
         Err(error) if need == Need::Wanted => {
-            let why = sentence(&error);
+            let why = error_causes::with_causes(&error);
             reporter.warn(format!("no network yet: {why}; the units start, and the links go on trying"));
             Ok(network)
         }

@@ -204,13 +204,7 @@ fn say(diagnostic: &Diagnostic) {
 }
 
 fn fail(what: &str, error: &dyn std::error::Error) -> Failed {
-    let mut line = format!("error: {what}: {error}");
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        line.push_str(&format!(": {error}"));
-        cause = error.source();
-    }
-    eprintln!("{line}");
+    eprintln!("error: {what}: {}", error_causes::with_causes(error));
     Failed
 }
 

@@ -20,7 +20,7 @@ fn main() {
         std::process::exit(2);
     }
     let Err(error) = boot();
-    console::say(&format!("rmachine: cannot start: {}", sentence(error.as_ref())));
+    console::say(&format!("rmachine: cannot start: {}", error_causes::with_causes(error.as_ref())));
     std::thread::sleep(Duration::from_millis(200));
     // After a failed trial the loader has another slot to offer.
     let on_trial = watchdog::trial_seconds().is_some();
@@ -70,16 +70,4 @@ fn explain_secure_boot(error: modules::LoadModulesError) -> Box<dyn Error> {
         }
         _ => error.into(),
     }
-}
-
-/// An error and its causes in one line.
-fn sentence(error: &dyn Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(inner) = cause {
-        text.push_str(": ");
-        text.push_str(&inner.to_string());
-        cause = inner.source();
-    }
-    text
 }

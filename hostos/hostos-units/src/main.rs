@@ -29,13 +29,7 @@ fn main() -> ExitCode {
     match supervise(&args[1..]) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            let mut text = error.to_string();
-            let mut source = error.source();
-            while let Some(cause) = source {
-                text.push_str(&format!(": {cause}"));
-                source = cause.source();
-            }
-            let _ = writeln!(std::io::stderr(), "error: {text}");
+            let _ = writeln!(std::io::stderr(), "error: {}", error_causes::with_causes(error.as_ref()));
             ExitCode::FAILURE
         }
     }

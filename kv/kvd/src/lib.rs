@@ -164,12 +164,6 @@ async fn terminated() -> std::io::Result<()> {
 }
 
 fn complain(error: &dyn std::error::Error) -> ExitCode {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        text = format!("{text}: {error}");
-        cause = error.source();
-    }
-    eprintln!("error: {text}");
+    eprintln!("error: {}", error_causes::with_causes(error));
     ExitCode::FAILURE
 }

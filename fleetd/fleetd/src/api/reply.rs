@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 
 use bytes::Bytes;
+pub(crate) use error_causes::with_causes;
 use http::{Response, StatusCode};
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt as _, Full};
@@ -48,16 +49,4 @@ pub(crate) fn error(code: StatusCode, message: &str) -> Reply {
     let mut reply = json(&fleet_api::ErrorReply { error: body });
     *reply.status_mut() = code;
     reply
-}
-
-/// What an error says, and its causes.
-pub(crate) fn with_causes(failure: &dyn std::error::Error) -> String {
-    let mut message = failure.to_string();
-    let mut cause = failure.source();
-    while let Some(error) = cause {
-        message.push_str(": ");
-        message.push_str(&error.to_string());
-        cause = error.source();
-    }
-    message
 }
