@@ -10,7 +10,7 @@ use crate::firmware::Firmware;
 use crate::module_list::Wanted;
 use crate::modules::{Module, Modules, ModulesError};
 use crate::package::{self, Lists, PackageError};
-use crate::{Progress, Series, series};
+use crate::{ARCH, Progress, Series, series};
 
 /// Why there is no kernel.
 #[derive(Debug, thiserror::Error)]
@@ -84,12 +84,12 @@ pub(crate) fn take(
     progress: Progress<'_>,
 ) -> Result<Kernel, KernelError> {
     let meta = match flavor {
-        Flavor::Vm => "linux-image-cloud-amd64",
-        Flavor::Metal => "linux-image-amd64",
+        Flavor::Vm => format!("linux-image-cloud-{ARCH}"),
+        Flavor::Metal => format!("linux-image-{ARCH}"),
     };
     progress(&format!("refreshing the package lists of {}", series.suite));
     let cache = &package::of_suite(series.suite, lists, cache)?;
-    let package = package::resolve(meta, "linux-image-", cache)?;
+    let package = package::resolve(&meta, "linux-image-", cache)?;
     let dir = package::unpacked(&package, cache, progress)?;
     let release = package.name.trim_start_matches("linux-image-").to_owned();
     let shape = |what| KernelError::Shape { dir: dir.clone(), what };

@@ -34,5 +34,8 @@ pub use release::{BuildError, Options, Release, build, build_with, signing_key};
 pub use series::Series;
 pub use sign::{SignError, Signer, VerifyError, verify};
 
+/// What images are built for.
+const ARCH: hostos_api::Arch = hostos_api::Arch::DEFAULT;
+
 /// Receives what happens next, in a few words, as often as something starts.
 pub type Progress<'a> = &'a dyn Fn(&str);

@@ -10,7 +10,7 @@ use std::path::Path;
 use hostos_api::manifest::{BIOS_LOADER_FILE, EFI_LOADER_FILE, SHIM_FILE};
 
 use crate::package::{candidate, unpacked};
-use crate::{BuildError, Progress, bios_core};
+use crate::{ARCH, BuildError, Progress, bios_core};
 
 /// The loader's files with their names in the release.
 pub(crate) fn take(cache: &Path, progress: Progress<'_>) -> Result<Vec<(String, Vec<u8>)>, BuildError> {
@@ -22,13 +22,13 @@ pub(crate) fn take(cache: &Path, progress: Progress<'_>) -> Result<Vec<(String, 
     let program = find("grub-common", "usr/bin/grub-mkimage")?;
     let core = bios_core::build(&program, &modules)
         .map_err(|source| BuildError::Read { path: modules.clone(), source })?;
+    let (suffix, platform) = (ARCH.efi_suffix(), ARCH.grub_platform());
+    let shim = find("shim-signed", &format!("usr/lib/shim/shim{suffix}.efi.signed"))?;
+    let grub = format!("usr/lib/grub/{platform}-signed/grub{suffix}.efi.signed");
     let files = [
         (BIOS_LOADER_FILE, [read(&modules.join("boot.img"))?, core].concat()),
-        (SHIM_FILE, read(&find("shim-signed", "usr/lib/shim/shimx64.efi.signed")?)?),
-        (
-            EFI_LOADER_FILE,
-            read(&find("grub-efi-amd64-signed", "usr/lib/grub/x86_64-efi-signed/grubx64.efi.signed")?)?,
-        ),
+        (SHIM_FILE, read(&shim)?),
+        (EFI_LOADER_FILE, read(&find(&format!("grub-efi-{ARCH}-signed"), &grub)?)?),
     ];
     progress("compressing the boot loader");
     let compress = |(name, bytes): (&str, Vec<u8>)| Ok((name.to_owned(), zstd::bulk::compress(&bytes, 19)?));

@@ -5,6 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use crate::ARCH;
+
 const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
 /// In a cache that does not use the host's sources.
 const SETTINGS: &str = "apt.conf";
@@ -171,7 +173,7 @@ fn sources(mirrors: &str, suite: &str) -> Option<String> {
         let (address, _) =
             mirrors.lines().filter_map(|line| line.split_once(' ')).find(|it| it.1 == label)?;
         Some(format!(
-            "deb [arch=amd64 signed-by={KEYRING}] {address} {suite}{suffix} main non-free-firmware\n"
+            "deb [arch={ARCH} signed-by={KEYRING}] {address} {suite}{suffix} main non-free-firmware\n"
         ))
     };
     Some(line("Debian", "")? + &line("Debian-Security", "-security")?)

@@ -13,7 +13,7 @@ use crate::package::Lists;
 use crate::release::{self, Parts};
 use crate::squashfs::Packing;
 use crate::tree::{Node, Tree};
-use crate::{BuildError, Progress, Release, Series, initramfs, rootfs, series, sign, squashfs};
+use crate::{ARCH, BuildError, Progress, Release, Series, initramfs, rootfs, series, sign, squashfs};
 
 /// What `image publish --version` adds to the command line.
 const OTHER_VERSION: &str = " rmachine.version=";
@@ -96,6 +96,9 @@ impl Original {
                 manifest.format
             )));
         }
+        if manifest.arch_name() != ARCH.name() {
+            return Err(unusable(format!("it is built for {}, not for {ARCH}", manifest.arch_name())));
+        }
         let mut files = BTreeMap::new();
         for (name, expected) in &manifest.files {
             let bytes = read(name)?;
@@ -163,5 +166,10 @@ mod tests {
         fs::write(rebuilt.dir.join("loader"), "other").unwrap();
         let error = Original::read(&rebuilt.dir).err().unwrap().to_string();
         assert!(error.contains("loader differs from the manifest"), "{error}");
+
+        let text = fs::read_to_string(old.dir.join(MANIFEST_FILE)).unwrap();
+        fs::write(rebuilt.dir.join(MANIFEST_FILE), text.replace("arch=amd64", "arch=arm64")).unwrap();
+        let error = Original::read(&rebuilt.dir).err().unwrap().to_string();
+        assert!(error.contains("it is built for arm64, not for amd64"), "{error}");
     }
 }

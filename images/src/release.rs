@@ -20,15 +20,17 @@ use crate::rootfs::{self, Identity, RootError};
 use crate::sign::{self, SignError};
 use crate::squashfs::Packing;
 use crate::tree::{Node, Tree};
-use crate::{Progress, Series, initramfs, loader, series, squashfs};
+use crate::{ARCH, Progress, Series, initramfs, loader, series, squashfs};
 
 /// What every boot needs: screen and serial port for the last words, an end instead of a hang after a panic, and
 /// no timer check, which fails at times under an emulated CPU.
 ///
 /// The last two spare an emulated CPU a third of its way to PID 1: a machine with one CPU would take the
 /// lock prefixes out of kernel and modules, one by one, and the kernel would try out all its ciphers.
-const CMDLINE: &str =
-    "console=tty0 console=ttyS0 panic=-1 no_timer_check quiet noreplace-smp cryptomgr.notests";
+fn cmdline() -> String {
+    let serial = ARCH.console();
+    format!("console=tty0 console={serial} panic=-1 no_timer_check quiet noreplace-smp cryptomgr.notests")
+}
 
 const KERNEL_FILE: &str = "vmlinuz";
 const INITRAMFS_FILE: &str = "initrd.zst";
@@ -184,17 +186,18 @@ pub(crate) fn assemble(
     let path = &options.programs.stage1;
     let stage1 = fs::read(path).map_err(|source| BuildError::Read { path: path.clone(), source })?;
     let files = loader.into_iter().chain([(PXE_SCRIPT.to_owned(), pxe_script().into_bytes())]).collect();
-    let manifest = Manifest {
+    let mut manifest = Manifest {
         format: FORMAT,
         version,
         flavor: options.flavor,
         kernel_version: kernel.release.clone(),
-        cmdline: CMDLINE.to_owned(),
+        cmdline: cmdline(),
         kernel: KERNEL_FILE.to_owned(),
         initramfs: INITRAMFS_FILE.to_owned(),
         files: BTreeMap::new(),
         features: vec![NEW_IDENTITY.to_owned(), hostos_api::shares::FEATURE.to_owned()],
     };
+    manifest.set_arch(ARCH);
     finish(
         Parts { manifest, files, root, date: options.date, stage1, kernel },
         &options.output,
@@ -266,9 +269,10 @@ fn components(root: &Tree) -> Vec<(String, u64)> {
 
 /// The directory of a release is a PXE tree as it is: iPXE finds the other files beside the script.
 fn pxe_script() -> String {
+    let cmdline = cmdline();
     format!(
         "#!ipxe\n# Set rmachine-args before chaining here, for example to ignition.config.url=URL.\n\
-         kernel {KERNEL_FILE} initrd={INITRAMFS_FILE} {CMDLINE} ${{rmachine-args}}\n\
+         kernel {KERNEL_FILE} initrd={INITRAMFS_FILE} {cmdline} ${{rmachine-args}}\n\
          initrd --name {INITRAMFS_FILE} {INITRAMFS_FILE}\nboot\n"
     )
 }
@@ -386,6 +390,7 @@ pub(crate) mod tests {
         let second = options(other.path(), &key, &["usr/lib/a", "etc/shadow", "etc/passwd"]);
         let first = assemble(&first, kernel(), Vec::new(), &Packing::default(), &|_| {}).unwrap();
         let second = assemble(&second, kernel(), Vec::new(), &Packing::default(), &|_| {}).unwrap();
+        assert!(first.manifest.features.contains(&"arch=amd64".to_owned()));
         let mut names: Vec<_> = first.manifest.files.keys().map(String::as_str).collect();
         assert_eq!(names, [PXE_SCRIPT, DISK_INITRAMFS_FILE, INITRAMFS_FILE, KERNEL_FILE]);
         let initramfs = fs::read(first.dir.join(INITRAMFS_FILE)).unwrap();
@@ -397,6 +402,11 @@ pub(crate) mod tests {
         }
         let public = sign::public_pem(&sign::load_or_make(&key).unwrap()).unwrap();
         assert_eq!(crate::verify(&second.dir, &public).unwrap(), second.manifest);
+    }
+
+    #[test]
+    fn the_programs_are_compiled_for_the_architecture_of_the_image() {
+        assert_eq!(crate::programs::TARGET, ARCH.rust_target());
     }
 
     #[test]

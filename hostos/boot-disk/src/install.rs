@@ -4,7 +4,7 @@ use std::io;
 use std::time::UNIX_EPOCH;
 
 use hostos_api::manifest::{BIOS_LOADER_FILE, EFI_LOADER_FILE, SHIM_FILE};
-use hostos_api::{STATE_DISK, state_format};
+use hostos_api::{Arch, STATE_DISK, state_format};
 use update_core::{BootState, Slot};
 use uuid::Uuid;
 
@@ -158,7 +158,11 @@ fn plan_boot_partition(
     let mut environment = state.to_sector()?;
     environment.resize(1024, b'#');
     let (shim, grub) = (release.loader(SHIM_FILE)?, release.loader(EFI_LOADER_FILE)?);
-    let programs = [Node::File("bootx64.efi", &shim), Node::File("grubx64.efi", &grub)];
+    let name = release.manifest().arch_name();
+    let unknown = || DiskError::Manifest(format!("`{name}` is not a known architecture"));
+    let suffix = Arch::from_name(name).ok_or_else(unknown)?.efi_suffix();
+    let (shim_name, grub_name) = (format!("boot{suffix}.efi"), format!("grub{suffix}.efi"));
+    let programs = [Node::File(&shim_name, &shim), Node::File(&grub_name, &grub)];
     // Debian's signed GRUB has this path built in.
     let script = [Node::File("grub.cfg", SCRIPT)];
     let efi = [Node::Directory("boot", &programs), Node::Directory("debian", &script)];

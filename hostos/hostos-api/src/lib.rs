@@ -4,6 +4,7 @@
 //! The port is one way for now. A reader skips lines it does not understand, so a newer machine can
 //! report more than an older `rmachine` knows. Nothing secret ever travels here.
 
+mod arch;
 pub mod changes;
 pub mod directories;
 pub mod manifest;
@@ -17,6 +18,8 @@ pub mod workstation;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
+
+pub use arch::Arch;
 
 /// The name of the virtio-serial port, as in `/sys/class/virtio-ports/*/name`.
 pub const PORT_NAME: &str = "org.rmachine.agent.0";

@@ -1,9 +1,14 @@
 //! The manifest of a release: what `images` writes beside kernel and initramfs, what `rmachine` and
 //! the machine itself verify before they trust them.
+//!
+//! The architecture is among the features, as `arch=NAME`, and is amd64 if it is absent. A field of its own would be
+//! lost when release 0.2.0 publishes an image under another version, since that rewrites the manifest.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+
+use crate::Arch;
 
 /// File name of the manifest inside a release directory.
 pub const MANIFEST_FILE: &str = "manifest.json";
@@ -16,6 +21,9 @@ pub const FORMAT: u32 = 1;
 
 /// Among [`Manifest::features`]: machines take a new identity from [`crate::FW_CFG_IDENTITY`].
 pub const NEW_IDENTITY: &str = "new-identity";
+
+/// Among [`Manifest::features`], followed by the name of the architecture.
+const ARCH_PREFIX: &str = "arch=";
 
 /// The initramfs that the boot loader loads. It has disk drivers instead of the root.
 pub const DISK_INITRAMFS_FILE: &str = "initrd-disk.zst";
@@ -82,7 +90,73 @@ pub struct Manifest {
     pub initramfs: String,
     /// Every file of the release but the manifest and its signature, by name.
     pub files: BTreeMap<String, ReleaseFile>,
-    /// What its machines can do that those of older releases cannot.
+    /// What its machines can do that those of older releases cannot, and its [architecture](Self::arch_name).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub features: Vec<String>,
+}
+
+impl Manifest {
+    /// The name of its architecture, which may be one that this release does not know.
+    #[must_use]
+    pub fn arch_name(&self) -> &str {
+        let named = self.features.iter().find_map(|feature| feature.strip_prefix(ARCH_PREFIX));
+        named.unwrap_or(Arch::Amd64.name())
+    }
+
+    /// Records its architecture.
+    pub fn set_arch(&mut self, arch: Arch) {
+        self.features.retain(|feature| !feature.starts_with(ARCH_PREFIX));
+        self.features.push(format!("{ARCH_PREFIX}{arch}"));
+    }
+
+    /// Fails unless the release runs on `needed`.
+    pub fn check_arch(&self, needed: Arch) -> Result<(), WrongArchError> {
+        if self.arch_name() == needed.name() {
+            return Ok(());
+        }
+        Err(WrongArchError { version: self.version.clone(), found: self.arch_name().to_owned(), needed })
+    }
+}
+
+/// A release is for another architecture than the machine has.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("image {version} is built for {found} and cannot run on an {needed} machine")]
+pub struct WrongArchError {
+    version: String,
+    found: String,
+    needed: Arch,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn manifest(more: &str) -> Manifest {
+        let known = r#""format": 1, "version": "1.2.3", "flavor": "vm", "kernel_version": "6.1", "cmdline": "",
+            "kernel": "vmlinuz", "initramfs": "initrd.zst", "files": {}"#;
+        serde_json::from_str(&format!("{{{known}{more}}}")).unwrap()
+    }
+
+    #[test]
+    fn a_manifest_without_an_architecture_is_for_amd64() {
+        for old in [manifest(""), manifest(r#", "features": ["new-identity"]"#)] {
+            assert_eq!(old.check_arch(Arch::Amd64), Ok(()));
+            assert!(old.check_arch(Arch::Arm64).is_err());
+        }
+    }
+
+    #[test]
+    fn the_architecture_is_written_as_one_feature() {
+        let mut new = manifest(r#", "features": ["arch=amd64", "new-identity"]"#);
+        new.set_arch(Arch::Arm64);
+        assert_eq!(new, manifest(r#", "features": ["new-identity", "arch=arm64"]"#));
+        assert_eq!(Arch::from_name(new.arch_name()), Some(Arch::Arm64));
+        assert_eq!(new.check_arch(Arch::Arm64), Ok(()));
+    }
+
+    #[test]
+    fn an_unknown_architecture_is_refused_by_name() {
+        let error = manifest(r#", "features": ["arch=riscv64"]"#).check_arch(Arch::Amd64).unwrap_err();
+        assert_eq!(error.to_string(), "image 1.2.3 is built for riscv64 and cannot run on an amd64 machine");
+    }
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use boot_disk::Release;
+use hostos_api::Arch;
 use hostos_api::manifest::{MANIFEST_FILE, SIGNATURE_FILE};
 use hostos_api::update::Rejection;
 use machine_release::{PublicKey, ReleaseError};
@@ -28,7 +29,8 @@ pub(crate) struct Offer {
 }
 
 impl Offer {
-    /// The release at a URL or in a directory. Its manifest must have `digest`, or else a trusted signature.
+    /// The release at a URL or in a directory. Its manifest must have `digest`, or else a trusted signature, and
+    /// must be for this machine's architecture.
     pub(crate) fn open(host: &Host, address: &str, digest: Option<&str>) -> Result<Self> {
         let file = join(address, MANIFEST_FILE);
         let text = match digest {
@@ -39,6 +41,7 @@ impl Offer {
         let release = Release::new(&dir, text).context(file.clone())?;
         let is_expected = digest.is_none_or(|digest| digest.eq_ignore_ascii_case(&release.id().digest));
         ensure!(is_expected, "{file} does not have the expected digest; publish or copy the release again");
+        release.manifest().check_arch(Arch::NATIVE)?;
         Ok(Self { release, address: address.to_owned() })
     }
 

@@ -11,11 +11,7 @@ use machine_core::driver::DriverError;
 use machine_store::Image;
 use serde::{Deserialize, Serialize};
 
-use crate::{QemuConfig, QemuOptions};
-
-/// Where Debian, Fedora and Arch keep OVMF in a form that needs no separate variable store.
-const OVMF: [&str; 3] =
-    ["/usr/share/ovmf/OVMF.fd", "/usr/share/edk2/ovmf/OVMF_CODE.fd", "/usr/share/edk2/x64/OVMF.4m.fd"];
+use crate::{ARCH, QemuConfig, QemuOptions};
 
 /// How a machine boots.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,7 +41,8 @@ impl Boot {
 
     /// The firmware file, where QEMU's own does not do.
     pub(crate) fn firmware(self) -> Option<&'static str> {
-        let installed = || OVMF.into_iter().find(|path| Path::new(path).exists()).unwrap_or(OVMF[0]);
+        let paths = ARCH.firmware();
+        let installed = || paths.iter().copied().find(|path| Path::new(path).exists()).unwrap_or(paths[0]);
         (self == Self::Uefi).then(installed)
     }
 

@@ -11,11 +11,14 @@ use machine_store::Image;
 use crate::accel::Verdict;
 use crate::config::{Network, QemuConfig, QemuOptions, mac};
 use crate::directories::Transport;
-use crate::{directories, files, kernel_arguments};
+use crate::{ARCH, directories, files, kernel_arguments};
 
 /// All that QEMU can emulate, but not the promise that strings are copied fast by the byte: the guest would
 /// clear and copy every page so, and QEMU takes a turn for each byte.
 const EMULATED_CPU: &str = "max,erms=off";
+
+/// Devices of the machine type q35 that no machine needs.
+const UNUSED_DEVICES: &str = "sata=off,smbus=off,usb=off,vmport=off";
 
 /// The arguments for this machine.
 pub(crate) fn arguments(
@@ -31,7 +34,7 @@ pub(crate) fn arguments(
     args.pair("-pidfile", files::PID);
     args.pair("-name", format!("guest={},process=qemu-{}", place.name, place.name));
     args.pair("-uuid", place.id.to_string());
-    args.pair("-machine", "q35,sata=off,smbus=off,usb=off,vmport=off");
+    args.pair("-machine", format!("{},{UNUSED_DEVICES}", ARCH.qemu_machine()));
     args.pair("-accel", if accel.kvm { "kvm" } else { "tcg,thread=multi" });
     args.pair("-cpu", if accel.kvm { "host" } else { EMULATED_CPU });
     args.pair("-m", config.memory.to_string());
@@ -105,7 +108,7 @@ fn command_line(release: &str, user: &str, accel: &Verdict) -> String {
             line.push_str(word);
         }
     };
-    need("console=", "console=ttyS0");
+    need("console=", &format!("console={}", ARCH.console()));
     // With -no-reboot a panicked machine ends at once, instead of standing still.
     need("panic=", "panic=-1");
     if !accel.kvm {

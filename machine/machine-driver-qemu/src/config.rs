@@ -193,7 +193,7 @@ impl QemuConfig {
             memory: 1024,
             cpu: 1,
             disk_size: 20_000,
-            program: "qemu-system-x86_64".into(),
+            program: crate::ARCH.qemu_program().into(),
             network: Network::User,
             network_bridge: String::new(),
             network_interface: String::new(),

@@ -86,11 +86,15 @@ impl QemuDriver {
     fn image(place: &Place, id: &str) -> Result<Image, DriverError> {
         let store = Store::at(&place.store)
             .map_err(|error| DriverError::failed("the store is not readable").source(error))?;
-        Image::find(&store, id).map_err(|error| {
+        let image = Image::find(&store, id).map_err(|error| {
             DriverError::failed(format!("machine `{}` cannot start without its image", place.name))
                 .source(error)
                 .hint("see `rmachine image ls`, or build one with `cargo xtask image`")
-        })
+        })?;
+        image.manifest.check_arch(crate::ARCH).map_err(|error| {
+            DriverError::failed(format!("machine `{}` cannot boot its image", place.name)).source(error)
+        })?;
+        Ok(image)
     }
 
     fn new_disk(&self, place: &Place) -> Result<Vec<u8>, DriverError> {

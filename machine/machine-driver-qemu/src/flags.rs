@@ -32,7 +32,7 @@ pub(crate) struct Qemu {
     #[arg(long, default_value = "kernel", value_name = "HOW")]
     qemu_boot: crate::Boot,
     /// Emulator
-    #[arg(long, default_value = "qemu-system-x86_64", value_name = "PROGRAM")]
+    #[arg(long, default_value = crate::ARCH.qemu_program(), value_name = "PROGRAM")]
     qemu_program: String,
     /// Network: shared (the default), user (isolated), cluster (the
     /// default with --cluster), bridge or tap (both need privileges)

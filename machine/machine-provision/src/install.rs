@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use hostos_api::Arch;
 use machine_core::driver::{DriverError, Event, MachineDir, Session};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -90,8 +91,9 @@ fn replace_docker_certificates(shell: &Shell, ignition: &[u8]) -> Result<(), Dri
 /// Checks that the daemons can run there, and returns the name of the operating system.
 fn inspect(shell: &Shell, session: &Session<'_>) -> Result<String, DriverError> {
     let system = shell.run("uname -sm")?;
-    if system != "Linux x86_64" {
-        return Err(DriverError::failed(format!("the host is {system}, our daemons need Linux x86_64")));
+    let needed = format!("Linux {}", Arch::DEFAULT.uname());
+    if system != needed {
+        return Err(DriverError::failed(format!("the host is {system}, our daemons need {needed}")));
     }
     shell.root("true").map_err(|error| {
         DriverError::failed("the user may not become root on the host")

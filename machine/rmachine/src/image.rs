@@ -4,6 +4,7 @@ use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use hostos_api::Arch;
 use hostos_api::manifest::{MANIFEST_FILE, SIGNATURE_FILE};
 use machine_release::{PublicKey, ReleaseError};
 use machine_store::Image;
@@ -28,6 +29,9 @@ const FETCH_LIMIT: Duration = Duration::from_secs(1800);
 /// id of an image in the store.
 pub(crate) fn choose(context: &Context, wanted: Option<&str>) -> Result<Image, Failure> {
     let image = find(context, wanted)?;
+    if let Err(error) = image.manifest.check_arch(Arch::DEFAULT) {
+        return Err(Failure::new(error.to_string()).hint(format!("use an image for {}", Arch::DEFAULT)));
+    }
     // Until this process ends, so that `prune` spares an image that no record names yet, or that `pxe serve` serves.
     if let Ok(manifest) = std::fs::File::open(image.dir.join(MANIFEST_FILE))
         && manifest.try_lock_shared().is_ok()
@@ -53,9 +57,15 @@ pub(crate) fn only_copy_for_new_machines(images: &[Image]) -> Option<String> {
     let found = match std::env::var("RMACHINE_IMAGE").ok().filter(|value| !value.is_empty()) {
         Some(wanted) => images.iter().rfind(|image| image.id.starts_with(&wanted)),
         None if came_with(std::env::current_exe().ok().as_deref()).is_some() || server().is_some() => None,
-        None => images.iter().rfind(|image| has_version(image, VERSION)).or(images.last()),
+        None => newest_usable(images, Some(VERSION)).or(newest_usable(images, None)),
     };
     found.map(|image| image.id.clone())
+}
+
+/// The last of `images` that has our architecture, and `version` if one is given.
+fn newest_usable<'a>(images: &'a [Image], version: Option<&str>) -> Option<&'a Image> {
+    let mut usable = images.iter().filter(|image| image.manifest.check_arch(Arch::DEFAULT).is_ok());
+    usable.rfind(|image| version.is_none_or(|version| has_version(image, version)))
 }
 
 fn find(context: &Context, wanted: Option<&str>) -> Result<Image, Failure> {
@@ -74,14 +84,14 @@ fn find(context: &Context, wanted: Option<&str>) -> Result<Image, Failure> {
         }
         return Ok(Image::add(&context.store, &dir)?);
     }
-    let mut images = Image::list(&context.store)?;
-    if let Some(same) = images.iter().rfind(|image| has_version(image, VERSION)) {
+    let images = Image::list(&context.store)?;
+    if let Some(same) = newest_usable(&images, Some(VERSION)) {
         return Ok(Image::find(&context.store, &same.id)?);
     }
     if let Some(server) = server() {
         return fetch(context, &of_own_version(&server));
     }
-    if let Some(newest) = images.pop() {
+    if let Some(newest) = newest_usable(&images, None) {
         return Ok(Image::find(&context.store, &newest.id)?);
     }
     Err(Failure::new("there is no image to boot machines from")
@@ -229,6 +239,22 @@ mod tests {
             std::fs::write(image.join(SIGNATURE_FILE), signature).unwrap();
             assert_eq!(check_signature(&image, &keys).is_ok(), is_valid);
         }
+    }
+
+    #[test]
+    fn an_image_for_another_architecture_is_never_the_default() {
+        let images = [("1.0.0", "amd64"), ("2.0.0", "amd64"), ("2.0.0", "arm64"), ("3.0.0", "arm64")].map(|(version, arch)| {
+            let manifest = serde_json::json!({
+                "format": 1, "version": version, "flavor": "vm", "kernel_version": "6.1", "cmdline": "",
+                "kernel": "vmlinuz", "initramfs": "initrd", "files": {}, "features": [format!("arch={arch}")],
+            });
+            Image { id: format!("{version}-{arch}"), dir: PathBuf::new(), manifest: serde_json::from_value(manifest).unwrap() }
+        });
+        let newest = |version| newest_usable(&images, version).map(|image| image.id.as_str());
+        assert_eq!(
+            [None, Some("1.0.0"), Some("2.0.0"), Some("3.0.0")].map(newest),
+            [Some("2.0.0-amd64"), Some("1.0.0-amd64"), Some("2.0.0-amd64"), None]
+        );
     }
 
     #[test]

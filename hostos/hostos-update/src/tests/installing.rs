@@ -9,6 +9,7 @@ use crate::install::{self, Install};
 fn data_is_overwritten_only_on_request_and_only_after_all_input_is_checked() {
     let machine = Machine::new();
     machine.publish("2.0.0");
+    machine.publish_for_another_architecture("3.0.0");
     machine.write("/proc/cmdline", "initrd=x console=ttyS0 console=tty0 ignition.config.url=http://secret");
     machine.write("good.ign", r#"{"ignition":{"version":"3.3.0"}}"#);
     machine.write("bad.ign", "{");
@@ -24,6 +25,7 @@ fn data_is_overwritten_only_on_request_and_only_after_all_input_is_checked() {
     for (release, config, wipe, message) in [
         ("source/2.0.0/vm", "good.ign", false, "holds data"),
         ("source/2.0.0/vm", "bad.ign", true, "bad.ign"),
+        ("source/3.0.0/vm", "good.ign", true, "is built for riscv64"),
         ("2.0.0", "good.ign", true, "manifest.json.sig"),
     ] {
         let error = run(release, config, wipe).unwrap_err().to_string();

@@ -72,6 +72,16 @@ impl Machine {
         publisher.commit(&self.keys[..1], None).unwrap();
     }
 
+    fn publish_for_another_architecture(&self, version: &str) {
+        let built = self.build(version);
+        let mut manifest = built.manifest().clone();
+        manifest.features.push("arch=riscv64".into());
+        let foreign = Release::new(built.dir(), serde_json::to_vec(&manifest).unwrap()).unwrap();
+        let mut publisher = self.publisher();
+        publisher.add(&foreign, &self.keys[0]).unwrap();
+        publisher.commit(&self.keys[..1], None).unwrap();
+    }
+
     fn disk(&self) -> BootDisk<Device> {
         BootDisk::open(Device::open(&self.host.path("disk")).unwrap()).unwrap()
     }

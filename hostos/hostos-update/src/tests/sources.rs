@@ -71,6 +71,14 @@ fn changed_files_are_refused() {
 }
 
 #[test]
+fn a_release_for_another_architecture_is_refused() {
+    let machine = Machine::new();
+    machine.publish_for_another_architecture("2.0.0");
+    machine.assert_stays("image 2.0.0 is built for riscv64");
+    assert!(machine.disk().release(Slot::B).is_err());
+}
+
+#[test]
 fn a_withdrawn_release_is_dropped_and_the_old_index_cannot_bring_it_back() {
     let machine = Machine::new();
     machine.configure("REBOOT_STRATEGY=off");

@@ -11,6 +11,7 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Args;
+use hostos_api::Arch;
 use machine_core::size::mebibytes;
 use machine_pxe::{Approval, Mac};
 use machine_types::MachineName;
@@ -87,7 +88,7 @@ fn boot(
     let console = context.store.cluster(cluster).join(format!("pxe-{mac}.log").replace(':', ""));
     switch::ensure(context, Some(cluster))?;
     let mut qemu = Qemu::start(context, cluster, mac, args.memory, &console)
-        .map_err(|error| Failure::because("could not start qemu-system-x86_64", &error))?;
+        .map_err(|error| Failure::because(format!("could not start {}", Arch::DEFAULT.qemu_program()), &error))?;
     if args.approve || args.name.is_some() {
         update(&inventory, |inventory| {
             inventory.approve(mac, args.name.as_ref().map(ToString::to_string), Approval::Always)
@@ -139,8 +140,9 @@ impl Qemu {
         let accel = if kvm_probe::probe(Path::new("/dev/kvm")).usable { "kvm" } else { "tcg" };
         let netdev = format!("stream,id=n,server=off,addr.type=unix,addr.path={}", switch::socket(cluster));
         let log = File::create(console)?;
-        Command::new("qemu-system-x86_64")
-            .args(["-nodefaults", "-machine", "q35,graphics=off", "-accel", accel, "-cpu", "max"])
+        let machine = format!("{},graphics=off", Arch::DEFAULT.qemu_machine());
+        Command::new(Arch::DEFAULT.qemu_program())
+            .args(["-nodefaults", "-machine", &machine, "-accel", accel, "-cpu", "max"])
             .args(["-m", &memory.to_string(), "-display", "none", "-serial", "stdio"])
             // Firmware that finds nothing to boot ends the machine, as a panic does.
             .args(["-no-reboot", "-boot", "reboot-timeout=0", "-device", "virtio-rng-pci"])

@@ -1,0 +1,120 @@
+//! CPU architectures, and what Rust, Debian, Linux, UEFI and QEMU call each of them.
+//!
+//! Only amd64 is built and run. The names of arm64 let a program recognise and refuse its images.
+
+use std::fmt;
+
+/// The CPU architecture of a machine or a host image.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Arch {
+    /// 64-bit x86.
+    Amd64,
+    /// 64-bit Arm.
+    Arm64,
+}
+
+impl Arch {
+    /// What images are built for, and what the workstation's machines are.
+    pub const DEFAULT: Self = Self::Amd64;
+
+    /// What this program was compiled for.
+    pub const NATIVE: Self = if cfg!(target_arch = "aarch64") { Self::Arm64 } else { Self::Amd64 };
+
+    /// The architecture that has this [`name`](Self::name).
+    #[must_use]
+    pub fn from_name(name: &str) -> Option<Self> {
+        [Self::Amd64, Self::Arm64].into_iter().find(|arch| arch.name() == name)
+    }
+
+    /// Its name in manifests and messages, which is Debian's and Docker's too.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Amd64 => "amd64",
+            Self::Arm64 => "arm64",
+        }
+    }
+
+    /// What `uname -m` prints on Linux.
+    #[must_use]
+    pub const fn uname(self) -> &'static str {
+        match self {
+            Self::Amd64 => "x86_64",
+            Self::Arm64 => "aarch64",
+        }
+    }
+
+    /// The target that the image's programs are compiled for.
+    #[must_use]
+    pub const fn rust_target(self) -> &'static str {
+        match self {
+            Self::Amd64 => "x86_64-unknown-linux-gnu",
+            Self::Arm64 => "aarch64-unknown-linux-gnu",
+        }
+    }
+
+    /// What the names of UEFI programs end in, as in `bootx64.efi`.
+    #[must_use]
+    pub const fn efi_suffix(self) -> &'static str {
+        match self {
+            Self::Amd64 => "x64",
+            Self::Arm64 => "aa64",
+        }
+    }
+
+    /// GRUB's platform for UEFI.
+    #[must_use]
+    pub const fn grub_platform(self) -> &'static str {
+        match self {
+            Self::Amd64 => "x86_64-efi",
+            Self::Arm64 => "arm64-efi",
+        }
+    }
+
+    /// The emulator.
+    #[must_use]
+    pub const fn qemu_program(self) -> &'static str {
+        match self {
+            Self::Amd64 => "qemu-system-x86_64",
+            Self::Arm64 => "qemu-system-aarch64",
+        }
+    }
+
+    /// QEMU's machine type.
+    #[must_use]
+    pub const fn qemu_machine(self) -> &'static str {
+        match self {
+            Self::Amd64 => "q35",
+            Self::Arm64 => "virt",
+        }
+    }
+
+    /// The first serial port of that machine type, as the kernel's `console=` names it.
+    #[must_use]
+    pub const fn console(self) -> &'static str {
+        match self {
+            Self::Amd64 => "ttyS0",
+            Self::Arm64 => "ttyAMA0",
+        }
+    }
+
+    /// Where distributions install UEFI firmware for QEMU that needs no separate variable store. Debian's is first.
+    #[must_use]
+    pub const fn firmware(self) -> &'static [&'static str] {
+        match self {
+            Self::Amd64 => &[
+                "/usr/share/ovmf/OVMF.fd",
+                "/usr/share/edk2/ovmf/OVMF_CODE.fd",
+                "/usr/share/edk2/x64/OVMF.4m.fd",
+            ],
+            Self::Arm64 => &["/usr/share/qemu-efi-aarch64/QEMU_EFI.fd"],
+        }
+    }
+}
+
+impl fmt::Display for Arch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
