@@ -60,7 +60,7 @@ pub struct Cluster {
     pub(crate) dirty: BTreeSet<UnitName>,
     /// Units that found no machine: any change of the cluster may help them.
     pub(crate) unschedulable: BTreeSet<UnitName>,
-    /// What swarm tasks hold on each machine.
+    /// What swarm tasks and plain containers hold on each machine.
     pub(crate) reserved_by_tasks: BTreeMap<MachineId, Resources>,
     free_slots: Vec<Slot>,
 }
@@ -95,7 +95,7 @@ impl Cluster {
         entries.map(|entry| (&entry.machine.id, entry.reserved))
     }
 
-    /// Sets what swarm tasks hold. It keeps further units off a machine, and never moves one away.
+    /// Sets what swarm tasks and plain containers hold. It keeps further units off a machine, and never moves one away.
     pub fn set_reserved_by_tasks(&mut self, reserved: BTreeMap<MachineId, Resources>) {
         if self.reserved_by_tasks != reserved {
             self.reserved_by_tasks = reserved;

@@ -1,6 +1,6 @@
 //! The scheduler of the cluster, while this machine leads: feeds what changes into the view, writes
 //! the moves that come out. Units and swarm tasks are placed in turn by one loop, so that neither takes capacity
-//! that the other has just reserved.
+//! that the other has just reserved. Both leave alone what nodes report for the cluster endpoint's containers.
 //!
 //! The scheduler's lease (3 s) ends before a machine's (5 s, renewed four times) can. An outage long enough to cost
 //! a machine its lease costs the scheduler's first, and the next scheduler waits for machines to return. That is

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use kv_client::{Ownership, Txn, compare, op};
 use swarm_api::{Nanos, Timestamp};
+use swarm_core::placement::Holder;
 use swarm_core::{Change, Fleet, Inputs, Orchestrator, State};
 use swarm_store::{OPS_PER_TXN, keys};
 use tokio::sync::watch;
@@ -82,7 +83,8 @@ impl Leader {
         }
     }
 
-    /// Runs a pass if one is due, and returns what tasks hold. A failed pass is logged and repeated later.
+    /// Runs a pass if one is due, and returns what tasks and plain containers hold. A failed pass is logged and
+    /// repeated later.
     pub async fn pass(&mut self, fleet: Fleet) -> &Reservations {
         let is_due = fleet != self.fleet
             || self.wake_at <= Instant::now()
@@ -130,13 +132,16 @@ impl Leader {
         let (began, date) = (Instant::now(), now());
         let now = self.epoch.0 + nanos(began - self.epoch.1);
         let mirror = self.mirror.borrow_and_update();
-        let inputs = Inputs { now, fleet: &self.fleet, new_id: &mut new_id };
+        let ledger = mirror.ledger().with(Holder::Units, &self.fleet.reserved);
+        let fleet =
+            Fleet { reserved: ledger.held_by_others(Holder::Tasks), draining: self.fleet.draining.clone() };
+        let inputs = Inputs { now, fleet: &fleet, new_id: &mut new_id };
         let plan = self.orchestrator.plan_dated(&mirror.state, inputs, date);
         let sleep = plan.wake_at.map_or(LONGEST_SLEEP, |time| Duration::from_nanos(time.0.abs_diff(now.0)));
         self.wake_at = began + sleep.min(LONGEST_SLEEP);
         // Reports that arrive meanwhile share a pass, and planning takes at most a third of a processor.
         self.rest_until = began + 3 * began.elapsed();
-        self.reserved = plan.reserved;
+        self.reserved = ledger.with(Holder::Tasks, &plan.reserved).held_by_others(Holder::Units);
         // Keys go first: a task that starts may need them.
         let mut all = key_batches(&mirror);
         all.extend(batches(&mirror.state, plan.steps));

@@ -26,6 +26,7 @@ use swarm_api::{ManagerStatus, NodeRole, Timestamp};
 pub use swarm_core::Fleet;
 pub use swarm_core::admit::Result;
 pub use swarm_core::explain::Explanation;
+use swarm_core::placement::Holder;
 pub use swarm_core::placement::{Reservation, Reservations};
 use tokio::sync::{Mutex, watch};
 pub use transaction::NO_SPACE;
@@ -78,7 +79,10 @@ impl Control {
 
     /// Why the tasks of a service run or do not, given what fleet's units hold.
     pub async fn why(&self, name: &str, units: &Reservations) -> Result<Explanation> {
-        self.read(|state| swarm_core::explain::explain(state, name, units, now())).await
+        self.synchronise(swarm_store::keys::SERIAL).await?;
+        let mirror = self.mirror.borrow();
+        let others = mirror.ledger().with(Holder::Units, units).held_by_others(Holder::Tasks);
+        swarm_core::explain::explain(&mirror.state, name, &others, now())
     }
 
     /// Looks at the state as last seen, which needs no quorum.
@@ -86,10 +90,11 @@ impl Control {
         look(&self.mirror.borrow().state)
     }
 
-    /// What tasks hold on each machine, as last seen.
+    /// What tasks and plain containers hold on each machine, as last seen.
     pub fn reserved(&self) -> Reservations {
-        let state = &self.mirror.borrow().state;
-        Reservation::of_tasks(state, state.tasks.values().map(Box::as_ref))
+        let mirror = self.mirror.borrow();
+        let tasks = Reservation::of_tasks(&mirror.state, mirror.state.tasks.values().map(Box::as_ref));
+        mirror.ledger().with(Holder::Tasks, &tasks).held_by_others(Holder::Units)
     }
 }
 

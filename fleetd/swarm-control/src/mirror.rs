@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use swarm_core::placement::{Holder, Ledger, Reservations};
 use swarm_core::{Change, State};
-use swarm_store::{Batch, Feed, keys};
+use swarm_store::{Batch, Entry, Feed, keys};
 
 use crate::public_keys::PublicKeys;
 use crate::{Control, codec, events};
@@ -17,7 +18,22 @@ pub(crate) struct Mirror {
     pub(crate) serial: i64,
     /// What machines report as wrong with themselves.
     pub(crate) problems: BTreeMap<String, String>,
+    /// What machines report as reserved by plain containers.
+    containers: Reservations,
     pub(crate) public_keys: PublicKeys,
+}
+
+impl Mirror {
+    /// A ledger with the account of plain containers.
+    pub(crate) fn ledger(&self) -> Ledger<'_> {
+        Ledger::default().with(Holder::Containers, &self.containers)
+    }
+}
+
+/// The machine that wrote this entry, if it is its record `name`.
+fn author<'a>(entry: &'a Entry, name: &str) -> Option<&'a str> {
+    let (machine, record) = entry.key.strip_prefix("machine/")?.split_once('/')?;
+    (record == name && !codec::is_oversized(entry)).then_some(machine)
 }
 
 impl Control {
@@ -38,11 +54,10 @@ impl Control {
             if keys::SERIAL.strip_prefix(keys::STATE) == Some(&entry.key) {
                 mirror.serial = if entry.value.is_some() { entry.revision } else { 0 };
             }
-            if let Some(machine) =
-                entry.key.strip_prefix("machine/").and_then(|it| it.strip_suffix("/problem"))
-                && !machine.contains('/')
-                && !codec::is_oversized(entry)
-            {
+            if let Some(machine) = author(entry, "containers") {
+                entry.apply_to(&mut mirror.containers, machine);
+            }
+            if let Some(machine) = author(entry, "problem") {
                 entry.apply_to(&mut mirror.problems, machine);
                 self.nodes_changed.send_replace(());
             }

@@ -4,7 +4,7 @@ use std::pin::Pin;
 
 use swarm_api::{NodeRole, NodeSpec};
 use swarm_core::State;
-use swarm_core::placement::{Reservation, Reservations, candidates};
+use swarm_core::placement::{Holder, Ledger, Reservation, Reservations, candidates};
 
 use crate::Settings;
 
@@ -67,7 +67,9 @@ impl Member {
 
     /// The nodes of a swarm, as the placement of services sees them.
     pub fn of_swarm(state: &State, units: &Reservations, local: &str) -> Vec<Self> {
-        let nodes = candidates(state, state.tasks.values().map(Box::as_ref), units);
+        let tasks = Reservation::of_tasks(state, state.tasks.values().map(Box::as_ref));
+        let ledger = Ledger::default().with(Holder::Units, units).with(Holder::Tasks, &tasks);
+        let nodes = candidates(state, std::iter::empty(), &ledger.held_by_others(Holder::Containers));
         let members = nodes.into_iter().map(|(machine, candidate)| {
             let presence = candidate.node.presence;
             Self {

@@ -35,7 +35,7 @@ impl Container {
 
     /// Whether it holds its ports and reservations.
     pub(crate) fn is_active(&self) -> bool {
-        !["exited", "dead", "removing"].contains(&self.state.as_str())
+        swarm_core::placement::plain::is_active(&self.state)
     }
 }
 

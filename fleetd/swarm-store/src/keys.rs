@@ -12,6 +12,7 @@
 //! | `state/mesh/{network,frontend,endpoint}/..` | `swarm_api::mesh` | API, leader | read |
 //! | `state/machine/M/{presence,report/ID,attach/KEY}` | `Presence`, `TaskStatus`, `AttachRequest` | M | read and write its own |
 //! | `state/machine/M/key` | its public key for encrypted networks | M | read and write its own |
+//! | `state/machine/M/containers` | what its plain containers reserve, if anything | M | read and write its own |
 //! | `state/mesh/key/M` | a copy of that key, while M is a node | leader | read |
 //!
 //! Managers keep `state/` in memory; the content of secrets is outside it.
@@ -62,6 +63,11 @@ pub fn presence(machine: &str) -> String {
 /// The machine's public key for encrypted networks. It outlives the lease, as the machine's traffic does.
 pub fn announced_key(machine: &str) -> String {
     format!("{}key", written_by(machine))
+}
+
+/// What the containers that the cluster endpoint placed reserve. It is on the lease of the presence.
+pub fn containers(machine: &str) -> String {
+    format!("{}containers", written_by(machine))
 }
 
 /// The copy of [`announced_key`] that other machines read.

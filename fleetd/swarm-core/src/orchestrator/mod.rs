@@ -38,7 +38,7 @@ pub struct Inputs<'a> {
 /// What the scheduler of units knows about the same machines.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fleet {
-    /// What units hold.
+    /// What units hold. For a pass, also what else is held by others than tasks: see [`Ledger`](crate::placement::Ledger).
     pub reserved: Reservations,
     pub draining: BTreeSet<String>,
 }

@@ -2,14 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::{Deserialize, Serialize};
 use swarm_api::{Availability, DiscreteResource, GenericResource, Platform, Protocol, TaskSpec};
 
 use super::request::fixed_ports;
 use super::{Attributes, Obstacle, Request};
 use crate::{State, TaskRecord};
 
-/// Processor time and memory.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// CPU time and memory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Reservation {
     pub nano_cpus: u64,
     pub memory: u64,
@@ -36,11 +38,19 @@ impl Reservation {
                 task.machine.as_ref().filter(|_| own != Self::default() && state.occupies_machine(task))
             {
                 let sum = sums.entry(machine.clone()).or_default();
-                sum.nano_cpus = sum.nano_cpus.saturating_add(own.nano_cpus);
-                sum.memory = sum.memory.saturating_add(own.memory);
+                *sum = sum.plus(own);
             }
         }
         sums
+    }
+
+    /// The sum, at most the largest number there is.
+    #[must_use]
+    pub fn plus(self, other: Self) -> Self {
+        Self {
+            nano_cpus: self.nano_cpus.saturating_add(other.nano_cpus),
+            memory: self.memory.saturating_add(other.memory),
+        }
     }
 
     /// What is left, at least nothing.
@@ -80,18 +90,18 @@ pub struct Candidate<'a> {
 /// By machine id.
 pub type Candidates<'a> = BTreeMap<&'a str, Candidate<'a>>;
 
-/// The nodes of a swarm, less what these tasks and fleet's units hold.
+/// The nodes of a swarm, less what these tasks and `others` hold.
 pub fn candidates<'a, 't>(
     state: &'a State,
     tasks: impl Iterator<Item = &'t TaskRecord>,
-    units: &Reservations,
+    others: &Reservations,
 ) -> Candidates<'a> {
     let mut candidates = Candidates::new();
     for node in state.nodes.keys().filter_map(|machine| state.attributes(machine)) {
         let mut candidate = Candidate::new(node);
         candidate.present = state.can_start_tasks(node.machine);
         candidate.availability = state.availability(node.machine);
-        candidate.free = candidate.free.minus(units.get(node.machine).copied().unwrap_or_default());
+        candidate.free = candidate.free.minus(others.get(node.machine).copied().unwrap_or_default());
         candidates.insert(node.machine, candidate);
     }
     for task in tasks.filter(|task| state.occupies_machine(task)) {

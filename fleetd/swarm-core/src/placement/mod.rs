@@ -1,12 +1,14 @@
 //! Chooses machines for containers. It knows neither services nor tasks: describe the container as a
 //! [`Request`], the machines as [`Candidate`]s, and call [`Search::place`] once for each copy. A container that has
-//! no copies is placed by a [`Strategy`].
+//! no copies is placed by a [`Strategy`]. The [`Ledger`] says what other schedulers have reserved.
 //!
 //! This is separate from fleet-core's placement because the filters, their order and their messages are Docker's.
 
 mod candidate;
 mod constraint;
+mod ledger;
 mod obstacle;
+pub mod plain;
 mod request;
 mod strategy;
 
@@ -14,6 +16,7 @@ use std::collections::BTreeMap;
 
 pub use candidate::{Candidate, Candidates, Reservation, Reservations, candidates};
 pub use constraint::{Attributes, Constraint};
+pub use ledger::{Holder, Ledger};
 pub use obstacle::{Obstacle, summary};
 pub use request::Request;
 pub(crate) use request::drivers;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use http::StatusCode;
 use serde_json::{Value, json};
 use swarm_api::ApiError;
+use swarm_core::placement::Reservation;
 
 use super::call::field;
 use super::survey::{self, ids};
@@ -14,7 +15,7 @@ use crate::client::Request;
 use crate::engine::Engine;
 use crate::engines::{Engines, query_all};
 use crate::inventory::check_name_is_free;
-use crate::schedule::{self, CPUS_LABEL, Config, Expression, Needs, Usage};
+use crate::schedule::{self, CPUS_LABEL, Config, Expression, Needs, PLACED_LABEL, Usage};
 use crate::{Endpoint, Result};
 
 /// The weight of a container that has all processors of its machine.
@@ -66,10 +67,13 @@ impl Order {
         if config.host_config.cpu_shares > 0 {
             config.labels.insert(CPUS_LABEL.to_owned(), config.host_config.cpu_shares.to_string());
         }
+        let usage = Usage::of(&config.host_config, &config.labels);
+        if usage.reservation != Reservation::default() {
+            config.labels.insert(PLACED_LABEL.to_owned(), "true".to_owned());
+        }
         *field(&mut document, "Env") = json!(config.env);
         *field(&mut document, "Labels") = json!(config.labels);
-        let needs =
-            Needs { usage: Usage::of(&config.host_config, &config.labels), expressions, ..Needs::default() };
+        let needs = Needs { usage, expressions, ..Needs::default() };
         Ok(Self { request: call.request.clone(), document, config, needs, holders: BTreeSet::new() })
     }
 

@@ -5,12 +5,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::Value;
 use swarm_api::{Labels, Protocol};
-use swarm_core::placement::{Request, Reservation};
-
-/// The processors that `--cpu-shares` reserved; the engine gets a weight instead.
-pub(crate) const CPUS_LABEL: &str = "com.docker.swarm.cpus";
-pub(crate) const NANOS_PER_CPU: u64 = 1_000_000_000;
-const TASK_LABEL: &str = "com.docker.swarm.task.id";
+use swarm_core::placement::{Request, Reservation, plain};
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -101,15 +96,7 @@ impl Usage {
                 bindings.iter().flatten().filter_map(|binding| binding.host_port.parse::<u32>().ok());
             ports.extend(numbers.filter(|number| *number != 0).map(|number| (protocol, number)));
         }
-        // A task's reservation is counted with its member.
-        if labels.contains_key(TASK_LABEL) {
-            return Self { ports, ..Self::default() };
-        }
-        let cpus: u64 = labels.get(CPUS_LABEL).and_then(|it| it.parse().ok()).unwrap_or(0);
-        let reservation = Reservation {
-            nano_cpus: cpus.saturating_mul(NANOS_PER_CPU).max(host.nano_cpus.try_into().unwrap_or(0)),
-            memory: host.memory.max(host.memory_reservation).try_into().unwrap_or(0),
-        };
+        let reservation = plain::reservation(labels, host.nano_cpus, host.memory, host.memory_reservation);
         Self { reservation, ports }
     }
 

@@ -8,10 +8,11 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-pub(crate) use config::{CPUS_LABEL, Config, NANOS_PER_CPU, Usage};
+pub(crate) use config::{Config, Usage};
 pub(crate) use expression::{Expression, Kind};
 use swarm_api::ApiError;
 use swarm_api::agent::Presence;
+pub(crate) use swarm_core::placement::plain::{CPUS_LABEL, NANOS_PER_CPU, PLACED_LABEL};
 use swarm_core::placement::{Attributes, Candidate, Obstacle, Reservation};
 
 use crate::engine::Info;

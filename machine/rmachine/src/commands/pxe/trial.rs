@@ -87,8 +87,9 @@ fn boot(
     let inventory = inventory_file(context, cluster);
     let console = context.store.cluster(cluster).join(format!("pxe-{mac}.log").replace(':', ""));
     switch::ensure(context, Some(cluster))?;
-    let mut qemu = Qemu::start(context, cluster, mac, args.memory, &console)
-        .map_err(|error| Failure::because(format!("could not start {}", Arch::DEFAULT.qemu_program()), &error))?;
+    let mut qemu = Qemu::start(context, cluster, mac, args.memory, &console).map_err(|error| {
+        Failure::because(format!("could not start {}", Arch::DEFAULT.qemu_program()), &error)
+    })?;
     if args.approve || args.name.is_some() {
         update(&inventory, |inventory| {
             inventory.approve(mac, args.name.as_ref().map(ToString::to_string), Approval::Always)

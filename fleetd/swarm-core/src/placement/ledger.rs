@@ -1,0 +1,86 @@
+//! Who holds how much of each machine's memory and CPUs.
+//!
+//! Three schedulers share the same machines. Each counts what it has placed itself, because it knows that first and
+//! best, and takes the rest from a [`Ledger`]. So nothing is overlooked, and nothing is counted twice.
+
+use std::collections::BTreeMap;
+
+use super::Reservations;
+
+/// A kind of workload that has a scheduler of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Holder {
+    /// Fleet's units.
+    Units,
+    /// The tasks of swarm services.
+    Tasks,
+    /// [Plain containers](super::plain) that the cluster endpoint placed.
+    Containers,
+}
+
+/// One account for each [`Holder`]. An account that was not given is empty.
+#[derive(Clone, Debug, Default)]
+pub struct Ledger<'a> {
+    accounts: BTreeMap<Holder, &'a Reservations>,
+}
+
+impl<'a> Ledger<'a> {
+    /// Sets or replaces the account of a holder.
+    #[must_use]
+    pub fn with(mut self, holder: Holder, account: &'a Reservations) -> Self {
+        self.accounts.insert(holder, account);
+        self
+    }
+
+    /// What the scheduler of `holder` must leave to the others, on each machine.
+    pub fn held_by_others(&self, holder: Holder) -> Reservations {
+        let mut sums = Reservations::new();
+        let others = self.accounts.iter().filter(|(other, _)| **other != holder);
+        for (machine, amount) in others.flat_map(|(_, account)| account.iter()) {
+            let sum = sums.entry(machine.clone()).or_default();
+            *sum = sum.plus(*amount);
+        }
+        sums
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::placement::Reservation;
+
+    fn account(entries: &[(&str, u64)]) -> Reservations {
+        let entry = |&(machine, amount): &(&str, u64)| {
+            (machine.to_owned(), Reservation { memory: amount, nano_cpus: amount })
+        };
+        entries.iter().map(entry).collect()
+    }
+
+    #[test]
+    fn each_holder_sees_the_other_two_and_not_itself() {
+        let (units, tasks) = (account(&[("a", 1)]), account(&[("a", 20), ("b", 40)]));
+        let containers = account(&[("a", 300), ("c", 500)]);
+        let ledger = Ledger::default()
+            .with(Holder::Units, &units)
+            .with(Holder::Tasks, &tasks)
+            .with(Holder::Containers, &containers);
+        assert_eq!(ledger.held_by_others(Holder::Units), account(&[("a", 320), ("b", 40), ("c", 500)]));
+        assert_eq!(ledger.held_by_others(Holder::Tasks), account(&[("a", 301), ("c", 500)]));
+        assert_eq!(ledger.held_by_others(Holder::Containers), account(&[("a", 21), ("b", 40)]));
+    }
+
+    #[test]
+    fn a_newer_account_replaces_the_older() {
+        let (older, newer) = (account(&[("a", 1), ("b", 1)]), account(&[("a", 2)]));
+        let ledger = Ledger::default().with(Holder::Tasks, &older).with(Holder::Tasks, &newer);
+        assert_eq!(ledger.held_by_others(Holder::Units), newer);
+    }
+
+    #[test]
+    fn an_absurd_report_fills_only_its_own_machine() {
+        let (units, containers) = (account(&[("a", 1), ("b", 1)]), account(&[("a", u64::MAX)]));
+        let ledger = Ledger::default().with(Holder::Units, &units).with(Holder::Containers, &containers);
+        assert_eq!(ledger.held_by_others(Holder::Tasks), account(&[("a", u64::MAX), ("b", 1)]));
+    }
+}
