@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 
 #[doc(hidden)]
 pub use Outcome as Ran;
+use test_kit::{Observation, Wait};
 use anyhow::{Context, Result, bail};
 pub use config::{Config, data_url};
 pub use console::Console;
@@ -269,14 +270,8 @@ pub fn ran(command: &mut Command) -> Result<Outcome> {
 ///
 /// # Errors
 /// It is not so within the limit.
-pub fn eventually(what: &str, limit: Duration, mut is_so: impl FnMut() -> bool) -> Result<()> {
-    let began = Instant::now();
-    while !is_so() {
-        if began.elapsed() > limit {
-            bail!("not within {} s: {what}", limit.as_secs());
-        }
-        std::thread::sleep((began.elapsed() / 4).clamp(Duration::from_millis(100), Duration::from_secs(1)));
-    }
+pub fn eventually<O: Observation>(what: &str, limit: Duration, is_so: impl FnMut() -> O) -> Result<()> {
+    Wait::up_to(limit).backing_off_ms(100, 1000, 4).try_until(what, is_so)?;
     Ok(())
 }
 

@@ -3,13 +3,13 @@
 use std::cell::Cell;
 use std::fs::File;
 use std::io::Write as _;
-use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use test_kit::free_port;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::config::Config;
@@ -161,7 +161,7 @@ impl Plain {
     pub fn start(&self) -> Result<Running<'_>> {
         let boot = self.boots.replace(self.boots.get() + 1);
         let file = |name: &str| self.path(&format!("{name}-{boot}"));
-        let ssh = free_port()?;
+        let ssh = free_port();
         let mut network = format!("user,id=net0,hostfwd=tcp:127.0.0.1:{ssh}-:22{}", self.network);
         let mut card = "virtio-net-pci,netdev=net0".to_owned();
         if self.path("tftp").exists() {
@@ -206,11 +206,6 @@ impl Plain {
     fn add(&mut self, words: &[&str]) {
         self.devices.extend(words.iter().map(|word| (*word).to_owned()));
     }
-}
-
-/// A port that was free a moment ago.
-fn free_port() -> Result<u16> {
-    Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("no free port")?.local_addr()?.port())
 }
 
 /// The machine under power. Dropping it cuts the power.

@@ -1,17 +1,18 @@
 //! Debian's own image registry on loopback, and a small image to put in it.
 
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
+use test_kit::{Daemon, free_port};
 use anyhow::{Context, Result};
 
 use crate::{Workstation, eventually, ran};
 
 /// A registry that ends when it is dropped.
 pub struct Registry {
-    process: Child,
+    _process: Daemon,
     port: u16,
     dir: tempfile::TempDir,
 }
@@ -30,7 +31,7 @@ impl Registry {
     /// # Errors
     /// As [`Self::start`].
     pub fn start_with(http: &str) -> Result<Self> {
-        let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port();
+        let port = free_port();
         let dir = tempfile::Builder::new().prefix("rmachine-registry-").tempdir()?;
         let config = dir.path().join("config.yml");
         let data = dir.path().join("data");
@@ -43,9 +44,9 @@ impl Registry {
             ),
         )?;
         let mut command = Command::new("docker-registry");
-        command.arg("serve").arg(config).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        let process = command.spawn().context("no docker-registry: `cargo xtask setup --references`")?;
-        let registry = Self { process, port, dir };
+        command.arg("serve").arg(config);
+        let process = Daemon::spawn(&mut command).context("no docker-registry: `cargo xtask setup --references`")?;
+        let registry = Self { _process: process, port, dir };
         eventually("the registry listens", Duration::from_secs(20), || {
             TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok()
         })?;
@@ -75,13 +76,6 @@ impl Registry {
         here.docker(machine, &["push", &image])?;
         here.docker(machine, &["rmi", &image])?;
         Ok(image)
-    }
-}
-
-impl Drop for Registry {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result};
+use test_kit::installed;
 
 /// The user and group that root becomes. Images use neither, so a mix-up shows.
 const ID: u32 = 4321;
@@ -40,9 +41,9 @@ impl User {
                 chown(user.home.join(below), Some(ID), Some(ID))?;
             }
         }
-        let rmachine = std::env::var_os("RMACHINE_BIN").map(PathBuf::from).or_else(|| find("rmachine"));
+        let rmachine = std::env::var_os("RMACHINE_BIN").map(PathBuf::from).or_else(|| installed("rmachine"));
         symlink(reachable(&rmachine.context("no rmachine: set RMACHINE_BIN")?, dir)?, user.rmachine())?;
-        let docker = find("docker-current").context("no docker-current: `cargo xtask setup --references`")?;
+        let docker = installed("docker-current").context("no docker-current: `cargo xtask setup --references`")?;
         let clients = reachable(docker.canonicalize()?.parent().context("a directory")?, dir)?;
         symlink(clients.join("docker"), user.home.join(".local/bin/docker"))?;
         symlink(clients.join("cli-plugins"), user.home.join(".docker/cli-plugins"))?;
@@ -82,10 +83,6 @@ impl User {
         }
         command
     }
-}
-
-fn find(program: &str) -> Option<PathBuf> {
-    std::env::split_paths(&std::env::var_os("PATH")?).map(|dir| dir.join(program)).find(|path| path.exists())
 }
 
 /// The path itself if every user can get there, otherwise a copy in `dir`: a checkout may be below `/root`.

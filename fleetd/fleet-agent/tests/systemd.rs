@@ -13,8 +13,10 @@ use std::time::{Duration, Instant};
 
 use fleet_agent::{ManagerError, SystemdManager, UnitManager, UnitStatus};
 use fleet_unit::UnitName;
+use test_kit::{Wait, equal};
 
 const LIMIT: Duration = Duration::from_secs(20);
+const WAIT: Wait = Wait::up_to(LIMIT).every_ms(100);
 
 /// Private directories, only the targets that a boot needs, nothing that cleans up or configures.
 const BOOT: &str = r#"
@@ -150,15 +152,8 @@ fn name(text: &str) -> UnitName {
 async fn until(manager: &mut SystemdManager, unit: &UnitName, load: &str, active: &str, sub: &str) {
     let expected =
         UnitStatus { load: load.into(), active: active.into(), sub: sub.into(), job: String::new() };
-    let began = Instant::now();
-    loop {
-        let states = manager.states(std::slice::from_ref(unit)).await.expect("states");
-        if states == [expected.clone()] {
-            return;
-        }
-        assert!(began.elapsed() < LIMIT, "{unit} is {states:?}, not {expected:?}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    let expected = [expected];
+    WAIT.until_async(&format!("{unit} is {sub}"), async || equal!(manager.states(std::slice::from_ref(unit)).await.expect("states"), expected)).await;
 }
 
 /// Set inside, to the directory of the units.
@@ -202,11 +197,7 @@ fn units_are_run_by_a_real_systemd_over_the_message_bus() {
     with_systemd("units_are_run_by_a_real_systemd_over_the_message_bus", async |units| {
         let new = || SystemdManager::on_bus(&units, std::path::Path::new("/run/dbus/system_bus_socket"));
         // systemd comes to the bus in its own time.
-        let began = Instant::now();
-        while new().states(&[name("a.service")]).await.is_err() {
-            assert!(began.elapsed() < LIMIT, "systemd is not on the bus");
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+        WAIT.until_async("systemd is on the bus", async || new().states(&[name("a.service")]).await.map(drop)).await;
         units_are_run(new).await;
     });
 }
@@ -292,11 +283,7 @@ async fn begins_anew(units: PathBuf) {
     while tokio::time::timeout(LIMIT, manager.changed()).await.expect("in time").is_ok() {
         assert!(began.elapsed() < LIMIT, "systemd did not hang up");
     }
-    let began = Instant::now();
-    while manager.changed().await.is_err() {
-        assert!(began.elapsed() < LIMIT, "systemd is not back");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    WAIT.until_async("systemd is back", async || manager.changed().await.map(drop)).await;
     until(&mut manager, &a, "loaded", "active", "running").await;
     manager.unload(&a).await.expect("unloads");
 }

@@ -1,11 +1,11 @@
 //! A store of three members on loopback, for one simulation: `kvd`, or a real etcd by the same flags.
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
+use test_kit::free_port;
 
 const MEMBERS: usize = 3;
 const LIMIT: Duration = Duration::from_secs(60);
@@ -25,7 +25,7 @@ impl Store {
             None => tempfile::tempdir()?,
         };
         let ports: Vec<(u16, u16)> =
-            (0..MEMBERS).map(|_| Ok((free_port()?, free_port()?))).collect::<std::io::Result<_>>()?;
+            (0..MEMBERS).map(|_| (free_port(), free_port())).collect();
         let cluster: Vec<String> = ports
             .iter()
             .enumerate()
@@ -91,8 +91,4 @@ impl Drop for Store {
             let _ = member.wait();
         }
     }
-}
-
-fn free_port() -> std::io::Result<u16> {
-    Ok(TcpListener::bind(("127.0.0.1", 0))?.local_addr()?.port())
 }

@@ -2,11 +2,13 @@
 
 use std::{
     io::Read as _,
-    net::{TcpListener, TcpStream},
+    net::TcpStream,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     time::{Duration, Instant},
 };
+
+use test_kit::free_port;
 
 /// Why a cluster could not be measured.
 #[derive(Debug, thiserror::Error)]
@@ -40,10 +42,6 @@ pub(crate) struct Servers {
     members: Vec<Member>,
 }
 
-fn free_port() -> std::io::Result<u16> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
-}
-
 impl Servers {
     /// Starts `count` members of `program` with their data below `dir`.
     pub(crate) fn start(program: &str, count: usize, dir: &Path) -> Result<Self, ServersError> {
@@ -51,7 +49,7 @@ impl Servers {
         std::fs::create_dir_all(dir).map_err(prepare)?;
         let mut urls = Vec::new();
         for _ in 0..count {
-            let (client, peer) = (free_port().map_err(prepare)?, free_port().map_err(prepare)?);
+            let (client, peer) = (free_port(), free_port());
             urls.push((format!("http://127.0.0.1:{client}"), format!("http://127.0.0.1:{peer}")));
         }
         let cluster: Vec<String> =

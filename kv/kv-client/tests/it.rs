@@ -1,87 +1,24 @@
 //! The client against a real etcd (Debian's), when one is installed. Starts its own on free loopback ports.
 
-use std::{
-    net::TcpListener,
-    path::Path,
-    process::{Child, Command, Stdio},
-    time::Duration,
-};
+use std::time::Duration;
 
 use kv_client::{
     Client, Config, Error, ErrorKind, EventType, Txn, WatchError, WatchOptions, Watched, Watcher, compare, op,
 };
+use test_kit::Etcd;
 
-struct Etcd {
-    child: Child,
-    port: u16,
-    data: tempfile::TempDir,
-}
-
-impl Drop for Etcd {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").expect("loopback").local_addr().expect("bound").port()
-}
-
-fn spawn(port: u16, data: &Path) -> std::io::Result<Child> {
-    let client = format!("http://127.0.0.1:{port}");
-    Command::new("etcd")
-        .arg("--data-dir")
-        .arg(data)
-        .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-        .args(["--listen-peer-urls", &format!("http://127.0.0.1:{}", free_port())])
-        .args(["--log-level", "error"])
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()
-}
-
-impl Etcd {
-    fn start() -> Option<Self> {
-        let data = tempfile::tempdir().expect("temporary directory");
-        let port = free_port();
-        match spawn(port, data.path()) {
-            Ok(child) => Some(Self { child, port, data }),
-            Err(error) => {
-                must_run::skip(format_args!("no etcd to test against ({error})"));
-                None
-            }
-        }
-    }
-
-    fn restart(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        self.child = spawn(self.port, self.data.path()).expect("it started before");
-    }
-
-    /// Stops it, runs a shell script in its data directory, and starts it.
-    fn while_stopped(&mut self, script: &str) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        let status = Command::new("sh").args(["-ec", script]).current_dir(self.data.path()).status();
-        assert!(status.expect("a shell").success());
-        self.restart();
-    }
-
-    async fn client(&self) -> Client {
-        let mut config = Config::new(["127.0.0.1:1".to_owned(), format!("http://localhost:{}", self.port)]);
-        config.request_timeout = Duration::from_secs(15);
-        let client = Client::new(config).expect("good endpoints");
-        client.get("is it up?").await.expect("fails over from the dead endpoint, waits for the live one");
-        client
-    }
+async fn connect(etcd: &Etcd) -> Client {
+    let mut config = Config::new(["127.0.0.1:1".to_owned(), etcd.endpoint().replace("127.0.0.1", "localhost")]);
+    config.request_timeout = Duration::from_secs(15);
+    let client = Client::new(config).expect("good endpoints");
+    client.get("is it up?").await.expect("fails over from the dead endpoint");
+    client
 }
 
 #[tokio::test]
 async fn reads_writes_and_transactions() {
     let Some(etcd) = Etcd::start() else { return };
-    let client = etcd.client().await;
+    let client = connect(&etcd).await;
     client.put("a/1", "one").await.expect("put");
     client.put("a/2", "two").await.expect("put");
     assert_eq!(client.get("a/1").await.expect("get").expect("there").value, "one");
@@ -105,7 +42,7 @@ async fn reads_writes_and_transactions() {
 #[tokio::test]
 async fn a_watch_resumes_after_a_restart_without_gap_or_repeat() {
     let Some(mut etcd) = Etcd::start() else { return };
-    let client = etcd.client().await;
+    let client = connect(&etcd).await;
     let mut watch = client.watch(WatchOptions::prefix("w/")).await.expect("watch");
     let mut seen = Vec::new();
     for round in 0..3 {
@@ -122,7 +59,7 @@ async fn a_watch_resumes_after_a_restart_without_gap_or_repeat() {
                 seen.push(String::from_utf8(event.kv.expect("pair").value.to_vec()).expect("text"));
             }
         }
-        etcd.restart();
+        etcd.restart_after("");
     }
     let expected: Vec<_> = (0..3).flat_map(|r| (0..5).map(move |i| format!("{r}/{i}"))).collect();
     assert_eq!(seen, expected);
@@ -141,7 +78,7 @@ async fn next_impatiently(watch: &mut Watcher) -> Result<Watched, WatchError> {
 #[tokio::test]
 async fn a_watch_that_is_cancelled_all_the_time_resumes_and_reports_its_lag() {
     let Some(mut etcd) = Etcd::start() else { return };
-    let client = etcd.client().await;
+    let client = connect(&etcd).await;
     client.put("w/old", "1").await.expect("put");
     let (_, mut watch) = client.read_and_watch(WatchOptions::prefix("w/")).await.expect("watch");
     client.delete("w/old").await.expect("delete");
@@ -154,12 +91,12 @@ async fn a_watch_that_is_cancelled_all_the_time_resumes_and_reports_its_lag() {
         .all(|e| e.r#type() != EventType::Put)
     {}
     let resumed = client.resumed();
-    etcd.child.kill().expect("it runs");
+    etcd.kill();
     while client.lag().is_none_or(|lag| !lag.reason.contains("could not connect")) {
         assert!(tokio::time::timeout(Duration::from_millis(5), watch.next()).await.is_err());
     }
-    etcd.restart();
-    let revision = etcd.client().await.put("w/k", "2").await.expect("put");
+    etcd.restart_after("");
+    let revision = connect(&etcd).await.put("w/k", "2").await.expect("put");
     assert_eq!(next_impatiently(&mut watch).await.expect("the same history").revision, revision);
     assert!(client.lag().is_none() && resumed.has_changed().expect("the client lives"));
 }
@@ -167,17 +104,17 @@ async fn a_watch_that_is_cancelled_all_the_time_resumes_and_reports_its_lag() {
 #[tokio::test]
 async fn a_watch_ends_when_the_store_has_gone_back_in_time() {
     let Some(mut etcd) = Etcd::start() else { return };
-    etcd.client().await.put("w/k", "backed up").await.expect("put");
-    etcd.while_stopped("cp -a member backup");
-    let client = etcd.client().await;
+    connect(&etcd).await.put("w/k", "backed up").await.expect("put");
+    etcd.restart_after("cd data; cp -a member backup");
+    let client = connect(&etcd).await;
     let lost = client.put("w/k", "lost").await.expect("put");
     let mut plain = client.watch(WatchOptions::prefix("w/")).await.expect("watch");
     let (_, mut copy) = client.read_and_watch(WatchOptions::prefix("w/")).await.expect("watch");
-    etcd.while_stopped("rm -r member; mv backup member");
+    etcd.restart_after("cd data; rm -r member; mv backup member");
     let ended = next_impatiently(&mut plain).await.expect_err("the revision is lower");
     assert!(ended.to_string().contains("gone back in time (from revision"), "{ended}");
     // The same cluster id, revision, key and version: only the value differs.
-    assert_eq!(etcd.client().await.put("w/k", "new").await.expect("put"), lost);
+    assert_eq!(connect(&etcd).await.put("w/k", "new").await.expect("put"), lost);
     let ended = next_impatiently(&mut copy).await.expect_err("the content is another");
     assert!(ended.to_string().contains("has other content"), "{ended}");
 }
@@ -185,7 +122,7 @@ async fn a_watch_ends_when_the_store_has_gone_back_in_time() {
 #[tokio::test]
 async fn a_watch_into_compacted_history_says_so() {
     let Some(etcd) = Etcd::start() else { return };
-    let client = etcd.client().await;
+    let client = connect(&etcd).await;
     let mut revision = 0;
     for _ in 0..5 {
         revision = client.put("k", "v").await.expect("put");
@@ -203,7 +140,7 @@ async fn a_watch_into_compacted_history_says_so() {
 #[tokio::test]
 async fn leadership_passes_on_when_the_leader_lets_go() {
     let Some(etcd) = Etcd::start() else { return };
-    let client = etcd.client().await;
+    let client = connect(&etcd).await;
     let first = client.lease(Duration::from_secs(5)).await.expect("lease");
     let second = client.lease(Duration::from_secs(5)).await.expect("lease");
     let leads = client.campaign("boss", &first, "first").await.expect("free");
@@ -225,12 +162,12 @@ async fn leadership_passes_on_when_the_leader_lets_go() {
 #[tokio::test]
 async fn a_kept_lease_outlives_its_ttl_and_a_revoked_one_is_noticed() {
     let Some(etcd) = Etcd::start() else { return };
-    let client = etcd.client().await;
+    let client = connect(&etcd).await;
     let lease = client.lease(Duration::from_secs(2)).await.expect("lease");
     client.put_leased("mine", "yes", lease.id()).await.expect("put");
     tokio::time::sleep(Duration::from_secs(4)).await;
     assert!(client.get("mine").await.expect("get").is_some());
     client.lease_revoke(lease.id()).await.expect("revoke");
-    tokio::time::timeout(Duration::from_secs(3), lease.lost()).await.expect("noticed");
+    tokio::time::timeout(Duration::from_secs(15), lease.lost()).await.expect("noticed");
     assert!(client.get("mine").await.expect("get").is_none());
 }

@@ -40,9 +40,8 @@ exec \"$0\" --exact --ignored --nocapture inside::a_server_of_one_network";
 fn dhcp_stays_on_the_interface_that_has_the_address() {
     let program = std::env::current_exe().expect("this program");
     let namespace = ["--user", "--map-root-user", "--net", "--mount"];
-    let can_make_one = Command::new("unshare").args(namespace).arg("true").output();
-    if !can_make_one.is_ok_and(|made| made.status.success()) {
-        return must_run::skip("no network namespace can be made");
+    if !test_kit::can_unshare(&namespace) {
+        return;
     }
     let mut command = Command::new("unshare");
     command.args(namespace).args(["sh", "-c", SETUP]).arg(program).stdin(Stdio::null());

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
+use test_kit::installed;
+
 use crate::Node;
 use crate::namespaces::Namespaces;
 
@@ -88,12 +90,5 @@ pub fn built(program: &str) -> PathBuf {
     if let Some(directory) = std::env::var_os("SWARM_TESTS_PROGRAMS") {
         return Path::new(&directory).join(program);
     }
-    let test = std::env::current_exe().expect("the test has a path");
-    test.parent().expect("tests are in deps/").with_file_name(program)
-}
-
-/// A program in `PATH`.
-#[must_use]
-pub fn installed(program: &str) -> Option<PathBuf> {
-    std::env::split_paths(&std::env::var_os("PATH")?).map(|it| it.join(program)).find(|it| it.is_file())
+    test_kit::built(program)
 }

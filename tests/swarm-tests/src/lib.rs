@@ -10,34 +10,23 @@ mod lab;
 mod namespaces;
 mod node;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-pub use lab::{Lab, built, installed};
+use test_kit::{Observation, Wait};
+
+pub use lab::{Lab, built};
 pub use node::{Node, inside};
+pub use test_kit::installed;
 
 /// Of each command and each wait; generous, because tests share their processors.
 const TIMEOUT: Duration = Duration::from_secs(90);
+const WAIT: Wait = Wait::up_to(TIMEOUT).backing_off_ms(10, 500, 2);
 
 /// Polls until the condition holds, and returns how long that took.
 ///
 /// # Panics
 /// It does not hold in time.
 #[track_caller]
-pub fn eventually(what: &str, condition: impl FnMut() -> bool) -> Duration {
-    let start = Instant::now();
-    assert!(poll(condition), "not within {TIMEOUT:?}: {what}");
-    start.elapsed()
-}
-
-fn poll(mut condition: impl FnMut() -> bool) -> bool {
-    let start = Instant::now();
-    while start.elapsed() < TIMEOUT {
-        if condition() {
-            return true;
-        }
-        std::thread::sleep(
-            (start.elapsed() / 2).clamp(Duration::from_millis(10), Duration::from_millis(500)),
-        );
-    }
-    false
+pub fn eventually<O: Observation>(what: &str, condition: impl FnMut() -> O) -> Duration {
+    WAIT.until(what, condition)
 }

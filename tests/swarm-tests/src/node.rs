@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::namespaces::Namespaces;
-use crate::{TIMEOUT, eventually, poll};
+use crate::{TIMEOUT, eventually, WAIT};
 
 const IMPORT_BUSYBOX: &str = r#"set -e; mkdir image; cd image; mkdir bin etc tmp root
 cp "$(command -v busybox)" bin/; chroot . /bin/busybox --install -s /bin
@@ -150,14 +150,12 @@ impl Node {
     /// Repeats a line until it succeeds and prints this.
     #[track_caller]
     pub fn wait_for(&self, line: &str, expected: &str) {
-        let mut last = None;
-        let printed = poll(|| {
-            let output = last.insert(self.shell(line));
+        WAIT.until(&format!("{}: {line} prints {expected:?}", self.name), || {
+            let output = self.shell(line);
             // `grep -c` prints 0 and fails.
-            text(&output.stdout) == expected
-                && (output.status.success() || output.stderr.is_empty() && !expected.is_empty())
+            let has_succeeded = output.status.success() || output.stderr.is_empty() && !expected.is_empty();
+            if has_succeeded && text(&output.stdout) == expected { Ok(()) } else { Err(format!("{output:?}")) }
         });
-        assert!(printed, "{}: {line}: expected {expected:?}, last {last:?}", self.name);
     }
 
     /// The network namespace of one of its containers.

@@ -1,6 +1,5 @@
 //! A host that exists already: a Debian guest with systemd and ssh, made from packages.
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -12,7 +11,7 @@ use system_tests::{Workstation, eventually, image, ran, stock_client};
 #[ignore = "needs the Debian guest that `cargo xtask bench create` builds, and two minutes"]
 fn a_debian_host_is_adopted_secured_and_forgotten() -> Result<()> {
     let here = Workstation::new()?;
-    let (guest, ssh, engine) = (guest()?, free_port()?, free_port()?);
+    let (guest, ssh, engine) = (guest()?, test_kit::free_port(), test_kit::free_port());
     let _host = boot(&guest, ssh, engine)?;
     let (ssh, engine) = (ssh.to_string(), engine.to_string());
     // Its server answers long before a host that boots on a busy computer lets anybody in.
@@ -89,8 +88,4 @@ fn guest() -> Result<PathBuf> {
     let built = |dir: &Path| [dir.join("bench-debian"), dir.join("target/bench-debian")];
     let found = program.ancestors().flat_map(built).find(|dir| dir.join("disk.img").exists());
     found.context("build the guest with `cargo xtask bench create`")
-}
-
-fn free_port() -> Result<u16> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
 }

@@ -86,7 +86,7 @@ fn cargo_install_gives_a_program_that_fetches_its_image() -> Result<()> {
     )?;
     let message = debian.sh(USER, "! rmachine create -d qemu w1 2>&1")?;
     ensure!(message.contains("rmachine image pull URL"), "{message}");
-    let address = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+    let address = format!("127.0.0.1:{}", test_kit::free_port());
     let serve = format!(
         "busybox httpd -p {address} -h /srv
          export RMACHINE_RELEASE_URL=http://{address} RMACHINE_RELEASE_KEY=/srv/{VERSION}/release-key.pem"

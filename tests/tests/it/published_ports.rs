@@ -15,7 +15,7 @@ fn what_containers_publish_is_open_here_while_they_run() -> Result<()> {
     here.rmachine(&["create", "-d", "qemu", "--qemu-memory", "512", "web"])?;
     let docker = |words: &[&str]| here.docker("web", words);
     docker(&["import", &busybox(here.store())?.to_string_lossy(), "app"])?;
-    let [plain, inner, datagrams] = free_ports()?;
+    let [plain, inner, datagrams] = [(); 3].map(|()| test_kit::free_port());
     let publish = |how: &str| docker(&["run", "-d", "-p", how, "app", "sh", "-c", SERVE]);
 
     docker(&["run", "-d", "--name", "site", "-p", &format!("{plain}:80"), "app", "sh", "-c", SERVE])?;
@@ -90,22 +90,13 @@ fn what_containers_publish_is_open_here_while_they_run() -> Result<()> {
     eventually("a container that starts with the machine is served", SOON, || says_hello(plain))?;
     here.rmachine(&["rm", "-f", "web"])?;
     ensure!(!is_open(plain));
-    eventually("no companion is left", Duration::from_secs(5), || companions(&here).is_empty())
+    eventually("no companion is left", SOON, || companions(&here).is_empty())
 }
 
 fn companions(here: &Workstation) -> Vec<i32> {
     let store = processes_naming(&here.store().to_string_lossy());
     let all = processes_naming("port-companion");
     all.into_iter().filter(|pid| store.contains(pid)).collect()
-}
-
-fn free_ports() -> Result<[u16; 3]> {
-    let listeners = [(); 3].map(|()| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));
-    let mut ports = [0; 3];
-    for (port, listener) in ports.iter_mut().zip(listeners) {
-        *port = listener?.local_addr()?.port();
-    }
-    Ok(ports)
 }
 
 fn is_open(port: u16) -> bool {

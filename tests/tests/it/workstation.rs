@@ -1,7 +1,6 @@
 //! The first page of the manual, as an ordinary user: `create`, `use`, `docker compose up --build`, and a day's work.
 
 use std::fs;
-use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
@@ -50,7 +49,7 @@ fn three_commands_run_a_compose_project_as_an_ordinary_user() -> Result<()> {
         here.install(Path::new(&packages))?;
     }
     let callback = Web::serve([("/".to_owned(), "workstation".to_owned())].into())?;
-    let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port();
+    let port = test_kit::free_port();
     here.sh(&format!("{PROJECT}\nprintf 'PORT={port}\\nCALLBACK={}\\n' > .env", callback.port()))?;
     let shop = here.home().join("shop");
     fs::copy(busybox(tempfile::tempdir()?.path())?, shop.join("root.tar"))?;

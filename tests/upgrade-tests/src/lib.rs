@@ -1,16 +1,13 @@
 //! Machines as sets of real daemons on a private loopback, from the current build or from the previous release.
 
-use std::fs::{self, File};
+use std::fs;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 
 use fleet_testbed::{call, eventually};
 use nix::mount::{MsFlags, mount};
-use nix::sched::{CloneFlags, unshare};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use serde_json::Value;
 
 /// For anything that takes seconds.
@@ -19,15 +16,12 @@ pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// Gives this thread, and all that it starts, their own network and mounts. Returns a directory to work in,
 /// or nothing if the test must be skipped.
 pub fn isolate() -> Option<tempfile::TempDir> {
-    if let Err(error) = unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWNET) {
-        must_run::skip(format!("could not create namespaces: {error}"));
+    if !test_kit::own_mounts_and_network() {
         return None;
     }
     let none = None::<&str>;
-    mount(none, "/", none, MsFlags::MS_PRIVATE | MsFlags::MS_REC, none).expect("private mounts");
     // Default socket paths must not lead to daemons of the workstation.
     mount(Some("tmpfs"), "/run", Some("tmpfs"), MsFlags::empty(), none).expect("an empty /run");
-    assert!(Command::new("ip").args(["link", "set", "lo", "up"]).status().expect("ip runs").success());
     Some(tempfile::tempdir().expect("a temporary directory"))
 }
 
@@ -44,22 +38,17 @@ pub fn released(name: &str) -> PathBuf {
 
 /// A file that was recorded from a release.
 pub fn released_by(release: &str, name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../released").join(release).join(name)
+    test_kit::released::file(release, name)
 }
 
 /// A process that is terminated when the value is dropped. A failing test prints its log.
-pub struct Daemon {
-    child: Child,
-    log: PathBuf,
-}
+pub struct Daemon(test_kit::Daemon);
 
 impl Daemon {
     /// Starts it with its output in `log`.
     pub fn start(command: &mut Command, log: PathBuf) -> Self {
-        let file = File::options().create(true).append(true).open(&log).expect("a log file");
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(file);
-        let child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}; is it built?"));
-        Self { child, log }
+        let daemon = test_kit::Daemon::spawn_with_log(command, log);
+        Self(daemon.unwrap_or_else(|error| panic!("{command:?}: {error}; is it built?")))
     }
 
     /// Waits until it accepts connections.
@@ -71,16 +60,7 @@ impl Daemon {
 
 impl Drop for Daemon {
     fn drop(&mut self) {
-        let _ = kill(Pid::from_raw(self.child.id().cast_signed()), Signal::SIGTERM);
-        let deadline = Instant::now() + TIMEOUT;
-        while matches!(self.child.try_wait(), Ok(None)) && Instant::now() < deadline {
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        if std::thread::panicking() {
-            eprintln!("{}:\n{}", self.log.display(), fs::read_to_string(&self.log).unwrap_or_default());
-        }
+        self.0.stop(TIMEOUT);
     }
 }
 

@@ -6,9 +6,8 @@ mod mock;
 mod tokens;
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -17,20 +16,13 @@ use engine_image::registry::{Auth, Registry, RegistryConfig};
 use engine_image::{Digest, Event, Image, ImageConfig, Reference, RootFs, Sink, Store};
 
 struct Daemon {
-    process: Child,
+    _process: test_kit::Daemon,
     port: u16,
-}
-
-impl Drop for Daemon {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
 }
 
 /// Debian's registry on a free port, with its own configuration and data.
 fn registry(fixture: &Path, extra: &str) -> Option<Daemon> {
-    let port = TcpListener::bind("127.0.0.1:0").ok()?.local_addr().ok()?.port();
+    let port = test_kit::free_port();
     let data = fixture.join(format!("registry-{port}"));
     let config = fixture.join(format!("registry-{port}.yml"));
     let text = format!(
@@ -38,23 +30,14 @@ fn registry(fixture: &Path, extra: &str) -> Option<Daemon> {
         data.display()
     );
     fs::write(&config, text).expect("written");
-    let program = Command::new("docker-registry")
-        .arg("serve")
-        .arg(&config)
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn();
+    let program = test_kit::Daemon::spawn(Command::new("docker-registry").arg("serve").arg(&config));
     let Ok(process) = program else {
         must_run::skip("needs docker-registry");
         return None;
     };
-    let daemon = Daemon { process, port };
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while std::net::TcpStream::connect(("127.0.0.1", port)).is_err() {
-        assert!(Instant::now() < deadline, "the registry does not start");
-        std::thread::sleep(Duration::from_millis(30));
-    }
-    Some(daemon)
+    let wait = test_kit::Wait::up_to(Duration::from_secs(20)).every_ms(30);
+    wait.until("the registry listens", || std::net::TcpStream::connect(("127.0.0.1", port)).map(drop));
+    Some(Daemon { _process: process, port })
 }
 
 struct Fixture {

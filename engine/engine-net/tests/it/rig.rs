@@ -1,10 +1,9 @@
 //! A host of the test's own: a thread in new namespaces, a bridge, and a world
 //! outside at 192.0.2.9.
-#![allow(unsafe_code, reason = "unshare has no std wrapper")]
 
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -35,20 +34,14 @@ pub(crate) struct Host {
 }
 
 pub(crate) fn rig() -> Option<Rig> {
-    // SAFETY: moves this test's thread only; the test runs on this thread alone.
-    let unshared = unsafe { libc::unshare(libc::CLONE_NEWNET | libc::CLONE_NEWNS) };
-    if unshared != 0 {
-        must_run::skip("needs root to make namespaces");
+    if !test_kit::own_mounts_and_network() {
         return None;
     }
-    run("mount", &["--make-rprivate", "/"]);
-    run("ip", &["link", "set", "lo", "up"]);
     let dir = tempfile::tempdir().unwrap();
     let world = Netns::create(&dir.path().join("world")).unwrap();
     let path = dir.path().join("world");
     run("ip", &["link", "add", "up0", "type", "veth", "peer", "name", "eth0"]);
-    let holder = hold(&world);
-    run("ip", &["link", "set", "eth0", "netns", &holder.to_string()]);
+    run("ip", &["link", "set", "eth0", "netns", &path.to_string_lossy()]);
     run("ip", &["addr", "add", "192.0.2.1/24", "dev", "up0"]);
     run("ip", &["addr", "add", "2001:db8::1/64", "dev", "up0", "nodad"]);
     run("ip", &["link", "set", "up0", "up"]);
@@ -66,18 +59,6 @@ pub(crate) fn rig() -> Option<Rig> {
     let mut rig = Rig { dir, network: Network::default(), world, pools: Mutex::default() };
     rig.network = rig.network("rmbr0", "10.123.0.0/16", "fd00:123::/64");
     Some(rig)
-}
-
-/// A process in the namespace, to move an interface to; ends by itself.
-fn hold(namespace: &Netns) -> u32 {
-    let arg = format!("--net={}", namespace.path().display());
-    let mut command = Command::new("nsenter");
-    command.args([&arg, "sleep", "1"]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let mut child = command.spawn().unwrap();
-    let id = child.id();
-    std::thread::spawn(move || child.wait());
-    std::thread::sleep(Duration::from_millis(100));
-    id
 }
 
 impl Rig {

@@ -74,20 +74,10 @@ fn ping(mut stream: impl Read + Write) -> String {
     answer
 }
 
-fn can_run() -> bool {
-    let reason = match () {
-        () if !nix::unistd::geteuid().is_root() => "not root",
-        () if crate::engine::find("unshare").is_none() => "no unshare in PATH",
-        () => return true,
-    };
-    must_run::skip(reason);
-    false
-}
-
 /// As with a `docker-tcp.socket` whose `Service=` is the engine's usual one.
 #[test]
 fn a_socket_unit_alone_is_enough() {
-    if !can_run() {
+    if !test_kit::can_unshare(&["-n", "-m"]) {
         return;
     }
     let dir = tempfile::tempdir().expect("a directory");
@@ -102,7 +92,7 @@ fn a_socket_unit_alone_is_enough() {
 /// As with Docker's `docker.socket` and an engine configured with the same path.
 #[test]
 fn a_path_that_is_taken_by_the_service_manager_is_served() {
-    if !can_run() {
+    if !test_kit::can_unshare(&["-n", "-m"]) {
         return;
     }
     let dir = tempfile::tempdir().expect("a directory");
@@ -115,7 +105,7 @@ fn a_path_that_is_taken_by_the_service_manager_is_served() {
 
 #[test]
 fn named_sockets_are_served_and_both_ends_are_reported() {
-    if !can_run() {
+    if !test_kit::can_unshare(&["-n", "-m"]) {
         return;
     }
     let dir = tempfile::tempdir().expect("a directory");

@@ -4,6 +4,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
 
+use test_kit::equal;
+
 use crate::current_client::Workstation;
 use crate::killed::eventually;
 use crate::registries::Registry;
@@ -119,7 +121,7 @@ fn a_step_runs_again_only_when_what_it_reads_has_changed() {
     project.run("docker builder prune -af && docker rmi app && docker image prune -f");
     let layers =
         format!("ls {}/image/layers/*.json | wc -l", project.workstation.engine.data_root().display());
-    eventually("only busybox is left", || project.run(&layers) == "1");
+    eventually("only busybox is left", || equal!(project.run(&layers), "1"));
 }
 
 #[test]
@@ -299,5 +301,5 @@ fn the_cache_makes_room_and_a_full_disk_damages_nothing() {
     project.workstation.engine.start_again().unwrap();
     project.run("echo FROM busybox | docker build -");
     let records = "docker system df --format '{{.TotalCount}}' | tail -1";
-    eventually("the cache is within the configured limit", || project.run(records) == "0");
+    eventually("the cache is within the configured limit", || equal!(project.run(records), "0"));
 }

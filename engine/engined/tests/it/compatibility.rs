@@ -1,5 +1,7 @@
 //! What users rely on and a transcript of dockerd 20.10 cannot hold: newer features, and the engine's own files.
 
+use test_kit::{contains, equal};
+
 use crate::engine::Engine;
 use crate::killed::{eventually, set_up};
 
@@ -29,7 +31,7 @@ fn recent_dockerfile_flags_take_effect() {
     assert_eq!(run(&engine, "docker exec app stat -c '%u %s' /srv/copied /srv/added"), "7 5\n0 5");
     let inspect = |field: &str| run(&engine, &format!("docker inspect -f '{{{{{field}}}}}' app"));
     assert_eq!(inspect(".Config.Healthcheck.StartInterval"), "50ms");
-    eventually("a probe passes", || inspect(".State.Health.Status") == "healthy");
+    eventually("a probe passes", || equal!(inspect(".State.Health.Status"), "healthy"));
     assert_eq!(inspect("(index .State.Health.Log 0).Output"), "777", "probes have the container's limits");
 }
 
@@ -139,7 +141,7 @@ fn forwarding_is_on_at_the_first_response_and_a_foreign_dnat_keeps_the_source() 
     );
     let fetch = "docker exec client timeout 5 wget -qO- http://10.96.0.1/hostname";
     eventually("the server responds", || engine.shell(fetch).status.success());
-    eventually("it logs the client", || run(&engine, "docker logs web 2>&1").contains("172.30.0.3:"));
+    eventually("it logs the client", || contains(&run(&engine, "docker logs web 2>&1"), "172.30.0.3:"));
 }
 
 /// Exits with the result of `socketcall(SYS_SOCKET, {AF_INET, SOCK_STREAM, 0})`, as glibc calls it on i386.

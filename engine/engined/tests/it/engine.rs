@@ -9,6 +9,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use test_kit::Wait;
+pub(crate) use test_kit::installed as find;
+
 /// Why a test with docker's client 28 cannot run here.
 pub(crate) fn missing() -> Option<String> {
     if let Err(reason) = needs(&["docker", "busybox"]) {
@@ -32,12 +35,6 @@ pub(crate) fn needs(programs: &[&str]) -> Result<(), String> {
         Some(program) => Err(format!("no {program} in PATH")),
         None => Ok(()),
     }
-}
-
-/// A program in PATH.
-pub(crate) fn find(program: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH")?;
-    std::env::split_paths(&path).map(|dir| dir.join(program)).find(|p| p.exists())
 }
 
 /// A running engine.
@@ -79,8 +76,9 @@ impl Engine {
             .arg(dir.path())
             .stdin(Stdio::null())
             .spawn()?;
-        let held = wait_for(|| Ok(at("held").exists()));
-        let child = held.and_then(|()| launch(&holder, dir.path(), program, &flags));
+        let wait = Wait::up_to(Duration::from_secs(30)).every_ms(20);
+        let held = wait.try_until("the namespaces exist", || at("held").exists()).map_err(io::Error::other);
+        let child = held.and_then(|_| launch(&holder, dir.path(), program, &flags));
         let child = match child {
             Ok(child) => child,
             Err(error) => {
@@ -273,17 +271,6 @@ fn launch(holder: &Child, dir: &Path, program: &Path, flags: &[String]) -> io::R
         .stderr(log)
         .process_group(0)
         .spawn()
-}
-
-fn wait_for(mut done: impl FnMut() -> io::Result<bool>) -> io::Result<()> {
-    let end = Instant::now() + Duration::from_secs(30);
-    while Instant::now() < end {
-        if done()? {
-            return Ok(());
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    Err(io::Error::other("not ready within 30 s"))
 }
 
 fn end(mut child: Child) {

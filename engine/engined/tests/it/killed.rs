@@ -5,6 +5,8 @@ use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
+use test_kit::equal;
+
 use crate::engine::{self, Engine};
 use crate::registries::Registry;
 
@@ -24,12 +26,9 @@ fn beside(engine: &Engine, line: &str) -> Child {
     command.args(["-c", line]).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("sh runs")
 }
 
-pub(crate) fn eventually(what: &str, mut check: impl FnMut() -> bool) {
-    let end = Instant::now() + Duration::from_secs(30);
-    while !check() {
-        assert!(Instant::now() < end, "not within 30 s: {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+#[track_caller]
+pub(crate) fn eventually<O: test_kit::Observation>(what: &str, check: impl FnMut() -> O) {
+    test_kit::eventually(what, Duration::from_secs(30), check);
 }
 
 #[test]
@@ -64,9 +63,9 @@ fn a_new_engine_takes_everything_over() {
     assert_eq!(state("never"), "created 0");
     assert_eq!(engine.must(address), before);
     eventually("--rm is caught up on", || !engine.shell("docker inspect gone").status.success());
-    eventually("the restart policy is caught up on", || state("back") == "running 0");
+    eventually("the restart policy is caught up on", || equal!(state("back"), "running 0"));
     eventually("the health check goes on", || {
-        engine.must("docker inspect -f '{{.State.Health.Status}}' well") == "healthy"
+        equal!(engine.must("docker inspect -f '{{.State.Health.Status}}' well"), "healthy")
     });
     let page =
         beside(&engine, "busybox wget -qO- http://127.0.0.1:8083/").wait_with_output().expect("it ends");

@@ -2,6 +2,7 @@
 
 use std::os::fd::OwnedFd;
 
+use test_kit::equal;
 use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 
 use crate::engine::Engine;
@@ -27,7 +28,7 @@ fn a_new_engine_finds_all_of_a_killed_one() {
     engine.must("docker wait twice");
     let runs = "docker logs twice | wc -l";
     crate::killed::eventually("its tries are used up", || {
-        engine.must("docker inspect -f '{{.RestartCount}} {{.State.Status}}' twice") == "2 exited"
+        equal!(engine.must("docker inspect -f '{{.RestartCount}} {{.State.Status}}' twice"), "2 exited")
     });
     engine.must("docker run --name keeper -v kept:/kept -v /unnamed busybox sh -c 'echo data | tee /kept/f /unnamed/f'");
     let path = "docker volume inspect -f '{{.Mountpoint}}' kept";

@@ -3,7 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use test_kit::Wait;
 
 use crate::engine::{self, Engine};
 
@@ -60,14 +62,14 @@ impl Registry {
 
     /// Waits until it listens, by the table of its own network namespace.
     fn wait_ready(&self) {
-        let end = Instant::now() + Duration::from_secs(30);
         let table = format!("/proc/{}/net/tcp", self.process.id());
         let listens = format!(":{:04X} 00000000:0000 0A", self.port);
-        while !fs::read_to_string(&table).is_ok_and(|table| table.contains(&listens)) {
-            let log = || fs::read_to_string(&self.log).unwrap_or_default();
-            assert!(Instant::now() < end, "the registry does not listen within 30 s: {}", log());
-            std::thread::sleep(Duration::from_millis(30));
-        }
+        Wait::up_to(Duration::from_secs(30)).every_ms(30).until("the registry listens", || {
+            if fs::read_to_string(&table).is_ok_and(|table| table.contains(&listens)) {
+                return Ok(());
+            }
+            Err(fs::read_to_string(&self.log).unwrap_or_default())
+        });
     }
 
     /// What it was requested since the last call, by its own log: `METHOD PATH`, without the first greeting.

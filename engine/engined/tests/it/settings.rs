@@ -4,6 +4,8 @@
 use std::path::Path;
 use std::process::Command;
 
+use test_kit::{contains, equal};
+
 use crate::engine::{self, Engine};
 use crate::killed::eventually;
 
@@ -121,7 +123,7 @@ fn sighup_reads_the_settings_anew() {
     let reported = engine.must("docker events --since 0 --until $(date +%s.%N) --filter type=daemon");
     assert!(reported.contains("daemon reload") && reported.contains(r#"labels=["a=2"]"#), "{reported}");
     reload("{");
-    eventually("the mistake is in the log", || engine.log().contains("the settings stay as they are"));
+    eventually("the mistake is in the log", || contains(&engine.log(), "the settings stay as they are"));
     assert!(engine.must(shown).starts_with("[a=2] true"));
 }
 
@@ -143,12 +145,12 @@ fn containers_end_with_the_engine_where_they_shall() {
     engine.end_program();
     assert!(engine.log().lines().all(|line| !line.contains("did not end in time")));
     engine.start_again().expect("it starts again");
-    eventually("the others are back", || engine.must(states) == "exited running running");
+    eventually("the others are back", || equal!(engine.must(states), "exited running running"));
     // One that was killed has not ended them; the next one does.
     engine.must("docker start plain");
     engine.kill();
     engine.start_again().expect("it starts again");
-    eventually("the others are back again", || engine.must(states) == "exited running running");
+    eventually("the others are back again", || equal!(engine.must(states), "exited running running"));
 }
 
 /// Neither takes a data root nor opens a socket.

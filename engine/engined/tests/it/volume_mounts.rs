@@ -1,5 +1,7 @@
 //! Volumes with a filesystem of their own. A real NFS server is in the system test `storage`.
 
+use test_kit::equal;
+
 use crate::engine::Engine;
 use crate::killed::{eventually, set_up};
 
@@ -21,7 +23,7 @@ fn a_tmpfs_is_shared_from_its_first_user_to_its_last_across_engines() {
     assert_eq!(engine.must("docker run --rm -v shared:/s busybox cat /s/file"), "data");
     assert_eq!(mounts_of(&engine, "shared"), 1);
     engine.must("docker kill two");
-    eventually("it is unmounted", || mounts_of(&engine, "shared") == 0);
+    eventually("it is unmounted", || equal!(mounts_of(&engine, "shared"), 0));
     assert_eq!(engine.must("docker run --rm -v shared:/s busybox ls /s"), "");
 }
 

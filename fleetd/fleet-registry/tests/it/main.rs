@@ -3,8 +3,6 @@
 mod store_rules;
 
 use std::collections::BTreeMap;
-use std::net::TcpListener;
-use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use fleet_registry::{
@@ -12,54 +10,18 @@ use fleet_registry::{
     StateRecord, StoredUnit,
 };
 use fleet_unit::{TargetState, UnitName, UnitOptions};
-
-struct Etcd {
-    child: Child,
-    _data: tempfile::TempDir,
-    endpoint: String,
-}
-
-impl Drop for Etcd {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-fn free_port() -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
-    listener.local_addr().expect("it is bound").port()
-}
+use test_kit::{Etcd, Wait};
 
 /// A store for one test; nothing (and a line saying so) where no etcd is installed.
 async fn store() -> Option<(Etcd, Registry)> {
-    let data = tempfile::tempdir().expect("a temporary directory");
-    let (client, peer) =
-        (format!("http://127.0.0.1:{}", free_port()), format!("http://127.0.0.1:{}", free_port()));
-    let child = Command::new("etcd")
-        .args(["--data-dir", &data.path().to_string_lossy(), "--name", "one"])
-        .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-        .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
-        .args(["--initial-cluster", &format!("one={peer}")])
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn();
-    let Ok(child) = child else {
-        must_run::skip("no etcd on this machine");
-        return None;
-    };
-    let etcd = Etcd { child, _data: data, endpoint: client };
-    let mut config = kv_client::Config::new([etcd.endpoint.clone()]);
+    let etcd = Etcd::start()?;
+    let mut config = kv_client::Config::new([etcd.endpoint().to_owned()]);
     config.request_timeout = Duration::from_secs(20);
     let registry =
         Registry::new(kv_client::Client::new(config).expect("a sound configuration"), DEFAULT_PREFIX);
-    for _ in 0..100 {
-        if registry.snapshot().await.is_ok() {
-            return Some((etcd, registry));
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    panic!("etcd does not serve");
+    let wait = Wait::up_to(Duration::from_secs(30)).every_ms(100);
+    wait.until_async("etcd serves", async || registry.snapshot().await.map(drop)).await;
+    Some((etcd, registry))
 }
 
 fn name(text: &str) -> UnitName {
@@ -139,7 +101,7 @@ async fn a_deposed_scheduler_writes_nothing() -> Result<(), RegistryError> {
     registry.apply_moves(&[Move { unit: a.clone(), from: None, to: to("m1") }], &first).await?;
     assert_eq!(registry.leader().await?.as_deref(), Some("first"));
     // The store takes the lead away, as it does when a lease runs out, and the first does not know.
-    let client = kv_client::Client::new(kv_client::Config::new([etcd.endpoint.clone()])).expect("a client");
+    let client = kv_client::Client::new(kv_client::Config::new([etcd.endpoint().to_owned()])).expect("a client");
     client.delete_prefix(registry.keys().scheduler()).await.expect("the store answers");
     let second = registry.lead("second", Duration::from_secs(30)).await?;
     assert!(second.fence() > first.fence());

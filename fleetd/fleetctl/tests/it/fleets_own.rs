@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use test_kit::{contains, equal};
 use fleet_testbed::eventually;
 
 use crate::world::{LIMIT, World};
@@ -40,11 +41,11 @@ fn batches_are_made_undone_and_made_again() {
         for _ in 0..2 {
             let made = world.run(&with(&[subcommand], &units));
             assert!(made.code == Some(0) && !made.err.contains("Error"), "{subcommand}: {made:?}");
-            eventually(&format!("{subcommand} made all"), LIMIT, || world.count(list, state) == count);
+            eventually(&format!("{subcommand} made all"), LIMIT, || equal!(world.count(list, state), count));
             for unit in &units {
                 world.ok(&[undo, unit]);
             }
-            eventually(&format!("{undo} undid all"), LIMIT, || world.count(list, state) == 0);
+            eventually(&format!("{undo} undid all"), LIMIT, || equal!(world.count(list, state), 0));
         }
         world.ok(&with(&["destroy"], &units));
     }
@@ -131,13 +132,13 @@ fn a_conflict_that_one_side_declares_binds_both() {
     world.write("hello.service", HELLO);
     let running = || world.supervisor.running().into_iter().collect::<Vec<_>>();
     world.ok(&["start", "--no-block", "conflicts-with-hello.service"]);
-    eventually("the first runs", LIMIT, || running() == ["conflicts-with-hello.service"]);
+    eventually("the first runs", LIMIT, || equal!(running(), ["conflicts-with-hello.service"]));
     world.ok(&["start", "--no-block", "hello.service"]);
-    eventually("both are known", LIMIT, || world.count("list-unit-files", "launched") == 2);
+    eventually("both are known", LIMIT, || equal!(world.count("list-unit-files", "launched"), 2));
     std::thread::sleep(Duration::from_secs(2));
     assert_eq!(running(), ["conflicts-with-hello.service"]);
     world.ok(&["destroy", "conflicts-with-hello.service"]);
-    eventually("the other may run now", LIMIT, || running() == ["hello.service"]);
+    eventually("the other may run now", LIMIT, || equal!(running(), ["hello.service"]));
 }
 
 /// TestScheduleGlobalUnits with conflicts among globals: of two on one machine, one runs.
@@ -151,7 +152,7 @@ fn globals_that_conflict_share_no_machine() {
         let started = world.ok(&["start", "--no-block", &name]);
         assert_eq!(started, format!("Unit {name} inactive\nTriggered global unit {name} start\n"));
     }
-    eventually("one runs", LIMIT, || world.supervisor.running().len() == 1);
+    eventually("one runs", LIMIT, || equal!(world.supervisor.running().len(), 1));
     std::thread::sleep(Duration::from_secs(2));
     assert_eq!(world.supervisor.running().len(), 1);
 }
@@ -164,12 +165,12 @@ fn of_two_that_replace_each_other_one_runs() {
     for (unit, other) in [("p.service", "q.service"), ("q.service", "p.service")] {
         world.write(unit, &format!("{HELLO}\n[X-Fleet]\nReplaces={other}\n"));
         world.ok(&["start", "--no-block", unit]);
-        eventually("the first runs", LIMIT, || running() == ["p.service"]);
+        eventually("the first runs", LIMIT, || equal!(running(), ["p.service"]));
     }
-    eventually("a reason is given", LIMIT, || world.ok(&["why", "q"]).contains("replace each other"));
+    eventually("a reason is given", LIMIT, || contains(&world.ok(&["why", "q"]), "replace each other"));
     assert_eq!(running(), ["p.service"]);
     world.ok(&["destroy", "p"]);
-    eventually("the other may run now", LIMIT, || running() == ["q.service"]);
+    eventually("the other may run now", LIMIT, || equal!(running(), ["q.service"]));
 }
 
 /// TestMetadataOperator, on a machine with `ram=1024`.

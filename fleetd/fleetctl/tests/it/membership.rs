@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
+use test_kit::equal;
 use fleet_testbed::{Etcd, Supervisor, eventually, free_port};
 
 use crate::world::{LIMIT, PLAIN, Printed, printed};
@@ -77,7 +78,7 @@ fn a_machine_joins_by_its_token_leaves_and_another_is_removed() {
     for machine in [&one, &two, &three] {
         machine.serve(&etcd);
     }
-    eventually("the first manager serves", LIMIT, || one.run(&["list-machines"]).code == Some(0));
+    eventually("the first manager serves", LIMIT, || equal!(one.run(&["list-machines"]).code, Some(0)));
 
     let token = one.ok(&["token"]);
     let token = token.trim();
@@ -104,7 +105,7 @@ fn a_machine_joins_by_its_token_leaves_and_another_is_removed() {
     assert!(patient.code == Some(1) && patient.err.matches("; asking again\n").count() >= 1, "{patient:?}");
 
     eventually("all are there", LIMIT, || {
-        one.run(&["list-machines", "--no-legend", "--full"]).out.lines().count() == 3
+        equal!(one.run(&["list-machines", "--no-legend", "--full"]).out.lines().count(), 3)
     });
     let listed = one.ok(&["list-members"]);
     let rows: Vec<Vec<&str>> =

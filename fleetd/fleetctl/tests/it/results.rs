@@ -1,6 +1,7 @@
 //! What becomes of units: failures are reported by the command that caused them, and a new text reaches instances one
 //! after another.
 
+use test_kit::equal;
 use fleet_testbed::eventually;
 
 use crate::world::{ID, LIMIT, PLAIN, World};
@@ -83,7 +84,7 @@ fn a_new_text_reaches_instances_one_after_another() {
     world.write("w@.service", first);
     world.ok(&["submit", "w@.service"]);
     world.ok(&["scale", "w@", "3"]);
-    eventually("three run", LIMIT, || world.supervisor.running().len() == 3);
+    eventually("three run", LIMIT, || equal!(world.supervisor.running().len(), 3));
     let texts = || (1..=3).map(|it| world.ok(&["cat", &format!("w@{it}")])).collect::<Vec<_>>();
 
     world.write("w@.service", &second);
@@ -109,7 +110,7 @@ fn a_new_text_reaches_instances_one_after_another() {
     let back = world.ok(&["update", "--rollback", "w@.service"]);
     assert!(back.ends_with("Unit w@1.service updated (1 of 1)\n"), "{back}");
     assert_eq!(texts(), [second.as_str(); 3]);
-    eventually("all run again", LIMIT, || world.supervisor.running().len() == 3);
+    eventually("all run again", LIMIT, || equal!(world.supervisor.running().len(), 3));
     let refused = world.run(&["update", "w@1"]);
     assert!(refused.code == Some(1) && refused.err.contains("is an instance of w@.service"), "{refused:?}");
 }

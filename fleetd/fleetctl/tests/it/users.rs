@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use test_kit::{contains, equal};
 use fleet_testbed::{Etcd, eventually, free_port};
 
 const A: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
@@ -38,8 +39,7 @@ case $1 in set) printf '%s\n' "$3" > "$file"; echo "$3";; get) cat "$file";; rm)
 
 /// A program that was built beside this test; nothing when only this package is tested.
 fn built(name: &str) -> Option<PathBuf> {
-    let test = std::env::current_exe().ok()?;
-    let program = test.parent()?.parent()?.join(name);
+    let program = test_kit::built(name);
     if program.exists() {
         return Some(program);
     }
@@ -63,13 +63,7 @@ struct World {
 impl World {
     fn start() -> Option<Self> {
         let (fleetd, supervisor) = (built("fleetd")?, built("hostos-units")?);
-        if !Command::new("unshare")
-            .args(["-m", "true"])
-            .stderr(Stdio::null())
-            .status()
-            .is_ok_and(|it| it.success())
-        {
-            must_run::skip("mount namespaces need root");
+        if !test_kit::can_unshare(&["-m"]) {
             return None;
         }
         let Some(cgroups) = cgroups() else {
@@ -90,7 +84,7 @@ impl World {
             world.machines[number].start_daemon(&fleetd, &endpoint, id, metadata, ports[number]);
         }
         eventually("both machines are registered", LIMIT, || {
-            world.ok(0, &["list-machines", "--no-legend"]).lines().count() == 2
+            equal!(world.ok(0, &["list-machines", "--no-legend"]).lines().count(), 2)
         });
         Some(world)
     }
@@ -383,9 +377,8 @@ fn units_as_users_write_them_live_and_die() {
     // A third of the web tier has no machine, and says so.
     world.ok(0, &["start", "--no-block", "web@3.service"]);
     eventually("`why` explains the wait", LIMIT, || {
-        world
-            .ok(0, &["why", "web@3"])
-            .contains("1 conflicts with web@1.service, 1 conflicts with web@2.service")
+        contains(&world
+            .ok(0, &["why", "web@3"]), "1 conflicts with web@1.service, 1 conflicts with web@2.service")
     });
     world.ok(0, &["destroy", "web@3.service"]);
 

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
+use test_kit::contains;
 use fleet_testbed::{Etcd, Supervisor, eventually};
 
 pub(crate) const ID: &str = "0123456789abcdef0123456789abcdef";
@@ -46,7 +47,7 @@ impl World {
         std::thread::spawn(move || fleetd::run(args));
         let world = Self { _etcd: etcd, supervisor, dir };
         eventually("the machine is registered", LIMIT, || {
-            world.run(&["list-machines", "--no-legend"]).out.contains("10.0.0.1")
+            contains(&world.run(&["list-machines", "--no-legend"]).out, "10.0.0.1")
         });
         Some(world)
     }

@@ -1,5 +1,6 @@
 //! The keys of a newer release are refused and left as they are.
 
+use test_kit::contains;
 use fleet_testbed::eventually;
 use kv_client::{Client, Config};
 
@@ -21,7 +22,7 @@ fn a_newer_format_is_refused_untouched() {
         let revision = store.put(KEY, "2").await.unwrap();
         world.machines[0].spawn();
         eventually("fleetd refuses", SOON, || {
-            world.machines[0].log().contains("error: the cluster's data has format 2")
+            contains(&world.machines[0].log(), "error: the cluster's data has format 2")
         });
         assert!(store.get_prefix("/").await.unwrap().kvs.iter().all(|pair| pair.mod_revision <= revision));
     });

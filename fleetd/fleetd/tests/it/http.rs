@@ -4,6 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixStream;
 
+use test_kit::equal;
 use fleet_testbed::{call, eventually, exchange};
 use serde_json::{Value, json};
 
@@ -197,7 +198,7 @@ fn journal_and_status_come_from_the_machine_itself() {
     world.set_target("a.service", "launched");
     world.runner("a.service");
     let body = |path: &str| world.any().call("GET", path, "").body;
-    eventually("it is scheduled", SOON, || world.get("/units/a.service")["machineID"] == "m1");
+    eventually("it is scheduled", SOON, || equal!(world.get("/units/a.service")["machineID"], "m1"));
     let expected = "journalctl --no-pager -o short -n 10 -u a.service\n";
     assert_eq!(body("/journal/a.service"), expected);
     let expected = "journalctl --no-pager -o cat -n 3 -f -u a.service\n";
@@ -254,7 +255,7 @@ fn sockets_that_were_opened_for_the_daemon_are_served() {
     };
     // The sockets take connections before the daemon does.
     eventually("both are registered", SOON, || {
-        machines(call(&dir.join("fleet.sock"), "GET", "/fleet/v1/machines", &[], "")) == 2
+        equal!(machines(call(&dir.join("fleet.sock"), "GET", "/fleet/v1/machines", &[], "")), 2)
     });
     let mut plain = std::net::TcpStream::connect(address).expect("it listens");
     assert_eq!(machines(exchange(&mut plain, "GET", "/fleet/v1/machines", &[], "")), 2);

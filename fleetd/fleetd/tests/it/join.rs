@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use test_kit::{contains, equal};
 use fleet_join::{
     Authority, Identity, JoinError, JoinOrder, JoinToken, Joined, MEMBER_LIFE, MemberRole, Secret,
     SigningRequest,
@@ -125,7 +126,7 @@ fn a_daemon_that_waits_for_certificates_goes_on_when_they_come_and_when_they_cha
     let kept = machine.dir.join("kept");
     std::fs::rename(machine.dir.join("tls"), &kept).expect("keeps the old certificates");
     first_manager(&machine.dir);
-    eventually("it begins anew", SOON, || machine.log().contains("beginning anew"));
+    eventually("it begins anew", SOON, || contains(&machine.log(), "beginning anew"));
     eventually("it takes the new certificate only", SOON, || {
         let calls = [&kept, &machine.dir.join("tls")]
             .map(|dir| Caller::member(dir).try_call(ports[1], "GET", "/fleet/v1/machines", ""));
@@ -252,7 +253,7 @@ fn a_removed_machine_stays_out_until_it_joins_again() {
     let gone = Caller::member(&world.machines[1].dir.join("tls")).serial();
     eventually("its certificate is on the list", SOON, || revoked_in(&list).contains(&gone));
     eventually("m2 stops everything", SOON, || world.machines[1].supervisor.running().is_empty());
-    eventually("b.service runs on m1", SOON, || world.runners("b.service") == [0]);
+    eventually("b.service runs on m1", SOON, || equal!(world.runners("b.service"), [0]));
     let worker = Caller::member(&world.machines[1].dir.join("tls"));
     let answer = worker.call(ports[0], "GET", "/fleet/v1/machines", "");
     assert!(
@@ -264,9 +265,8 @@ fn a_removed_machine_stays_out_until_it_joins_again() {
     world.machines[1].terminate();
     world.machines[1].start();
     eventually("it is told why it is out", SOON, || {
-        world.machines[1]
-            .log()
-            .contains("this machine was removed from the cluster; join it again with a token")
+        contains(&world.machines[1]
+            .log(), "this machine was removed from the cluster; join it again with a token")
     });
     assert_eq!(world.get("/machines")["machines"].as_array().map(Vec::len), Some(1));
 
@@ -275,5 +275,5 @@ fn a_removed_machine_stays_out_until_it_joins_again() {
     Identity::at(world.machines[1].dir.join("tls")).save(&joined).expect("saves");
     world.machines[1].terminate();
     world.machines[1].start();
-    eventually("its unit comes back", SOON, || world.runners("a.service") == [1]);
+    eventually("its unit comes back", SOON, || equal!(world.runners("a.service"), [1]));
 }

@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use test_kit::equal;
 use fleet_testbed::{Network, What, eventually};
 
 use crate::outage::{TAKEN_OVER, assert_calm, assert_fenced, six_units};
@@ -46,7 +47,7 @@ fn a_machine_that_was_cut_off_or_stood_still_is_fenced_before_it_starts_anything
         } else {
             world.machines[lost].resume()
         }
-        eventually("all have the new unit", Duration::from_secs(30), || world.runners(&new).len() == 3);
+        eventually("all have the new unit", Duration::from_secs(30), || equal!(world.runners(&new).len(), 3));
         assert_fenced(&world.machines[lost].deeds_since(returned), &its);
         world.all_run(&units);
     }

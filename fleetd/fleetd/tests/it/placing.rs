@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use test_kit::equal;
 use fleet_testbed::{What, eventually};
 
 use crate::world::{Machine, PLAIN, SOON, World};
@@ -17,7 +18,7 @@ fn a_unit_runs_on_one_machine_and_conflicting_ones_keep_apart() {
     let unit = world.get("/units/web.service");
     assert_eq!(unit["machineID"], id.as_str());
     eventually("the unit is launched", SOON, || {
-        world.get("/units/web.service")["currentState"] == "launched"
+        equal!(world.get("/units/web.service")["currentState"], "launched")
     });
 
     let apart = format!("{PLAIN}[X-Fleet]\nConflicts=lb@*.service\n");
@@ -45,7 +46,7 @@ fn target_states_are_applied_in_both_directions() {
     let supervisor = &world.machines[0].supervisor;
     world.put("a.service", PLAIN, "inactive");
     world.set_target("a.service", "loaded");
-    eventually("it is loaded", SOON, || world.get("/units/a.service")["currentState"] == "loaded");
+    eventually("it is loaded", SOON, || equal!(world.get("/units/a.service")["currentState"], "loaded"));
     assert_eq!(supervisor.text("a.service").as_deref(), Some(PLAIN));
     assert!(supervisor.running().is_empty());
     world.set_target("a.service", "launched");
@@ -55,7 +56,7 @@ fn target_states_are_applied_in_both_directions() {
     eventually("its failure is told", SOON, || world.state_is("a.service", "m1", "failed"));
     assert_eq!(world.get("/units/a.service")["currentState"], "launched");
     world.set_target("a.service", "loaded");
-    eventually("it is loaded again", SOON, || world.get("/units/a.service")["currentState"] == "loaded");
+    eventually("it is loaded again", SOON, || equal!(world.get("/units/a.service")["currentState"], "loaded"));
     world.set_target("a.service", "launched");
     eventually("it runs again", SOON, || supervisor.running().contains("a.service"));
 
@@ -67,7 +68,7 @@ fn target_states_are_applied_in_both_directions() {
     });
     world.set_target("a.service", "inactive");
     eventually("it is gone from the machine", SOON, || supervisor.text("a.service").is_none());
-    eventually("it is inactive", SOON, || world.get("/units/a.service")["currentState"] == "inactive");
+    eventually("it is inactive", SOON, || equal!(world.get("/units/a.service")["currentState"], "inactive"));
     world.set_target("a.service", "launched");
     eventually("it runs once more", SOON, || supervisor.running().contains("a.service"));
     assert_eq!(world.any().call("DELETE", "/units/a.service", "").status, 204);
@@ -81,10 +82,10 @@ fn global_units_run_everywhere_and_a_drained_machine_runs_nothing() {
     let metadata = |number, _: &_| vec![format!("metadata=zone=z{number}")];
     let Some(world) = World::start_with(3, metadata) else { return };
     world.put("agent.service", &format!("{PLAIN}[X-Fleet]\nGlobal=true\n"), "launched");
-    eventually("it runs on all", SOON, || world.runners("agent.service").len() == 3);
+    eventually("it runs on all", SOON, || equal!(world.runners("agent.service").len(), 3));
     let some = format!("{PLAIN}[X-Fleet]\nGlobal=true\nMachineMetadata=zone=z1\nMachineMetadata=zone=z2\n");
     world.put("zoned.service", &some, "launched");
-    eventually("it runs where it may", SOON, || world.runners("zoned.service") == [0, 1]);
+    eventually("it runs where it may", SOON, || equal!(world.runners("zoned.service"), [0, 1]));
 
     let units: BTreeSet<String> = (1..=6).map(|n| format!("u{n}.service")).collect();
     units.iter().for_each(|unit| world.put(unit, PLAIN, "launched"));
@@ -109,7 +110,7 @@ fn global_units_run_everywhere_and_a_drained_machine_runs_nothing() {
     // Metadata at run time decides too.
     let patch = r#"[{"op":"replace","path":"/m1/metadata/zone","value":"z9"}]"#;
     assert_eq!(world.any().call("PATCH", "/machines", patch).status, 204);
-    eventually("it left m1", SOON, || world.runners("zoned.service") == [1]);
+    eventually("it left m1", SOON, || equal!(world.runners("zoned.service"), [1]));
 }
 
 #[test]
@@ -126,7 +127,7 @@ fn a_unit_that_moves_starts_only_after_it_has_stopped() {
     std::thread::sleep(Duration::from_secs(5));
     assert_eq!(world.runners("a.service"), [from], "it waits for the other machine");
     old.resume();
-    eventually("it has moved", SOON, || world.runners("a.service") == [1 - from]);
+    eventually("it has moved", SOON, || equal!(world.runners("a.service"), [1 - from]));
     let at = |machine: &Machine, what: What| {
         machine
             .supervisor

@@ -3,6 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
+use test_kit::equal;
 use fleet_testbed::{Network, call, command_behind, eventually};
 
 use crate::world::{Machine, PLAIN, World};
@@ -48,7 +49,7 @@ fn machines_follow_a_restored_store_whose_revision_has_caught_up() {
         world.runners("kept.service") == [0, 1] && world.runners("lost.service").is_empty()
     });
     world.put("after.service", PLAIN, "launched");
-    eventually("the scheduler works", LIMIT, || world.runners("after.service").len() == 1);
+    eventually("the scheduler works", LIMIT, || equal!(world.runners("after.service").len(), 1));
     eventually("the states are those of now", LIMIT, || {
         world.get("/state")["states"].as_array().is_some_and(|all| all.len() == 3)
     });

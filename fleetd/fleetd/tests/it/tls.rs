@@ -7,51 +7,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fleet_testbed::{Answer, eventually, exchange, free_port};
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use test_kit::Authority;
 
 use crate::world::{PLAIN, SOON, World, options};
 
-/// An authority, and files for those that it trusts.
-struct Authority {
-    dir: PathBuf,
-    issuer: Issuer<'static, KeyPair>,
-}
-
-impl Authority {
-    fn new(dir: &Path, name: &str) -> Self {
-        let dir = dir.join(name);
-        std::fs::create_dir(&dir).expect("a directory");
-        let mut params = CertificateParams::new(Vec::new()).expect("no names");
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.distinguished_name.push(DnType::CommonName, name);
-        let key = KeyPair::generate().expect("a key");
-        let certificate = params.self_signed(&key).expect("a certificate");
-        std::fs::write(dir.join("ca.pem"), certificate.pem()).expect("writes");
-        Self { dir, issuer: Issuer::new(params, key) }
-    }
-
-    /// Certificate and key of that name, with that organisational unit if there is one.
-    fn issue(&self, name: &str, unit: &str) {
-        let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).expect("an address");
-        params.distinguished_name.push(DnType::CommonName, name);
-        if !unit.is_empty() {
-            params.distinguished_name.push(DnType::OrganizationalUnitName, unit);
-        }
-        let key = KeyPair::generate().expect("a key");
-        let certificate = params.signed_by(&key, &self.issuer).expect("a certificate");
-        std::fs::write(self.dir.join(format!("{name}.pem")), certificate.pem()).expect("writes");
-        std::fs::write(self.dir.join(format!("{name}-key.pem")), key.serialize_pem()).expect("writes");
-    }
-
-    /// What a client of that name gets; nothing when the handshake is refused.
-    fn call(&self, client: &str, port: u16, method: &str, path: &str, body: &str) -> Option<Answer> {
-        let file = |name: &str| self.dir.join(name);
-        let own = (!client.is_empty())
-            .then(|| (file(&format!("{client}.pem")), file(&format!("{client}-key.pem"))));
-        Caller { ca: file("ca.pem"), own }.try_call(port, method, path, body)
-    }
+/// What a client of that name gets; nothing when the handshake is refused.
+fn call(authority: &Authority, client: &str, port: u16, method: &str, path: &str, body: &str) -> Option<Answer> {
+    let file = |name: &str| authority.dir().join(name);
+    let own = (!client.is_empty()).then(|| (file(&format!("{client}.pem")), file(&format!("{client}-key.pem"))));
+    Caller { ca: file("ca.pem"), own }.try_call(port, method, path, body)
 }
 
 /// A client of the API over TLS.
@@ -130,8 +96,10 @@ impl Caller {
 
 /// Machines whose APIs listen on these ports of the loopback, with programs that tell their machine.
 fn world(authority: &Authority, ports: &[u16]) -> Option<World> {
-    let files = &authority.dir;
-    (1..=ports.len()).for_each(|number| authority.issue(&format!("m{number}"), ""));
+    let files = authority.dir();
+    for number in 1..=ports.len() {
+        authority.issue(&format!("m{number}"), "", "127.0.0.1");
+    }
     World::start_with(ports.len(), |number, dir| {
         let bin = dir.join("bin");
         std::fs::create_dir(&bin).expect("a directory");
@@ -152,15 +120,15 @@ fn world(authority: &Authority, ports: &[u16]) -> Option<World> {
 #[test]
 fn a_certificate_decides_what_its_holder_may_do() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let (ours, theirs) = (Authority::new(dir.path(), "ours"), Authority::new(dir.path(), "theirs"));
+    let (ours, theirs) = (Authority::new(&dir.path().join("ours"), "ours"), Authority::new(&dir.path().join("theirs"), "theirs"));
     let port = free_port();
     let Some(_world) = world(&ours, &[port]) else { return };
-    ours.issue("admin", "");
-    ours.issue("reader", "read-only");
-    theirs.issue("stranger", "");
+    ours.issue("admin", "", "127.0.0.1");
+    ours.issue("reader", "read-only", "127.0.0.1");
+    theirs.issue("stranger", "", "127.0.0.1");
     let unit = serde_json::json!({ "desiredState": "inactive", "options": options(PLAIN) }).to_string();
-    let put = |who: &str| ours.call(who, port, "PUT", "/fleet/v1/units/a.service", &unit);
-    let list = |who: &str| ours.call(who, port, "GET", "/fleet/v1/units", "");
+    let put = |who: &str| call(&ours, who, port, "PUT", "/fleet/v1/units/a.service", &unit);
+    let list = |who: &str| call(&ours, who, port, "GET", "/fleet/v1/units", "");
 
     let refused = put("reader").expect("an answer");
     assert_eq!(refused.status, 403, "{refused:?}");
@@ -170,13 +138,13 @@ fn a_certificate_decides_what_its_holder_may_do() {
     let answer = list("reader").expect("an answer");
     assert_eq!(answer.json()["units"][0]["name"], "a.service");
     for (method, path) in [("DELETE", "/fleet/v1/units/a.service"), ("PUT", "/fleet/v1/drain/m1")] {
-        assert_eq!(ours.call("reader", port, method, path, "").expect("an answer").status, 403);
+        assert_eq!(call(&ours, "reader", port, method, path, "").expect("an answer").status, 403);
     }
     let refused = list("").expect("an answer");
     assert_eq!(refused.status, 403, "a client without a certificate gets nothing: {refused:?}");
     // A stranger may trust our authority; it is not trusted for that.
     for file in ["stranger.pem", "stranger-key.pem"] {
-        std::fs::copy(theirs.dir.join(file), ours.dir.join(file)).expect("copies");
+        std::fs::copy(theirs.dir().join(file), ours.dir().join(file)).expect("copies");
     }
     assert!(list("stranger").is_none(), "a client of another authority gets nothing");
 }
@@ -184,7 +152,7 @@ fn a_certificate_decides_what_its_holder_may_do() {
 #[test]
 fn the_journal_of_a_unit_comes_through_any_machine() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let ours = Authority::new(dir.path(), "ours");
+    let ours = Authority::new(&dir.path().join("ours"), "ours");
     let ports = [free_port(), free_port()];
     let Some(world) = world(&ours, &ports) else { return };
     world.put("a.service", &format!("{PLAIN}[X-Fleet]\nMachineID=m2\n"), "launched");
@@ -194,7 +162,7 @@ fn the_journal_of_a_unit_comes_through_any_machine() {
     for machine in &world.machines {
         assert_eq!(machine.call("GET", "/journal/a.service", "").body, expected, "through {}", machine.id);
     }
-    ours.issue("reader", "read-only");
-    let answer = ours.call("reader", ports[0], "GET", "/fleet/v1/journal/a.service", "");
+    ours.issue("reader", "read-only", "127.0.0.1");
+    let answer = call(&ours, "reader", ports[0], "GET", "/fleet/v1/journal/a.service", "");
     assert_eq!(answer.expect("an answer").body, expected, "those who may read may read journals");
 }

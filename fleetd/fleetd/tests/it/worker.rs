@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use test_kit::equal;
 use fleet_join::{Authority, Identity, Joined, MEMBER_LIFE, MemberRole, SigningRequest};
 use fleet_testbed::{Etcd, eventually, free_port};
 use serde_json::json;
@@ -93,7 +94,7 @@ fn a_worker_runs_its_units_and_leaves_the_cluster_to_managers() {
     let body = json!({ "desiredState": "launched", "options": options(unit) }).to_string();
     let answer = worker.put_json("/units/a.service", &body);
     assert_eq!(answer.status, 201, "{answer:?}");
-    eventually("the unit runs on the worker", SOON, || world.runners("a.service") == [1]);
+    eventually("the unit runs on the worker", SOON, || equal!(world.runners("a.service"), [1]));
     eventually("its state is known", SOON, || world.state_is("a.service", "m2", "active"));
     assert!(manager.log().contains("scheduler leads"), "{}", manager.log());
     for path in ["/why/a.service", "/units", "/state", "/machines"] {

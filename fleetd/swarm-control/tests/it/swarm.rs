@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use test_kit::Wait;
 use fleet_testbed::Etcd;
 use http_body_util::BodyExt;
 use kv_client::Client;
@@ -93,11 +94,8 @@ pub(crate) fn service(name: &str, replicas: usize) -> Value {
 }
 
 pub(crate) async fn until(control: &Control, holds: impl Fn(&State) -> bool) {
-    let start = Instant::now();
-    while !control.read(|state| Ok(holds(state))).await.unwrap() {
-        assert!(start.elapsed() < LONG, "the state was not reached");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let check = async || control.read(|state| Ok(holds(state))).await.unwrap();
+    Wait::up_to(LONG).every_ms(20).until_async("the state is reached", check).await;
 }
 
 pub(crate) fn running(state: &State) -> u64 {

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 pub(crate) struct Server {
@@ -66,23 +67,14 @@ fn listener() -> TcpListener {
 
 /// A certificate for `localhost`, of an authority in `ca.pem`.
 fn tls_config(dir: &tempfile::TempDir) -> ServerConfig {
-    let ca_key = rcgen::KeyPair::generate().expect("a key");
-    let mut params = rcgen::CertificateParams::new(vec![]).expect("parameters");
-    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-    // Two certificates of one name are one issuer to OpenSSL.
-    params.distinguished_name.push(rcgen::DnType::CommonName, "an authority of these tests");
-    let ca = params.self_signed(&ca_key).expect("an authority");
-    std::fs::write(dir.path().join("ca.pem"), ca.pem()).expect("it is written");
-    let issuer = rcgen::Issuer::new(params, ca_key);
-    let key = rcgen::KeyPair::generate().expect("a key");
-    let leaf = rcgen::CertificateParams::new(vec!["localhost".to_owned()]).expect("parameters");
-    let leaf = leaf.signed_by(&key, &issuer).expect("a certificate");
-    let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key.serialize_der()));
+    let (leaf, key) = test_kit::Authority::new(dir.path(), "test CA").issue("server", "", "localhost");
+    let leaf = CertificateDer::from_pem_file(leaf).expect("a certificate");
+    let key = PrivateKeyDer::from_pem_file(key).expect("a key");
     ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .expect("ring has them")
         .with_no_client_auth()
-        .with_single_cert(vec![leaf.der().clone()], key)
+        .with_single_cert(vec![leaf], key)
         .expect("they belong together")
 }
 

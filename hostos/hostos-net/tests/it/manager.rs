@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hostos_net::{Configuration, Network, NetworkPaths, NetworkUpError};
 
@@ -37,11 +37,7 @@ fn up(dir: &Path, text: &str, look: impl AsyncFnOnce(&Network)) -> Result<(), Ne
 }
 
 async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let end = Instant::now() + Duration::from_secs(30);
-    while !holds() {
-        assert!(Instant::now() < end, "{what}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    test_kit::Wait::up_to(Duration::from_secs(30)).until_async(what, async || holds()).await;
 }
 
 const DHCP: &str = "[Match]\nName=veth0\n[Network]\nDHCP=ipv4\nIPv6AcceptRA=no\n[DHCP]\nUseDomains=yes\nRouteMetric=77\nHostname=our-name\n";

@@ -5,8 +5,7 @@ use std::process::Command;
 
 use hostos_config::{Config, Disk, File, Filesystem, Partition};
 use hostos_provision::{Format, Marks, Root, apply, from_command_line, from_config_drive, make_filesystem};
-use nix::mount::{MsFlags, mount};
-use nix::sched::{CloneFlags, unshare};
+use test_kit::own_mounts;
 
 const MIB: u64 = 1 << 20;
 
@@ -34,17 +33,6 @@ fn image(size: u64) -> tempfile::NamedTempFile {
     let image = tempfile::NamedTempFile::new().expect("a temporary file");
     image.as_file().set_len(size).expect("it is sparse");
     image
-}
-
-/// Whether the test has a mount namespace of its own now.
-fn own_mounts() -> bool {
-    let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
-    let own = unshare(CloneFlags::CLONE_NEWNS).is_ok()
-        && mount(None::<&str>, "/", None::<&str>, private, None::<&str>).is_ok();
-    if !own {
-        must_run::skip("a mount namespace needs root");
-    }
-    own
 }
 
 #[test]

@@ -81,7 +81,7 @@ fn a_file_that_is_not_valid_opens_nothing_and_replaces_nothing() {
 
 #[test]
 fn clients_that_do_not_log_in_are_limited_in_number_and_time() {
-    let port = TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr()).expect("a port").port();
+    let port = test_kit::free_port();
     let Some(server) = Server::start_with(&format!("ListenAddress 127.0.0.1\nPort {port}\nMaxStartups 1"))
     else {
         return;

@@ -1,7 +1,7 @@
 //! Addresses of socket units.
 
 use std::io::Read as _;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixStream};
 use std::time::{Duration, Instant};
@@ -41,7 +41,7 @@ fn a_bare_port_is_open_where_there_is_no_ipv6() {
     let below = cgroup.path().join("inner");
     std::fs::create_dir_all(below.join("units")).expect("a directory");
     let port =
-        TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a free port").port();
+        test_kit::free_port();
     std::fs::write(
         below.join("units/greeter.socket"),
         format!("[Socket]\nListenStream={port}\nAccept=yes\n"),

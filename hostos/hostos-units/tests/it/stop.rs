@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::world::World;
+use crate::world::{WAIT, World};
 
 #[test]
 fn a_unit_that_states_its_time_gets_it_and_the_others_do_not() {
@@ -33,11 +33,7 @@ fn a_unit_that_states_its_time_gets_it_and_the_others_do_not() {
         ),
     );
     assert_eq!(world.systemctl(&["start", "log", "database", "stuck"]).0, 0);
-    let begin = Instant::now();
-    while !traps.iter().all(|trap| trap.exists()) {
-        assert!(begin.elapsed() < Duration::from_secs(10), "both shells run");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    WAIT.until("both shells run", || traps.iter().all(|trap| trap.exists()));
     let begin = Instant::now();
     assert!(Command::new("kill").arg(world.pid().to_string()).status().is_ok_and(|status| status.success()));
     while !world.has_ended() {
@@ -71,10 +67,7 @@ fn a_container_may_save_its_work_too() {
     );
     assert_eq!(world.systemctl(&["start", "engine"]).0, 0);
     let begin = Instant::now();
-    while !dir.path().join("runs").exists() {
-        assert!(begin.elapsed() < Duration::from_secs(10), "the container starts");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    WAIT.until("the container starts", || dir.path().join("runs").exists());
     assert_eq!(world.systemctl(&["poweroff"]).0, 0);
     while !world.has_ended() {
         assert!(begin.elapsed() < Duration::from_secs(20), "the container has stopped");

@@ -5,6 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use test_kit::{Wait, can_unshare, equal};
+
+pub(crate) const WAIT: Wait = Wait::up_to(Duration::from_secs(30)).every_ms(20);
+
 pub(crate) struct World {
     /// Where unit files go.
     pub(crate) units: PathBuf,
@@ -55,25 +59,19 @@ impl World {
 
     /// Our supervisor with mounts of its own, which end with it; nothing where there can be none.
     pub(crate) fn with_own_mounts() -> Option<Self> {
-        let own = |args: &[&str]| {
-            let mut command = Command::new("unshare");
-            command.args(["--mount", "--propagation", "private"]).args(args);
-            command
-        };
-        if !own(&["true"]).status().is_ok_and(|status| status.success()) {
-            must_run::skip("needs a mount namespace");
+        if !can_unshare(&["--mount"]) {
             return None;
         }
         let cgroup = tempfile::tempdir().expect("temp dir");
-        Some(Self::start(own(&[PROGRAM]), &cgroup.path().join("none"), &[]))
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "--propagation", "private", PROGRAM]);
+        Some(Self::start(command, &cgroup.path().join("none"), &[]))
     }
 
     /// Our supervisor as the first process of a PID namespace; nothing where there can be none.
     pub(crate) fn as_first_process() -> Option<Self> {
         let arguments = ["--pid", "--fork", "--mount-proc", "--kill-child"];
-        if !Command::new("unshare").args(arguments).arg("true").status().is_ok_and(|status| status.success())
-        {
-            must_run::skip("needs a PID namespace");
+        if !can_unshare(&arguments) {
             return None;
         }
         let cgroup = tempfile::tempdir().expect("temp dir");
@@ -154,11 +152,7 @@ impl World {
     }
 
     fn ready(&self) {
-        let start = Instant::now();
-        while self.property("basic.target", "ActiveState") != "active" {
-            assert!(start.elapsed() < Duration::from_secs(20), "the supervisor did not get ready");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        self.await_property("basic.target", "ActiveState", "active");
     }
 
     pub(crate) fn pid(&self) -> u32 {
@@ -191,15 +185,7 @@ impl World {
 
     /// Waits until a property has a value.
     pub(crate) fn await_property(&self, unit: &str, key: &str, wanted: &str) {
-        let start = Instant::now();
-        loop {
-            let found = self.property(unit, key);
-            if found == wanted {
-                return;
-            }
-            assert!(start.elapsed() < Duration::from_secs(15), "{unit}: {key} is {found}, not {wanted}");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        WAIT.until(&format!("{key} of {unit}"), || equal!(self.property(unit, key), wanted));
     }
 
     /// What the journal has of a unit.

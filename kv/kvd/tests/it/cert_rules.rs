@@ -10,7 +10,7 @@ use std::{
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::Method;
 use kv_client::{Tls, fetch};
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+use test_kit::Authority;
 
 use crate::process::{KVD, Layout, Member, eventually, has};
 
@@ -25,20 +25,9 @@ struct Identity {
 }
 
 impl Identity {
-    fn issue(dir: &Path, issuer: &Issuer<'_, KeyPair>, name: &str, unit: &str) -> Self {
-        let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).expect("an address");
-        params.distinguished_name.push(DnType::CommonName, name);
-        params.distinguished_name.push(DnType::OrganizationalUnitName, unit);
-        let key = KeyPair::generate().expect("a key");
-        let own = Self {
-            ca: dir.join("ca.pem"),
-            cert: dir.join(format!("{name}.pem")),
-            key: dir.join(format!("{name}-key.pem")),
-        };
-        let cert = params.signed_by(&key, issuer).expect("a certificate");
-        std::fs::write(&own.cert, cert.pem()).expect("written");
-        std::fs::write(&own.key, key.serialize_pem()).expect("written");
-        own
+    fn issue(authority: &Authority, name: &str, unit: &str) -> Self {
+        let (cert, key) = authority.issue(name, unit, "127.0.0.1");
+        Self { ca: authority.dir().join("ca.pem"), cert, key }
     }
 
     /// Runs etcdctl: what it said if it did it, else why it did not.
@@ -75,13 +64,9 @@ impl Identity {
 
 /// A member with TLS everywhere and these rules; a worker, and a manager.
 fn start(dir: &Path) -> (Member, Layout, Identity, Identity) {
-    let mut params = CertificateParams::new(Vec::new()).expect("no names");
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let key = KeyPair::generate().expect("a key");
-    std::fs::write(dir.join("ca.pem"), params.self_signed(&key).expect("a CA").pem()).expect("written");
-    let issuer = Issuer::new(params, key);
-    let worker = Identity::issue(dir, &issuer, "m1", "swarm-worker");
-    let manager = Identity::issue(dir, &issuer, "m2", "swarm-manager");
+    let authority = Authority::new(dir, "ca");
+    let worker = Identity::issue(&authority, "m1", "swarm-worker");
+    let manager = Identity::issue(&authority, "m2", "swarm-manager");
     let rules = dir.join("rules.json");
     std::fs::write(&rules, RULES).expect("written");
     let mut layout = Layout::new("a", dir);

@@ -2,6 +2,7 @@
 
 use std::{process::Command, sync::Arc};
 
+use test_kit::contains;
 use kv_client::{Tls, Trust, fetch::fetch};
 use rustls::{
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
@@ -83,7 +84,7 @@ fn an_expired_certificate_is_unhealthy_until_it_is_replaced() {
     let member = files.member("own.crt", "server.key");
     let flags = ["-k", "--cert", &files.path("good.crt"), "--key", &files.path("good.key")];
     for path in ["/health", "/readyz"] {
-        eventually(path, TIMEOUT, || curl(&member.client, path, &flags).contains("own.crt` expired on"));
+        eventually(path, TIMEOUT, || contains(&curl(&member.client, path, &flags), "own.crt` expired on"));
     }
     std::fs::copy(files.path("server.crt"), files.path("own.crt")).expect("copied");
     eventually("it is healthy", TIMEOUT, || curl(&member.client, "/health", &flags).ends_with("200"));

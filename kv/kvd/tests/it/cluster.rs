@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use test_kit::{contains, equal};
+
 use crate::process::{KVD, Layout, Member, etcdctl, eventually, has, serves};
 
 pub(crate) fn text(endpoint: &str, args: &[&str]) -> String {
@@ -41,7 +43,7 @@ fn a_killed_leader_loses_nothing_and_comes_back() {
     let leader = members.iter().position(leads).expect("one leads");
     members[leader].kill();
     let other = members[(leader + 1) % 3].client.clone();
-    eventually("writes go on", Duration::from_secs(20), || text(&other, &["put", "after", "kill"]) == "OK\n");
+    eventually("writes go on", Duration::from_secs(20), || equal!(text(&other, &["put", "after", "kill"]), "OK\n"));
     members[leader].restart();
     let back = members[leader].client.clone();
     serves(&back);
@@ -66,7 +68,7 @@ fn a_killed_leader_is_replaced_before_its_lease_ends() {
     members[leader].kill();
     let other = members[(leader + 1) % 3].client.clone();
     // Of a leader that is only silent they would be sure after ten seconds at the earliest.
-    eventually("writes go on", Duration::from_secs(9), || text(&other, &["put", "after", "kill"]) == "OK\n");
+    eventually("writes go on", Duration::from_secs(9), || equal!(text(&other, &["put", "after", "kill"]), "OK\n"));
 }
 
 #[test]
@@ -89,10 +91,10 @@ fn a_member_joins_learns_and_votes_and_another_leaves() {
     let mut two =
         Member::start(KVD, &second, &["--initial-cluster", &both, "--initial-cluster-state", "existing"]);
     eventually("the learner is promoted", Duration::from_secs(20), || {
-        text(&one.client, &["member", "promote", &id]).contains("promoted in cluster")
+        contains(&text(&one.client, &["member", "promote", &id]), "promoted in cluster")
     });
     eventually("it serves reads of its own", Duration::from_secs(20), || {
-        text(&two.client, &["get", "k"]) == "k\nv\n"
+        equal!(text(&two.client, &["get", "k"]), "k\nv\n")
     });
     let removed = text(&two.client, &["member", "remove", &id]);
     assert!(removed.contains("removed from cluster"), "{removed}");
@@ -100,7 +102,7 @@ fn a_member_joins_learns_and_votes_and_another_leaves() {
         text(&one.client, &["member", "list"]).lines().count() == 1
             && text(&one.client, &["put", "k", "w"]) == "OK\n"
     });
-    eventually("the removed member exits with 0", Duration::from_secs(30), || two.exit_code() == Some(0));
+    eventually("the removed member exits with 0", Duration::from_secs(30), || equal!(two.exit_code(), Some(0)));
 }
 
 #[test]
@@ -121,9 +123,9 @@ fn the_leader_follows_a_member_to_its_new_peer_urls() {
     assert!(text(&other, &["member", "update", id.expect("listed"), &urls]).contains("updated"));
     members[moving].kill();
     let moved = Member::start(KVD, &Layout { peer, ..layout.clone() }, &[]);
-    eventually("it is written to", Duration::from_secs(30), || text(&other, &["put", "k", "v"]) == "OK\n");
+    eventually("it is written to", Duration::from_secs(30), || equal!(text(&other, &["put", "k", "v"]), "OK\n"));
     eventually("it catches up", Duration::from_secs(30), || {
-        text(&moved.client, &["get", "k", "--consistency=s"]) == "k\nv\n"
+        equal!(text(&moved.client, &["get", "k", "--consistency=s"]), "k\nv\n")
     });
 }
 

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use test_kit::equal;
+
 use crate::{
     cluster::{text, three},
     process::{KVD, Layout, Member, eventually, has, serves},
@@ -42,7 +44,7 @@ fn the_last_member_goes_on_without_the_others_and_takes_new_ones() {
     assert_eq!(text(&last.client, &["put", "after", "disaster"]), "OK\n");
     members[..2].iter_mut().for_each(Member::restart);
     eventually("the others lead themselves", Duration::from_secs(30), || {
-        text(&members[0].client, &["put", "k", "theirs"]) == "OK\n"
+        equal!(text(&members[0].client, &["put", "k", "theirs"]), "OK\n")
     });
     std::thread::sleep(Duration::from_secs(2));
     assert_eq!(text(&last.client, &["get", "k"]), "k\nv\n");

@@ -2,6 +2,7 @@
 
 use std::{path::Path, time::Duration};
 
+use test_kit::contains;
 use kv_client::{Client, Config, ErrorKind, Txn, compare, op};
 
 use crate::{
@@ -151,7 +152,7 @@ fn members_with_full_disks_stay_up_and_recover() {
             eventually("the others write", TIMEOUT, || put_large(&members[second], number).is_ok());
         }
         eventually("it is behind", TIMEOUT, || {
-            curl(&members[full].client, "/health", &[]).contains("falls behind")
+            contains(&curl(&members[full].client, "/health", &[]), "falls behind")
         });
         reports_full_disk(&members[full], "is nearly full");
         assert!(is_healthy(&members[second]) && !leads(&members[full]));

@@ -8,6 +8,8 @@ use std::{
     time::Duration,
 };
 
+use test_kit::equal;
+
 use crate::process::{KVD, Layout, Member, eventually, has, serves};
 
 /// Nothing where it is not built.
@@ -95,10 +97,10 @@ fn a_mirror_has_what_was_there_and_what_comes() {
     let _mirror = Running(command.stdout(Stdio::null()).spawn().expect("it runs"));
     let there = || to.text(&["get", "", "--prefix"]);
     let limit = Duration::from_secs(20);
-    eventually("it has what was there", limit, || there() == "c/1\nbefore\nc/2\nbefore\n");
+    eventually("it has what was there", limit, || equal!(there(), "c/1\nbefore\nc/2\nbefore\n"));
     assert_eq!(from.text(&["del", "a/1"]), "1\n");
     assert_eq!(from.text(&["put", "a/3", "after"]), "OK\n");
-    eventually("it has what came", limit, || there() == "c/2\nbefore\nc/3\nafter\n");
+    eventually("it has what came", limit, || equal!(there(), "c/2\nbefore\nc/3\nafter\n"));
     let both = from.text(&["make-mirror", "--no-dest-prefix", "--dest-prefix=c/", &to.endpoint]);
     assert!(both.contains("cannot be set at the same time"), "{both}");
 }

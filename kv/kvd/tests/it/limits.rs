@@ -2,6 +2,7 @@
 
 use std::{net::TcpStream, path::Path};
 
+use test_kit::{contains, equal};
 use kv_api::etcdserverpb::{RequestOp, TxnRequest, kv_client::KvClient, request_op::Request};
 use kv_client::{Client, Config, op};
 
@@ -50,7 +51,7 @@ fn deep_requests_succeed_or_are_refused_on_every_member() {
     }
     members.iter_mut().for_each(Member::restart);
     for member in &members {
-        eventually("it serves", TIMEOUT, || text(&member.client, &["--user=root:r", "get", "k"]) == "k\nv\n");
+        eventually("it serves", TIMEOUT, || equal!(text(&member.client, &["--user=root:r", "get", "k"]), "k\nv\n"));
     }
 }
 
@@ -100,7 +101,7 @@ fn idle_connections_starve_neither_the_log_nor_other_members() {
             |_| TcpStream::connect(member.client.trim_start_matches("http://")).expect("it listens");
         let idle: Vec<TcpStream> = (0..250).map(connect).collect();
         eventually("a further client is refused", TIMEOUT, || {
-            curl(&member.client, "/health", &[]).contains("too many connections")
+            contains(&curl(&member.client, "/health", &[]), "too many connections")
         });
         assert!(curl(&layout.peer, "/version", &[]).ends_with("200"));
         // More than a segment of the log.

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use test_kit::{contains, equal};
 use kv_client::{Client, Config, pb};
 use pb::{WatchCreateRequest, WatchRequest, watch_client::WatchClient, watch_request::RequestUnion};
 use tokio::time::timeout;
@@ -48,7 +49,7 @@ fn learns(program: &str) {
     let two =
         Member::start(program, &second, &["--initial-cluster", &both, "--initial-cluster-state", "existing"]);
     eventually("what may be stale is read from a learner", TIMEOUT, || {
-        text(&two.client, &["get", "k", "--consistency=s"]) == "k\nv\n"
+        equal!(text(&two.client, &["get", "k", "--consistency=s"]), "k\nv\n")
     });
     let status = text(&two.client, &["endpoint", "status", "-w", "fields"]);
     assert!(status.contains("\"IsLearner\" : true"), "{status}");
@@ -67,9 +68,9 @@ fn learns(program: &str) {
         assert!(refused.contains("etcdserver: rpc not supported for learner"), "{command:?}: {refused}");
     }
     eventually("it is promoted", TIMEOUT, || {
-        text(&one.client, &["member", "promote", &id(&one.client, "second")]).contains("promoted in cluster")
+        contains(&text(&one.client, &["member", "promote", &id(&one.client, "second")]), "promoted in cluster")
     });
-    eventually("it serves everything then", TIMEOUT, || text(&two.client, &["get", "k"]) == "k\nv\n");
+    eventually("it serves everything then", TIMEOUT, || equal!(text(&two.client, &["get", "k"]), "k\nv\n"));
 }
 
 fn keeps_its_quorum(program: &str) {
@@ -79,7 +80,7 @@ fn keeps_its_quorum(program: &str) {
     std::thread::sleep(Duration::from_secs(6));
     let ids: Vec<String> = ["a", "b", "c"].iter().map(|name| id(&members[0].client, name)).collect();
     members[2].kill();
-    eventually("writes go on", TIMEOUT, || text(&members[0].client, &["put", "k", "v"]) == "OK\n");
+    eventually("writes go on", TIMEOUT, || equal!(text(&members[0].client, &["put", "k", "v"]), "OK\n"));
     std::thread::sleep(Duration::from_secs(1));
     let refused = text(&members[0].client, &["member", "remove", &ids[1]]);
     assert!(refused.contains("etcdserver: unhealthy cluster"), "{refused}");

@@ -5,6 +5,8 @@ use std::{
     time::Duration,
 };
 
+use test_kit::{contains, equal};
+
 use crate::{
     cluster::{text, three},
     kvctl::{Running, alone, shown},
@@ -35,18 +37,18 @@ fn a_v2_proxy_follows_the_cluster_and_remembers_it() {
     let mut proxy = Member::start(KVD, &layout, &["--proxy=on", &first]);
     let url = &layout.client;
     eventually("all are known", TIMEOUT, || {
-        curl(url, "/v2/config/local/proxy", &[]).matches("http").count() == 3
+        equal!(curl(url, "/v2/config/local/proxy", &[]).matches("http").count(), 3)
     });
     std::thread::scope(|scope| {
         let watch = scope.spawn(|| curl(url, "/v2/keys/k?wait=true&waitIndex=1", &[]));
-        eventually("it writes", TIMEOUT, || set_v2(url, "k", "value=one").contains("one"));
+        eventually("it writes", TIMEOUT, || contains(&set_v2(url, "k", "value=one"), "one"));
         assert!(watch.join().expect("ends").contains(r#""value":"one""#));
     });
     members[0].kill();
     eventually("it fails over", TIMEOUT, || set_v2(url, "k", "value=two").ends_with("200"));
     proxy.kill();
     let _proxy = Member::start(KVD, &layout, &["--proxy=readonly", &first]);
-    eventually("it finds the others", TIMEOUT, || curl(url, "/v2/keys/k", &[]).contains("two"));
+    eventually("it finds the others", TIMEOUT, || contains(&curl(url, "/v2/keys/k", &[]), "two"));
     assert!(set_v2(url, "k", "value=three").ends_with("501"));
     members.clear();
     assert!(curl(url, "/v2/keys/k", &[]).ends_with("502"));
@@ -68,7 +70,7 @@ fn a_member_too_many_becomes_a_proxy_or_exits() {
     serves(&first.client);
     set_v2(&first.client, "k", "value=shared");
     let late = Member::start(KVD, &layout("late"), &[&url, &via]);
-    eventually("it forwards", TIMEOUT, || curl(&late.client, "/v2/keys/k", &[]).contains("shared"));
+    eventually("it forwards", TIMEOUT, || contains(&curl(&late.client, "/v2/keys/k", &[]), "shared"));
     let error =
         Member::start(KVD, &layout("strict"), &[&url, &via, "--discovery-fallback=exit"]).error_output();
     assert!(error.contains("cluster is full"), "{error}");
@@ -143,7 +145,7 @@ fn a_grpc_proxy_limits_messages_and_follows_the_members() {
     text(&members[0].client, &["put", "large", &large]);
     assert!(text(&proxy, &["get", "large"]).contains("received message larger than max"));
     members[0].kill();
-    eventually("it uses a member it was not given", TIMEOUT, || text(&proxy, &["put", "k", "v"]) == "OK\n");
+    eventually("it uses a member it was not given", TIMEOUT, || equal!(text(&proxy, &["put", "k", "v"]), "OK\n"));
     assert!(curl(&proxy, "/proxy/metrics", &[]).contains("process_resident_memory_bytes"));
     assert!(curl(&proxy, "/debug/pprof/", &[]).ends_with("404"));
 }

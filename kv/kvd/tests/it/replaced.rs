@@ -3,6 +3,8 @@
 
 use std::{fs, time::Duration};
 
+use test_kit::contains;
+
 use crate::{
     cluster::{text, three},
     process::{KVD, Layout, Member, etcdctl, eventually, has, serves},
@@ -61,8 +63,7 @@ fn a_member_without_its_data_is_refused_until_it_is_replaced() {
     assert!(removed.contains("removed from cluster"), "{removed}");
     assert!(members[2].error_output().contains("was removed from the cluster"));
     eventually("it is added", Duration::from_secs(30), || {
-        text(&one, &["member", "add", "c", &format!("--peer-urls={}", layouts[2].peer)])
-            .contains("added to cluster")
+        contains(&text(&one, &["member", "add", "c", &format!("--peer-urls={}", layouts[2].peer)]), "added to cluster")
     });
     assert!(members[2].error_output().contains("--initial-cluster-state=existing"));
     let cluster = layouts.iter().map(|p| format!("{}={}", p.name, p.peer)).collect::<Vec<_>>().join(",");
@@ -130,7 +131,7 @@ fn no_second_voter_is_added_before_the_first_has_started() {
         String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
     };
     eventually("one is added", Duration::from_secs(20), || {
-        add(&members[0].client, "d").contains("added to cluster")
+        contains(&add(&members[0].client, "d"), "added to cluster")
     });
     for member in &members {
         let error_output = add(&member.client, "e");

@@ -2,23 +2,12 @@
 
 use std::process::Command;
 
-use nix::{
-    mount::{MsFlags, mount},
-    sched::{CloneFlags, unshare},
-};
-
 /// Does the work in a thread that has both, as have the processes it starts. Without the rights for it the test is skipped.
 pub(crate) fn alone(work: impl FnOnce() + Send + 'static) {
     // Namespaces belong to threads.
     let thread = std::thread::spawn(move || {
-        let apart = unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWNET).is_ok()
-            && mount(None::<&str>, "/", None::<&str>, MsFlags::MS_PRIVATE | MsFlags::MS_REC, None::<&str>)
-                .is_ok()
-            && run("ip", &["link", "set", "lo", "up"]);
-        if apart {
+        if test_kit::own_mounts_and_network() {
             work();
-        } else {
-            must_run::skip("no namespaces can be made here");
         }
     });
     if let Err(panic) = thread.join() {

@@ -21,7 +21,6 @@ use hostos_api::directories::{
 };
 use machine_directories::{Handled, Server, Share, prepare_process, serve};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use nix::sched::{CloneFlags, unshare};
 use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 use tempfile::TempDir;
@@ -66,9 +65,7 @@ impl Mounted {
 
     /// Nothing where this user may not mount.
     pub(crate) fn new(transport: Transport, read_only: bool) -> Option<Self> {
-        let private = MsFlags::MS_PRIVATE | MsFlags::MS_REC;
-        let is_alone = unshare(CloneFlags::CLONE_NEWNS).is_ok()
-            && mount(None::<&str>, "/", None::<&str>, private, None::<&str>).is_ok();
+        let is_alone = test_kit::own_mounts();
         let fuse = OpenOptions::new().read(true).write(true).open("/dev/fuse");
         let (true, Ok(fuse)) = (is_alone, fuse) else {
             must_run::skip("mounting needs root and /dev/fuse");

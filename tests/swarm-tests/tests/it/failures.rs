@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use test_kit::equal;
 use swarm_tests::{Lab, Node, eventually};
 
 const CONTAINERS: &str = "docker ps --format '{{.Names}}'";
@@ -75,7 +76,7 @@ fn no_fault_loses_or_duplicates_a_task() {
             (Node::power_off, Node::power_on)
         };
         fail(a);
-        let moved = eventually("its tasks run elsewhere", || lines(&[b, c], CONTAINERS).len() == 3);
+        let moved = eventually("its tasks run elsewhere", || equal!(lines(&[b, c], CONTAINERS).len(), 3));
         println!("round {round}: tasks of the lost node ran elsewhere after {moved:.1?}");
         let after = converged(&[b, c]);
         recover(a);

@@ -5,6 +5,7 @@ use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
+use test_kit::contains;
 use swarm_tests::{Lab, Node, eventually, inside};
 
 /// Creates a service whose tasks serve their host name, `NAME-SLOT`, on port 80 after `$DELAY` seconds.
@@ -126,7 +127,7 @@ fn published_ports_answer_on_every_node_until_it_leaves() {
     web(&manager, "web", "--replicas 2 --constraint node.role==worker -p 8080:80");
     manager.wait_for(&answers("192.168.77.2:8080"), "web-1 web-2");
     eventually("the taken port is logged", || {
-        manager.log().contains("service web: Bind for 0.0.0.0:8080 failed")
+        contains(&manager.log(), "service web: Bind for 0.0.0.0:8080 failed")
     });
     manager.must("docker rm -f squatter");
     for host in ["192.168.77.1:8080", "127.0.0.1:8080", "[::1]:8080"] {

@@ -12,9 +12,9 @@ use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use system_tests::{Config, Release, Workstation};
 
 const TIMEOUT: Duration = Duration::from_secs(240);
@@ -106,14 +106,11 @@ fn read_log(path: &Path) -> String {
 
 /// Waits until the text that `read` returns has a line with all these parts; `$` stands for the line's end.
 fn wait_for_line(parts: &[&str], read: impl Fn() -> String) -> Result<()> {
-    let start = Instant::now();
-    loop {
+    let took = test_kit::Wait::up_to(TIMEOUT).every_ms(200).try_until(&format!("a line with {parts:?}"), || {
         let text = read();
-        if text.lines().any(|line| parts.iter().all(|part| format!("{}$", line.trim_end()).contains(part))) {
-            println!("{:6.1} s until {parts:?}", start.elapsed().as_secs_f64());
-            return Ok(());
-        }
-        ensure!(start.elapsed() < TIMEOUT, "no line with {parts:?} in:\n{text}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
+        let is_it = |line: &str| parts.iter().all(|part| format!("{}$", line.trim_end()).contains(part));
+        if text.lines().any(is_it) { Ok(()) } else { Err(text) }
+    })?;
+    println!("{:6.1} s until {parts:?}", took.as_secs_f64());
+    Ok(())
 }

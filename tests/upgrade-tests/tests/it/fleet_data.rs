@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::process::Command;
 
+use test_kit::equal;
 use fleet_testbed::eventually;
 use serde_json::{Value, json};
 use upgrade_tests::{Machine, TIMEOUT, current_build, isolate, released_by, store_member};
@@ -39,8 +40,8 @@ fn open_whole_and_run_again(release: &str) {
     for ledger in machines[..3].iter().map(|machine| machine.socket.with_file_name("fleet/ledger.json")) {
         eventually("the agent has loaded units", TIMEOUT, || ledger.exists());
     }
-    eventually("states are as recorded", TIMEOUT, || states(&machines[0]) == recorded);
-    eventually("units are as recorded", TIMEOUT, || units(&machines[0]) == expected["seen"]["units"]);
+    eventually("states are as recorded", TIMEOUT, || equal!(states(&machines[0]), recorded));
+    eventually("units are as recorded", TIMEOUT, || equal!(units(&machines[0]), expected["seen"]["units"]));
     if let Some(later) = expected.get("later") {
         check_policies_and_drains(&machines[0], later);
     }
@@ -57,7 +58,7 @@ fn check_policies_and_drains(machine: &Machine, expected: &Value) {
     };
     let recorded = draining(expected["machines"].as_array().unwrap());
     eventually("the same machine drains", TIMEOUT, || {
-        draining(&machine.list("machines", "machines")) == recorded
+        equal!(draining(&machine.list("machines", "machines")), recorded)
     });
 }
 

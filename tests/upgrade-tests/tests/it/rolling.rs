@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use test_kit::equal;
 use fleet_testbed::{call, eventually};
 use kv_client::{Client, Config};
 use serde_json::json;
@@ -28,9 +29,9 @@ fn a_rolling_upgrade_loses_no_write_and_no_unit() {
         (Machine::boot(programs, &format!("m{number}"), "", 3), store)
     };
     let mut machines: Vec<_> = (1..=3).map(|number| boot(&previous, number)).collect();
-    eventually("three machines", TIMEOUT, || machines[0].0.list("machines", "machines").len() == 3);
+    eventually("three machines", TIMEOUT, || equal!(machines[0].0.list("machines", "machines").len(), 3));
     (0..UNITS).for_each(|unit| submit(&machines[0].0, unit));
-    eventually("all units run", TIMEOUT, || placement(&machines[0].0).len() == UNITS);
+    eventually("all units run", TIMEOUT, || equal!(placement(&machines[0].0).len(), UNITS));
 
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let acknowledged = Acknowledged::default();
@@ -55,7 +56,7 @@ fn a_rolling_upgrade_loses_no_write_and_no_unit() {
             assert_eq!(&after[unit], machine, "{unit} moved without need");
         }
         machines.push(boot(&current_build(), number));
-        eventually("it is back", TIMEOUT, || machines[2].0.list("machines", "machines").len() == 3);
+        eventually("it is back", TIMEOUT, || equal!(machines[2].0.list("machines", "machines").len(), 3));
         wait_for_writes(number);
     }
     writers.iter().for_each(tokio::task::JoinHandle::abort);

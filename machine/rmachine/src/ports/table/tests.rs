@@ -6,6 +6,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Mutex;
 use std::time::Duration;
 
+use test_kit::free_port;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -84,10 +85,6 @@ impl Hypervisor {
         }
         panic!("the connection was accepted, and never arrived");
     }
-}
-
-fn free_port() -> u16 {
-    probe(Protocol::Tcp, (Ipv6Addr::UNSPECIFIED, 0).into()).unwrap()
 }
 
 fn tcp(port: u16) -> MachinePort {

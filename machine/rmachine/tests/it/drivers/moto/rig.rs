@@ -29,8 +29,7 @@ impl Cloud {
             must_run::skip(format!("{} is missing: run `cargo xtask test`", missing.display()));
             return None;
         }
-        if !Command::new("unshare").args(["--net", "true"]).status().is_ok_and(|status| status.success()) {
-            must_run::skip("namespaces need root");
+        if !test_kit::can_unshare(&["--net"]) {
             return None;
         }
         let dir = tempfile::Builder::new().prefix("moto-").tempdir_in("/tmp").unwrap();
@@ -105,11 +104,7 @@ impl Cloud {
 
     #[track_caller]
     pub(super) fn eventually(&self, script: &str) {
-        let start = Instant::now();
-        while self.run(script).code != 0 {
-            assert!(start.elapsed() < TIMEOUT, "{script}");
-            std::thread::sleep(Duration::from_millis(500));
-        }
+        test_kit::Wait::up_to(TIMEOUT).every_ms(500).until(script, || self.run(script).code == 0);
     }
 
     fn request(&self, action: &str) -> String {

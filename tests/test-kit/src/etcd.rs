@@ -1,15 +1,17 @@
 //! One real etcd, or a kvd.
 
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
-use crate::{eventually, free_port};
+use nix::sys::signal::Signal;
+
+use crate::{Daemon, contains, eventually, free_port};
 
 /// An etcd that ends with this value.
 pub struct Etcd {
     command: Command,
-    child: Child,
+    daemon: Daemon,
     data: tempfile::TempDir,
     endpoint: String,
 }
@@ -57,27 +59,25 @@ impl Etcd {
         let (port, peer_port) = (free_port(), free_port());
         let client = format!("{scheme}://{address}:{port}");
         let peer = format!("http://{address}:{peer_port}");
-        let log = std::fs::File::create(data.path().join("log")).expect("a file");
-        let child = command
+        command
             .args(["--name", "one", "--data-dir"])
             .arg(data.path().join("data"))
             .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
             .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
-            .args(["--initial-cluster", &format!("one={peer}")])
-            .stdout(Stdio::null())
-            .stderr(log)
-            .spawn()
-            .ok()?;
-        let etcd = Self { command, child, data, endpoint: client };
+            .args(["--initial-cluster", &format!("one={peer}")]);
+        let daemon = Daemon::spawn_with_log(&mut command, data.path().join("log")).ok()?;
+        let etcd = Self { command, daemon, data, endpoint: client };
         etcd.wait();
         Some(etcd)
     }
 
     fn wait(&self) {
-        eventually("etcd serves", Duration::from_secs(30), || {
-            std::fs::read_to_string(self.log())
-                .is_ok_and(|log| log.contains("ready to serve client requests"))
-        });
+        eventually("etcd serves", Duration::from_secs(30), || contains(&self.daemon.log(), "ready to serve client requests"));
+    }
+
+    /// Ends it as a power cut would.
+    pub fn kill(&mut self) {
+        self.daemon.kill_and_wait();
     }
 
     /// Kills it, runs a shell script beside its directory `data`, and starts it again.
@@ -85,12 +85,12 @@ impl Etcd {
     /// # Panics
     /// When the script fails, or it does not serve within 30 s.
     pub fn restart_after(&mut self, script: &str) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.kill();
         let status = Command::new("sh").args(["-ec", script]).current_dir(self.data.path()).status();
         assert!(status.is_ok_and(|status| status.success()), "{script}");
-        let log = std::fs::File::create(self.log()).expect("a file");
-        self.child = self.command.stderr(log).spawn().expect("it started before");
+        let log = self.log();
+        std::fs::write(&log, "").expect("the log is emptied");
+        self.daemon = Daemon::spawn_with_log(&mut self.command, log).expect("it started before");
         self.wait();
     }
 
@@ -108,23 +108,11 @@ impl Etcd {
 
     /// It stands still and answers nothing, as a store does whose disk or network is gone.
     pub fn pause(&self) {
-        self.signal("STOP");
+        assert!(self.daemon.signal(Signal::SIGSTOP));
     }
 
     /// It goes on where it stood.
     pub fn resume(&self) {
-        self.signal("CONT");
-    }
-
-    fn signal(&self, name: &str) {
-        let sent = Command::new("kill").args([&format!("-{name}"), &self.child.id().to_string()]).status();
-        assert!(sent.is_ok_and(|status| status.success()), "could not send SIG{name} to etcd");
-    }
-}
-
-impl Drop for Etcd {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        assert!(self.daemon.signal(Signal::SIGCONT));
     }
 }

@@ -1,0 +1,21 @@
+//! What the tests of all areas share. It knows none of the product's crates, so every layer may use it.
+//!
+//! Everything that is started ends with its value. A function that finds a program or a right missing reports that
+//! through `must_run::skip`, and the test returns. Anything else that goes wrong is a panic.
+
+mod authority;
+mod daemon;
+mod etcd;
+mod namespaces;
+mod port;
+mod programs;
+pub mod released;
+mod wait;
+
+pub use authority::Authority;
+pub use daemon::Daemon;
+pub use etcd::Etcd;
+pub use namespaces::{can_unshare, own_mounts, own_mounts_and_network};
+pub use port::free_port;
+pub use programs::{built, command_behind, has, installed};
+pub use wait::{Observation, Timeout, Wait, contains, eventually};

@@ -1,0 +1,52 @@
+//! Ports for programs that a test starts.
+//!
+//! A port from `bind(0)` may go to another test, or to an outgoing connection, before the program binds it. These come
+//! from a range that neither the kernel nor rmachine chooses from, and each is reserved until the test's process ends.
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::ops::Range;
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+
+const PORTS: Range<u16> = 12_000..20_000;
+
+/// A TCP and UDP port of the loopback that is free, and that no other test is given.
+///
+/// # Panics
+/// There is none.
+#[must_use]
+pub fn free_port() -> u16 {
+    let start = RandomState::new().hash_one(0) as usize % PORTS.len();
+    PORTS.cycle().skip(start).take(PORTS.len()).find(|port| reserve(*port)).expect("one of many ports is free")
+}
+
+/// The reservation is an abstract socket: it has one owner in a network namespace, and ends with its process.
+fn reserve(port: u16) -> bool {
+    let name = SocketAddr::from_abstract_name(format!("test-kit/port/{port}")).expect("the name is short");
+    let Ok(reservation) = UnixDatagram::bind_addr(&name) else { return false };
+    let address = (Ipv4Addr::LOCALHOST, port);
+    let is_free = TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok();
+    if is_free {
+        std::mem::forget(reservation);
+    }
+    is_free
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_is_given_once_although_nothing_listens_on_it() {
+        let port = free_port();
+        assert!(!reserve(port));
+        TcpListener::bind((Ipv4Addr::LOCALHOST, port)).unwrap();
+    }
+
+    #[test]
+    fn a_port_in_use_is_not_given() {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        assert!(!reserve(listener.local_addr().unwrap().port()));
+    }
+}
