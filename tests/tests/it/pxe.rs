@@ -75,6 +75,8 @@ fn bare_machines_join_by_bios_and_uefi_and_unknown_ones_do_not() -> Result<()> {
         eventually("metal2 joined", Duration::from_secs(300), || {
             cluster.fleetctl(&["list-machines", "--no-legend"]).is_ok_and(|text| text.lines().count() == 3)
         })?;
+    } else {
+        must_run::skip(format_args!("{UEFI} is missing"));
     }
     Ok(())
 }

@@ -1,12 +1,12 @@
 //! Machines and a cluster that releases created boot today's image with all their data.
 
-use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use system_tests::{Cluster, Workstation, eventually, ran};
+use test_kit::released;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -21,20 +21,14 @@ fn the_store_of_8b7df3c8_opens_whole_and_its_machines_upgrade() -> Result<()> {
 }
 
 fn opens_whole_and_upgrades(release: &str) -> Result<()> {
-    let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/released");
-    let released = std::env::var_os("RELEASED_DATA").map_or(beside, PathBuf::from).join(release);
-    if !released.exists() {
-        // Nothing can install it: see tests/released/README.md.
-        println!("skipped: {} does not exist", released.display());
-        return Ok(());
-    }
     let expected: Value =
-        serde_json::from_slice(&std::fs::read(released.join("machine-store.expected.json"))?)?;
+        serde_json::from_slice(&std::fs::read(released::file(release, "machine-store.expected.json"))?)?;
     let here = Workstation::new()?;
     let mut tar = Command::new("tar");
     // `elsewhere` is Docker's default port on this workstation, which a test must not contact.
     tar.args(["--zstd", "--strip-components=1", "--exclude=elsewhere", "-xpf"]);
-    ran(tar.arg(released.join("machine-store.tar.zst")).current_dir(here.store()))?.stdout_if_ok("tar")?;
+    ran(tar.arg(released::file(release, "machine-store.tar.zst")).current_dir(here.store()))?.stdout_if_ok("tar")?;
+    released::restore_busybox(release, "machine-store", here.store())?;
 
     for name in ["keeper", "a", "b", "c"] {
         let store = here.store().display().to_string();
@@ -93,12 +87,9 @@ fn swarm_is_whole(here: &Workstation, expected: &Value) -> Result<()> {
 }
 
 fn prints(expected: &Value, command: impl Fn() -> Result<String>) -> Result<()> {
-    let mut last = String::new();
-    let outcome = eventually("the recorded output", TIMEOUT, || {
-        last = command().unwrap_or_else(|error| format!("{error:#}"));
-        *expected == last
-    });
-    outcome.with_context(|| format!("expected {expected}\n     got {last:?}"))
+    eventually("the recorded output", TIMEOUT, || {
+        test_kit::equal!(command().unwrap_or_else(|error| format!("{error:#}")), *expected)
+    })
 }
 
 /// Fields that a later release adds are no fault.

@@ -1,20 +1,17 @@
 //! Data that a release has stored opens whole in this one: images, containers, logs, volumes and networks.
-//!
-//! The data is not part of the repository. It is looked for beside the checkout, or where `RELEASED_DATA` says.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+use test_kit::released;
 
 use crate::engine::{self, Engine};
 
-fn stored(release: &str) -> Option<PathBuf> {
-    let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/released");
-    let all = std::env::var_os("RELEASED_DATA").map_or(beside, PathBuf::from);
-    Some(all.join(release)).filter(|dir| dir.join("engine.tar.zst").exists())
-}
+/// How the digest of the busybox that was recorded begins.
+const RECORDED_BUSYBOX: &str = "3d9f2889d6782537";
 
 #[test]
 fn what_099d3b7_stored_opens_whole() {
@@ -27,18 +24,15 @@ fn what_8b7df3c8_stored_opens_whole() {
 }
 
 fn opens_whole(release: &str) {
-    let Some(stored) = stored(release) else {
-        // Nothing can install it, so this is not a failure anywhere.
-        println!("skipped: no data of release {release} beside the checkout or in RELEASED_DATA");
-        return;
-    };
-    if let Err(reason) = engine::needs(&["nsenter", "sha256sum", "find"]) {
+    if let Err(reason) = engine::needs(&["nsenter", "sha256sum", "find", "busybox"]) {
         return must_run::skip(&reason);
     }
-    let text = std::fs::read(stored.join("engine.expected.json")).expect("it lies beside the archive");
-    let expected: Value = serde_json::from_slice(&text).expect("it is JSON");
     let dir = tempfile::tempdir().expect("a directory");
-    unpack(&stored.join("engine.tar.zst"), dir.path());
+    unpack(&released::file(release, "engine.tar.zst"), dir.path());
+    released::restore_busybox(release, "engine", &dir.path().join("root")).expect("busybox is restored");
+    let text = std::fs::read_to_string(released::file(release, "engine.expected.json")).expect("it is there");
+    let text = text.replace(RECORDED_BUSYBOX, &short_digest(&dir.path().join("root/image/l/0/bin/busybox")));
+    let expected: Value = serde_json::from_str(&text).expect("it is JSON");
     let volumes = |root: &Path| archived(&root.join("volumes"));
     let before = volumes(&dir.path().join("root"));
     let engine = Engine::start_in(dir, Path::new(env!("CARGO_BIN_EXE_engined")), &[], "{}");
@@ -166,7 +160,6 @@ fn container_of(engine: &Engine, name: &str) -> Value {
 }
 
 fn long(text: &str, count: usize) -> String {
-    use sha2::{Digest, Sha256};
     format!("{count} lines, sha256 {}", hex::encode(Sha256::digest(text)))
 }
 
@@ -203,16 +196,16 @@ fn files(engine: &Engine, name: &str) -> Value {
         let text = match kind {
             "d" => format!("folder {rest}"),
             "l" => format!("link {rest} {}", fields[2]),
-            _ => {
-                use sha2::{Digest, Sha256};
-                let bytes = std::fs::read(dir.path().join(path)).expect("it was listed");
-                format!("file {rest} {}", &hex::encode(Sha256::digest(bytes))[..16])
-            }
+            _ => format!("file {rest} {}", short_digest(&dir.path().join(path))),
         };
         found.insert(path.to_owned(), text.into());
     }
     found.insert("links in bin".into(), links.into());
     found.into()
+}
+
+fn short_digest(file: &Path) -> String {
+    hex::encode(Sha256::digest(std::fs::read(file).expect("the file exists")))[..16].to_owned()
 }
 
 fn network_of(engine: &Engine, name: &str) -> Value {

@@ -182,7 +182,7 @@ fn ours_does_what_curl_does() {
     let server = Server::start();
     let reference = Path::new("/usr/bin/curl").exists().then_some("/usr/bin/curl");
     if reference.is_none() {
-        eprintln!("curl is not installed: ours is checked against the table only");
+        must_run::skip("curl is not installed: ours is checked against the table only");
     }
     let mut problems = Vec::new();
     for (words, code, out) in CALLS {

@@ -19,11 +19,12 @@ impl Disk {
         image.as_file().set_len(16 << 20).expect("it is sparse");
         let label = format!("units {}", std::process::id());
         let made = Command::new("mke2fs").args(["-q", "-t", "ext4", "-L", &label]).arg(image.path()).status();
-        let output = Command::new("losetup").args(["-f", "--show"]).arg(image.path()).output().ok()?;
-        if !made.is_ok_and(|status| status.success()) || !output.status.success() {
+        let output = Command::new("losetup").args(["-f", "--show"]).arg(image.path()).output();
+        let is_formatted = made.is_ok_and(|status| status.success());
+        let Some(output) = output.ok().filter(|output| is_formatted && output.status.success()) else {
             must_run::skip("needs mke2fs and a free loop device");
             return None;
-        }
+        };
         let device = PathBuf::from(String::from_utf8_lossy(&output.stdout).trim());
         Some(Self { device, label, _image: image })
     }

@@ -100,7 +100,10 @@ fn the_text_tools_do_what_the_references_do() {
     let mut problems = Vec::new();
     for (program, args) in CALLS {
         let reference = ["/usr/bin", "/bin"].map(|dir| Path::new(dir).join(program));
-        let Some(reference) = reference.iter().find(|path| path.exists()) else { continue };
+        let Some(reference) = reference.iter().find(|path| path.exists()) else {
+            must_run::skip(format_args!("`{program}` is not installed"));
+            continue;
+        };
         let theirs = run(Command::new(reference).args(*args)).expect("the reference runs");
         let ours = run(Command::new(env!("CARGO_BIN_EXE_hostos-userland")).arg(program).args(*args))
             .expect("it runs");
