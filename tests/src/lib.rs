@@ -16,7 +16,6 @@ use std::time::{Duration, Instant};
 
 #[doc(hidden)]
 pub use Outcome as Ran;
-use test_kit::{Observation, Wait};
 use anyhow::{Context, Result, bail};
 pub use config::{Config, data_url};
 pub use console::Console;
@@ -25,6 +24,7 @@ pub use plain::{Plain, Running};
 pub use refusal::{Refusal, bad_config, refusal};
 pub use registry::{Registry, busybox};
 pub use release::Release;
+use test_kit::{Observation, Wait};
 pub use web::Web;
 
 /// A workstation with an empty store. Dropping it removes every machine in the store.

@@ -9,8 +9,8 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use test_kit::free_port;
 use anyhow::{Context, Result, bail, ensure};
+use test_kit::free_port;
 
 use crate::config::Config;
 use crate::release::Release;

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use test_kit::{Daemon, free_port};
 use anyhow::{Context, Result};
+use test_kit::{Daemon, free_port};
 
 use crate::{Workstation, eventually, ran};
 
@@ -45,7 +45,8 @@ impl Registry {
         )?;
         let mut command = Command::new("docker-registry");
         command.arg("serve").arg(config);
-        let process = Daemon::spawn(&mut command).context("no docker-registry: `cargo xtask setup --references`")?;
+        let process =
+            Daemon::spawn(&mut command).context("no docker-registry: `cargo xtask setup --references`")?;
         let registry = Self { _process: process, port, dir };
         eventually("the registry listens", Duration::from_secs(20), || {
             TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok()

@@ -43,7 +43,8 @@ impl User {
         }
         let rmachine = std::env::var_os("RMACHINE_BIN").map(PathBuf::from).or_else(|| installed("rmachine"));
         symlink(reachable(&rmachine.context("no rmachine: set RMACHINE_BIN")?, dir)?, user.rmachine())?;
-        let docker = installed("docker-current").context("no docker-current: `cargo xtask setup --references`")?;
+        let docker =
+            installed("docker-current").context("no docker-current: `cargo xtask setup --references`")?;
         let clients = reachable(docker.canonicalize()?.parent().context("a directory")?, dir)?;
         symlink(clients.join("docker"), user.home.join(".local/bin/docker"))?;
         symlink(clients.join("cli-plugins"), user.home.join(".docker/cli-plugins"))?;

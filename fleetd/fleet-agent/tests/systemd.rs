@@ -153,7 +153,10 @@ async fn until(manager: &mut SystemdManager, unit: &UnitName, load: &str, active
     let expected =
         UnitStatus { load: load.into(), active: active.into(), sub: sub.into(), job: String::new() };
     let expected = [expected];
-    WAIT.until_async(&format!("{unit} is {sub}"), async || equal!(manager.states(std::slice::from_ref(unit)).await.expect("states"), expected)).await;
+    WAIT.until_async(&format!("{unit} is {sub}"), async || {
+        equal!(manager.states(std::slice::from_ref(unit)).await.expect("states"), expected)
+    })
+    .await;
 }
 
 /// Set inside, to the directory of the units.
@@ -197,7 +200,10 @@ fn units_are_run_by_a_real_systemd_over_the_message_bus() {
     with_systemd("units_are_run_by_a_real_systemd_over_the_message_bus", async |units| {
         let new = || SystemdManager::on_bus(&units, std::path::Path::new("/run/dbus/system_bus_socket"));
         // systemd comes to the bus in its own time.
-        WAIT.until_async("systemd is on the bus", async || new().states(&[name("a.service")]).await.map(drop)).await;
+        WAIT.until_async("systemd is on the bus", async || {
+            new().states(&[name("a.service")]).await.map(drop)
+        })
+        .await;
         units_are_run(new).await;
     });
 }

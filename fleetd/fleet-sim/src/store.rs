@@ -24,8 +24,7 @@ impl Store {
             Some(parent) => tempfile::tempdir_in(parent)?,
             None => tempfile::tempdir()?,
         };
-        let ports: Vec<(u16, u16)> =
-            (0..MEMBERS).map(|_| (free_port(), free_port())).collect();
+        let ports: Vec<(u16, u16)> = (0..MEMBERS).map(|_| (free_port(), free_port())).collect();
         let cluster: Vec<String> = ports
             .iter()
             .enumerate()

@@ -8,7 +8,8 @@ use kv_client::{
 use test_kit::Etcd;
 
 async fn connect(etcd: &Etcd) -> Client {
-    let mut config = Config::new(["127.0.0.1:1".to_owned(), etcd.endpoint().replace("127.0.0.1", "localhost")]);
+    let mut config =
+        Config::new(["127.0.0.1:1".to_owned(), etcd.endpoint().replace("127.0.0.1", "localhost")]);
     config.request_timeout = Duration::from_secs(15);
     let client = Client::new(config).expect("good endpoints");
     client.get("is it up?").await.expect("fails over from the dead endpoint");

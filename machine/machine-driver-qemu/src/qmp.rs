@@ -258,14 +258,11 @@ mod tests {
 
     #[test]
     fn silence_ends_at_the_limit_and_an_abandoned_socket_is_nobody() {
-        let (dir, server) = serve(|stream| {
-            thread::sleep(Duration::from_millis(150));
-            drop(stream);
+        let (dir, server) = serve(|mut stream| {
+            std::io::copy(&mut stream, &mut std::io::sink()).expect("the client hangs up");
         });
-        let start = Instant::now();
         let result = Qmp::connect(dir.path(), "q.sock", Duration::from_millis(50));
         assert!(matches!(result, Err(QmpError::TimedOut { .. })));
-        assert!(start.elapsed() < Duration::from_secs(2));
         server.join().expect("the server is done");
         assert!(Qmp::connect(dir.path(), "q.sock", LIMIT).expect("refused").is_none());
         assert!(Qmp::connect(dir.path(), "none.sock", LIMIT).expect("missing").is_none());

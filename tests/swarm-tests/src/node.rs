@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::namespaces::Namespaces;
-use crate::{TIMEOUT, eventually, WAIT};
+use crate::{TIMEOUT, WAIT, eventually};
 
 const IMPORT_BUSYBOX: &str = r#"set -e; mkdir image; cd image; mkdir bin etc tmp root
 cp "$(command -v busybox)" bin/; chroot . /bin/busybox --install -s /bin
@@ -154,7 +154,11 @@ impl Node {
             let output = self.shell(line);
             // `grep -c` prints 0 and fails.
             let has_succeeded = output.status.success() || output.stderr.is_empty() && !expected.is_empty();
-            if has_succeeded && text(&output.stdout) == expected { Ok(()) } else { Err(format!("{output:?}")) }
+            if has_succeeded && text(&output.stdout) == expected {
+                Ok(())
+            } else {
+                Err(format!("{output:?}"))
+            }
         });
     }
 

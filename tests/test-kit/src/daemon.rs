@@ -120,7 +120,8 @@ mod tests {
 
     #[test]
     fn stopping_lets_it_finish() {
-        let mut daemon = script("trap 'exit 3' TERM; echo ready >&2; for i in $(seq 6000); do sleep 0.1; done");
+        let mut daemon =
+            script("trap 'exit 3' TERM; echo ready >&2; for i in $(seq 6000); do sleep 0.1; done");
         daemon.stop(LIMIT);
         assert_eq!(daemon.wait().unwrap().code(), Some(3));
     }

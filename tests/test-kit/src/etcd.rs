@@ -72,7 +72,9 @@ impl Etcd {
     }
 
     fn wait(&self) {
-        eventually("etcd serves", Duration::from_secs(30), || contains(&self.daemon.log(), "ready to serve client requests"));
+        eventually("etcd serves", Duration::from_secs(30), || {
+            contains(&self.daemon.log(), "ready to serve client requests")
+        });
     }
 
     /// Ends it as a power cut would.

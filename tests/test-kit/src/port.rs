@@ -18,7 +18,12 @@ const PORTS: Range<u16> = 12_000..20_000;
 #[must_use]
 pub fn free_port() -> u16 {
     let start = RandomState::new().hash_one(0) as usize % PORTS.len();
-    PORTS.cycle().skip(start).take(PORTS.len()).find(|port| reserve(*port)).expect("one of many ports is free")
+    PORTS
+        .cycle()
+        .skip(start)
+        .take(PORTS.len())
+        .find(|port| reserve(*port))
+        .expect("one of many ports is free")
 }
 
 /// The reservation is an abstract socket: it has one owner in a network namespace, and ends with its process.

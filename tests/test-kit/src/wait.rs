@@ -73,7 +73,8 @@ impl Wait {
     /// Pauses for a fraction of the time waited so far: for polls that take CPU time from what they wait for.
     #[must_use]
     pub const fn backing_off_ms(self, shortest: u64, longest: u64, divisor: u32) -> Self {
-        let (shortest_pause, longest_pause) = (Duration::from_millis(shortest), Duration::from_millis(longest));
+        let (shortest_pause, longest_pause) =
+            (Duration::from_millis(shortest), Duration::from_millis(longest));
         Self { shortest_pause, longest_pause, divisor, ..self }
     }
 
@@ -90,7 +91,11 @@ impl Wait {
     }
 
     /// The same for a test that returns its errors.
-    pub fn try_until<O: Observation>(self, what: &str, mut check: impl FnMut() -> O) -> Result<Duration, Timeout> {
+    pub fn try_until<O: Observation>(
+        self,
+        what: &str,
+        mut check: impl FnMut() -> O,
+    ) -> Result<Duration, Timeout> {
         let began = Instant::now();
         while let Err(seen) = check().verdict() {
             std::thread::sleep(self.pause(what, began.elapsed(), &seen)?);
@@ -105,7 +110,8 @@ impl Wait {
     pub async fn until_async<O: Observation>(self, what: &str, mut check: impl AsyncFnMut() -> O) {
         let began = Instant::now();
         while let Err(seen) = check().await.verdict() {
-            let pause = self.pause(what, began.elapsed(), &seen).unwrap_or_else(|timeout| panic!("{timeout}"));
+            let pause =
+                self.pause(what, began.elapsed(), &seen).unwrap_or_else(|timeout| panic!("{timeout}"));
             tokio::time::sleep(pause).await;
         }
     }

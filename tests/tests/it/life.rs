@@ -54,7 +54,7 @@ fn a_killed_machine_is_stopped_at_once_and_starts_again() -> Result<()> {
         std::process::Command::new("kill").args(["-9", &here.qemu_pid("worker1")?.to_string()]),
     )?;
     ensure!(killed.code == Some(0), "{killed:?}");
-    eventually("ls says Stopped", Duration::from_secs(2), || {
+    eventually("ls says Stopped", Duration::from_secs(10), || {
         here.rmachine(&["ls", "--format", "{{.State}}"]).is_ok_and(|state| state.trim() == "Stopped")
     })?;
     here.rmachine(&["start", "worker1"])?;

@@ -27,7 +27,8 @@ fn opens_whole_and_upgrades(release: &str) -> Result<()> {
     let mut tar = Command::new("tar");
     // `elsewhere` is Docker's default port on this workstation, which a test must not contact.
     tar.args(["--zstd", "--strip-components=1", "--exclude=elsewhere", "-xpf"]);
-    ran(tar.arg(released::file(release, "machine-store.tar.zst")).current_dir(here.store()))?.stdout_if_ok("tar")?;
+    ran(tar.arg(released::file(release, "machine-store.tar.zst")).current_dir(here.store()))?
+        .stdout_if_ok("tar")?;
     released::restore_busybox(release, "machine-store", here.store())?;
 
     for name in ["keeper", "a", "b", "c"] {

@@ -187,6 +187,8 @@ async fn a_new_engine_takes_over_running_and_ended_containers() {
     tokio::time::sleep(Duration::from_millis(400)).await;
     let second = new_runtime(rig.dir.path(), &rig.parent);
     assert_eq!(second.list().unwrap().len(), 3);
+    let has_ended = async || matches!(second.adopt(&ending.id).await, Ok(Adopted::Exited(_)));
+    test_kit::Wait::up_to(Duration::from_secs(30)).until_async("the short one ends", has_ended).await;
     let Adopted::Exited(exit) = second.adopt(&ending.id).await.unwrap() else { panic!("not ended") };
     assert_eq!(exit.code, 9);
     let Adopted::Prepared(prepared) = second.adopt(&waiting.id).await.unwrap() else {

@@ -47,9 +47,9 @@ async fn stats_processes_pause_and_update() {
     let mut stream = container.attach(Streams::OUTPUT).await.unwrap();
     container.start().await.unwrap();
     stream.output.next().await.unwrap();
-    tokio::time::sleep(Duration::from_millis(200)).await;
+    let wait = test_kit::Wait::up_to(Duration::from_secs(30));
+    wait.until_async("it uses the CPU", async || container.stats().unwrap().cpu_total > 1_000_000).await;
     let stats = container.stats().unwrap();
-    assert!(stats.cpu_total > 1_000_000, "{stats:?}");
     assert_eq!((stats.memory_limit, stats.pids_limit), (64 << 20, Some(50)));
     assert!(stats.memory_usage > 0 && stats.pids >= 1);
     assert!(container.pids().unwrap().contains(&container.pid()));
@@ -59,8 +59,7 @@ async fn stats_processes_pause_and_update() {
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert_eq!(container.stats().unwrap().cpu_total, frozen);
     container.unpause().await.unwrap();
-    tokio::time::sleep(Duration::from_millis(100)).await;
-    assert!(container.stats().unwrap().cpu_total > frozen);
+    wait.until_async("it continues", async || container.stats().unwrap().cpu_total > frozen).await;
 
     container.update(&Resources { memory: Some(128 << 20), ..Resources::default() }).unwrap();
     assert_eq!(container.stats().unwrap().memory_limit, 128 << 20);

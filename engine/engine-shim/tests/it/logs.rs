@@ -48,13 +48,17 @@ async fn a_terminals_output_is_logged_as_stdout() {
 #[tokio::test]
 async fn a_log_moved_away_goes_on_in_a_new_file() {
     let Some(rig) = rig() else { return };
-    let mut spec = rig.shell("echo one; sleep 0.3; echo two");
+    let mut spec = rig.shell("trap 'echo two; exit' TERM; echo one; while :; do sleep 0.01; done");
     spec.log = log_to(&rig, 0, 1);
     let container = rig.prepare(&mut spec).await.unwrap();
     container.start().await.unwrap();
-    tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    let is_logged = async || std::fs::read(rig.path("c-json.log")).is_ok_and(|log| !log.is_empty());
+    test_kit::Wait::up_to(std::time::Duration::from_secs(30))
+        .until_async("a line is logged", is_logged)
+        .await;
     std::fs::rename(rig.path("c-json.log"), rig.path("old")).unwrap();
     container.reopen_log().await.unwrap();
+    container.signal(None, libc::SIGTERM).await.unwrap();
     container.wait().await;
     rig.runtime.remove(container.id()).await.unwrap();
     assert_eq!(texts(&rig.path("old"))[0].1, "one\n");

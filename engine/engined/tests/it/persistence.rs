@@ -2,8 +2,8 @@
 
 use std::os::fd::OwnedFd;
 
-use test_kit::equal;
 use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
+use test_kit::equal;
 
 use crate::engine::Engine;
 use crate::killed::set_up;

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use test_kit::{contains, equal};
 use fleet_testbed::eventually;
+use test_kit::{contains, equal};
 
 use crate::world::{LIMIT, World};
 

@@ -10,9 +10,9 @@ mod world;
 use std::io::{BufRead as _, BufReader};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use fleet_testbed::eventually;
+use test_kit::{contains, equal};
 
 use world::{ID, LIMIT, PLAIN, Printed, World, printed};
 
@@ -92,7 +92,7 @@ fn a_units_life_in_fleets_words() {
     // Without a suffix it is a service; what is submitted needs no file.
     std::fs::remove_file(world.dir.path().join("a.service")).expect("removes");
     assert_eq!(world.ok(&["start", "a"]), "Unit a.service launched on 01234567.../10.0.0.1\n");
-    eventually("it runs", LIMIT, || world.ok(&["list-units", "--no-legend"]).contains("running"));
+    eventually("it runs", LIMIT, || contains(&world.ok(&["list-units", "--no-legend"]), "running"));
     assert_eq!(
         world.ok(&["list-units"]),
         "UNIT\t\tMACHINE\t\t\tACTIVE\tSUB\n\
@@ -275,9 +275,9 @@ fn templates_are_scaled() {
     world.ok(&["submit", "w@.service"]);
     world.ok(&["scale", "w@", "3"]);
     let running = || world.supervisor.running().into_iter().collect::<Vec<_>>().join(" ");
-    eventually("three run", LIMIT, || running() == "w@1.service w@2.service w@3.service");
+    eventually("three run", LIMIT, || equal!(running(), "w@1.service w@2.service w@3.service"));
     world.ok(&["scale", "w@", "1"]);
-    eventually("one runs", LIMIT, || running() == "w@1.service");
+    eventually("one runs", LIMIT, || equal!(running(), "w@1.service"));
     assert_eq!(world.ok(&["cat", "w@1"]), "[Service]\nExecStart=/bin/sleep %i\n");
     let refused = world.run(&["start", "w@.service"]);
     assert_eq!(refused.code, Some(1));
@@ -289,16 +289,21 @@ fn templates_are_scaled() {
 fn a_machine_is_drained_and_events_tell_of_it() {
     let Some(world) = World::start() else { return };
     let mut events = world.command(&["events", "-f"]).stdout(Stdio::piped()).spawn().expect("fleetctl runs");
-    let mut lines = BufReader::new(events.stdout.take().expect("a pipe")).lines();
+    let lines = BufReader::new(events.stdout.take().expect("a pipe")).lines();
+    let (sender, printed) = std::sync::mpsc::channel();
+    std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| sender.send(line)));
     // The stream begins when it is answered: until then, events are not seen.
-    let seen = std::thread::spawn(move || {
-        lines.find(|line| line.as_ref().is_ok_and(|line| line.contains(" state set a.service ")))
+    world.write("probe.service", PLAIN);
+    eventually("events are followed", LIMIT, || {
+        world.ok(&["submit", "probe.service"]);
+        world.ok(&["destroy", "probe.service"]);
+        printed.try_iter().any(|line| line.contains(" probe.service"))
     });
-    std::thread::sleep(Duration::from_secs(1));
     world.write("a.service", PLAIN);
     world.ok(&["start", "a.service"]);
-    eventually("the event is printed", LIMIT, || seen.is_finished());
-    assert!(seen.join().expect("no panic").is_some());
+    eventually("the event is printed", LIMIT, || {
+        printed.try_iter().any(|line| line.contains(" state set a.service "))
+    });
     let _ = events.kill();
     let _ = events.wait();
 
@@ -328,8 +333,7 @@ struct Sshd {
 impl Sshd {
     /// Nothing where it is not built, or there is no ssh.
     fn start(dir: &std::path::Path) -> Option<Self> {
-        let test = std::env::current_exe().ok()?;
-        let program = test.parent()?.parent()?.join("hostos-sshd");
+        let program = test_kit::built("hostos-sshd");
         let key = dir.join("key");
         let made =
             Command::new("ssh-keygen").args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(&key).status();

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
-use test_kit::equal;
 use fleet_testbed::{Etcd, Supervisor, eventually, free_port};
+use test_kit::equal;
 
 use crate::world::{LIMIT, PLAIN, Printed, printed};
 

@@ -1,8 +1,8 @@
 //! What becomes of units: failures are reported by the command that caused them, and a new text reaches instances one
 //! after another.
 
-use test_kit::equal;
 use fleet_testbed::eventually;
+use test_kit::equal;
 
 use crate::world::{ID, LIMIT, PLAIN, World};
 

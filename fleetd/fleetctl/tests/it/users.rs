@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use test_kit::{contains, equal};
 use fleet_testbed::{Etcd, eventually, free_port};
+use test_kit::{contains, equal};
 
 const A: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
 const B: &str = "bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb";
@@ -377,8 +377,10 @@ fn units_as_users_write_them_live_and_die() {
     // A third of the web tier has no machine, and says so.
     world.ok(0, &["start", "--no-block", "web@3.service"]);
     eventually("`why` explains the wait", LIMIT, || {
-        contains(&world
-            .ok(0, &["why", "web@3"]), "1 conflicts with web@1.service, 1 conflicts with web@2.service")
+        contains(
+            &world.ok(0, &["why", "web@3"]),
+            "1 conflicts with web@1.service, 1 conflicts with web@2.service",
+        )
     });
     world.ok(0, &["destroy", "web@3.service"]);
 

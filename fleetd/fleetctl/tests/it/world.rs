@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use test_kit::contains;
 use fleet_testbed::{Etcd, Supervisor, eventually};
+use test_kit::contains;
 
 pub(crate) const ID: &str = "0123456789abcdef0123456789abcdef";
 pub(crate) const LIMIT: Duration = Duration::from_secs(20);

@@ -1,8 +1,8 @@
 //! The keys of a newer release are refused and left as they are.
 
-use test_kit::contains;
 use fleet_testbed::eventually;
 use kv_client::{Client, Config};
+use test_kit::contains;
 
 use crate::world::{PLAIN, SOON, World};
 

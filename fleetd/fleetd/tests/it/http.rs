@@ -4,9 +4,9 @@ use std::io::{Read as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixStream;
 
-use test_kit::equal;
 use fleet_testbed::{call, eventually, exchange};
 use serde_json::{Value, json};
+use test_kit::equal;
 
 use crate::world::{PLAIN, SOON, World, options};
 

@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::time::Duration;
 
-use test_kit::{contains, equal};
 use fleet_join::{
     Authority, Identity, JoinError, JoinOrder, JoinToken, Joined, MEMBER_LIFE, MemberRole, Secret,
     SigningRequest,
@@ -11,6 +10,7 @@ use fleet_join::{
 use fleet_testbed::{Answer, eventually, free_port};
 use rustls::pki_types::CertificateRevocationListDer;
 use rustls::pki_types::pem::PemObject as _;
+use test_kit::{contains, equal};
 use time::OffsetDateTime;
 
 use crate::tls::Caller;
@@ -265,8 +265,10 @@ fn a_removed_machine_stays_out_until_it_joins_again() {
     world.machines[1].terminate();
     world.machines[1].start();
     eventually("it is told why it is out", SOON, || {
-        contains(&world.machines[1]
-            .log(), "this machine was removed from the cluster; join it again with a token")
+        contains(
+            &world.machines[1].log(),
+            "this machine was removed from the cluster; join it again with a token",
+        )
     });
     assert_eq!(world.get("/machines")["machines"].as_array().map(Vec::len), Some(1));
 

@@ -3,8 +3,8 @@
 
 use std::time::{Duration, Instant};
 
-use test_kit::equal;
 use fleet_testbed::{Network, What, eventually};
+use test_kit::equal;
 
 use crate::outage::{TAKEN_OVER, assert_calm, assert_fenced, six_units};
 use crate::world::{PLAIN, World};

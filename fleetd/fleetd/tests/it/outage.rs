@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use fleet_testbed::{Deed, What, eventually};
+use test_kit::{contains, equal};
 
 use crate::world::{PLAIN, World};
 
-/// A lost machine's units run elsewhere within this time.
-pub(crate) const TAKEN_OVER: Duration = Duration::from_secs(10);
+/// For a lost machine's units to run elsewhere: several times its lease.
+pub(crate) const TAKEN_OVER: Duration = Duration::from_secs(30);
 
 pub(crate) fn six_units(world: &World) -> BTreeSet<String> {
     let units: BTreeSet<String> = (1..=6).map(|n| format!("u{n}.service")).collect();
@@ -176,7 +176,7 @@ fn a_service_that_is_stopped_takes_its_units_along_and_one_that_restarts_does_no
     assert!(world.machines[1].supervisor.running().is_empty(), "they stopped before the daemon ended");
     let left = world.get("/machines")["machines"].as_array().map(Vec::len);
     assert_eq!(left, Some(1), "nobody waits for the lease of a machine that took its leave");
-    eventually("they run elsewhere", TAKEN_OVER, || world.machines[0].supervisor.running() == units);
+    eventually("they run elsewhere", TAKEN_OVER, || equal!(world.machines[0].supervisor.running(), units));
     let last_stop =
         |deeds: Vec<Deed>| deeds.into_iter().rfind(|it| it.what == What::Stopped).expect("a stop").at;
     let stopped = last_stop(world.machines[1].deeds_since(began));
@@ -187,8 +187,7 @@ fn a_service_that_is_stopped_takes_its_units_along_and_one_that_restarts_does_no
 #[test]
 fn a_machine_that_has_anothers_id_runs_nothing() {
     let Some(mut world) = World::start(1) else { return };
-    if !Command::new("unshare").args(["-m", "true"]).status().is_ok_and(|it| it.success()) {
-        fleet_testbed::skip("mount namespaces need root");
+    if !test_kit::can_unshare(&["-m"]) {
         return;
     }
     world.put("a.service", PLAIN, "launched");
@@ -209,7 +208,7 @@ fn a_machine_that_has_anothers_id_runs_nothing() {
     assert_eq!(world.runners("a.service"), [0]);
     // When the first is gone for good, the id is free.
     world.machines[0].kill();
-    eventually("the other takes its place", TAKEN_OVER * 2, || world.runners("a.service") == [0, 1]);
+    eventually("the other takes its place", TAKEN_OVER * 2, || equal!(world.runners("a.service"), [0, 1]));
 }
 
 #[test]
@@ -222,10 +221,10 @@ fn a_daemon_that_reloads_keeps_its_units_and_tells_its_new_metadata() {
     std::fs::write(machine.dir.join("fleet.conf"), "metadata=\"zone=a\"\n").expect("writes");
     machine.hang_up();
     let zone = || world.get("/machines")["machines"][0]["metadata"]["zone"].clone();
-    eventually("it tells its new metadata", TAKEN_OVER, || zone() == "a");
+    eventually("it tells its new metadata", TAKEN_OVER, || equal!(zone(), "a"));
     std::fs::write(machine.dir.join("fleet.conf"), "nonsense\n").expect("writes");
     machine.hang_up();
-    eventually("it refuses nonsense", TAKEN_OVER, || machine.log().contains("is not `key = value`"));
+    eventually("it refuses nonsense", TAKEN_OVER, || contains(&machine.log(), "is not `key = value`"));
     assert_eq!(zone(), "a");
     assert_calm(&world, began);
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use test_kit::equal;
 use fleet_testbed::{What, eventually};
+use test_kit::equal;
 
 use crate::world::{Machine, PLAIN, SOON, World};
 
@@ -56,7 +56,9 @@ fn target_states_are_applied_in_both_directions() {
     eventually("its failure is told", SOON, || world.state_is("a.service", "m1", "failed"));
     assert_eq!(world.get("/units/a.service")["currentState"], "launched");
     world.set_target("a.service", "loaded");
-    eventually("it is loaded again", SOON, || equal!(world.get("/units/a.service")["currentState"], "loaded"));
+    eventually("it is loaded again", SOON, || {
+        equal!(world.get("/units/a.service")["currentState"], "loaded")
+    });
     world.set_target("a.service", "launched");
     eventually("it runs again", SOON, || supervisor.running().contains("a.service"));
 

@@ -3,8 +3,8 @@
 use std::process::Command;
 use std::time::Duration;
 
-use test_kit::equal;
 use fleet_testbed::{Network, call, command_behind, eventually};
+use test_kit::equal;
 
 use crate::world::{Machine, PLAIN, World};
 

@@ -14,9 +14,17 @@ use test_kit::Authority;
 use crate::world::{PLAIN, SOON, World, options};
 
 /// What a client of that name gets; nothing when the handshake is refused.
-fn call(authority: &Authority, client: &str, port: u16, method: &str, path: &str, body: &str) -> Option<Answer> {
+fn call(
+    authority: &Authority,
+    client: &str,
+    port: u16,
+    method: &str,
+    path: &str,
+    body: &str,
+) -> Option<Answer> {
     let file = |name: &str| authority.dir().join(name);
-    let own = (!client.is_empty()).then(|| (file(&format!("{client}.pem")), file(&format!("{client}-key.pem"))));
+    let own =
+        (!client.is_empty()).then(|| (file(&format!("{client}.pem")), file(&format!("{client}-key.pem"))));
     Caller { ca: file("ca.pem"), own }.try_call(port, method, path, body)
 }
 
@@ -120,7 +128,10 @@ fn world(authority: &Authority, ports: &[u16]) -> Option<World> {
 #[test]
 fn a_certificate_decides_what_its_holder_may_do() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let (ours, theirs) = (Authority::new(&dir.path().join("ours"), "ours"), Authority::new(&dir.path().join("theirs"), "theirs"));
+    let (ours, theirs) = (
+        Authority::new(&dir.path().join("ours"), "ours"),
+        Authority::new(&dir.path().join("theirs"), "theirs"),
+    );
     let port = free_port();
     let Some(_world) = world(&ours, &[port]) else { return };
     ours.issue("admin", "", "127.0.0.1");

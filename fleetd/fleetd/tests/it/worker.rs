@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use test_kit::equal;
 use fleet_join::{Authority, Identity, Joined, MEMBER_LIFE, MemberRole, SigningRequest};
 use fleet_testbed::{Etcd, eventually, free_port};
 use serde_json::json;
+use test_kit::equal;
 use time::OffsetDateTime;
 
 use crate::join::{first_manager, join, settings, token};

@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 
 use fleet_testbed::{Answer, Deed, Etcd, Network, Supervisor, call, command_behind, eventually};
 use serde_json::{Value, json};
+use test_kit::equal;
 
 /// Longest time for what takes one look of scheduler and agent; these machines are slow and shared.
-pub(crate) const SOON: Duration = Duration::from_secs(10);
+pub(crate) const SOON: Duration = Duration::from_secs(30);
 /// A unit that runs until it is stopped.
 pub(crate) const PLAIN: &str = "[Service]\nExecStart=/bin/sleep infinity\n";
 
@@ -120,7 +121,7 @@ impl World {
 
     /// Waits until exactly one machine runs the unit, and returns which.
     pub(crate) fn runner(&self, unit: &str) -> usize {
-        eventually(&format!("{unit} runs on one machine"), SOON, || self.runners(unit).len() == 1);
+        eventually(&format!("{unit} runs on one machine"), SOON, || equal!(self.runners(unit).len(), 1));
         self.runners(unit)[0]
     }
 

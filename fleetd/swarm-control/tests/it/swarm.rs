@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use test_kit::Wait;
 use fleet_testbed::Etcd;
 use http_body_util::BodyExt;
 use kv_client::Client;
@@ -14,6 +13,7 @@ use swarm_api::{ManagerStatus, NodeRole, TaskStatus};
 use swarm_control::{Body, BoxFuture, Control, Fleet, Host, Leader, Result};
 use swarm_core::State;
 use swarm_store::MachineStore;
+use test_kit::Wait;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 

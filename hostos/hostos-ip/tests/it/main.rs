@@ -1,7 +1,10 @@
 //! iproute2's `ip` and ours, asked the same in the same network namespace. They need root, `unshare`
 //! and iproute2, and say so otherwise.
 
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use test_kit::{can_unshare, eventually, has};
 
 /// A network with a pair, a bridge, another pair, addresses of both families, routes and neighbours.
 const SETUP: &str = "\
@@ -29,8 +32,11 @@ ip route add 203.0.113.9 dev host0 proto static scope link mtu 1300
 ip route add default via fd00:1::1 dev host0 metric 1024
 ip neigh add 10.1.2.9 lladdr 02:00:00:00:00:09 dev host0 nud permanent
 ip neigh add fd00:1::9 lladdr 02:00:00:00:00:0a dev host0 nud permanent router
-sleep 2
-for _ in 1 2 3 4 5 6 7 8 9 10; do ip addr | grep -q tentative || break; sleep 0.5; done
+# Links come up, and their link-local addresses are checked, a second or two later.
+for round in $(seq 300); do
+  [ $(ip -br link | grep -c ' UP ') = 5 ] && [ $(ip -6 route show table local | grep -c '^local fe80') = 5 ] && break
+  sleep 0.1
+done
 ";
 
 const CALLS: &[&str] = &[
@@ -94,10 +100,7 @@ fn seconds_rounded(text: &str) -> String {
 #[test]
 fn ours_shows_what_iproute_shows() {
     let ours = env!("CARGO_BIN_EXE_hostos-ip");
-    let able =
-        Command::new("unshare").args(["-n", "ip", "-V"]).output().is_ok_and(|out| out.status.success());
-    if !able {
-        must_run::skip("needs root, unshare and iproute2");
+    if !(has("ip") && can_unshare(&["-n"])) {
         return;
     }
     let mut script = String::from(SETUP);
@@ -176,18 +179,46 @@ route add default via fd00::1 dev one
 
 #[test]
 fn ours_changes_what_iproute_changes() {
-    if !Command::new("unshare").args(["-n", "ip", "-V"]).output().is_ok_and(|out| out.status.success()) {
-        return must_run::skip("needs root, unshare and iproute2");
+    if !(has("ip") && can_unshare(&["-n"])) {
+        return;
     }
-    let outcome = |program: &str| {
+    // The shell holds its namespace until its input is closed.
+    let change = |program: &str| {
         let changes: String =
             CHANGES.lines().map(|line| format!("{program} {line}; echo {line}: $?\n")).collect();
-        // The kernel passes changes of carrier on to links and routes once a second.
-        let script = changes + "sleep 2; ip addr; ip route show table all; ip -6 route";
-        let output = Command::new("unshare").args(["-n", "sh", "-c", &script]).output().expect("it runs");
-        // Which of the two it shows depends on when it last did.
-        String::from_utf8_lossy(&output.stdout).replace("LOWERLAYERDOWN", "DOWN")
+        let mut command = Command::new("unshare");
+        command.args(["-n", "sh", "-c", &(changes + "exec >&-; read -r line")]);
+        let mut shell = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()
+            .expect("it runs");
+        let codes = std::io::read_to_string(shell.stdout.take().expect("it is piped")).expect("text");
+        (shell, codes)
     };
-    let (ours, theirs) = (outcome(env!("CARGO_BIN_EXE_hostos-ip")), outcome("ip"));
-    assert!(ours == theirs && ours.contains("default via 10.1.0.8"), "{ours}\n--- iproute2\n{theirs}");
+    let state = |shell: &Child| {
+        let mut command = Command::new("nsenter");
+        command.args([
+            "-t",
+            &shell.id().to_string(),
+            "-n",
+            "sh",
+            "-c",
+            "ip addr; ip route show table all; ip -6 route",
+        ]);
+        // Which of the two the kernel shows depends on when it last updated the link.
+        String::from_utf8_lossy(&command.output().expect("it runs").stdout).replace("LOWERLAYERDOWN", "DOWN")
+    };
+    let ((ours, our_codes), (theirs, their_codes)) = (change(env!("CARGO_BIN_EXE_hostos-ip")), change("ip"));
+    assert_eq!(our_codes, their_codes);
+    // The kernel passes changes of carrier on to links and routes once a second.
+    eventually("both namespaces are alike", Duration::from_secs(30), || {
+        let (ours, theirs) = (state(&ours), state(&theirs));
+        let are_alike = ours == theirs && ours.contains("default via 10.1.0.8");
+        if are_alike { Ok(()) } else { Err(format!("{ours}\n--- iproute2\n{theirs}")) }
+    });
+    for mut shell in [ours, theirs] {
+        shell.wait().expect("it ends");
+    }
 }

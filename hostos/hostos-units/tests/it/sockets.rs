@@ -40,8 +40,7 @@ fn a_bare_port_is_open_where_there_is_no_ipv6() {
     let outer = World::with_directory(&cgroup.path().join("none"), &[]);
     let below = cgroup.path().join("inner");
     std::fs::create_dir_all(below.join("units")).expect("a directory");
-    let port =
-        test_kit::free_port();
+    let port = test_kit::free_port();
     std::fs::write(
         below.join("units/greeter.socket"),
         format!("[Socket]\nListenStream={port}\nAccept=yes\n"),

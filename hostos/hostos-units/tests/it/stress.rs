@@ -3,9 +3,10 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
+use test_kit::equal;
 use units_api::{Client, Method};
 
-use crate::world::World;
+use crate::world::{WAIT, World};
 
 fn children(pid: u32) -> usize {
     let text = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap_or_default();
@@ -29,11 +30,7 @@ fn ten_thousand_orphans_are_reaped() {
     );
     let start = Instant::now();
     assert_eq!(world.systemctl(&["start", "o.service"]).0, 0);
-    let deadline = Instant::now() + Duration::from_secs(10);
-    while children(world.pid()) > 0 && Instant::now() < deadline {
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    assert_eq!(children(world.pid()), 0, "no zombie is left");
+    WAIT.until("no zombie is left", || equal!(children(world.pid()), 0));
     assert_eq!(world.property("o.service", "Result"), "success");
     eprintln!(
         "10,000 orphans in {:?}, private memory {} KiB",
@@ -84,10 +81,7 @@ fn a_stuck_service_does_not_hold_up_the_end() {
     assert_eq!(world.systemctl(&["start", "stuck", "forker"]).0, 0);
     let start = Instant::now();
     assert_eq!(world.systemctl(&["poweroff"]).0, 0);
-    while !world.has_ended() {
-        assert!(start.elapsed() < Duration::from_secs(12), "the deadline of 10 s has passed");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    WAIT.until("the deadline of 10 s ends it, long before the service's own 90 s", || world.has_ended());
     let left = fs::read_to_string(world.cgroup().join("cgroup.events")).unwrap_or_default();
     assert!(left.contains("populated 0"), "{left}");
     eprintln!("ended after {:?}", start.elapsed());

@@ -2,12 +2,12 @@
 
 use std::{process::Command, sync::Arc};
 
-use test_kit::contains;
 use kv_client::{Tls, Trust, fetch::fetch};
 use rustls::{
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
     sign::{CertifiedKey, SingleCertAndKey},
 };
+use test_kit::contains;
 
 use crate::{
     process::{KVD, Layout, Member, eventually, has, serves},

@@ -43,7 +43,9 @@ fn a_killed_leader_loses_nothing_and_comes_back() {
     let leader = members.iter().position(leads).expect("one leads");
     members[leader].kill();
     let other = members[(leader + 1) % 3].client.clone();
-    eventually("writes go on", Duration::from_secs(20), || equal!(text(&other, &["put", "after", "kill"]), "OK\n"));
+    eventually("writes go on", Duration::from_secs(20), || {
+        equal!(text(&other, &["put", "after", "kill"]), "OK\n")
+    });
     members[leader].restart();
     let back = members[leader].client.clone();
     serves(&back);
@@ -68,7 +70,9 @@ fn a_killed_leader_is_replaced_before_its_lease_ends() {
     members[leader].kill();
     let other = members[(leader + 1) % 3].client.clone();
     // Of a leader that is only silent they would be sure after ten seconds at the earliest.
-    eventually("writes go on", Duration::from_secs(9), || equal!(text(&other, &["put", "after", "kill"]), "OK\n"));
+    eventually("writes go on", Duration::from_secs(9), || {
+        equal!(text(&other, &["put", "after", "kill"]), "OK\n")
+    });
 }
 
 #[test]
@@ -102,7 +106,9 @@ fn a_member_joins_learns_and_votes_and_another_leaves() {
         text(&one.client, &["member", "list"]).lines().count() == 1
             && text(&one.client, &["put", "k", "w"]) == "OK\n"
     });
-    eventually("the removed member exits with 0", Duration::from_secs(30), || equal!(two.exit_code(), Some(0)));
+    eventually("the removed member exits with 0", Duration::from_secs(30), || {
+        equal!(two.exit_code(), Some(0))
+    });
 }
 
 #[test]
@@ -123,7 +129,9 @@ fn the_leader_follows_a_member_to_its_new_peer_urls() {
     assert!(text(&other, &["member", "update", id.expect("listed"), &urls]).contains("updated"));
     members[moving].kill();
     let moved = Member::start(KVD, &Layout { peer, ..layout.clone() }, &[]);
-    eventually("it is written to", Duration::from_secs(30), || equal!(text(&other, &["put", "k", "v"]), "OK\n"));
+    eventually("it is written to", Duration::from_secs(30), || {
+        equal!(text(&other, &["put", "k", "v"]), "OK\n")
+    });
     eventually("it catches up", Duration::from_secs(30), || {
         equal!(text(&moved.client, &["get", "k", "--consistency=s"]), "k\nv\n")
     });

@@ -2,8 +2,8 @@
 
 use std::{path::Path, time::Duration};
 
-use test_kit::contains;
 use kv_client::{Client, Config, ErrorKind, Txn, compare, op};
+use test_kit::contains;
 
 use crate::{
     cluster::{leads, text, three},

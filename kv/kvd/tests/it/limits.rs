@@ -2,9 +2,9 @@
 
 use std::{net::TcpStream, path::Path};
 
-use test_kit::{contains, equal};
 use kv_api::etcdserverpb::{RequestOp, TxnRequest, kv_client::KvClient, request_op::Request};
 use kv_client::{Client, Config, op};
+use test_kit::{contains, equal};
 
 use crate::{
     cluster::{text, three},
@@ -51,7 +51,9 @@ fn deep_requests_succeed_or_are_refused_on_every_member() {
     }
     members.iter_mut().for_each(Member::restart);
     for member in &members {
-        eventually("it serves", TIMEOUT, || equal!(text(&member.client, &["--user=root:r", "get", "k"]), "k\nv\n"));
+        eventually("it serves", TIMEOUT, || {
+            equal!(text(&member.client, &["--user=root:r", "get", "k"]), "k\nv\n")
+        });
     }
 }
 

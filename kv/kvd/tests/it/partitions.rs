@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use test_kit::{contains, equal};
 use kv_client::{Client, Config, pb};
 use pb::{WatchCreateRequest, WatchRequest, watch_client::WatchClient, watch_request::RequestUnion};
+use test_kit::{contains, equal};
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request};
@@ -68,7 +68,10 @@ fn learns(program: &str) {
         assert!(refused.contains("etcdserver: rpc not supported for learner"), "{command:?}: {refused}");
     }
     eventually("it is promoted", TIMEOUT, || {
-        contains(&text(&one.client, &["member", "promote", &id(&one.client, "second")]), "promoted in cluster")
+        contains(
+            &text(&one.client, &["member", "promote", &id(&one.client, "second")]),
+            "promoted in cluster",
+        )
     });
     eventually("it serves everything then", TIMEOUT, || equal!(text(&two.client, &["get", "k"]), "k\nv\n"));
 }

@@ -145,7 +145,9 @@ fn a_grpc_proxy_limits_messages_and_follows_the_members() {
     text(&members[0].client, &["put", "large", &large]);
     assert!(text(&proxy, &["get", "large"]).contains("received message larger than max"));
     members[0].kill();
-    eventually("it uses a member it was not given", TIMEOUT, || equal!(text(&proxy, &["put", "k", "v"]), "OK\n"));
+    eventually("it uses a member it was not given", TIMEOUT, || {
+        equal!(text(&proxy, &["put", "k", "v"]), "OK\n")
+    });
     assert!(curl(&proxy, "/proxy/metrics", &[]).contains("process_resident_memory_bytes"));
     assert!(curl(&proxy, "/debug/pprof/", &[]).ends_with("404"));
 }

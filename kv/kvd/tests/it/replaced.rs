@@ -63,7 +63,10 @@ fn a_member_without_its_data_is_refused_until_it_is_replaced() {
     assert!(removed.contains("removed from cluster"), "{removed}");
     assert!(members[2].error_output().contains("was removed from the cluster"));
     eventually("it is added", Duration::from_secs(30), || {
-        contains(&text(&one, &["member", "add", "c", &format!("--peer-urls={}", layouts[2].peer)]), "added to cluster")
+        contains(
+            &text(&one, &["member", "add", "c", &format!("--peer-urls={}", layouts[2].peer)]),
+            "added to cluster",
+        )
     });
     assert!(members[2].error_output().contains("--initial-cluster-state=existing"));
     let cluster = layouts.iter().map(|p| format!("{}={}", p.name, p.peer)).collect::<Vec<_>>().join(",");

@@ -110,7 +110,9 @@ fn members_restored_from_different_snapshots_are_found_out() {
     };
     let (mut equal, mut unequal) = (pair("equal", [&good, &good]), pair("unequal", [&good, &bad]));
     for member in &unequal {
-        eventually("reads fail", TIMEOUT, || contains(&text(&member.client, &["get", "k"]), "corrupt cluster"));
+        eventually("reads fail", TIMEOUT, || {
+            contains(&text(&member.client, &["get", "k"]), "corrupt cluster")
+        });
     }
     assert!(text(&unequal[0].client, &["alarm", "list"]).contains("CORRUPT"));
     assert!(unequal[1].error_output().contains("found data inconsistency with peers"));

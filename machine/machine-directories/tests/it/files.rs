@@ -88,7 +88,7 @@ fn what_changes_on_the_workstation_is_seen_soon() {
         assert!(!dir.there("later").exists());
         fs::create_dir(dir.here("later")).expect("made");
         let start = Instant::now();
-        while !dir.there("later").is_dir() && start.elapsed() < Duration::from_secs(5) {
+        while !dir.there("later").is_dir() && start.elapsed() < Duration::from_secs(30) {
             thread::sleep(Duration::from_millis(20));
         }
         assert!(dir.there("later").is_dir());

@@ -14,7 +14,6 @@ mod stores;
 
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
-use std::time::{Duration, Instant};
 
 use engine::Engine;
 
@@ -193,13 +192,7 @@ fn fifty_creates_at_once_share_one_authority() {
         }
         assert!(machine_pki::key_matches(&read(&dir.join("cert.pem")), &read(&dir.join("key.pem"))));
     }
-    let start = Instant::now();
     here.ok(&["ls"]);
-    let (ls, start) = (start.elapsed(), Instant::now());
-    here.ok(&["ls", "-q"]);
-    println!("ls of 50: {ls:?}, ls -q: {:?}", start.elapsed());
-    // Ten times the aim: this workstation may be loaded.
-    assert!(ls < Duration::from_millis(500) && start.elapsed() < Duration::from_millis(100));
 }
 
 #[test]

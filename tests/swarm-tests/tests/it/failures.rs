@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use test_kit::equal;
 use swarm_tests::{Lab, Node, eventually};
+use test_kit::equal;
 
 const CONTAINERS: &str = "docker ps --format '{{.Names}}'";
 const TASKS: &str = "docker service ps web --no-trunc -f desired-state=running --format '{{.Name}}.{{.ID}}'";

@@ -5,8 +5,8 @@ use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
-use test_kit::contains;
 use swarm_tests::{Lab, Node, eventually, inside};
+use test_kit::contains;
 
 /// Creates a service whose tasks serve their host name, `NAME-SLOT`, on port 80 after `$DELAY` seconds.
 fn web(manager: &Node, name: &str, options: &str) {

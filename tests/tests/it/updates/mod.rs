@@ -106,11 +106,12 @@ fn read_log(path: &Path) -> String {
 
 /// Waits until the text that `read` returns has a line with all these parts; `$` stands for the line's end.
 fn wait_for_line(parts: &[&str], read: impl Fn() -> String) -> Result<()> {
-    let took = test_kit::Wait::up_to(TIMEOUT).every_ms(200).try_until(&format!("a line with {parts:?}"), || {
-        let text = read();
-        let is_it = |line: &str| parts.iter().all(|part| format!("{}$", line.trim_end()).contains(part));
-        if text.lines().any(is_it) { Ok(()) } else { Err(text) }
-    })?;
+    let took =
+        test_kit::Wait::up_to(TIMEOUT).every_ms(200).try_until(&format!("a line with {parts:?}"), || {
+            let text = read();
+            let is_it = |line: &str| parts.iter().all(|part| format!("{}$", line.trim_end()).contains(part));
+            if text.lines().any(is_it) { Ok(()) } else { Err(text) }
+        })?;
     println!("{:6.1} s until {parts:?}", took.as_secs_f64());
     Ok(())
 }

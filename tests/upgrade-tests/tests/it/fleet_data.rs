@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::process::Command;
 
-use test_kit::equal;
 use fleet_testbed::eventually;
 use serde_json::{Value, json};
+use test_kit::equal;
 use upgrade_tests::{Machine, TIMEOUT, current_build, isolate, released_by, store_member};
 
 #[test]

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use test_kit::equal;
 use fleet_testbed::{call, eventually};
 use kv_client::{Client, Config};
 use serde_json::json;
+use test_kit::equal;
 use upgrade_tests::{Machine, TIMEOUT, client_url, current_build, isolate, store_member};
 
 const UNITS: usize = 6;
