@@ -15,13 +15,13 @@ pub(crate) struct Cli {
     /// Configuration file
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Set one key of the configuration; goes before file and environment
+    /// Set one key of the configuration; overrides file and environment
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub(crate) set: Vec<String>,
     /// Endpoints of the key-value store, separated by commas
     #[arg(long, value_name = "URLS")]
     pub(crate) etcd_servers: Option<String>,
-    /// Where the engine is met for swarm mode [default: /run/docker/swarm]
+    /// Directory of the sockets shared with the engine for swarm mode [default: /run/docker/swarm]
     #[arg(long, value_name = "DIR", env = "FLEET_SWARM_DIRECTORY")]
     pub(crate) swarm_directory: Option<PathBuf>,
     /// Refuse units that workers submit, also while there are no secrets

@@ -42,7 +42,7 @@ pub(crate) enum Discovery {
 impl Tokens {
     pub(crate) async fn create(&self) -> Result<String> {
         if let Some(service) = self.service() {
-            return Source::new_token(&service).await.with_context(|| format!("{service} made no token"));
+            return Source::new_token(&service).await.with_context(|| format!("{service} created no token"));
         }
         let token = format!("{:032x}", rand::random::<u128>());
         let path = directory(&token)?;

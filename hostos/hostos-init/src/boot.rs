@@ -226,7 +226,7 @@ fn refused(reporter: &Reporter, state: &State, error: &ConfigError) -> Failure {
     if let ConfigError::Apply(ApplyError::KernelArguments { wanted, arguments }) = error {
         return kernel_arguments::request(reporter, state, arguments, wanted);
     }
-    let hint = "correct the config and make the machine again; `hostos ignition validate FILE` checks it";
+    let hint = "correct the config and create the machine again; `hostos ignition validate FILE` checks it";
     failure(Stage::Ignition, error, hint)
 }
 

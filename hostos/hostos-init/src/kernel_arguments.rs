@@ -46,7 +46,7 @@ pub(crate) fn request(
     if Path::new(REQUESTED).exists() {
         return failure(
             "the config wants other kernelArguments than this kernel runs with, and restarting did not bring them: \
-             whatever starts this machine has to be told"
+             whatever starts this machine must pass them"
                 .to_owned(),
         );
     }

@@ -19,7 +19,7 @@ const FIRST_ADDRESS: Duration = Duration::from_secs(45);
 pub(crate) enum Need {
     /// The machine's config is still to be fetched.
     Required,
-    /// The units start all the same, and the links go on trying: a switch may come back after the machines.
+    /// The units start all the same, and the links keep trying: a switch may come back after the machines.
     Wanted,
 }
 
@@ -63,7 +63,7 @@ async fn start(
     match network.wait_online(FIRST_ADDRESS).await {
         Err(error) if need == Need::Wanted => {
             let why = error_causes::with_causes(&error);
-            reporter.warn(format!("no network yet: {why}; the units start, and the links go on trying"));
+            reporter.warn(format!("no network yet: {why}; the units start, and the links keep trying"));
             Ok(network)
         }
         Err(error) => Err(error),

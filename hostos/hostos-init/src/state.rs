@@ -32,7 +32,7 @@ impl StateError {
                 "the disk is unchanged; boot a newer release with `rmachine upgrade`"
             }
             Self::Disk(DiskError::Own(_)) => "",
-            _ => "give the machine a blank disk, or one that rmachine made, and start it again",
+            _ => "give the machine a blank disk, or one that rmachine created, and start it again",
         }
     }
 }

@@ -175,7 +175,7 @@ fn check_room(dir: &Path, needed: u64) -> Result<()> {
     let free = filesystem.blocks_available() * filesystem.fragment_size();
     ensure!(
         free >= needed,
-        "the download needs {} MiB below /var, and {} are free; make room there",
+        "the download needs {} MiB below /var, and {} are free; free some space there",
         needed >> 20,
         free >> 20
     );

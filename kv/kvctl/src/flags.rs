@@ -22,7 +22,7 @@ pub(crate) use errors::{GRANT, REVOKE, ended};
 // Below a command's own flags. They are short, so that each stands in one line.
 #[command(next_help_heading = "Global options, also as ETCDCTL_ENDPOINTS and so on")]
 pub(crate) struct Args {
-    /// gRPC endpoints, by commas
+    /// Comma-separated gRPC endpoints
     #[arg(long, global = true, env = "ETCDCTL_ENDPOINTS", hide_env = true, value_name = "URLS")]
     #[arg(value_delimiter = ',', default_value = "127.0.0.1:2379", hide_default_value = true)]
     endpoints: Vec<String>,
@@ -49,11 +49,11 @@ pub(crate) struct Args {
     #[arg(long, global = true, env = "ETCDCTL_DIAL_TIMEOUT", hide_env = true, value_name = "TIME")]
     #[arg(default_value = "2s", value_parser = go_duration::parse)]
     dial_timeout: Duration,
-    /// Limit of a command that does not wait
+    /// Timeout of a short command
     #[arg(long, global = true, env = "ETCDCTL_COMMAND_TIMEOUT", hide_env = true, value_name = "TIME")]
     #[arg(default_value = "5s", value_parser = go_duration::parse, hide_default_value = true)]
     command_timeout: Duration,
-    /// Authority of the server's certificate
+    /// CA of the server's certificate
     #[arg(long, global = true, env = "ETCDCTL_CACERT", hide_env = true, value_name = "FILE")]
     pub(crate) cacert: Option<PathBuf>,
     /// TLS client certificate
@@ -109,7 +109,7 @@ pub(crate) enum Command {
     },
     /// Watch events on keys or prefixes
     Watch(Watch),
-    /// Forget history before a revision
+    /// Compact the history before a revision
     Compaction {
         #[arg(value_name = "REVISION")]
         args: Vec<String>,
@@ -129,7 +129,7 @@ pub(crate) enum Command {
     /// Alarm related commands
     #[command(subcommand)]
     Alarm(Alarm),
-    /// Nothing to do: space is used again by itself
+    /// Not needed: free space is reused automatically
     Defrag {
         #[arg(hide = true)]
         args: Vec<String>,
@@ -152,7 +152,7 @@ pub(crate) enum Command {
     /// Acquire a named lock; run a command under it
     Lock {
         name: Option<String>,
-        /// Seconds until the lock ends without us
+        /// Seconds until the lock expires if kvctl dies
         #[arg(long, default_value_t = 10)]
         ttl: u64,
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -178,7 +178,7 @@ pub(crate) enum Command {
     Role(Role),
     /// Copy keys and their changes to another cluster, until interrupted
     MakeMirror(MakeMirror),
-    /// Check what a cluster carries
+    /// Check a cluster's performance
     #[command(subcommand)]
     Check(Check),
     /// Print the version
@@ -254,7 +254,7 @@ pub(crate) enum Role {
     Get { name: String },
     /// List all roles
     List,
-    /// Permit keys to a role
+    /// Grant a permission to a role
     GrantPermission {
         name: String,
         /// read, write or readwrite
@@ -262,7 +262,7 @@ pub(crate) enum Role {
         #[command(flatten)]
         keys: Keys,
     },
-    /// Take a permission back
+    /// Revoke a permission from a role
     RevokePermission {
         name: String,
         #[command(flatten)]
@@ -319,7 +319,7 @@ pub(crate) struct Get {
     /// ASCEND or DESCEND
     #[arg(long, default_value = "")]
     pub(crate) order: String,
-    /// Most keys
+    /// Maximum number of keys
     #[arg(long, default_value_t = 0)]
     pub(crate) limit: i64,
     /// At this revision
@@ -362,7 +362,7 @@ pub(crate) struct Watch {
     /// Return the previous pairs
     #[arg(long)]
     pub(crate) prev_kv: bool,
-    /// Report now and then that nothing was missed
+    /// Request periodic progress notifications
     #[arg(long)]
     pub(crate) progress_notify: bool,
     /// Run this command for each event, which it finds in ETCD_WATCH_* variables
@@ -445,7 +445,7 @@ pub(crate) enum Member {
         #[arg(long, default_value = "")]
         peer_urls: String,
     },
-    /// Let a learner vote
+    /// Promote a learner to a voting member
     Promote {
         #[arg(value_name = "MEMBER")]
         args: Vec<String>,
@@ -513,7 +513,7 @@ pub(crate) enum Snapshot {
         #[arg(value_name = "FILE")]
         args: Vec<String>,
     },
-    /// Make a data directory for kvd from a snapshot
+    /// Create a data directory for kvd from a snapshot
     Restore(Restore),
 }
 

@@ -40,7 +40,7 @@ pub(crate) struct MakeMirror {
     /// Copy changes from this revision on, and not what was there before
     #[arg(long, default_value_t = 0)]
     rev: i64,
-    /// Most changes in one transaction
+    /// Maximum number of changes in a transaction
     #[arg(long, default_value_t = 128, value_parser = clap::value_parser!(u32).range(1..))]
     max_txn_ops: u32,
     /// Certificate to show to the other cluster
@@ -59,7 +59,7 @@ pub(crate) struct MakeMirror {
     /// NAME or NAME:PASSWORD at the other cluster
     #[arg(long)]
     dest_user: Option<String>,
-    /// Of that user, whose name then has none
+    /// Password of that user, if not given with the name
     #[arg(long)]
     dest_password: Option<String>,
 }

@@ -84,7 +84,7 @@ pub(crate) struct Flags {
     /// Bootstrap the cluster with the data of a saved snapshot; all initial members must be given the same
     #[arg(long, env = "ETCD_INITIAL_SNAPSHOT")]
     pub(crate) initial_snapshot: Option<String>,
-    /// Go on as the only member, with all data: for when a quorum of the others is lost for good
+    /// Continue as the only member, with all data: for when the quorum is permanently lost
     #[arg(long, env = "ETCD_FORCE_NEW_CLUSTER", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) force_new_cluster: bool,
     /// With --force-new-cluster or --initial-snapshot: raise the revision by this much and compact all history, so that watchers list again
@@ -99,13 +99,13 @@ pub(crate) struct Flags {
     /// Raise the space alarm above this many live bytes (0: 16 GiB, below 0: never)
     #[arg(long, env = "ETCD_QUOTA_BACKEND_BYTES", default_value_t = 0, allow_negative_numbers = true)]
     pub(crate) quota_backend_bytes: i64,
-    /// How old history is forgotten: `periodic` or `revision`
+    /// How old history is compacted: `periodic` or `revision`
     #[arg(long, env = "ETCD_AUTO_COMPACTION_MODE", default_value = "periodic")]
     pub(crate) auto_compaction_mode: String,
     /// How much history is kept: hours, a duration, or revisions; 0 keeps all
     #[arg(long, env = "ETCD_AUTO_COMPACTION_RETENTION", default_value = "1h")]
     pub(crate) auto_compaction_retention: String,
-    /// Most operations in one transaction
+    /// Maximum number of operations in a transaction
     #[arg(long, env = "ETCD_MAX_TXN_OPS", default_value_t = 128)]
     pub(crate) max_txn_ops: usize,
     /// Largest request in bytes
@@ -114,7 +114,7 @@ pub(crate) struct Flags {
     /// Refuse changes of members that would lose the quorum
     #[arg(long, env = "ETCD_STRICT_RECONFIG_CHECK", default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) strict_reconfig_check: bool,
-    /// Serve the first API, /v2
+    /// Serve the v2 API
     #[arg(long, env = "ETCD_ENABLE_V2", default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) enable_v2: bool,
     /// Keep the keys of /v2 in v3 keys below this prefix
@@ -123,13 +123,13 @@ pub(crate) struct Flags {
     /// Answer JSON below /v3 as well
     #[arg(long, env = "ETCD_ENABLE_GRPC_GATEWAY", default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) enable_grpc_gateway: bool,
-    /// Most calls at a time on one connection; 0: no limit
+    /// Maximum number of concurrent calls on a connection; 0: no limit
     #[arg(long, env = "ETCD_MAX_CONCURRENT_STREAMS", default_value_t = u32::MAX)]
     pub(crate) max_concurrent_streams: u32,
-    /// Ask a silent client after this long whether it is still there; 0s: never
+    /// Ping a client that has been idle for this long; 0s: never
     #[arg(long, env = "ETCD_GRPC_KEEPALIVE_INTERVAL", default_value = "2h")]
     pub(crate) grpc_keepalive_interval: String,
-    /// Close the connection if it does not answer that within this time; 0s: never ask
+    /// Close the connection if a ping is not answered within this time; 0s: never ping
     #[arg(long, env = "ETCD_GRPC_KEEPALIVE_TIMEOUT", default_value = "20s")]
     pub(crate) grpc_keepalive_timeout: String,
     /// Close the connection of a client that keeps pinging more often than this
@@ -149,7 +149,7 @@ pub(crate) struct Flags {
     /// Key of that certificate
     #[arg(long, env = "ETCD_KEY_FILE")]
     pub(crate) key_file: Option<String>,
-    /// Serve clients with a self-signed certificate, made at the first start and kept in the data directory
+    /// Serve clients with a self-signed certificate, created at the first start and kept in the data directory
     #[arg(long, env = "ETCD_AUTO_TLS", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) auto_tls: bool,
     /// Clients must present a certificate, and its common name is their user
@@ -158,16 +158,16 @@ pub(crate) struct Flags {
     /// What users get for their password: `simple`, or `jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m`
     #[arg(long, env = "ETCD_AUTH_TOKEN", default_value = "simple")]
     pub(crate) auth_token: String,
-    /// Seconds that who has logged in need not show the password again
+    /// Lifetime of an authentication token in seconds
     #[arg(long, env = "ETCD_AUTH_TOKEN_TTL", default_value_t = 300)]
     pub(crate) auth_token_ttl: u64,
-    /// How costly passwords are to guess, as bcrypt counts
+    /// bcrypt cost for password hashes
     #[arg(long, env = "ETCD_BCRYPT_COST", default_value_t = 10)]
     pub(crate) bcrypt_cost: u32,
     /// The CA that clients' certificates are checked against; all clients must then present one
     #[arg(long, env = "ETCD_TRUSTED_CA_FILE")]
     pub(crate) trusted_ca_file: Option<String>,
-    /// Clients' certificates that are good no more: a revocation list of that CA, PEM or DER
+    /// Revocation list of that CA for client certificates, PEM or DER
     #[arg(long, env = "ETCD_CLIENT_CRL_FILE")]
     pub(crate) client_crl_file: Option<String>,
     /// JSON file with the keys that are closed to clients by their certificate's organisational unit
@@ -185,7 +185,7 @@ pub(crate) struct Flags {
     /// Key of that certificate
     #[arg(long, env = "ETCD_PEER_KEY_FILE")]
     pub(crate) peer_key_file: Option<String>,
-    /// Serve members with a self-signed certificate, made at the first start and kept in the data directory
+    /// Serve members with a self-signed certificate, created at the first start and kept in the data directory
     #[arg(long, env = "ETCD_PEER_AUTO_TLS", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) peer_auto_tls: bool,
     /// Years that a self-signed certificate is valid
@@ -197,7 +197,7 @@ pub(crate) struct Flags {
     /// The CA that members' certificates are checked against; all members must then present one
     #[arg(long, env = "ETCD_PEER_TRUSTED_CA_FILE")]
     pub(crate) peer_trusted_ca_file: Option<String>,
-    /// Members' certificates that are good no more
+    /// Revocation list for peer certificates
     #[arg(long, env = "ETCD_PEER_CRL_FILE")]
     pub(crate) peer_crl_file: Option<String>,
     /// Common names of which a member's certificate must have one, comma separated

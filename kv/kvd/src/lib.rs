@@ -138,7 +138,7 @@ async fn live(config: Config) -> ExitCode {
             Err(error) => return complain(&error),
         },
         reason = server.stopped() => {
-            tracing::error!(reason, "this member cannot go on");
+            tracing::error!(reason, "this member cannot continue");
             // As etcd: a service manager must not restart a member that was removed.
             return if reason == server::REMOVED { ExitCode::SUCCESS } else { ExitCode::FAILURE };
         }

@@ -51,7 +51,7 @@ pub fn probe(device: &Path) -> Verdict {
         return Verdict::no(format!("no thread to probe in: {error}"));
     }
     receiver.recv_timeout(DEADLINE).unwrap_or_else(|_| {
-        Verdict::no(format!("a loop in a virtual processor did not end within {} s", DEADLINE.as_secs()))
+        Verdict::no(format!("a loop in a virtual CPU did not end within {} s", DEADLINE.as_secs()))
     })
 }
 
@@ -60,14 +60,14 @@ fn run(device: &Path) -> Verdict {
     match x86::time_loop(device) {
         Err(reason) => Verdict::no(reason),
         Ok(taken) if taken > LIMIT => Verdict::no(format!(
-            "{}: a loop took {} ms in a virtual processor, {} at most on hardware",
+            "{}: a loop took {} ms in a virtual CPU, {} at most on hardware",
             device.display(),
             taken.as_millis(),
             LIMIT.as_millis()
         )),
         Ok(taken) => Verdict {
             usable: true,
-            reason: format!("a loop took {} µs in a virtual processor", taken.as_micros()),
+            reason: format!("a loop took {} µs in a virtual CPU", taken.as_micros()),
         },
     }
 }

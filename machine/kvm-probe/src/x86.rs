@@ -88,7 +88,7 @@ pub(crate) fn time_loop(device: &Path) -> Result<Duration, String> {
     call(&processor, RUN, 0, "KVM_RUN")?;
     match shared.exit_reason() {
         EXIT_IO => Ok(processor_time()?.saturating_sub(start)),
-        other => Err(format!("the virtual processor stopped for reason {other}")),
+        other => Err(format!("the virtual CPU stopped for reason {other}")),
     }
 }
 
@@ -142,7 +142,7 @@ impl Mapping {
     /// The `kvm_run` structure of a processor.
     fn of(processor: &OwnedFd, length: usize) -> Result<Self, String> {
         if length < 16 {
-            return Err(format!("KVM shares only {length} bytes with a virtual processor"));
+            return Err(format!("KVM shares only {length} bytes with a virtual CPU"));
         }
         Self::map(length, libc::MAP_SHARED, processor.as_raw_fd())
     }

@@ -9,7 +9,7 @@ use crate::driver::DriverError;
 pub struct Resources {
     /// MiB.
     pub memory: u32,
-    /// Virtual processors.
+    /// Number of virtual CPUs.
     pub cpus: u32,
     /// MB of the state disk.
     pub disk: u64,
@@ -20,7 +20,7 @@ pub struct Resources {
 pub struct Change {
     /// MiB.
     pub memory: Option<u32>,
-    /// Virtual processors.
+    /// Number of virtual CPUs.
     pub cpus: Option<u32>,
     /// MB of the state disk.
     pub disk: Option<u64>,
@@ -56,8 +56,9 @@ impl Change {
         };
         if new.disk < old.disk {
             let (new, old) = (megabytes(new.disk), megabytes(old.disk));
-            return Err(DriverError::check(format!("the disk has {old} and cannot shrink to {new}"))
-                .hint("make a new machine with a smaller disk, and copy what you need with `rmachine scp`"));
+            return Err(DriverError::check(format!("the disk has {old} and cannot shrink to {new}")).hint(
+                "create a new machine with a smaller disk, and copy what you need with `rmachine scp`",
+            ));
         }
         Ok(new)
     }
@@ -75,7 +76,7 @@ impl Capacity {
         }
         if wanted.cpus as usize > self.cpus {
             let (wanted, there) = (wanted.cpus, self.cpus);
-            warnings.push(format!("{wanted} processors are more than this workstation has ({there})"));
+            warnings.push(format!("{wanted} CPUs are more than this workstation has ({there})"));
         }
         if wanted.disk > self.disk {
             let (wanted, there) = (megabytes(wanted.disk), megabytes(self.disk));

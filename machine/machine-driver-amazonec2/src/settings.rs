@@ -68,7 +68,7 @@ pub struct AmazonEc2 {
     /// Use only the shared security groups, and open no port
     #[arg(id = "amazonec2-security-group-readonly", long, env = "AWS_SECURITY_GROUP_READONLY")]
     pub(crate) security_group_readonly: bool,
-    /// Further port to open to the internet
+    /// Additional port to open to the internet
     #[arg(id = "amazonec2-open-port", long, value_name = "PORT[/udp]", value_delimiter = ',')]
     pub(crate) open_port: Vec<String>,
     /// Tags, as key1,value1,key2,value2
@@ -88,7 +88,7 @@ pub struct AmazonEc2 {
     #[arg(id = "amazonec2-encrypt-ebs-volume", long)]
     #[arg(alias = "amazonec2-volume-encrypted")]
     pub(crate) encrypt_ebs_volume: bool,
-    /// KMS key for that
+    /// KMS key for the root volume
     #[arg(id = "amazonec2-kms-key", long, value_name = "KEY")]
     #[arg(alias = "amazonec2-volume-kms-key")]
     pub(crate) kms_key: Option<String>,

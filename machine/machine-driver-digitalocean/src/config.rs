@@ -87,7 +87,7 @@ impl DropletConfig {
         format!("rmachine-{}", self.id)
     }
 
-    /// Where the API is.
+    /// URL of the API.
     #[must_use]
     pub fn endpoint(&self) -> &str {
         if self.endpoint.is_empty() { DEFAULT_ENDPOINT } else { &self.endpoint }

@@ -32,16 +32,16 @@ pub(crate) struct DigitalOcean {
     /// Size
     #[arg(long, env = "DIGITALOCEAN_SIZE", default_value = "s-1vcpu-1gb", value_name = "SLUG")]
     digitalocean_size: String,
-    /// Give it an IPv6 address as well
+    /// Enable IPv6
     #[arg(long, env = "DIGITALOCEAN_IPV6")]
     digitalocean_ipv6: bool,
-    /// Back it up
+    /// Enable backups
     #[arg(long, env = "DIGITALOCEAN_BACKUPS")]
     digitalocean_backups: bool,
-    /// Monitor it
+    /// Enable monitoring
     #[arg(long, env = "DIGITALOCEAN_MONITORING")]
     digitalocean_monitoring: bool,
-    /// Further tags, separated by commas
+    /// Additional tags, separated by commas
     #[arg(long, env = "DIGITALOCEAN_TAGS", value_delimiter = ',', value_name = "TAGS")]
     digitalocean_tags: Vec<String>,
     /// User to log in as [default: core, or root on a distribution]
@@ -53,7 +53,7 @@ pub(crate) struct DigitalOcean {
     /// Key of the account to log in with, instead of a new one; `rm` keeps it
     #[arg(long, env = "DIGITALOCEAN_SSH_KEY_FINGERPRINT", value_name = "MD5")]
     digitalocean_ssh_key_fingerprint: Option<String>,
-    /// Private half of that key [default: the one in ~/.ssh, or ssh-agent's]
+    /// Private key file of that key [default: the one in ~/.ssh, or ssh-agent's]
     #[arg(long, env = "DIGITALOCEAN_SSH_KEY_PATH", value_name = "FILE")]
     digitalocean_ssh_key_path: Option<PathBuf>,
     /// File with user data for a distribution's cloud-init
@@ -62,7 +62,7 @@ pub(crate) struct DigitalOcean {
     /// Accepted for compatibility: every droplet has a private address
     #[arg(long, hide = true)]
     digitalocean_private_networking: bool,
-    /// Where the API is [default: https://api.digitalocean.com]
+    /// URL of the API [default: https://api.digitalocean.com]
     #[arg(long, env = "DIGITALOCEAN_ENDPOINT", default_value = "", hide_default_value = true)]
     #[arg(value_name = "URL")]
     digitalocean_endpoint: String,

@@ -43,7 +43,7 @@ impl Client<'_> {
         imported.ok_or_else(|| {
             let error =
                 DriverError::new(ErrorKind::TimedOut, format!("the import of {url} is still pending"));
-            error.hint("try again later: the import goes on").into()
+            error.hint("try again later: the import continues").into()
         })
     }
 

@@ -37,7 +37,7 @@ pub struct Proxmox {
     #[arg(id = "proxmox-image-storage", long, env = "PROXMOX_IMAGE_STORAGE")]
     #[arg(default_value = "local", value_name = "NAME")]
     pub(crate) image_storage: String,
-    /// Image: a directory, or an id or version in the store
+    /// Host image: a directory, or an id or version from `image ls`
     #[arg(id = "proxmox-image", long, value_name = "IMAGE")]
     pub(crate) image: Option<String>,
     /// Resource pool

@@ -33,10 +33,10 @@ pub(crate) fn check_shape(config: &QemuConfig) -> Result<(), DriverError> {
             .hint("a machine needs at least `--qemu-memory 128`, and 256 to run something"));
     }
     if !(1..=255).contains(&config.cpu) {
-        return Err(DriverError::check(format!("a machine cannot have {} processors", config.cpu)));
+        return Err(DriverError::check(format!("a machine cannot have {} CPUs", config.cpu)));
     }
     if !(200..=LARGEST_DISK).contains(&config.disk_size) {
-        return Err(DriverError::check(format!("a disk of {} MB cannot be made", config.disk_size))
+        return Err(DriverError::check(format!("a disk of {} MB cannot be created", config.disk_size))
             .hint(format!("choose `--qemu-disk-size` between 200 and {LARGEST_DISK}")));
     }
     if config.io_mode == "native" && !["none", "directsync"].contains(&config.cache_mode.as_str()) {

@@ -98,7 +98,7 @@ pub struct QemuConfig {
     pub engine_port: u16,
     /// MiB.
     pub memory: u32,
-    /// Virtual processors.
+    /// Number of virtual CPUs.
     #[serde(rename = "CPU")]
     pub cpu: u32,
     /// MB of the state disk.
@@ -139,7 +139,7 @@ pub struct QemuConfig {
     /// QEMU's word for how the disk is read and written, or empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub io_mode: String,
-    /// Further words for the kernel command line.
+    /// Additional kernel arguments.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cmdline: String,
     /// What the machine's config wants of it, once the machine has reported it.
@@ -172,7 +172,7 @@ pub struct QemuOptions {
 pub struct Next {
     /// MiB.
     pub memory: u32,
-    /// Virtual processors.
+    /// Number of virtual CPUs.
     #[serde(rename = "CPU")]
     pub cpu: u32,
     /// MB of the state disk.

@@ -98,7 +98,7 @@ impl QemuDriver {
     }
 
     fn new_disk(&self, place: &Place) -> Result<Vec<u8>, DriverError> {
-        let failed = DriverError::failed("could not make the machine's disk");
+        let failed = DriverError::failed("could not create the machine's disk");
         if self.options.boot.is_direct() {
             state_disk(self.config.disk_size * 1_000_000).map_err(|error| failed.source(error))
         } else {
@@ -271,7 +271,7 @@ impl Driver for QemuDriver {
         let dir = &session.place.dir;
         let write = |name: &str, bytes: &[u8]| {
             write_unsynced(&dir.join(name), bytes, 0o600).map_err(|error| {
-                DriverError::failed(format!("machine `{}` was not made", session.place.name)).source(error)
+                DriverError::failed(format!("machine `{}` was not created", session.place.name)).source(error)
             })
         };
         write(files::CONFIG, ignition)?;
@@ -575,7 +575,7 @@ fn did_not_start(name: &str, said: Vec<String>) -> DriverError {
                 "as root, write `allow BRIDGE` into /etc/qemu/bridge.conf and make qemu-bridge-helper setuid",
             )
         } else if line.contains("could not configure /dev/net/tun") {
-            Some("as root, make the tap for this user: `ip tuntap add NAME mode tap user USER`")
+            Some("as root, create the tap for this user: `ip tuntap add NAME mode tap user USER`")
         } else if line.contains("\"write\" lock") {
             Some("another QEMU still has the machine's disk open")
         } else {

@@ -15,16 +15,16 @@ pub(crate) struct Qemu {
     /// Memory in MiB, or with a unit: 512M, 2G
     #[arg(long, default_value = "1024", value_name = "MIB", value_parser = size::mebibytes)]
     qemu_memory: u32,
-    /// Virtual processors
+    /// Number of virtual CPUs
     #[arg(long, default_value_t = 1, value_name = "COUNT")]
     qemu_cpu_count: u32,
-    /// State disk in MB, or with a unit: 20G; it takes room as it fills
+    /// Size of the state disk in MB, or with a unit: 20G; allocated as it fills
     #[arg(long, default_value = "20000", value_name = "MB", value_parser = size::megabytes)]
     qemu_disk_size: u64,
     /// Accelerator: auto, kvm or tcg
     #[arg(long, default_value = "auto", value_name = "NAME")]
     qemu_accel: Accel,
-    /// Image: a directory, or an id or version in the store
+    /// Host image: a directory, or an id or version from `image ls`
     #[arg(long = "qemu-image", value_name = "IMAGE")]
     pub(crate) image: Option<String>,
     /// Boot: kernel (fastest), or from a disk that updates itself: bios
@@ -50,16 +50,16 @@ pub(crate) struct Qemu {
     /// Port of ssh on this workstation [default: a free one]
     #[arg(long, value_name = "PORT")]
     qemu_ssh_port: Option<u16>,
-    /// Further port of the machine to open on loopback
+    /// Additional port of the machine to forward from loopback
     #[arg(long, value_name = "[HOST:]GUEST")]
     qemu_open_port: Vec<String>,
-    /// Leave ports closed on this workstation that containers publish
+    /// Do not forward the ports that containers publish
     #[arg(long)]
     no_auto_ports: bool,
     /// Ports of this workstation to choose from [default: 20000-31999]
     #[arg(long, value_name = "FIRST-LAST", env = "QEMU_LOCALPORTS", hide_env_values = true)]
     qemu_localports: Option<PortRange>,
-    /// User to log in as; made if it is not core or root
+    /// User to log in as; created unless it is core or root
     #[arg(long, default_value = "core", value_name = "USER", env = "QEMU_SSH_USER")]
     #[arg(hide_env_values = true)]
     qemu_ssh_user: String,
@@ -95,7 +95,7 @@ pub(crate) struct Qemu {
     /// Refused: the machine's first interface is always QEMU's own network
     #[arg(long, hide = true)]
     qemu_network_address: Option<String>,
-    /// Further words for the kernel command line
+    /// Additional kernel arguments
     #[arg(long, default_value = "", value_name = "WORDS", allow_hyphen_values = true)]
     qemu_cmdline: String,
 }
@@ -166,7 +166,7 @@ impl Qemu {
 
     /// Flags of the third-party driver that would change nothing here are not swallowed.
     fn reject_unsupported(&self) -> Result<(), DriverError> {
-        let screen = "leave it out: `rmachine logs` and `rmachine ssh` show what goes on";
+        let screen = "leave it out: `rmachine logs` and `rmachine ssh` show what happens";
         for (given, flag, hint) in [
             (self.qemu_display, "--qemu-display", screen),
             (self.qemu_display_type.is_some(), "--qemu-display-type", screen),

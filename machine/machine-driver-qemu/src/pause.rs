@@ -36,7 +36,7 @@ fn execute(qmp: &mut Qmp, place: &Place, command: &str) -> Result<(), DriverErro
 }
 
 fn failed(place: &Place, error: QmpError) -> DriverError {
-    DriverError::failed(format!("machine `{}` was neither halted nor let go on", place.name)).source(error)
+    DriverError::failed(format!("machine `{}` could not be paused or resumed", place.name)).source(error)
 }
 
 fn not_running(place: &Place) -> DriverError {

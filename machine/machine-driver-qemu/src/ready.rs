@@ -200,7 +200,7 @@ fn guest_failed(session: &Session<'_>, failure: &hostos_api::Failure) -> DriverE
 fn crashed(session: &Session<'_>, console: &Console) -> DriverError {
     let name = &session.place.name;
     let message = match panic_sentence(&console.text) {
-        Some(sentence) => format!("machine `{name}` fell over while it started: {sentence}"),
+        Some(sentence) => format!("machine `{name}` crashed while it started: {sentence}"),
         None => format!("machine `{name}` turned itself off before it was ready"),
     };
     let mut evidence = last_lines(&console.text, SHOWN_LINES);
@@ -211,24 +211,21 @@ fn crashed(session: &Session<'_>, console: &Console) -> DriverError {
     let hint = if String::from_utf8_lossy(&console.text).contains("ut of memory") {
         "give it more memory with `--qemu-memory`"
     } else {
-        "try another image with `--qemu-image`, or see what it says without `--qemu-cmdline`"
+        "try another image with `--qemu-image`, or try it without `--qemu-cmdline`"
     };
     DriverError::new(ErrorKind::Guest, message).evidence(evidence).hint(hint)
 }
 
 fn no_space(session: &Session<'_>) -> DriverError {
     let store = session.place.store.display();
-    DriverError::failed(format!(
-        "machine `{}` stands still: the disk under {store} is full",
-        session.place.name
-    ))
-    .hint("make room, or keep machines elsewhere with `--storage-path`")
+    DriverError::failed(format!("machine `{}` is paused: the disk under {store} is full", session.place.name))
+        .hint("make room, or keep machines elsewhere with `--storage-path`")
 }
 
 fn never_ready(session: &Session<'_>, phase: &Phase) -> DriverError {
     let so_far = match phase {
-        Phase::Booting(stage) => format!("the last it said was that `{stage:?}` is done").to_lowercase(),
-        _ => "it said nothing".to_owned(),
+        Phase::Booting(stage) => format!("its last report was that `{stage:?}` is done").to_lowercase(),
+        _ => "it reported nothing".to_owned(),
     };
     let serial = std::fs::read(session.place.dir.join(files::SERIAL)).unwrap_or_default();
     let message = format!(

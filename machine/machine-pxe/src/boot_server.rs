@@ -59,7 +59,7 @@ pub struct Config {
     pub matchbox: Option<PathBuf>,
     /// Directories where iPXE's files are looked for.
     pub loaders: Vec<PathBuf>,
-    /// Further words for the kernel command line.
+    /// Additional kernel arguments.
     pub cmdline: String,
 }
 

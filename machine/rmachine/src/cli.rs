@@ -6,7 +6,7 @@ use clap::{ArgAction, Args, Parser};
 
 use crate::commands::Command;
 
-/// Create and manage machines running Docker, from nothing to gone
+/// Create and manage machines running Docker
 #[derive(Debug, Parser)]
 #[command(name = "rmachine", version = concat!("version ", env!("CARGO_PKG_VERSION")))]
 #[command(arg_required_else_help = true, subcommand_required = true)]
@@ -24,23 +24,23 @@ pub(crate) struct Cli {
 /// Flags that stand before the command.
 #[derive(Debug, Default, Args)]
 pub(crate) struct Global {
-    /// Log what happens, to stderr
+    /// Write debug logs to stderr
     #[arg(long, short = 'D', env = "MACHINE_DEBUG", value_parser = go_bool)]
     pub(crate) debug: bool,
-    /// Where machines are kept [default: ~/.rmachine] [env:
+    /// Directory of machines and keys [default: ~/.rmachine] [env:
     /// RMACHINE_STORAGE_PATH, MACHINE_STORAGE_PATH]
     #[arg(long, short = 's', value_name = "DIR")]
     pub(crate) storage_path: Option<PathBuf>,
-    /// Certificate of the authority
+    /// CA certificate
     #[arg(long, env = "MACHINE_TLS_CA_CERT", value_name = "FILE", hide_env_values = true)]
     pub(crate) tls_ca_cert: Option<PathBuf>,
-    /// Key of the authority
+    /// Private key of the CA
     #[arg(long, env = "MACHINE_TLS_CA_KEY", value_name = "FILE", hide_env_values = true)]
     pub(crate) tls_ca_key: Option<PathBuf>,
-    /// Certificate of the client
+    /// Client certificate
     #[arg(long, env = "MACHINE_TLS_CLIENT_CERT", value_name = "FILE", hide_env_values = true)]
     pub(crate) tls_client_cert: Option<PathBuf>,
-    /// Key of the client
+    /// Private key of the client
     #[arg(long, env = "MACHINE_TLS_CLIENT_KEY", value_name = "FILE", hide_env_values = true)]
     pub(crate) tls_client_key: Option<PathBuf>,
     /// Taken for docker-machine's sake: ssh is always built in

@@ -86,7 +86,7 @@ fn store_path(global: &Global) -> Result<PathBuf, Failure> {
         .or_else(|| from_env("HOME").map(|home| home.join(default_directory(std::env::args_os().next()))))
         .ok_or_else(|| {
             Failure::new("there is no home directory to keep machines in")
-                .hint("say where with `--storage-path` or RMACHINE_STORAGE_PATH")
+                .hint("choose a directory with `--storage-path` or RMACHINE_STORAGE_PATH")
         })
 }
 

@@ -82,7 +82,7 @@ pub(crate) fn prepare(service: &str, id: &str, count: usize) -> Result<String, F
     let url = format!("{service}/{id}/_config/size");
     let failed = |text: String| {
         Failure::new(format!("the token service at {service} does not know token `{id}`: {text}"))
-            .hint("make a token with `rmachine discovery create`")
+            .hint("create a token with `rmachine discovery create`")
     };
     let runtime = runtime()?;
     let (status, _, text) = runtime

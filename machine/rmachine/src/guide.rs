@@ -94,7 +94,7 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
     ),
     (
         "cluster",
-        "rmachine create --cluster demo a b c    # make it, with its machines
+        "rmachine create --cluster demo a b c    # create it, with its machines
          rmachine status --cluster demo
          rmachine cluster stop demo",
     ),

@@ -148,9 +148,9 @@ pub(crate) fn fetch(context: &Context, url: &str) -> Result<Image, Failure> {
         eprintln!();
     }
     match fetched {
-        None => {
-            Err(Failure::new("interrupted").hint("the same command goes on where this one ended").code(130))
-        }
+        None => Err(Failure::new("interrupted")
+            .hint("run the same command again to resume the download")
+            .code(130)),
         Some(Err(error)) => Err(Failure::because("could not fetch the image", &error).hint(advice(&error))),
         Some(Ok(_)) => {
             let image = Image::add(&context.store, &dir)?;
@@ -176,7 +176,7 @@ fn advice(error: &ReleaseError) -> &'static str {
         ReleaseError::Signature(_) => {
             "if you trust that server, name its public key with RMACHINE_RELEASE_KEY (a file in PEM)"
         }
-        ReleaseError::Unreachable { .. } => "the same command goes on where this one ended",
+        ReleaseError::Unreachable { .. } => "run the same command again to resume the download",
         _ => "",
     }
 }

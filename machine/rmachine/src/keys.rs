@@ -169,8 +169,8 @@ fn ssh_pair(dir: &Path, name: &str, comment: &str) -> Result<KeyPair, Failure> {
     if is_there(&private) && is_there(&public) {
         return Ok(KeyPair { private: text(&private)?, public: text(&public)? });
     }
-    let pair =
-        KeyPair::generate(comment).map_err(|error| Failure::because("could not make an ssh key", &error))?;
+    let pair = KeyPair::generate(comment)
+        .map_err(|error| Failure::because("could not create an ssh key", &error))?;
     write_unsynced(&private, pair.private.as_bytes(), 0o600)?;
     write_unsynced(&public, format!("{}\n", pair.public.trim()).as_bytes(), 0o644)?;
     Ok(pair)
@@ -196,7 +196,7 @@ pub(crate) fn read_pair(cert: &Path, key: &Path) -> Result<Option<Pair>, Failure
             cert.display(),
             key.display()
         ))
-        .hint("put the key back, or remove the certificate so that both are made anew"));
+        .hint("put the key back, or remove the certificate so that both are created again"));
     }
     Ok(Some(Pair { cert: text(cert)?, key: text(key)? }))
 }

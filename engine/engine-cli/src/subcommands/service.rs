@@ -30,7 +30,7 @@ pub(super) fn subcommands() -> Vec<Subcommand> {
         flag("no-resolve", None, "Show IDs instead of names"),
         flag("no-task-ids", None, "Leave out the IDs of tasks"),
         super::no_trunc(),
-        flag("raw", None, "Do not say which task wrote a line"),
+        flag("raw", None, "Do not print which task wrote a line"),
         one("since", None, "Show logs since timestamp or relative (e.g. 42m)"),
         one("tail", Some('n'), "Number of lines to show from the end of the logs"),
         flag("timestamps", Some('t'), "Show timestamps"),

@@ -24,7 +24,7 @@ const NODE_COLUMNS: &str =
     "{{.ID}}\t{{.Hostname}}\t{{.Status}}\t{{.Availability}}\t{{.ManagerStatus}}\t{{.EngineVersion}}";
 
 pub(super) fn subcommands() -> Vec<Subcommand> {
-    let init_flags = entry_flags(flag("force-new-cluster", None, "Go on as the only manager"));
+    let init_flags = entry_flags(flag("force-new-cluster", None, "Continue as the only manager"));
     let join_flags = entry_flags(one("token", None, "Token for entry into the swarm"));
     let token_flags = vec![quiet("Only display token"), flag("rotate", None, "Rotate join token")];
     let list_flags = vec![filter(), format(), quiet("Only display IDs")];

@@ -146,7 +146,7 @@ fn a_download_without_room_does_not_begin() {
         .add(&Release::new(built.dir(), serde_json::to_vec(&manifest).unwrap()).unwrap(), &machine.keys[0])
         .unwrap();
     publisher.commit(&machine.keys, None).unwrap();
-    machine.assert_stays("are free; make room there");
+    machine.assert_stays("are free; free some space there");
 }
 
 #[test]

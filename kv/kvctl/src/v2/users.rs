@@ -71,9 +71,9 @@ pub(super) enum Role {
         #[arg(value_name = "ROLE")]
         args: Vec<String>,
     },
-    /// Permit keys to a role
+    /// Grant a permission to a role
     Grant(Permission),
-    /// Take a permission back
+    /// Revoke a permission from a role
     Revoke(Permission),
 }
 

@@ -75,7 +75,7 @@ pub(crate) struct ProxyFlags {
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Limits and checks")]
 pub(crate) struct TuningFlags {
-    /// Most learners in the cluster
+    /// Maximum number of learners in the cluster
     #[arg(long, env = "ETCD_MAX_LEARNERS", default_value = "1")]
     pub(crate) max_learners: usize,
     /// With authentication, leases and compaction need a valid token; false: as etcd before 3.5.28
@@ -117,7 +117,7 @@ pub(crate) struct TuningFlags {
     /// Close a connection to a member that takes nothing for this long; at least 5s
     #[arg(long, env = "ETCD_RAFT_WRITE_TIMEOUT", value_name = "TIME", value_parser = go_duration::parse)]
     raft_write_timeout: Option<Duration>,
-    /// Serve profiles of processor time, memory and threads at /debug/pprof/
+    /// Serve profiles of CPU time, memory and threads at /debug/pprof/
     #[arg(long, env = "ETCD_ENABLE_PPROF", default_value_t = false, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) enable_pprof: bool,
 }
@@ -192,7 +192,7 @@ pub(crate) struct TracingFlags {
     /// Name of the service, the same on all members
     #[arg(long, env = "ETCD_DISTRIBUTED_TRACING_SERVICE_NAME", default_value = "etcd", value_name = "NAME")]
     pub(crate) distributed_tracing_service_name: String,
-    /// Tells this member from the others
+    /// Instance id that identifies this member
     #[arg(long, env = "ETCD_DISTRIBUTED_TRACING_INSTANCE_ID", default_value = "", value_name = "ID")]
     pub(crate) distributed_tracing_instance_id: String,
     /// Calls per million to sample, of those whose caller has not decided

@@ -30,10 +30,10 @@ pub(crate) struct Regenerate {
     /// Names of machines [default: default]
     #[arg(value_name = "NAME")]
     names: Vec<String>,
-    /// Do not ask
+    /// Do not prompt for confirmation
     #[arg(long, short)]
     force: bool,
-    /// Also make a new certificate for the client
+    /// Also create a new client certificate
     #[arg(long)]
     client_certs: bool,
 }
@@ -151,7 +151,7 @@ pub(crate) fn certificate_names(machine: &Machine) -> Vec<String> {
 
 async fn push(target: &machine_ssh::Target, files: &[(&str, String, u32)]) -> Result<(), Failure> {
     let session = Session::connect_as_root(target).await.map_err(|error| ssh_failure(&error))?;
-    let copy = |error: CopyError| Failure::because("could not bring the keys into the machine", &error);
+    let copy = |error: CopyError| Failure::because("could not copy the keys to the machine", &error);
     let remote = session.files().await.map_err(copy)?;
     for (path, contents, mode) in files {
         remote.write(path, contents.as_bytes(), *mode).await.map_err(copy)?;

@@ -22,9 +22,9 @@ use crate::progress::Printer;
 pub(crate) struct Clone {
     /// Name of the machine
     name: String,
-    /// Name of the new one
+    /// Name of the copy
     new: MachineName,
-    /// Start the new one
+    /// Start the copy
     #[arg(long)]
     start: bool,
 }

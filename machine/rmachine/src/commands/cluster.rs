@@ -29,29 +29,27 @@ pub(crate) struct ClusterArgs {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Write down a cluster and make its authority; machines come by
-    /// `create --cluster`
+    /// Create an empty cluster and its CA; add machines with `create --cluster`
     Create(Name),
     /// List clusters
     Ls(Listing),
-    /// Print all that is known of a cluster
+    /// Print the details of a cluster
     Show(Name),
-    /// Print the token by which machines join by themselves
+    /// Print the cluster's join token
     Token(Token),
     /// Add existing machines to a cluster; local ones restart once
     Join(Join),
-    /// Take a machine off its cluster and let it go on alone
+    /// Remove machines from their cluster; they keep running
     Leave(Leave),
-    /// Turn on all machines of a cluster that do not run
+    /// Start all stopped machines of a cluster
     Start(power::Start),
-    /// Turn off all machines of a cluster, in an orderly way
+    /// Shut down all machines of a cluster
     Stop(Name),
-    /// Make a working cluster from what one machine still has, when most are
-    /// lost
+    /// Recover a cluster that lost its quorum, from one machine's data
     Recover(recover::Recover),
     /// Save the keys, units and services of a cluster to a file
     Backup(backup::Backup),
-    /// Set a cluster back to a backup
+    /// Restore a cluster from a backup
     Restore(restore::Restore),
     /// Remove a cluster whose machines are gone, or with -f its machines too
     Rm(Remove),
@@ -77,10 +75,10 @@ struct Listing {
 struct Token {
     /// Name of the cluster
     name: MachineName,
-    /// For machines with a kv, instead of those that only run units
+    /// Print the token for managers instead of workers
     #[arg(long)]
     manager: bool,
-    /// Make a new one; the old one becomes invalid
+    /// Create a new token; the old one becomes invalid
     #[arg(long)]
     rotate: bool,
 }
@@ -147,7 +145,7 @@ fn create(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
     }
     cluster::keys::cluster_keys(context, name)?;
     cluster::save(context, &cluster::new(name))?;
-    eprintln!("hint: make its machines with `rmachine create --cluster {name} …`");
+    eprintln!("hint: create its machines with `rmachine create --cluster {name} …`");
     Ok(ExitCode::SUCCESS)
 }
 

@@ -16,10 +16,10 @@ pub(crate) enum Answer {
 /// Flags that answer questions.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct Force {
-    /// Do not ask, even if a cluster loses its majority
+    /// Do not prompt, even if a cluster loses its majority
     #[arg(long, short)]
     force: bool,
-    /// Do not ask
+    /// Do not prompt for confirmation
     #[arg(short)]
     yes: bool,
 }

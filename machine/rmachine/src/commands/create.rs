@@ -153,7 +153,7 @@ fn finish(
     }
     let keys = own_keys(context, machine)?;
     machine.record.progress = machine.record.progress.max(Progress::Keys);
-    printer.step("keys and certificates are made");
+    printer.step("keys and certificates are created");
     context.cancel().check()?;
     if let Some(plan) = plan {
         member::register(context, plan, machine, printer)?;

@@ -22,17 +22,17 @@ pub(crate) struct Discovery {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Make a token, and print its id
+    /// Create a token, and print its id
     Create(Create),
-    /// Be a token service, until Ctrl-C
+    /// Run a token service, until Ctrl-C
     Serve(Serve),
-    /// Print who is listed at a discovery URL
+    /// List the machines registered at a discovery URL
     List(List),
 }
 
 #[derive(Debug, Args)]
 struct Create {
-    /// Token service to make it at [default: the one that this store serves]
+    /// Token service to create it at [default: the one that this store serves]
     #[arg(long, value_name = "HOST:PORT")]
     service: Option<String>,
 }
@@ -42,8 +42,7 @@ struct Serve {
     /// Where to listen; machines of QEMU reach loopback as well
     #[arg(long, default_value = "127.0.0.1:7654", value_name = "ADDRESS:PORT")]
     listen: SocketAddr,
-    /// Serve others than this workstation, without TLS: who reads a token
-    /// may register with it
+    /// Serve other hosts too, without TLS: anyone who reads a token can register with it
     #[arg(long)]
     plain: bool,
 }
@@ -75,13 +74,13 @@ fn create(context: &Context, args: &Create) -> Result<ExitCode, Failure> {
             .hint("start one with `rmachine discovery serve`, or name one with `--service HOST:PORT`")
     })?;
     let token = runtime()?.block_on(Source::new_token(&service)).map_err(|error| {
-        Failure::because(format!("{service} made no token"), &error)
+        Failure::because(format!("{service} created no token"), &error)
             .hint("is it running? start it with `rmachine discovery serve`")
     })?;
     say!("{token}");
     let host = service.trim_start_matches("http://");
     eprintln!(
-        "hint: make machines with `rmachine create --cluster NAME --discovery token://{host}/{token} …`"
+        "hint: create machines with `rmachine create --cluster NAME --discovery token://{host}/{token} …`"
     );
     Ok(ExitCode::SUCCESS)
 }
@@ -92,7 +91,7 @@ fn serve(context: &Context, args: &Serve) -> Result<ExitCode, Failure> {
             "{} can be reached by others, and tokens are sent unencrypted",
             args.listen
         ))
-        .hint("listen on 127.0.0.1, or say `--plain` if that network is yours"));
+        .hint("listen on 127.0.0.1, or pass `--plain` if that network is yours"));
     }
     context.store.make_dir(context.store.root())?;
     let tokens = context.store.root().join("discovery.json");

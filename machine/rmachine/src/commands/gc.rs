@@ -29,7 +29,7 @@ pub(crate) struct Gc {
     /// Only list what would be removed
     #[arg(long, short = 'n')]
     dry_run: bool,
-    /// Do not ask
+    /// Do not prompt for confirmation
     #[arg(short)]
     yes: bool,
     #[command(flatten)]

@@ -24,19 +24,19 @@ pub(crate) struct ImageArgs {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// List the images in the store
+    /// List host images
     Ls {
         /// Print a table, or json
         #[arg(long, default_value = "table")]
         format: String,
     },
-    /// Bring an image into the store
+    /// Add a host image from a directory
     Add {
         /// Directory with a manifest.json
         #[arg(value_name = "DIR")]
         dir: PathBuf,
     },
-    /// Fetch an image from a web server
+    /// Download a host image from a web server
     Pull {
         /// Where its manifest.json is [default: the one of this version below RMACHINE_RELEASE_URL]
         #[arg(value_name = "URL")]
@@ -44,13 +44,13 @@ enum Command {
     },
     /// Write a disk image that boots by BIOS and UEFI
     Disk(disk::Disk),
-    /// Add an image to a release source that machines update from
+    /// Publish a host image for machines to update from
     Publish(Box<publish::Publish>),
-    /// Print the public keys of what this store publishes
+    /// Print the public keys that verify published images
     Keys,
-    /// Bring container images to the engines of machines
+    /// Copy container images to machines
     Push(push::Push),
-    /// Remove images from the store
+    /// Remove host images
     Rm {
         /// Ids or versions
         #[arg(value_name = "IMAGE", required = true)]
@@ -59,7 +59,7 @@ enum Command {
         #[arg(long, short)]
         force: bool,
     },
-    /// Compare images with their manifests, byte by byte
+    /// Verify host images against their manifests
     Verify {
         /// Ids or versions [default: all]
         #[arg(value_name = "IMAGE")]

@@ -21,7 +21,7 @@ pub(crate) struct Logs {
     /// Which log
     #[arg(long, short, value_enum, default_value = "serial")]
     log: LogKind,
-    /// Go on as it grows, until Ctrl-C
+    /// Follow the log, until Ctrl-C
     #[arg(long, short)]
     follow: bool,
 }

@@ -30,7 +30,7 @@ pub(crate) struct Ls {
     /// Print names only
     #[arg(long, short)]
     quiet: bool,
-    /// Only machines for which this holds: driver, state, name, label, swarm
+    /// Filter by driver, state, name, label or swarm
     #[arg(long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
     /// Seconds to wait for machines to report their state
@@ -220,14 +220,15 @@ fn query_machine(
                     crate::swarm::url(context, &machine).is_some_and(|url| url == docker_host);
                 if item.error.is_empty() && lost_its_switch(context, &machine) {
                     item.error =
-                        format!("its cluster's switch is gone: `rmachine start {name}` plugs it in anew");
+                        format!("its cluster's switch is gone: `rmachine start {name}` reconnects it");
                 }
                 if let Some(days) =
                     certs::days_left(&machine).filter(|days| *days < SOON && item.error.is_empty())
                 {
                     let when = if days < 0 { "has ended".to_owned() } else { format!("ends in {days} days") };
-                    item.error =
-                        format!("its certificate {when}: `rmachine regenerate-certs {name}` makes a new one");
+                    item.error = format!(
+                        "its certificate {when}: `rmachine regenerate-certs {name}` creates a new one"
+                    );
                 }
                 let left = limit.saturating_sub(start.elapsed()).min(Duration::from_secs(5));
                 if detail == Detail::StateAndVersion {

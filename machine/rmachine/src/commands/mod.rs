@@ -77,9 +77,9 @@ commands! {
     /// Start the machines that `set --autostart` marked
     #[command(hide = true)]
     Autostart(crate::autostart::Autostart) => crate::autostart::run,
-    /// Make another machine with the same data
+    /// Create a copy of a machine, with its data
     Clone(clone::Clone) => clone::run,
-    /// Keep clusters: machines that share a network and services
+    /// Manage clusters: machines that share a network and services
     Cluster(cluster::ClusterArgs) => cluster::run,
     /// Print the words that may come next, for the scripts of `completion`
     #[command(hide = true, name = command_guide::complete::COMMAND, disable_help_flag = true)]
@@ -92,13 +92,13 @@ commands! {
     Console(console::Console) => console::run,
     /// Create machines, alone or as a cluster
     Create(Box<create::Create>) => |context, args| create::run(context, args),
-    /// Show in a browser what is wrong, and why
+    /// Open a dashboard of machines and clusters in a browser
     Dashboard(dashboard::Dashboard) => dashboard::run,
-    /// Show what uses this workstation's disk
+    /// Show disk usage on this workstation
     Df(df::Df) => df::run,
-    /// Keep the places where machines find each other
+    /// Manage discovery tokens, by which machines find each other
     Discovery(discovery::Discovery) => discovery::run,
-    /// Check this workstation, and say how to fix what is wrong
+    /// Check this workstation for problems and suggest fixes
     Doctor(doctor::Doctor) => doctor::run,
     /// List drivers, or test one
     Driver(driver::DriverArgs) => driver::run,
@@ -107,60 +107,60 @@ commands! {
     Etcdctl(tools::Tool) => |context, args| tools::run(context, "etcdctl", args),
     /// Print the shell commands that point docker to a machine
     Env(env::Env) => env::run,
-    /// Write a machine into one file, for another workstation
+    /// Export a machine to a file, for another workstation
     Export(export::Export) => export::run,
     /// Run and watch services on a cluster
     #[command(disable_help_flag = true)]
     Fleetctl(tools::Tool) => |context, args| tools::run(context, "fleetctl", args),
     /// Remove what deleted machines left at their providers
     Gc(gc::Gc) => gc::run,
-    /// Keep the images that machines boot
+    /// Manage host images, and push container images
     Image(image::ImageArgs) => image::run,
-    /// Make a machine from a file that export wrote
+    /// Import a machine from an exported file
     Import(import::Import) => import::run,
-    /// Print all that is known of a machine
+    /// Print the details of a machine
     Inspect(inspect::Inspect) => inspect::run,
     /// Print the addresses of machines
     Ip(show::Many) => show::ip,
-    /// Turn machines off as by pulling the plug
+    /// Power machines off without a shutdown
     Kill(power::Stop) => power::kill,
     /// Read and write the key-value store of a cluster
     #[command(disable_help_flag = true)]
     Kvctl(tools::Tool) => |context, args| tools::run(context, "kvctl", args),
-    /// Print what a machine said since its last start
+    /// Print a machine's logs since its last start
     Logs(logs::Logs) => logs::run,
     /// List machines
     Ls(ls::Ls) => ls::run,
     /// Set up Prometheus and Grafana for a cluster
     Monitoring(monitoring::Monitoring) => monitoring::run,
-    /// Show a directory of this workstation to a machine
+    /// Share a directory of this workstation with a machine
     Mount(mount::Mount) => mount::run,
     /// Be the switch of a cluster
     #[command(hide = true)]
     NetworkSwitch(crate::switch::Switch) => crate::switch::run,
-    /// Let machines stand still, with their memory kept
+    /// Pause machines; they keep their memory
     #[command(visible_alias = "suspend")]
     Pause(pause::Pause) => pause::pause,
-    /// Open ports of a machine on this workstation
+    /// Forward ports of this workstation to a machine
     Port(port::Port) => port::run,
     /// Be the process that opens what containers on a machine publish
     #[command(hide = true)]
     PortCompanion(crate::ports::Companion) => crate::ports::run,
-    /// Bring keys and settings into machines again
+    /// Copy keys and settings to machines again
     Provision(show::Many) => certs::provision,
     /// Remove unused host images and trim the disks of machines
     Prune(prune::Prune) => prune::run,
     /// Boot bare machines from the network into a cluster
     Pxe(pxe::Pxe) => pxe::run,
-    /// Make new certificates for machines
+    /// Create new certificates for machines
     RegenerateCerts(certs::Regenerate) => certs::regenerate,
-    /// Give a machine another name
+    /// Rename a machine
     Rename(rename::Rename) => rename::run,
     /// Restart machines
     Restart(power::Restart) => power::restart,
-    /// Bring a machine's disk back to a snapshot
+    /// Restore a machine's disk from a snapshot
     Restore(snapshot::Restore) => snapshot::restore,
-    /// Let paused machines go on
+    /// Resume paused machines
     #[command(visible_alias = "unpause")]
     Resume(show::Many) => |context, args| pause::resume(context, &args.names),
     /// Remove machines
@@ -170,7 +170,7 @@ commands! {
     /// Change the resources or the engine settings of a machine
     #[command(visible_alias = "edit")]
     Set(set::Set) => set::run,
-    /// Keep what is on a machine's disk, list and remove what was kept
+    /// Create, list and remove disk snapshots
     Snapshot(snapshot::SnapshotArgs) => snapshot::run,
     /// List snapshots
     Snapshots(snapshot::List) => snapshot::list,
@@ -187,16 +187,16 @@ commands! {
     /// Be the ProxyCommand of those entries
     #[command(hide = true)]
     SshProxy(ssh_config::Proxy) => ssh_config::proxy,
-    /// Turn machines on
+    /// Start machines
     Start(power::Power) => power::start,
     /// Print the state of a machine, or of a cluster
     Status(status::Status) => status::run,
-    /// Turn machines off in an orderly way
+    /// Shut machines down
     Stop(power::Stop) => power::stop,
     /// Classic swarm's create, join, list and manage, for any engines
     #[command(disable_help_flag = true)]
     Swarm(swarm::Swarm) => swarm::run,
-    /// Change machines to another image, and back if that fails
+    /// Upgrade the host image of machines; roll back on failure
     Upgrade(upgrade::Upgrade) => upgrade::run,
     /// Print the URL of a machine's engine
     Url(show::One) => show::url,

@@ -26,7 +26,7 @@ const STATE_LIMIT: Duration = Duration::from_secs(5);
 #[derive(Debug, Args)]
 #[command(override_usage = "rmachine mount [OPTIONS] DIR[:PATH][:ro] NAME\n       rmachine mount NAME")]
 pub(crate) struct Mount {
-    /// Take the directory from the machine again
+    /// Stop sharing the directory
     #[arg(long, short)]
     unmount: bool,
     /// With --unmount: even if running containers use it
@@ -173,7 +173,7 @@ pub(crate) fn resolve(context: &Context, text: &str, user: &str) -> Result<Direc
     let path = absolute(&wanted.source)?;
     let source = path.canonicalize().map_err(|error| {
         Failure::because(format!("{} cannot be shared", path.display()), &error)
-            .hint("make the directory first: a machine sees only what is there")
+            .hint("create the directory first")
     })?;
     if !source.is_dir() {
         return Err(Failure::new(format!("{} is not a directory", path.display()))

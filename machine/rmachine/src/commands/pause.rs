@@ -40,7 +40,7 @@ pub(crate) fn pause(context: &Context, args: &Pause) -> Result<ExitCode, Failure
         let printer = Printer::new(name);
         machine.drive(context, &printer, READY_LIMIT, |driver, session| driver.pause(session))?;
         printer.step("paused");
-        eprintln!("hint: `rmachine resume {name}` lets it go on; it keeps its memory meanwhile");
+        eprintln!("hint: `rmachine resume {name}` resumes it; it keeps its memory meanwhile");
         Ok(())
     })
 }
@@ -63,7 +63,7 @@ pub(crate) fn resume(context: &Context, names: &[String]) -> Result<ExitCode, Fa
 /// The error of every command that needs an answer of the machine itself.
 pub(crate) fn paused(name: &MachineName) -> Failure {
     Failure::new(format!("machine `{name}` is paused"))
-        .hint(format!("let it go on with `rmachine resume {name}`"))
+        .hint(format!("resume it with `rmachine resume {name}`"))
 }
 
 fn not_running(name: &MachineName) -> Failure {

@@ -26,7 +26,7 @@ pub(crate) struct Port {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Open a port of a machine on this workstation
+    /// Forward a port of this workstation to a machine
     Add(Change),
     /// List the ports of a machine
     Ls(List),

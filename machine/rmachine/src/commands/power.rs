@@ -84,7 +84,7 @@ pub(crate) fn start_all(
             if !cut_off.contains(&name) {
                 return Err(already(name, "running"));
             }
-            printer.step("stopping: the switch of its cluster is gone, and it must be plugged in anew");
+            printer.step("stopping: the switch of its cluster is gone, and it must be reconnected");
             machine.drive(context, &printer, limit, |driver, session| driver.stop(session))?;
         }
         if let Some(problem) = crate::diagnosis::lost_disk(&machine) {

@@ -29,7 +29,7 @@ pub(crate) struct Prune {
     /// Only list what would be done
     #[arg(long, short = 'n')]
     dry_run: bool,
-    /// Do not ask before removing host images
+    /// Do not prompt before removing host images
     #[arg(long, short, short_alias = 'y')]
     force: bool,
 }

@@ -31,13 +31,13 @@ pub(crate) struct Pxe {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Answer machines that boot from the network, until Ctrl-C
+    /// Serve machines that boot from the network, until Ctrl-C
     Serve(Serve),
     /// Boot an empty QEMU machine from the network, until Ctrl-C
     Try(trial::Try),
-    /// List machines that asked, and how far they came
+    /// List machines that requested a boot, with their progress
     Ls(Cluster),
-    /// Let a machine boot
+    /// Allow a machine to boot
     Approve(Approve),
     /// Forget a machine; it may not boot any more
     Forget(Forget),
@@ -64,16 +64,16 @@ struct Serve {
     /// Leave addresses to the network's own DHCP server
     #[arg(long, requires = "listen")]
     proxy: bool,
-    /// Let every machine boot that asks
+    /// Allow any machine to boot
     #[arg(long)]
     any: bool,
     /// Directory with matchbox's groups, profiles, ignition, generic and assets
     #[arg(long, value_name = "DIR")]
     matchbox: Option<PathBuf>,
-    /// Image to boot: a directory, or an id or version in the store
+    /// Host image to boot: a directory, or an id or version from `image ls`
     #[arg(long, value_name = "IMAGE")]
     image: Option<String>,
-    /// Further words for the kernel command line
+    /// Additional kernel arguments
     #[arg(long, default_value = "", value_name = "WORDS", allow_hyphen_values = true)]
     cmdline: String,
 }
@@ -84,7 +84,7 @@ struct Approve {
     cluster: Cluster,
     /// Hardware address of the machine
     mac: Mac,
-    /// What to call it
+    /// Name for the machine
     #[arg(long, value_name = "NAME")]
     name: Option<MachineName>,
     /// For its next boot only

@@ -18,10 +18,10 @@ use crate::progress::Printer;
 /// Words of `rename`.
 #[derive(Debug, Args)]
 pub(crate) struct Rename {
-    /// Name that the machine has
+    /// Current name
     #[arg(value_name = "OLD")]
     name: String,
-    /// Name that it gets
+    /// New name
     new: MachineName,
 }
 

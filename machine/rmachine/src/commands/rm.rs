@@ -23,10 +23,10 @@ pub(crate) struct Rm {
     /// Names of machines
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
-    /// Remove what is here even if the driver cannot remove the rest; implies -y
+    /// Remove the local files even if the driver cannot remove the machine; implies -y
     #[arg(long, short)]
     force: bool,
-    /// Do not ask
+    /// Do not prompt for confirmation
     #[arg(short)]
     yes: bool,
 }

@@ -15,19 +15,19 @@ use crate::machine::Machine;
 /// Flags of `scp`.
 #[derive(Debug, Args)]
 pub(crate) struct Scp {
-    /// Copy directories with all that is in them
+    /// Copy directories recursively
     #[arg(long, short)]
     recursive: bool,
     /// Taken for docker-machine's sake: files are copied whole
     #[arg(long, short, hide = true)]
     delta: bool,
-    /// Say nothing
+    /// Do not print progress
     #[arg(long, short)]
     quiet: bool,
-    /// From where: [[USER@]MACHINE:]PATH
+    /// Source: [[USER@]MACHINE:]PATH
     #[arg(value_name = "FROM", value_hint = ValueHint::AnyPath)]
     from: String,
-    /// To where: [[USER@]MACHINE:]PATH
+    /// Destination: [[USER@]MACHINE:]PATH
     #[arg(value_name = "TO", value_hint = ValueHint::AnyPath)]
     to: String,
 }

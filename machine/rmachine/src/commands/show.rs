@@ -25,7 +25,7 @@ pub(crate) struct One {
 /// One machine, or none at all.
 #[derive(Debug, Args)]
 pub(crate) struct Optional {
-    /// Name of a machine, to ask its engine
+    /// Machine whose engine version to print
     name: Option<String>,
 }
 

@@ -40,7 +40,7 @@ pub(crate) struct SnapshotArgs {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Keep what is on a machine's disk now; the word may be left out
+    /// Create a snapshot of a machine's disk (the default command)
     Create(Make),
     /// List snapshots
     #[command(visible_alias = "list")]
@@ -48,7 +48,7 @@ enum Action {
     /// Remove snapshots
     #[command(visible_alias = "delete")]
     Rm(Remove),
-    /// Bring a snapshot back, as `rmachine restore`
+    /// Restore a snapshot, like `rmachine restore`
     #[command(visible_alias = "apply")]
     Restore(Restore),
 }
@@ -133,7 +133,7 @@ fn make(context: &Context, args: &Make) -> Result<ExitCode, Failure> {
     printer.step("copying its disk");
     all.make(&snapshot, |to| copy_disk(context, &mut machine, &printer, to))?;
     printer.step(&format!("snapshot {wanted} is made"));
-    eprintln!("hint: bring it back with `rmachine restore {name} {wanted}`");
+    eprintln!("hint: restore it with `rmachine restore {name} {wanted}`");
     Ok(ExitCode::SUCCESS)
 }
 

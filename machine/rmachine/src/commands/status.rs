@@ -179,8 +179,7 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
     }
     let runs = |machine: &Value| machine["State"] == "Running";
     if !kept.is_routed() && machines.iter().any(runs) && !switch::is_there(context, name) {
-        problems
-            .push(format!("the switch is gone: `rmachine cluster start {name}` plugs its machines in anew"));
+        problems.push(format!("the switch is gone: `rmachine cluster start {name}` reconnects its machines"));
     }
     let unknown = members
         .iter()
@@ -218,8 +217,8 @@ pub(crate) fn absence(
 ) -> Option<String> {
     match state {
         _ if !is_there => Some(format!(
-            "`{machine}` has no machine here: `rmachine create --cluster {cluster} {machine}` makes it, `rmachine rm \
-             {machine}` takes it off the cluster"
+            "`{machine}` has no machine here: `rmachine create --cluster {cluster} {machine}` creates it, `rmachine rm \
+             {machine}` removes it from the cluster"
         )),
         Some(State::Stopped) => {
             Some(format!("`{machine}` is stopped: `rmachine start {machine}`, or `rmachine rm {machine}`"))

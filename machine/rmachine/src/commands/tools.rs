@@ -123,7 +123,7 @@ pub(crate) fn only_cluster(context: &Context, name: Option<&MachineName>) -> Res
             .hint("make one with `rmachine create --cluster NAME worker1 worker2 worker3`")),
         _ => {
             let names: Vec<&str> = all.iter().map(|cluster| cluster.name.as_str()).collect();
-            Err(Failure::new("there are several clusters: say which with `--cluster NAME`")
+            Err(Failure::new("there are several clusters: choose one with `--cluster NAME`")
                 .hint(format!("they are {}", names.join(", "))))
         }
     }

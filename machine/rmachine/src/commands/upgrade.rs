@@ -36,7 +36,7 @@ pub(crate) struct Upgrade {
     /// Names of machines [default: default]
     #[arg(value_name = "NAME")]
     names: Vec<String>,
-    /// Image to change to: a directory, or an id or version in the store
+    /// New host image: a directory, or an id or version from `image ls`
     #[arg(long, value_name = "IMAGE")]
     image: Option<String>,
     /// Seconds that a machine may take until it is ready

@@ -16,7 +16,7 @@ use crate::socket::{self, variable};
 pub(crate) struct Use {
     /// Name of the machine [default: default]
     name: Option<String>,
-    /// Return to the Docker context from before
+    /// Return to the previous Docker context
     #[arg(long, short, conflicts_with = "name")]
     unset: bool,
 }

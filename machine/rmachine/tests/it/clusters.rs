@@ -199,7 +199,7 @@ fn a_member_that_exists_is_not_made_again_and_stays_a_member() {
     demo.refused(&["create", "--cluster", "demo", "q2"], &["\"q2\" already exists"]);
     demo.refused(
         &["create", "--cluster", "demo", "q2", "q3"],
-        &["\"q2\" already exists", "nothing was made"],
+        &["\"q2\" already exists", "nothing was created"],
     );
     demo.here.ok(&["rm", "-y", "q2"]);
     assert_eq!(demo.voters(), ["q1"], "the store goes on with one member");

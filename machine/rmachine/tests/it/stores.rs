@@ -149,6 +149,6 @@ fn a_typing_error_in_the_last_name_leaves_the_first_alone() {
         );
     }
     let refused = here.run(&["create", "-d", "none", "--url", SILENT, "m2", "m1"]);
-    assert!(refused.code == 1 && refused.err.contains("nothing was made"), "{}", refused.err);
+    assert!(refused.code == 1 && refused.err.contains("nothing was created"), "{}", refused.err);
     assert_eq!(here.ok(&["ls", "-q"]), "m1\n");
 }

@@ -56,7 +56,7 @@ fn select_machines(
     let machines = cluster::machines(context, cluster)?;
     if machines.is_empty() {
         return Err(Failure::new(format!("cluster `{cluster}` has no machines"))
-            .hint(format!("make some with `rmachine create --cluster {cluster} NAME …`")));
+            .hint(format!("create some with `rmachine create --cluster {cluster} NAME …`")));
     }
     let mut names = Vec::new();
     for machine in machines {

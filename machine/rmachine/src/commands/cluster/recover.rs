@@ -44,7 +44,7 @@ pub(super) const CLEAN_UP: &str = "sed -i -e /^ETCD_INITIAL_SNAPSHOT=/d -e /^ETC
 pub(super) struct Recover {
     /// Name of the cluster
     name: MachineName,
-    /// Machine whose data the cluster goes on with
+    /// Machine whose data the cluster continues with
     #[arg(long, value_name = "MACHINE")]
     from: MachineName,
     #[command(flatten)]
@@ -72,7 +72,7 @@ pub(super) fn recover(context: &Context, args: &Recover) -> Result<ExitCode, Fai
         .map(|(other, _)| other.to_string())
         .collect();
     let what = format!(
-        "{quorum}. Cluster `{name}` goes on with what `{from}` has; {} leave it, and what only they know is lost",
+        "{quorum}. Cluster `{name}` continues with what `{from}` has; {} leave it, and what only they know is lost",
         if others.is_empty() { "all others".to_owned() } else { others.join(", ") }
     );
     let hint = format!(

@@ -46,11 +46,10 @@ pub(crate) struct Create {
     #[arg(long, visible_alias = "qemu-ready-timeout", default_value_t = READY_LIMIT.as_secs())]
     #[arg(value_name = "SECONDS")]
     timeout: u64,
-    /// Further name or address for the machine's certificate
+    /// Additional name or address for the machine's certificate
     #[arg(long, value_name = "NAME")]
     pub(crate) tls_san: Vec<String>,
-    /// Make the machines members of this cluster: one network, one kv, one
-    /// fleet
+    /// Add the machines to this cluster: one network, one kv, one fleet
     #[arg(long, value_name = "NAME")]
     pub(super) cluster: Option<MachineName>,
     /// How the first machines of the cluster find each other: token://ID,
@@ -83,10 +82,10 @@ struct Engine {
     /// Label of the engine
     #[arg(long, value_name = "KEY=VALUE")]
     engine_label: Vec<String>,
-    /// Registry to speak to without TLS
+    /// Registry to use without TLS
     #[arg(long, value_name = "HOST")]
     engine_insecure_registry: Vec<String>,
-    /// Mirror to ask before the real registry
+    /// Registry mirror to try first
     #[arg(long, value_name = "URL", env = "ENGINE_REGISTRY_MIRROR", value_delimiter = ',')]
     engine_registry_mirror: Vec<String>,
     /// Storage driver of the engine
@@ -100,10 +99,10 @@ struct Engine {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Swarm")]
 struct Swarm {
-    /// Take part in a cluster
+    /// Join a cluster
     #[arg(long)]
     swarm: bool,
-    /// Take part, and set the cluster's strategy
+    /// Join a cluster, and set its strategy
     #[arg(long)]
     swarm_master: bool,
     /// Where the machines of the cluster find each other

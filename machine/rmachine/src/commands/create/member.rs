@@ -128,7 +128,7 @@ pub(crate) fn wait_until_voting(
     let name = &machine.record.name;
     let late = |failure: Failure| {
         let hint = format!(
-            "look at `rmachine ssh {name} journalctl -u kv.service`; all initial members of a cluster must be made"
+            "look at `rmachine ssh {name} journalctl -u kv.service`; all initial members of a cluster must be created"
         );
         Failure::new(format!("the kv of `{name}` does not serve: {}", failure.message)).hint(hint)
     };

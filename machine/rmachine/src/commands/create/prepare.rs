@@ -62,7 +62,7 @@ pub(super) fn left_to_create(
             let first = &finished[0];
             let change = match Machine::load(context, first) {
                 Ok(machine) if machine.driver.resources().is_ok() => {
-                    format!("change its memory, processors or disk with `rmachine set {first}`, or ")
+                    format!("change its memory, CPUs or disk with `rmachine set {first}`, or ")
                 }
                 _ => String::new(),
             };
@@ -71,7 +71,7 @@ pub(super) fn left_to_create(
             )
         } else {
             let left: Vec<&str> = left.iter().map(MachineName::as_str).collect();
-            format!("nothing was made; leave out what exists: `rmachine create … {}`", left.join(" "))
+            format!("nothing was created; leave out what exists: `rmachine create … {}`", left.join(" "))
         };
         let mut failures: Vec<Failure> = finished.iter().map(refuse).collect();
         let last = failures.pop().expect("one is finished");

@@ -13,10 +13,10 @@ pub(crate) struct Resources {
     /// Memory, such as 512M or 2G [default: 1G]
     #[arg(long, value_name = "SIZE", value_parser = size::mebibytes)]
     memory: Option<u32>,
-    /// Virtual processors [default: 1]
+    /// Number of virtual CPUs [default: 1]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     cpus: Option<u32>,
-    /// State disk, such as 40G; it takes room as it fills [default: 20G]
+    /// Size of the state disk, such as 40G; allocated as it fills [default: 20G]
     #[arg(long, value_name = "SIZE", value_parser = size::megabytes)]
     disk: Option<u64>,
 }

@@ -23,7 +23,7 @@ pub(super) fn undo(context: &Context, mut machine: Machine, mut failure: Failure
     if failure.code != 130 {
         explain(&machine, &mut failure);
         if let Some(log) = keep_serial(context, &machine) {
-            add_hint(&mut failure, &format!("its console said more: {log}"));
+            add_hint(&mut failure, &format!("its console log has more: {log}"));
         }
     }
     // This must happen even after Ctrl-C.

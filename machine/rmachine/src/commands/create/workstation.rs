@@ -27,7 +27,7 @@ impl Workstation for ThisWorkstation<'_> {
             (&self.context.store, image::choose(self.context, requested).map_err(for_driver)?);
         let path = store.cache().join(format!("{}.qcow2", image.id));
         if !path.exists() {
-            let failed = || DriverError::check(format!("could not make a disk of image {}", image.id));
+            let failed = || DriverError::check(format!("could not create a disk from image {}", image.id));
             store.make_dir(&store.cache()).map_err(|error| failed().source(error))?;
             let options = ImageOptions { format: Format::Qcow2, ..ImageOptions::default() };
             let written =

@@ -17,7 +17,7 @@ pub(super) struct Disk {
     /// File to write: NAME.raw, .img or .qcow2; add .gz to compress it
     #[arg(value_name = "FILE")]
     output: PathBuf,
-    /// Image: a directory, or an id or version in the store
+    /// Host image: a directory, or an id or version from `image ls`
     #[arg(long)]
     image: Option<String>,
     /// Size of the disk in MB, or with a unit [default: 1 GiB]

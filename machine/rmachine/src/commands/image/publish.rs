@@ -34,7 +34,7 @@ pub(super) struct Publish {
     key: Vec<PathBuf>,
     #[command(flatten)]
     addition: Addition,
-    /// Forbid machines to install anything older, for good
+    /// Permanently forbid machines to install anything older
     #[arg(long, value_name = "VERSION")]
     minimum_version: Option<Version>,
     /// Let the index expire after so many days
@@ -50,7 +50,7 @@ pub(super) struct Publish {
 
 #[derive(Debug, Args)]
 struct Addition {
-    /// Image: a directory, or an id or version in the store
+    /// Host image: a directory, or an id or version from `image ls`
     #[arg(long)]
     image: Option<String>,
     /// Publish it as this version [default: its own]
@@ -138,7 +138,7 @@ fn own_keys(context: &Context) -> Result<PathBuf, Failure> {
             let pem = SigningKey::generate_pem()
                 .map_err(|error| Failure::because("could not make a key", &error))?;
             machine_store::write_atomic(&private, pem.as_bytes(), 0o600)?;
-            eprintln!("made the {name} key {}", private.display());
+            eprintln!("created the {name} key {}", private.display());
         }
         machine_store::write_atomic(&public, read_key(&private)?.public_pem().as_bytes(), 0o644)?;
     }
@@ -148,7 +148,7 @@ fn own_keys(context: &Context) -> Result<PathBuf, Failure> {
 fn read_key(path: &Path) -> Result<SigningKey, Failure> {
     let unusable = |error: &dyn std::error::Error| {
         Failure::because(format!("could not use the key {}", path.display()), error)
-            .hint("`openssl genpkey -algorithm ed25519` makes a key")
+            .hint("`openssl genpkey -algorithm ed25519` creates a key")
     };
     SigningKey::parse(&text_input::read(path).map_err(|error| unusable(&error))?)
         .map_err(|error| unusable(&error))

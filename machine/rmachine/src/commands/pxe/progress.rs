@@ -77,7 +77,7 @@ fn describe(known: &Known, now: u64) -> String {
                 Progress::Configured => {
                     "the cluster does not see it; see its console and `rmachine status --cluster NAME`"
                 }
-                _ => "its system has not requested its config; check its memory, processor and console",
+                _ => "its system has not requested its config; check its memory, CPU and console",
             };
             format!("{}; silent for {}: {reason}", known.did, span(silence))
         }

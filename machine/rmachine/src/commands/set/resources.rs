@@ -15,7 +15,7 @@ pub(super) struct ResourceFlags {
     /// Memory, as 2G or 1536M; a plain number counts in MiB
     #[arg(long, alias = "qemu-memory", value_name = "SIZE", value_parser = size::mebibytes)]
     memory: Option<u32>,
-    /// Virtual processors
+    /// Number of virtual CPUs
     #[arg(long, aliases = ["cpu", "qemu-cpu-count"], value_name = "COUNT")]
     cpus: Option<u32>,
     /// State disk, as 40G; it can only grow
