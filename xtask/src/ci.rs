@@ -37,7 +37,8 @@ const LONG: &[&str] = &[
 const ROLLING_UPGRADE: &str = "(package(upgrade-tests) and test(rolling::))";
 
 /// Cargo's flags for the targets of each ring. Contract and system tests lie in `tests/` of their crates.
-const UNIT: &[&str] = &["--lib", "--bins"];
+/// For unit tests `--lib` would also build the targets that say `test = false`.
+const UNIT: &[&str] = &["--tests"];
 pub(crate) const INTEGRATION: &[&str] = &["--test", "*"];
 
 /// Flags of `test`.
@@ -98,7 +99,7 @@ fn gates(progress: &mut Progress) -> Result<()> {
 fn inner_rings(filter: &[String], progress: &mut Progress) -> Result<()> {
     let selection = format!("not {ON_MACHINES} and not {ROLLING_UPGRADE}");
     let contracts = progress.stage("contract tests", || nextest(INTEGRATION, &selection, filter, None));
-    contracts.and(progress.stage("unit tests", || nextest(UNIT, "all()", filter, None)))
+    contracts.and(progress.stage("unit tests", || nextest(UNIT, "not kind(test)", filter, None)))
 }
 
 fn rolling_upgrade(progress: &mut Progress) -> Result<()> {

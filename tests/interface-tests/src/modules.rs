@@ -64,6 +64,7 @@ impl Sources {
         for (name, found) in self.names(module, None, DEPTH) {
             let path = format!("{path}::{name}");
             match found {
+                Found::Module(inner) if module.starts_with(&inner) => drop(lines.insert(path)),
                 Found::Module(inner) => self.list(&inner, &path, lines),
                 Found::Item(owner, item) => {
                     let modules = self.modules.borrow();
@@ -84,13 +85,16 @@ impl Sources {
         let counts = |name: &str| wanted.is_none_or(|wanted| wanted == name);
         for item in self.items(module).iter().filter(|_| depth > 0) {
             let Some((visibility, name)) = describe::head(item) else { continue };
-            if wanted.is_none() && !matches!(visibility, Visibility::Public(_)) {
+            let is_public = matches!(visibility, Visibility::Public(_));
+            if wanted.is_none() && !is_public {
                 continue;
             }
             if let Item::Use(import) = item {
                 for (name, path) in imports(&import.tree, &[]) {
                     if name == "*" {
-                        if let Found::Module(from) = self.resolve(module, &path, depth - 1) {
+                        // Looking up a glob's own path through all other globs would never end.
+                        let depth_of_path = usize::from(is_public && depth > 1);
+                        if let Found::Module(from) = self.resolve(module, &path, depth_of_path) {
                             names.extend(self.names(&from, wanted, depth - 1));
                         }
                     } else if counts(&name) {
@@ -122,7 +126,7 @@ impl Sources {
                     let other_crate = || vec![part.clone()];
                     match names.pop() {
                         Some((_, found)) => found,
-                        None if index == 0 && !self.items(&other_crate()).is_empty() => {
+                        None if index == 0 && depth > 0 && !self.items(&other_crate()).is_empty() => {
                             Found::Module(other_crate())
                         }
                         None => Found::Unknown,
