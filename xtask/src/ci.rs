@@ -99,7 +99,11 @@ fn gates(progress: &mut Progress) -> Result<()> {
 fn inner_rings(filter: &[String], progress: &mut Progress) -> Result<()> {
     let selection = format!("not {ON_MACHINES} and not {ROLLING_UPGRADE}");
     let contracts = progress.stage("contract tests", || nextest(INTEGRATION, &selection, filter, None));
-    contracts.and(progress.stage("unit tests", || nextest(UNIT, "not kind(test)", filter, None)))
+    let units = progress.stage("unit tests", || nextest(UNIT, "not kind(test)", filter, None));
+    let mut examples = cargo::cargo(["test", "--quiet", "--workspace", "--doc"]);
+    let examples =
+        progress.stage("doc examples", || cargo::output(cargo::checked(examples.args(filter))).map(drop));
+    contracts.and(units).and(examples)
 }
 
 fn rolling_upgrade(progress: &mut Progress) -> Result<()> {

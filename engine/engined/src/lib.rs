@@ -29,6 +29,7 @@ use tokio::signal::unix::Signal;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
+pub use version::built_from;
 
 /// Threads for requests; the work itself is done by the kernel, the shims, and the blocking pool.
 const WORKERS: usize = 2;

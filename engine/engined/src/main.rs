@@ -6,6 +6,7 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    engined::built_from(option_env!("RMACHINE_COMMIT"), option_env!("RMACHINE_COMMIT_TIME"));
     let args: Vec<_> = std::env::args_os().collect();
     let called = args.first().map(std::path::Path::new).and_then(|p| p.file_name());
     if called == Some("engine-shim".as_ref()) {

@@ -1,5 +1,6 @@
 //! What the engine says it is.
 
+use std::sync::OnceLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use engine_core::timestamp;
@@ -12,6 +13,14 @@ pub(crate) const PRODUCT: &str = concat!(env!("CARGO_PKG_VERSION"), ", serves Do
 /// The architecture in Go's words.
 pub(crate) const ARCH: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
 
+static SOURCE: OnceLock<(Option<&str>, Option<&str>)> = OnceLock::new();
+
+/// Names the commit that the program was built from, and its date in seconds since 1970. `main` passes them in: compiled
+/// into this library, each commit would rebuild it.
+pub fn built_from(commit: Option<&'static str>, seconds: Option<&'static str>) {
+    SOURCE.get_or_init(|| (commit, seconds));
+}
+
 /// What `--version` prints under dockerd's name, in the form that scripts parse.
 pub(crate) fn of_dockerd() -> String {
     format!("Docker version {ENGINE}, build {}", commit())
@@ -19,13 +28,13 @@ pub(crate) fn of_dockerd() -> String {
 
 /// The commit this was built from. A plain `cargo build` does not say.
 pub(crate) fn commit() -> &'static str {
-    option_env!("RMACHINE_COMMIT").unwrap_or("unknown")
+    SOURCE.get().and_then(|(commit, _)| *commit).unwrap_or("unknown")
 }
 
 /// When this was built, as RFC 3339: the date of the commit, so that the same source gives the same bytes.
 /// Where the build named none, it is the program file's own.
 pub(crate) fn build_time() -> String {
-    let named = option_env!("RMACHINE_COMMIT_TIME").and_then(|seconds| seconds.parse().ok());
+    let named = SOURCE.get().and_then(|(_, seconds)| (*seconds)?.parse().ok());
     let since = named.map(Duration::from_secs).or_else(|| file_time()?.duration_since(UNIX_EPOCH).ok());
     let nanos = since.and_then(|time| i64::try_from(time.as_nanos()).ok()).unwrap_or_default();
     if nanos == 0 { String::new() } else { timestamp::rfc3339_padded(nanos).replace('Z', "+00:00") }

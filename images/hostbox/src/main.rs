@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use applets::{Program, programs};
 
 fn main() -> ExitCode {
+    engined::built_from(option_env!("RMACHINE_COMMIT"), option_env!("RMACHINE_COMMIT_TIME"));
     let mut args: Vec<OsString> = std::env::args_os().collect();
     let own = args.first().map(|name| base_name(name)).unwrap_or_default();
     // For hosts that have only this file. It is not in the table, because the image has a small shim of its own.
