@@ -5,6 +5,7 @@ use std::process::Command;
 
 use hostos_config::{Config, Disk, File, Filesystem, Partition};
 use hostos_provision::{Format, Marks, Root, apply, from_command_line, from_config_drive, make_filesystem};
+use nix::mount::{MsFlags, mount};
 use test_kit::own_mounts;
 
 const MIB: u64 = 1 << 20;
