@@ -22,7 +22,7 @@ pub(crate) async fn check(client: &Client, address: &str, restarting: &[&str]) -
     };
     let probes: Vec<_> = voters.iter().filter(stays).map(|member| serves(client, member)).collect();
     let left = join_all(probes).await.into_iter().filter(|serves| *serves).count();
-    let needed = voters.len() / 2 + 1;
+    let needed = cluster_core::quorum::majority(voters.len());
     if left >= needed { Ok(()) } else { Err(Error::Quorum { left, needed, voters: voters.len() }) }
 }
 

@@ -1,11 +1,12 @@
-//! Managers as members of the store, given by machine id and the address of their fleetd.
-//! A new one is a learner until it has
-//! caught up, so one that cannot be reached never costs the quorum. Every call can be repeated after a failure.
+//! Managers as members of the store, given by machine id and the address of their fleetd. `cluster_core::members`
+//! decides on the changes. Every call can be repeated after a failure.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
+use cluster_core::Kind;
+use cluster_core::members::{self, Change};
 use kv_client::pb::cluster_client::ClusterClient;
 use kv_client::pb::{
     Member, MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest,
@@ -42,11 +43,7 @@ pub(crate) async fn addresses(client: &Client) -> Result<Vec<SocketAddr>> {
 /// `--initial-cluster`.
 pub async fn add(client: &Client, id: &str, address: SocketAddr) -> Result<String> {
     let peer = ports(id, address).peers;
-    for member in client.members().await?.iter().filter(|it| it.peer_ur_ls.contains(&url(peer))) {
-        remove_member(client, member.id).await?;
-    }
-    let request = MemberAddRequest { peer_ur_ls: vec![url(peer)], is_learner: true };
-    bounded(ClusterClient::new(client.reach().await?).member_add(request)).await?;
+    apply(client, members::add_node(&convert(&client.members().await?), &url(peer))).await?;
     initial_cluster(client, id, peer).await
 }
 
@@ -61,18 +58,13 @@ pub async fn initial_cluster(client: &Client, name: &str, peer: SocketAddr) -> R
 
 /// Lets a learner vote. Returns whether the node is a member at all.
 pub async fn promote(client: &Client, id: &str, address: SocketAddr) -> Result<bool> {
-    let Some(member) = find(client, id, address).await? else { return Ok(false) };
-    if member.is_learner {
-        let request = MemberPromoteRequest { id: member.id };
-        bounded(ClusterClient::new(client.channel()).member_promote(request)).await?;
-    }
-    Ok(true)
+    let Some(member) = observe(client, id, address).await? else { return Ok(false) };
+    apply(client, members::promote(std::slice::from_ref(&member), member.id)).await.map(|()| true)
 }
 
 /// Tells the other members where a standalone node's member is now, if it has moved.
 pub async fn relocate(client: &Client, id: &str, address: SocketAddr) -> Result<()> {
-    let Some(member) = find(client, id, address).await?.filter(|it| !it.peer_ur_ls.contains(&url(address)))
-    else {
+    let Some(member) = observe(client, id, address).await?.filter(|it| !it.is_at(&url(address))) else {
         return Ok(());
     };
     let request = MemberUpdateRequest { id: member.id, peer_ur_ls: vec![url(address)] };
@@ -81,22 +73,48 @@ pub async fn relocate(client: &Client, id: &str, address: SocketAddr) -> Result<
 
 /// Removes a node's member, if it has one.
 pub async fn remove(client: &Client, id: &str, address: SocketAddr) -> Result<()> {
-    match find(client, id, address).await? {
-        Some(member) => remove_member(client, member.id).await,
-        None => Ok(()),
-    }
+    let removal = find(client, id, address).await?.map(|member| Change::Remove(member.id));
+    apply(client, Vec::from_iter(removal)).await
 }
 
 /// A node's member. That of a standalone node is named by its id, once it has started.
 pub async fn find(client: &Client, id: &str, address: SocketAddr) -> Result<Option<Member>> {
-    let (url, is_hosted) = (url(ports(id, address).peers), !crate::is_standalone(id));
-    let is_it =
-        |it: &Member| it.name == id || (is_hosted || it.name.is_empty()) && it.peer_ur_ls.contains(&url);
-    Ok(client.members().await?.into_iter().find(is_it))
+    let kind = if crate::is_standalone(id) { Kind::Standalone } else { Kind::Hosted };
+    let all = client.members().await?;
+    let found = members::find(&convert(&all), kind, id, &url(ports(id, address).peers)).map(|it| it.id);
+    Ok(all.into_iter().find(|member| Some(member.id) == found))
 }
 
-async fn remove_member(client: &Client, id: u64) -> Result<()> {
-    bounded(ClusterClient::new(client.reach().await?).member_remove(MemberRemoveRequest { id })).await
+/// As [`find`], in the terms of `cluster_core`.
+pub async fn observe(client: &Client, id: &str, address: SocketAddr) -> Result<Option<members::Member>> {
+    Ok(convert(find(client, id, address).await?.as_slice()).pop())
+}
+
+fn convert(all: &[Member]) -> Vec<members::Member> {
+    all.iter()
+        .map(|it| members::Member::new(it.id, it.name.clone(), it.peer_ur_ls.clone(), it.is_learner))
+        .collect()
+}
+
+async fn apply(client: &Client, changes: Vec<Change>) -> Result<()> {
+    for change in changes {
+        match change {
+            Change::AddLearner(url) => {
+                let request = MemberAddRequest { peer_ur_ls: vec![url], is_learner: true };
+                bounded(ClusterClient::new(client.reach().await?).member_add(request)).await?;
+            }
+            Change::Promote(id) => {
+                bounded(ClusterClient::new(client.channel()).member_promote(MemberPromoteRequest { id }))
+                    .await?;
+            }
+            Change::Remove(id) => {
+                let request = MemberRemoveRequest { id };
+                bounded(ClusterClient::new(client.reach().await?).member_remove(request)).await?;
+            }
+            other => bail!("could not change the members of the store: {other:?} is not supported"),
+        }
+    }
+    Ok(())
 }
 
 async fn bounded<T, E: Into<Error>>(call: impl Future<Output = Result<T, E>>) -> Result<()> {

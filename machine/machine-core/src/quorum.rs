@@ -1,8 +1,9 @@
 //! Whether the key-value store of a cluster can decide: how many of its voters serve, how many must, and what is
-//! left after machines are stopped or removed. The callers find out who votes; nothing is decided elsewhere.
+//! left after machines are stopped or removed. The callers find out who votes; the majority rule is `cluster_core`'s.
 
 use std::fmt;
 
+use cluster_core::quorum::majority;
 use machine_types::MachineName;
 
 /// A voting member of a store.
@@ -33,7 +34,7 @@ impl Quorum {
     /// How many voters must serve for the store to take a write.
     #[must_use]
     pub fn needed(&self) -> usize {
-        needed(self.voters.len())
+        majority(self.voters.len())
     }
 
     /// Whether the store can decide. A store without voters was never started, so nothing hinders its start.
@@ -59,7 +60,7 @@ impl Quorum {
         }
         // Who does not serve leaves first, and needs the majority of all for it.
         let serving = stay.iter().filter(|voter| voter.serves).count();
-        !self.has_majority() || serving < needed(stay.len())
+        !self.has_majority() || serving < majority(stay.len())
     }
 
     /// The machines in the order in which they can leave: each removal needs a majority of those who still vote, so
@@ -120,10 +121,6 @@ impl fmt::Display for Quorum {
             if needed == 1 { "is" } else { "are" },
         )
     }
-}
-
-fn needed(voters: usize) -> usize {
-    voters / 2 + 1
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! The store as a whole, and its members.
 
+use cluster_core::quorum::{is_majority, majority};
+
 use super::{Health, Kind, Row, Status, causes, machines};
 use crate::collect::members::StoreMember;
 use crate::observed::Observed;
@@ -21,7 +23,9 @@ pub(super) fn rows(observed: &Observed) -> Vec<Row> {
     let causes = match members {
         // No member has answered since the dashboard started.
         [] => machines::members(observed).map(|id| causes::machine(id)).collect(),
-        _ if answering <= voters / 2 => silent.map(|it| format!("member/{:x}", it.listed.id)).collect(),
+        _ if !is_majority(answering, voters) => {
+            silent.map(|it| format!("member/{:x}", it.listed.id)).collect()
+        }
         _ => Vec::new(),
     };
     let store = Row { causes, ..Row::new(Kind::Store, "kv", "Key-value store", status) }
@@ -32,7 +36,7 @@ pub(super) fn rows(observed: &Observed) -> Vec<Row> {
         let name = if member.listed.name.is_empty() { &id } else { observed.name_of(&member.listed.name) };
         let size =
             member.report.as_ref().map(|it| format!("{:.1} MiB", it.bytes as f64 / f64::from(1 << 20)));
-        let status = member_status(member, answering.checked_sub(voters / 2 + 1));
+        let status = member_status(member, answering.checked_sub(majority(voters)));
         let causes = match &member.report {
             _ if status.health < Health::Warning => None,
             Some(report) if report.leader == 0 => Some("store/kv".into()),
@@ -59,10 +63,10 @@ pub(super) fn outage(observed: &Observed) -> Option<String> {
     let has_leader = members.iter().any(|member| member.report.as_ref().is_some_and(|it| it.leader != 0));
     if answering == 0 {
         Some("No member answers.".into())
-    } else if answering <= voters / 2 {
+    } else if !is_majority(answering, voters) {
         Some(format!(
             "Only {answering} of {voters} members can be reached; a quorum needs {}.",
-            voters / 2 + 1
+            majority(voters)
         ))
     } else if !has_leader {
         Some("Its members have no leader.".into())

@@ -212,7 +212,8 @@ impl Api {
         if !self.registry.put_member(&member, again).await? {
             return Err(api_error(StatusCode::FORBIDDEN, &RegistryError::Removed.to_string()));
         }
-        let authority_key = (role == MemberRole::Manager).then(|| authority.pair().key.clone());
+        let authority_key =
+            crate::swarm::core_role(role).holds_ca_key().then(|| authority.pair().key.clone());
         Ok(JoinReply { authority: authority.pair().cert.clone(), certificate, role, authority_key })
     }
 

@@ -1,27 +1,31 @@
 //! A node's next certificate, after a change of its role, its address or the root, or before the present one expires.
 
 use anyhow::ensure;
-use fleet_join::{
-    Authority, Identity, JoinReply, Joined, MemberRole, RenewRequest, SigningRequest, names_of,
-};
+use cluster_core::pass::Observation;
+use fleet_join::{Authority, JoinReply, Joined, RenewRequest, SigningRequest, names_of};
 use http::Method;
 use swarm_node::state::Credentials;
 use time::OffsetDateTime;
 
-use super::{Node, Result};
+use super::{Node, Result, core_role};
 
 impl Node {
-    /// New credentials, if they are due. `own` has the swarm's present roots, and is stored in `identity`.
-    pub(super) async fn renew(&self, own: &Credentials, identity: &Identity) -> Result<Option<Credentials>> {
-        let role = self.membership.cluster.role(self.machine()).await?.unwrap_or(own.role);
-        let is_old = identity.validity()?.is_old(OffsetDateTime::now_utc());
-        let (setup, names) = (&self.membership.setup, names_of(&identity.load()?.0[0]));
-        let has_moved = setup.standalone && !names.iter().any(|name| name.parse() == Ok(setup.address.ip()));
-        if role == own.role && own.roots.first() == Some(&own.issuer) && !is_old && !has_moved {
-            return Ok(None);
+    /// `own` has the swarm's present roots, and is what the node's files hold.
+    pub(super) async fn check_certificate(&self, own: &Credentials) -> Result<Observation> {
+        let assigned = self.membership.cluster.role(self.machine()).await?.map(core_role);
+        let is_old = self.membership.setup.identity.validity()?.is_old(OffsetDateTime::now_utc());
+        let is_stale =
+            self.has_moved(&self.certified_names()?) || is_old || own.roots.first() != Some(&own.issuer);
+        Ok(Observation::Certificate { certified: core_role(own.role), assigned, is_stale })
+    }
+
+    /// New credentials in place of `own`.
+    pub(super) async fn renew(&self, own: &Credentials, signs_itself: bool) -> Result<Credentials> {
+        let mut names = self.certified_names()?;
+        if self.has_moved(&names) {
+            names = vec![self.membership.setup.address.ip().to_string()];
         }
-        let names = if has_moved { vec![setup.address.ip().to_string()] } else { names };
-        let joined = if role == MemberRole::Manager && self.is_manager() {
+        let joined = if signs_itself {
             let life =
                 self.certificate_terms(self.machine()).await?.1.unwrap_or(self.membership.api.member_life);
             swarm_node::certify(&self.authorities().await?[0], self.machine(), &names, life)?
@@ -32,7 +36,16 @@ impl Node {
             own.roots.first() == Some(&joined.authority),
             "the manager does not sign with the new root yet"
         );
-        Ok(Some(Credentials::new(joined, own.roots.clone())))
+        Ok(Credentials::new(joined, own.roots.clone()))
+    }
+
+    fn certified_names(&self) -> Result<Vec<String>> {
+        Ok(names_of(&self.membership.setup.identity.load()?.0[0]))
+    }
+
+    fn has_moved(&self, names: &[String]) -> bool {
+        let setup = &self.membership.setup;
+        setup.standalone && !names.iter().any(|name| name.parse() == Ok(setup.address.ip()))
     }
 
     async fn request_certificate(&self, names: Vec<String>) -> Result<Joined> {

@@ -1,14 +1,18 @@
 //! What managers keep in step: each its own entries, the leader the roles of nodes and a root rotation.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
+use cluster_core::Role;
+use cluster_core::roles::{self, Step};
 use fleet_join::MemberRole;
 use swarm_api::{Availability, NodeRole};
 use swarm_node::record::Record;
 use swarm_node::spec::{DEFAULT_CERT_EXPIRY, new_swarm};
+use swarm_node::{Key, voters};
 
-use super::{HANDOVER, Node, Result};
+use super::{Node, Result, core_role, member_role};
 
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// For what is not watched: a new leader, a machine that rmachine removed.
@@ -54,6 +58,10 @@ impl Node {
         self.membership.cluster.record().await?.context("the swarm's record is missing from the store")
     }
 
+    pub(super) async fn read_unlock_key(&self) -> Result<Option<Key>> {
+        self.record().await?.unlock_key(self.membership.data_key()?)
+    }
+
     /// Runs until it is cancelled.
     pub(super) async fn perform_duties(&self) {
         let (mut cluster, mut nodes) = (self.changed.subscribe(), self.control.nodes_changed());
@@ -88,40 +96,63 @@ impl Node {
         Ok(DEBOUNCE)
     }
 
-    /// A demoted manager leaves the store before it learns of its new role, so that it never stops while it votes.
     async fn align_roles(&self) -> Result<()> {
         let cluster = &self.membership.cluster;
-        let (roles, managers) = (cluster.roles().await?, cluster.managers().await?);
+        let assigned: BTreeMap<_, _> =
+            cluster.roles().await?.into_iter().map(|(machine, role)| (machine, core_role(role))).collect();
+        let listed = cluster.managers().await?.into_keys().collect();
+        let mut desired = BTreeMap::new();
         for (machine, node) in self.control.nodes().await? {
-            let Some(role) = roles.get(&machine) else {
-                let is_down = node.status.state != swarm_api::NodeState::Ready;
-                if is_down && self.membership.api.registry.is_removed(&machine).await? {
-                    cluster.forget(&machine).await?;
-                    self.control.forget_node(&machine).await?;
-                }
-                continue;
-            };
-            let desired = match node.spec.role {
-                NodeRole::Manager => MemberRole::Manager,
-                NodeRole::Worker => MemberRole::Worker,
-            };
-            if desired == MemberRole::Worker && managers.contains_key(&machine) {
-                self.membership.retire_manager(&machine).await?;
+            let is_down = node.status.state != swarm_api::NodeState::Ready;
+            if !assigned.contains_key(&machine)
+                && is_down
+                && self.membership.api.registry.is_removed(&machine).await?
+            {
+                cluster.forget(&machine).await?;
+                self.control.forget_node(&machine).await?;
             }
-            if desired != *role {
-                cluster.set_role(&machine, desired).await?;
-                tracing::info!(%machine, role = %desired, "role changed");
+            desired.insert(
+                machine,
+                if node.spec.role == NodeRole::Manager { Role::Manager } else { Role::Worker },
+            );
+        }
+        for (machine, steps) in roles::align(&desired, &assigned, &listed) {
+            self.change_node(&machine, &steps).await?;
+            if let Some(Step::Assign(role)) = steps.last() {
+                tracing::info!(%machine, role = %member_role(*role), "role changed");
             }
         }
         Ok(())
     }
 
-    /// For a manager whose member of the store was removed: waits for what follows a demotion or a removal.
-    pub(super) async fn stays_manager(&self) -> Result<bool> {
-        tokio::time::sleep(HANDOVER).await;
-        let role = self.control.nodes().await?.get(self.machine()).map(|node| node.spec.role);
-        Ok(role == Some(NodeRole::Manager)
-            && !self.membership.api.registry.is_removed(self.machine()).await?)
+    /// Performs a manager's steps concerning one machine.
+    pub(super) async fn change_node(&self, machine: &str, steps: &[Step]) -> Result<()> {
+        let (cluster, registry) = (&self.membership.cluster, &self.membership.api.registry);
+        let mut listed = None;
+        for step in steps {
+            match *step {
+                Step::RemoveMember => {
+                    listed = cluster.managers().await?.remove(machine);
+                    // The address of a machine that rmachine removed may be its successor's by now.
+                    if let Some(address) = listed
+                        && (swarm_node::is_standalone(machine) || !registry.is_removed(machine).await?)
+                    {
+                        voters::remove(&cluster.0, machine, address).await?;
+                    }
+                }
+                Step::Unlist if listed.is_none() => {}
+                Step::Unlist => cluster.remove_manager(machine).await?,
+                Step::Desire(Role::Manager) => self.control.set_role(machine, NodeRole::Manager).await?,
+                Step::Desire(Role::Worker) => self.control.set_role(machine, NodeRole::Worker).await?,
+                Step::Assign(role) => cluster.set_role(machine, member_role(role)).await?,
+                Step::Unassign => cluster.clear_role(machine).await?,
+                Step::Revoke => registry.remove_machine(machine).await?,
+                Step::MarkDown => self.control.mark_down(machine).await?,
+                Step::Forget => cluster.forget(machine).await?,
+                other => bail!("this manager cannot perform the step {other:?}"),
+            }
+        }
+        Ok(())
     }
 
     /// A hosted machine that an administrator removes or admits anew has the role of its next certificate.
@@ -130,11 +161,7 @@ impl Node {
         let Some(role) = cluster.role(machine).await?.filter(|_| !swarm_node::is_standalone(machine)) else {
             return Ok(());
         };
-        if role == MemberRole::Manager {
-            self.control.set_role(machine, NodeRole::Worker).await?;
-            self.membership.retire_manager(machine).await?;
-        }
-        cluster.clear_role(machine).await
+        self.change_node(machine, roles::reset(core_role(role))).await
     }
 
     /// A hosted worker that was removed and has joined again has its former id.

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cluster_core::leave::{self, Next, Notice};
 use http::Method;
 use tokio::time::{sleep, timeout};
 
@@ -39,29 +40,32 @@ pub(super) async fn withdraw(
     }
     tasks::remove_tasks(&directory.join("engine.sock")).await;
     if let Some(node) = node {
-        // After a timeout the removal may be under way.
-        let may_be_removed = timeout(NOTICE_TIMEOUT, notify(&node)).await.unwrap_or(true);
-        if may_be_removed && node.is_manager() {
+        let next = timeout(NOTICE_TIMEOUT, notify(&node)).await;
+        if next.unwrap_or_else(|_| leave::next(node.role(), Notice::TimedOut)) == Next::HandOver {
             sleep(HANDOVER).await;
         }
     }
     Ok(())
 }
 
-/// Whether another manager has removed this node. A manager tries again while the swarm has a quorum to lose: one that
-/// has just joined may not be in the list as last read, and the store refuses the removal until that one is in step.
-async fn notify(node: &Node) -> bool {
+/// Asks another manager to remove this node. A manager reads the list each time: one that has just joined may not be in
+/// it as last read.
+async fn notify(node: &Node) -> Next {
     let (membership, path) = (&node.membership, format!("{PEER_PATH}leave"));
     loop {
-        let has_quorum_with_others = node.is_manager()
-            && matches!(
-                timeout(QUORUM_TIMEOUT, membership.read_managers()).await,
-                Ok(Ok(managers)) if managers.keys().any(|manager| manager != node.machine())
-            );
-        match membership.call_manager(Method::POST, &path, Bytes::new()).await {
-            Ok(_) => return true,
-            Err(_) if !has_quorum_with_others => return false,
-            Err(error) => tracing::info!(error = %format!("{error:#}"), "could not hand over; trying again"),
+        let mut other_managers = 0;
+        if node.is_manager()
+            && let Ok(Ok(managers)) = timeout(QUORUM_TIMEOUT, membership.read_managers()).await
+        {
+            other_managers = managers.keys().filter(|manager| *manager != node.machine()).count();
+        }
+        let outcome = membership.call_manager(Method::POST, &path, Bytes::new()).await;
+        let notice = if outcome.is_ok() { Notice::Accepted } else { Notice::Failed { other_managers } };
+        match (leave::next(node.role(), notice), outcome) {
+            (Next::Retry, Err(error)) => {
+                tracing::info!(error = %format!("{error:#}"), "could not hand over; trying again");
+            }
+            (next, _) => return next,
         }
         sleep(RETRY_DELAY).await;
     }
@@ -74,16 +78,6 @@ fn objection(node: Option<&Node>) -> Option<String> {
                 .into(),
         );
     };
-    let consequence = match node.membership.managers.borrow().len() {
-        1 if node.membership.setup.standalone => {
-            "Removing the last manager erases all current state of the swarm."
-        }
-        1 => {
-            "Removing the last manager erases all current state of the swarm, and all keys and units of its cluster."
-        }
-        _ => "Demote it first, with `docker node demote`.",
-    };
-    node.is_manager().then(|| {
-        format!("You are attempting to leave the swarm on a node that is participating as a manager. {consequence}")
-    })
+    let managers = node.membership.managers.borrow().len();
+    leave::objection(node.kind(), node.role(), managers)
 }

@@ -5,12 +5,13 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
 
 use anyhow::{Context as _, bail};
+use cluster_core::roles;
 use fleet_join::MemberRole;
 use swarm_api::agent::LogSource;
 use swarm_api::{ApiError, ManagerStatus, NodeRole, Reachability};
 use swarm_control::{BoxFuture, Host};
+use swarm_node::Key;
 use swarm_node::cluster::Cluster;
-use swarm_node::{Key, voters};
 use tokio::sync::watch;
 
 use super::error::classify;
@@ -73,10 +74,10 @@ impl Membership {
         if is_first_change && !self.cluster.reports().await?.contains_key(machine) {
             bail!(ApiError::precondition(format!("this node cannot change its role: {UNMANAGED}")));
         }
-        let mut others = self.manager_statuses().await?;
-        let is_demoted = role == NodeRole::Worker && others.remove(machine).is_some();
-        let reachable = others.values().filter(|it| it.reachability == Reachability::Reachable).count();
-        if is_demoted && reachable <= others.len() / 2 {
+        let statuses = self.manager_statuses().await?.into_iter();
+        let listed =
+            statuses.map(|(manager, it)| (manager, it.reachability == Reachability::Reachable)).collect();
+        if role == NodeRole::Worker && !roles::can_spare(machine, &listed) {
             bail!(ApiError::precondition(
                 "can't remove member from the raft: this would result in a loss of quorum"
             ));
@@ -89,22 +90,9 @@ impl Membership {
         Ok(())
     }
 
-    /// Takes a node out of the store's members and off the list of managers.
-    pub(super) async fn retire_manager(&self, machine: &str) -> Result<()> {
-        if let Some(address) = self.cluster.managers().await?.get(machine) {
-            // The address of a machine that rmachine removed may be its successor's by now.
-            if swarm_node::is_standalone(machine) || !self.api.registry.is_removed(machine).await? {
-                voters::remove(&self.cluster.0, machine, *address).await?;
-            }
-            self.cluster.remove_manager(machine).await?;
-        }
-        Ok(())
-    }
-
     async fn remove(&self, machine: &str) -> Result<()> {
-        self.retire_manager(machine).await?;
-        self.api.registry.remove_machine(machine).await?;
-        self.cluster.forget(machine).await
+        let node = self.api.node().context("this node has left the swarm")?;
+        node.change_node(machine, roles::REMOVE).await
     }
 }
 

@@ -1,10 +1,10 @@
 //! Swarm mode in fleetd: connects membership (`swarm-node`), the control API and its leader (`swarm-control`) and
-//! the agent (`swarm-agent`) to each other, to the engine and to other nodes.
+//! the agent (`swarm-agent`) to each other, to the engine and to other nodes. `cluster-core` decides on membership.
 //!
 //! | module | job |
 //! | --- | --- |
 //! | `standalone`, `hosted` | the two ways to be a node |
-//! | `certificate`, `leave` | what both do alike |
+//! | `follow`, `certificate`, `leave` | what both do alike |
 //! | `socket`, `info`, `settings` | what the engine passes on |
 //! | `health` | what is wrong with the node |
 //! | `peers` | calls between nodes |
@@ -21,6 +21,7 @@ mod certificate;
 mod duties;
 pub(crate) mod endpoint;
 mod error;
+mod follow;
 mod health;
 pub(crate) mod hosted;
 mod info;
@@ -38,6 +39,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
+use cluster_core::{Kind, Role};
+use fleet_join::MemberRole;
 use swarm_api::{Availability, Swarm};
 use swarm_control::Control;
 use tokio::sync::{OnceCell, watch};
@@ -136,7 +139,27 @@ impl Node {
         self.membership.api.signer().signs()
     }
 
+    /// The one in which it runs.
+    fn role(&self) -> Role {
+        if self.is_manager() { Role::Manager } else { Role::Worker }
+    }
+
+    fn kind(&self) -> Kind {
+        if self.membership.setup.standalone { Kind::Standalone } else { Kind::Hosted }
+    }
+
     fn machine(&self) -> &str {
         &self.membership.api.machine
     }
+}
+
+pub(crate) fn core_role(role: MemberRole) -> Role {
+    match role {
+        MemberRole::Manager => Role::Manager,
+        MemberRole::Worker => Role::Worker,
+    }
+}
+
+fn member_role(role: Role) -> MemberRole {
+    if role == Role::Manager { MemberRole::Manager } else { MemberRole::Worker }
 }

@@ -94,11 +94,7 @@ impl Node {
 
     /// Takes a node's vote and revokes its certificates. It stays in the list, as a worker that is down.
     pub(super) async fn expel(&self, machine: &str) -> Result<()> {
-        self.membership.retire_manager(machine).await?;
-        self.control.set_role(machine, NodeRole::Worker).await?;
-        self.membership.cluster.set_role(machine, MemberRole::Worker).await?;
-        self.membership.api.registry.remove_machine(machine).await?;
-        Ok(self.control.mark_down(machine).await?)
+        self.change_node(machine, cluster_core::roles::EXPEL).await
     }
 
     /// Whether a worker may submit a unit through this manager.

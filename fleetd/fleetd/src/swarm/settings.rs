@@ -46,7 +46,7 @@ impl Node {
     }
 
     pub(super) async fn unlock_key(&self) -> Result<UnlockKey> {
-        let key = self.record().await?.unlock_key(self.membership.data_key()?)?;
+        let key = self.read_unlock_key().await?;
         Ok(UnlockKey { unlock_key: key.map(|key| key.text()).unwrap_or_default() })
     }
 

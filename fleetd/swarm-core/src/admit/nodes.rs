@@ -1,5 +1,6 @@
 //! Changing and removing nodes.
 
+use cluster_core::{Role, roles};
 use swarm_api::{ApiError, NodeRole, node_id};
 
 use super::Result;
@@ -8,25 +9,19 @@ use crate::{Change, NodeHealth, State};
 /// A swarm keeps at least one manager.
 pub fn check_role(state: &State, machine: &str, role: NodeRole) -> Result<()> {
     let managers = state.nodes.iter().filter(|(_, node)| node.spec.role == NodeRole::Manager);
-    if role == NodeRole::Worker && managers.map(|(manager, _)| manager).eq([machine]) {
-        return Err(ApiError::precondition("attempting to demote the last manager of the swarm"));
-    }
-    Ok(())
+    let managers: Vec<&str> = managers.map(|(manager, _)| manager.as_str()).collect();
+    let objection = roles::objection_to_demotion(machine, &managers).filter(|_| role == NodeRole::Worker);
+    objection.map_or(Ok(()), |message| Err(ApiError::precondition(message)))
 }
 
 /// Only workers are removed, and without `force` only those that are down.
 pub fn check_removal(state: &State, machine: &str, force: bool) -> Result<()> {
-    let id = node_id(machine);
-    if state.nodes.get(machine).is_some_and(|node| node.spec.role == NodeRole::Manager) {
-        return Err(ApiError::precondition(format!(
-            "node {id} is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal"
-        )));
-    }
+    let is_manager = state.nodes.get(machine).is_some_and(|node| node.spec.role == NodeRole::Manager);
+    let desired = if is_manager { Role::Manager } else { Role::Worker };
     let is_awaited = state.health.get(machine).is_some_and(|health| !health.down);
-    if !force && (is_awaited || state.presences.contains_key(machine)) {
-        return Err(ApiError::precondition(format!("node {id} is not down and can't be removed")));
-    }
-    Ok(())
+    let is_up = is_awaited || state.presences.contains_key(machine);
+    let objection = roles::objection_to_removal(&node_id(machine), desired, is_up, force);
+    objection.map_or(Ok(()), |message| Err(ApiError::precondition(message)))
 }
 
 /// A node has left: there is no point in waiting for its heartbeat.

@@ -7,6 +7,7 @@
 use std::fs::File;
 use std::time::Duration;
 
+use cluster_core::quorum::is_majority;
 use fleet_join::{Authority, Holder, canonical_pem};
 use machine_store::write_atomic;
 use machine_types::{MachineName, State};
@@ -67,7 +68,8 @@ fn of_majority(machines: &[Machine]) -> Option<Authority> {
         Some((root, shell))
     };
     let roots: Vec<_> = machines.iter().filter(runs).filter_map(read).collect();
-    let has_majority = |root| roots.iter().filter(|(other, _)| other == root).count() > machines.len() / 2;
+    let has_majority =
+        |root| is_majority(roots.iter().filter(|(other, _)| other == root).count(), machines.len());
     let mut holders = roots.iter().filter(|(root, _)| has_majority(root));
     holders.find_map(|(root, shell)| {
         Authority::load(root, &shell.root("cat /var/lib/fleet/tls/ca-key.pem").ok()?).ok()

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use cluster_core::members::Change;
+pub(crate) use cluster_core::members::Member as KvMember;
 use http::Method;
 use kv_client::Tls;
 use kv_client::fetch::fetch;
@@ -33,15 +35,6 @@ pub(crate) struct Kv {
     runtime: Runtime,
     /// Name of each machine with where its kv and its fleetd are.
     machines: Vec<(MachineName, Option<String>, Option<String>)>,
-}
-
-/// One kv member.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct KvMember {
-    pub(crate) id: u64,
-    pub(crate) name: String,
-    pub(crate) peer_urls: Vec<String>,
-    pub(crate) is_learner: bool,
 }
 
 /// What one member says of itself.
@@ -106,21 +99,20 @@ impl Kv {
         Ok(members.iter().map(member).collect())
     }
 
-    /// Makes a member known, as one that learns.
-    pub(crate) fn add_learner(&self, peer_url: &str) -> Result<u64, Failure> {
-        let request = json!({ "peerURLs": [peer_url], "isLearner": true });
-        Ok(id(&self.any("/v3/cluster/member/add", &request)?["member"]["ID"]))
-    }
-
-    /// Lets a learner vote.
-    pub(crate) fn promote(&self, id: u64) -> Result<(), Failure> {
-        self.any("/v3/cluster/member/promote", &json!({ "ID": id.to_string() }))?;
-        Ok(())
-    }
-
-    /// Removes a member.
-    pub(crate) fn remove(&self, id: u64) -> Result<(), Failure> {
-        self.any("/v3/cluster/member/remove", &json!({ "ID": id.to_string() }))?;
+    /// Changes the members, as `plan` decides from their list.
+    pub(crate) fn change_members(
+        &self,
+        plan: impl FnOnce(&[KvMember]) -> Vec<Change>,
+    ) -> Result<(), Failure> {
+        for change in plan(&self.members()?) {
+            let (verb, request) = match change {
+                Change::AddLearner(url) => ("add", json!({ "peerURLs": [url], "isLearner": true })),
+                Change::Promote(id) => ("promote", json!({ "ID": id.to_string() })),
+                Change::Remove(id) => ("remove", json!({ "ID": id.to_string() })),
+                other => return Err(Failure::new(format!("{other:?} is not a supported change of members"))),
+            };
+            self.any(&format!("/v3/cluster/member/{verb}"), &request)?;
+        }
         Ok(())
     }
 
@@ -372,12 +364,12 @@ pub(crate) fn tls(dir: &Path) -> Result<Tls, Failure> {
 
 fn member(value: &Value) -> KvMember {
     let urls = value["peerURLs"].as_array().map(Vec::as_slice).unwrap_or_default();
-    KvMember {
-        id: id(&value["ID"]),
-        name: value["name"].as_str().unwrap_or_default().to_owned(),
-        peer_urls: urls.iter().filter_map(|url| Some(url.as_str()?.to_owned())).collect(),
-        is_learner: value["isLearner"].as_bool().unwrap_or(false),
-    }
+    KvMember::new(
+        id(&value["ID"]),
+        value["name"].as_str().unwrap_or_default().to_owned(),
+        urls.iter().filter_map(|url| Some(url.as_str()?.to_owned())).collect(),
+        value["isLearner"].as_bool().unwrap_or(false),
+    )
 }
 
 /// 64-bit numbers are strings in protobuf's JSON.

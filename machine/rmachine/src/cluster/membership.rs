@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use cluster_core::members;
 use machine_core::cluster::Cluster;
 use machine_types::MachineName;
 
@@ -30,11 +31,7 @@ pub(crate) fn deregister(
         let url = member.peer_url();
         retry(SETTLE, || {
             let kv = Kv::of(context, cluster)?;
-            let members = kv.members()?;
-            let is_it = |id: &&super::kv::KvMember| id.peer_urls.contains(&url) || id.name == name.as_str();
-            for gone in members.iter().filter(is_it).filter(|_| members.len() > 1) {
-                kv.remove(gone.id)?;
-            }
+            kv.change_members(|all| members::remove_machine(all, name.as_str(), &url))?;
             // Last, for from then on the others do not talk to it.
             member.machine.map_or(Ok(()), |id| kv.remove_machine(id))
         })?;

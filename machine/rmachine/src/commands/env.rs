@@ -77,7 +77,9 @@ pub(crate) fn cluster_variables(
     let voters =
         kept.iter().flat_map(|kept| kept.members.values()).filter(|it| it.complete && !it.worker).count();
     let quorum = match &kept {
-        Some(kept) if kv.len() < voters / 2 + 1 => Some(observe(context, kept)?.quorum),
+        Some(kept) if !cluster_core::quorum::is_majority(kv.len(), voters) => {
+            Some(observe(context, kept)?.quorum)
+        }
         _ => None,
     };
     let quorum = quorum.filter(|quorum| !quorum.has_majority());

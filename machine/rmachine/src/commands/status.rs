@@ -331,11 +331,8 @@ mod tests {
     #[test]
     fn a_member_without_a_machine_is_named_with_the_command_that_removes_it() {
         let cluster = "demo".parse().expect("a name");
-        let member = |name: &str, is_learner| KvMember {
-            id: 0xabc,
-            name: name.into(),
-            peer_urls: vec!["https://10.66.5.13:2380".into()],
-            is_learner,
+        let member = |name: &str, is_learner| {
+            KvMember::new(0xabc, name.into(), vec!["https://10.66.5.13:2380".into()], is_learner)
         };
         let remove = "`rmachine kvctl --cluster demo member remove abc`";
         assert_eq!(

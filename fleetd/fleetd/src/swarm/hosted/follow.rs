@@ -1,5 +1,5 @@
-//! Keeps a machine that rmachine configured in step with its swarm: the store's endpoints, roots, certificate, role,
-//! lock and vote. Every step can be repeated, so a pass that fails half way is simply run again.
+//! Keeps a machine that rmachine configured in step with its swarm: repeats the pass, and performs the steps that
+//! concern its files and services.
 
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::ensure;
-use fleet_join::MemberRole;
+use cluster_core::pass::{Step, Store};
 use kv_client::{Client, Tls};
 use swarm_node::hosted::keys::Keys;
 use swarm_node::hosted::{self, OWN_PORTS, services, settings};
@@ -16,7 +16,8 @@ use swarm_node::{Key, dial, voters};
 use tokio::sync::{mpsc, watch};
 
 use crate::config::Config;
-use crate::swarm::{HANDOVER, Node, Result};
+use crate::swarm::follow::Progress;
+use crate::swarm::{Node, Result};
 
 /// For what is not watched: the store's members, the age of the certificate.
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
@@ -93,28 +94,34 @@ impl Follower {
     }
 
     async fn pass(&mut self, node: &Node) -> Result<ControlFlow<()>> {
-        self.revive_certificate(node)?;
-        if node.is_manager() {
-            node.prepare().await?;
-            self.unlock_key = node.record().await?.unlock_key(node.membership.data_key()?)?;
-        }
-        let unlock_key = self.unlock_key.clone();
-        self.follow_stores(node).await?;
-        let mut own = self.follow_roots(node, unlock_key.as_ref()).await?;
-        if let Some(next) = node.renew(&own, &self.keys.identity()).await? {
-            if next.role != own.role {
-                if node.is_manager() {
-                    tokio::time::sleep(HANDOVER).await;
+        let mut progress = Progress::new(node);
+        let store = || if services::has_store() { Store::Present } else { Store::Absent };
+        while let Some(step) = progress.next_step(node, store()) {
+            match step {
+                Step::Revive => self.revive_certificate(node)?,
+                Step::FollowLock => self.unlock_key = node.read_unlock_key().await?,
+                Step::FollowStores => self.follow_stores(node).await?,
+                Step::FollowRoots => progress.set_credentials(self.follow_roots(node).await?),
+                Step::UseCertificate => {
+                    self.save(node, progress.credentials()?)?;
+                    tracing::info!("certificate renewed");
                 }
-                tracing::info!(role = %next.role, "node changes its role");
-                return self.keys.save(&next, None).map(|_| ControlFlow::Break(()));
+                Step::ChangeRole => {
+                    let next = progress.credentials()?;
+                    tracing::info!(role = %next.role, "node changes its role");
+                    return self.keys.save(next, None).map(|_| ControlFlow::Break(()));
+                }
+                Step::Report => self.report(node, progress.credentials()?).await?,
+                Step::AddLearner => {
+                    let membership = &node.membership;
+                    voters::add(&membership.cluster.0, node.machine(), membership.setup.address).await?;
+                }
+                Step::StartStore => self.start_learner(node).await?,
+                Step::EraseStore => services::erase_store().await?,
+                other => progress.perform(node, other).await?,
             }
-            self.save(node, &next, unlock_key.as_ref())?;
-            tracing::info!("certificate renewed");
-            own = next;
         }
-        self.report(node, own).await?;
-        self.follow_vote(node).await.map(ControlFlow::Continue)
+        Ok(ControlFlow::Continue(()))
     }
 
     fn revive_certificate(&self, node: &Node) -> Result<()> {
@@ -122,7 +129,7 @@ impl Follower {
         if (self.unlock_key.is_some() || !self.keys.is_sealed())
             && let Some(next) = self.keys.load()?.revived(node.machine(), None)?
         {
-            self.save(node, &next, self.unlock_key.as_ref())?;
+            self.save(node, &next)?;
             tracing::warn!("this manager's certificate was not valid; it has signed a new one");
         }
         Ok(())
@@ -141,7 +148,7 @@ impl Follower {
         Ok(())
     }
 
-    async fn follow_roots(&self, node: &Node, unlock_key: Option<&Key>) -> Result<Credentials> {
+    async fn follow_roots(&self, node: &Node) -> Result<Credentials> {
         let roots = match node.membership.cluster.roots().await {
             // Managers of an older release publish none.
             Err(_) if !self.keys.is_rotating() => Vec::new(),
@@ -152,47 +159,23 @@ impl Follower {
             self.keys.set_rotating(true)?;
             own.roots = roots;
         }
-        self.save(node, &own, unlock_key)?;
+        self.save(node, &own)?;
         self.keys.set_rotating(is_rotating).map(|()| own)
     }
 
-    fn save(&self, node: &Node, credentials: &Credentials, unlock_key: Option<&Key>) -> Result<()> {
-        if self.keys.save(credentials, unlock_key)? {
+    fn save(&self, node: &Node, credentials: &Credentials) -> Result<()> {
+        if self.keys.save(credentials, self.unlock_key.as_ref())? {
             node.membership.api.reload(&self.config)
         } else {
             Ok(())
         }
     }
 
-    async fn report(&mut self, node: &Node, own: Credentials) -> Result<()> {
-        if self.reported.as_ref() != Some(&own) {
+    async fn report(&mut self, node: &Node, own: &Credentials) -> Result<()> {
+        if self.reported.as_ref() != Some(own) {
             crate::renewal::register(&node.membership.api, &self.keys.identity()).await?;
             node.membership.cluster.report(node.machine(), &own.report()).await?;
-            self.reported = Some(own);
-        }
-        Ok(())
-    }
-
-    /// The member of a machine whose role was never changed is rmachine's to add and remove.
-    async fn follow_vote(&self, node: &Node) -> Result<()> {
-        let (cluster, id, address) =
-            (&node.membership.cluster, node.machine(), node.membership.setup.address);
-        match (voters::find(&cluster.0, id, address).await?, cluster.role(id).await?) {
-            (Some(member), _) if !member.is_learner => dial::prefer_own(&cluster.0).await,
-            (None, Some(MemberRole::Worker)) if services::has_store() && !node.is_manager() => {
-                services::erase_store().await?;
-            }
-            (None, Some(MemberRole::Manager)) if node.is_manager() && node.stays_manager().await? => {
-                services::erase_store().await?;
-                cluster.add_manager(id, address).await?;
-                voters::add(&cluster.0, id, address).await?;
-                self.start_learner(node).await?;
-            }
-            (Some(learner), Some(MemberRole::Manager)) if learner.name.is_empty() => {
-                self.start_learner(node).await?
-            }
-            (Some(_), Some(MemberRole::Manager)) => drop(voters::promote(&cluster.0, id, address).await?),
-            _ => {}
+            self.reported = Some(own.clone());
         }
         Ok(())
     }
@@ -203,7 +186,6 @@ impl Follower {
         let name = if self.config.hostname.is_empty() { node.machine() } else { &self.config.hostname };
         let initial = voters::initial_cluster(client, name, hosted::ports(address.ip()).peers).await?;
         settings::configure_store(name, address.ip(), &initial)?;
-        services::start_store().await?;
-        voters::promote(client, node.machine(), address).await.map(drop)
+        services::start_store().await
     }
 }

@@ -1,15 +1,16 @@
-//! One pass that brings a standalone node in step with its swarm: address, roots, certificate, role, lock, revocations
-//! and vote. Every step can be repeated, so a pass that fails half way is simply run again.
+//! Brings a standalone node in step with its swarm: performs the steps of a pass that concern its address, its state
+//! directory and its kvd.
 
 use anyhow::Context as _;
-use fleet_join::Identity;
+use cluster_core::pass::{Step, Store};
 use swarm_node::record::TrustReport;
-use swarm_node::state::{self, Credentials, NodeState};
-use swarm_node::{dial, relocation, voters};
+use swarm_node::state::{self, NodeState};
+use swarm_node::{relocation, voters};
 use time::OffsetDateTime;
 
 use super::{Daemon, Running, Start};
-use crate::swarm::{HANDOVER, Result};
+use crate::swarm::Result;
+use crate::swarm::follow::Progress;
 
 /// What need not be written again.
 #[derive(Default)]
@@ -22,30 +23,30 @@ pub(super) struct Written {
 impl Daemon {
     pub(super) async fn follow(&self, slot: &mut Option<Running>) -> Result<()> {
         let mut running = slot.as_mut().context("the node does not run")?;
-        if self.adapted(&running.state).await?.is_some() {
-            let (state, unlock_key) = (running.state.clone(), running.unlock_key.clone());
-            running = self.start(slot, state, unlock_key, Start::Resume).await?;
-        }
-        running.session.api.format.check().await?;
-        running.follow_stores().await?;
-        if let Some(credentials) = running.follow_certificate().await? {
-            if running.kvd.is_some() {
-                tokio::time::sleep(HANDOVER).await;
+        let mut progress = Progress::new(&running.node);
+        while let Some(step) = progress.next_step(&running.node, running.store()) {
+            match step {
+                Step::Revive => {
+                    if self.adapted(&running.state).await?.is_some() {
+                        let (state, unlock_key) = (running.state.clone(), running.unlock_key.clone());
+                        running = self.start(slot, state, unlock_key, Start::Resume).await?;
+                    }
+                    running.session.api.format.check().await?;
+                }
+                Step::ChangeRole => {
+                    let credentials = progress.credentials()?.clone();
+                    tracing::info!(role = %credentials.role, "node changes its role");
+                    let state = NodeState { credentials, initial_cluster: None, ..running.state.clone() };
+                    self.directories.save(&state, None)?;
+                    running = self.start(slot, state, None, Start::Resume).await?;
+                }
+                Step::StartStore => {
+                    running.kvd = self.start_store(&running.state, &running.ports, false).await?
+                }
+                other => running.perform(other, &mut progress).await?,
             }
-            tracing::info!(role = %credentials.role, "node changes its role");
-            // The store authorizes a connection by the certificate that opened it, so everything starts anew.
-            let state = NodeState { credentials, initial_cluster: None, ..running.state.clone() };
-            self.directories.save(&state, None)?;
-            running = self.start(slot, state, None, Start::Resume).await?;
         }
-        if running.node.is_manager() {
-            running.node.prepare().await?;
-            crate::renewal::note(&running.session.api, &running.identity().load()?.0[0]).await?;
-            running.follow_lock().await?;
-            running.follow_revocations().await?;
-            self.follow_vote(running).await?;
-        }
-        running.report().await
+        Ok(())
     }
 
     /// The state with the host's present address and, on a manager, a certificate that is valid; `None` if it has both.
@@ -63,61 +64,61 @@ impl Daemon {
         }
         Ok((next != *state).then_some(next))
     }
-
-    async fn follow_vote(&self, running: &mut Running) -> Result<()> {
-        let (id, address) = (running.state.id.clone(), running.state.addresses.advertise);
-        let cluster = running.node.membership.cluster.clone();
-        if running.state.initial_cluster.is_none() {
-            cluster.add_manager(&id, address).await?;
-            let initial = voters::add(&cluster.0, &id, address).await?;
-            running.update(|state| state.initial_cluster = Some(initial))?;
-        }
-        if running.kvd.is_none() {
-            running.kvd = self.start_store(&running.state, &running.ports, false).await?;
-        }
-        voters::relocate(&cluster.0, &id, address).await?;
-        if voters::promote(&cluster.0, &id, address).await? {
-            dial::prefer_own(&cluster.0).await;
-            return Ok(());
-        }
-        // Its member was removed: it is being demoted, or was demoted and promoted again before it noticed.
-        if running.node.stays_manager().await?
-            && let Some(kvd) = running.kvd.take()
-        {
-            kvd.stop().await;
-            running.update(|state| state.initial_cluster = None)?;
-            running.written = Written::default();
-            self.directories.erase_store()?;
-        }
-        anyhow::bail!("this manager is not a member of the store")
-    }
 }
 
 impl Running {
-    fn identity(&self) -> Identity {
-        Identity::at(self.directories.tls(""))
-    }
-
-    async fn follow_stores(&mut self) -> Result<()> {
-        let mut stores = self.node.membership.cluster.stores().await?;
-        stores.retain(|address| *address != self.state.addresses.advertise);
-        self.update(|state| state.stores = stores)
-    }
-
-    /// Renews the certificate when that is due. One of another role is returned instead of being used.
-    async fn follow_certificate(&mut self) -> Result<Option<Credentials>> {
-        let roots = self.node.membership.cluster.roots().await?;
-        self.update(|state| state.credentials.roots = roots)?;
-        match self.node.renew(&self.state.credentials, &self.identity()).await? {
-            Some(next) if next.role == self.state.credentials.role => {
-                self.update(|state| state.credentials = next).map(|()| None)
-            }
-            other => Ok(other),
+    fn store(&self) -> Store {
+        match (&self.state.initial_cluster, &self.kvd) {
+            (None, _) => Store::Absent,
+            (Some(_), None) => Store::Added,
+            (Some(_), Some(_)) => Store::Present,
         }
     }
 
+    async fn perform(&mut self, step: Step, progress: &mut Progress) -> Result<()> {
+        let (cluster, address) = (&self.node.membership.cluster, self.state.addresses.advertise);
+        match step {
+            Step::FollowStores => {
+                let mut stores = cluster.stores().await?;
+                stores.retain(|other| *other != address);
+                self.update(|state| state.stores = stores)?;
+            }
+            Step::FollowRoots => {
+                let roots = cluster.roots().await?;
+                self.update(|state| state.credentials.roots = roots)?;
+                progress.set_credentials(self.state.credentials.clone());
+            }
+            Step::UseCertificate => {
+                let credentials = progress.credentials()?.clone();
+                self.update(|state| state.credentials = credentials)?;
+            }
+            Step::NoteCertificate => {
+                let (chain, _) = self.node.membership.setup.identity.load()?;
+                crate::renewal::note(&self.session.api, &chain[0]).await?;
+            }
+            Step::FollowLock => self.follow_lock().await?,
+            Step::FollowRevocations => self.follow_revocations().await?,
+            Step::AddLearner => {
+                let initial = voters::add(&cluster.0, &self.state.id, address).await?;
+                self.update(|state| state.initial_cluster = Some(initial))?;
+            }
+            Step::Relocate => voters::relocate(&cluster.0, &self.state.id, address).await?,
+            Step::EraseStore => {
+                if let Some(kvd) = self.kvd.take() {
+                    kvd.stop().await;
+                }
+                self.update(|state| state.initial_cluster = None)?;
+                self.written = Written::default();
+                self.directories.erase_store()?;
+            }
+            Step::Report => self.report().await?,
+            other => progress.perform(&self.node, other).await?,
+        }
+        Ok(())
+    }
+
     pub(super) async fn follow_lock(&mut self) -> Result<()> {
-        let key = self.node.record().await?.unlock_key(self.node.membership.data_key()?)?;
+        let key = self.node.read_unlock_key().await?;
         if key != self.unlock_key {
             self.directories.save(&self.state, key.as_ref())?;
             self.unlock_key = key;

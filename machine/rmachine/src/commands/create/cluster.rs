@@ -163,7 +163,11 @@ pub(crate) fn plan(context: &Context, args: &Create, names: &[MachineName]) -> R
     cluster::save(context, &cluster)?;
     Ok(Some(Plan {
         // Initial members that come through a service, or by another command, are not known here.
-        needed: if all_initial && service.is_none() && initial == names.len() { initial / 2 + 1 } else { 0 },
+        needed: if all_initial && service.is_none() && initial == names.len() {
+            cluster_core::quorum::majority(initial)
+        } else {
+            0
+        },
         name,
         entries,
         listed,

@@ -6,6 +6,7 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use cluster_core::members;
 use fleet_join::MemberRole;
 use machine_core::cluster::{Authority, Bootstrap, Entry, Part, Proof, config};
 use machine_core::driver::Observer;
@@ -101,20 +102,8 @@ fn add_learner(
 ) -> Result<(), Failure> {
     let url = format!("https://{address}:2380");
     eventually(context, JOIN_TIMEOUT, || {
-        let kv = Kv::of(context, cluster)?;
-        for member in kv.members()? {
-            let is_here = member.peer_urls.contains(&url);
-            if is_here && member.name.is_empty() && member.is_learner {
-                // The answer to an earlier try was lost; this member has never started.
-                return Ok(member.id);
-            }
-            if is_here || member.name == name.as_str() {
-                kv.remove(member.id)?;
-            }
-        }
-        kv.add_learner(&url)
+        Kv::of(context, cluster)?.change_members(|all| members::add_machine(all, name.as_str(), &url))
     })
-    .map(drop)
     .map_err(|failure| failure.within(&format!("cluster `{cluster}` does not take in `{name}`")))
 }
 
@@ -154,11 +143,7 @@ pub(crate) fn wait_until_voting(
 /// Lets a learner vote as soon as it has learned enough.
 pub(crate) fn promote(context: &Context, cluster: &MachineName, id: u64) -> Result<(), Failure> {
     eventually(context, JOIN_TIMEOUT, || {
-        let kv = Kv::of(context, cluster)?;
-        if kv.members()?.iter().any(|member| member.id == id && !member.is_learner) {
-            return Ok(());
-        }
-        kv.promote(id)
+        Kv::of(context, cluster)?.change_members(|all| members::promote(all, id))
     })
 }
 

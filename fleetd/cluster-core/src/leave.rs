@@ -1,0 +1,75 @@
+//! `docker swarm leave`. A node asks another manager to [expel](crate::roles::EXPEL) it before it erases its files, so
+//! that the others keep their quorum.
+
+use crate::{Kind, Role};
+
+/// Why a node should not leave without `--force`. `managers` is how many it knows of, including itself.
+#[must_use]
+pub fn objection(kind: Kind, role: Role, managers: usize) -> Option<String> {
+    let consequence = match (managers, kind) {
+        (1, Kind::Standalone) => "Removing the last manager erases all current state of the swarm.",
+        (1, Kind::Hosted) => {
+            "Removing the last manager erases all current state of the swarm, and all keys and units of its cluster."
+        }
+        _ => "Demote it first, with `docker node demote`.",
+    };
+    (role == Role::Manager).then(|| {
+        format!("You are attempting to leave the swarm on a node that is participating as a manager. {consequence}")
+    })
+}
+
+/// What became of the request to be expelled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Notice {
+    Accepted,
+    Failed {
+        /// How many other managers a quorum listed just before the request; 0 if none answered.
+        other_managers: usize,
+    },
+    /// The time for all attempts is over. The removal may be under way.
+    TimedOut,
+}
+
+/// What a leaving node does next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Next {
+    /// Pause, read the managers again and repeat the request.
+    Retry,
+    /// Keep the store running until the change of voters is complete, then erase the node.
+    HandOver,
+    Erase,
+}
+
+/// A manager tries again while the swarm has a quorum to lose: the store refuses the removal until a successor that has
+/// just joined is in step.
+#[must_use]
+pub fn next(role: Role, notice: Notice) -> Next {
+    match (role, notice) {
+        (Role::Worker, _) | (Role::Manager, Notice::Failed { other_managers: 0 }) => Next::Erase,
+        (Role::Manager, Notice::Failed { .. }) => Next::Retry,
+        (Role::Manager, Notice::Accepted | Notice::TimedOut) => Next::HandOver,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_manager_needs_force() {
+        let text = |kind, managers| objection(kind, Role::Manager, managers).unwrap();
+        assert_eq!(objection(Kind::Hosted, Role::Worker, 1), None);
+        assert!(text(Kind::Standalone, 1).ends_with("all current state of the swarm."));
+        assert!(text(Kind::Hosted, 1).ends_with("all keys and units of its cluster."));
+        assert!(text(Kind::Hosted, 2).ends_with("`docker node demote`."));
+    }
+
+    #[test]
+    fn a_node_can_leave_a_swarm_that_it_does_not_reach() {
+        assert_eq!(next(Role::Manager, Notice::Failed { other_managers: 0 }), Next::Erase);
+        assert_eq!(next(Role::Manager, Notice::TimedOut), Next::HandOver);
+        assert_eq!(next(Role::Worker, Notice::TimedOut), Next::Erase);
+    }
+}

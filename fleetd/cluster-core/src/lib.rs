@@ -1,0 +1,58 @@
+//! Who votes in the store, who holds the CA's key and who may leave. Observations go in and steps come out; fleetd and
+//! rmachine perform them. Nothing here reads a clock, a disk or a network.
+//!
+//! A node's role is recorded three times, and a change passes through them in this order:
+//!
+//! | record | where | changed by |
+//! | --- | --- | --- |
+//! | *desired* | the node's spec | the user, within the checks of [`roles`] |
+//! | *assigned* | the store | the leader, by [`roles::align`] |
+//! | *certified* | the node's certificate | the node, in a [`pass`] |
+//!
+//! A manager is also *listed* with its address, by which the other managers find its member of the store. So a node is
+//! listed for as long as it votes, and votes only while it is certified as a manager.
+//!
+//! The tests run all of this in a simulated swarm. `CLUSTER_SEEDS=n` sets how many random histories they go through,
+//! `CLUSTER_SEED=n` the first one.
+
+pub mod leave;
+pub mod members;
+pub mod pass;
+pub mod quorum;
+pub mod roles;
+#[cfg(test)]
+mod simulation;
+
+/// What a node is in its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Role {
+    /// Runs units and tasks.
+    Worker,
+    /// Also votes in the store and signs certificates.
+    Manager,
+}
+
+impl Role {
+    /// The role in the next certificate of a node that has this one.
+    #[must_use]
+    pub fn next(self, assigned: Option<Self>) -> Self {
+        assigned.unwrap_or(self)
+    }
+
+    /// Whether a certificate of this role comes with the CA's key.
+    #[must_use]
+    pub fn holds_ca_key(self) -> bool {
+        self == Self::Manager
+    }
+}
+
+/// The two ways to be a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Kind {
+    /// A machine of an rmachine cluster: kvd and fleetd are services of the host.
+    Hosted,
+    /// Created by `docker swarm init` or `join`: the engine starts fleetd, and fleetd starts kvd.
+    Standalone,
+}

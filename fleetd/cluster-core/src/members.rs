@@ -1,0 +1,132 @@
+//! Changes to the members of the store. A new member is a learner until it has caught up, so one that cannot be reached
+//! never costs the quorum. Each plan follows from the member list alone, and so can be repeated after a failure.
+
+use crate::Kind;
+
+/// A member, as the store lists it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Member {
+    pub id: u64,
+    /// Empty until the member has started.
+    pub name: String,
+    pub peer_urls: Vec<String>,
+    pub is_learner: bool,
+}
+
+impl Member {
+    /// From an entry of etcd's member list.
+    #[must_use]
+    pub fn new(id: u64, name: String, peer_urls: Vec<String>, is_learner: bool) -> Self {
+        Self { id, name, peer_urls, is_learner }
+    }
+
+    /// Whether its peers reach it at this URL.
+    #[must_use]
+    pub fn is_at(&self, url: &str) -> bool {
+        self.peer_urls.iter().any(|it| it == url)
+    }
+}
+
+/// One request to the store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Change {
+    /// With this peer URL.
+    AddLearner(String),
+    /// The store refuses this until the learner has caught up.
+    Promote(u64),
+    /// The store refuses this if the other voters would be without a quorum.
+    Remove(u64),
+}
+
+/// A node's member. That of a standalone node is named by the node's id once it has started, since its address may
+/// pass to another node.
+#[must_use]
+pub fn find<'a>(members: &'a [Member], kind: Kind, id: &str, url: &str) -> Option<&'a Member> {
+    members.iter().find(|it| it.name == id || (kind == Kind::Hosted || it.name.is_empty()) && it.is_at(url))
+}
+
+/// Adds a node without data, in place of any former member at its URL.
+#[must_use]
+pub fn add_node(members: &[Member], url: &str) -> Vec<Change> {
+    let former = members.iter().filter(|it| it.is_at(url)).map(|it| Change::Remove(it.id));
+    former.chain([Change::AddLearner(url.to_owned())]).collect()
+}
+
+/// Adds a machine that rmachine creates, in place of any former member with its name or URL.
+#[must_use]
+pub fn add_machine(members: &[Member], name: &str, url: &str) -> Vec<Change> {
+    let mut changes = Vec::new();
+    for member in members {
+        if member.is_at(url) && member.name.is_empty() && member.is_learner {
+            // The response to an earlier attempt was lost; this member has never started.
+            return changes;
+        }
+        if member.is_at(url) || member.name == name {
+            changes.push(Change::Remove(member.id));
+        }
+    }
+    changes.push(Change::AddLearner(url.to_owned()));
+    changes
+}
+
+/// Lets a member vote, unless it does.
+#[must_use]
+pub fn promote(members: &[Member], id: u64) -> Vec<Change> {
+    let votes = members.iter().any(|it| it.id == id && !it.is_learner);
+    if votes { Vec::new() } else { vec![Change::Promote(id)] }
+}
+
+/// Removes the members of a machine that rmachine deletes. The last member stays: a store cannot be without one.
+#[must_use]
+pub fn remove_machine(members: &[Member], name: &str, url: &str) -> Vec<Change> {
+    let own = members.iter().filter(|it| members.len() > 1 && (it.is_at(url) || it.name == name));
+    own.map(|it| Change::Remove(it.id)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Change::{AddLearner, Promote, Remove};
+    use super::*;
+
+    /// `a@x @y?` are the voter `a` at `x`, and a learner at `y` that has not started. Ids count from 1.
+    fn members(text: &str) -> Vec<Member> {
+        let member = |(word, id): (&str, u64)| {
+            let (name, url) = word.trim_end_matches('?').split_once('@').unwrap();
+            Member::new(id, name.into(), vec![url.into()], word.ends_with('?'))
+        };
+        text.split(' ').zip(1..).map(member).collect()
+    }
+
+    #[test]
+    fn a_standalone_node_does_not_claim_another_member_at_its_address() {
+        let list = members("a@x @y?");
+        let id = |kind, id, url| find(&list, kind, id, url).map(|it| it.id);
+        assert_eq!(id(Kind::Standalone, "a", "moved"), Some(1));
+        assert_eq!(id(Kind::Standalone, "b", "x"), None);
+        assert_eq!(id(Kind::Standalone, "b", "y"), Some(2));
+        assert_eq!(id(Kind::Hosted, "b", "x"), Some(1));
+    }
+
+    #[test]
+    fn a_new_member_replaces_its_predecessors() {
+        let add = || AddLearner("y".into());
+        assert_eq!(add_node(&members("a@x @y?"), "y"), [Remove(2), add()]);
+        assert_eq!(add_machine(&members("a@x b@z c@y"), "b", "y"), [Remove(2), Remove(3), add()]);
+        assert_eq!(add_machine(&members("a@x b@y?"), "b", "y"), [Remove(2), add()]);
+        assert_eq!(add_machine(&members("a@x @y?"), "b", "y"), []);
+    }
+
+    #[test]
+    fn only_a_voter_needs_no_promotion() {
+        let list = members("a@x b@y?");
+        assert_eq!([1, 2, 3].map(|id| promote(&list, id)), [vec![], vec![Promote(2)], vec![Promote(3)]]);
+    }
+
+    #[test]
+    fn the_last_member_is_not_removed() {
+        assert_eq!(remove_machine(&members("a@x b@z @y?"), "b", "y"), [Remove(2), Remove(3)]);
+        assert_eq!(remove_machine(&members("b@y"), "b", "y"), []);
+    }
+}

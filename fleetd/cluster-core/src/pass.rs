@@ -1,0 +1,272 @@
+//! One pass that brings a node in step with its swarm: stores, roots, certificate, role, lock and vote.
+//!
+//! The node performs each step and reports what it observed, which decides the next ones. Every step can be repeated,
+//! so a pass that fails half way is dropped and a new one begins.
+
+use std::collections::VecDeque;
+
+use crate::members::Member;
+use crate::{Kind, Role};
+
+/// What a node does, in about the order of a pass.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Step {
+    /// Repair what would keep the node from reaching the store, such as a manager's expired certificate.
+    Revive,
+    /// Once after each start: create the swarm's record if it is missing, and list this manager.
+    Prepare,
+    /// Read the key that locks a manager's credentials.
+    FollowLock,
+    /// Record where the store serves clients.
+    FollowStores,
+    /// Trust the swarm's root certificates.
+    FollowRoots,
+    /// Observes [`Observation::Certificate`].
+    CheckCertificate,
+    /// Remove the node's own member from the store, if it still has one.
+    Resign,
+    /// Sign the node's next certificate with the CA's key. Observes [`Observation::Issued`].
+    SignCertificate,
+    /// Request it from a manager. Observes [`Observation::Issued`].
+    RequestCertificate,
+    /// Store the new certificate and use it.
+    UseCertificate,
+    /// Wait: the change of voters follows a member's removal, and needs its vote.
+    AwaitHandover,
+    /// Replace the credentials, including the CA's key, and start again: the store authorizes a connection by the
+    /// certificate that opened it. This ends the pass of a hosted node.
+    ChangeRole,
+    /// Record the certificate's serial number, so that it can be revoked.
+    NoteCertificate,
+    /// Write the revocation lists that kvd reads.
+    FollowRevocations,
+    /// Report which roots the node trusts.
+    Report,
+    /// List the node as a manager.
+    Enlist,
+    /// Add its member to the store.
+    AddLearner,
+    /// Start its member.
+    StartStore,
+    /// Update its member's address, if that has changed.
+    Relocate,
+    /// Observes [`Observation::Member`].
+    FindMember,
+    /// Let its member vote. Observes [`Observation::Promoted`].
+    Promote,
+    /// Send requests to its own member from now on.
+    PreferOwn,
+    /// Wait for what follows a demotion or a removal. Observes [`Observation::Desired`].
+    ConfirmRole,
+    /// Stop its member and delete the data.
+    EraseStore,
+    /// Fail the pass: this manager is not a member of the store.
+    Fail,
+}
+
+/// What a step found.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Observation {
+    /// The node's certificate is stale if it is old, has another issuer than the swarm, or names another address.
+    Certificate { certified: Role, assigned: Option<Role>, is_stale: bool },
+    /// The node has a new certificate, which it does not use yet.
+    Issued { changes_role: bool },
+    /// The node's member. Only a hosted node needs to read its assigned role.
+    Member { member: Option<Member>, assigned: Option<Role> },
+    /// The member votes, unless it has been removed.
+    Promoted { is_member: bool },
+    /// Whether the node's spec still says manager, and it has not been removed.
+    Desired { is_manager: bool },
+}
+
+/// What a node has of its own member of the store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Store {
+    Absent,
+    /// A standalone node has added its member, which does not run.
+    Added,
+    /// It runs on a standalone node; on a hosted one its data exists.
+    Present,
+}
+
+/// The progress of one pass.
+#[derive(Clone, Debug)]
+pub struct Pass {
+    kind: Kind,
+    steps: VecDeque<Step>,
+    last: Step,
+    observed: Option<Observation>,
+}
+
+impl Pass {
+    /// A pass that has not begun.
+    #[must_use]
+    pub fn new(kind: Kind) -> Self {
+        Self { kind, steps: [Step::Revive].into(), last: Step::Revive, observed: None }
+    }
+
+    /// Takes what the last step found.
+    pub fn observe(&mut self, observation: Observation) {
+        self.observed = Some(observation);
+    }
+
+    /// The next step, once the last one has succeeded. `role` is the one in which the node runs now.
+    pub fn next_step(&mut self, role: Role, store: Store) -> Option<Step> {
+        if self.steps.is_empty() {
+            let node =
+                Node { is_hosted: self.kind == Kind::Hosted, is_manager: role == Role::Manager, store };
+            self.steps = node.plan(self.last, self.observed.take()).into();
+        }
+        self.last = self.steps.pop_front()?;
+        Some(self.last)
+    }
+}
+
+struct Node {
+    is_hosted: bool,
+    is_manager: bool,
+    store: Store,
+}
+
+impl Node {
+    /// The steps up to the next decision.
+    fn plan(&self, last: Step, observed: Option<Observation>) -> Vec<Step> {
+        use Step::*;
+        let Some(observed) = observed else {
+            return match last {
+                Revive => after(
+                    self.is_hosted && self.is_manager,
+                    &[Prepare, FollowLock],
+                    &[FollowStores, FollowRoots, CheckCertificate],
+                ),
+                UseCertificate => self.with_certificate(),
+                ChangeRole if !self.is_hosted => self.with_certificate(),
+                _ => Vec::new(),
+            };
+        };
+        match observed {
+            Observation::Certificate { certified, assigned, is_stale } => match certified.next(assigned) {
+                role if role == certified && !is_stale => self.with_certificate(),
+                Role::Manager if self.is_manager => vec![SignCertificate],
+                Role::Manager => vec![RequestCertificate],
+                // The leader has removed its member, unless the node was adding it just then.
+                Role::Worker => after(certified == Role::Manager, &[Resign], &[RequestCertificate]),
+            },
+            Observation::Issued { changes_role: false } => vec![UseCertificate],
+            Observation::Issued { changes_role: true } => {
+                let had_member = if self.is_hosted { self.is_manager } else { self.store == Store::Present };
+                after(had_member, &[AwaitHandover], &[ChangeRole])
+            }
+            Observation::Member { member, assigned } if self.is_hosted => self.hosted_vote(member, assigned),
+            Observation::Member { member: Some(member), .. } if member.is_learner => PROMOTION.to_vec(),
+            Observation::Promoted { .. } if self.is_hosted => Vec::new(),
+            Observation::Member { member: Some(_), .. } | Observation::Promoted { is_member: true } => {
+                vec![PreferOwn, Report]
+            }
+            // It is being demoted, or was demoted and promoted again before it noticed.
+            Observation::Member { member: None, .. } | Observation::Promoted { is_member: false } => {
+                vec![ConfirmRole]
+            }
+            Observation::Desired { is_manager: true } if self.is_hosted => {
+                [&[EraseStore, Enlist, AddLearner, StartStore], PROMOTION].concat()
+            }
+            Observation::Desired { is_manager: false } if self.is_hosted => Vec::new(),
+            Observation::Desired { is_manager } => {
+                after(is_manager && self.store == Store::Present, &[EraseStore], &[Fail])
+            }
+        }
+    }
+
+    /// For a node whose certificate is as it should be.
+    fn with_certificate(&self) -> Vec<Step> {
+        use Step::*;
+        if self.is_hosted {
+            return vec![Report, FindMember];
+        }
+        if !self.is_manager {
+            return vec![Report];
+        }
+        let start: &[Step] = match self.store {
+            Store::Absent => &[Enlist, AddLearner, StartStore],
+            Store::Added => &[StartStore],
+            Store::Present => &[],
+        };
+        [&[Prepare, NoteCertificate, FollowLock, FollowRevocations], start, &[Relocate, FindMember]].concat()
+    }
+
+    /// The member of a machine whose role was never changed is rmachine's to add and remove.
+    fn hosted_vote(&self, member: Option<Member>, assigned: Option<Role>) -> Vec<Step> {
+        use Step::*;
+        match (member, assigned) {
+            (Some(member), _) if !member.is_learner => vec![PreferOwn],
+            (Some(learner), Some(Role::Manager)) => after(learner.name.is_empty(), &[StartStore], PROMOTION),
+            (None, Some(Role::Manager)) if self.is_manager => vec![ConfirmRole],
+            (None, Some(Role::Worker)) if self.store == Store::Present && !self.is_manager => {
+                vec![EraseStore]
+            }
+            _ => Vec::new(),
+        }
+    }
+}
+
+/// A demotion may have unlisted the node just before it added its member, and no manager finds an unlisted voter.
+const PROMOTION: &[Step] = &[Step::Enlist, Step::Promote];
+
+/// `steps`, after `first` if that applies.
+fn after(applies: bool, first: &[Step], steps: &[Step]) -> Vec<Step> {
+    [if applies { first } else { &[] }, steps].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Step::*;
+    use super::*;
+
+    /// The pass of a node that is in step.
+    fn idle(kind: Kind, role: Role) -> Vec<Step> {
+        let member = (role == Role::Manager).then(|| Member::new(1, "a".into(), Vec::new(), false));
+        let store = if member.is_some() { Store::Present } else { Store::Absent };
+        let (mut pass, mut steps) = (Pass::new(kind), Vec::new());
+        while let Some(step) = pass.next_step(role, store) {
+            match step {
+                CheckCertificate => {
+                    pass.observe(Observation::Certificate {
+                        certified: role,
+                        assigned: None,
+                        is_stale: false,
+                    });
+                }
+                FindMember => pass.observe(Observation::Member { member: member.clone(), assigned: None }),
+                _ => {}
+            }
+            steps.push(step);
+        }
+        steps
+    }
+
+    #[test]
+    fn a_node_that_is_in_step_follows_the_swarm_and_changes_no_member() {
+        let follow: &[Step] = &[FollowStores, FollowRoots, CheckCertificate];
+        let pass = |before: &[Step], then: &[Step]| [&[Revive], before, follow, then].concat();
+        assert_eq!(idle(Kind::Hosted, Role::Worker), pass(&[], &[Report, FindMember]));
+        assert_eq!(
+            idle(Kind::Hosted, Role::Manager),
+            pass(&[Prepare, FollowLock], &[Report, FindMember, PreferOwn])
+        );
+        assert_eq!(idle(Kind::Standalone, Role::Worker), pass(&[], &[Report]));
+        let duties = [
+            Prepare,
+            NoteCertificate,
+            FollowLock,
+            FollowRevocations,
+            Relocate,
+            FindMember,
+            PreferOwn,
+            Report,
+        ];
+        assert_eq!(idle(Kind::Standalone, Role::Manager), pass(&[], &duties));
+    }
+}
