@@ -1,13 +1,11 @@
 //! The download itself.
 
 use std::io;
-use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use hostos_api::manifest::{FORMAT, MANIFEST_FILE, Manifest, ReleaseFile, SIGNATURE_FILE};
-use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use net_tls::ServerCheck;
 use reqwest::header::{CONTENT_RANGE, RANGE};
 use reqwest::{Client, Response, StatusCode};
 use sha2::{Digest, Sha256};
@@ -80,30 +78,10 @@ fn client() -> Result<Client, ReleaseError> {
 
 /// A client that trusts `roots`, has deadlines, and works in a static program.
 pub fn client_builder(roots: rustls::RootCertStore) -> reqwest::ClientBuilder {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let tls = rustls::ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .expect("ring supports the default protocol versions")
-        .with_root_certificates(roots)
-        .with_no_client_auth();
-    Client::builder()
-        .tls_backend_preconfigured(tls)
-        .dns_resolver(Arc::new(Names))
+    internet_client::builder(net_tls::client(ServerCheck::Roots(roots.into())).with_no_client_auth())
         .user_agent(concat!("rmachine/", env!("CARGO_PKG_VERSION")))
         .connect_timeout(CONNECT_LIMIT)
         .read_timeout(STALL_LIMIT)
-}
-
-/// Names without getaddrinfo, which a static program cannot call.
-struct Names;
-
-impl Resolve for Names {
-    fn resolve(&self, name: Name) -> Resolving {
-        Box::pin(async move {
-            let found = kv_client::resolve::lookup(name.as_str()).await?;
-            Ok(Box::new(found.into_iter().map(|address| SocketAddr::new(address, 0))) as Addrs)
-        })
-    }
 }
 
 /// Fetches a manifest, an index or a signature into memory.
@@ -246,7 +224,7 @@ mod tests {
     use std::collections::BTreeMap;
     use std::io::{BufRead, BufReader, Write};
     use std::net::TcpListener;
-    use std::sync::Mutex;
+    use std::sync::{Arc, Mutex};
 
     use base64::Engine as _;
     use hostos_api::manifest::Flavor;

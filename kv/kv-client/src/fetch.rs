@@ -7,15 +7,14 @@ use http::{
     HeaderMap, HeaderValue, Method, Request, Response, Uri,
     header::{CONTENT_TYPE, HOST},
 };
-use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
-use hyper_util::rt::TokioIo;
-
-use crate::{
-    Config, ConfigError, Tls,
-    client::add_causes,
-    connect::{self, Wire},
+use net_transport::{
+    Stream, body,
+    client::{exchange, upgrade},
+    dial,
 };
+
+use crate::{Config, ConfigError, Tls, client::add_causes, connect};
 
 /// Why there is no answer.
 #[derive(Debug, thiserror::Error)]
@@ -106,8 +105,8 @@ pub async fn open(
 /// When it breaks off or is too large.
 pub async fn read(url: &str, response: Response<Incoming>) -> Result<(u16, HeaderMap, String), FetchError> {
     let (parts, body) = response.into_parts();
-    let body = Limited::new(body, MAX_ANSWER).collect().await.map_err(|error| broken(url, &*error))?;
-    Ok((parts.status.as_u16(), parts.headers, String::from_utf8_lossy(&body.to_bytes()).into_owned()))
+    let body = body::read(body, MAX_ANSWER).await.map_err(|error| broken(url, &error))?;
+    Ok((parts.status.as_u16(), parts.headers, String::from_utf8_lossy(&body).into_owned()))
 }
 
 fn broken(url: &str, error: &dyn std::error::Error) -> FetchError {
@@ -123,21 +122,8 @@ fn endpoint(url: &str) -> Result<String, FetchError> {
     Ok(format!("{scheme}://{}:{port}", uri.host().ok_or_else(bad)?))
 }
 
-async fn exchange(stream: Box<dyn Wire>, request: Request<Bytes>) -> hyper::Result<Response<Incoming>> {
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    // Ends once the sender and the response are dropped.
-    let connection = tokio::spawn(connection.with_upgrades());
-    match sender.send_request(request.map(Full::new)).await {
-        // The connection failed first, and knows why: the server may have refused our certificate.
-        Err(error) if error.is_canceled() => {
-            Err(connection.await.ok().and_then(Result::err).unwrap_or(error))
-        }
-        response => response,
-    }
-}
-
 /// TLS to the host of `uri`, through a proxy's CONNECT.
-async fn tunnel(proxy: Box<dyn Wire>, uri: &Uri, tls: &Tls) -> io::Result<Box<dyn Wire>> {
+async fn tunnel(proxy: Stream, uri: &Uri, tls: &Tls) -> io::Result<Stream> {
     let host = uri.host().unwrap_or_default();
     let address = format!("{host}:{}", uri.port_u16().unwrap_or(443));
     let request = Request::connect(&address).header(HOST, &address).body(Bytes::new());
@@ -145,7 +131,7 @@ async fn tunnel(proxy: Box<dyn Wire>, uri: &Uri, tls: &Tls) -> io::Result<Box<dy
     if !response.status().is_success() {
         return Err(io::Error::other(format!("CONNECT {address}: {}", response.status())));
     }
-    let stream = TokioIo::new(hyper::upgrade::on(response).await.map_err(io::Error::other)?);
+    let stream = upgrade(response).await?;
     let name = host.trim_matches(['[', ']']).to_owned().try_into().map_err(io::Error::other)?;
-    Ok(Box::new(tokio_rustls::TlsConnector::from(tls.for_protocol(b"http/1.1")).connect(name, stream).await?))
+    dial::tls(stream, tls.for_protocol(dial::HTTP1), name).await
 }

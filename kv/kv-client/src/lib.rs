@@ -16,12 +16,11 @@ mod history;
 mod lag;
 mod lease;
 pub mod resolve;
-pub mod tls;
 mod txn;
 mod watch;
 
 pub use client::{Client, never_sent};
-pub use config::{Config, ConfigError};
+pub use config::Config;
 pub use connect::{Dialer, Unreachable};
 pub use election::Ownership;
 pub use kv_api::{
@@ -31,7 +30,7 @@ pub use kv_api::{
 };
 pub use lag::{Interruption, Lag};
 pub use lease::LeaseKeeper;
-pub use tls::{Tls, Trust};
+pub use net_transport::tls::{self, ConfigError, Tls, Trust};
 pub use txn::{Txn, compare, op};
 pub use watch::{WatchError, WatchOptions, Watched, Watcher};
 

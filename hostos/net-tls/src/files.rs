@@ -1,4 +1,4 @@
-//! TLS of the client side: whom it trusts, and the certificate that it presents. Reads PEM files.
+//! A client's configuration from PEM files: whom it trusts, and the certificate that it presents.
 
 use std::{
     path::{Path, PathBuf},
@@ -6,28 +6,22 @@ use std::{
 };
 
 use rustls::{
-    ClientConfig, DigitallySignedStruct, InconsistentKeys, RootCertStore, SignatureScheme,
-    client::{
-        WebPkiServerVerifier,
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-        verify_server_name,
-    },
-    crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature},
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
-    server::ParsedCertificate,
+    ClientConfig, InconsistentKeys, RootCertStore,
+    crypto::ring,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     sign::{CertifiedKey, SingleCertAndKey},
 };
-use x509_parser::{public_key::PublicKey, time::ASN1Time};
+use x509_parser::public_key::PublicKey;
 
-use crate::ConfigError;
+use crate::{Authorities, ConfigError, ServerCheck};
 
-/// Members offer this protocol to each other beside HTTP, so that one port can distinguish them from clients.
+/// kvd's members offer this protocol to each other beside HTTP, so that one port can distinguish them from clients.
 pub const PEER_PROTOCOL: &[u8] = b"kv-peer";
 
 /// A rustls configuration for the client side.
 #[derive(Debug, Clone)]
 pub struct Tls {
-    pub(crate) config: Arc<ClientConfig>,
+    config: Arc<ClientConfig>,
     /// Checked against the server's certificate instead of the endpoint's host, when given.
     pub server_name: Option<String>,
     /// CA, certificate and key, where each connection reads them anew.
@@ -64,21 +58,11 @@ impl Tls {
     /// # Errors
     /// When a file cannot be read or does not hold what it should.
     pub fn new(trust: Trust<'_>, own: Option<(&Path, &Path)>) -> Result<Self, ConfigError> {
-        let provider = Arc::new(ring::default_provider());
-        let builder = ClientConfig::builder_with_provider(provider.clone())
-            .with_safe_default_protocol_versions()
-            .expect("ring supports the default protocol versions");
-        let builder = match trust {
-            Trust::Ca(path) => {
-                let trusted = TrustedServer::new(certificates(path)?, provider)
-                    .ok_or_else(|| ConfigError::Pem { path: path.into(), what: "CA certificate" })?;
-                builder.dangerous().with_custom_certificate_verifier(Arc::new(trusted))
-            }
-            Trust::System => builder.with_root_certificates(system_roots()?),
-            Trust::Anything => {
-                builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyServer(provider)))
-            }
-        };
+        let builder = crate::client(match trust {
+            Trust::Ca(path) => ServerCheck::RootsOrListed(authorities(path)?),
+            Trust::System => ServerCheck::Roots(system_roots()?.into()),
+            Trust::Anything => ServerCheck::Any,
+        });
         let config = match own {
             Some((cert, key)) => builder.with_client_cert_resolver(identity(cert, key)?),
             None => builder.with_no_client_auth(),
@@ -158,6 +142,14 @@ fn kind(certificate: &CertificateDer<'_>) -> String {
     }
 }
 
+fn authorities(path: &Path) -> Result<Arc<Authorities>, ConfigError> {
+    let (listed, mut roots) = (certificates(path)?, RootCertStore::empty());
+    for der in &listed {
+        roots.add(der.clone()).map_err(|_| ConfigError::Pem { path: path.into(), what: "CA certificate" })?;
+    }
+    Ok(Authorities::new(roots, listed))
+}
+
 fn system_roots() -> Result<RootCertStore, ConfigError> {
     let mut roots = RootCertStore::empty();
     let (usable, _) = roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
@@ -177,121 +169,9 @@ fn read(path: &Path) -> Result<Vec<u8>, ConfigError> {
     std::fs::read(path).map_err(|source| ConfigError::Read { path: path.into(), source })
 }
 
-/// Whether a certificate is valid now and itself among the trusted ones. A CA's certificate that is also its server's or
-/// client's, as `openssl req -x509` makes it for small setups, has no other chain.
-#[must_use]
-pub fn is_trusted_itself(
-    trusted: &[CertificateDer<'_>],
-    certificate: &CertificateDer<'_>,
-    now: UnixTime,
-) -> bool {
-    let now = i64::try_from(now.as_secs()).ok().and_then(|now| ASN1Time::from_timestamp(now).ok());
-    trusted.contains(certificate)
-        && x509_parser::parse_x509_certificate(certificate)
-            .is_ok_and(|(_, parsed)| now.is_some_and(|now| parsed.validity().is_valid_at(now)))
-}
-
-/// Accepts certificates of these CAs, and theirs.
-#[derive(Debug)]
-struct TrustedServer {
-    by_ca: Arc<WebPkiServerVerifier>,
-    trusted: Vec<CertificateDer<'static>>,
-}
-
-impl TrustedServer {
-    fn new(trusted: Vec<CertificateDer<'static>>, provider: Arc<CryptoProvider>) -> Option<Self> {
-        let mut roots = RootCertStore::empty();
-        trusted.iter().try_for_each(|der| roots.add(der.clone())).ok()?;
-        let by_ca = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build().ok()?;
-        Some(Self { by_ca, trusted })
-    }
-}
-
-impl ServerCertVerifier for TrustedServer {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        chain: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        match self.by_ca.verify_server_cert(certificate, chain, name, ocsp, now) {
-            Err(_) if is_trusted_itself(&self.trusted, certificate, now) => {
-                verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
-                Ok(ServerCertVerified::assertion())
-            }
-            verified => verified,
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.by_ca.verify_tls12_signature(message, certificate, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.by_ca.verify_tls13_signature(message, certificate, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.by_ca.supported_verify_schemes()
-    }
-}
-
-/// Accepts every certificate, but only from who has its key.
-#[derive(Debug)]
-struct AnyServer(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for AnyServer {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signature, &self.0.signature_verification_algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.0.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
-    use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
+    use rcgen::{CertificateParams, KeyPair};
 
     use super::*;
 
@@ -311,25 +191,5 @@ mod tests {
         assert!(identity(&cert, &key).is_ok());
         let wrong = identity(&cert, &other).expect_err("another key").to_string();
         assert_eq!(wrong, "the certificate and the key do not belong together");
-    }
-
-    #[test]
-    fn a_ca_may_be_its_own_server() {
-        let key = KeyPair::generate().expect("a key");
-        let mut params = CertificateParams::new(vec!["kv".to_owned()]).expect("a name");
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let own = params.self_signed(&key).expect("a certificate").der().clone();
-        let other = params.self_signed(&key).expect("another").der().clone();
-        let provider = Arc::new(ring::default_provider());
-        let trusted = TrustedServer::new(vec![own.clone()], provider).expect("a CA");
-        let verify = |certificate: &CertificateDer<'_>, name: &str, now| {
-            let name = ServerName::try_from(name.to_owned()).expect("a name");
-            trusted.verify_server_cert(certificate, &[], &name, &[], now)
-        };
-        let now = UnixTime::now();
-        assert!(verify(&own, "kv", now).is_ok());
-        assert!(verify(&own, "other", now).is_err(), "another host");
-        assert!(verify(&own, "kv", UnixTime::since_unix_epoch(Duration::from_secs(1))).is_err(), "not yet");
-        assert!(verify(&other, "kv", now).is_err(), "a certificate that is not among the trusted");
     }
 }

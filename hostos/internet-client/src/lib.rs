@@ -1,0 +1,25 @@
+//! The base of every reqwest client: registries, cloud providers and release servers need redirects and proxies.
+//!
+//! Between our own programs, use `net-transport`. This is a crate of its own so that those need not build reqwest.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+
+/// A client that uses `tls`, from `net-tls`, and works in a static program. The caller sets timeouts and proxies.
+pub fn builder(tls: rustls::ClientConfig) -> reqwest::ClientBuilder {
+    reqwest::Client::builder().tls_backend_preconfigured(tls).dns_resolver(Arc::new(Resolver))
+}
+
+/// Resolves names without getaddrinfo, which a static program cannot call.
+struct Resolver;
+
+impl Resolve for Resolver {
+    fn resolve(&self, name: Name) -> Resolving {
+        Box::pin(async move {
+            let found = hostos_names::lookup_async(name.as_str()).await?;
+            Ok(Box::new(found.into_iter().map(|address| SocketAddr::new(address, 0))) as Addrs)
+        })
+    }
+}

@@ -1,0 +1,155 @@
+//! Checks clients' certificates as etcd does: by the CA, then by the names that are allowed.
+
+use std::sync::Arc;
+
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme,
+    client::{danger::HandshakeSignatureValid, verify_server_name},
+    pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime},
+    server::{
+        ParsedCertificate,
+        danger::{ClientCertVerified, ClientCertVerifier},
+    },
+};
+
+use crate::{is_trusted_itself, version1::Version1};
+
+/// Whom a client's certificate must name.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AllowedNames {
+    #[default]
+    Any,
+    /// One of these as its common name.
+    Common(Vec<String>),
+    /// One of these among its alternative names.
+    Hosts(Vec<String>),
+}
+
+/// Accepts what another verifier does, the CAs' own certificates and those of X.509 version 1, if the name is allowed.
+#[derive(Debug)]
+pub struct ClientCheck {
+    by_ca: Arc<dyn ClientCertVerifier>,
+    /// The CA's certificates, one of which may be the client's own.
+    trusted: Vec<CertificateDer<'static>>,
+    revoked: Vec<CertificateRevocationListDer<'static>>,
+    allowed: AllowedNames,
+}
+
+impl ClientCheck {
+    /// `by_ca` must be built from the same `trusted` and `revoked`.
+    #[must_use]
+    pub fn new(
+        by_ca: Arc<dyn ClientCertVerifier>,
+        trusted: Vec<CertificateDer<'static>>,
+        revoked: Vec<CertificateRevocationListDer<'static>>,
+        allowed: AllowedNames,
+    ) -> Self {
+        Self { by_ca, trusted, revoked, allowed }
+    }
+}
+
+/// Whom a certificate names.
+#[must_use]
+pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
+    let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    let name = certificate.subject().iter_common_name().next()?.as_str().ok()?.to_owned();
+    Some(name).filter(|name| !name.is_empty())
+}
+
+/// Whether a certificate names one of those allowed.
+fn is_allowed(certificate: &CertificateDer<'_>, allowed: &AllowedNames) -> bool {
+    match allowed {
+        AllowedNames::Any => true,
+        AllowedNames::Common(names) => common_name(certificate).is_some_and(|name| names.contains(&name)),
+        AllowedNames::Hosts(hosts) => ParsedCertificate::try_from(certificate).is_ok_and(|parsed| {
+            let names = hosts.iter().filter_map(|host| ServerName::try_from(host.as_str()).ok());
+            names.into_iter().any(|name| verify_server_name(&parsed, &name).is_ok())
+        }),
+    }
+}
+
+impl ClientCertVerifier for ClientCheck {
+    fn offer_client_auth(&self) -> bool {
+        self.by_ca.offer_client_auth()
+    }
+
+    fn client_auth_mandatory(&self) -> bool {
+        self.by_ca.client_auth_mandatory()
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.by_ca.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        let version1 = Version1::parse(certificate);
+        let by_ca = match &version1 {
+            Some(it) => it
+                .verify(&self.trusted, &self.revoked, now)
+                .map(|()| ClientCertVerified::assertion())
+                .map_err(Error::from),
+            None => self.by_ca.verify_client_cert(certificate, chain, now),
+        };
+        let verified = match by_ca {
+            Err(Error::InvalidCertificate(CertificateError::Revoked)) => {
+                Err(Error::InvalidCertificate(CertificateError::Revoked))
+            }
+            Err(_) if is_trusted_itself(&self.trusted, certificate, now) => {
+                Ok(ClientCertVerified::assertion())
+            }
+            verified => verified,
+        };
+        let verified = verified.inspect_err(|error| {
+            if version1.is_some() && *error == CertificateError::UnknownIssuer.into() {
+                tracing::warn!(
+                    name = common_name(certificate),
+                    "client's certificate is of X.509 version 1, so its issuer must be in the trusted CA file and \
+                     have no name constraints; or sign it again with \
+                     `openssl x509 -req -extfile FILE`, where FILE says extendedKeyUsage=clientAuth"
+                );
+            }
+        })?;
+        if is_allowed(certificate, &self.allowed) {
+            return Ok(verified);
+        }
+        tracing::warn!(
+            name = common_name(certificate),
+            "client certificate authentication failed: the certificate has none of the allowed names"
+        );
+        Err(Error::InvalidCertificate(CertificateError::NotValidForName))
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        match Version1::parse(certificate) {
+            Some(it) => it.verify_tls12(message, signature),
+            None => self.by_ca.verify_tls12_signature(message, certificate, signature),
+        }
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        match Version1::parse(certificate) {
+            Some(it) => it.verify_tls13(message, signature),
+            None => self.by_ca.verify_tls13_signature(message, certificate, signature),
+        }
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.by_ca.supported_verify_schemes()
+    }
+}

@@ -1,0 +1,103 @@
+//! Every rustls configuration starts here, and every rule by which a certificate is accepted is here.
+//!
+//! [`client`] takes a [`ServerCheck`]. [`server`] takes the verifier of clients: rustls's own from [`clients_of`], or
+//! kvd's [`ClientCheck`] around it. The caller adds its own certificate, and reports errors in its own words. [`Tls`] is a
+//! client configuration read from PEM files. Cryptography is ring's, and the versions are TLS 1.2 and 1.3 unless the caller
+//! restricts them. This crate opens no connection: see `net-transport`.
+
+mod client_check;
+mod error;
+mod files;
+mod server_check;
+mod version1;
+
+use std::sync::Arc;
+
+use rustls::client::WantsClientCert;
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{ClientCertVerifierBuilder, WantsServerCert, WebPkiClientVerifier};
+use rustls::{
+    ClientConfig, ConfigBuilder, RootCertStore, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion,
+};
+use x509_parser::time::ASN1Time;
+
+pub use client_check::{AllowedNames, ClientCheck, common_name};
+pub use error::ConfigError;
+pub use files::{PEER_PROTOCOL, Tls, Trust, identity};
+pub use server_check::{Authorities, ServerCheck};
+
+/// A client's configuration, which still needs its own certificate or `with_no_client_auth`.
+pub type ClientBuilder = ConfigBuilder<ClientConfig, WantsClientCert>;
+
+/// A server's configuration, which still needs its own certificate.
+pub type ServerBuilder = ConfigBuilder<ServerConfig, WantsServerCert>;
+
+/// A client that accepts the servers that pass `check`.
+#[must_use]
+pub fn client(check: ServerCheck) -> ClientBuilder {
+    client_restricted(check, rustls::DEFAULT_VERSIONS)
+}
+
+/// As [`client`], with only these versions.
+///
+/// # Panics
+/// When there is no version.
+#[must_use]
+pub fn client_restricted(
+    check: ServerCheck,
+    versions: &[&'static SupportedProtocolVersion],
+) -> ClientBuilder {
+    let provider = Arc::new(ring::default_provider());
+    let verifier = server_check::Verifier { check, algorithms: provider.signature_verification_algorithms };
+    ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(versions)
+        .expect("ring supports every version")
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
+}
+
+/// A server that checks clients with `clients`. Without it, it requests no certificate.
+#[must_use]
+pub fn server(clients: Option<Arc<dyn ClientCertVerifier>>) -> ServerBuilder {
+    server_restricted(clients, rustls::DEFAULT_VERSIONS, ring::DEFAULT_CIPHER_SUITES)
+        .expect("ring supports every version")
+}
+
+/// As [`server`], with only these versions and cipher suites.
+///
+/// # Errors
+/// When no suite belongs to one of the versions.
+pub fn server_restricted(
+    clients: Option<Arc<dyn ClientCertVerifier>>,
+    versions: &[&'static SupportedProtocolVersion],
+    suites: &[SupportedCipherSuite],
+) -> Result<ServerBuilder, rustls::Error> {
+    let provider = CryptoProvider { cipher_suites: suites.to_vec(), ..ring::default_provider() };
+    let builder = ServerConfig::builder_with_provider(Arc::new(provider)).with_protocol_versions(versions)?;
+    Ok(match clients {
+        Some(verifier) => builder.with_client_cert_verifier(verifier),
+        None => builder.with_no_client_auth(),
+    })
+}
+
+/// A verifier that requires of each client a certificate of these CAs, unless the caller relaxes it.
+#[must_use]
+pub fn clients_of(roots: Arc<RootCertStore>) -> ClientCertVerifierBuilder {
+    WebPkiClientVerifier::builder_with_provider(roots, Arc::new(ring::default_provider()))
+}
+
+/// Whether a certificate is valid now and itself among the trusted ones. A CA's certificate that is also its server's or
+/// client's, as `openssl req -x509` makes it for small setups, has no other chain.
+#[must_use]
+pub fn is_trusted_itself(
+    trusted: &[CertificateDer<'_>],
+    certificate: &CertificateDer<'_>,
+    now: UnixTime,
+) -> bool {
+    let now = i64::try_from(now.as_secs()).ok().and_then(|now| ASN1Time::from_timestamp(now).ok());
+    trusted.contains(certificate)
+        && x509_parser::parse_x509_certificate(certificate)
+            .is_ok_and(|(_, parsed)| now.is_some_and(|now| parsed.validity().is_valid_at(now)))
+}
