@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use connection_limit::Limit;
 use engine_http::{Handler, Limits, serve_connection};
+use net_transport::accept::{self, OnStop};
 use nix::sys::socket::sockopt::SndBufForce;
-use rustls::server::WebPkiClientVerifier;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
-use tokio::net::{TcpListener, UnixListener};
+use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
@@ -180,27 +180,21 @@ fn open_tcp(address: &str, tls: bool) -> anyhow::Result<TcpListener> {
 }
 
 fn acceptor(tls: &Tls) -> anyhow::Result<TlsAcceptor> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
     let certs = read_certs(&tls.cert)?;
     let key = PrivateKeyDer::from_pem_file(&tls.key)
         .map_err(|e| anyhow::anyhow!("could not read the key {}: {e}", tls.key.display()))?;
-    let builder = rustls::ServerConfig::builder_with_provider(provider.clone())
-        .with_safe_default_protocol_versions()?;
-    let builder = match &tls.client_ca {
-        None => builder.with_no_client_auth(),
+    let clients = match &tls.client_ca {
+        None => None,
         Some(path) => {
+            let unusable = || format!("{} holds no usable CA", path.display());
             let mut roots = rustls::RootCertStore::empty();
             for cert in read_certs(path)? {
-                roots.add(cert).with_context(|| format!("{} holds no usable CA", path.display()))?;
+                roots.add(cert).with_context(unusable)?;
             }
-            builder.with_client_cert_verifier(
-                WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider)
-                    .build()
-                    .with_context(|| format!("{} holds no usable CA", path.display()))?,
-            )
+            Some(net_tls::clients_of(Arc::new(roots)).build().with_context(unusable)?)
         }
     };
-    let config = builder.with_single_cert(certs, key).with_context(|| {
+    let config = net_tls::server(clients).with_single_cert(certs, key).with_context(|| {
         format!("{} and {} do not belong together", tls.cert.display(), tls.key.display())
     })?;
     Ok(TlsAcceptor::from(Arc::new(config)))
@@ -267,28 +261,25 @@ pub(crate) async fn serve<T>(
 }
 
 async fn accept_unix(listener: UnixListener, api: Arc<InFlight>, limit: Limit) {
-    loop {
-        let (stream, _, permit) = limit.accept(|| listener.accept()).await;
+    let connection = move |stream: UnixStream, _| {
         // Logs and images go out in large pieces; the kernel's usual room makes us wait at each.
         // Without the right to it, the usual room does.
         let _ = nix::sys::socket::setsockopt(&stream, SndBufForce, &SEND_ROOM);
         // It takes a second descriptor, which must be in use before the next client is admitted.
         let drained = crate::unread::requester(&stream);
         let api = api.clone();
-        tokio::spawn(async move {
-            let _permit = permit;
+        async move {
             let (read, write) = stream.into_split();
             talk(Box::new(read), Box::new(write), api, drained).await;
-        });
-    }
+        }
+    };
+    accept::each(limit, OnStop::Finish, || listener.accept(), connection).await;
 }
 
 async fn accept_tcp<H: Handler>(listener: TcpListener, tls: Option<TlsAcceptor>, api: Arc<H>, limit: Limit) {
-    loop {
-        let (stream, _, permit) = limit.accept(|| listener.accept()).await;
+    let connection = move |stream: TcpStream, _| {
         let (api, tls) = (api.clone(), tls.clone());
-        tokio::spawn(async move {
-            let _permit = permit;
+        async move {
             // Small frames of a terminal must not wait for each other.
             let _ = stream.set_nodelay(true);
             let Some(tls) = tls else {
@@ -303,8 +294,9 @@ async fn accept_tcp<H: Handler>(listener: TcpListener, tls: Option<TlsAcceptor>,
                 Ok(Err(error)) => tracing::debug!(%error, "TLS handshake failed"),
                 Err(_) => tracing::debug!("TLS handshake took too long"),
             }
-        });
-    }
+        }
+    };
+    accept::each(limit, OnStop::Finish, || listener.accept(), connection).await;
 }
 
 async fn talk<H: Handler>(

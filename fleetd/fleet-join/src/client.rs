@@ -5,16 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Method, Request, StatusCode};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_util::rt::TokioIo;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
+use net_tls::ServerCheck;
+use net_transport::dial;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::{ClientConfig, RootCertStore};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
-use tokio_rustls::TlsConnector;
 
 use crate::wire::{AuthorityReply, JoinReply, JoinRequest, RenewRequest};
 use crate::{JoinToken, MemberRole, PkiError, SigningRequest, canonical_pem, digest_of};
@@ -302,23 +299,19 @@ async fn send(
         .map_err(|error| elsewhere(&error))?;
     // The certificate is checked by its issuer only: a member may be reached under any address.
     let name = ServerName::IpAddress(stream.peer_addr().map_err(|error| elsewhere(&error))?.ip().into());
-    let stream = TlsConnector::from(config).connect(name, stream).await.map_err(|error| elsewhere(&error))?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-        .await
-        .map_err(|error| elsewhere(&error))?;
-    let connection = tokio::spawn(connection);
+    let stream = dial::tls(stream, config, name).await.map_err(|error| elsewhere(&error))?;
     let request = Request::builder()
         .method(method)
         .uri(path)
         .header(http::header::HOST, member)
         .header(http::header::CONTENT_TYPE, "application/json")
-        .body(Full::new(Bytes::from(body)))
+        .body(Bytes::from(body))
         .map_err(|error| elsewhere(&error))?;
-    let answer = sender.send_request(request).await.map_err(|error| elsewhere(&error))?;
+    let answer = net_transport::client::exchange(stream, request).await.map_err(|error| elsewhere(&error))?;
     let status = answer.status();
-    let body = Limited::new(answer.into_body(), LONGEST_ANSWER).collect().await;
-    connection.abort();
-    let body = body.map_err(|error| elsewhere(&error))?.to_bytes();
+    let body = net_transport::body::read(answer.into_body(), LONGEST_ANSWER)
+        .await
+        .map_err(|error| elsewhere(&error))?;
     if status.is_success() {
         return Ok(body.to_vec());
     }
@@ -337,14 +330,7 @@ async fn send(
 async fn connect(member: &str) -> std::io::Result<TcpStream> {
     let (host, port) = member.rsplit_once(':').ok_or_else(|| std::io::Error::other("it is not host:port"))?;
     let port: u16 = port.parse().map_err(|_| std::io::Error::other("its port is not a number"))?;
-    let mut failure = std::io::Error::other("the name has no address");
-    for address in kv_client::resolve::lookup(host.trim_matches(['[', ']'])).await? {
-        match TcpStream::connect((address, port)).await {
-            Ok(stream) => return Ok(stream),
-            Err(error) => failure = error,
-        }
-    }
-    Err(failure)
+    dial::tcp(host.trim_matches(['[', ']']), port).await
 }
 
 type Own = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
@@ -353,8 +339,7 @@ fn config_with(authority: &CertificateDer<'static>, own: Option<Own>) -> Result<
     let unreadable = |error: rustls::Error| JoinError::from(PkiError::ReadCertificate(error.to_string()));
     let mut roots = RootCertStore::empty();
     roots.add(authority.clone()).map_err(unreadable)?;
-    let verifier = SignedBy { roots: Some(roots), algorithms: provider().signature_verification_algorithms };
-    let builder = builder(verifier);
+    let builder = net_tls::client(ServerCheck::Issuer(roots.into()));
     let config = match own {
         Some((chain, key)) => builder.with_client_auth_cert(chain, key).map_err(unreadable)?,
         None => builder.with_no_client_auth(),
@@ -362,72 +347,7 @@ fn config_with(authority: &CertificateDer<'static>, own: Option<Own>) -> Result<
     Ok(Arc::new(config))
 }
 
+/// What comes this way is compared with the token's digest.
 fn unchecked() -> Arc<ClientConfig> {
-    let verifier = SignedBy { roots: None, algorithms: provider().signature_verification_algorithms };
-    Arc::new(builder(verifier).with_no_client_auth())
-}
-
-fn provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
-}
-
-fn builder(verifier: SignedBy) -> rustls::ConfigBuilder<ClientConfig, rustls::client::WantsClientCert> {
-    ClientConfig::builder_with_provider(Arc::new(provider()))
-        .with_safe_default_protocol_versions()
-        .expect("ring supports the default protocol versions")
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier))
-}
-
-/// Accepts any server certificate of the authority, under whatever name; without an
-/// authority, any certificate: what comes that way is compared with a digest.
-#[derive(Debug)]
-struct SignedBy {
-    roots: Option<RootCertStore>,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl ServerCertVerifier for SignedBy {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        _server_name: &ServerName<'_>,
-        _ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        if let Some(roots) = &self.roots {
-            let certificate = rustls::server::ParsedCertificate::try_from(end_entity)?;
-            rustls::client::verify_server_cert_signed_by_trust_anchor(
-                &certificate,
-                roots,
-                intermediates,
-                now,
-                self.algorithms.all,
-            )?;
-        }
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        rustls::crypto::verify_tls12_signature(message, cert, dss, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        rustls::crypto::verify_tls13_signature(message, cert, dss, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
+    Arc::new(net_tls::client(ServerCheck::Any).with_no_client_auth())
 }

@@ -1,33 +1,26 @@
 //! The engines of a discovery list as the endpoint's cluster.
 
-use std::net::SocketAddr;
-
 use anyhow::Result;
+use net_transport::dial;
 use rustls::pki_types::ServerName;
 use swarm_endpoint::{BoxFuture, Cluster, Member, Settings, Stream};
-use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio_rustls::TlsConnector;
 
 use crate::discovery::{self, Discovery};
 
 pub(crate) struct ListedEngines {
     pub(crate) discovery: Discovery,
     pub(crate) settings: Settings,
-    pub(crate) tls: Option<kv_client::Tls>,
+    pub(crate) tls: Option<net_tls::Tls>,
     pub(crate) entries: watch::Sender<Vec<String>>,
 }
 
 impl ListedEngines {
     async fn dial(&self, entry: &str) -> Result<Stream> {
         let (host, port) = discovery::split(entry)?;
-        let addresses: Vec<_> =
-            kv_client::resolve::lookup(host).await?.into_iter().map(|ip| SocketAddr::new(ip, port)).collect();
-        let stream = TcpStream::connect(&addresses[..]).await?;
-        stream.set_nodelay(true)?;
+        let stream = dial::tcp(host, port).await?;
         let Some(tls) = &self.tls else { return Ok(Box::new(stream)) };
-        let connector = TlsConnector::from(tls.for_protocol(b"http/1.1"));
-        Ok(Box::new(connector.connect(ServerName::try_from(host.to_owned())?, stream).await?))
+        Ok(dial::tls(stream, tls.for_protocol(dial::HTTP1), ServerName::try_from(host.to_owned())?).await?)
     }
 }
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 use std::{fs, io};
 
 use anyhow::Result;
-use connection_limit::{Limit, Permit};
+use connection_limit::Limit;
+use net_transport::accept::{self, OnStop};
 use swarm_endpoint::{Endpoint, Stream};
-use tokio::net::{TcpListener, UnixListener, UnixSocket, UnixStream};
-use tokio::task::JoinSet;
+use tokio::net::{TcpListener, TcpStream, UnixListener, UnixSocket, UnixStream};
 use tokio_rustls::TlsAcceptor;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,7 +31,7 @@ impl Listener {
         let address = if address.starts_with(':') { format!("0.0.0.0{address}") } else { address.to_owned() };
         let (host, port) = crate::discovery::split(&address)?;
         let addresses: Vec<std::net::SocketAddr> =
-            kv_client::resolve::lookup(host).await?.into_iter().map(|ip| (ip, port).into()).collect();
+            hostos_names::lookup_async(host).await?.into_iter().map(|ip| (ip, port).into()).collect();
         let listener = TcpListener::bind(&addresses[..]).await?;
         if tls.is_none() && !listener.local_addr()?.ip().is_loopback() {
             tracing::warn!(%address, "any client that reaches this address controls all engines: use --tlsverify");
@@ -41,30 +41,20 @@ impl Listener {
 
     /// Never returns.
     pub(crate) async fn serve(self, endpoint: Arc<Endpoint>) {
-        let mut connections = JoinSet::new();
         connection_limit::raise_descriptor_limit();
         let limit = Limit::new("clients", CONNECTIONS);
-        loop {
-            let (stream, tls, permit) = self.accept(&limit).await;
-            let endpoint = Arc::clone(&endpoint);
-            connections.spawn(async move {
-                let _permit = permit;
-                serve_client(endpoint, stream, tls).await
-            });
-            while connections.try_join_next().is_some() {}
-        }
-    }
-
-    async fn accept(&self, limit: &Limit) -> (Stream, Option<TlsAcceptor>, Permit) {
         match self {
             Self::Unix(listener) => {
-                let (stream, _, permit) = limit.accept(|| listener.accept()).await;
-                (Box::new(stream), None, permit)
+                let client =
+                    move |stream: UnixStream, _| serve_client(Arc::clone(&endpoint), Box::new(stream), None);
+                accept::each(limit, OnStop::Close, || listener.accept(), client).await;
             }
             Self::Tcp(listener, tls) => {
-                let (stream, _, permit) = limit.accept(|| listener.accept()).await;
-                let _ = stream.set_nodelay(true);
-                (Box::new(stream), tls.clone(), permit)
+                let client = move |stream: TcpStream, _| {
+                    let _ = stream.set_nodelay(true);
+                    serve_client(Arc::clone(&endpoint), Box::new(stream), tls.clone())
+                };
+                accept::each(limit, OnStop::Close, || listener.accept(), client).await;
             }
         }
     }

@@ -5,11 +5,10 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use kv_client::{Tls, Trust};
+use net_tls::{Tls, Trust};
+use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::server::WebPkiClientVerifier;
-use rustls::{RootCertStore, ServerConfig};
 use tokio_rustls::TlsAcceptor;
 
 #[derive(Args)]
@@ -54,12 +53,8 @@ impl TlsFlags {
         roots.add_parsable_certificates(
             CertificateDer::pem_file_iter(&ca).with_context(unusable)?.map_while(Result::ok),
         );
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), Arc::clone(&provider));
-        let config = ServerConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()?
-            .with_client_cert_verifier(verifier.build().with_context(unusable)?)
-            .with_cert_resolver(kv_client::tls::identity(&cert, &key)?);
+        let clients = net_tls::clients_of(roots.into()).build().with_context(unusable)?;
+        let config = net_tls::server(Some(clients)).with_cert_resolver(net_tls::identity(&cert, &key)?);
         Ok(Some(Arc::new(config).into()))
     }
 }

@@ -5,11 +5,10 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use kv_client::connect::Wire;
 use kv_client::{Client, Config, ConfigError, Dialer, Tls};
+use net_transport::{Stream, dial};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio_rustls::TlsConnector;
 
 use crate::kvd::Ports;
 
@@ -42,11 +41,10 @@ pub async fn prefer_own(client: &Client) {
     }
 }
 
-async fn connect(address: Option<SocketAddr>, tls: Tls) -> io::Result<Box<dyn Wire>> {
+async fn connect(address: Option<SocketAddr>, tls: Tls) -> io::Result<Stream> {
     let address = address.ok_or_else(|| io::Error::other("this node is not a member of the store"))?;
     let named = |error: io::Error| io::Error::new(error.kind(), format!("{address}: {error}"));
     let stream = TcpStream::connect(address).await.map_err(named)?;
     stream.set_nodelay(true)?;
-    let connector = TlsConnector::from(tls.for_protocol(b"h2"));
-    Ok(Box::new(connector.connect(address.ip().into(), stream).await.map_err(named)?))
+    dial::tls(stream, tls.for_protocol(b"h2"), address.ip().into()).await.map_err(named)
 }

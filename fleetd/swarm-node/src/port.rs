@@ -11,8 +11,8 @@ use std::io::{self, Cursor};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use kv_client::connect::Wire;
-use kv_client::tls::PEER_PROTOCOL;
+use net_tls::PEER_PROTOCOL;
+use net_transport::Stream;
 use rustls::server::Acceptor;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -26,7 +26,7 @@ const LONGEST_HELLO: usize = 64 * 1024;
 ///
 /// # Errors
 /// The client does not speak TLS, or the connection broke.
-pub async fn dispatch(mut stream: TcpStream, store: Option<Ports>) -> io::Result<Option<Box<dyn Wire>>> {
+pub async fn dispatch(mut stream: TcpStream, store: Option<Ports>) -> io::Result<Option<Stream>> {
     stream.set_nodelay(true)?;
     let (hello, protocols) = tokio::time::timeout(HELLO_TIMEOUT, read_hello(&mut stream)).await??;
     let target: Option<SocketAddr> = if protocols.iter().any(|it| it == PEER_PROTOCOL) {

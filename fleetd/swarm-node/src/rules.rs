@@ -131,11 +131,8 @@ fn worker_tls(authority: &Authority) -> Result<Tls> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.pair().cert.as_bytes())?)?;
     let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes())?];
-    let config =
-        rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots)
-            .with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(request.key.as_bytes())?)?;
+    let config = net_tls::client(net_tls::ServerCheck::Roots(roots.into()))
+        .with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(request.key.as_bytes())?)?;
     Ok(Tls::from_rustls(Arc::new(config)))
 }
 

@@ -4,15 +4,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::TryStreamExt as _;
-use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt as _, Empty, Full, StreamBody};
+use http_body_util::{BodyExt as _, Empty, StreamBody};
 use hyper::body::{Frame, Incoming};
-use hyper::client::conn::http1;
 use hyper::header::{CONTENT_LENGTH, HOST, HeaderName, HeaderValue};
 use hyper::{Method, Response};
-use hyper_util::rt::TokioIo;
+use net_transport::body::{Body as Sent, full};
+use net_transport::client::Connection;
 use rustls::ClientConfig;
 use tokio_util::io::ReaderStream;
 use url::Url;
@@ -22,8 +20,6 @@ use crate::error::CurlError;
 use crate::options::Options;
 use crate::request::{Body, Request};
 use crate::write_out::Stats;
-
-type Sent = UnsyncBoxBody<Bytes, std::io::Error>;
 
 /// Sends `request` and returns the head of the answer, its body still to come.
 pub(crate) async fn send_request(
@@ -38,14 +34,8 @@ pub(crate) async fn send_request(
         show_request(&message);
     }
     let stream = connect(&options.connection, url, config, stats).await?;
-    let (mut sender, connection) = http1::Builder::new()
-        .title_case_headers(true)
-        .handshake::<_, Sent>(TokioIo::new(stream))
-        .await
-        .map_err(|error| failed(&error))?;
-    // It ends with the connection; the program ends with the answer.
-    tokio::spawn(connection);
-    let response = within(options.connection.read_timeout, sender.send_request(message))
+    let mut connection = Connection::open_title_case(stream).await.map_err(|error| failed(&error))?;
+    let response = within(options.connection.read_timeout, connection.send(message))
         .await?
         .map_err(|error| failed(&error))?;
     stats.started = Some(stats.start.elapsed());
@@ -90,7 +80,7 @@ async fn message(url: &Url, request: &Request) -> Result<hyper::Request<Sent>, C
         None => {}
         Some(Body::Bytes(bytes)) => {
             headers.insert(CONTENT_LENGTH, HeaderValue::from(bytes.len()));
-            *message.body_mut() = Full::new(bytes.clone()).map_err(|never| match never {}).boxed_unsync();
+            *message.body_mut() = full(bytes.clone());
         }
         Some(Body::File(path)) => {
             let (length, body) = file(path).await?;

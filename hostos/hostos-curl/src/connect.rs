@@ -2,16 +2,14 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use net_transport::{Stream, dial};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 use url::Url;
 
 use crate::error::CurlError;
@@ -22,18 +20,13 @@ use crate::write_out::Stats;
 /// As long as curl waits when nothing is said.
 const CONNECT_LIMIT: Duration = Duration::from_secs(300);
 
-/// Anything that bytes go through.
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
-
 /// A connection to the server of `url`, all of it within the time for connecting.
 pub(crate) async fn connect(
     options: &ConnectionOptions,
     url: &Url,
     config: &Arc<ClientConfig>,
     stats: &mut Stats,
-) -> Result<Box<dyn Stream>, CurlError> {
+) -> Result<Stream, CurlError> {
     let start = Instant::now();
     let limit = options.connect_timeout.filter(|limit| !limit.is_zero()).unwrap_or(CONNECT_LIMIT);
     let host = url.host_str().ok_or(CurlError::Url)?.to_owned();
@@ -63,7 +56,7 @@ async fn open(
     port: u16,
     deadline: Instant,
     stats: &mut Stats,
-) -> Result<Box<dyn Stream>, CurlError> {
+) -> Result<Stream, CurlError> {
     let refused = |start: Instant, source| CurlError::Connect {
         host: host.to_owned(),
         port,
@@ -123,16 +116,10 @@ fn given(resolve: &[String], host: &str, port: u16) -> Option<Vec<IpAddr>> {
     })
 }
 
-async fn secure(
-    stream: Box<dyn Stream>,
-    host: &str,
-    config: Arc<ClientConfig>,
-) -> Result<Box<dyn Stream>, CurlError> {
+async fn secure(stream: Stream, host: &str, config: Arc<ClientConfig>) -> Result<Stream, CurlError> {
     let name = host.trim_matches(['[', ']']).to_owned();
     let name = ServerName::try_from(name).map_err(|_| CurlError::Url)?;
-    let handshake: Pin<Box<_>> = Box::pin(TlsConnector::from(config).connect(name, stream));
-    let stream = handshake.await.map_err(|error| tls::failed(&error))?;
-    Ok(Box::new(stream))
+    Box::pin(dial::tls(stream, config, name)).await.map_err(|error| tls::failed(&error))
 }
 
 #[cfg(test)]

@@ -5,27 +5,19 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use net_tls::ServerCheck;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{CertificateError, ClientConfig, RootCertStore};
 
 use crate::error::CurlError;
 use crate::options::ConnectionOptions;
 
 /// How to connect to servers over TLS.
 pub(crate) fn config(options: &ConnectionOptions) -> Result<Arc<ClientConfig>, CurlError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
     let versions: &[_] = if options.tls13 { &[&rustls::version::TLS13] } else { rustls::DEFAULT_VERSIONS };
-    let builder = ClientConfig::builder_with_provider(provider.clone())
-        .with_protocol_versions(versions)
-        .expect("ring has both versions");
-    let builder = if options.insecure {
-        builder.dangerous().with_custom_certificate_verifier(Arc::new(AcceptAnyCert(provider)))
-    } else {
-        builder.with_root_certificates(roots(options)?)
-    };
+    let check = if options.insecure { ServerCheck::Any } else { ServerCheck::Roots(roots(options)?.into()) };
+    let builder = net_tls::client_restricted(check, versions);
     let Some(certificate) = &options.cert else { return Ok(Arc::new(builder.with_no_client_auth())) };
     let refused = |path: &Path, reason: String| CurlError::ClientCertificate { path: path.into(), reason };
     let pem = fs::read(certificate).map_err(|error| refused(certificate, error.to_string()))?;
@@ -78,44 +70,5 @@ fn reason(why: &CertificateError) -> String {
             "no alternative certificate subject name matches target host name".into()
         }
         other => other.to_string(),
-    }
-}
-
-/// Believes any certificate of which the server has the key.
-#[derive(Debug)]
-struct AcceptAnyCert(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for AcceptAnyCert {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signature, &self.0.signature_verification_algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.0.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
     }
 }

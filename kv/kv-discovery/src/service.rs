@@ -19,8 +19,9 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use net_transport::accept::{self, OnStop};
 use serde_json::{Value, json};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
 use crate::registry::{ENTRY_LIFE, Registry, RegistryError};
@@ -56,22 +57,21 @@ impl Service {
     /// Serves until it is dropped.
     pub async fn serve(self: Arc<Self>, listener: TcpListener) {
         let limit = connection_limit::Limit::new("discovery", MAX_CONNECTIONS);
-        loop {
-            let (stream, _, permit) = limit.accept(|| listener.accept()).await;
+        let connection = move |stream: TcpStream, _| {
             let service = Arc::clone(&self);
-            tokio::spawn(async move {
+            async move {
                 let answer = service_fn(|request| {
                     let service = Arc::clone(&service);
                     async move { Ok::<_, Infallible>(service.answer(request).await) }
                 });
-                let served = hyper::server::conn::http1::Builder::new()
+                let _ = hyper::server::conn::http1::Builder::new()
                     .timer(TokioTimer::new())
                     .header_read_timeout(HEADER_LIMIT)
                     .serve_connection(TokioIo::new(stream), answer)
                     .await;
-                drop((served, permit));
-            });
-        }
+            }
+        };
+        accept::each(limit, OnStop::Finish, || listener.accept(), connection).await;
     }
 
     async fn answer(&self, request: Request<Incoming>) -> Answer {

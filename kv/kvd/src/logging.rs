@@ -24,9 +24,9 @@ use rotation::Rotation;
 const PACKAGES: [(&str, &[&str]); 10] = [
     ("auth", &["kvd::callers", "kvd::grpc::auth"]),
     ("discovery", &["kvd::bootstrap::discover"]),
-    ("embed", &["kvd::serve", "kvd::tls"]),
+    ("embed", &["kvd::serve", "kvd::tls", "net_tls::client_check"]),
     ("etcdmain", &["kvd::server", "kvd::bootstrap"]),
-    ("etcdserver", &["kvd"]),
+    ("etcdserver", &["kvd", "net_tls"]),
     ("lease", &["kvd::lessor"]),
     ("mvcc", &["kv_store", "kvd::compactor", "kvd::hub"]),
     ("raft", &["kv_raft", "openraft"]),

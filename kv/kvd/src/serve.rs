@@ -15,13 +15,17 @@ use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::conn::auto,
 };
-use kv_client::{coalesce::Yielding, connect::Wire};
+use kv_client::coalesce::Yielding;
 use kv_raft::BoxFuture;
+use net_transport::{
+    Wire,
+    accept::{self, OnStop},
+};
 use prefixed::Prefixed;
 use rustls::pki_types::CertificateDer;
 use tokio::{
     io::{AsyncReadExt as _, BufWriter},
-    net::{TcpListener, TcpSocket, TcpStream, UnixListener},
+    net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream},
     task::JoinSet,
 };
 
@@ -190,21 +194,17 @@ async fn listen_on<H: Handler>(
         let acceptor = tls.map(acceptor).transpose()?;
         let _ = std::fs::remove_file(path);
         let listener = UnixListener::bind(path).map_err(bind)?;
-        tasks.spawn(async move {
-            let mut connections = JoinSet::new();
-            loop {
-                let (stream, _, permit) = limit.accept(|| listener.accept()).await;
-                let (acceptor, handler) = (acceptor.clone(), handler.clone());
-                connections.spawn(async move {
-                    let _permit = permit;
-                    match acceptor {
-                        Some(acceptor) => serve_tls(Box::new(stream), None, &acceptor, handler).await,
-                        None => serve(Box::new(stream), handler).await,
-                    }
-                });
-                while connections.try_join_next().is_some() {}
+        let connection = move |stream: UnixStream, _| {
+            let (acceptor, handler) = (acceptor.clone(), handler.clone());
+            async move {
+                match acceptor {
+                    Some(acceptor) => serve_tls(Box::new(stream), None, &acceptor, handler).await,
+                    None => serve(Box::new(stream), handler).await,
+                }
             }
-        });
+        };
+        tasks
+            .spawn(async move { accept::each(limit, OnStop::Close, || listener.accept(), connection).await });
         return Ok(());
     }
 
@@ -214,7 +214,7 @@ async fn listen_on<H: Handler>(
         Some(files) => Security::Tls(acceptor(files)?),
     };
     let listener = bind_tcp(address(url).await.map_err(bind)?, handler.reuses_port()).map_err(bind)?;
-    tasks.spawn(accept(listener, security, handler, limit));
+    tasks.spawn(accept_tcp(listener, security, handler, limit));
     Ok(())
 }
 
@@ -235,25 +235,20 @@ async fn address(url: &str) -> io::Result<SocketAddr> {
     Ok(SocketAddr::new(ip, port))
 }
 
-async fn accept<H: Handler>(listener: TcpListener, security: Security, handler: H, limit: Limit) {
-    let mut connections = JoinSet::new();
-    loop {
-        let next = limit.accept(|| listener.accept());
-        let (stream, from, permit) = match security.acceptor() {
-            // New revocations must be noticed even when no client connects.
-            Some(acceptor) if acceptor.revokes() => match tokio::time::timeout(POLL_INTERVAL, next).await {
-                Ok(accepted) => accepted,
-                Err(_) => {
-                    acceptor.config();
-                    continue;
-                }
-            },
-            _ => next.await,
-        };
+async fn accept_tcp<H: Handler>(listener: TcpListener, security: Security, handler: H, limit: Limit) {
+    let revoking = security.acceptor().filter(|acceptor| acceptor.revokes()).cloned();
+    // New revocations must be noticed even when no client connects.
+    let polling = async move {
+        let Some(acceptor) = revoking else { return };
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            acceptor.config();
+        }
+    };
+    let connection = move |stream: TcpStream, from: SocketAddr| {
         let _ = stream.set_nodelay(true);
         let (security, handler) = (security.clone(), handler.clone());
-        connections.spawn(async move {
-            let _permit = permit;
+        async move {
             match security {
                 Security::Plain => serve(Box::new(stream), handler).await,
                 Security::Tls(acceptor) => serve_tls(Box::new(stream), Some(from), &acceptor, handler).await,
@@ -263,9 +258,9 @@ async fn accept<H: Handler>(listener: TcpListener, security: Security, handler: 
                     None => {}
                 },
             }
-        });
-        while connections.try_join_next().is_some() {}
-    }
+        }
+    };
+    tokio::join!(accept::each(limit, OnStop::Close, || listener.accept(), connection), polling);
 }
 
 /// Whether a client begins a TLS handshake; none if it says nothing.

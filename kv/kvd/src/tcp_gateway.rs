@@ -12,10 +12,8 @@ use std::{
 };
 
 use clap::{Parser, Subcommand};
-use tokio::{
-    net::{TcpListener, TcpStream},
-    task::JoinSet,
-};
+use net_transport::accept::{self, OnStop};
+use tokio::net::{TcpListener, TcpStream};
 
 /// A member that does not accept a connection for so long counts as gone.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -126,20 +124,17 @@ async fn trusted(urls: Vec<String>, ca: &std::path::Path) -> io::Result<Vec<Stri
 }
 
 async fn pass_on(listener: TcpListener, members: Arc<Members>) {
-    let (mut connections, limit) =
-        (JoinSet::new(), connection_limit::Limit::new("clients", crate::serve::MAX_CLIENTS));
-    loop {
-        while connections.try_join_next().is_some() {}
-        let (mut client, _, permit) = limit.accept(|| listener.accept()).await;
+    let limit = connection_limit::Limit::new("clients", crate::serve::MAX_CLIENTS);
+    let relay = move |mut client: TcpStream, _| {
         let members = members.clone();
-        connections.spawn(async move {
-            let _permit = permit;
+        async move {
             if let Some(mut member) = members.connect().await {
                 let _ = (client.set_nodelay(true), member.set_nodelay(true));
                 let _ = tokio::io::copy_bidirectional(&mut client, &mut member).await;
             }
-        });
-    }
+        }
+    };
+    accept::each(limit, OnStop::Close, || listener.accept(), relay).await;
 }
 
 /// Members in turn; one that could not be reached is left out for a while.

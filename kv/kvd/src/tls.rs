@@ -1,14 +1,12 @@
 //! TLS for listeners. Files are read again when they change, so that a renewed certificate needs no restart.
 //!
-//! `options` is what flags say about it; `verifier` and `version1` check clients' certificates; `self_signed` makes a
-//! certificate where none is given; `validity` finds those that have expired.
+//! `options` is what flags say about it; `self_signed` makes a certificate where none is given; `validity` finds those
+//! that have expired. Clients' certificates are checked by `net-tls`.
 
 mod options;
 mod peer_address;
 mod self_signed;
 mod validity;
-mod verifier;
-mod version1;
 
 use std::{
     io,
@@ -17,19 +15,20 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
+use net_tls::ClientCheck;
 use rustls::{
     RootCertStore, ServerConfig,
     pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime, pem::PemObject},
-    server::{VerifierBuilderError, WebPkiClientVerifier, danger::ClientCertVerifier},
+    server::{VerifierBuilderError, danger::ClientCertVerifier},
 };
 use tokio::sync::watch;
 
-pub(crate) use options::{AllowedNames, Protocol};
+pub(crate) use net_tls::{AllowedNames, common_name};
+pub(crate) use options::Protocol;
 pub use options::{ProtocolError, TlsFiles};
 pub(crate) use peer_address::PeerAddressCheck;
 pub(crate) use self_signed::SelfSigned;
 pub(crate) use validity::certificate_problem;
-use verifier::Verifier;
 
 /// Why TLS cannot be offered.
 #[derive(Debug, thiserror::Error)]
@@ -135,10 +134,6 @@ fn stamps(files: &TlsFiles) -> Vec<SystemTime> {
 
 fn load(files: &TlsFiles) -> Result<Tls, TlsError> {
     let (Some(cert), Some(key)) = (&files.cert, &files.key) else { return Err(TlsError::Missing) };
-    let provider = files.protocol.provider();
-    let builder = ServerConfig::builder_with_provider(provider.clone())
-        .with_protocol_versions(files.protocol.versions())
-        .expect("checked with the flags: each version has a suite");
     let verifier = match (&files.ca, files.require_client_cert) {
         (None, true) => return Err(TlsError::NoCa),
         (Some(ca), _) => {
@@ -148,7 +143,7 @@ fn load(files: &TlsFiles) -> Result<Tls, TlsError> {
                     .add(der.clone())
                     .map_err(|_| TlsError::Pem { path: ca.clone(), what: "CA certificate" })?;
             }
-            let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
+            let verifier = net_tls::clients_of(Arc::new(roots));
             let verifier =
                 if files.require_client_cert { verifier } else { verifier.allow_unauthenticated() };
             let lists = files.crl.as_deref().map(revocations).transpose()?.unwrap_or_default();
@@ -164,25 +159,17 @@ fn load(files: &TlsFiles) -> Result<Tls, TlsError> {
                 _ => TlsError::Pem { path: ca.clone(), what: "CA certificate" },
             })?;
             let verifier: Arc<dyn ClientCertVerifier> =
-                Arc::new(Verifier::new(verifier, trusted, lists, files.allowed.clone()));
+                Arc::new(ClientCheck::new(verifier, trusted, lists, files.allowed.clone()));
             Some(verifier)
         }
         (None, false) => None,
     };
-    let builder = match &verifier {
-        Some(verifier) => builder.with_client_cert_verifier(verifier.clone()),
-        None => builder.with_no_client_auth(),
-    };
-    let mut config = builder.with_cert_resolver(kv_client::tls::identity(cert, key)?);
+    let builder =
+        net_tls::server_restricted(verifier.clone(), files.protocol.versions(), files.protocol.suites())
+            .expect("checked with the flags: each version has a suite");
+    let mut config = builder.with_cert_resolver(net_tls::identity(cert, key)?);
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(Tls { config: Arc::new(config), verifier })
-}
-
-/// Whom a certificate names.
-pub(crate) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
-    let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
-    let name = certificate.subject().iter_common_name().next()?.as_str().ok()?.to_owned();
-    Some(name).filter(|name| !name.is_empty())
 }
 
 /// Whom the certificate in a PEM file names.

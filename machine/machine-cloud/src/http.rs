@@ -1,19 +1,17 @@
 //! One blocking, cancellable HTTP request with a deadline. Retries are in [`crate::Call`].
 
-use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use machine_core::driver::DriverError;
-use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use net_tls::ServerCheck;
 use serde::de::DeserializeOwned;
 use tokio::runtime::{Builder, Runtime};
 use url::{Host, Url};
 
 use crate::call::CANCEL_INTERVAL;
 use crate::retry::requested_delay;
-use crate::tls::{self, Trust};
+use crate::tls;
 use crate::{ApiError, ApiResult, Call, Fingerprint};
 
 const MAX_RESPONSE: usize = 64 << 20;
@@ -60,12 +58,12 @@ impl Http {
         endpoint: &str,
         fingerprint: Option<Fingerprint>,
     ) -> Result<Self, DriverError> {
-        Self::trusting(provider, endpoint, Trust::of(endpoint, fingerprint))
+        Self::trusting(provider, endpoint, tls::for_endpoint(endpoint, fingerprint))
     }
 
     /// Trusts the CAs in this PEM file and no others.
     pub fn with_ca(provider: &'static str, endpoint: &str, bundle: &Path) -> Result<Self, DriverError> {
-        Self::trusting(provider, endpoint, Trust::read(bundle)?)
+        Self::trusting(provider, endpoint, tls::from_bundle(bundle)?)
     }
 
     /// For a provider whose `RateLimit-Reset` is the time when all requests are back, not the next one.
@@ -74,7 +72,7 @@ impl Http {
         Self { obeys_reset: false, ..self }
     }
 
-    fn trusting(provider: &'static str, endpoint: &str, trust: Trust) -> Result<Self, DriverError> {
+    fn trusting(provider: &'static str, endpoint: &str, trust: ServerCheck) -> Result<Self, DriverError> {
         let failed = || DriverError::failed(format!("could not set up the client for {provider}"));
         Ok(Self {
             provider,
@@ -216,13 +214,11 @@ impl Response {
 
 /// The asynchronous client below [`Http`].
 pub fn http_client(endpoint: &str, fingerprint: Option<Fingerprint>) -> reqwest::Result<reqwest::Client> {
-    client(endpoint, Trust::of(endpoint, fingerprint))
+    client(endpoint, tls::for_endpoint(endpoint, fingerprint))
 }
 
-fn client(endpoint: &str, trust: Trust) -> reqwest::Result<reqwest::Client> {
-    let builder = reqwest::Client::builder()
-        .tls_backend_preconfigured(tls::config(trust))
-        .dns_resolver(Arc::new(Resolver))
+fn client(endpoint: &str, trust: ServerCheck) -> reqwest::Result<reqwest::Client> {
+    let builder = internet_client::builder(net_tls::client(trust).with_no_client_auth())
         .user_agent(concat!("rmachine/", env!("CARGO_PKG_VERSION")))
         .redirect(reqwest::redirect::Policy::none())
         // An idle connection that the server closed would look like a lost response.
@@ -254,16 +250,4 @@ fn is_loopback(url: &Url) -> bool {
 /// Encodes a query or a form.
 pub fn form<K: AsRef<str>, V: AsRef<str>>(pairs: &[(K, V)]) -> String {
     url::form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
-}
-
-/// rmachine is a static program, in which the C library resolves no names.
-struct Resolver;
-
-impl Resolve for Resolver {
-    fn resolve(&self, name: Name) -> Resolving {
-        Box::pin(async move {
-            let found = hostos_names::lookup_async(name.as_str()).await?;
-            Ok(Box::new(found.into_iter().map(|address| SocketAddr::new(address, 0))) as Addrs)
-        })
-    }
 }

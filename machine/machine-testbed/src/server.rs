@@ -4,10 +4,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
 
+use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::WebPkiClientVerifier;
-use rustls::{RootCertStore, ServerConfig};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
@@ -50,15 +49,12 @@ impl Drop for Listener {
 
 /// From PEM. With `client_ca`, clients need a certificate.
 pub(crate) fn acceptor(cert: &[u8], key: &[u8], client_ca: Option<&[u8]>) -> Option<TlsAcceptor> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let mut verifier = WebPkiClientVerifier::no_client_auth();
+    let mut clients = None;
     if let Some(ca) = client_ca {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(ca).ok()?).ok()?;
-        verifier =
-            WebPkiClientVerifier::builder_with_provider(roots.into(), Arc::clone(&provider)).build().ok()?;
+        clients = Some(net_tls::clients_of(roots.into()).build().ok()?);
     }
     let (cert, key) = (CertificateDer::from_pem_slice(cert).ok()?, PrivateKeyDer::from_pem_slice(key).ok()?);
-    let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().ok()?;
-    Some(Arc::new(builder.with_client_cert_verifier(verifier).with_single_cert(vec![cert], key).ok()?).into())
+    Some(Arc::new(net_tls::server(clients).with_single_cert(vec![cert], key).ok()?).into())
 }

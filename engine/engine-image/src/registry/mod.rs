@@ -6,7 +6,6 @@
 mod auth;
 mod download;
 mod manifest;
-mod names;
 mod pull;
 mod push;
 mod search;

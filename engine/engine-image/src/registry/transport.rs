@@ -1,19 +1,14 @@
 //! HTTP clients for registries: TLS by rustls with the machine's roots and `certs.d`, names by our own resolver.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use hostos_trust::{Sources, WORKSTATION_CERTS_D};
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
+use net_tls::{Authorities, ServerCheck};
+use rustls::ClientConfig;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use super::names::Names;
 use super::{Proxies, RegistryConfig};
 use crate::error::{ImageError, Result};
 
@@ -32,9 +27,11 @@ pub(super) fn client(host: &str, config: &RegistryConfig, verify: bool) -> Resul
             attempt.follow()
         }
     });
-    through(&config.proxies, host, reqwest::Client::builder())?
-        .tls_backend_preconfigured(tls(host, &config.certificates, verify)?)
-        .dns_resolver(Arc::new(Names))
+    let proxies = proxies(&config.proxies, host)?;
+    let direct = internet_client::builder(tls(host, &config.certificates, verify)?).no_proxy();
+    proxies
+        .into_iter()
+        .fold(direct, reqwest::ClientBuilder::proxy)
         .redirect(redirect)
         .connect_timeout(Duration::from_secs(30))
         .read_timeout(Duration::from_secs(120))
@@ -47,9 +44,9 @@ pub(super) fn client(host: &str, config: &RegistryConfig, verify: bool) -> Resul
 }
 
 /// The proxies of the configuration and no others.
-fn through(proxies: &Proxies, host: &str, builder: reqwest::ClientBuilder) -> Result<reqwest::ClientBuilder> {
+fn proxies(proxies: &Proxies, host: &str) -> Result<Vec<reqwest::Proxy>> {
     let direct = bypassed(&proxies.except, host);
-    let mut builder = builder.no_proxy();
+    let mut found = Vec::new();
     for (address, proxy) in [
         (&proxies.http, reqwest::Proxy::http(&proxies.http)),
         (&proxies.https, reqwest::Proxy::https(&proxies.https)),
@@ -65,9 +62,9 @@ fn through(proxies: &Proxies, host: &str, builder: reqwest::ClientBuilder) -> Re
             ),
             status: 500,
         })?;
-        builder = builder.proxy(proxy.no_proxy(reqwest::NoProxy::from_string(&direct)));
+        found.push(proxy.no_proxy(reqwest::NoProxy::from_string(&direct)));
     }
-    Ok(builder)
+    Ok(found)
 }
 
 /// `NO_PROXY` as Go reads it, in the forms that reqwest knows. An entry with a port counts if `host` has that port.
@@ -91,15 +88,15 @@ fn bypassed(except: &str, host: &str) -> String {
 }
 
 fn tls(host: &str, certificates: &Path, verify: bool) -> Result<ClientConfig> {
-    let provider = Arc::new(ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider.clone())
-        .with_safe_default_protocol_versions()
-        .map_err(|error| ImageError::Invalid(format!("TLS cannot be set up: {error}")))?;
     let files = host_files(host, certificates);
     let mut sources = Sources::system();
     sources.files.extend(with_extension(&files, "crt").cloned());
-    let verifier = Verifier { provider, trusted: verify.then(|| sources.load()) };
-    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+    let builder = net_tls::client(if verify {
+        let (roots, from_files) = sources.load();
+        ServerCheck::RootsOrOwnCa(Authorities::new(roots, from_files))
+    } else {
+        ServerCheck::Any
+    });
     match with_extension(&files, "cert").find_map(|path| Some((path, client_identity(path)?))) {
         Some((path, (chain, key))) => builder.with_client_auth_cert(chain, key).map_err(|error| {
             ImageError::Invalid(format!("the client certificate {} is unusable: {error}", path.display()))
@@ -126,61 +123,6 @@ fn with_extension<'a>(files: &'a [PathBuf], extension: &'a str) -> impl Iterator
 /// `NAME.cert` with `NAME.key`, as Docker finds them.
 fn client_identity(path: &Path) -> Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> {
     Some((hostos_trust::read(path).ok()?, PrivateKeyDer::from_pem_file(path.with_extension("key")).ok()?))
-}
-
-#[derive(Debug)]
-struct Verifier {
-    provider: Arc<CryptoProvider>,
-    /// The roots, and those of them that came from files. Nothing for a registry that the user declared insecure.
-    trusted: Option<(RootCertStore, Vec<CertificateDer<'static>>)>,
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        chain: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        _: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        if let Some((roots, own)) = &self.trusted {
-            let parsed = ParsedCertificate::try_from(certificate)?;
-            let algorithms = self.provider.signature_verification_algorithms.all;
-            match verify_server_cert_signed_by_trust_anchor(&parsed, roots, chain, now, algorithms) {
-                // `openssl req -x509` makes one certificate for CA and server, which Go accepts if it is trusted
-                // itself. Its dates were checked before this error.
-                Err(error)
-                    if format!("{error:?}").contains("CaUsedAsEndEntity")
-                        && own.iter().any(|it| it == certificate) => {}
-                result => result?,
-            }
-            verify_server_name(&parsed, name)?;
-        }
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signed, &self.provider.signature_verification_algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signed, &self.provider.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
-    }
 }
 
 #[cfg(test)]

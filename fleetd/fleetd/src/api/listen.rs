@@ -9,16 +9,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use connection_limit::{Limit, Permit};
+use connection_limit::Limit;
 use fleet_join::CertificateRole;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use kv_client::connect::Wire;
+use net_tls::ServerCheck;
+use net_transport::Wire;
+use net_transport::accept::{self, OnStop};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
-use tokio::net::{TcpListener, UnixListener, UnixStream};
+use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio_rustls::TlsAcceptor;
 
 use super::activation::{self, Socket};
@@ -52,19 +53,10 @@ impl Identity {
         let chain = certificates(cert)?;
         let key =
             PrivateKeyDer::from_pem_file(key).with_context(|| format!("{} holds no key", key.display()))?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
         // Who shows no certificate may join with a token; the API refuses it everything else.
-        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
-            .allow_unauthenticated()
-            .build()?;
-        let server = ServerConfig::builder_with_provider(Arc::clone(&provider))
-            .with_safe_default_protocol_versions()?
-            .with_client_cert_verifier(verifier)
-            .with_single_cert(chain.clone(), key.clone_key())?;
-        let client = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots)
-            .with_client_auth_cert(chain, key)?;
+        let verifier = net_tls::clients_of(Arc::clone(&roots)).allow_unauthenticated().build()?;
+        let server = net_tls::server(Some(verifier)).with_single_cert(chain.clone(), key.clone_key())?;
+        let client = net_tls::client(ServerCheck::Roots(roots)).with_client_auth_cert(chain, key)?;
         Ok(Some(Self { server: Arc::new(server), client: Arc::new(client) }))
     }
 }
@@ -132,38 +124,31 @@ fn is_same_file(one: &Path, other: &Path) -> bool {
 }
 
 async fn serve_unix(listener: UnixListener, api: Api) {
-    let limit = Limit::new("unix", CONNECTIONS).privileged();
-    loop {
-        let (stream, _, permit) = limit.accept(|| listener.accept()).await;
-        let role = Role::Known(CertificateRole::Admin);
-        spawn_admitted(permit, serve_connection(TokioIo::new(stream), api.clone(), role));
-    }
+    let connection = move |stream: UnixStream, _| {
+        serve_connection(TokioIo::new(stream), api.clone(), Role::Known(CertificateRole::Admin))
+    };
+    accept::each(
+        Limit::new("unix", CONNECTIONS).privileged(),
+        OnStop::Finish,
+        || listener.accept(),
+        connection,
+    )
+    .await;
 }
 
 async fn serve_plain(listener: TcpListener, api: Api) {
-    let limit = Limit::new("tcp", CONNECTIONS);
-    loop {
-        let (stream, _, permit) = limit.accept(|| listener.accept()).await;
-        let role = Role::Known(CertificateRole::Admin);
-        spawn_admitted(permit, serve_connection(TokioIo::new(stream), api.clone(), role));
-    }
+    let connection = move |stream: TcpStream, _| {
+        serve_connection(TokioIo::new(stream), api.clone(), Role::Known(CertificateRole::Admin))
+    };
+    accept::each(Limit::new("tcp", CONNECTIONS), OnStop::Finish, || listener.accept(), connection).await;
 }
 
 pub(crate) async fn serve_tls(listener: TcpListener, api: Api) {
-    let limit = Limit::new("tls", CONNECTIONS);
-    loop {
-        let (stream, source, permit) = limit.accept(|| listener.accept()).await;
+    let connection = move |stream: TcpStream, source: SocketAddr| {
         let _ = stream.set_nodelay(true);
-        spawn_admitted(permit, serve_tls_connection(Box::new(stream), Some(source), api.clone()));
-    }
-}
-
-fn spawn_admitted(permit: Permit, serving: impl Future<Output = ()> + Send + 'static) {
-    let serving = Box::pin(serving);
-    tokio::spawn(async move {
-        serving.await;
-        drop(permit);
-    });
+        serve_tls_connection(Box::new(stream), Some(source), api.clone())
+    };
+    accept::each(Limit::new("tls", CONNECTIONS), OnStop::Finish, || listener.accept(), connection).await;
 }
 
 pub(crate) async fn serve_tls_connection(stream: Box<dyn Wire>, source: Option<SocketAddr>, api: Api) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hostos_config::Config;
+use net_tls::ServerCheck;
 use rustls::ClientConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -80,11 +81,7 @@ fn tls(bundles: &[Vec<u8>]) -> Result<ClientConfig, AuthorityError> {
             return Err(AuthorityError::Empty);
         }
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .expect("ring has the default versions");
-    Ok(builder.with_root_certificates(roots).with_no_client_auth())
+    Ok(net_tls::client(ServerCheck::Roots(roots.into())).with_no_client_auth())
 }
 
 fn is_local(host: &str) -> bool {

@@ -1,14 +1,14 @@
 //! What flags say about TLS: files, names, versions, cipher suites. Opens no file.
 
-use std::{path::PathBuf, sync::Arc};
+use std::path::PathBuf;
 
 use rustls::{
     ProtocolVersion, SupportedCipherSuite, SupportedProtocolVersion,
-    crypto::{CryptoProvider, ring},
+    crypto::ring,
     version::{TLS12, TLS13},
 };
 
-use super::SelfSigned;
+use super::{AllowedNames, SelfSigned};
 
 /// TLS of one side: of clients, or of members.
 #[derive(Debug, Clone, Default)]
@@ -38,15 +38,6 @@ impl TlsFiles {
         }
         self
     }
-}
-
-/// Whom a client's certificate must name.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) enum AllowedNames {
-    #[default]
-    Any,
-    Common(Vec<String>),
-    Hosts(Vec<String>),
 }
 
 /// Why TLS versions and cipher suites make no sense.
@@ -125,8 +116,8 @@ impl Protocol {
         &self.versions
     }
 
-    pub(super) fn provider(&self) -> Arc<CryptoProvider> {
-        Arc::new(CryptoProvider { cipher_suites: self.suites.clone(), ..ring::default_provider() })
+    pub(super) fn suites(&self) -> &[SupportedCipherSuite] {
+        &self.suites
     }
 }
 
