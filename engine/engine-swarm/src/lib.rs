@@ -22,9 +22,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, Response};
-use http_body_util::{BodyExt as _, Full};
+use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
-use hyper_util::rt::TokioIo;
 use tokio::net::UnixStream;
 use tokio::sync::{Mutex, Notify};
 
@@ -173,10 +172,8 @@ impl Swarm {
 }
 
 async fn exchange(stream: UnixStream, request: Request<Bytes>) -> Result<Response<Body>, Error> {
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    // Ends when the response is read or dropped.
-    tokio::spawn(connection);
-    let response = tokio::time::timeout(RESPONSE_TIMEOUT, sender.send_request(request.map(Full::new))).await;
+    let response = net_transport::client::exchange(Box::new(stream), request);
+    let response = tokio::time::timeout(RESPONSE_TIMEOUT, response).await;
     Ok(response.map_err(|_| Error::Timeout)??.map(Body))
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, Uri};
+use net_transport::body::Lines;
 
 use crate::{Error, Swarm};
 
@@ -30,13 +31,11 @@ impl Swarm {
     async fn follow_events(&self, on_event: &impl Fn(&[u8])) -> Result<(), Error> {
         let mut request = Request::new(Bytes::new());
         *request.uri_mut() = Uri::from_static("/events");
-        let mut body = self.send(request).await?.into_body();
-        let mut pending = Vec::new();
-        while let Some(piece) = body.next().await? {
-            pending.extend_from_slice(&piece);
-            while let Some(end) = pending.iter().position(|byte| *byte == b'\n') {
-                on_event(pending.drain(..=end).as_slice());
-            }
+        let mut lines = Lines::new(self.send(request).await?.into_body().0, usize::MAX);
+        while let Ok(Some(line)) = lines.next().await
+            && line.ends_with(b"\n")
+        {
+            on_event(&line);
         }
         Ok(())
     }

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use engine_client::{ContainerSummary, blocking_get};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -41,14 +42,6 @@ pub(crate) struct Engine {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Summary {
-    id: String,
-    names: Vec<String>,
-    labels: Option<BTreeMap<String, String>>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
 struct Details {
     state: State,
 }
@@ -68,7 +61,7 @@ impl Engine {
         let deadline = Instant::now() + TIMEOUT;
         let mut known = lock(&self.known);
         known.retain(|id, container| cgroup_of(id, container.pid).is_some());
-        match self.get::<Vec<Summary>>("/containers/json", deadline) {
+        match self.get::<Vec<ContainerSummary>>("/containers/json", deadline) {
             Ok(listed) => {
                 let found =
                     listed.into_iter().filter_map(|it| self.locate(known.remove(&it.id), it, deadline));
@@ -79,9 +72,13 @@ impl Engine {
         known.values().cloned().collect()
     }
 
-    fn locate(&self, known: Option<Container>, summary: Summary, deadline: Instant) -> Option<Container> {
-        let Summary { id, names, labels } = summary;
-        // Links add names of the form /parent/alias.
+    fn locate(
+        &self,
+        known: Option<Container>,
+        summary: ContainerSummary,
+        deadline: Instant,
+    ) -> Option<Container> {
+        let ContainerSummary { id, names, labels, .. } = summary;
         let name = names
             .iter()
             .filter_map(|name| name.strip_prefix('/'))
@@ -100,8 +97,7 @@ impl Engine {
         let left = deadline.checked_duration_since(Instant::now()).ok_or(io::ErrorKind::TimedOut)?;
         let stream = UnixStream::connect(&self.socket)?;
         stream.set_read_timeout(Some(left))?;
-        let response = blocking_http::Request::new("GET", "engine", path).send(stream, &[])?;
-        Ok(serde_json::from_slice(&response.into_bytes(MAX_RESPONSE)?)?)
+        Ok(serde_json::from_slice(&blocking_get(stream, "engine", path, MAX_RESPONSE)?)?)
     }
 }
 

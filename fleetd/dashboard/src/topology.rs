@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
+use fleet_client::Request;
 use fleet_registry::{DEFAULT_PREFIX, Registry};
 use futures_util::future::select_ok;
-use http::{Method, Response};
+use http::Response;
 use hyper::body::Incoming;
 
 use crate::collect::load::StoreLoad;
@@ -22,7 +22,7 @@ const HEAD_START: Duration = Duration::from_millis(700);
 /// No more members are tried for one request.
 const MAX_ATTEMPTS: usize = 7;
 /// fleetd answers it without the store.
-const PING: &str = "/fleet/v1/discovery";
+const PING: &str = "/discovery";
 
 /// Everything to show. Connections stay open for as long as an entry is the same `Arc`.
 #[derive(Clone, Default)]
@@ -90,9 +90,9 @@ impl Cluster {
 
     /// Reads from one member. A slow answer usually means a slow store, which all members share, so the request is
     /// never repeated at another.
-    pub(crate) async fn get(&self, path: &str) -> Result<Response<Incoming>> {
+    pub(crate) async fn get(&self, request: Request) -> Result<Response<Incoming>> {
         let index = self.find_member().await?;
-        let response = self.fleet[index].get(path).await;
+        let response = self.fleet[index].call_fleet(request).await;
         if !response.as_ref().is_ok_and(|it| !it.status().is_server_error()) {
             // It may be cut off from the others.
             self.preferred.store(index + 1, Ordering::Relaxed);
@@ -101,8 +101,8 @@ impl Cluster {
     }
 
     /// Sends a change once, to a member that has just answered.
-    pub(crate) async fn change(&self, method: Method, path: &str, body: Bytes) -> Result<Response<Incoming>> {
-        self.fleet[self.find_member().await?].change(method, path, body).await
+    pub(crate) async fn change(&self, request: Request) -> Result<Response<Incoming>> {
+        self.fleet[self.find_member().await?].call_fleet(request).await
     }
 
     /// The index of the first member that answers.
@@ -117,7 +117,8 @@ impl Cluster {
             Box::pin(async move {
                 tokio::time::sleep(HEAD_START * turn as u32).await;
                 let index = (first + turn) % self.fleet.len();
-                read_body(self.fleet[index].get(PING).await?.into_body(), 1 << 20).await?;
+                read_body(self.fleet[index].call_fleet(Request::get(PING)).await?.into_body(), 1 << 20)
+                    .await?;
                 self.preferred.store(index, Ordering::Relaxed);
                 Ok::<_, Error>(index)
             })
@@ -144,7 +145,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = Endpoint::new(&listener.local_addr().unwrap().to_string(), None);
         let service = service_fn(move |request: http::Request<Incoming>| async move {
-            if request.uri() != PING {
+            if request.uri() != "/fleet/v1/discovery" {
                 reads.fetch_add(1, Ordering::Relaxed);
                 tokio::time::sleep(HEAD_START * 3).await;
             }
@@ -165,7 +166,7 @@ mod tests {
         let address = silent.local_addr().unwrap().to_string();
         let fleet = vec![Endpoint::new(&address, None), slow_member(&READS).await, slow_member(&READS).await];
         let cluster = Cluster::new("demo", Client::new(Config::new([address])).unwrap(), fleet);
-        assert!(cluster.get("/fleet/v1/why/a").await.unwrap().status().is_success());
+        assert!(cluster.get(Request::get("/why/a")).await.unwrap().status().is_success());
         assert_eq!(READS.load(Ordering::Relaxed), 1);
     }
 }

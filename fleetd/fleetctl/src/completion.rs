@@ -33,7 +33,7 @@ fn names(place: &Place<'_>) -> Option<Vec<Candidate>> {
     let flags = flags.map(|(id, value)| format!("--{}={value}", id.replace('_', "-")));
     let cli =
         Cli::try_parse_from(["fleetctl".to_owned()].into_iter().chain(flags).chain(["version".to_owned()]));
-    let client = Client::new(&cli.ok()?.global).ok()?;
+    let client = crate::client::from_flags(&cli.ok()?.global).ok()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
     let found = runtime
         .block_on(async { if is_unit { units(&client, place).await } else { machines(&client).await } });

@@ -3,14 +3,8 @@
 /// Every way in which a command fails.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CliError {
-    #[error("fleetd at {at} does not answer: {reason}")]
-    Unreachable { at: String, reason: String },
-    #[error("fleetd at {at} did not answer within {seconds} s")]
-    Timeout { at: String, seconds: f64 },
-    #[error("{message} ({code})")]
-    Api { code: u16, message: String },
-    #[error("fleetd answered something that is not understood: {0}")]
-    Protocol(String),
+    #[error(transparent)]
+    Fleet(#[from] fleet_client::Error),
     #[error("could not read {path}: {reason}")]
     Read { path: String, reason: String },
     #[error("{0}")]
@@ -46,7 +40,9 @@ impl CliError {
 
     pub(crate) fn hint(&self) -> Option<&'static str> {
         match self {
-            Self::Unreachable { .. } => Some("is fleetd running there? --endpoint or --tunnel names another"),
+            Self::Fleet(fleet_client::Error::Unreachable { .. }) => {
+                Some("is fleetd running there? --endpoint or --tunnel names another")
+            }
             Self::NoUnit(_) => Some("`fleetctl list-unit-files` shows what there is"),
             Self::NoMachine(_) => Some(
                 "`fleetctl list-machines --full` shows names, addresses and ids; of an id at least 8 digits are needed",

@@ -1,6 +1,6 @@
 //! fleet's command line: submit units to a cluster, start and stop them, see where they are and why.
 //!
-//! Each command is a file in `commands`; all speak to one fleetd through [`client::Client`], over its
+//! Each command is a file in `commands`; all speak to one fleetd through `fleet-client`, over its
 //! unix socket, over mutual TLS, or through ssh.
 
 #[macro_use]
@@ -25,7 +25,6 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, FromArgMatches as _};
 
 use cli::{Action, Cli};
-use client::Client;
 use error::CliError;
 
 /// The definition of the command line, for help, man pages and completions.
@@ -92,7 +91,7 @@ fn asking_for_help(mut args: Vec<OsString>) -> Vec<OsString> {
 }
 
 async fn dispatch(cli: Cli) -> Result<u8, CliError> {
-    let client = Client::new(&cli.global)?;
+    let client = client::from_flags(&cli.global)?;
     let json = cli.global.format == cli::Format::Json;
     match cli.action {
         Action::Autoscale(args) => commands::autoscale::run(&client, &args, json).await,

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use engine_api::container::State;
 use engine_api::host_config::PortBinding;
+use engine_client::{ContainerSummary, Request};
 use engine_node_api::TASK_LABEL;
 use http::Method;
 use serde::Deserialize;
-use swarm_api::{Labels, PortConfig, PublishMode};
+use swarm_api::{PortConfig, PublishMode};
 
-use crate::engine::{Engine, Result, TIMEOUT, escape, found};
+use crate::engine::{Engine, Result, TIMEOUT, found};
 
 /// The part of `docker inspect` that the agent reads.
 #[derive(Debug, Default, Deserialize)]
@@ -32,15 +33,6 @@ struct Config {
 #[serde(default, rename_all = "PascalCase")]
 struct NetworkSettings {
     ports: Option<BTreeMap<String, Option<Vec<PortBinding>>>>,
-}
-
-/// A row of `docker ps`.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Listed {
-    id: String,
-    names: Vec<String>,
-    labels: Labels,
 }
 
 impl Container {
@@ -70,28 +62,26 @@ impl Container {
     }
 }
 
-/// The value of `filters` that selects the containers of one task or of all.
-pub(crate) fn task_filter(task: Option<&str>) -> String {
-    let label = task.map_or_else(|| TASK_LABEL.to_owned(), |task| format!("{TASK_LABEL}={task}"));
-    escape(&serde_json::json!({ "label": [label] }).to_string())
-}
-
 impl Engine {
     /// Container ids by task id, of one task or of all.
     pub(crate) async fn task_containers(&self, task: Option<&str>) -> Result<BTreeMap<String, String>> {
-        self.list_tasks(&format!("all=1&filters={}", task_filter(task)), "").await
+        let label = task.map_or_else(|| TASK_LABEL.to_owned(), |task| format!("{TASK_LABEL}={task}"));
+        let request = Request::get("/containers/json").with("all", "1");
+        self.list_tasks(request.with_filters(&[("label", &[label.as_str()])]), "").await
     }
 
     /// The same of those that run and whose names begin with this.
     pub(crate) async fn running_tasks(&self, prefix: &str) -> Result<BTreeMap<String, String>> {
-        let filters = serde_json::json!({ "label": [TASK_LABEL], "name": [format!("^/{prefix}")] });
-        self.list_tasks(&format!("filters={}", escape(&filters.to_string())), prefix).await
+        let name = format!("^/{prefix}");
+        let request = Request::get("/containers/json");
+        let request = request.with_filters(&[("label", &[TASK_LABEL]), ("name", &[name.as_str()])]);
+        self.list_tasks(request, prefix).await
     }
 
-    async fn list_tasks(&self, query: &str, prefix: &str) -> Result<BTreeMap<String, String>> {
-        let listed: Vec<Listed> = self.get(&format!("/containers/json?{query}")).await?;
-        let by_task = |mut row: Listed| {
-            let task = row.labels.remove(TASK_LABEL)?;
+    async fn list_tasks(&self, request: Request, prefix: &str) -> Result<BTreeMap<String, String>> {
+        let listed: Vec<ContainerSummary> = self.client.json(&request).await?;
+        let by_task = |row: ContainerSummary| {
+            let task = row.labels?.remove(TASK_LABEL)?;
             // A user's container has the label too if its image was committed from a task.
             let is_its = |name: &String| {
                 name.trim_start_matches('/').starts_with(prefix) && name.ends_with(&format!(".{task}"))
@@ -102,17 +92,18 @@ impl Engine {
     }
 
     pub(crate) async fn inspect(&self, id: &str) -> Result<Option<Container>> {
-        found(self.get(&format!("/containers/{id}/json")).await)
+        found(self.client.json(&Request::inspect(id)).await)
     }
 
     pub(crate) async fn stop(&self, id: &str, grace_seconds: u64) -> Result<()> {
-        let path = format!("/containers/{id}/stop?t={grace_seconds}");
+        let request = Request::post(format!("/containers/{id}/stop")).with("t", &grace_seconds.to_string());
         let timeout = TIMEOUT.saturating_add(Duration::from_secs(grace_seconds));
-        found(self.exchange(Method::POST, &path, Vec::new(), timeout).await).map(drop)
+        found(self.client.with_timeout(timeout).call(&request).await).map(drop)
     }
 
     /// With its anonymous volumes.
     pub(crate) async fn remove(&self, id: &str) -> Result<()> {
-        found(self.call(Method::DELETE, &format!("/containers/{id}?force=1&v=1")).await).map(drop)
+        let request = Request::new(Method::DELETE, format!("/containers/{id}")).with_query("force=1&v=1");
+        found(self.client.call(&request).await).map(drop)
     }
 }

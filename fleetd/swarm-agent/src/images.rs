@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use http::{Method, Request};
+use engine_client::{Error, Request};
 use serde::Deserialize;
 use tokio::time::{Instant, timeout};
 
-use crate::engine::{Engine, EngineError, JsonLines, Result, escape, found, invalid};
+use crate::engine::{Engine, EngineError, Result, found, invalid};
 
 /// How long a pull may go without progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
@@ -49,7 +49,7 @@ async fn ensure(engine: &Engine, image: &str, auth: &str) -> Outcome {
     if std::env::var_os("DOCKER_SERVICE_PREFER_OFFLINE_IMAGE").is_some_and(|value| value == "1") {
         return Ok(None);
     }
-    let present = found(engine.call(Method::GET, &format!("/images/{image}/json")).await)?.is_some();
+    let present = found(engine.client.call(&Request::get(format!("/images/{image}/json"))).await)?.is_some();
     if present && (image.contains('@') || image.starts_with("sha256:")) {
         return Ok(None);
     }
@@ -68,14 +68,18 @@ async fn pull(engine: &Engine, image: &str, auth: &str) -> Result<()> {
     struct Progress {
         error: Option<String>,
     }
-    let stalled = |_| invalid("the registry does not answer");
+    let stalled = || invalid("the registry does not answer");
     // Without a tag the engine would pull all of them.
-    let tag =
-        if image.rsplit('/').next().is_some_and(|name| name.contains(':')) { "" } else { "&tag=latest" };
-    let request = Request::post(format!("/images/create?fromImage={}{tag}", escape(image)));
-    let response = timeout(STALL_TIMEOUT, engine.open(request.header("X-Registry-Auth", auth), Vec::new()));
-    let mut lines = JsonLines::new(response.await.map_err(stalled)??);
-    while let Some(progress) = timeout(STALL_TIMEOUT, lines.next::<Progress>()).await.map_err(stalled)?? {
+    let tag = if image.rsplit('/').next().is_some_and(|name| name.contains(':')) { "" } else { "latest" };
+    let mut request = Request::post("/images/create").with("fromImage", image).with("tag", tag);
+    request.headers.insert("x-registry-auth", auth.parse().map_err(invalid)?);
+    let mut lines = match engine.client.with_timeout(STALL_TIMEOUT).messages(&request).await {
+        Err(Error::Timeout(_)) => return Err(stalled()),
+        other => other?,
+    };
+    while let Some(progress) =
+        timeout(STALL_TIMEOUT, lines.next::<Progress>()).await.map_err(|_| stalled())??
+    {
         if let Some(error) = progress.error {
             return Err(invalid(error));
         }

@@ -26,6 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use engine_client::Request;
 use http::Method;
 use swarm_store::{Assignments, MachineStore};
 use tokio::sync::{Semaphore, watch};
@@ -127,7 +128,7 @@ pub async fn leave(engine_socket: &Path) -> Result<(), EngineError> {
         });
     }
     let mut results = removals.join_all().await;
-    results.push(engine.call(Method::DELETE, "/_node/networks").await.map(drop));
+    results.push(engine.call(Request::new(Method::DELETE, "/_node/networks")).await.map(drop));
     results.into_iter().collect()
 }
 

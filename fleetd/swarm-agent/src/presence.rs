@@ -63,7 +63,7 @@ pub(crate) async fn stored(machine: &str, client: &Client) -> kv_client::Result<
 
 async fn describe(agent: &Agent, latest: watch::Sender<Option<Presence>>, problem: &watch::Sender<String>) {
     loop {
-        let Ok(info) = agent.engine.get::<Info>("/info").await else {
+        let Ok(info) = agent.engine.client.json::<Info>(&engine_client::Request::get("/info")).await else {
             sleep(RETRY).await;
             continue;
         };

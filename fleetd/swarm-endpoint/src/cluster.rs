@@ -11,7 +11,7 @@ use crate::Settings;
 /// What the asynchronous methods of [`Cluster`] return.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// A connection of a client, or to an engine.
-pub type Stream = Box<dyn kv_client::connect::Wire>;
+pub type Stream = net_transport::Stream;
 
 /// The source of an endpoint's machines. The endpoint sets all deadlines; errors are sentences for its users.
 pub trait Cluster: Send + Sync {

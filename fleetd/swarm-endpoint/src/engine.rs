@@ -5,13 +5,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use engine_api::ApiVersion;
+use net_transport::client::{Connection, Pool};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use swarm_api::{ApiError, Labels, NodeRole};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::client::{self, Body, Pool, Request, Response, UNREACHABLE, broken};
+use crate::client::{self, Body, Request, Response, UNREACHABLE, broken};
 use crate::inventory::Inventory;
 use crate::{Cluster, Member, Result, lock};
 
@@ -23,6 +24,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long a stream outlasts its engine's health: a short outage should not end a shell.
 const STREAM_GRACE: Duration = Duration::from_secs(15);
+const POOL_SIZE: usize = 6;
 
 #[derive(Clone, PartialEq)]
 pub(crate) enum Health {
@@ -94,7 +96,7 @@ impl Engine {
             inventory: Mutex::default(),
             health: watch::Sender::new(Health::Pending),
             cluster,
-            pool: Pool::default(),
+            pool: Pool::new(POOL_SIZE),
         }
     }
 
@@ -195,15 +197,18 @@ impl Engine {
 
     /// As [`Engine::send`], with a body that streams.
     pub(crate) async fn upload(&self, request: &Request, body: Body) -> Result<Response> {
-        let mut sender = match self.pool.take() {
-            Some(sender) => sender,
+        let mut connection = match self.pool.take() {
+            Some(connection) => connection,
             None => {
                 let member = lock(&self.member).clone();
-                client::handshake(self.cluster.connect(&member).await.map_err(broken)?).await?
+                Connection::open(self.cluster.connect(&member).await.map_err(broken)?)
+                    .await
+                    .map_err(broken)?
             }
         };
-        let response = sender.send_request(request.encode(body)?).await.inspect_err(|_| self.pool.clear());
-        self.pool.put(sender);
+        let request = request.encode().map_err(ApiError::bad_request)?.map(|_| body);
+        let response = connection.send(request).await.inspect_err(|_| self.pool.clear());
+        self.pool.put(connection);
         response.map_err(|error| broken(std::error::Error::source(&error).unwrap_or(&error)))
     }
 

@@ -106,7 +106,7 @@ impl Engine {
     pub(crate) async fn remove_abandoned(&self) {
         let abandoned = lock(&self.inventory).abandoned.clone();
         for id in abandoned {
-            let request = Request { method: Method::DELETE, ..Request::get(format!("/containers/{id}")) };
+            let request = Request::new(Method::DELETE, format!("/containers/{id}"));
             if self.query(&request.with("force", "1")).await.err().is_none_or(|error| error.status == 404) {
                 lock(&self.inventory).abandoned.remove(&id);
             }

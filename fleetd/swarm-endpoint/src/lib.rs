@@ -8,7 +8,7 @@
 //! | --- | --- |
 //! | `api` | routes, and one file for each kind of object |
 //! | `schedule` | chooses the machine of a container, without I/O |
-//! | `engines`, `engine`, `client` | all engines; the health of one; HTTP to it |
+//! | `engines`, `engine`, `client` | all engines; the health of one; its responses |
 //! | `inventory` | which container is where |
 //! | [`port`] | sharing a port with another API, and tunnels to engines |
 //!

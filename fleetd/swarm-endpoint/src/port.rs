@@ -10,7 +10,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use engine_http::{Exchange, Handler};
+use net_transport::client::{exchange, upgrade};
 use swarm_api::ApiError;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
@@ -73,15 +75,12 @@ impl Handler for Rejection {
 /// # Errors
 /// The node refuses, or the connection broke.
 pub async fn open_tunnel(node: Stream) -> Result<Stream, ApiError> {
-    let mut sender = client::handshake(node).await?;
-    let request =
-        http::Request::connect("engine:0").body(client::full(Vec::new())).map_err(client::broken)?;
-    let response = sender.send_request(request).await.map_err(client::broken)?;
+    let request = http::Request::connect("engine:0").body(Bytes::new()).map_err(client::broken)?;
+    let response = exchange(node, request).await.map_err(client::broken)?;
     if response.status() == http::StatusCode::NOT_FOUND {
         return Err(client::broken("its fleetd is of an earlier release: upgrade the machine"));
     }
-    let upgraded = hyper::upgrade::on(client::successful(response).await?).await.map_err(client::broken)?;
-    Ok(Box::new(hyper_util::rt::TokioIo::new(upgraded)))
+    upgrade(client::successful(response).await?).await.map_err(client::broken)
 }
 
 /// Connects a manager, whose rights the caller has checked, to the engine.

@@ -1,5 +1,6 @@
 //! Connections between our programs, over unix sockets, TCP and TLS.
 //!
+//! [`Remote`] is the client of one HTTP server, built from the modules here.
 //! [`dial`] opens a connection and [`accept`] takes them from a listener. [`client`] speaks HTTP/1 on one and keeps it for
 //! the next request; [`body`] reads a response whole or by lines. Names are resolved by `hostos-names`, so all of it
 //! works in a static program. Redirects and proxies are for `internet-client`.
@@ -8,6 +9,8 @@ pub mod accept;
 pub mod body;
 pub mod client;
 pub mod dial;
+mod remote;
 
 pub use dial::{Dialer, Dialing, Stream, Wire};
 pub use net_tls as tls;
+pub use remote::Remote;

@@ -6,7 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use blocking_http::{Request, TcpConnection};
+use blocking_http::TcpConnection;
+use net_transport::tls::ServerCheck;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -62,10 +63,7 @@ pub(crate) fn client_config(keys: &Path) -> Result<ClientConfig, Failure> {
     let tls = |error: rustls::Error| Failure::because("the keys do not work for TLS", &error);
     let mut roots = RootCertStore::empty();
     roots.add(ca).map_err(tls)?;
-    ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .map_err(tls)?
-        .with_root_certificates(roots)
+    net_transport::tls::client(ServerCheck::Roots(Arc::new(roots)))
         .with_client_auth_cert(vec![cert], key)
         .map_err(tls)
 }
@@ -80,11 +78,7 @@ fn request(
     let name = ServerName::try_from(bare.to_owned()).map_err(io::Error::other)?;
     let tls = ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
     let stream = StreamOwned::new(tls, TcpConnection::connect(bare, port, deadline)?);
-    let response = Request::new("GET", &format!("{host}:{port}"), path).send(stream, &[])?;
-    match response.status {
-        200 => response.into_bytes(MAX_RESPONSE),
-        status => Err(io::Error::other(format!("it answers {status}"))),
-    }
+    engine_client::blocking_get(stream, &format!("{host}:{port}"), path, MAX_RESPONSE)
 }
 
 #[cfg(test)]

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fleet_api::autoscale::AutoscalerList;
+use fleet_client::Request;
 use fleet_registry::{Change, Key, Registry, RegistryError};
 use kv_client::WatchOptions;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::load::Backoff;
-use super::{Collector, DISK_INTERVAL, DISK_QUERY, RETRY_DELAY};
+use super::{Collector, DISK_INTERVAL, DISK_QUERY, HISTORY, RETRY_DELAY};
 use crate::Cluster;
 use crate::endpoint::decode;
 use crate::observed::Observation;
@@ -98,7 +99,7 @@ impl Collector {
         let mut last = Vec::new();
         loop {
             cluster.load.admit().await;
-            if let Ok(response) = cluster.get("/fleet/v1/autoscale").await
+            if let Ok(response) = cluster.get(Request::get("/autoscale")).await
                 && let Ok(AutoscalerList { autoscalers }) = decode(response).await
                 && autoscalers != last
             {
@@ -115,7 +116,8 @@ impl Collector {
             let machines = registered.borrow().clone();
             for id in machines {
                 cluster.load.admit().await;
-                if let Ok(response) = cluster.get(&format!("/fleet/v1{DISK_QUERY}&machineID={id}")).await
+                let request = Request::get(&format!("{HISTORY}?{DISK_QUERY}&machineID={id}"));
+                if let Ok(response) = cluster.get(request).await
                     && let Ok(history) = decode(response).await
                 {
                     self.report_disk(&id, history).await;

@@ -5,13 +5,14 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use engine_client::{Event, Messages, Request};
+use futures_util::FutureExt as _;
 use http::StatusCode;
-use http_body_util::BodyExt as _;
 use serde::Deserialize;
 use swarm_api::Timestamp;
 use tokio::time::sleep;
 
-use super::{Collector, DISK_INTERVAL, DISK_QUERY, RETRY_DELAY};
+use super::{Collector, DISK_INTERVAL, DISK_QUERY, HISTORY, RETRY_DELAY};
 use crate::endpoint::{read_body, within};
 use crate::error::{Error, Result};
 use crate::observed::{EngineChange, Observation};
@@ -20,6 +21,8 @@ use crate::{Endpoint, Machine, Millis, now};
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 const PING_TIMEOUT: Duration = Duration::from_secs(4);
 const MAX_EVENT: usize = 4 << 20;
+/// Of events that have arrived together, for which a container is inspected once.
+const MAX_BATCH: usize = 1000;
 
 /// The part of `docker inspect` that the page shows.
 #[derive(Default, Deserialize)]
@@ -93,14 +96,6 @@ pub(super) struct Identified {
     pub(super) id: String,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Event {
-    r#type: String,
-    action: String,
-    actor: Identified,
-}
-
 impl Collector {
     pub(super) async fn follow_engine(self, id: String, machine: Arc<Machine>) {
         let (mut last_seen, mut lost, mut next_probe) = (None, Instant::now(), Instant::now());
@@ -151,18 +146,16 @@ impl Collector {
     }
 
     async fn follow_containers(&self, machine: &str, engine: &Endpoint) -> Result<Infallible> {
-        let mut events = engine.get("/events").await?.into_body();
+        let mut events =
+            Messages::new(engine.call_engine(Request::get("/events")).await?.into_body(), MAX_EVENT);
         let mut containers = Vec::new();
-        for Identified { id } in engine.get_json::<Vec<_>>("/containers/json?all=1").await? {
+        let list = Request::get("/containers/json").with("all", "1");
+        for Identified { id } in engine.read_engine::<Vec<_>>(list).await? {
             containers.extend(inspect(engine, &id).await?);
         }
         self.report_engine(machine, EngineChange::Connected(containers)).await;
-        let mut buffer = Vec::new();
-        while buffer.len() < MAX_EVENT
-            && let Some(Ok(frame)) = events.frame().await
-        {
-            buffer.extend_from_slice(&frame.into_data().unwrap_or_default());
-            for id in self.changed_containers(&mut buffer) {
+        while let Ok(Some(first)) = events.next_valid().await {
+            for id in self.changed_containers(first, &mut events) {
                 let change = inspect(engine, &id)
                     .await?
                     .map_or(EngineChange::Removed(id), |it| EngineChange::Changed(Box::new(it)));
@@ -172,16 +165,15 @@ impl Collector {
         Err(Error::unreachable("the connection was closed"))
     }
 
-    /// Takes the complete lines out of the buffer.
-    fn changed_containers(&self, buffer: &mut Vec<u8>) -> BTreeSet<String> {
-        let end = buffer.iter().rposition(|&byte| byte == b'\n').map_or(0, |index| index + 1);
-        let lines: Vec<u8> = buffer.drain(..end).collect();
-        let events = lines.split(|&byte| byte == b'\n').flat_map(serde_json::from_slice::<Event>);
+    /// Of this event and of those that have arrived with it.
+    fn changed_containers(&self, first: Event, stream: &mut Messages) -> BTreeSet<String> {
+        let arrived = std::iter::from_fn(|| stream.next_valid::<Event>().now_or_never()?.ok()?);
+        let events = std::iter::once(first).chain(arrived).take(MAX_BATCH);
         let events: Vec<_> = events.filter(|event| !event.action.starts_with("exec_")).collect();
         if !events.is_empty() {
             self.swarm_changed.send_replace(());
         }
-        events.into_iter().filter(|event| event.r#type == "container").map(|event| event.actor.id).collect()
+        events.iter().filter(|event| event.kind == "container").map(|event| event.id().to_owned()).collect()
     }
 
     async fn poll_ports(&self, id: &str, name: &str) -> Infallible {
@@ -197,7 +189,7 @@ impl Collector {
 
     async fn poll_disk(&self, machine: &str, engine: &Endpoint) -> Infallible {
         loop {
-            if let Ok(history) = engine.get_json(DISK_QUERY).await {
+            if let Ok(history) = engine.read_engine(Request::get(HISTORY).with_query(DISK_QUERY)).await {
                 self.report_disk(machine, history).await;
             }
             sleep(DISK_INTERVAL).await;
@@ -206,13 +198,13 @@ impl Collector {
 }
 
 async fn ping(engine: &Endpoint) -> Result<()> {
-    let (head, body) = engine.get("/_ping").await?.into_parts();
+    let (head, body) = engine.call_engine(Request::get("/_ping")).await?.into_parts();
     read_body(body, MAX_EVENT).await?;
     if head.status.is_success() { Ok(()) } else { Err(Error::Upstream(head.status)) }
 }
 
 async fn inspect(engine: &Endpoint, id: &str) -> Result<Option<Container>> {
-    match engine.get_json(&format!("/containers/{id}/json")).await {
+    match engine.read_engine(Request::inspect(id)).await {
         Err(Error::Upstream(StatusCode::NOT_FOUND)) => Ok(None),
         result => result.map(Some),
     }

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fleet_api::health::Health;
+use fleet_client::Request;
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use super::Collector;
 use super::cluster::Registered;
-use crate::Cluster;
 use crate::endpoint::{decode, within};
 use crate::observed::Observation;
+use crate::{Cluster, Endpoint};
 
-const PATH: &str = "/fleet/v1/health";
 const INTERVAL: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// Of the machines that are reached through another, in one round.
@@ -23,7 +23,7 @@ impl Collector {
     pub(super) async fn poll_health(&self, cluster: &Cluster, registered: &Registered) {
         let (mut relayed, mut due) = (BTreeMap::new(), Vec::new());
         loop {
-            let direct = cluster.fleet.iter().map(|fleet| within(TIMEOUT, fleet.get_json::<Health>(PATH)));
+            let direct = cluster.fleet.iter().map(read);
             let direct = join_all(direct.collect::<Vec<_>>()).await.into_iter().flatten();
             let mut problems: BTreeMap<_, _> = direct.map(|it| (it.machine_id, it.problems)).collect();
             if due.is_empty() {
@@ -44,8 +44,12 @@ impl Collector {
     }
 }
 
+async fn read(fleet: &Endpoint) -> crate::error::Result<Health> {
+    within(TIMEOUT, async { decode(fleet.call_fleet(Request::health(None)).await?).await }).await
+}
+
 async fn relay(cluster: &Cluster, id: String) -> (String, Vec<fleet_api::health::Problem>) {
-    let health = async { decode::<Health>(cluster.get(&format!("{PATH}?machineID={id}")).await?).await };
+    let health = async { decode::<Health>(cluster.get(Request::health(Some(&id))).await?).await };
     let problems = within(TIMEOUT, health).await.unwrap_or_default().problems;
     (id, problems)
 }

@@ -21,7 +21,9 @@ use crate::{Cluster, Machine, Topology, Workstation};
 pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Each takes about three of the 1,024 descriptors that a process has by default.
 const MAX_ENGINES: usize = 200;
-const DISK_QUERY: &str = "/metrics/history?kind=machine&seconds=30";
+/// Served by engines and by fleetd.
+const HISTORY: &str = "/metrics/history";
+const DISK_QUERY: &str = "kind=machine&seconds=30";
 const DISK_INTERVAL: Duration = Duration::from_secs(20);
 
 /// What the tasks share.

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
+use engine_client::Request;
 use serde::Deserialize;
 use swarm_api::{Node, Service, Task};
 use tokio::time::{sleep, timeout};
@@ -86,7 +87,7 @@ impl Collector {
     }
 
     async fn read_info(&self, machine: &str, engine: &Endpoint) -> Option<Info> {
-        let info: Info = engine.get_json("/info").await.ok()?;
+        let info: Info = engine.read_engine(Request::get("/info")).await.ok()?;
         self.report(Observation::Engine(machine.to_owned(), EngineChange::Problem(info.problem()))).await;
         Some(info)
     }
@@ -94,9 +95,9 @@ impl Collector {
 
 async fn read(engine: &Endpoint) -> Result<Swarm> {
     Ok(Swarm {
-        id: engine.get_json::<Identified>("/swarm").await?.id,
-        nodes: engine.get_json("/nodes").await?,
-        services: engine.get_json("/services?status=true").await?,
-        tasks: engine.get_json("/tasks").await?,
+        id: engine.read_engine::<Identified>(Request::get("/swarm")).await?.id,
+        nodes: engine.read_engine(Request::get("/nodes")).await?,
+        services: engine.read_engine(Request::get("/services").with("status", "true")).await?,
+        tasks: engine.read_engine(Request::get("/tasks")).await?,
     })
 }

@@ -3,7 +3,7 @@
 use std::io::SeekFrom;
 use std::time::Duration;
 
-use http::{Method, Request};
+use http::Request;
 use hyper::body::Incoming;
 use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _};
 
@@ -27,24 +27,27 @@ pub(super) async fn to_engine(
     if !segments.iter().all(|it| it.bytes().all(|byte| byte.is_ascii_alphanumeric())) {
         return Err(NOT_RELAYED);
     }
-    let path = format!("/{}?{}", segments.join("/"), request.uri().query().unwrap_or_default());
-    let response = match (request.method().as_str(), segments) {
+    let (head, body) = request.into_parts();
+    let bare = engine_client::Request::new(head.method.clone(), format!("/{}", segments.join("/")));
+    let query = head.uri.query().unwrap_or_default();
+    let request = match (head.method.as_str(), segments) {
         (
             "GET",
             ["containers", _, "json" | "logs"]
             | ["services", _]
             | ["services", _, "logs"]
             | ["metrics", "history"],
-        ) => engine.get(&path).await,
+        ) => bare.with_query(query),
         ("POST", ["containers", _, "start" | "stop" | "restart"] | ["services", _, "update"]) => {
-            engine.change(Method::POST, &path, read_body(request.into_body(), MAX_REQUEST).await?).await
+            let mut request = bare.with_query(query);
+            request.set_json(read_body(body, MAX_REQUEST).await?);
+            request
         }
         // Without the query, so that neither a running container nor a volume is removed.
-        ("DELETE", ["containers", id]) => {
-            engine.change(Method::DELETE, &format!("/containers/{id}"), bytes::Bytes::new()).await
-        }
+        ("DELETE", ["containers", _]) => bare,
         _ => return Err(NOT_RELAYED),
     };
+    let response = engine.call_engine(request).await;
     response
         .map(reply::relay)
         .map_err(|error| Error::Unreachable(format!("{} does not answer: {error}", machine.name)))
@@ -60,11 +63,12 @@ impl Dashboard {
     ) -> Result<Reply> {
         access.permit(request.method())?;
         let (cluster, (head, body)) = (self.cluster()?, request.into_parts());
-        let path = format!("/fleet/v1/{resource}?{}", head.uri.query().unwrap_or_default());
+        let path = format!("/{resource}?{}", head.uri.query().unwrap_or_default());
+        let request = fleet_client::Request::new(head.method.clone(), &path);
         let response = match (head.method.as_str(), resource.split('/').next()) {
-            ("GET", Some("units" | "why" | "journal" | "metrics")) => cluster.get(&path).await,
+            ("GET", Some("units" | "why" | "journal" | "metrics")) => cluster.get(request).await,
             ("PUT", Some("units" | "drain")) | ("DELETE", Some("drain")) => {
-                cluster.change(head.method, &path, read_body(body, MAX_REQUEST).await?).await
+                cluster.change(request.with_body(read_body(body, MAX_REQUEST).await?)).await
             }
             _ => return Err(NOT_RELAYED),
         };

@@ -178,12 +178,12 @@ pub(crate) async fn destroy(client: &Client, args: &Units) -> Result<u8, CliErro
                 }
             }
             // Another client was faster; it is gone, as was desired.
-            Err(CliError::Api { code: 404, .. }) => {}
-            Err(failure @ CliError::Api { .. }) => {
+            Err(fleet_client::Error::Api { code: 404, .. }) => {}
+            Err(failure @ fleet_client::Error::Api { .. }) => {
                 eprintln!("Error destroying units: {failure}");
                 code = 1;
             }
-            Err(failure) => return Err(failure),
+            Err(failure) => return Err(failure.into()),
         }
     }
     Ok(code)
@@ -219,7 +219,7 @@ fn given(units: &[String]) -> &[String] {
 
 async fn set_target(client: &Client, unit: &Unit, target: TargetState) -> Result<(), CliError> {
     let set_target = Unit { name: unit.name.clone(), desired_state: target.to_string(), ..Unit::default() };
-    client.put_unit(&set_target).await
+    Ok(client.put_unit(&set_target).await?)
 }
 
 /// A unit that is waited for, and what was said of it meanwhile.

@@ -6,8 +6,10 @@ use crate::cli::Socket;
 use crate::error::CliError;
 
 pub(crate) async fn run(args: &Socket) -> Result<u8, CliError> {
-    let unreachable =
-        |error: std::io::Error| CliError::Unreachable { at: args.socket.clone(), reason: error.to_string() };
+    let unreachable = |error: std::io::Error| fleet_client::Error::Unreachable {
+        at: args.socket.clone(),
+        reason: error.to_string(),
+    };
     let stream = UnixStream::connect(&args.socket).await.map_err(unreachable)?;
     let (mut from, mut to) = stream.into_split();
     let outward = async {

@@ -24,7 +24,7 @@ pub(crate) async fn journal(client: &Client, args: &JournalArgs) -> Result<u8, C
     if let Some(machine) = &args.machine {
         path.push_str(&format!("&machineID={}", Machines::of(client).await?.find(machine)?.id));
     }
-    client.stream(&path, print).await
+    Ok(client.stream(&path, print).await?)
 }
 
 /// The status of each, until one is not well: then its code is ours, as if `systemctl` had been called.

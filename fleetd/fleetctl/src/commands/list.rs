@@ -89,7 +89,7 @@ fn show<T>(
 }
 
 fn print_json<T: serde::Serialize>(items: &[T]) -> Result<u8, CliError> {
-    say!("{}", serde_json::to_string(items).map_err(|error| CliError::Protocol(error.to_string()))?);
+    say!("{}", serde_json::to_string(items).map_err(fleet_client::Error::from)?);
     Ok(0)
 }
 

@@ -185,8 +185,7 @@ pub(crate) async fn remove(client: &Client, args: &RemoveArgs) -> Result<u8, Cli
 pub(crate) async fn list(client: &Client, json: bool) -> Result<u8, CliError> {
     let page = client.members().await?;
     if json {
-        let text =
-            serde_json::to_string(&page.members).map_err(|error| CliError::Protocol(error.to_string()))?;
+        let text = serde_json::to_string(&page.members).map_err(fleet_client::Error::from)?;
         say!("{text}");
         return Ok(0);
     }

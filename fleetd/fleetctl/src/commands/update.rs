@@ -26,7 +26,7 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, CliErr
     }
     let stored = client.unit(name.as_str()).await?.ok_or_else(|| CliError::NoUnit(name.to_string()))?;
     let new = if args.rollback {
-        client.previous(name.as_str()).await?
+        UnitOptions(client.previous(name.as_str()).await?.options)
     } else {
         // Without a file, the instances get what `submit --replace` stored.
         file_content(&args.unit, &name)?.unwrap_or_else(|| UnitOptions(stored.options.clone()))
@@ -59,7 +59,7 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, CliErr
 
 async fn replace(client: &Client, unit: &Unit, new: &UnitOptions) -> Result<(), CliError> {
     let (name, desired_state) = (unit.name.clone(), unit.desired_state.clone());
-    client.put_unit(&Unit { name, desired_state, options: new.0.clone(), ..Unit::default() }).await
+    Ok(client.put_unit(&Unit { name, desired_state, options: new.0.clone(), ..Unit::default() }).await?)
 }
 
 /// Waits until the unit runs with its new content, or says why that is given up.

@@ -10,7 +10,7 @@ use crate::unit_args::unit_name;
 pub(crate) async fn run(client: &Client, args: &OneUnit, json: bool) -> Result<u8, CliError> {
     let why = client.why(unit_name(&args.unit)?.as_str()).await?;
     if json {
-        say!("{}", serde_json::to_string(&why).map_err(|error| CliError::Protocol(error.to_string()))?);
+        say!("{}", serde_json::to_string(&why).map_err(fleet_client::Error::from)?);
     } else {
         // Of a unit that is well, its place is all there is to explain.
         let is_well = |outcome| matches!(outcome, Outcome::Running | Outcome::Loaded);

@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use http::{Method, Request, Response, StatusCode};
+use http::{HeaderValue, Method, Response, StatusCode};
 use http_body_util::combinators::BoxBody;
-use http_body_util::{BodyExt, BodyStream, Full, StreamBody};
+use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::body::{Frame, Incoming};
-use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
@@ -61,18 +60,11 @@ async fn exchange(request: PeerRequest<'_>, identity: Identity) -> anyhow::Resul
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     let name = rustls::pki_types::ServerName::IpAddress(address.ip().into());
-    let stream = tokio_rustls::TlsConnector::from(identity.client).connect(name, stream).await?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    tokio::spawn(connection);
-    let request = Request::builder()
-        .method(request.method)
-        .uri(request.path)
-        .header(http::header::HOST, address.to_string())
-        .header(http::header::CONTENT_TYPE, "application/json")
-        .header(http::header::TE, "trailers")
-        .header(PASSED_ON, "1")
-        .body(Full::new(request.body))?;
-    Ok(sender.send_request(request).await?)
+    let stream = net_transport::dial::tls(stream, identity.client, name).await?;
+    let request = fleet_client::Request::verbatim(request.method, request.path).with_body(request.body);
+    let mut request = request.encode()?;
+    request.headers_mut().insert(PASSED_ON, HeaderValue::from_static("1"));
+    Ok(net_transport::client::exchange(stream, request).await?)
 }
 
 /// A body that grows as the channel is filled. Without `trailers` it ends where these would begin: to

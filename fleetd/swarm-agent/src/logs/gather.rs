@@ -12,7 +12,6 @@ use tokio::task::JoinSet;
 
 use super::lines::{Format, SYSTEM_ERROR};
 use super::{Body, NOT_STARTED, PATH};
-use crate::engine::{error_message, escape};
 use crate::{BoxFuture, RETRY};
 
 /// How many logs are opened at a time, and without `follow` also read.
@@ -49,6 +48,7 @@ pub fn gather(
     if !matches!(text("tail"), "" | "all") && text("tail").parse::<i64>().is_err() {
         return super::error(StatusCode::BAD_REQUEST, "tail value must be a positive integer or \"all\"");
     }
+    let escape = |text: &str| url::form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
     let passed = ["stdout", "stderr", "follow", "since", "timestamps", "details"];
     let (client, body) = super::channel();
     let collector = Arc::new(Collector {
@@ -128,7 +128,10 @@ impl Collector {
             Ok((NOT_STARTED, _)) => Ok(None),
             Ok((_, body)) => {
                 let Ok(body) = body.collect().await;
-                Err(format!("node {}: {}", source.node, error_message(&body.to_bytes())))
+                let body = body.to_bytes();
+                let message = engine_client::error_message(&body);
+                let message = message.unwrap_or_else(|| String::from_utf8_lossy(&body).into_owned());
+                Err(format!("node {}: {message}", source.node))
             }
             Err(error) => Err(format!("node {} is not available: {error}", source.node)),
         }

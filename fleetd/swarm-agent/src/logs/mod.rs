@@ -7,7 +7,8 @@ use std::convert::Infallible;
 use std::path::Path;
 
 use bytes::Bytes;
-use http::{HeaderValue, Request, Response, StatusCode, header};
+use engine_client::Request;
+use http::{HeaderValue, Response, StatusCode, header};
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::Frame;
@@ -43,7 +44,8 @@ async fn open(engine: &Engine, path_and_query: &str) -> Result<Body> {
     if engine.inspect(&id).await?.is_some_and(|container| container.state.status == "created") {
         return Err(EngineError::Status(NOT_STARTED, format!("task {task} has not started")));
     }
-    let log = found(engine.stream(Request::get(format!("/containers/{id}/logs?{query}"))).await)?;
+    let request = Request::get(format!("/containers/{id}/logs")).with_query(query);
+    let log = found(engine.client.stream(&request).await)?;
     let chunks = log.map(|log| log.into_data_stream().map_while(|chunk| chunk.ok()));
     Ok(chunks.map(streaming).unwrap_or_default())
 }

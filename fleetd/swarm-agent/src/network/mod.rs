@@ -6,15 +6,16 @@ mod view;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use engine_client::Request;
 use engine_node_api::encryption::{PublicKeys, is_encrypted};
 use engine_node_api::{Attachments, NETWORK_PENDING, NetworkErrors, Networks, Owner};
-use http::{Method, Request};
+use http::Method;
 use swarm_api::agent::{Assignment, AttachRequest, Interface};
 use swarm_store::{KeyedMesh, MachineStore, Replica};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::engine::{EngineError, JsonLines, Result, invalid, unavailable};
+use crate::engine::{EngineError, Result, invalid, unavailable};
 use crate::{Agent, RETRY, retry};
 
 /// Changes within this time reach the engine together.
@@ -107,7 +108,7 @@ async fn follow_engine(
     requests: &watch::Sender<AttachRequests>,
     own_key: &watch::Sender<Option<String>>,
 ) -> Result<()> {
-    let mut lines = JsonLines::new(agent.engine.stream(Request::get("/_node/attachments")).await?);
+    let mut lines = agent.engine.client.messages(&Request::get("/_node/attachments")).await?;
     let (mut assignments, mut ended) = (agent.assignments.subscribe(), agent.reports.ended.subscribe());
     let mut latest: Option<Attachments> = lines.next().await?;
     while let Some(attachments) = &latest {
@@ -155,13 +156,13 @@ async fn apply(
     };
     let mut errors = NetworkErrors::new();
     if !is_current {
-        let response = agent.engine.send(Method::PUT, "/_node/networks", &desired).await?;
+        let response = agent.engine.send(Request::new(Method::PUT, "/_node/networks"), &desired).await?;
         errors = serde_json::from_slice(&response).map_err(unavailable)?;
     }
     let encrypted: Vec<_> = desired.networks.iter().filter(|(_, it)| is_encrypted(it.vni)).collect();
     let is_unaffected = is_current || encrypted.is_empty();
     if !(has_keys && is_unaffected) {
-        match agent.engine.send(Method::PUT, "/_node/keys", &public_keys).await {
+        match agent.engine.send(Request::new(Method::PUT, "/_node/keys"), &public_keys).await {
             Ok(response) => {
                 let key = serde_json::from_slice(&response).map_err(unavailable)?;
                 own_key.send_if_modified(|known| std::mem::replace(known, key) != *known);

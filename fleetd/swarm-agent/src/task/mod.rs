@@ -7,30 +7,15 @@ mod runner;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use engine_client::{Event, Request};
 use engine_node_api::TASK_LABEL;
-use http::Request;
-use serde::Deserialize;
-use swarm_api::{Labels, TaskStatus};
+use swarm_api::TaskStatus;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::container::task_filter;
-use crate::engine::{JsonLines, Result};
+use crate::engine::Result;
 use crate::{Agent, RETRY, retry};
 use runner::{Input, Runner};
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Event {
-    action: String,
-    actor: Actor,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Actor {
-    attributes: Labels,
-}
 
 struct Supervisor<'a> {
     agent: &'a Arc<Agent>,
@@ -64,8 +49,8 @@ impl Supervisor<'_> {
     async fn follow_engine(&mut self) -> Result<()> {
         let engine = &self.agent.engine;
         let mut assignments = self.agent.assignments.subscribe();
-        let request = Request::get(format!("/events?filters={}", task_filter(None)));
-        let mut events = JsonLines::new(engine.stream(request).await?);
+        let request = Request::get("/events").with_filters(&[("label", &[TASK_LABEL])]);
+        let mut events = engine.client.messages(&request).await?;
         let containers = engine.task_containers(None).await?;
         self.set_engine_down(false);
         self.distribute(containers.into_keys().collect());
@@ -109,11 +94,10 @@ impl Supervisor<'_> {
     }
 
     fn wake(&self, event: &Event) {
-        let attribute = |key| event.actor.attributes.get(key);
-        let Some(input) = attribute(TASK_LABEL).and_then(|task| self.inputs.get(task)) else { return };
+        let Some(input) = event.attribute(TASK_LABEL).and_then(|task| self.inputs.get(task)) else { return };
         match event.action.split(':').next() {
             Some("die") => input.send_modify(|input| {
-                input.exit_code = attribute("exitCode").and_then(|code| code.parse().ok())
+                input.exit_code = event.attribute("exitCode").and_then(|code| code.parse().ok())
             }),
             Some("start" | "destroy" | "health_status") => input.send_modify(|_| {}),
             _ => {}

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use engine_client::Request;
 use http::{Method, StatusCode};
 use swarm_api::agent::{Assignment, File};
 use swarm_api::{ContainerStatus, TaskState, TaskStatus};
@@ -17,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use super::create;
 use super::plan::{self, Phase, Step};
 use crate::container::Container;
-use crate::engine::{EngineError, Result, escape, invalid};
+use crate::engine::{EngineError, Result, invalid};
 use crate::{Agent, DRAIN, RETRY, network, retry};
 
 /// How long managers may fail to send a secret before the task fails.
@@ -124,9 +125,9 @@ impl Runner {
         let message = &mut self.status.message;
         message.truncate(message.find(plan::LOCAL_IMAGE).unwrap_or(message.len()));
         message.extend(pull_error.map(|error| format!("{}{error}", plan::LOCAL_IMAGE)));
-        let path = format!("/containers/create?name={}", escape(&assignment.name));
+        let request = Request::post("/containers/create").with("name", &assignment.name);
         let _permit = agent.starts.acquire().await;
-        match agent.engine.send(Method::POST, &path, &create::request(assignment, &networks)?).await {
+        match agent.engine.send(request, &create::request(assignment, &networks)?).await {
             // The call of an agent that was killed is still in progress.
             Err(EngineError::Status(StatusCode::CONFLICT, error)) if error.contains(&assignment.name) => {
                 Err(EngineError::Unavailable(error))
@@ -156,9 +157,10 @@ impl Runner {
             return Ok(());
         };
         if !files.is_empty() {
-            agent.engine.send(Method::PUT, &format!("/_node/containers/{container}/files"), &files).await?;
+            let request = Request::new(Method::PUT, format!("/_node/containers/{container}/files"));
+            agent.engine.send(request, &files).await?;
         }
-        match agent.engine.call(Method::POST, &format!("/containers/{container}/start")).await {
+        match agent.engine.call(Request::post(format!("/containers/{container}/start"))).await {
             Err(EngineError::Status(_, error)) => Err(invalid(format!("starting container failed: {error}"))),
             other => other.map(drop),
         }

@@ -6,7 +6,6 @@ use engine_http::Exchange;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Body as _, Frame};
-use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use swarm_api::ApiError;
@@ -39,14 +38,10 @@ impl<'a> Call<'a> {
             return Err(ApiError::new(403, "this endpoint does not serve browsers: send no Origin header"));
         }
         let (version, path) = super::split_version(&head.path);
-        let mut request = Request {
-            method: head.method.clone(),
-            version: version.to_owned(),
-            path: percent_encoding::percent_decode_str(path).decode_utf8_lossy().into_owned(),
-            query: url::form_urlencoded::parse(head.query.as_bytes()).into_owned().collect(),
-            headers: end_to_end(head.headers.clone()),
-            ..Request::default()
-        };
+        let path = percent_encoding::percent_decode_str(path).decode_utf8_lossy();
+        let mut request = Request::new(head.method.clone(), path).with_query(&head.query);
+        request.version = version.to_owned();
+        request.headers = end_to_end(head.headers.clone());
         if !carries_archive(&request) {
             request.body = exchange.body(LONGEST_BODY).await.map_err(client_error)?.into();
         }
@@ -125,14 +120,14 @@ impl<'a> Call<'a> {
         const RAW: &str = "application/vnd.docker.raw-stream";
         let headers = response.headers().clone();
         let value = |name: &str| headers.get(name).and_then(|it| it.to_str().ok());
-        let engine = hyper::upgrade::on(response).await.map_err(broken)?;
+        let engine = net_transport::client::upgrade(response).await.map_err(broken)?;
         let client = match value("sec-websocket-accept") {
             Some(key) => self.exchange.upgrade("websocket", &[("Sec-WebSocket-Accept", key)]).await,
             None => self.exchange.hijack(RAW, value("content-type").unwrap_or(RAW)).await,
         };
         let (reader, writer, mut head) = client.map_err(client_error)?.into_parts();
         head.wait().await;
-        port::splice(reader, writer, Box::new(TokioIo::new(engine))).await.map_err(client_error)
+        port::splice(reader, writer, engine).await.map_err(client_error)
     }
 }
 

@@ -177,7 +177,7 @@ impl Order {
                 |(name, settings): (String, Value)| (name.trim_start_matches(&prefix).to_owned(), settings);
             *networks = std::mem::take(networks).into_iter().map(plain).collect();
         }
-        request.set_json(&document);
+        request.set_json(document.to_string());
         request
     }
 }

@@ -109,7 +109,7 @@ impl Subscription {
     }
 
     async fn pass_on(&mut self, engine: &Engine, mut messages: Messages) -> Result {
-        while let Some(event) = messages.next().await? {
+        while let Some(event) = client::next_object(&mut messages).await? {
             let time = event["timeNano"].as_i64();
             if event["scope"] != "swarm" || engine.id == self.primary {
                 self.events.send(with_machine(event, engine)).await.map_err(broken)?;
@@ -131,7 +131,10 @@ impl Subscription {
 }
 
 async fn open(engine: &Engine, request: &Request) -> Result<Messages> {
-    engine.while_up(async { client::successful(engine.send(request).await?).await }).await.map(Messages::new)
+    engine
+        .while_up(async { client::successful(engine.send(request).await?).await })
+        .await
+        .map(client::messages)
 }
 
 fn with_machine(mut event: Value, engine: &Engine) -> Value {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use http::StatusCode;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use swarm_api::{ApiError, Timestamp};
 
 use super::{Call, split_action, survey};
@@ -58,7 +58,7 @@ async fn find_any_tag(engines: &Engines, name: &str) -> Result<Answers<Image>> {
         Err(error) if error.status == 404 => error,
         outcome => return outcome,
     };
-    let request = Request::get("/images/json").with("filters", &json!({ "reference": [name] }).to_string());
+    let request = Request::get("/images/json").with_filters(&[("reference", &[name])]);
     let mut lists = query_all(&engines.up().await?, &request).await?;
     lists.retain(|(_, list)| !list[0].is_null());
     lists.sort_by_cached_key(|(engine, _)| !is_trusted(engine, name));

@@ -44,7 +44,8 @@ pub(super) fn spans_machines(network: &Value) -> bool {
 /// What the engines know by this name, never nothing. Overlays come first, and among them a manager's description.
 pub(super) async fn find(engines: &Engines, name: &str, template: &Request) -> Result<Answers<Value>> {
     let (scope, name) = engines.scope(name).await?;
-    let request = Request { method: Method::GET, path: format!("/networks/{name}"), ..template.clone() };
+    let mut request = template.clone();
+    (request.method, request.path) = (Method::GET, format!("/networks/{name}"));
     let request = &request;
     let mut answers = each(&scope, |engine| async move { engine.query(request).await }).await;
     let is_overlay = |answer: &Result<Value>| answer.as_ref().is_ok_and(spans_machines);
@@ -120,7 +121,7 @@ pub(super) async fn create(mut call: Call<'_>) -> Result {
     } else {
         Arc::clone(&scope[0])
     };
-    call.request.set_json(&document);
+    call.request.set_json(document.to_string());
     call.forward(&engine).await
 }
 
@@ -168,6 +169,6 @@ pub(super) async fn connect(mut call: Call<'_>, rest: &str) -> Result {
         .map_or(network, |(_, name)| name);
     call.request.path = format!("/networks/{plain}/{action}");
     *field(&mut document, "Container") = container.id.into();
-    call.request.set_json(&document);
+    call.request.set_json(document.to_string());
     call.forward(&engine).await
 }

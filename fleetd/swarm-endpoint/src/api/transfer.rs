@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::{Method, StatusCode};
+use http::StatusCode;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
 use serde_json::{Value, json};
@@ -37,11 +37,11 @@ pub(super) async fn to_all(mut call: Call<'_>) -> Result {
 /// Pulls an image for a request to create a container, with that request's platform and credentials.
 pub(super) async fn pull(engine: &Engine, image: &str, create: &Request) -> Result {
     let has_tag = super::images::repository(image) != image;
-    let request =
-        Request { method: Method::POST, headers: create.headers.clone(), ..Request::get("/images/create") }
-            .with("fromImage", image)
-            .with("tag", if has_tag { "" } else { "latest" })
-            .with("platform", create.parameter("platform"));
+    let mut request = Request::post("/images/create")
+        .with("fromImage", image)
+        .with("tag", if has_tag { "" } else { "latest" })
+        .with("platform", create.parameter("platform"));
+    request.headers = create.headers.clone();
     finish(engine, begin(engine, &request, client::full("")).await?).await.map(drop)
 }
 
@@ -131,7 +131,7 @@ async fn begin(engine: &Engine, request: &Request, body: Body) -> Result<Message
     engine
         .while_up(async { client::successful(engine.upload(request, body).await?).await })
         .await
-        .map(Messages::new)
+        .map(client::messages)
 }
 
 /// Reads to the end, and returns the messages that are not about the progress of a layer.
@@ -147,7 +147,7 @@ async fn finish(engine: &Engine, mut messages: Messages) -> Result<Vec<Value>> {
 }
 
 async fn next(engine: &Engine, messages: &mut Messages) -> Result<Option<Value>> {
-    let message = engine.while_up(messages.next()).await?;
+    let message = engine.while_up(client::next_object(messages)).await?;
     match message.as_ref().and_then(|it| it["errorDetail"]["message"].as_str().or(it["error"].as_str())) {
         Some(error) => Err(ApiError::new(500, error)),
         None => Ok(message),

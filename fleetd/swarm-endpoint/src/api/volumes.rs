@@ -34,7 +34,7 @@ pub(super) async fn create(mut call: Call<'_>) -> Result {
         "" => format!("{:032x}{:032x}", rand::random::<u128>(), rand::random::<u128>()).into(),
         name => name.into(),
     };
-    call.request.set_json(&document);
+    call.request.set_json(document.to_string());
     let (_, volume) = change_all(&scope, &call.request).await?.remove(0);
     call.reply(StatusCode::CREATED, volume).await
 }

@@ -68,8 +68,7 @@ impl Reports {
         let bare =
             cluster.members.iter().filter(|(name, member)| member.worker && !probed.contains_key(*name));
         found.extend(bare.filter_map(|(name, member)| {
-            let health =
-                kv.fleet(&format!("/fleet/v1/health?machineID={}", member.machine?.simple())).ok()?;
+            let health = kv.health_of(member.machine?).ok()?;
             Some((name.clone(), problems_in(&health)))
         }));
         self.problems.extend(found.into_iter().filter(|(_, problems)| !problems.is_empty()));

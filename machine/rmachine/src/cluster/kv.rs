@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use cluster_core::members::Change;
 pub(crate) use cluster_core::members::Member as KvMember;
+use fleet_client::Request;
 use http::Method;
 use kv_client::Tls;
 use kv_client::fetch::fetch;
@@ -135,9 +136,8 @@ impl Kv {
 
     /// The health that each machine's fleetd reports, or why it does not answer.
     pub(crate) fn healths(&self) -> Vec<(MachineName, Result<Value, String>)> {
-        let urls = self.machines.iter();
-        let urls = urls
-            .filter_map(|(name, _, at)| Some((name, format!("https://{}/fleet/v1/health", at.as_ref()?))));
+        let (urls, target) = (self.machines.iter(), Request::health(None).target);
+        let urls = urls.filter_map(|(name, _, at)| Some((name, format!("https://{}{target}", at.as_ref()?))));
         self.call_each(urls, None)
     }
 
@@ -167,30 +167,34 @@ impl Kv {
         Ok(alarms.iter().filter_map(|alarm| Some(alarm["alarm"].as_str()?.to_owned())).collect())
     }
 
-    /// A GET of fleet's API, from the first fleetd that answers.
+    /// A GET of a path below the prefix of fleet's API, from the first fleetd that answers.
     pub(crate) fn fleet(&self, path: &str) -> Result<Value, Failure> {
-        Ok(self.call_fleet(&Method::GET, path, None)?)
+        Ok(self.call_fleet(Request::get(path))?)
+    }
+
+    /// The health of one machine, through the first fleetd that answers.
+    pub(crate) fn health_of(&self, id: Uuid) -> Result<Value, Failure> {
+        Ok(self.call_fleet(Request::health(Some(&id.simple().to_string())))?)
     }
 
     /// Lets the units of a machine move to others.
     pub(crate) fn drain_machine(&self, id: Uuid) -> Result<(), Failure> {
-        self.change_fleet(&Method::PUT, &format!("/fleet/v1/drain/{}", id.simple()))
+        self.change_fleet(Request::drain(&id.simple().to_string(), true))
     }
 
     /// Takes a machine out of the fleet: its certificates are good no more.
     pub(crate) fn remove_machine(&self, id: Uuid) -> Result<(), Failure> {
-        let path = format!("/fleet/v1/machines/{}?force=true", id.simple());
-        self.change_fleet(&Method::DELETE, &path)
+        self.change_fleet(Request::remove_machine(&id.simple().to_string(), true))
     }
 
     /// Lets a machine into the fleet that was taken out of it once.
     pub(crate) fn readmit_machine(&self, id: Uuid) -> Result<(), Failure> {
-        self.change_fleet(&Method::PUT, &format!("/fleet/v1/machines/{}", id.simple()))
+        self.change_fleet(Request::new(Method::PUT, &format!("/machines/{}", id.simple())))
     }
 
     /// What the fleet does not know of needs no change.
-    fn change_fleet(&self, method: &Method, path: &str) -> Result<(), Failure> {
-        match self.call_fleet(method, path, None) {
+    fn change_fleet(&self, request: Request) -> Result<(), Failure> {
+        match self.call_fleet(request) {
             Ok(_) | Err(RequestError::Unknown { .. }) => Ok(()),
             Err(error) => Err(error.into()),
         }
@@ -198,7 +202,7 @@ impl Kv {
 
     /// A POST of an empty object to fleet's API.
     pub(crate) fn post_to_fleet(&self, path: &str) -> Result<Value, Failure> {
-        Ok(self.call_fleet(&Method::POST, path, Some(&json!({})))?)
+        Ok(self.call_fleet(Request::new(Method::POST, path).with_body("{}"))?)
     }
 
     /// A token that lets this machine in, once, as a worker of these names.
@@ -209,13 +213,15 @@ impl Kv {
             "names": names,
             "validSeconds": good_for.as_secs(),
         });
-        let answer = self.call_fleet(&Method::POST, "/fleet/v1/join/invitations", Some(&request))?;
+        let answer =
+            self.call_fleet(Request::new(Method::POST, "/join/invitations").with_body(request.to_string()))?;
         let token = answer["token"].as_str().map(str::to_owned);
         token.ok_or_else(|| Failure::new("the fleet gave no invitation"))
     }
 
-    fn call_fleet(&self, method: &Method, path: &str, body: Option<&Value>) -> Result<Value, RequestError> {
-        let body = body.map(Value::to_string);
+    fn call_fleet(&self, request: Request) -> Result<Value, RequestError> {
+        let Request { method, target: path, body, .. } = request;
+        let body = Some(String::from_utf8_lossy(&body).into_owned());
         let mut last = RequestError::NoFleet { cluster: self.name.clone() };
         let mut untried = self.machines.iter().filter_map(|(_, _, fleet)| fleet.as_deref());
         let delay = if method == Method::GET { HEDGE_DELAY } else { CHANGE_TIMEOUT };
@@ -238,7 +244,7 @@ impl Kv {
                     }
                     Ok((204, ..)) => return Ok(Value::Null),
                     // 405: a fleetd of an older image.
-                    Ok((404 | 405, ..)) => return Err(RequestError::Unknown { path: path.to_owned() }),
+                    Ok((404 | 405, ..)) => return Err(RequestError::Unknown { path: path.clone() }),
                     Ok((status, _, text)) => last = RequestError::answered(url, status, &text),
                     Err(error) => last = error.into(),
                 }

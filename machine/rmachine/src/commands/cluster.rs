@@ -215,9 +215,9 @@ fn token(context: &Context, args: &Token) -> Result<ExitCode, Failure> {
     let kv = Kv::of(context, &args.name)?;
     let role = if args.manager { "manager" } else { "worker" };
     let answer = if args.rotate {
-        kv.post_to_fleet(&format!("/fleet/v1/join/tokens/{role}/rotate"))?
+        kv.post_to_fleet(&format!("/join/tokens/{role}/rotate"))?
     } else {
-        kv.fleet("/fleet/v1/join/tokens")?
+        kv.fleet("/join/tokens")?
     };
     let token = answer[role].as_str().ok_or_else(|| Failure::new("the fleet gave no token"))?;
     say!("{token}");

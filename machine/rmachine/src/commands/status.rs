@@ -99,7 +99,7 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
     // All other machines would hold a request until they have a leader.
     kv.retain(|machine| statuses.get(machine).is_some_and(|status| Some(status.leader) == leader));
     let mut problems = Vec::new();
-    let fleet = match kv.fleet("/fleet/v1/machines") {
+    let fleet = match kv.fleet("/machines") {
         Ok(fleet) => fleet,
         // Without the store there is no fleet either, and only one of the two is the cause.
         Err(_) if leader.is_none() => Value::Null,
@@ -121,7 +121,7 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
             "the kv has no leader: an election takes a few seconds, if its members reach each other".into(),
         );
     }
-    let states = if fleet.is_null() { Value::Null } else { kv.fleet("/fleet/v1/state").unwrap_or_default() };
+    let states = if fleet.is_null() { Value::Null } else { kv.fleet("/state").unwrap_or_default() };
     let units = states["states"].as_array().cloned().unwrap_or_default();
     let updates = if fleet.is_null() { Updates::default() } else { Updates::fetch(&kv) };
     let mut machines = Vec::new();

@@ -1,10 +1,13 @@
 //! What the engine of a machine says of its containers, as it happens.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
+use engine_client::{Client, Error, Event, Messages, Request};
 use machine_core::published::{Bindings, bindings_of_ingress, bindings_of_list, bindings_of_request};
-use reqwest::{Client, Response};
+use net_transport::Remote;
+use net_transport::tls::Tls;
 use serde_json::Value;
 use tokio::sync::mpsc::Sender;
 use tokio::sync::watch::Receiver;
@@ -19,10 +22,14 @@ const LIMIT: Duration = Duration::from_secs(10);
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const MAX_PAUSE: Duration = Duration::from_secs(5);
 /// A container that starts has its network before its program runs: time to open its ports.
-const EVENTS: &str =
-    r#"{"type":["container","network"],"event":["start","die","rename","connect","disconnect","update"]}"#;
+const EVENTS: &[(&str, &[&str])] = &[
+    ("type", &["container", "network"]),
+    ("event", &["start", "die", "rename", "connect", "disconnect", "update"]),
+];
 /// An event is some hundred bytes.
 const MAX_EVENT: usize = 1 << 20;
+/// An emulated machine takes long for a new connection.
+const KEPT_CONNECTIONS: usize = 4;
 
 /// Something that may have changed which ports are published.
 #[derive(Debug)]
@@ -37,53 +44,36 @@ pub(super) enum Change {
 
 /// Connections to an engine.
 #[derive(Clone, Debug)]
-pub(super) struct Engine {
-    client: Client,
-    url: String,
-}
+pub(super) struct Engine(Client);
 
 impl Engine {
     fn new(url: &str, keys: &Path) -> Result<Self, Failure> {
-        let builder = Client::builder()
-            .tls_backend_preconfigured(client_config(keys)?)
-            .http1_only()
-            .no_proxy()
-            // An emulated machine takes long for a new one.
-            .pool_idle_timeout(None)
-            .connect_timeout(LIMIT);
-        let client = builder
-            .build()
-            .map_err(|error| Failure::because("could not set up calls to the engine", &error))?;
-        Ok(Self { client, url: url.replacen("tcp://", "https://", 1) })
+        let tls = Tls::from_rustls(Arc::new(client_config(keys)?));
+        let remote =
+            Remote::at(url.replacen("tcp://", "https://", 1), Some(tls), None, KEPT_CONNECTIONS, LIMIT);
+        Ok(Self(Client::new(remote, LIMIT, usize::MAX)))
     }
 
     /// What running containers and swarm services publish.
-    pub(super) async fn published(&self) -> reqwest::Result<Bindings> {
-        let mut ports = bindings_of_list(&self.get_json("/containers/json").await?);
-        match self.get_json("/_node/ports").await {
+    pub(super) async fn published(&self) -> Result<Bindings, Error> {
+        let mut ports = bindings_of_list(&self.json(Request::get("/containers/json")).await?);
+        match self.json(Request::get("/_node/ports")).await {
             // An engine of an earlier release.
-            Err(error) if error.is_status() => {}
+            Err(Error::Status(..)) => {}
             ingress => ports.extend(bindings_of_ingress(&ingress?)),
         }
         Ok(ports)
     }
 
     /// What a container will publish that does not run yet.
-    pub(super) async fn requested(&self, id: &str) -> reqwest::Result<Bindings> {
-        let container = self.get_json(&format!("/containers/{id}/json")).await?;
+    pub(super) async fn requested(&self, id: &str) -> Result<Bindings, Error> {
+        let container = self.json(Request::inspect(id)).await?;
         let runs = container["State"]["Running"] == true;
         Ok(if runs { Bindings::new() } else { bindings_of_request(&container) })
     }
 
-    async fn get_json(&self, path: &str) -> reqwest::Result<Value> {
-        let request = self.client.get(format!("{}{path}", self.url)).timeout(LIMIT);
-        let body = request.send().await?.error_for_status()?.bytes().await?;
-        Ok(serde_json::from_slice(&body).unwrap_or_default())
-    }
-
-    async fn events(&self) -> Option<Response> {
-        let request = self.client.get(format!("{}/events?filters={EVENTS}", self.url));
-        timeout(LIMIT, request.send()).await.ok()?.ok()?.error_for_status().ok()
+    async fn json(&self, request: Request) -> Result<Value, Error> {
+        Ok(serde_json::from_slice(&self.0.call(&request).await?).unwrap_or_default())
     }
 }
 
@@ -114,35 +104,26 @@ async fn listen(url: &str, keys: &Path, changes: &Sender<Change>) -> bool {
             return false;
         }
     };
-    let Some(mut events) = engine.events().await else { return false };
+    let request = Request::get("/events").with_filters(EVENTS);
+    let Ok(body) = engine.0.stream(&request).await else { return false };
+    let mut events = Messages::new(body, MAX_EVENT);
     if changes.send(Change::Connected(engine)).await.is_err() {
         return true;
     }
-    let mut buffer = Vec::new();
-    while let Ok(Some(bytes)) = events.chunk().await {
-        buffer.extend_from_slice(&bytes);
-        while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
-            let line: Vec<u8> = buffer.drain(..=end).collect();
-            let Some(change) = serde_json::from_slice(&line).ok().as_ref().and_then(change) else { continue };
-            if changes.send(change).await.is_err() {
-                return true;
-            }
-        }
-        if buffer.len() > MAX_EVENT {
-            return true;
+    while let Ok(Some(event)) = events.next_valid().await {
+        if let Some(change) = change(&event)
+            && changes.send(change).await.is_err()
+        {
+            break;
         }
     }
     true
 }
 
-fn change(event: &Value) -> Option<Change> {
-    let actor = &event["Actor"];
-    let container = match event["Type"].as_str()? {
-        "network" => &actor["Attributes"]["container"],
-        _ => &actor["ID"],
-    };
-    let container = container.as_str()?.to_owned();
-    Some(if event["Action"] == "connect" { Change::Starting(container) } else { Change::Other(container) })
+fn change(event: &Event) -> Option<Change> {
+    let container = if event.kind == "network" { event.attribute("container")? } else { event.id() };
+    let container = container.to_owned();
+    Some(if event.action == "connect" { Change::Starting(container) } else { Change::Other(container) })
 }
 
 #[cfg(test)]
@@ -153,11 +134,12 @@ mod tests {
 
     #[test]
     fn events_name_the_container_they_are_about() {
+        let change = |event: &Value| super::change(&serde_json::from_value(event.clone()).unwrap());
         let start = json!({ "Type": "container", "Action": "start", "Actor": { "ID": "abc" } });
         assert!(matches!(change(&start), Some(Change::Other(id)) if id == "abc"));
         let network = |action: &str| json!({ "Type": "network", "Action": action, "Actor": { "ID": "n", "Attributes": { "container": "abc" } } });
         assert!(matches!(change(&network("connect")), Some(Change::Starting(id)) if id == "abc"));
         assert!(matches!(change(&network("disconnect")), Some(Change::Other(id)) if id == "abc"));
-        assert!(change(&json!({ "Type": "network", "Action": "connect" })).is_none());
+        assert!(change(&json!({ "Type": "network", "Action": "connect", "Actor": { "ID": "n" } })).is_none());
     }
 }

@@ -7,12 +7,12 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::FutureExt as _;
 use machine_types::MachineName;
+use net_transport::{Stream, dial};
+use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{ReadHalf, WriteHalf};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
 
 use super::reader::Reader;
 use crate::context::Context;
@@ -29,8 +29,8 @@ const MAX_AGE: Duration = Duration::from_secs(240);
 const CONNECT_LIMIT: Duration = Duration::from_secs(20);
 
 pub(super) struct Connection {
-    pub(super) reader: Reader<ReadHalf<TlsStream<TcpStream>>>,
-    pub(super) writer: WriteHalf<TlsStream<TcpStream>>,
+    pub(super) reader: Reader<ReadHalf<Stream>>,
+    pub(super) writer: WriteHalf<Stream>,
 }
 
 pub(super) struct Pool {
@@ -51,7 +51,7 @@ struct State {
 struct Endpoint {
     address: SocketAddr,
     name: ServerName<'static>,
-    tls: TlsConnector,
+    tls: Arc<ClientConfig>,
 }
 
 impl Pool {
@@ -143,7 +143,7 @@ impl Endpoint {
         Ok(Self {
             address: engine::socket_address(host, port)?,
             name: ServerName::try_from(host.to_owned()).map_err(|_| invalid())?,
-            tls: Arc::new(engine::client_config(&machine.place.dir)?).into(),
+            tls: Arc::new(engine::client_config(&machine.place.dir)?),
         })
     }
 
@@ -154,7 +154,7 @@ impl Endpoint {
             // A remote machine may vanish under a stream that is silent for hours.
             nix::sys::socket::setsockopt(&stream, nix::sys::socket::sockopt::KeepAlive, &true)?;
             nix::sys::socket::setsockopt(&stream, nix::sys::socket::sockopt::TcpKeepIdle, &60)?;
-            self.tls.connect(self.name.clone(), stream).await
+            dial::tls(stream, Arc::clone(&self.tls), self.name.clone()).await
         };
         let (reader, writer) = tokio::io::split(timeout(CONNECT_LIMIT, connect).await??);
         Ok(Connection { reader: Reader::new(reader), writer })

@@ -177,6 +177,7 @@ async fn read(
             pending.drain(..complete);
         })
         .await
+        .map_err(CliError::from)
 }
 
 /// An entry's time and its line.

@@ -81,7 +81,7 @@ fn drain(context: &Context, cluster: &MachineName, name: &MachineName) -> Result
     let kv = Kv::of(context, cluster)?;
     kv.drain_machine(id)?;
     eventually(context, MOVE_LIMIT, || {
-        let units = kv.fleet("/fleet/v1/units")?;
+        let units = kv.fleet("/units")?;
         let here = id.simple().to_string();
         let left = units["units"].as_array().into_iter().flatten().filter(|unit| unit["machineID"] == *here);
         let names: Vec<&str> = left.filter_map(|unit| unit["name"].as_str()).collect();

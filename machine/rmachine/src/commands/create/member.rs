@@ -159,7 +159,7 @@ pub(crate) fn wait_for_fleet(
     let own: Vec<(&MachineName, String)> =
         own.filter_map(|(name, member)| Some((name, member.machine?.simple().to_string()))).collect();
     let seen = eventually(context, JOIN_TIMEOUT, || {
-        let machines = Kv::of(context, cluster)?.fleet("/fleet/v1/machines")?;
+        let machines = Kv::of(context, cluster)?.fleet("/machines")?;
         let machines = machines["machines"].as_array().map(Vec::as_slice).unwrap_or_default();
         let is_seen = |id: &String| machines.iter().any(|machine| machine["id"] == *id);
         match own.iter().find(|(_, id)| !is_seen(id)) {

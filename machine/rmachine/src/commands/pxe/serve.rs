@@ -188,7 +188,7 @@ pub(super) fn report_progress(context: &Context, name: &MachineName, stop: &Atom
 }
 
 fn note_joined(context: &Context, name: &MachineName, path: &Path) {
-    let Ok(machines) = Kv::of(context, name).and_then(|kv| kv.fleet("/fleet/v1/machines")) else { return };
+    let Ok(machines) = Kv::of(context, name).and_then(|kv| kv.fleet("/machines")) else { return };
     let ids: Vec<&str> =
         machines["machines"].as_array().into_iter().flatten().filter_map(|it| it["id"].as_str()).collect();
     let noted = Inventory::update(path, |inventory| {

@@ -100,7 +100,7 @@ pub(super) fn run(context: &Context, cluster: &MachineName, words: &Words<'_>) -
     let name = match members.find(|(name, member)| is_meant(name, member)) {
         Some((name, _)) => Some(name),
         None => {
-            let states = Kv::of(context, cluster)?.fleet("/fleet/v1/state")?;
+            let states = Kv::of(context, cluster)?.fleet("/state")?;
             machine_of(&states, target).and_then(|id| {
                 let mut members = kept.members.iter();
                 members.find(|(_, member)| id_of(member).as_ref() == Some(&id)).map(|(name, _)| name)

@@ -1,0 +1,151 @@
+//! Calls to one engine, with a deadline and a limit on the size of responses.
+
+use std::io::{self, Read, Write};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::StatusCode;
+use hyper::body::Incoming;
+use net_transport::body::{self, BodyError};
+use net_transport::{Remote, Stream};
+use serde::de::DeserializeOwned;
+use tokio::net::UnixStream;
+use tokio::time::timeout;
+
+use crate::{Messages, Request, error_message};
+
+/// Why a call failed. Except after `Target` and `Status`, it may or may not have had its effect.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The path or the query is too long, or the version is not valid.
+    #[error(transparent)]
+    Target(#[from] http::uri::InvalidUri),
+    #[error(transparent)]
+    Connection(#[from] io::Error),
+    #[error(transparent)]
+    Timeout(#[from] tokio::time::error::Elapsed),
+    #[error(transparent)]
+    Body(#[from] BodyError),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    /// A status of 400 or above, with the engine's message.
+    #[error("{1}")]
+    Status(StatusCode, String),
+}
+
+/// One engine. Clones share their connections.
+#[derive(Clone, Debug)]
+pub struct Client {
+    remote: Arc<Remote>,
+    timeout: Duration,
+    limit: usize,
+}
+
+impl Client {
+    /// `timeout` is for each call; `limit` is the most bytes of a response, or of one message of a stream.
+    pub fn new(remote: Remote, timeout: Duration, limit: usize) -> Self {
+        Self { remote: Arc::new(remote), timeout, limit }
+    }
+
+    /// The engine of this machine. Each call has a connection of its own, and a response may have any size.
+    pub fn local(socket: &Path, timeout: Duration) -> Self {
+        let socket: Arc<Path> = socket.into();
+        let remote = Remote::new(0, move || {
+            let socket = Arc::clone(&socket);
+            Box::pin(async move { Ok(Box::new(UnixStream::connect(socket).await?) as Stream) })
+        });
+        Self::new(remote, timeout, usize::MAX)
+    }
+
+    /// The same engine with another deadline.
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { timeout, ..self.clone() }
+    }
+
+    /// The whole body of the response.
+    pub async fn call(&self, request: &Request) -> Result<Bytes, Error> {
+        let call = async { Ok(body::read(self.open(request).await?, self.limit).await?) };
+        timeout(self.timeout, call).await?
+    }
+
+    /// The same, decoded.
+    pub async fn json<T: DeserializeOwned>(&self, request: &Request) -> Result<T, Error> {
+        Ok(serde_json::from_slice(&self.call(request).await?)?)
+    }
+
+    /// A body that may never end. The deadline is for its beginning.
+    pub async fn stream(&self, request: &Request) -> Result<Incoming, Error> {
+        timeout(self.timeout, self.open(request)).await?
+    }
+
+    /// The same, by messages.
+    pub async fn messages(&self, request: &Request) -> Result<Messages, Error> {
+        Ok(Messages::new(self.stream(request).await?, self.limit))
+    }
+
+    async fn open(&self, request: &Request) -> Result<Incoming, Error> {
+        let (head, content) = self.remote.send(request.encode()?).await?.into_parts();
+        if head.status < StatusCode::BAD_REQUEST {
+            return Ok(content);
+        }
+        let text = body::read(content, self.limit).await?;
+        let message = error_message(&text).unwrap_or_else(|| String::from_utf8_lossy(&text).into_owned());
+        Err(Error::Status(head.status, message))
+    }
+}
+
+/// One `GET` of an encoded target, on a stream whose deadline the caller has set. Any status but 200 is an error.
+pub fn blocking_get(stream: impl Read + Write, host: &str, target: &str, limit: u64) -> io::Result<Vec<u8>> {
+    let response = blocking_http::Request::new("GET", host, target).send(stream, &[])?;
+    match response.status {
+        200 => response.into_bytes(limit),
+        status => Err(io::Error::other(format!("it answers {status}"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::*;
+    use crate::Event;
+
+    /// An engine that gives one response to everything.
+    fn engine(status: u16, body: &'static str) -> Client {
+        let remote = Remote::new(0, move || {
+            let (ours, mut theirs) = tokio::io::duplex(4096);
+            tokio::spawn(async move {
+                theirs.read_u8().await?;
+                let response = format!("HTTP/1.1 {status} X\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+                theirs.write_all(response.as_bytes()).await?;
+                theirs.read_to_end(&mut Vec::new()).await
+            });
+            Box::pin(async move { Ok(Box::new(ours) as Stream) })
+        });
+        Client::new(remote, Duration::from_secs(60), 1000)
+    }
+
+    #[tokio::test]
+    async fn an_error_has_the_engines_message_and_not_modified_is_no_error() {
+        let request = Request::post("/containers/a/start");
+        for (body, expected) in [(r#"{"message":"no such"}"#, "no such"), ("plain text", "plain text")] {
+            let error = engine(404, body).call(&request).await.unwrap_err();
+            assert!(matches!(error, Error::Status(StatusCode::NOT_FOUND, message) if message == expected));
+        }
+        assert!(engine(304, "").call(&request).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_line_that_is_no_event_is_an_error_or_skipped() {
+        let lines =
+            "x\nx\n{\"Type\":\"a\",\"Action\":\"b\",\"Actor\":{\"ID\":\"c\",\"Attributes\":null}}\r\n";
+        let mut events = engine(200, lines).messages(&Request::get("/events")).await.unwrap();
+        assert!(matches!(events.next::<Event>().await, Err(Error::Json(_))));
+        let event: Event = events.next_valid().await.unwrap().unwrap();
+        assert_eq!((event.id(), event.attribute("name")), ("c", None));
+        assert!(events.next::<Event>().await.unwrap().is_none());
+    }
+}

@@ -1,0 +1,66 @@
+//! A request to fleetd, and how it is encoded.
+
+use std::io;
+
+use bytes::Bytes;
+use http::{Method, header};
+
+pub(crate) const BASE: &str = fleet_api::BASE_PATHS[0];
+
+/// A request that can be sent again, or to several members.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Request {
+    pub method: Method,
+    /// The whole path and the query, encoded.
+    pub target: String,
+    /// JSON, or empty.
+    pub body: Bytes,
+}
+
+impl Request {
+    /// `path` is below the API's prefix, as `/units?nextPageToken=…`.
+    pub fn new(method: Method, path: &str) -> Self {
+        Self::verbatim(method, &format!("{BASE}{path}"))
+    }
+
+    /// For any route of fleetd's port: `target` gets no prefix.
+    pub fn verbatim(method: Method, target: &str) -> Self {
+        Self { method, target: target.to_owned(), body: Bytes::new() }
+    }
+
+    pub fn get(path: &str) -> Self {
+        Self::new(Method::GET, path)
+    }
+
+    pub fn with_body(self, json: impl Into<Bytes>) -> Self {
+        Self { body: json.into(), ..self }
+    }
+
+    /// What is wrong with a machine; by default with the one that is called.
+    pub fn health(machine: Option<&str>) -> Self {
+        Self::get(&machine.map_or_else(|| "/health".to_owned(), |id| format!("/health?machineID={id}")))
+    }
+
+    /// Starts or ends the draining of a machine.
+    pub fn drain(machine: &str, draining: bool) -> Self {
+        Self::new(if draining { Method::PUT } else { Method::DELETE }, &format!("/drain/{machine}"))
+    }
+
+    /// Removes a machine from the cluster.
+    pub fn remove_machine(machine: &str, force: bool) -> Self {
+        Self::new(Method::DELETE, &format!("/machines/{machine}{}", if force { "?force=true" } else { "" }))
+    }
+
+    /// The request as it is sent. It accepts trailers, which carry the exit code after a journal.
+    pub fn encode(self) -> io::Result<http::Request<Bytes>> {
+        http::Request::builder()
+            .method(self.method)
+            .uri(self.target)
+            .header(header::HOST, "fleetd")
+            .header(header::CONTENT_TYPE, "application/json")
+            .header(header::TE, "trailers")
+            .body(self.body)
+            .map_err(io::Error::other)
+    }
+}

@@ -1,0 +1,79 @@
+//! One HTTP server: how to connect to it, and the connections that are kept.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Method, Request, Response};
+use hyper::body::Incoming;
+use net_tls::Tls;
+
+use crate::body::full;
+use crate::client::{Connection, Pool};
+use crate::dial::{Dialer, Dialing, HTTP1, Target};
+
+/// An HTTP server. It is not contacted before the first request.
+pub struct Remote {
+    dial: Box<dyn Fn() -> Dialing + Send + Sync>,
+    pool: Pool,
+}
+
+impl Remote {
+    /// A server that `dial` connects to. At most `kept` connections stay open.
+    pub fn new(kept: usize, dial: impl Fn() -> Dialing + Send + Sync + 'static) -> Self {
+        Self { dial: Box::new(dial), pool: Pool::new(kept) }
+    }
+
+    /// The server at an endpoint as [`Target::parse`] reads it. If that is invalid, every request fails.
+    #[must_use]
+    pub fn at(
+        endpoint: String,
+        tls: Option<Tls>,
+        dialer: Option<Dialer>,
+        kept: usize,
+        connect_timeout: Duration,
+    ) -> Self {
+        Self::new(kept, move || {
+            let target = Target::parse(&endpoint, tls.as_ref(), dialer.as_ref()).map_err(io::Error::other);
+            Box::pin(async move { target?.open(HTTP1, connect_timeout).await })
+        })
+    }
+
+    /// Returns when the response begins; the caller sets the deadline. The server may have closed a kept connection just
+    /// now, so only a `GET` uses one, and is sent again on a new connection if that fails.
+    ///
+    /// # Errors
+    /// When no connection can be opened, or it breaks.
+    pub async fn send(&self, request: Request<Bytes>) -> io::Result<Response<Incoming>> {
+        if request.method() == Method::GET
+            && let Some(connection) = self.pool.take()
+            && let Ok(response) = self.send_on(connection, request.clone()).await
+        {
+            return Ok(response);
+        }
+        let stream = (self.dial)().await?;
+        let connection = Connection::open(stream).await.map_err(io::Error::other)?;
+        self.send_on(connection, request).await.map_err(io::Error::other)
+    }
+
+    /// Drops the kept connections, which lead nowhere after the server lost power.
+    pub fn disconnect(&self) {
+        self.pool.clear();
+    }
+
+    async fn send_on(
+        &self,
+        mut connection: Connection,
+        request: Request<Bytes>,
+    ) -> hyper::Result<Response<Incoming>> {
+        let response = connection.send(request.map(full)).await?;
+        self.pool.put(connection);
+        Ok(response)
+    }
+}
+
+impl std::fmt::Debug for Remote {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Remote")
+    }
+}
