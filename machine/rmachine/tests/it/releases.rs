@@ -29,6 +29,19 @@ fn a_disk_image_has_its_arguments_and_replaces_no_file_unasked() {
 }
 
 #[test]
+fn an_image_for_another_architecture_is_refused() {
+    let (here, path) = with_image("host.raw");
+    let release = boot_disk::testing::release(&here.store().join("arm"), "2.0.0").unwrap();
+    let mut manifest = release.manifest().clone();
+    manifest.set_arch(hostos_api::Arch::Arm64);
+    fs::write(release.dir().join("manifest.json"), serde_json::to_vec(&manifest).unwrap()).unwrap();
+    let refused = here.run(&["image", "disk", &path, "--image", &release.dir().to_string_lossy()]);
+    let message = "image 2.0.0 is built for arm64 and cannot run on an amd64 machine";
+    assert!(refused.code == 1 && refused.err.contains(message), "{}", refused.err);
+    assert!(!fs::exists(&path).unwrap());
+}
+
+#[test]
 fn a_channel_is_signed_by_either_key_of_the_store() {
     let (here, www) = with_image("www");
     let keys = PublicKey::parse_all(&here.ok(&["image", "keys"])).unwrap();
