@@ -17,6 +17,7 @@ pub mod logs;
 mod network;
 mod presence;
 mod reports;
+mod reserved;
 mod task;
 
 use std::net::IpAddr;
@@ -29,7 +30,7 @@ use bytes::Bytes;
 use engine_client::Request;
 use http::Method;
 use swarm_store::{Assignments, MachineStore};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
 
 use engine::Engine;
@@ -70,6 +71,8 @@ struct Agent {
     engine: Engine,
     /// Set while the stream of its events is broken.
     engine_down: watch::Sender<bool>,
+    /// A container that the cluster endpoint placed may have changed.
+    placed_changed: Notify,
     store: MachineStore,
     /// `None` until the store has answered.
     assignments: watch::Sender<Option<Assignments>>,
@@ -84,6 +87,7 @@ pub async fn run(config: Config, client: kv_client::Client) {
     let agent = Arc::new(Agent {
         engine: Engine::new(&config.engine_socket),
         engine_down: watch::Sender::default(),
+        placed_changed: Notify::new(),
         store: MachineStore::new(client.clone(), &config.machine),
         assignments: watch::Sender::default(),
         networks: watch::Sender::default(),

@@ -1,7 +1,8 @@
 //! Describes the node to the cluster, on the lease that makes it count as ready.
 //!
 //! The lease does not depend on the engine: containers run on without it and must not be replaced. What `docker info`
-//! reports as wrong with the node is published beside the description, for `docker node inspect`.
+//! reports as wrong with the node is published beside the description, for `docker node inspect`, and so is what
+//! plain containers reserve, for the schedulers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,12 +12,13 @@ use kv_client::{Client, Txn, op};
 use serde::Deserialize;
 use swarm_api::agent::Presence;
 use swarm_api::{EngineDescription, NodeDescription, Platform, Plugin, Resources};
+use swarm_core::placement::Reservation;
 use swarm_store::{encode, keys};
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::network::encryption::has_wireguard;
-use crate::{Agent, RETRY, retry};
+use crate::{Agent, RETRY, reserved, retry};
 
 const LEASE: Duration = Duration::from_secs(5);
 /// How often the description is read again: labels and the host name can change.
@@ -51,10 +53,20 @@ struct SwarmInfo {
 
 /// Never returns.
 pub(crate) async fn keep(agent: &Agent, client: &Client) {
+    // Counting first keeps a restart of the agent from freeing reservations for a moment.
+    let (previous, counted) = tokio::join!(
+        retry(|| stored(&agent.config.machine, client)),
+        timeout(RETRY, reserved::count(&agent.engine)),
+    );
+    let (total, totals) = watch::channel(counted.ok().and_then(Result::ok).unwrap_or_default());
     // What the previous agent announced serves until the engine answers.
-    let (latest, changes) = watch::channel(retry(|| stored(&agent.config.machine, client)).await);
+    let (latest, changes) = watch::channel(previous);
     let problem = watch::Sender::default();
-    tokio::join!(describe(agent, latest, &problem), announce(agent, client, changes, problem.subscribe()));
+    tokio::join!(
+        describe(agent, latest, &problem),
+        reserved::follow(agent, total),
+        announce(agent, client, changes, problem.subscribe(), totals)
+    );
 }
 
 pub(crate) async fn stored(machine: &str, client: &Client) -> kv_client::Result<Option<Presence>> {
@@ -86,6 +98,7 @@ async fn announce(
     client: &Client,
     mut changes: watch::Receiver<Option<Presence>>,
     mut problems: watch::Receiver<String>,
+    mut totals: watch::Receiver<Reservation>,
 ) {
     let (mut engine, mut resumed) = (agent.engine_down.subscribe(), client.resumed());
     loop {
@@ -94,8 +107,9 @@ async fn announce(
             let engine_down = *engine.borrow_and_update();
             let presence = changes.borrow_and_update().clone().map(|it| Presence { engine_down, ..it });
             let problem = problems.borrow_and_update().clone();
+            let total = *totals.borrow_and_update();
             if let Some(presence) = presence
-                && let Err(error) = publish(agent, client, &presence, problem, lease.id()).await
+                && let Err(error) = publish(agent, client, &presence, problem, total, lease.id()).await
             {
                 tracing::debug!(%error, "could not announce the node");
                 sleep(RETRY).await;
@@ -106,6 +120,7 @@ async fn announce(
                 _ = changes.changed() => {}
                 _ = engine.changed() => {}
                 _ = problems.changed() => {}
+                _ = totals.changed() => {}
                 // The store may have been restored.
                 _ = resumed.changed() => {}
             }
@@ -118,14 +133,21 @@ async fn publish(
     client: &Client,
     presence: &Presence,
     problem: String,
+    total: Reservation,
     lease: i64,
 ) -> kv_client::Result<()> {
     let machine = &agent.config.machine;
     let key = format!("{}problem", keys::written_by(machine));
     let problem =
         if problem.is_empty() { op::delete(key) } else { op::put_leased(key, encode(&problem), lease) };
+    let key = keys::containers(machine);
+    let containers = if total == Reservation::default() {
+        op::delete(key)
+    } else {
+        op::put_leased(key, encode(&total), lease)
+    };
     let presence = op::put_leased(keys::presence(machine), encode(presence), lease);
-    client.txn(Txn::new().then([presence, problem])).await.map(drop)
+    client.txn(Txn::new().then([presence, problem, containers])).await.map(drop)
 }
 
 impl Info {

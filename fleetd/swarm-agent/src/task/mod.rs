@@ -10,12 +10,16 @@ use std::sync::Arc;
 use engine_client::{Event, Request};
 use engine_node_api::TASK_LABEL;
 use swarm_api::TaskStatus;
+use swarm_core::placement::plain::PLACED_LABEL;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::engine::Result;
 use crate::{Agent, RETRY, retry};
 use runner::{Input, Runner};
+
+/// The events that change a task or a container's reservation. Filters cannot select one label or another.
+const ACTIONS: &[&str] = &["create", "start", "update", "health_status", "die", "destroy"];
 
 struct Supervisor<'a> {
     agent: &'a Arc<Agent>,
@@ -49,12 +53,13 @@ impl Supervisor<'_> {
     async fn follow_engine(&mut self) -> Result<()> {
         let engine = &self.agent.engine;
         let mut assignments = self.agent.assignments.subscribe();
-        let request = Request::get("/events").with_filters(&[("label", &[TASK_LABEL])]);
+        let request = Request::get("/events").with_filters(&[("type", &["container"]), ("event", ACTIONS)]);
         let mut events = engine.client.messages(&request).await?;
         let containers = engine.task_containers(None).await?;
         self.set_engine_down(false);
         self.distribute(containers.into_keys().collect());
         // Events were missed.
+        self.agent.placed_changed.notify_one();
         self.inputs.values().for_each(|input| input.send_modify(|_| {}));
         loop {
             tokio::select! {
@@ -94,6 +99,9 @@ impl Supervisor<'_> {
     }
 
     fn wake(&self, event: &Event) {
+        if event.attribute(PLACED_LABEL).is_some() && !event.action.starts_with("health_status") {
+            self.agent.placed_changed.notify_one();
+        }
         let Some(input) = event.attribute(TASK_LABEL).and_then(|task| self.inputs.get(task)) else { return };
         match event.action.split(':').next() {
             Some("die") => input.send_modify(|input| {

@@ -1,5 +1,6 @@
 //! One Docker endpoint for all machines: on a swarm's managers, and by `swarm manage`.
 
+mod capacity;
 mod everyday;
 mod failures;
 mod manage;
