@@ -7,7 +7,7 @@ use crate::usage::FIGURES;
 
 /// In the order of `Usage::figures`.
 const METRICS: [(&str, &str); FIGURES] = [
-    ("cpu_seconds_total", "Processor time used."),
+    ("cpu_seconds_total", "CPU time used."),
     ("memory_bytes", "Memory in use."),
     ("disk_bytes", "Space used on the data filesystem."),
     ("disk_io_bytes_total", "Bytes read from and written to disks."),

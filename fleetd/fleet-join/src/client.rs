@@ -76,7 +76,7 @@ impl std::fmt::Debug for Joined {
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     /// The member is another cluster's, or the connection is intercepted.
-    #[error("{member} is not of the cluster that the token invites to: its authority's digest differs")]
+    #[error("{member} is not of the cluster that the token invites to: its CA's digest differs")]
     WrongAuthority {
         /// Who answered.
         member: String,

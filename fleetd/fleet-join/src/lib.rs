@@ -45,22 +45,22 @@ pub use wire::{
 #[derive(Debug, thiserror::Error)]
 pub enum PkiError {
     /// A key could not be made.
-    #[error("could not make a key")]
+    #[error("could not create a key")]
     MakeKey(#[source] rcgen::Error),
     /// A key that is none.
-    #[error("the authority's key is unreadable")]
+    #[error("the CA's key is unreadable")]
     ReadKey(#[source] rcgen::Error),
     /// A certificate that is none.
     #[error("the certificate is unreadable: {0}")]
     ReadCertificate(String),
     /// The key is of another certificate.
-    #[error("the authority's key does not belong to its certificate")]
+    #[error("the CA's key does not belong to its certificate")]
     KeyOfAnother,
     /// A signing request that is none, or whose sender does not hold the key.
     #[error("the signing request is not valid")]
     Request(#[source] rcgen::Error),
     /// A name cannot stand in a certificate.
-    #[error("`{}` cannot stand in a certificate: it is neither an address nor a host name", .0.escape_debug())]
+    #[error("`{}` cannot be used in a certificate: it is neither an address nor a host name", .0.escape_debug())]
     Name(String),
     /// A serial number that is none.
     #[error("`{0}` is not a valid serial number in hexadecimal digits")]

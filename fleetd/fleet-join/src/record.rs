@@ -41,7 +41,7 @@ pub enum TokenRefusal {
     #[error("the join token invites another machine")]
     OtherMachine,
     /// It is another cluster's.
-    #[error("the join token is of another cluster: its digest is not this authority's")]
+    #[error("the join token is of another cluster: its digest is not this CA's")]
     OtherCluster,
 }
 

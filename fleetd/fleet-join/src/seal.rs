@@ -11,7 +11,7 @@ const PURPOSE: &[u8] = b"fleet join token";
 
 /// Why a sealed secret stays closed.
 #[derive(Debug, thiserror::Error)]
-#[error("the stored token was sealed under another authority's key; rotate it")]
+#[error("the stored token was sealed under another CA's key; rotate it")]
 pub struct SealError;
 
 fn key(authority: &Authority) -> LessSafeKey {

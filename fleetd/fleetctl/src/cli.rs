@@ -31,7 +31,7 @@ pub(crate) struct Global {
     #[arg(long, env = "FLEETCTL_CERT_FILE", value_name = "FILE", global = true, hide_env = true)]
     #[arg(value_hint = ValueHint::FilePath)]
     pub(crate) cert_file: Option<String>,
-    /// Authority of fleetd's certificate
+    /// CA of fleetd's certificate
     #[arg(long, env = "FLEETCTL_CA_FILE", value_name = "FILE", global = true, hide_env = true)]
     #[arg(value_hint = ValueHint::FilePath)]
     pub(crate) ca_file: Option<String>,
@@ -42,7 +42,7 @@ pub(crate) struct Global {
     #[arg(long, env = "FLEETCTL_SSH_USERNAME", default_value = "core", value_name = "USER")]
     #[arg(global = true, hide_env = true)]
     pub(crate) ssh_username: String,
-    /// Limit of a connection
+    /// Connection timeout
     #[arg(long, env = "FLEETCTL_SSH_TIMEOUT", default_value = "10", value_name = "SECONDS")]
     #[arg(global = true, hide_env = true)]
     pub(crate) ssh_timeout: f64,
@@ -54,7 +54,7 @@ pub(crate) struct Global {
     #[arg(long, env = "FLEETCTL_KNOWN_HOSTS_FILE", value_name = "FILE", global = true, hide_env = true)]
     #[arg(value_hint = ValueHint::FilePath)]
     pub(crate) known_hosts_file: Option<String>,
-    /// Limit of an answer
+    /// Request timeout
     #[arg(long, env = "FLEETCTL_REQUEST_TIMEOUT", default_value = "3", value_name = "SECONDS")]
     #[arg(global = true, hide_env = true)]
     pub(crate) request_timeout: f64,
@@ -100,17 +100,17 @@ pub(crate) enum Action {
     Cat(OneUnit),
     /// Remove units from the cluster, stopping them
     Destroy(Units),
-    /// Move all units off a machine and give it none
+    /// Move all units off a machine and keep new ones away
     Drain(OneMachine),
-    /// Let a machine have units again
+    /// Allow units on a machine again
     Undrain(OneMachine),
-    /// Show what happens in the cluster
+    /// Print the cluster's events
     Events(EventsArgs),
     /// Connect standard input and output to a unix socket
     FdForward(Socket),
-    /// Begin a cluster on this machine, with its authority
+    /// Create a cluster and its CA on this machine
     Init(InitArgs),
-    /// Make this machine a member of a cluster
+    /// Join this machine to a cluster
     Join(JoinArgs),
     /// Print the journal of a unit, wherever it runs
     Journal(JournalArgs),
@@ -124,9 +124,9 @@ pub(crate) enum Action {
     ListUnitFiles(ListArgs),
     /// List the state of units on their machines
     ListUnits(ListArgs),
-    /// Give units to machines without starting them
+    /// Schedule units without starting them
     Load(SubmittingUnits),
-    /// Take a lost machine out of the cluster
+    /// Remove a lost machine from the cluster
     Remove(RemoveArgs),
     /// Stop and start units, one at a time
     Restart(Units),
@@ -134,7 +134,7 @@ pub(crate) enum Action {
     Scale(ScaleArgs),
     /// Open a shell or run a command on a machine
     Ssh(SshArgs),
-    /// Start units, submitting them first if need be
+    /// Start units, submitting them first if necessary
     Start(SubmittingUnits),
     /// Print the status of units from their machines
     Status(StatusArgs),
@@ -142,17 +142,17 @@ pub(crate) enum Action {
     Stop(Units),
     /// Store units in the cluster without running them
     Submit(SubmittingUnits),
-    /// Print the token that lets machines in
+    /// Print a join token
     Token(TokenArgs),
-    /// Take units off their machines; they stay in the cluster
+    /// Unschedule units; they stay in the cluster
     Unload(Units),
-    /// Give instances their template's new text, one after another
+    /// Update a template's instances, one at a time
     Update(UpdateArgs),
     /// Check unit files without submitting them
     Verify(Files),
     /// Print the version
     Version,
-    /// Say how a unit is, and why it is where it is, or nowhere
+    /// Explain a unit's state and placement
     Why(OneUnit),
 }
 
@@ -183,13 +183,13 @@ pub(crate) struct Files {
 
 #[derive(Args, Clone, Copy)]
 pub(crate) struct Blocking {
-    /// Do not wait until it is so
+    /// Do not wait for the result
     #[arg(long)]
     pub(crate) no_block: bool,
-    /// Poll this often before giving up; 0 is without end
+    /// Poll this often before giving up; 0 is unlimited
     #[arg(long, default_value = "0", value_name = "N")]
     pub(crate) block_attempts: u32,
-    /// Give up waiting after this many seconds; 0 is without end
+    /// Give up waiting after this many seconds; 0 is unlimited
     #[arg(long, default_value = "0", value_name = "SECONDS")]
     pub(crate) wait: u64,
 }
@@ -207,7 +207,7 @@ pub(crate) struct SubmittingUnits {
     /// Unit files, or names of units
     #[arg(value_hint = ValueHint::FilePath)]
     pub(crate) units: Vec<String>,
-    /// Put another content in place of what was submitted
+    /// Replace a submitted unit whose file has changed
     #[arg(long)]
     pub(crate) replace: bool,
     /// Kept for old scripts: nothing is signed
@@ -222,7 +222,7 @@ pub(crate) struct ListArgs {
     /// Do not shorten ids
     #[arg(short = 'l', long)]
     pub(crate) full: bool,
-    /// Do not print the line of headings
+    /// Do not print the header
     #[arg(long)]
     pub(crate) no_legend: bool,
     /// Columns, separated by commas
@@ -240,10 +240,10 @@ pub(crate) struct JournalArgs {
     /// How many lines
     #[arg(long, default_value = "10", value_name = "N")]
     pub(crate) lines: u32,
-    /// Go on as the unit goes on
+    /// Follow the journal
     #[arg(short = 'f', long)]
     pub(crate) follow: bool,
-    /// Form of the lines, as journalctl knows them
+    /// Output format, as for journalctl
     #[arg(long, default_value = "short", value_name = "FORM")]
     pub(crate) output: String,
     /// Machine, for units that run on several
@@ -272,7 +272,7 @@ pub(crate) struct StatusArgs {
 
 #[derive(Args)]
 pub(crate) struct EventsArgs {
-    /// Go on until interrupted
+    /// Follow events until interrupted
     #[arg(short = 'f', long)]
     pub(crate) follow: bool,
 }
@@ -290,7 +290,7 @@ pub(crate) struct UpdateArgs {
     /// File of the template, `web@.service`, or its name
     #[arg(value_hint = ValueHint::FilePath)]
     pub(crate) unit: String,
-    /// Go back to the text before the last change
+    /// Roll back to the previous version of the template
     #[arg(long)]
     pub(crate) rollback: bool,
     /// Stop when an instance does not run after this many seconds
@@ -303,10 +303,10 @@ pub(crate) struct SshArgs {
     /// A machine (name, address or id) or a unit, then a command
     #[arg(trailing_var_arg = true)]
     pub(crate) target: Vec<String>,
-    /// Take the target for a machine
+    /// Treat the target as a machine
     #[arg(long, value_name = "MACHINE")]
     pub(crate) machine: Option<String>,
-    /// Take the target for a unit
+    /// Treat the target as a unit
     #[arg(long, value_name = "NAME")]
     pub(crate) unit: Option<String>,
     /// Forward the ssh agent
@@ -341,7 +341,7 @@ pub(crate) struct JoinArgs {
     /// The token, from `fleetctl token` on a manager
     #[arg(long, env = "FLEETCTL_JOIN_TOKEN", hide_env_values = true)]
     pub(crate) token: String,
-    /// Members to ask, in this order
+    /// Members to contact, in this order
     #[arg(required = true, value_name = "HOST:PORT")]
     pub(crate) members: Vec<String>,
     /// Where to keep the certificates
@@ -356,7 +356,7 @@ pub(crate) struct JoinArgs {
     /// Give up after this many seconds
     #[arg(long, default_value = "30", value_name = "SECONDS")]
     pub(crate) timeout: u64,
-    /// Go on asking until then when no member answers
+    /// Retry until the timeout when no member answers
     #[arg(long)]
     pub(crate) keep_asking: bool,
 }
@@ -385,10 +385,10 @@ pub(crate) struct RemoveArgs {
 
 #[derive(Args)]
 pub(crate) struct TokenArgs {
-    /// Whom it lets in: worker or manager
+    /// Role that it grants: worker or manager
     #[arg(default_value = "worker")]
     pub(crate) role: String,
-    /// Make a new one; the old one is no longer valid
+    /// Create a new token; the old one becomes invalid
     #[arg(long)]
     pub(crate) rotate: bool,
     /// How long the new one is valid, for example 24h; for ever by default

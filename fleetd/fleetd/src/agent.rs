@@ -72,7 +72,7 @@ impl<M: UnitManager> Agent<M> {
             if let Err(error) = self.session(&mut interruption).await {
                 let error = &error as &dyn std::error::Error;
                 self.note(&mut interruption, error);
-                tracing::warn!(machine = %self.machine, error, "agent lost sight of the store; units go on");
+                tracing::warn!(machine = %self.machine, error, "agent lost its connection to the store; units keep running");
             }
             self.stop_if_removed().await;
             tokio::time::sleep(PAUSE).await;

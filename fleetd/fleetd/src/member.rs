@@ -64,7 +64,7 @@ async fn hold(
         }
         tokio::select! {
             error = lease.lost() => {
-                tracing::warn!(machine = %id, %error, "machine lost its lease; its units go on");
+                tracing::warn!(machine = %id, %error, "machine lost its lease; its units keep running");
                 return PAUSE;
             }
             changed = record.changed() => if changed.is_err() { return PAUSE },

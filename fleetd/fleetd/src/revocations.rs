@@ -70,7 +70,7 @@ async fn authorities(api: &Api) -> Result<Vec<Arc<Authority>>> {
     {
         return Ok(authorities.into_iter().map(Arc::new).collect());
     }
-    Ok(vec![api.signer().into_authority().context("this machine no longer holds the authority's key")?])
+    Ok(vec![api.signer().into_authority().context("this machine no longer holds the CA's key")?])
 }
 
 /// The revoked certificates that have not expired, and a number that grows with the list.

@@ -75,7 +75,7 @@ pub enum CurlError {
     },
     /// A certificate that is not accepted.
     #[error(
-        "SSL certificate problem: {0}\nadd its authority with --cacert or below /etc/ssl/certs, or skip verification with --insecure"
+        "SSL certificate problem: {0}\nadd its CA with --cacert or below /etc/ssl/certs, or skip verification with --insecure"
     )]
     Untrusted(String),
     /// The file of authorities.

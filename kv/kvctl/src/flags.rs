@@ -45,7 +45,7 @@ pub(crate) struct Args {
     /// Print bytes as hex
     #[arg(long, global = true, env = "ETCDCTL_HEX", hide_env = true)]
     pub(crate) hex: bool,
-    /// Limit of a connection
+    /// Connection timeout
     #[arg(long, global = true, env = "ETCDCTL_DIAL_TIMEOUT", hide_env = true, value_name = "TIME")]
     #[arg(default_value = "2s", value_parser = go_duration::parse)]
     dial_timeout: Duration,

@@ -43,7 +43,7 @@ pub enum TlsError {
     Pem { path: PathBuf, what: &'static str },
     #[error(transparent)]
     Identity(#[from] kv_client::ConfigError),
-    #[error("could not make a self-signed certificate in `{}`: {reason}", .dir.display())]
+    #[error("could not create a self-signed certificate in `{}`: {reason}", .dir.display())]
     SelfSigned { dir: PathBuf, reason: String },
     #[error(
         "https is listened on, but no certificate is given: give --cert-file and --key-file, or --auto-tls"

@@ -32,7 +32,7 @@ impl std::fmt::Debug for Pair {
 #[derive(Debug, thiserror::Error)]
 pub enum PkiError {
     /// A key could not be made.
-    #[error("could not make a key")]
+    #[error("could not create a key")]
     MakeKey(#[source] rcgen::Error),
     /// A stored key is none.
     #[error("the stored key is unreadable")]
@@ -41,7 +41,7 @@ pub enum PkiError {
     #[error("the stored certificate is unreadable: {0}")]
     ReadCertificate(String),
     /// A name cannot stand in a certificate.
-    #[error("`{name}` cannot stand in a certificate")]
+    #[error("`{name}` cannot be used in a certificate")]
     Name {
         /// Which.
         name: String,

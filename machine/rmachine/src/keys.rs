@@ -226,5 +226,5 @@ fn organization() -> String {
 }
 
 pub(crate) fn pki(error: &machine_pki::PkiError) -> Failure {
-    Failure::because("could not make a certificate", error)
+    Failure::because("could not create a certificate", error)
 }

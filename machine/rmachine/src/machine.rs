@@ -151,7 +151,7 @@ pub(crate) fn names_or_default(context: &Context, names: &[String]) -> Result<Ve
     } else {
         let names: Vec<String> = context.store.names()?.iter().map(ToString::to_string).collect();
         let hint = match names.len() {
-            0 => "there is no machine yet; make one with `rmachine create NAME`".to_owned(),
+            0 => "there is no machine yet; create one with `rmachine create NAME`".to_owned(),
             1..=MOST_NAMED => format!("name one: {}", names.join(", ")),
             _ => "see the names with `rmachine ls`".to_owned(),
         };

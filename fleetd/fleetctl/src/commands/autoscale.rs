@@ -25,10 +25,10 @@ pub(crate) struct Args {
 #[derive(clap::Args)]
 #[group(id = "policy", requires = "template")]
 struct Flags {
-    /// Fewest instances [default: 1]
+    /// Minimum number of instances [default: 1]
     #[arg(long, value_name = "N")]
     min: Option<String>,
-    /// Most instances
+    /// Maximum number of instances
     #[arg(long, value_name = "N")]
     max: Option<String>,
     /// Target share of the CPU limit, or of one core

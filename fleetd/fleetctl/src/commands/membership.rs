@@ -111,7 +111,7 @@ fn refuse_second(identity: &Identity) -> Result<(), CliError> {
 fn print_settings(identity: &Identity) {
     let path = |name: &str| identity.path(name).display().to_string();
     eprintln!(
-        "hint: fleetd goes on by itself when its settings name these files; else set tls_ca_file={}, \
+        "hint: fleetd continues by itself when its settings name these files; else set tls_ca_file={}, \
          tls_cert_file={}, tls_key_file={} and authority_key_file={}, and restart it",
         path("ca.pem"),
         path("cert.pem"),

@@ -99,7 +99,7 @@ fn report_rest(name: &UnitName, rest: &[Unit]) {
     }
     eprintln!(
         "{}",
-        crate::typed(&format!("hint: `fleetctl update --rollback {name}` brings the former text back"))
+        crate::typed(&format!("hint: `fleetctl update --rollback {name}` restores the previous version"))
     );
 }
 

@@ -71,7 +71,7 @@ fn a_machine_joins_by_its_token_leaves_and_another_is_removed() {
     let (one, two, three) = (Machine::new("m1"), Machine::new("m2"), Machine::new("m3"));
     let begun = one.run(&["init", "--cluster", "demo", "--dir", "tls", "--id", "m1", "--name", "m1.demo"]);
     assert_eq!((begun.code, begun.out.as_str()), (Some(0), "Cluster demo begins with manager m1\n"));
-    assert!(begun.err.starts_with("hint: fleetd goes on by itself when "), "{begun:?}");
+    assert!(begun.err.starts_with("hint: fleetd continues by itself when "), "{begun:?}");
     let again = one.run(&["init", "--dir", "tls", "--id", "m1"]);
     assert_eq!(again.code, Some(1));
     assert!(again.err.starts_with("error: this machine is a member already: tls/identity.pem is there"));

@@ -60,7 +60,7 @@ impl Api {
 
     fn show_authority(&self) -> Result<Reply, ApiError> {
         let authority = self.signer().authority_certificate().ok_or_else(|| {
-            api_error(StatusCode::NOT_FOUND, "this machine has no cluster authority: set tls_ca_file")
+            api_error(StatusCode::NOT_FOUND, "this machine has no cluster CA: set tls_ca_file")
         })?;
         Ok(json(&AuthorityReply { authority }))
     }
@@ -331,10 +331,10 @@ fn issued(certificate: &str) -> Result<Issued, ApiError> {
 
 pub(super) fn not_a_signer(others: &[String]) -> ApiError {
     let message = if others.is_empty() {
-        "this machine does not hold the authority's key (authority_key_file), and no member that does answers"
+        "this machine does not hold the CA's key (authority_key_file), and no member that does answers"
             .into()
     } else {
-        format!("this machine does not hold the authority's key; ask one that does: {}", others.join(", "))
+        format!("this machine does not hold the CA's key; ask one that does: {}", others.join(", "))
     };
     api_error(StatusCode::SERVICE_UNAVAILABLE, &message)
 }

@@ -20,7 +20,7 @@ use crate::api::query;
 
 impl Node {
     pub(super) fn authority(&self) -> Result<Arc<Authority>> {
-        self.membership.api.signer().into_authority().context("this node does not hold the authority's key")
+        self.membership.api.signer().into_authority().context("this node does not hold the CA's key")
     }
 
     pub(super) async fn inspect(&self) -> Result<Swarm> {

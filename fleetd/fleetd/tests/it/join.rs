@@ -204,10 +204,10 @@ fn who_is_not_invited_is_reported_why() {
     let wrong = JoinToken { secret: Secret([9; 16]), ..good };
     assert!(refusal(&wrong, "m2", &[]).ends_with("its secret is not one of this cluster"));
     let other = JoinToken { authority: [1; 32], ..good };
-    assert!(refusal(&other, "m2", &[]).contains("its authority's digest differs"));
+    assert!(refusal(&other, "m2", &[]).contains("its CA's digest differs"));
     assert!(refusal(&good, "m1", &[]).contains("machine m1 is a member and alive"));
     assert!(refusal(&good, "../m2", &[]).contains("is invalid: use up to 64 letters"));
-    assert!(refusal(&good, "m2", &["not a name\n"]).contains("cannot stand in a certificate"));
+    assert!(refusal(&good, "m2", &["not a name\n"]).contains("cannot be used in a certificate"));
     assert!(join(port, &good, "m2", &["10.0.0.2"]).is_ok());
 
     let answer = socket_call(dir, "POST", "/join/tokens/worker/rotate", "{\"validSeconds\":1}");

@@ -113,7 +113,7 @@ pub(super) enum Command {
     /// Wait for a change of a key
     Watch {
         key: Option<String>,
-        /// Go on until interrupted
+        /// Follow events until interrupted
         #[arg(short, long)]
         forever: bool,
         /// For changes after this index

@@ -136,7 +136,7 @@ fn plain(pair: &fleet_join::Pair) -> Pair {
 }
 
 fn pki(error: &PkiError) -> Failure {
-    Failure::because("could not make a certificate of the cluster", error)
+    Failure::because("could not create a certificate of the cluster", error)
 }
 
 fn is_good(pair: &Pair, ca: &Pair, names: &[String], now: OffsetDateTime) -> bool {

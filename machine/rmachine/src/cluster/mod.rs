@@ -62,7 +62,7 @@ pub(crate) fn reject_newer(context: &Context, name: &MachineName) -> Result<(), 
     let bytes = std::fs::read(file(context, name)).unwrap_or_default();
     let record: serde_json::Value = serde_json::from_slice(&bytes).unwrap_or_default();
     if record["version"].as_u64() > Some(CLUSTER_VERSION.into()) {
-        return Err(Failure::new(format!("cluster `{name}` was made by a newer rmachine"))
+        return Err(Failure::new(format!("cluster `{name}` was created by a newer rmachine"))
             .hint("use that version, or a newer one"));
     }
     Ok(())
@@ -72,7 +72,7 @@ pub(crate) fn reject_newer(context: &Context, name: &MachineName) -> Result<(), 
 pub(crate) fn load(context: &Context, name: &MachineName) -> Result<Cluster, Failure> {
     find(context, name)?.ok_or_else(|| {
         Failure::new(format!("there is no cluster `{name}`"))
-            .hint("see `rmachine cluster ls`, or make one with `rmachine create --cluster NAME …`")
+            .hint("see `rmachine cluster ls`, or create one with `rmachine create --cluster NAME …`")
     })
 }
 

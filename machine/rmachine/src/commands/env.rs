@@ -124,7 +124,7 @@ fn print_cluster(context: &Context, args: &Env, shell: Shell) -> Result<(), Fail
         let machine = Machine::load(context, &name)?;
         let cluster = machine.record.host_options.cluster.ok_or_else(|| {
             Failure::new(format!("machine `{name}` is in no cluster"))
-                .hint("make machines of a cluster with `rmachine create --cluster NAME …`")
+                .hint("create machines of a cluster with `rmachine create --cluster NAME …`")
         })?;
         for (variable, value) in cluster_variables(context, &cluster, Some(&name))? {
             if wanted(variable) {

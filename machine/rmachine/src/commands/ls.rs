@@ -103,7 +103,7 @@ pub(crate) fn run(context: &Context, args: &Ls) -> Result<ExitCode, Failure> {
     }
     let items: Vec<&Item> = all.iter().filter(|item| filters.accept(item, &all)).collect();
     if all.is_empty() && format == DEFAULT_FORMAT {
-        eprintln!("hint: there is no machine yet; make one with `rmachine create NAME`");
+        eprintln!("hint: there is no machine yet; create one with `rmachine create NAME`");
     }
     if args.quiet {
         items.iter().for_each(|item| say!("{}", item.name));

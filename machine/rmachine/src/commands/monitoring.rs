@@ -105,6 +105,6 @@ fn credentials(context: &Context, name: &MachineName) -> Result<(String, Pair), 
     let (ca, _) = cluster::keys::cluster_keys(context, name)?;
     let pair = Authority::load(&ca.cert, &ca.key)
         .and_then(|authority| authority.issue("prometheus", Holder::ReadOnly, OffsetDateTime::now_utc()))
-        .map_err(|error| Failure::because("could not make a certificate for Prometheus", &error))?;
+        .map_err(|error| Failure::because("could not create a certificate for Prometheus", &error))?;
     Ok((ca.cert, pair))
 }

@@ -120,7 +120,7 @@ pub(crate) fn only_cluster(context: &Context, name: Option<&MachineName>) -> Res
     match all.len() {
         1 => Ok(all.remove(0).name),
         0 => Err(Failure::new("there is no cluster")
-            .hint("make one with `rmachine create --cluster NAME worker1 worker2 worker3`")),
+            .hint("create one with `rmachine create --cluster NAME worker1 worker2 worker3`")),
         _ => {
             let names: Vec<&str> = all.iter().map(|cluster| cluster.name.as_str()).collect();
             Err(Failure::new("there are several clusters: choose one with `--cluster NAME`")

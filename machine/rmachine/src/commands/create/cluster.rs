@@ -153,7 +153,7 @@ pub(crate) fn plan(context: &Context, args: &Create, names: &[MachineName]) -> R
         announced.extend(context.store.announce(machine)?);
         let entry = cluster
             .admit(machine, &listed)
-            .map_err(|error| Failure::because("no machine was made", &error).code(3))?;
+            .map_err(|error| Failure::because("no machine was created", &error).code(3))?;
         entries.insert(machine.clone(), entry);
     }
     let service = token.map(|(service, id)| discovery::prepare(&service, &id, names.len())).transpose()?;

@@ -136,7 +136,7 @@ fn own_keys(context: &Context) -> Result<PathBuf, Failure> {
         }
         if !private.exists() {
             let pem = SigningKey::generate_pem()
-                .map_err(|error| Failure::because("could not make a key", &error))?;
+                .map_err(|error| Failure::because("could not create a key", &error))?;
             machine_store::write_atomic(&private, pem.as_bytes(), 0o600)?;
             eprintln!("created the {name} key {}", private.display());
         }
