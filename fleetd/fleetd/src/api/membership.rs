@@ -331,8 +331,7 @@ fn issued(certificate: &str) -> Result<Issued, ApiError> {
 
 pub(super) fn not_a_signer(others: &[String]) -> ApiError {
     let message = if others.is_empty() {
-        "this machine does not hold the CA's key (authority_key_file), and no member that does answers"
-            .into()
+        "this machine does not hold the CA's key (authority_key_file), and no member that does answers".into()
     } else {
         format!("this machine does not hold the CA's key; ask one that does: {}", others.join(", "))
     };
